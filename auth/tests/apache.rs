@@ -24,7 +24,7 @@ const ACTIONS: [Action; 10] = [
 const TOPIC_FIELDS: [&str; 3] = ["topic", "b", "parentTopic"];
 const GROUP_FIELDS: [&str; 5] = ["consumerGroup", "group", "groupName", "destGroup", "compareGroup"];
 
-/// Every right that a request can need by its header, as docs/requests.md prints it.
+/// Every right that a request can need by its header, as docs/reference/broker-requests.md prints it.
 fn printed() -> BTreeMap<String, Access> {
     let mut all = vec![Access::Open];
     for action in ACTIONS {
@@ -41,7 +41,7 @@ fn printed() -> BTreeMap<String, Access> {
 /// The rights that the broker's requests need, by code. Those that a body names are not here.
 fn requests() -> BTreeMap<i32, Access> {
     let printed = printed();
-    let page = include_str!("../../docs/requests.md").lines();
+    let page = include_str!("../../docs/reference/broker-requests.md").lines();
     let rows = page.filter_map(|line| {
         let mut cells = line.split('|').map(str::trim).skip(1);
         let code = cells.next()?.parse().ok()?;
@@ -63,7 +63,7 @@ fn request(code: i32, (topic, group): (&str, &str), signer: &Credentials) -> Fra
     write(&signer.fields(write(&[]).ext(), b""))
 }
 
-/// Differences that are meant; docs/security.md tells them.
+/// Differences that are meant; docs/operating/security.md tells them.
 fn is_meant(code: i32, apache: char, allowed: bool, topic: &str) -> bool {
     // Apache asks for no right at all.
     let unasked = apache == 'n' && !allowed;

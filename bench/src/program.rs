@@ -31,7 +31,7 @@ const EXAMPLES: &str = "Examples:
   mqbench produce --verify                       names every message that was lost, doubled, reordered or changed
 
 Name servers come from --namesrv or NAMESRV_ADDR. Closed clusters: RINGMQ_ACCESS_KEY and RINGMQ_SECRET_KEY; RINGMQ_TLS=true speaks TLS. Exit codes: 0 good, 1 the run failed, 2 wrong arguments,
-3 an objective was missed or a message is wrong. How to measure honestly: docs/mqbench.md.";
+3 an objective was missed or a message is wrong. How to measure honestly: docs/reference/mqbench.md.";
 
 #[derive(Debug, Parser)]
 #[command(

@@ -7,9 +7,9 @@
 //! newest record's store time ms i64 | unsynced bytes at most u64
 //! boot id: length u16, bytes | damaged ranges: count u32, each from u64, to u64, reason: length u16, bytes
 //! metadata: count u32, each kind u16, length u32, bytes | epochs: count u32, each epoch u32, begin u64 | metadata of the kinds that
-//! version 0.1.0 does not know: as before | shown u64
+//! release 6702b96 does not know: as before | shown u64
 //! ```
-//! Version 0.1.0 ends before the epochs, and does not look at what follows.
+//! Release 6702b96 ends before the epochs, and does not look at what follows.
 //! Numbers are big-endian. `start` is where a walk over the log begins: below it nothing is missing in any index, and all
 //! metadata is in the snapshot. `snapshot position`: metadata records from there on are not all in the snapshot. `end` is where
 //! the log ends, and counts only when the shard was closed in good order. Below `shown` readers may have seen
@@ -172,7 +172,7 @@ impl Checkpoint {
         }
         let first = reader.u32()?;
         take_metadata(reader, first, &mut checkpoint.metadata)?;
-        // Version 0.1.0 ends here: it knew one epoch.
+        // Release 6702b96 ends here: it knew one epoch.
         for _ in 0..reader.u32().unwrap_or(0) {
             checkpoint.epochs.0.push(EpochStart {
                 epoch: reader.u32()?,

@@ -134,7 +134,7 @@ pub struct NewMetadata<'a> {
 /// The highest kind that a broker may use, but for those from [`LATER_META_KINDS`] on.
 pub const META_KIND_MAX: u16 = 0xfeff;
 
-/// Kinds from here on are a broker's too. Version 0.1.0 takes them for the engine's and steps over them, where another kind that it does not
+/// Kinds from here on are a broker's too. Release 6702b96 takes them for the engine's and steps over them, where another kind that it does not
 /// know keeps it from starting: so whatever came after it is written as one of these, and its slaves can copy newer masters.
 pub const LATER_META_KINDS: u16 = 0xff80;
 

@@ -239,7 +239,7 @@ const KEYS: &[Key] = &[
         "enableControllerInNamesrv",
         Kind::Bool,
         "false",
-        "Whether this process is a controller too, which elects another master when one dies. See docs/cluster.md.",
+        "Whether this process is a controller too, which elects another master when one dies. See docs/operating/deployment.md.",
     )
     .important(),
     Key::used(

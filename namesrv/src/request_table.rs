@@ -100,7 +100,7 @@ This page is made by `mqnamesrv --requests-reference`.
 |---|---|---|
 ";
 
-/// The table as Markdown: `mqnamesrv --requests-reference`, docs/namesrv-requests.md.
+/// The table as Markdown: `mqnamesrv --requests-reference`, docs/reference/namesrv-requests.md.
 pub(crate) fn reference() -> String {
     let mut page = HEAD.to_owned();
     for row in REQUESTS {
@@ -118,8 +118,8 @@ mod tests {
     #[test]
     fn the_reference_page_is_what_the_table_says() {
         assert!(
-            include_str!("../../docs/namesrv-requests.md") == reference(),
-            "docs/namesrv-requests.md is old; fix: cargo run -p namesrv --bin mqnamesrv -- --requests-reference > docs/namesrv-requests.md"
+            include_str!("../../docs/reference/namesrv-requests.md") == reference(),
+            "docs/reference/namesrv-requests.md is old; fix: cargo run -p namesrv --bin mqnamesrv -- --requests-reference > docs/reference/namesrv-requests.md"
         );
     }
 

@@ -1,4 +1,4 @@
-//! The three servers of docs/cluster.md, and what an operator on a fourth host sees of them.
+//! The three servers of docs/operating/deployment.md, and what an operator on a fourth host sees of them.
 
 use client::{Admin, Client};
 use std::collections::BTreeMap;
@@ -137,7 +137,7 @@ impl Cluster {
         assert!(status.success(), "{service:?}: {status}:\n{}", lines.join("\n"));
     }
 
-    /// A controller is lost with its store, and a new one at another address takes its place, as docs/cluster.md says.
+    /// A controller is lost with its store, and a new one at another address takes its place, as docs/operating/deployment.md says.
     pub(crate) fn move_controller(&mut self, host: u8) {
         self.kill(Service::NameServer(host));
         std::fs::remove_dir_all(self.servers.home(host).join("controller")).expect("it had a store");

@@ -259,9 +259,10 @@ fn the_table_in_the_documentation_is_what_mqadmin_says() {
         .output()
         .expect("mqadmin runs");
     let table = String::from_utf8_lossy(&output.stdout);
-    let page = std::fs::read_to_string(workspace().join("docs/mqadmin.md")).expect("docs/mqadmin.md can be read");
+    let page = std::fs::read_to_string(workspace().join("docs/reference/mqadmin.md"))
+        .expect("docs/reference/mqadmin.md can be read");
     assert!(
         page.contains(table.trim_end()),
-        "docs/mqadmin.md has another table than `mqadmin commands --markdown`: put that into it"
+        "docs/reference/mqadmin.md has another table than `mqadmin commands --markdown`: put that into it"
     );
 }

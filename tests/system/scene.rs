@@ -1,4 +1,4 @@
-//! Three servers, as docs/cluster.md sets them up: a name server on each, two masters, each one's slave on the other one's host.
+//! Three servers, as docs/operating/deployment.md sets them up: a name server on each, two masters, each one's slave on the other one's host.
 //! With the real Java client and the published mqadmin: a master is killed under load, comes back, and then every broker is
 //! restarted, one after the other; with synchronous masters the slave has all that was acknowledged. Figures are printed.
 #![expect(clippy::print_stdout, reason = "the figures are what it is run for")]
@@ -29,7 +29,7 @@ struct Scene {
 }
 
 impl Scene {
-    /// Follows docs/cluster.md, with the files of one of the official folders.
+    /// Follows docs/operating/deployment.md, with the files of one of the official folders.
     fn set_up(folder: &'static str, role: &str) -> Result<(Scene, Vec<Process>), String> {
         let servers = Rehearsal::new(CLIENTS)?;
         let name_server_processes = [1, 2, 3].map(|host| servers.name_server(host)).into_iter().collect();

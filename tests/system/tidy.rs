@@ -162,9 +162,12 @@ fn the_map_names_paths_and_functions_that_are_there() {
 
 #[test]
 fn every_promise_names_a_check_that_is_there() {
-    let wrong = missing("docs/durability.md");
-    assert!(wrong.is_empty(), "docs/durability.md is out of date: {wrong:#?}");
-    let text = read(&workspace().join("docs/durability.md"));
+    let wrong = missing("docs/concepts/durability.md");
+    assert!(
+        wrong.is_empty(),
+        "docs/concepts/durability.md is out of date: {wrong:#?}"
+    );
+    let text = read(&workspace().join("docs/concepts/durability.md"));
     let rows: Vec<&str> = text.lines().filter(|line| line.starts_with("| ")).skip(1).collect();
     let checks = ["tests/", "crash states", "bit flips", "simulator"];
     for row in &rows {

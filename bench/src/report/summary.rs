@@ -144,7 +144,7 @@ pub struct CeilingPercent {
 #[derive(Clone, Debug, Serialize)]
 #[expect(
     missing_docs,
-    reason = "the names say what they are, with their units; docs/mqbench.md explains each"
+    reason = "the names say what they are, with their units; docs/reference/mqbench.md explains each"
 )]
 pub struct Summary {
     pub name: String,

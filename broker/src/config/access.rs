@@ -42,7 +42,7 @@ pub fn exposure(config: &BrokerConfig) -> Option<Finding> {
             Severity::Warning,
             "bindAddress",
             "lets others in, and nobody is asked who they are: whoever reaches this broker may read, delete and administer everything",
-            "set authenticationEnabled=true and authorizationEnabled=true (docs/security.md), or bindAddress=127.0.0.1",
+            "set authenticationEnabled=true and authorizationEnabled=true (docs/operating/security.md), or bindAddress=127.0.0.1",
         )
     })
 }

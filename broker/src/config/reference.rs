@@ -1,4 +1,4 @@
-//! The reference of all keys as Markdown: `mqbroker --config-reference`, docs/config.md.
+//! The reference of all keys as Markdown: `mqbroker --config-reference`, docs/reference/broker-config.md.
 
 use super::{add_on_keys, broker_keys, dead_keys, network_keys, store_keys, used_keys};
 use remoting::config_table::{Key, Status};

@@ -148,10 +148,10 @@ fn every_setter_of_every_version_is_known() {
 
 #[test]
 fn the_reference_page_is_what_the_table_says() {
-    let page = include_str!("../../../docs/config.md");
+    let page = include_str!("../../../docs/reference/broker-config.md");
     assert!(
         page == reference(),
-        "docs/config.md is old; fix: cargo run --bin mqbroker -- --config-reference > docs/config.md"
+        "docs/reference/broker-config.md is old; fix: cargo run --bin mqbroker -- --config-reference > docs/reference/broker-config.md"
     );
     for key in table().keys {
         assert!(
@@ -164,10 +164,10 @@ fn the_reference_page_is_what_the_table_says() {
 
 #[test]
 fn the_reference_page_of_the_name_server_is_what_its_table_says() {
-    let page = include_str!("../../../docs/namesrv-config.md");
+    let page = include_str!("../../../docs/reference/namesrv-config.md");
     assert!(
         page == namesrv::config::TABLE.reference(),
-        "docs/namesrv-config.md is old; fix: cargo run --bin mqnamesrv -- --config-reference > docs/namesrv-config.md"
+        "docs/reference/namesrv-config.md is old; fix: cargo run --bin mqnamesrv -- --config-reference > docs/reference/namesrv-config.md"
     );
 }
 

@@ -258,7 +258,7 @@ used_keys! {
     ha_max_gap_not_in_sync: u64 = "haMaxGapNotInSync", POSITIVE, "268435456", updatable;
     /// With SYNC_MASTER: a message that too few slaves have after five sixths of this is answered FLUSH_SLAVE_TIMEOUT, so that a client with the same time-out hears it; SLAVE_NOT_AVAILABLE at once if no slave is connected. It stays stored, and slaves get it.
     slave_timeout_ms: u64 = "slaveTimeout", POSITIVE, "3000", updatable;
-    /// Controllers say who is master of this brokerName, and elect another one when it dies. A send is answered SEND_OK when all brokers have it that may be elected. See docs/cluster.md.
+    /// Controllers say who is master of this brokerName, and elect another one when it dies. A send is answered SEND_OK when all brokers have it that may be elected. See docs/operating/deployment.md.
     enable_controller_mode: bool = "enableControllerMode", Kind::Bool, "false", important;
     /// The controllers, all of them: host:port as controllerDLegerPeers names them.
     controller_addr: Option<String> = "controllerAddr", Kind::Addresses, "", important;
@@ -305,7 +305,7 @@ used_keys! {
     /// Messages of one query by unique id, at most.
     default_query_max_num: u32 = "defaultQueryMaxNum", POSITIVE, "32", updatable;
 
-    /// PROM opens a port for Prometheus, health checks and the console (docs/metrics.md, docs/console.md); OTLP_GRPC sends the metrics to an OpenTelemetry collector; LOG writes them into the log; DISABLE does none of it.
+    /// PROM opens a port for Prometheus, health checks and the console (docs/reference/metrics.md, docs/operating/console.md); OTLP_GRPC sends the metrics to an OpenTelemetry collector; LOG writes them into the log; DISABLE does none of it.
     metrics_exporter_type: ExporterType = "metricsExporterType", Kind::Choice(ExporterType::WORDS), "DISABLE", important;
     /// The port of metricsExporterType=PROM.
     metrics_prom_exporter_port: u16 = "metricsPromExporterPort", PORT, "5557";

@@ -503,7 +503,7 @@ mod tests {
 
     #[test]
     fn every_metric_of_rocketmq_is_there_or_the_docs_say_why_not() {
-        let docs = include_str!("../../../docs/metrics.md");
+        let docs = include_str!("../../../docs/reference/metrics.md");
         for name in ROCKETMQ.split_whitespace() {
             // Units stand behind the names of its page for Prometheus.
             let forms = ["`", "_milliseconds`", "_bytes`", "_seconds`", "*`"].map(|end| format!("`{name}{end}"));
@@ -519,7 +519,7 @@ mod tests {
         for text in [
             include_str!("../../../xtask/src/dist/files/monitoring/grafana.json"),
             include_str!("../../../xtask/src/dist/files/monitoring/alerts.yml"),
-            include_str!("../../../docs/metrics.md")
+            include_str!("../../../docs/reference/metrics.md")
                 .split("are not there")
                 .next()
                 .unwrap(),

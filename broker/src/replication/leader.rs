@@ -153,7 +153,7 @@ async fn serve_shard(
     };
     let mut renumbering = None;
     if hello.store_format < StoreIdentity::FORMAT {
-        // Version 0.1.0: it can do without these, and has no numbers but its own.
+        // Release 6702b96: it can do without these, and has no numbers but its own.
         metadata.retain(|record| record.kind < LATER_META_KINDS);
         renumbering = Renumbering::between(store, hello.store_format);
     }

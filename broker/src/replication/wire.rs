@@ -207,7 +207,7 @@ fn broken(what: &str) -> io::Error {
     )
 }
 
-/// Version 0.1.0 had a zero here, and stores of format 1.
+/// Release 6702b96 had a zero here, and stores of format 1.
 fn format_byte(format: u32) -> u8 {
     u8::try_from(format).ok().filter(|format| *format > 1).unwrap_or(0)
 }

@@ -62,7 +62,7 @@ Examples:
   mqbroker -c broker.conf --check
 
 Memory: each shard (one a core) takes at most tailCacheBytes + coldCacheBytes + 144 MiB, by default 208 MiB and a part
-of what is free; the broker says the sum when it starts. docs/config.md has the rest.";
+of what is free; the broker says the sum when it starts. docs/reference/broker-config.md has the rest.";
 
 /// The command line, for its man page.
 #[must_use]

@@ -1,5 +1,5 @@
 //! Every request that the broker serves, one row each: what it needs the right to, where it runs, what a slave does with it, and
-//! who handles it. Dispatch, authorization and docs/requests.md read this table and no other.
+//! who handles it. Dispatch, authorization and docs/reference/broker-requests.md read this table and no other.
 
 use crate::handlers::{
     Outcome, access, admin, assignment, clients, cold_reads, connections, group, ha, lite_info, lock, offset, pop,
@@ -270,7 +270,7 @@ This page is made by `mqbroker --requests-reference`.
 |---|---|---|---|---|
 ";
 
-/// The table as Markdown: `mqbroker --requests-reference`, docs/requests.md.
+/// The table as Markdown: `mqbroker --requests-reference`, docs/reference/broker-requests.md.
 #[must_use]
 pub fn reference() -> String {
     let mut page = HEAD.to_owned();
@@ -316,8 +316,8 @@ mod tests {
     #[test]
     fn the_reference_page_is_what_the_table_says() {
         assert!(
-            include_str!("../../../docs/requests.md") == reference(),
-            "docs/requests.md is old; fix: cargo run --bin mqbroker -- --requests-reference > docs/requests.md"
+            include_str!("../../../docs/reference/broker-requests.md") == reference(),
+            "docs/reference/broker-requests.md is old; fix: cargo run --bin mqbroker -- --requests-reference > docs/reference/broker-requests.md"
         );
     }
 }

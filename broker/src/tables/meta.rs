@@ -23,7 +23,7 @@
 //! | L + 41 | a client holds queue locks, from now on or still | JSON of request 41 with the queues that it got |
 //! | L + 42 | it has given them back | JSON of request 42 |
 //!
-//! L is `engine::LATER_META_KINDS`: version 0.1.0 steps over these, so its brokers can copy newer ones. New kinds begin there.
+//! L is `engine::LATER_META_KINDS`: release 6702b96 steps over these, so its brokers can copy newer ones. New kinds begin there.
 //!
 //! Table version: RocketMQ's data version, state version i64, timestamp i64 (milliseconds since 1970), counter i64.
 //!

@@ -1,7 +1,7 @@
 //! Every command of mqadmin: its names, what it is for, what it takes and what it does.
 //!
 //! A command is one [`Entry`], listed by the file that holds it. From the entries are made the command line in both spellings
-//! (Apache's `topicList`, ours `topic list`), their help, the completion, the man pages and the table in docs/mqadmin.md.
+//! (Apache's `topicList`, ours `topic list`), their help, the completion, the man pages and the table in docs/reference/mqadmin.md.
 
 use super::context::Context;
 use super::error::Error;

@@ -58,7 +58,7 @@ pub(super) fn of_config(file: &Path) -> Vec<Finding> {
     let mut findings: Vec<Finding> = lines.clone().filter_map(|line| finding_of(&about, line)).collect();
     if !checked.status.success() && findings.is_empty() {
         let cause = lines.collect::<Vec<_>>().join(" ");
-        findings.push(error(about, cause, "see docs/config.md"));
+        findings.push(error(about, cause, "see docs/reference/broker-config.md"));
     }
     findings
 }
@@ -68,7 +68,7 @@ fn finding_of(about: &str, line: &str) -> Option<Finding> {
     let (word, text) = line.split_once(": ")?;
     let (cause, fix) = text
         .split_once("; fix: ")
-        .unwrap_or((text, "take the line out; docs/config.md has all keys"));
+        .unwrap_or((text, "take the line out; docs/reference/broker-config.md has all keys"));
     match word {
         "stop" => Some(error(about, cause, fix)),
         "warning" | "notice" => Some(warning(about, cause, fix)),
