@@ -8,6 +8,14 @@ use crate::log::control_record::{KIND_DELETE_TOPIC, META_HEADER_SIZE};
 use crate::message::{Appended, BatchId, NewMessage, NewMetadata};
 use protocol::model::{PhysicalOffset, QueueOffset};
 
+/// Which refusals apply to an append.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Admission {
+    Ordinary,
+    /// May use the space above the stop ratio.
+    Carried,
+}
+
 impl Inner {
     pub(crate) fn append(&self, message: &NewMessage<'_>) -> Result<Appended, AppendError> {
         let appended = self
@@ -20,15 +28,16 @@ impl Inner {
     }
 
     pub(crate) fn append_all(&self, messages: &[NewMessage<'_>]) -> Result<Vec<Appended>, AppendError> {
-        Ok(self.append_together(messages, &[])?.1)
+        Ok(self.append_together(messages, &[], Admission::Ordinary)?.1)
     }
 
     pub(crate) fn append_together(
         &self,
         messages: &[NewMessage<'_>],
         metadata: &[NewMetadata<'_>],
+        admission: Admission,
     ) -> Result<(BatchId, Vec<Appended>), AppendError> {
-        let appended = self.place_together(messages, metadata);
+        let appended = self.place_together(messages, metadata, admission);
         self.count_and_wake(appended.is_err());
         appended
     }
@@ -37,6 +46,7 @@ impl Inner {
         &self,
         messages: &[NewMessage<'_>],
         metadata: &[NewMetadata<'_>],
+        admission: Admission,
     ) -> Result<(BatchId, Vec<Appended>), AppendError> {
         if !messages.is_empty() {
             self.check_own_messages()?;
@@ -50,7 +60,7 @@ impl Inner {
                 .saturating_add(META_HEADER_SIZE)
                 .saturating_add(record.payload.len());
         }
-        self.make_room(size)?;
+        self.make_room_as(size, admission)?;
         let now = runtime::wall_clock_ms();
         let placed: Result<Vec<Appended>, AppendError> =
             messages.iter().map(|message| self.place(message, now)).collect();
@@ -100,6 +110,10 @@ impl Inner {
 
     /// Sees to it that records of `size` bytes can be placed one behind the other, in one batch.
     pub(crate) fn make_room(&self, size: usize) -> Result<(), AppendError> {
+        self.make_room_as(size, Admission::Ordinary)
+    }
+
+    fn make_room_as(&self, size: usize, admission: Admission) -> Result<(), AppendError> {
         if self.closing.get() {
             return Err(AppendError::Closing);
         }
@@ -107,7 +121,9 @@ impl Inner {
         if let Some(reason) = &*self.fence.borrow() {
             return Err(AppendError::Fenced(reason.clone()));
         }
-        if let Some(refusal) = &*self.refusal.borrow() {
+        if let Some(refusal) = &*self.refusal.borrow()
+            && !(admission == Admission::Carried && matches!(refusal, AppendError::DiskFull { .. }))
+        {
             return Err(refusal.clone());
         }
         let marks = self.marks();

@@ -22,6 +22,7 @@ use crate::page_cache::PageCache;
 use crate::planted::{self, Bug};
 use crate::readable::Hidden;
 use crate::reserve::Reserve;
+use crate::retention::watermarks::Watermarks;
 use crate::role::{Epochs, Role};
 use crate::store::StoreLayout;
 use crate::upkeep::Ages;
@@ -75,6 +76,7 @@ pub(crate) struct Inner {
     pub(crate) no_segment: RefCell<Option<AppendError>>,
     /// For a full disk.
     pub(crate) reserve: Reserve,
+    pub(crate) watermarks: Watermarks,
     pub(crate) closing: Cell<bool>,
     /// What the log takes now.
     pub(crate) role: Cell<Role>,

@@ -175,7 +175,7 @@ impl StoreOptions {
     #[must_use]
     pub fn memory_max(&self) -> u64 {
         let caches = self.tail_cache_bytes + self.cold_cache_bytes + self.queue_cache_bytes;
-        (caches + self.staged_bytes_max + crate::upkeep::UNWRITTEN_PAGES_MAX) as u64
+        (caches + self.staged_bytes_max + crate::ResourceLimits::default().unwritten_pages_max) as u64
     }
 
     /// RocketMQ's defaults for a store in `root` with `shards` shards.

@@ -35,6 +35,7 @@ use crate::message::{Hooks, MetaRecord};
 use crate::page_cache::PageCache;
 use crate::planted::{self, Bug};
 use crate::reserve::Reserve;
+use crate::retention::watermarks::Watermarks;
 use crate::role::{Epochs, Role};
 use crate::store::StoreLayout;
 use crate::upkeep::Ages;
@@ -89,10 +90,6 @@ pub struct Recovered {
     pub took: Duration,
 }
 
-/// Entries of the key index gathered in memory before they become a run.
-const KEY_TABLE_ENTRIES: usize = 512 << 10;
-/// Bytes of key index pages kept in memory for queries.
-const KEY_CACHE_BYTES: usize = 8 << 20;
 /// Bytes a second that merging runs of the key index may read and write.
 const KEY_MERGE_BYTES_PER_SECOND: u64 = 32 << 20;
 /// 4 KiB pages of a consume queue file.
@@ -284,6 +281,7 @@ fn make_inner(
         refusal: RefCell::default(),
         no_segment: RefCell::default(),
         reserve: Reserve::new(&layout.shard_dir(id)),
+        watermarks: Watermarks::default(),
         closing: Cell::default(),
         role: Cell::new(Role::Leader { epoch: epochs.last() }),
         epochs: RefCell::new(epochs),
@@ -593,8 +591,8 @@ impl Indexes {
             let keys = KeyIndex::open(KeyIndexOptions {
                 directory: directory.join("index"),
                 shard: id.get(),
-                table_entries: KEY_TABLE_ENTRIES,
-                cache_bytes: KEY_CACHE_BYTES,
+                table_entries: layout.limits().key_table_entries.max(1),
+                cache_bytes: layout.limits().key_cache_bytes,
                 merge_bytes_per_second: KEY_MERGE_BYTES_PER_SECOND,
             })
             .await?;

@@ -1,5 +1,6 @@
 //! One shard of a store: a log of its own, its queues and their index, on one core.
 
+use crate::append::Admission;
 use crate::cold::size::run_cold_sizer;
 use crate::error::{AppendError, Error, ReadError};
 use crate::inner::Inner;
@@ -31,7 +32,22 @@ impl Shard {
     /// # Errors
     /// The file system's; [`Error::NoSuchShard`]. Damage is no error: it is in [`Recovered`].
     pub async fn open(layout: &StoreLayout, shard: ShardId, hooks: Hooks) -> Result<(Shard, Recovered), Error> {
+        Shard::open_with_holders(layout, shard, hooks, &[]).await
+    }
+
+    /// As [`Shard::open`], naming the holders of live records. Retention deletes nothing until each of them has called
+    /// [`Shard::publish_low_watermark`].
+    ///
+    /// # Errors
+    /// As [`Shard::open`].
+    pub async fn open_with_holders(
+        layout: &StoreLayout,
+        shard: ShardId,
+        hooks: Hooks,
+        holders: &[&'static str],
+    ) -> Result<(Shard, Recovered), Error> {
         let (inner, found) = open_shard(layout, shard, hooks).await?;
+        inner.watermarks.register(holders);
         // A full disk is no reason not to open: reads go on, and appends say why they are refused.
         let prepared = if layout.is_direct() {
             inner.prepare_current().await
@@ -142,7 +158,24 @@ impl Shard {
         metadata: &[NewMetadata<'_>],
     ) -> Result<(BatchId, Vec<Appended>), AppendError> {
         metadata.iter().for_each(|record| check_kind(record.kind));
-        self.0.append_together(messages, metadata)
+        self.0.append_together(messages, metadata, Admission::Ordinary)
+    }
+
+    /// As [`Shard::append_together`], for records that are carried forward after a [`Shard::carry_request`]. They are accepted
+    /// above [`Retention::stop_ratio`] too, as long as space can be allocated: carrying is what allows retention to free the disk.
+    ///
+    /// # Errors
+    /// As [`Shard::append_together`].
+    ///
+    /// # Panics
+    /// As [`Shard::append_metadata`].
+    pub fn append_carried(
+        &self,
+        messages: &[NewMessage<'_>],
+        metadata: &[NewMetadata<'_>],
+    ) -> Result<(BatchId, Vec<Appended>), AppendError> {
+        metadata.iter().for_each(|record| check_kind(record.kind));
+        self.0.append_together(messages, metadata, Admission::Carried)
     }
 
     /// Appends a record of the broker's own.

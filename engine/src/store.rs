@@ -11,6 +11,7 @@
 
 use crate::checkpoint::Checkpoint;
 use crate::error::Error;
+use crate::limits::ResourceLimits;
 use crate::log::LogIdentity;
 use crate::options::{StoreIdentity, StoreOptions};
 use protocol::model::{OffsetForm, ShardCount, ShardId};
@@ -66,6 +67,7 @@ pub struct StoreLayout(Arc<Layout>);
 #[derive(Debug)]
 struct Layout {
     options: StoreOptions,
+    limits: ResourceLimits,
     shards: ShardCount,
     identity: StoreIdentity,
     direct: bool,
@@ -118,6 +120,12 @@ impl StoreLayout {
         &self.0.options
     }
 
+    /// The limits of each shard.
+    #[must_use]
+    pub fn limits(&self) -> ResourceLimits {
+        self.0.limits
+    }
+
     /// Whether the log is written past the page cache, and what is written is durable.
     #[must_use]
     pub fn is_direct(&self) -> bool {
@@ -168,6 +176,14 @@ fn shard_name(shard: ShardId) -> String {
 /// [`Error::InUse`], [`Error::ForeignStore`], [`Error::BadDescription`], [`Error::MixedStores`], [`Error::BadOption`], or the
 /// file system's.
 pub async fn prepare_store(options: &StoreOptions) -> Result<StoreLayout, Error> {
+    prepare_store_with_limits(options, ResourceLimits::default()).await
+}
+
+/// As [`prepare_store`], with limits from the host's resource plan.
+///
+/// # Errors
+/// As [`prepare_store`].
+pub async fn prepare_store_with_limits(options: &StoreOptions, limits: ResourceLimits) -> Result<StoreLayout, Error> {
     check_options(options)?;
     let mut locks = vec![lock_directory(&options.root).await?];
     let description = read_description(&options.root).await?;
@@ -225,6 +241,7 @@ pub async fn prepare_store(options: &StoreOptions) -> Result<StoreLayout, Error>
     let direct = is_direct(options, description.segment_size).await?;
     Ok(StoreLayout(Arc::new(Layout {
         options: options.clone(),
+        limits,
         shards,
         identity: StoreIdentity {
             format: description.format,

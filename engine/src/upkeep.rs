@@ -30,8 +30,6 @@ const CHECKPOINTS_TO_CATCH_UP: usize = 3;
 /// Bytes of segments made ready behind the one that is written: at least one segment, at most [`PREPARED_COUNT_MAX`].
 const PREPARED_AHEAD: u64 = 16 << 20;
 const PREPARED_COUNT_MAX: u64 = 8;
-/// Bytes of index pages that may wait for a disk that does not take them.
-pub(crate) const UNWRITTEN_PAGES_MAX: usize = 64 << 20;
 
 /// Keeps segments ready ahead of the log.
 pub(crate) async fn run_preparer(inner: Rc<Inner>) {
@@ -232,11 +230,12 @@ impl Inner {
         if let Err(error) = &written {
             tracing::warn!(shard = self.id.get(), %error, "index pages wait");
             let waiting = self.queues.stats().unwritten_bytes;
-            if waiting > UNWRITTEN_PAGES_MAX {
+            let limit = self.layout.limits().unwritten_pages_max;
+            if waiting > limit {
                 self.refusal.replace(Some(AppendError::Busy {
                     resource: "consume queue pages that could not be written",
                     used: waiting as u64,
-                    limit: UNWRITTEN_PAGES_MAX as u64,
+                    limit: limit as u64,
                 }));
             }
         } else if matches!(&*self.refusal.borrow(), Some(AppendError::Busy { .. })) {
@@ -434,9 +433,9 @@ impl Inner {
         let now = self.ages.now();
         let age_ms = i64::try_from(age.as_millis()).unwrap_or(i64::MAX);
         let bases = self.log.bases();
-        let mut last = None;
+        let mut expired = Vec::new();
         for pair in bases.windows(2).take(count) {
-            let [base, next] = pair else { break };
+            let [_, next] = pair else { break };
             if *next > self.checkpoint.deletable_to.get() || *next > self.positions.synced.get() {
                 break;
             }
@@ -447,14 +446,19 @@ impl Inner {
             if !is_old {
                 break;
             }
-            last = Some((*base, *next));
+            expired.push(*next);
         }
-        let Some((last, min)) = last else { return Ok(0) };
+        if let Some(wanted) = expired.last() {
+            self.watermarks.request_carry(*wanted);
+        }
+        let Some(min) = expired.into_iter().rfind(|end| self.watermarks.allow(*end)) else {
+            return Ok(0);
+        };
         self.positions.min.set(min);
         self.check_positions();
         self.epochs.borrow_mut().drop_below(min);
         self.cold.borrow_mut().remove_where(|start| start < min);
-        let gone: Vec<u64> = bases.into_iter().filter(|base| *base <= last).collect();
+        let gone: Vec<u64> = bases.into_iter().filter(|base| *base < min).collect();
         for base in &gone {
             runtime::mark!("segment deleted");
             tracing::info!(shard = self.id.get(), segment = base, "segment deleted");

@@ -1,0 +1,34 @@
+//! Per-shard limits on descriptors, preallocation and index memory, which a host's resource plan may lower.
+
+/// Limits for each shard, in addition to the cache sizes in [`crate::StoreOptions`]. Start from `default()` and set fields.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ResourceLimits {
+    /// Commitlog segments kept open for reading. The least recently used are closed first. Segments that are being written or
+    /// are not yet synced stay open and do not count.
+    pub open_segments_max: usize,
+    /// Files kept open for reading by each of the two indexes (consume queues and key index).
+    pub open_index_files_max: usize,
+    /// Bytes of commitlog allocated at a time, and roughly how far allocation runs ahead of the log's end. `None`, or a value
+    /// of at least the segment size, allocates whole segments: the current one and the next.
+    pub preallocation_bytes: Option<u64>,
+    /// Bytes of key index pages cached for queries.
+    pub key_cache_bytes: usize,
+    /// Key index entries buffered in memory before they are written as a run.
+    pub key_table_entries: usize,
+    /// Bytes of consume queue pages that may wait for a failing disk before appends are refused.
+    pub unwritten_pages_max: usize,
+}
+
+impl Default for ResourceLimits {
+    fn default() -> Self {
+        ResourceLimits {
+            open_segments_max: 16,
+            open_index_files_max: 16,
+            preallocation_bytes: None,
+            key_cache_bytes: 8 << 20,
+            key_table_entries: 512 << 10,
+            unwritten_pages_max: 64 << 20,
+        }
+    }
+}

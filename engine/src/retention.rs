@@ -1,0 +1,3 @@
+//! Retention: which segments are deleted, and when.
+
+pub(crate) mod watermarks;
