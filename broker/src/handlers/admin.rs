@@ -5,7 +5,6 @@ use crate::replication::apache::VERSION_KEY;
 use crate::requests::error::Error;
 use crate::requests::{Call, Nothing};
 use crate::serving::core::Core;
-use crate::serving::settings::Settings;
 use crate::stats::StatName;
 use crate::tables::control::Control;
 use crate::tables::table_files::DelayOffsetsFile;
@@ -297,7 +296,7 @@ pub async fn update_config(core: Rc<Core>, call: Call<Nothing>) -> Outcome {
     for (key, value) in &updated.changes {
         tracing::info!(key, value, peer = %call.request.origin.peer, "the configuration was changed");
     }
-    let settings = Arc::new(Settings::new(updated.config).map_err(Error::System)?);
+    let settings = Arc::new(before.reconfigured(updated.config).map_err(Error::System)?);
     for other in 0..core.map.cores() {
         let settings = Arc::clone(&settings);
         core.run_on(other, move |core| {

@@ -160,7 +160,7 @@ pub async fn group_changed(_core: Rc<Core>, control: Rc<Control>, _call: Call<No
 /// Lines of the runtime info: how far slaves are behind, and with controllers what this broker is in its group.
 pub(crate) async fn put_figures(core: &Core, table: &mut BTreeMap<String, String>) {
     if let Some(group) = &*core.standing.group.borrow() {
-        let own_id = core.settings().config.broker_id;
+        let own_id = core.settings().broker_id();
         let role = if core.is_slave() { "slave" } else { "master" };
         table.insert("electedAs".to_owned(), role.to_owned());
         table.insert("masterEpoch".to_owned(), group.master_epoch.to_string());

@@ -110,7 +110,7 @@ pub async fn follow(core: Rc<Core>, shard: Rc<CoreShard>, store_id: u64, broker:
 async fn copy(core: &Rc<Core>, shard: &Rc<CoreShard>, store_id: u64, address: &str, broker: &Broker) -> io::Result<()> {
     let mut line = super::join::connect(address, core.settings().credentials.as_ref()).await?;
     let end = shard.engine.log_end();
-    let broker_id = u32::try_from(core.settings().config.broker_id).unwrap_or(u32::MAX);
+    let broker_id = u32::try_from(core.settings().broker_id()).unwrap_or(u32::MAX);
     let metadata_wanted = shard.engine.metadata_wanted().await;
     let hello = Hello {
         store_format: StoreIdentity::FORMAT,

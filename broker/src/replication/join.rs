@@ -79,7 +79,7 @@ async fn elected(settings: &Settings, rpc: &RpcClient) -> Result<Original, Strin
     let group = duty::ask_without_store(settings, &controllers).await;
     let group = group.map_err(|error| error.to_string())?;
     match group.master {
-        Some(id) if id == settings.config.broker_id => Ok(Original::Nothing),
+        Some(id) if id == settings.broker_id() => Ok(Original::Nothing),
         Some(_other) => {
             let described = describe(&group.master_ha_address, settings.credentials.as_ref()).await;
             described.map(Original::Store).map_err(|error| error.to_string())
@@ -112,7 +112,7 @@ pub async fn find(settings: &Settings, rpc: &RpcClient) -> Result<Found, String>
             .await;
         let group = group.map_err(|error| error.to_string())?;
         return match group.master {
-            Some(id) if id != config.broker_id => Ok(Found {
+            Some(id) if id != settings.broker_id() => Ok(Found {
                 ha: group.master_ha_address.clone(),
                 broker: Some(group.master_address.clone()),
                 group: Some(group),

@@ -146,7 +146,7 @@ pub async fn ask_without_store(settings: &Settings, controllers: &Controllers) -
 impl Duty {
     /// The id by which controllers know this broker.
     pub(super) fn own_id(&self) -> i64 {
-        self.settings.config.broker_id
+        self.enlisted.broker_id
     }
 
     /// Controllers hear nothing of this broker before it knows what they said last.
@@ -441,7 +441,7 @@ async fn register(settings: &Settings, enlisted: &Enlisted, controllers: &Contro
     let header = RegisterBrokerToControllerRequest {
         cluster_name: config.broker_cluster_name.clone(),
         broker_name: config.broker_name.clone(),
-        broker_id: config.broker_id,
+        broker_id: enlisted.broker_id,
         broker_address: settings.broker_address.clone(),
         ha_address: Some(settings.ha_address.clone()),
     };
@@ -458,7 +458,7 @@ async fn register(settings: &Settings, enlisted: &Enlisted, controllers: &Contro
     let id = ApplyBrokerIdRequest {
         cluster_name: config.broker_cluster_name.clone(),
         broker_name: config.broker_name.clone(),
-        applied_broker_id: config.broker_id,
+        applied_broker_id: enlisted.broker_id,
         register_check_code: enlisted.check_code.clone(),
     };
     let apply = RequestCode::CONTROLLER_APPLY_BROKER_ID;
@@ -478,7 +478,7 @@ async fn beat(
         cluster_name: config.broker_cluster_name.clone(),
         broker_addr: settings.store_host.to_string(),
         broker_name: config.broker_name.clone(),
-        broker_id: Some(config.broker_id),
+        broker_id: Some(settings.broker_id()),
         heartbeat_timeout_mills: i64::try_from(config.controller_heartbeat_timeout_ms).ok(),
         epoch: Some(epoch),
         max_offset: i64::try_from(end).ok(),

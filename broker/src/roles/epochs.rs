@@ -26,7 +26,7 @@ pub async fn list(core: Rc<Core>, _call: Call<Nothing>) -> Outcome {
     let settings = core.settings();
     let is_master = matches!(core.standing.role(), Role::Master { .. });
     Ok(Answer::body(to_java_json(&EpochEntryCache {
-        broker_id: if is_master { 0 } else { settings.config.broker_id },
+        broker_id: if is_master { 0 } else { settings.broker_id() },
         broker_name: settings.config.broker_name.clone(),
         cluster_name: settings.config.broker_cluster_name.clone(),
         epoch_list: summed(&shards),

@@ -54,13 +54,12 @@ pub async fn enlist(settings: &mut Settings) -> Result<(), String> {
     };
     let configured_as_master = settings.config.broker_role != BrokerRole::Slave;
     settings.enlisted = Some(Enlisted {
+        broker_id: identity.broker_id,
         check_code: identity.register_check_code,
         first_with_new_store: configured_as_master || settings.config.broker_id == -1,
         // Of several stores with messages nobody but the configuration says which one counts.
         first_with_messages: configured_as_master,
     });
-    settings.config.broker_id = identity.broker_id;
-    settings.config.broker_role = BrokerRole::Slave;
     Ok(())
 }
 

@@ -413,7 +413,6 @@ impl Broker {
 
     /// Where the log of a slave must be cut, if it must be; `None` if its master cannot be asked now.
     async fn compare(&self, shard: &Shard) -> Option<Option<LogPosition>> {
-        let config = &self.settings.config;
         let away = self.master_away.load(Ordering::Acquire);
         if self.origin != Origin::Master || away || shard.log_end() == LogPosition::default() {
             return None;
@@ -428,7 +427,7 @@ impl Broker {
             let comparison = Comparison {
                 master: &master.ha,
                 store_id: self.layout.identity().store_id,
-                broker_id: u32::try_from(config.broker_id).unwrap_or(u32::MAX),
+                broker_id: u32::try_from(self.settings.broker_id()).unwrap_or(u32::MAX),
                 credentials: self.settings.credentials.as_ref(),
                 elected: last_word::may_cut(&self.settings, master.group.as_ref()).await,
             };

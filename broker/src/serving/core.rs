@@ -254,8 +254,12 @@ impl Core {
         Arc::clone(&self.settings.borrow())
     }
 
-    /// Replaces the configuration of this core.
+    /// Replaces the configuration of this core with the result of [`Settings::reconfigured`].
     pub fn set_settings(&self, settings: &Settings) {
+        assert!(
+            self.settings.borrow().enlisted == settings.enlisted,
+            "a configuration change must not change the broker's identity"
+        );
         *self.settings.borrow_mut() = Arc::new(settings.clone());
         self.tables.borrow_mut().light_queues = settings.config.enable_lmq;
     }
@@ -271,7 +275,7 @@ impl Core {
     pub fn shown_id(&self) -> i64 {
         match self.standing.role() {
             Role::Master { .. } => 0,
-            Role::Slave => self.settings().config.broker_id,
+            Role::Slave => self.settings().broker_id(),
         }
     }
 

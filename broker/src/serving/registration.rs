@@ -313,7 +313,7 @@ async fn register_once(
 /// What the name server says.
 pub async fn ask_for_master(settings: &Settings, rpc: &RpcClient, address: &str) -> Result<Option<Master>, String> {
     let body = Bytes::from(RegisterBrokerBody::default().encode(settings.config.compressed_register));
-    let answer = register_once(settings, settings.config.broker_id, rpc, address, body).await?;
+    let answer = register_once(settings, settings.broker_id(), rpc, address, body).await?;
     let ha = answer.ha_server_addr.filter(|address| !address.is_empty());
     Ok(ha.map(|ha| Master {
         ha,

@@ -49,13 +49,16 @@ pub struct Settings {
     pub query_max_by_key: usize,
     /// channelExpiredTimeout: a client that is silent for this long is gone.
     pub client_expiry: Duration,
-    /// What controllers know this broker by, once it has enlisted (enableControllerMode).
+    /// The identity assigned by the controllers (enableControllerMode). Not configuration: it is fixed at the start and
+    /// survives [`Settings::reconfigured`].
     pub enlisted: Option<Enlisted>,
 }
 
-/// How a broker stands to its controllers at a start.
+/// The identity under which a broker is registered with its controllers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Enlisted {
+    /// The id that the controllers assigned; unrelated to the `brokerId` key.
+    pub broker_id: i64,
     /// By which its id is known to be its own.
     pub check_code: String,
     /// Without a store, it can be the first master of its group.
@@ -102,10 +105,29 @@ impl Settings {
         })
     }
 
-    /// Whether this broker starts as a slave; what it is later its cores know.
+    /// The settings of the same running broker after a configuration change.
+    ///
+    /// # Errors
+    /// As [`Settings::new`].
+    pub fn reconfigured(&self, config: BrokerConfig) -> Result<Settings, String> {
+        Ok(Settings {
+            enlisted: self.enlisted.clone(),
+            ..Settings::new(config)?
+        })
+    }
+
+    /// This broker's id within its group: assigned by the controllers, or else configured.
+    #[must_use]
+    pub fn broker_id(&self) -> i64 {
+        self.enlisted
+            .as_ref()
+            .map_or(self.config.broker_id, |enlisted| enlisted.broker_id)
+    }
+
+    /// Whether this broker starts as a slave, as every broker with controllers does. Its cores know its current role.
     #[must_use]
     pub fn starts_as_slave(&self) -> bool {
-        self.config.broker_role == BrokerRole::Slave
+        self.enlisted.is_some() || self.config.broker_role == BrokerRole::Slave
     }
 
     /// Whether this broker takes messages (brokerPermission).
