@@ -442,12 +442,20 @@ pub async fn remove(path: &Path) -> io::Result<()> {
     crate::task::blocking(move || std::fs::remove_file(path)).await
 }
 
-/// Whether there is something at `path`.
+/// Whether there is something at `path`; false if that cannot be determined. Decisions about data use [`try_exists`].
 pub async fn exists(path: &Path) -> bool {
+    try_exists(path).await.unwrap_or(false)
+}
+
+/// Whether there is something at `path`.
+///
+/// # Errors
+/// As stat(2), except that a missing file is not an error.
+pub async fn try_exists(path: &Path) -> io::Result<bool> {
     if is_simulated() {
         return sim::exists(path).await;
     }
-    path.exists()
+    path.try_exists()
 }
 
 /// Makes the names in a directory durable.

@@ -21,12 +21,14 @@ mod report;
 pub(crate) mod socket;
 pub(crate) mod task;
 pub(crate) mod time;
+mod transient;
 mod world;
 
 pub use disk::image::DiskImage;
 pub use disk::states::{CrashPoint, Fate, Moment, Tear, Unsynced};
 pub use fault::{FaultKind, Faults, MILLION};
 pub use report::Report;
+pub use transient::Transient;
 
 use crate::clock::Instant;
 use crate::task::JoinHandle;
@@ -44,6 +46,14 @@ use world::{Event, Main, Node, State, Step, World, nanos};
 /// One machine of a simulation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct NodeId(usize);
+
+/// The name of the node whose code this thread is running, for log subscribers; `None` outside a simulation.
+#[must_use]
+pub fn current_node() -> Option<String> {
+    let here = crate::world::simulated()?;
+    let nodes = here.world.nodes.try_borrow().ok()?;
+    Some(nodes.get(here.place.node.0)?.name.clone())
+}
 
 /// A core of a process: tasks stay where they were spawned.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -364,6 +374,11 @@ impl Simulation {
         self.world.disks.borrow_mut()[node.0].set_capacity(bytes);
     }
 
+    /// Lets other files take up a node's disk until at most `available` bytes are left. `u64::MAX` removes those files again.
+    pub fn fill_disk(&self, node: NodeId, available: u64) {
+        self.world.disks.borrow_mut()[node.0].fill(available);
+    }
+
     /// Flips one bit of a file, on the disk and in the page cache.
     ///
     /// # Errors
@@ -383,6 +398,15 @@ impl Simulation {
     #[must_use]
     pub fn disk(&self, node: NodeId) -> DiskImage {
         DiskImage(self.world.disks.borrow()[node.0].clone())
+    }
+
+    /// A backup of a node's disk: its files as they are now, without the locks and descriptors of the running process.
+    #[must_use]
+    pub fn backup(&self, node: NodeId) -> DiskImage {
+        let mut image = self.disk(node);
+        image.0.process_ended();
+        image.0.fill(u64::MAX);
+        image
     }
 
     /// Puts another disk into a node, or its own with changes: files that are open stay open if it is its own.

@@ -39,6 +39,8 @@ const PENDING_MAX: usize = 8192;
 #[derive(Clone, Debug)]
 pub(crate) struct Disk {
     capacity: u64,
+    /// Bytes taken by files of other programs.
+    foreign: u64,
     inodes: BTreeMap<u64, Inode>,
     names: BTreeMap<PathBuf, Entry>,
     durable_names: BTreeMap<PathBuf, Entry>,
@@ -197,6 +199,7 @@ impl Disk {
     pub(crate) fn new(capacity: u64) -> Disk {
         Disk {
             capacity,
+            foreign: 0,
             inodes: BTreeMap::new(),
             names: BTreeMap::new(),
             durable_names: BTreeMap::new(),
@@ -209,6 +212,11 @@ impl Disk {
 
     pub(crate) fn set_capacity(&mut self, capacity: u64) {
         self.capacity = capacity;
+    }
+
+    pub(crate) fn fill(&mut self, available: u64) {
+        self.foreign = 0;
+        self.foreign = self.available().saturating_sub(available);
     }
 
     pub(crate) fn space(&self) -> DiskSpace {
@@ -227,7 +235,7 @@ impl Disk {
             .filter(|(inode, file)| file.handles > 0 || named.contains(inode))
             .map(|(_inode, file)| file.used())
             .sum();
-        self.capacity.saturating_sub(used)
+        self.capacity.saturating_sub(used + self.foreign)
     }
 
     // Names.

@@ -5,8 +5,9 @@ use crate::sim::disk::states::Moment;
 use crate::sim::disk::{Disk, PAGE, disk_error};
 use crate::sim::fault::FaultKind;
 use crate::sim::time::Sleep;
+use crate::sim::transient::Operation;
 use crate::sim::world::Trace;
-use crate::sim::{Here, Place};
+use crate::sim::{Here, Place, Transient};
 use crate::world::simulated;
 use bytes::Bytes;
 use std::io;
@@ -25,6 +26,8 @@ impl SimFile {
     pub(crate) async fn open(path: &Path, options: OpenOptions) -> io::Result<SimFile> {
         take_time(Cost::Metadata).await;
         let here = expect_here();
+        let creates = (options.create || options.create_new) && !with_disk(&here, |disk| Ok(disk.exists(path)))?;
+        here.attempt(if creates { Operation::Create } else { Operation::Open })?;
         let inode = change(&here, |disk| disk.open(path, options.create, options.create_new))?;
         here.world.trace(Trace::DiskName, inode, 0);
         Ok(SimFile {
@@ -35,11 +38,11 @@ impl SimFile {
     }
 
     pub(crate) fn len(&self) -> io::Result<u64> {
-        with_disk(&expect_here(), |disk| disk.len(self.inode))
+        with_disk(&attempt(Operation::Read)?, |disk| disk.len(self.inode))
     }
 
     pub(crate) fn data_ranges(&self, within: Range<u64>) -> io::Result<Vec<Range<u64>>> {
-        with_disk(&expect_here(), |disk| disk.data_ranges(self.inode, &within))
+        with_disk(&attempt(Operation::Read)?, |disk| disk.data_ranges(self.inode, &within))
     }
 
     pub(crate) async fn read_at(&self, position: u64, size: usize) -> io::Result<Bytes> {
@@ -48,6 +51,22 @@ impl SimFile {
             take_time(Cost::Data).await;
         }
         let here = expect_here();
+        if size < 2 || !here.world.injects(here.place.node, Transient::ShortRead) {
+            return self.read_now(position, size);
+        }
+        let short = 1 + here.world.below_usize(size - 1);
+        drop(here);
+        let first = self.read_now(position, short)?;
+        if first.len() < short {
+            return Ok(first);
+        }
+        take_time(Cost::Data).await;
+        let rest = self.read_now(position + short as u64, size - short)?;
+        Ok([first, rest].concat().into())
+    }
+
+    fn read_now(&self, position: u64, size: usize) -> io::Result<Bytes> {
+        let here = attempt(Operation::Read)?;
         here.world
             .trace(Trace::DiskRead, self.inode, position ^ ((size as u64) << 48));
         with_disk(&here, |disk| {
@@ -87,6 +106,10 @@ impl SimFile {
         here.world
             .trace(Trace::DiskWrite, self.inode, position ^ ((bytes.len() as u64) << 48));
         let some = |share: usize| &bytes[..here.world.below_usize(share)];
+        if let Err(error) = here.attempt(Operation::Write) {
+            with_disk(&here, |disk| disk.write(self.inode, position, some(bytes.len())))?;
+            return Err(error);
+        }
         if here.world.roll(here.place.node, FaultKind::WriteError) {
             with_disk(&here, |disk| disk.write(self.inode, position, some(bytes.len())))?;
             return Err(disk_error());
@@ -101,7 +124,7 @@ impl SimFile {
     /// A direct write: part of it may be seen while it is under way, all of it is durable when it ends.
     pub(crate) async fn write_direct(&self, position: u64, parts: &[Bytes]) -> io::Result<()> {
         let bytes = parts.concat();
-        let here = expect_here();
+        let here = attempt(Operation::Write)?;
         let size = bytes.len() as u64;
         here.world.trace(Trace::DiskWrite, self.inode, position ^ (size << 48));
         let node = here.place.node;
@@ -137,7 +160,7 @@ impl SimFile {
 
     pub(crate) async fn allocate(&self, size: u64) -> io::Result<()> {
         take_time(Cost::Metadata).await;
-        let here = expect_here();
+        let here = attempt(Operation::Write)?;
         here.world.trace(Trace::DiskWrite, self.inode, size);
         if here.world.roll(here.place.node, FaultKind::DiskFull) {
             return Err(io::ErrorKind::StorageFull.into());
@@ -147,7 +170,7 @@ impl SimFile {
 
     pub(crate) async fn set_len(&self, size: u64) -> io::Result<()> {
         take_time(Cost::Metadata).await;
-        let here = expect_here();
+        let here = attempt(Operation::Write)?;
         here.world.trace(Trace::DiskWrite, self.inode, size);
         change(&here, |disk| disk.set_len(self.inode, size))
     }
@@ -181,7 +204,7 @@ impl Drop for SimLock {
 }
 
 pub(crate) async fn lock(path: &Path) -> io::Result<SimLock> {
-    let here = expect_here();
+    let here = attempt(Operation::Open)?;
     with_disk(&here, |disk| disk.lock(path))?;
     Ok(SimLock {
         place: here.place,
@@ -208,35 +231,41 @@ pub(crate) async fn replace(path: &Path, contents: Vec<u8>) -> io::Result<()> {
 
 pub(crate) async fn list(directory: &Path) -> io::Result<Vec<PathBuf>> {
     take_time(Cost::Metadata).await;
-    with_disk(&expect_here(), |disk| disk.list(directory))
+    with_disk(&attempt(Operation::Open)?, |disk| disk.list(directory))
 }
 
 pub(crate) async fn create_directory(path: &Path) -> io::Result<()> {
     take_time(Cost::Metadata).await;
-    with_disk(&expect_here(), |disk| disk.create_directory(path))
+    let here = expect_here();
+    if !with_disk(&here, |disk| Ok(disk.exists(path)))? {
+        here.attempt(Operation::Create)?;
+    }
+    with_disk(&here, |disk| disk.create_directory(path))
 }
 
 pub(crate) async fn rename(from: &Path, to: &Path) -> io::Result<()> {
-    let here = expect_here();
+    let here = attempt(Operation::Write)?;
     here.world.trace(Trace::DiskName, 0, 1);
     change(&here, |disk| disk.rename(from, to))
 }
 
 pub(crate) async fn remove(path: &Path) -> io::Result<()> {
     take_time(Cost::Metadata).await;
-    let here = expect_here();
+    let here = attempt(Operation::Remove)?;
     here.world.trace(Trace::DiskName, 0, 2);
     change(&here, |disk| disk.remove(path))
 }
 
-pub(crate) async fn exists(path: &Path) -> bool {
-    with_disk(&expect_here(), |disk| Ok(disk.exists(path))).unwrap_or(false)
+pub(crate) async fn exists(path: &Path) -> io::Result<bool> {
+    with_disk(&attempt(Operation::Read)?, |disk| Ok(disk.exists(path)))
 }
 
 pub(crate) async fn sync_directory(directory: &Path) -> io::Result<()> {
     take_time(Cost::Sync).await;
     let here = expect_here();
     here.world.trace(Trace::DiskName, 0, 3);
+    // The directory is opened first, and that can fail before anything was synced.
+    here.attempt(Operation::Open)?;
     if here.world.roll(here.place.node, FaultKind::SyncError) {
         return Err(disk_error());
     }
@@ -245,7 +274,7 @@ pub(crate) async fn sync_directory(directory: &Path) -> io::Result<()> {
 }
 
 pub(crate) async fn disk_space() -> io::Result<DiskSpace> {
-    with_disk(&expect_here(), |disk| Ok(disk.space()))
+    with_disk(&attempt(Operation::Read)?, |disk| Ok(disk.space()))
 }
 
 /// What kind of time an operation takes.
@@ -285,6 +314,13 @@ fn change<T>(here: &Here, work: impl FnOnce(&mut Disk) -> io::Result<T>) -> io::
     let done = with_disk(here, work);
     here.world.disk_moment(here.place.node, Moment::Changed);
     done
+}
+
+/// The current node, unless an injected error fails this operation.
+fn attempt(operation: Operation) -> io::Result<Here> {
+    let here = expect_here();
+    here.attempt(operation)?;
+    Ok(here)
 }
 
 fn expect_here() -> Here {

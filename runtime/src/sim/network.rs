@@ -10,7 +10,7 @@
 use crate::sim::fault::FaultKind;
 use crate::sim::node::End as NodeEnd;
 use crate::sim::world::{Event, State, Trace, World, nanos};
-use crate::sim::{NodeId, Place};
+use crate::sim::{NodeId, Place, Transient};
 use bytes::{Buf, BytesMut};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io;
@@ -272,7 +272,9 @@ impl Network {
             into.reserve(64);
         }
         let most = end.received.len().min(into.capacity() - into.len());
-        let count = if most > 1 && world.roll(end.node, FaultKind::PartialRead) {
+        let count = if most > 1
+            && (world.roll(end.node, FaultKind::PartialRead) || world.injects(end.node, Transient::ShortRead))
+        {
             1 + world.below_usize(most - 1)
         } else {
             most

@@ -2,6 +2,7 @@
 
 use crate::sim::Here;
 use crate::sim::network::ConnectionId;
+use crate::sim::transient::Operation;
 use crate::world::simulated;
 use bytes::BytesMut;
 use std::future::poll_fn;
@@ -23,6 +24,7 @@ pub(crate) struct SimStream {
 impl SimListener {
     pub(crate) fn bind(here: &Here, address: SocketAddr, shared: bool) -> io::Result<SimListener> {
         here.check_alive()?;
+        here.attempt(Operation::OpenSocket)?;
         let own = here.node_address();
         let number = here.world.network.borrow_mut().bind(here.place, own, address, shared)?;
         Ok(SimListener { number })
@@ -31,6 +33,7 @@ impl SimListener {
     pub(crate) async fn accept(&self) -> io::Result<(SimStream, SocketAddr)> {
         poll_fn(|cx| {
             let here = expect_here();
+            here.attempt(Operation::OpenSocket)?;
             let polled = here.world.network.borrow_mut().poll_accept(self.number, cx);
             polled.map_ok(|(connection, peer)| (SimStream { connection, side: 1 }, peer))
         })
@@ -64,6 +67,7 @@ impl SimStream {
 
     fn start(here: &Here, address: SocketAddr) -> io::Result<SimStream> {
         here.check_alive()?;
+        here.attempt(Operation::OpenSocket)?;
         let target = here.node_at(address.ip());
         let connection =
             here.world
@@ -76,6 +80,7 @@ impl SimStream {
     pub(crate) async fn read(&self, buffer: &mut BytesMut) -> io::Result<usize> {
         poll_fn(|cx| {
             let here = expect_here();
+            here.attempt(Operation::UseSocket)?;
             let mut network = here.world.network.borrow_mut();
             network.poll_read(&here.world, self.connection, self.side, buffer, cx)
         })
@@ -84,6 +89,7 @@ impl SimStream {
 
     pub(crate) fn try_write(&self, parts: &[IoSlice<'_>]) -> io::Result<usize> {
         let here = expect_here();
+        here.attempt(Operation::UseSocket)?;
         let mut network = here.world.network.borrow_mut();
         network.try_write(&here.world, self.connection, self.side, parts)
     }

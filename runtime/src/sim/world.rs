@@ -8,6 +8,7 @@ use crate::sim::disk::states::{CrashPoint, Moment};
 use crate::sim::executor::{self, Drawn, Executor, Join, LocalFuture, TaskId};
 use crate::sim::fault::{FaultKind, Faults, MILLION};
 use crate::sim::network::{ConnectionId, Network};
+use crate::sim::transient::Injection;
 use crate::sim::{Here, NodeId, Options, Place, Report};
 use crate::world::enter;
 use std::cell::{Cell, RefCell};
@@ -110,6 +111,7 @@ pub(crate) struct World {
     executor: RefCell<Executor>,
     pub(crate) nodes: RefCell<Vec<Node>>,
     pub(crate) faults: RefCell<Vec<Faults>>,
+    pub(crate) injections: RefCell<Vec<Injection>>,
     pub(crate) disks: RefCell<Vec<Disk>>,
     /// Who is told of every change of one node's disk, and before every sync.
     pub(crate) disk_observer: RefCell<Option<(NodeId, DiskObserver)>>,
@@ -134,6 +136,7 @@ impl World {
             executor: RefCell::default(),
             nodes: RefCell::default(),
             faults: RefCell::default(),
+            injections: RefCell::default(),
             disks: RefCell::default(),
             disk_observer: RefCell::default(),
             network: RefCell::default(),

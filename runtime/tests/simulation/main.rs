@@ -9,6 +9,7 @@ mod disk;
 mod execution;
 mod ledger;
 mod network;
+mod transient;
 
 use runtime::sim::{Faults, NodeId, Options, Simulation};
 use std::net::{IpAddr, Ipv4Addr};
