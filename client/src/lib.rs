@@ -28,6 +28,4 @@ pub use route::{Route, RouteQueue};
 pub use transactions::Decision;
 
 #[cfg(test)]
-mod broker_tests;
-#[cfg(test)]
 mod client_tests;

@@ -308,11 +308,7 @@ fn apache_store() -> tempfile::TempDir {
 
 #[test]
 fn mqstore_opens_nothing_for_writing_and_takes_no_lock() {
-    if Command::new("strace").arg("-V").output().is_err() {
-        assert!(std::env::var_os("CI").is_none(), "CI needs strace for this test");
-        eprintln!("skipped: there is no strace on this machine");
-        return;
-    }
+    skip::unless_installed("strace");
     let apache = apache_store();
     let apache_name = apache.path().to_str().unwrap();
     with_open_store(|root| {

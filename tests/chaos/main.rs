@@ -34,10 +34,16 @@ struct Arguments {
     /// Accepted for the sake of callers that pass it to every test program.
     #[arg(long, short, hide = true)]
     quiet: bool,
+    /// This suite has no ignored tests.
+    #[arg(long, hide = true)]
+    ignored: bool,
 }
 
 fn main() -> ExitCode {
     let arguments = Arguments::parse();
+    if arguments.ignored {
+        return ExitCode::SUCCESS;
+    }
     let begin = Instant::now();
     let servers = match Rehearsal::new(traffic::CLIENTS) {
         Ok(servers) => servers,

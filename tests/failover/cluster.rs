@@ -7,7 +7,7 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 use tests::disks::{Ext4, Journal, Loop};
 use tests::fake_clock::FakeClock;
-use tests::harness::{Process, apache_server, binary, boot, released};
+use tests::harness::{Process, Release, apache_server, binary, boot};
 use tests::hosts::address;
 use tests::load::on_a_loop;
 use tests::samples;
@@ -49,7 +49,7 @@ impl Service {
 /// Whose programs are started.
 pub(crate) enum Programs {
     Today,
-    Released,
+    Released(Release),
     Apache(PathBuf),
 }
 
@@ -176,7 +176,7 @@ impl Cluster {
         };
         let mut command = match &self.programs {
             Programs::Today => Command::new(binary(program)),
-            Programs::Released => Command::new(released(program)),
+            Programs::Released(release) => Command::new(release.program(program)),
             Programs::Apache(jars) => apache_server(jars, program, &self.servers.home(host)),
         };
         command

@@ -1,7 +1,7 @@
 //! Three servers with controllers, real processes and Java clients: masters die, stand still, are cut off and lose their disks, and all is
 //! upgraded. Judged: who takes over, and that nothing acknowledged is lost. Times are printed (`-- --nocapture --test-threads 1`).
 //!
-//! `RINGMQ_TEST_KILLS=30` is the long form. With `RINGMQ_APACHE_LIB` Apache's controller mode plays the same kills (`-- --ignored`).
+//! `RINGMQ_TEST_KILLS=30` is the long form. `-- --ignored` runs the same kills against Apache's controller mode.
 #![expect(clippy::print_stdout, reason = "the figures are what it is run for")]
 
 mod cluster;
@@ -14,16 +14,15 @@ use drill::Drill;
 use drill::Then::{NothingIsAcknowledged, SendsGoOn, SlaveTakesOver};
 use faults::Fault;
 use tests::disks::{Means, missing};
-use tests::harness::{apache_jars, setting};
+use tests::harness::{Release, apache_jars, setting};
 
 const HOUR: i64 = 3600;
 
-/// `None` where this machine cannot play it.
-fn drill(programs: Programs, means: &[Means], prepare: impl FnOnce(&mut Cluster)) -> Option<Drill> {
+fn drill(programs: Programs, means: &[Means], prepare: impl FnOnce(&mut Cluster)) -> Drill {
     let cluster = missing(means).map_or_else(|| Cluster::new(programs), Err);
-    let mut cluster = cluster.inspect_err(|why| println!("skipped: {why}")).ok()?;
+    let mut cluster = cluster.unwrap_or_else(|why| skip::because(&why));
     prepare(&mut cluster);
-    Some(Drill::start(cluster))
+    Drill::start(cluster)
 }
 
 fn kill_masters(drill: &mut Drill) {
@@ -41,9 +40,7 @@ fn kill_masters(drill: &mut Drill) {
 
 #[test]
 fn a_slave_takes_over_from_a_master_that_ends() {
-    let Some(mut drill) = drill(Programs::Today, &[], |_cluster| {}) else {
-        return;
-    };
+    let mut drill = drill(Programs::Today, &[], |_cluster| {});
     kill_masters(&mut drill);
     drill.play(&[(Master, Fault::Stopped)], SlaveTakesOver);
     drill.play(&[(Master, Fault::Replaced)], SlaveTakesOver);
@@ -60,9 +57,7 @@ fn a_slave_takes_over_from_a_master_that_ends() {
 
 #[test]
 fn queue_locks_go_on_at_the_next_master() {
-    let Some(mut drill) = drill(Programs::Today, &[], |_cluster| {}) else {
-        return;
-    };
+    let mut drill = drill(Programs::Today, &[], |_cluster| {});
     assert!(drill.quick.lock("first"));
     // The second master has the lock from the log, the third one from its own checkpoint.
     for fault in [Fault::Stopped, Fault::Killed] {
@@ -78,9 +73,7 @@ fn queue_locks_go_on_at_the_next_master() {
 
 #[test]
 fn a_controller_is_replaced_by_one_elsewhere_while_the_others_run() {
-    let Some(mut drill) = drill(Programs::Today, &[], |_cluster| {}) else {
-        return;
-    };
+    let mut drill = drill(Programs::Today, &[], |_cluster| {});
     drill.cluster.move_controller(NAME_SERVERS[0].host());
     // Without the new one there is no majority.
     drill.play(
@@ -91,12 +84,9 @@ fn a_controller_is_replaced_by_one_elsewhere_while_the_others_run() {
 }
 
 #[test]
-#[ignore = "a control: it needs Apache's jars, and judges nothing"]
+#[ignore = "long: measures Apache's failover for comparison"]
 fn apache_plays_the_same_kills() {
-    let jars = apache_jars().expect("RINGMQ_APACHE_LIB names the folder of Apache's jars");
-    let Some(mut drill) = drill(Programs::Apache(jars), &[], |_cluster| {}) else {
-        return;
-    };
+    let mut drill = drill(Programs::Apache(apache_jars()), &[], |_cluster| {});
     kill_masters(&mut drill);
     drill.play(&[(Master, Fault::Paused)], SlaveTakesOver);
     drill.end();
@@ -104,9 +94,7 @@ fn apache_plays_the_same_kills() {
 
 #[test]
 fn the_others_go_on_without_one_that_falls_silent() {
-    let Some(mut drill) = drill(Programs::Today, &[], |_cluster| {}) else {
-        return;
-    };
+    let mut drill = drill(Programs::Today, &[], |_cluster| {});
     for fault in [Fault::Paused, Fault::ServerDeaf, Fault::ServerMute] {
         drill.play(&[(Master, fault)], SlaveTakesOver);
     }
@@ -123,9 +111,7 @@ fn the_others_go_on_without_one_that_falls_silent() {
 #[test]
 fn the_others_go_on_without_one_whose_disk_takes_nothing() {
     let means = [Means::LoopExt4, Means::Freeze];
-    let Some(mut drill) = drill(Programs::Today, &means, Cluster::add_disks) else {
-        return;
-    };
+    let mut drill = drill(Programs::Today, &means, Cluster::add_disks);
     for fault in [Fault::DiskFrozen, Fault::DiskFails, Fault::DiskFull] {
         drill.play(&[(Master, fault)], SlaveTakesOver);
         drill.play(&[(Slave, fault)], SendsGoOn);
@@ -143,9 +129,7 @@ fn the_others_go_on_without_one_whose_disk_takes_nothing() {
 
 #[test]
 fn wall_clocks_decide_nothing() {
-    let Some(mut drill) = drill(Programs::Today, &[Means::FakeTime], Cluster::add_clocks) else {
-        return;
-    };
+    let mut drill = drill(Programs::Today, &[Means::FakeTime], Cluster::add_clocks);
     let (ahead, back) = (Fault::ClockJumps(HOUR), Fault::ClockJumps(-HOUR));
     drill.play(&[(Master, back), (Slave, ahead), (Leader, ahead)], SendsGoOn);
     drill.play(
@@ -156,10 +140,10 @@ fn wall_clocks_decide_nothing() {
 }
 
 #[test]
-fn a_released_cluster_is_upgraded_given_controllers_and_restarted_under_load() {
-    let Some(mut drill) = drill(Programs::Released, &[], |cluster| cluster.elects = false) else {
-        return;
-    };
+fn a_cluster_of_the_first_release_is_upgraded_given_controllers_and_restarted_under_load() {
+    let mut drill = drill(Programs::Released(Release::FIRST), &[], |cluster| {
+        cluster.elects = false
+    });
     drill.cluster.programs = Programs::Today;
     drill.restart("upgrade", NAME_SERVERS.into_iter().chain(SLAVES).chain(MASTERS));
     drill.cluster.elects = true;
@@ -168,6 +152,21 @@ fn a_released_cluster_is_upgraded_given_controllers_and_restarted_under_load() {
         drill.cluster.await_in_sync();
         drill.restart("restart", [service]);
     }
+    drill.play(&[(Master, Fault::Killed)], SlaveTakesOver);
+    drill.judge();
+}
+
+#[test]
+fn a_cluster_with_controllers_is_upgraded_then_a_slave_is_replaced_and_a_master_killed() {
+    let mut drill = drill(Programs::Released(Release::SECOND), &[], |_cluster| {});
+    drill.cluster.programs = Programs::Today;
+    // This order mixes the versions among the controllers, within both broker groups, and between brokers and controllers.
+    let [first, second, third] = NAME_SERVERS;
+    for service in [first, SLAVES[0], MASTERS[1], second, MASTERS[0], third, SLAVES[1]] {
+        drill.cluster.await_in_sync();
+        drill.restart("upgrade", [service]);
+    }
+    drill.play(&[(Slave, Fault::Replaced)], SendsGoOn);
     drill.play(&[(Master, Fault::Killed)], SlaveTakesOver);
     drill.judge();
 }

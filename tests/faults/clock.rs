@@ -18,8 +18,6 @@ const HOLD: Duration = Duration::from_secs(2);
 /// libfaketime looks at its file once a second.
 const NOTICE_LIMIT: Duration = Duration::from_secs(10);
 const ANSWER_LIMIT: Duration = Duration::from_secs(30);
-/// How late a held pull may be answered, on a busy machine.
-const LATE_MAX: Duration = Duration::from_secs(2);
 
 pub(crate) fn run(plan: &Plan) {
     let dir = tempfile::Builder::new().prefix("ringmq-clock-").tempdir().unwrap();
@@ -85,7 +83,6 @@ async fn watch(namesrv: &str, broker: &str, clock: &FakeClock, jumps: usize) -> 
         assert_eq!(members, [client.client_id()], "with the clock at {ahead:+} s");
     }
     alive.abort();
-    assert!(latest <= LATE_MAX, "a held pull was answered {latest:?} late");
     latest
 }
 

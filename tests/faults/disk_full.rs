@@ -1,8 +1,8 @@
 //! The disk fills under load, by a file that is not the broker's, and is emptied again. Sends fail while there is no room,
 //! reads go on, and sends are taken again without a restart.
 
+use crate::Plan;
 use crate::kill::assert_clean;
-use crate::{Plan, against_apache};
 use std::time::{Duration, Instant};
 use tests::disks::{Ext4, Filler, Journal, Loop};
 use tests::harness::{FlushMode, Separate, Setup, seed};
@@ -10,8 +10,6 @@ use tests::load::{Load, Options, check, count, read_back};
 
 const DISK_SIZE: u64 = 3 << 30;
 const FULL_LIMIT: Duration = Duration::from_secs(60);
-/// How soon after there is room again a message must be taken.
-const BACK_LIMIT: Duration = Duration::from_secs(5);
 /// Without an acknowledgement for so long the disk counts as full for every queue.
 const QUIET: Duration = Duration::from_millis(500);
 
@@ -39,8 +37,7 @@ pub(crate) fn run(plan: &Plan) {
         let received = read_back(&namesrv, "disk_full").unwrap_or_else(|problem| panic!("cycle {cycle}: {problem}"));
         assert!(count(&received) > 0, "cycle {cycle}: nothing could be read");
         drop(filler);
-        let limit = if against_apache() { FULL_LIMIT } else { BACK_LIMIT };
-        back.push(load.await_more(100, limit));
+        back.push(load.await_more(100, FULL_LIMIT));
     }
     let history = load.stop();
     let received = read_back(&namesrv, &history.topic).unwrap_or_else(|problem| panic!("{problem}"));

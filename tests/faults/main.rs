@@ -39,6 +39,9 @@ pub(crate) struct Plan {
     /// Accepted for the sake of callers that pass it to every test program.
     #[arg(long, short, hide = true)]
     quiet: bool,
+    /// This suite has no ignored tests.
+    #[arg(long, hide = true)]
+    ignored: bool,
 }
 
 impl Plan {
@@ -143,6 +146,9 @@ const FAULTS: [Fault; 12] = [
 
 fn main() -> ExitCode {
     let plan = Plan::parse();
+    if plan.ignored {
+        return ExitCode::SUCCESS;
+    }
     if plan.list {
         for fault in &FAULTS {
             println!("{:18} {}", fault.name, fault.what);
@@ -156,7 +162,12 @@ fn main() -> ExitCode {
     }
     let (mut passed, mut failed, mut skipped) = (0, 0, 0);
     let start = Instant::now();
-    let wanted = |fault: &&Fault| plan.only.is_empty() || plan.only.iter().any(|name| name == fault.name);
+    // Many hosts forbid new zram devices, and the FUSE disk injects the same error, so the short form leaves zram out.
+    let by_default = |fault: &Fault| plan.minutes.is_some() || !fault.means.contains(&Means::Zram);
+    let wanted = |fault: &&Fault| match plan.only.as_slice() {
+        [] => by_default(fault),
+        names => names.iter().any(|name| name == fault.name),
+    };
     for fault in FAULTS.iter().filter(wanted) {
         let begin = Instant::now();
         if let Some(lack) = disks::missing(fault.means) {

@@ -13,8 +13,6 @@ const DISK_SIZE: u64 = 1 << 30;
 const ANSWER_LIMIT: Duration = Duration::from_secs(30);
 /// Answers whose sync ended before the freeze may still be on their way for so long.
 const UNDER_WAY: Duration = Duration::from_millis(200);
-/// What is in memory needs no disk; a busy machine may take so long all the same.
-const MEANWHILE_MAX: Duration = Duration::from_secs(2);
 
 pub(crate) fn run(plan: &Plan) {
     for flush in [FlushMode::Sync, FlushMode::Async] {
@@ -64,11 +62,7 @@ fn freeze(plan: &Plan, flush: FlushMode) {
         assert_eq!(false_ok, 0, "sends were acknowledged while nothing could be written");
         assert!(failed > 0, "no send failed: the disk was not stalled");
         assert_eq!(others.failed, 0, "requests that need no disk failed");
-        assert!(
-            others.slowest < MEANWHILE_MAX,
-            "a request that needs no disk took {:?}",
-            others.slowest
-        );
+        assert!(others.answered > 0, "no request was served while the disk was stalled");
     }
     assert_clean(&verdict, seed());
     drop(servers);

@@ -9,6 +9,7 @@ mod java_load;
 mod places;
 mod ports;
 mod process;
+mod releases;
 mod servers;
 mod waits;
 
@@ -16,8 +17,9 @@ pub use admin_table::{Row, Values, judge, read as admin_rows};
 pub use apache::{apache_jars, apache_server};
 pub use clients::{Client, Report, build_maven};
 pub use java_load::{JavaLoad, assert_nothing_lost};
-pub use places::{binary, clients_dir, released, workspace};
+pub use places::{binary, clients_dir, workspace};
 pub use ports::PortBlock;
 pub use process::{Process, figure, resident_bytes};
+pub use releases::Release;
 pub use servers::{Cluster, FlushMode, Proxy, Separate, Setup, Up, boot, write};
 pub use waits::{Waits, seed, setting};

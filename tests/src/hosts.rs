@@ -174,10 +174,7 @@ mod unit {
 
     #[test]
     fn hosts_reach_each_other_until_one_is_cut_off() {
-        let hosts = match Hosts::new(2) {
-            Ok(hosts) => hosts,
-            Err(why) => return println!("skipped: {why}"),
-        };
+        let hosts = Hosts::new(2).unwrap_or_else(|why| skip::because(&why));
         let to: SocketAddr = format!("{}:4000", address(2)).parse().expect("an address");
         let connect = || TcpStream::connect_timeout(&to, Duration::from_millis(300));
         std::thread::scope(|scope| {

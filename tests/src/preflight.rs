@@ -80,11 +80,8 @@ pub struct Staged {
     _listener: Option<TcpListener>,
 }
 
-/// Before the program itself: what it was told to say when it began, in nanoseconds since 1970.
-const BEGAN: &str = "BEGAN ";
-
 const NO_IO_URING: &str = r#"
-import ctypes, os, struct, sys, time
+import ctypes, os, struct, sys
 libc = ctypes.CDLL(None, use_errno=True)
 # Load the number of the system call; io_uring_setup (425) is answered with EPERM, all others go on.
 lines = struct.pack("HBBI" * 4, 0x20, 0, 0, 0, 0x15, 0, 1, 425, 0x06, 0, 0, 0x00050001, 0x06, 0, 0, 0x7FFF0000)
@@ -92,7 +89,6 @@ memory = ctypes.create_string_buffer(lines)
 program = struct.pack("HxxxxxxP", 4, ctypes.addressof(memory))
 assert libc.prctl(38, 1, 0, 0, 0) == 0
 assert libc.prctl(22, 2, program, 0, 0) == 0, os.strerror(ctypes.get_errno())
-print("BEGAN", time.time_ns(), file=sys.stderr, flush=True)
 os.execv(sys.argv[1], sys.argv[1:])
 "#;
 
@@ -169,7 +165,7 @@ impl Staged {
         self.dir.path()
     }
 
-    /// The program on a machine as the case wants it. Standard error has the time of its start.
+    /// The program on a machine as the case wants it.
     pub fn command(&self, program: &Path, arguments: &[&str]) -> Command {
         let disk = self.dir.path().join("disk").display().to_string();
         let mount = |options: &str| format!("mount -t tmpfs -o {options} none {disk}");
@@ -185,9 +181,7 @@ impl Staged {
             _ => (within("sh", &["-c"]), ":".to_owned()),
         };
         command
-            .arg(format!(
-                "{prepare} && echo {BEGAN}$(date +%s%N) >&2 && exec \"$0\" \"$@\""
-            ))
+            .arg(format!("{prepare} && exec \"$0\" \"$@\""))
             .arg(program)
             .args(arguments);
         command
@@ -227,18 +221,6 @@ fn within(program: &str, arguments: &[&str]) -> Command {
     let mut command = Command::new(program);
     command.args(arguments).env_remove("NAMESRV_ADDR");
     command
-}
-
-/// How long the program ran that ended now, from what it said at its start.
-pub fn since_began(errors: &str) -> Option<Duration> {
-    let began: u64 = errors
-        .lines()
-        .find_map(|line| line.strip_prefix(BEGAN))?
-        .trim()
-        .parse()
-        .ok()?;
-    let began = SystemTime::UNIX_EPOCH + Duration::from_nanos(began);
-    SystemTime::now().duration_since(began).ok()
 }
 
 #[cfg(test)]

@@ -42,6 +42,7 @@ fn a_collector_is_sent_what_was_counted() {
 
 #[test]
 fn a_collector_with_tls_is_believed_by_this_machines_certificates() {
+    skip::unless_installed("openssl");
     let folder = tempfile::tempdir().expect("a temporary folder");
     let pem = folder.path().join("collector.pem").display().to_string();
     let made = Command::new("openssl")
@@ -96,6 +97,7 @@ fn the_log_has_a_line_for_each_series() {
 /// A master under load with a slave, and a real Prometheus that asks it, by the files of the package.
 #[test]
 fn every_panel_of_the_board_has_data_and_the_rules_give_alerts() {
+    skip::unless_installed("promtool");
     let (other, port) = (PortBlock::free(), PortBlock::free().broker.to_string());
     let setup = Setup::new(FlushMode::Async)
         .line("metricsExporterType=PROM")

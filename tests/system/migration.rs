@@ -1,4 +1,4 @@
-//! Moving from Apache RocketMQ 5.5.0, with its own broker as the other side: `RINGMQ_APACHE_LIB` names a folder with its jars.
+//! Migration from Apache RocketMQ 5.5.0, with its real broker as the source.
 
 use std::path::PathBuf;
 use std::process::Command;
@@ -23,7 +23,7 @@ struct Machines {
 
 impl Machines {
     fn start() -> Machines {
-        let jars = apache_jars().expect("RINGMQ_APACHE_LIB names a folder with the jars of Apache RocketMQ 5.5.0");
+        let jars = apache_jars();
         let dir = tempfile::tempdir().expect("a temporary folder");
         let (ports, own) = (PortBlock::free(), PortBlock::free());
         let conf = format!("listenPort={}\nbindAddress=127.0.0.1\n", ports.namesrv);
@@ -98,7 +98,7 @@ impl Machines {
 }
 
 #[test]
-#[ignore = "needs Apache's jars: RINGMQ_APACHE_LIB=DIR"]
+#[ignore = "long: runs Apache's servers"]
 fn a_broker_takes_the_place_of_an_apache_master_under_load_and_nothing_is_lost() {
     let machines = Machines::start();
     let apache = machines.apache_master("apache");
@@ -160,7 +160,7 @@ fn moving(mode: &str, namesrv: &str) -> String {
 }
 
 #[test]
-#[ignore = "needs Apache's jars: RINGMQ_APACHE_LIB=DIR"]
+#[ignore = "long: runs Apache's servers"]
 fn an_imported_store_is_consumed_from_where_it_stood_and_apache_starts_on_its_export() {
     let machines = Machines::start();
     let apache = machines.apache_master("apache");

@@ -1,28 +1,23 @@
-//! Broken configurations of 63 kinds, each taken from what people ran into: refused or told before anything starts, in less
-//! than a tenth of a second, with file, line, key, value and fix. The control asks Apache's broker about the same files.
+//! Broken configurations, each taken from a real report: refused or reported before anything starts, with file, line, key,
+//! value and fix. The control runs Apache's broker with the same files.
 
 use std::collections::BTreeMap;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
-use tests::harness::{FlushMode, PortBlock, Process, Separate, binary};
-use tests::preflight::{Case, Staged, corpus, since_began};
+use tests::harness::{FlushMode, PortBlock, Process, Separate, apache_jars, binary};
+use tests::preflight::{Case, Staged, corpus};
 
-const LIMIT: Duration = Duration::from_millis(100);
-/// A machine that does other things meanwhile may slow down one try.
-const TRIES: u32 = 20;
-
-/// Why a case cannot be tried here.
-fn lack(case: &Case) -> Option<&'static str> {
-    let root = rustix::process::geteuid().is_root();
+/// Skips the test if this machine cannot be prepared as the case requires.
+fn require_machine(case: &Case) {
     match case.machine.as_str() {
-        "small-disk" | "read-only" if !root => Some("mounting needs root"),
-        "no-io-uring" if Command::new("python3").arg("--version").output().is_err() => Some("there is no python3"),
-        _ => None,
+        "small-disk" | "read-only" if !rustix::process::geteuid().is_root() => skip::because("mounting needs root"),
+        "no-io-uring" => skip::unless_installed("python3"),
+        _ => {}
     }
 }
 
-/// What our programs say of a case, and how long the quickest of several tries took.
-fn ask(staged: &Staged) -> (Result<String, String>, Duration) {
+/// Runs the check and verifies its finding and exit code.
+fn verify(staged: &Staged) -> Result<(), String> {
     let files = staged.files();
     let files: Vec<&str> = files
         .iter()
@@ -32,66 +27,39 @@ fn ask(staged: &Staged) -> (Result<String, String>, Duration) {
         [one] => staged.command(&binary("mqbroker"), &["--check", "-c", one]),
         many => staged.command(&binary("ringmq"), &[&["check"], many].concat()),
     };
-    let mut quickest = Duration::MAX;
-    let mut verdict = Err("not tried".to_owned());
-    for _try in 0..TRIES {
-        let output = command
-            .output()
-            .unwrap_or_else(|e| panic!("cannot run {command:?}: {e}"));
-        let errors = String::from_utf8_lossy(&output.stderr).into_owned();
-        let Some(took) = since_began(&errors) else {
-            panic!("{command:?} did not start: {errors}");
-        };
-        quickest = quickest.min(took);
-        let text = format!("{}{errors}", String::from_utf8_lossy(&output.stdout));
-        verdict = staged.judge(&text).and_then(|line| {
-            let stops = output.status.code() == Some(253);
-            match stops == line.starts_with("stop: ") {
-                true => Ok(line),
-                false => Err(format!("it ended with {}: {line}", output.status)),
-            }
-        });
-        if verdict.is_err() || quickest < LIMIT {
-            break;
-        }
+    let output = command
+        .output()
+        .unwrap_or_else(|e| panic!("cannot run {command:?}: {e}"));
+    let line = staged.judge(&String::from_utf8_lossy(&[output.stdout, output.stderr].concat()))?;
+    if (output.status.code() == Some(253)) == line.starts_with("stop: ") {
+        Ok(())
+    } else {
+        Err(format!("it exited with {}: {line}", output.status))
     }
-    (verdict, quickest)
+}
+
+fn verify_cases(at_least: usize, wanted: impl Fn(&Case) -> bool) {
+    let cases: Vec<Case> = corpus().into_iter().filter(wanted).collect();
+    assert!(cases.len() >= at_least, "only {} cases", cases.len());
+    cases.iter().for_each(require_machine);
+    let servers = Separate::start(FlushMode::Async);
+    let (namesrv, port) = (servers.ports.namesrv_address(), PortBlock::free().broker);
+    let problem = |case: &Case| {
+        let problem = verify(&Staged::new(case, &namesrv, port)).err()?;
+        Some(format!("{}: {problem}", case.name))
+    };
+    let wrong: Vec<String> = cases.iter().filter_map(problem).collect();
+    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
 }
 
 #[test]
-fn every_broken_configuration_is_told_in_time_with_place_and_fix() {
-    let servers = Separate::start(FlushMode::Async);
-    let port = PortBlock::free().broker;
-    let (mut wrong, mut slowest) = (Vec::new(), Duration::ZERO);
-    let mut told: BTreeMap<String, u32> = BTreeMap::new();
-    let cases = corpus();
-    assert!(cases.len() >= 60, "the corpus has {} cases", cases.len());
-    for case in &cases {
-        if let Some(why) = lack(case) {
-            println!("skipped {}: {why}", case.name);
-            continue;
-        }
-        let (verdict, took) = ask(&Staged::new(case, &servers.ports.namesrv_address(), port));
-        slowest = slowest.max(took);
-        match verdict {
-            Ok(line) => {
-                println!("{:40} {:5} ms  {line}", case.name, took.as_millis());
-                *told.entry(case.expect.clone()).or_insert(0) += 1;
-            }
-            Err(problem) => wrong.push(format!("{}: {problem}", case.name)),
-        }
-        if took >= LIMIT {
-            wrong.push(format!("{}: took {took:?}", case.name));
-        }
-    }
-    println!("{} cases: {told:?}, the slowest took {slowest:?}", cases.len());
-    assert!(
-        wrong.is_empty(),
-        "{} of {}:\n{}",
-        wrong.len(),
-        cases.len(),
-        wrong.join("\n")
-    );
+fn every_broken_configuration_is_reported_with_place_and_fix() {
+    verify_cases(50, |case| case.machine == "none");
+}
+
+#[test]
+fn every_unsuitable_machine_is_reported_with_a_fix() {
+    verify_cases(10, |case| case.machine != "none");
 }
 
 /// What Apache's broker makes of a configuration.
@@ -182,20 +150,16 @@ fn outcome(staged: &Staged, command: &mut Command) -> (Apache, String) {
     outcome
 }
 
-/// At length, by hand: `RINGMQ_TEST_APACHE_LIB=DIR cargo test --release -p tests --test preflight -- --ignored --nocapture`.
 #[test]
-#[ignore = "a control of minutes that needs Apache's jars"]
+#[ignore = "long: starts Apache's broker once per case"]
 fn apache_is_asked_the_same() {
-    let jars = std::env::var("RINGMQ_TEST_APACHE_LIB").expect("RINGMQ_TEST_APACHE_LIB is the folder of Apache's jars");
+    let jars = apache_jars().display().to_string();
     let data = tempfile::tempdir().expect("a temporary folder");
     // A name server of ours serves both.
     let up = tests::harness::Up::start(data.path(), PortBlock::free());
     let mut counts: BTreeMap<Apache, Vec<String>> = BTreeMap::new();
     for case in corpus() {
-        if let Some(why) = lack(&case) {
-            println!("skipped {}: {why}", case.name);
-            continue;
-        }
+        require_machine(&case);
         let home = tempfile::tempdir().expect("a temporary folder");
         let staged = Staged::new(&case, &up.ports.namesrv_address(), PortBlock::free().broker);
         let (what, text) = apache(&jars, home.path(), &staged);

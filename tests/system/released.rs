@@ -1,10 +1,9 @@
-//! Masters and slaves of different versions: a slave of the released programs follows a master of today, and the reverse. `RINGMQ_RELEASED` names
-//! the folder with the released programs; without it both are of today, on a store that the released ones have written.
+//! Masters and slaves of different versions replicate each other, for every earlier release.
 
 use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant};
-use tests::harness::{PortBlock, Process, binary, boot, released, workspace, write};
+use tests::harness::{PortBlock, Process, Release, binary, boot, workspace, write};
 
 const LIMIT: Duration = Duration::from_secs(60);
 
@@ -97,15 +96,19 @@ fn await_user(broker: &str, namesrv: &str) {
     }
 }
 
-/// A store that today's program has made, with several shards, and records of kinds that the released one does not know.
 #[test]
-fn a_released_slave_copies_a_new_store_starts_again_on_it_and_is_then_upgraded_and_made_the_master() {
+fn a_released_slave_replicates_a_new_store_restarts_and_is_upgraded_and_promoted() {
+    Release::ALL.into_iter().for_each(upgrade_and_promote_slave);
+}
+
+/// The store has several shards, and records of kinds that the release does not know.
+fn upgrade_and_promote_slave(release: Release) {
     let dir = tempfile::tempdir().expect("a temporary folder");
     let (ports, of_slave) = (PortBlock::free(), PortBlock::free());
     let conf = format!("listenPort={}\nbindAddress=127.0.0.1\n", ports.namesrv);
     let file = write(dir.path(), "namesrv.conf", &conf);
     let _namesrv = boot("mqnamesrv", Command::new(binary("mqnamesrv")).arg("-c").arg(file));
-    let (namesrv, today, before) = (ports.namesrv_address(), binary("mqbroker"), released("mqbroker"));
+    let (namesrv, today, before) = (ports.namesrv_address(), binary("mqbroker"), release.program("mqbroker"));
     let start = |program: &Path, name: &str, role: &str| {
         let (id, port) = (
             u32::from(role == "SLAVE"),
@@ -157,10 +160,14 @@ fn a_released_slave_copies_a_new_store_starts_again_on_it_and_is_then_upgraded_a
 
 #[test]
 fn a_released_slave_follows_a_master_of_today() {
-    slave_copies_master(&binary("mqbroker"), &released("mqbroker"));
+    for release in Release::ALL {
+        slave_copies_master(&binary("mqbroker"), &release.program("mqbroker"));
+    }
 }
 
 #[test]
 fn a_slave_of_today_follows_a_released_master() {
-    slave_copies_master(&released("mqbroker"), &binary("mqbroker"));
+    for release in Release::ALL {
+        slave_copies_master(&release.program("mqbroker"), &binary("mqbroker"));
+    }
 }

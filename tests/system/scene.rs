@@ -234,10 +234,8 @@ fn judge(mut load: Load) {
 #[test]
 fn a_cluster_of_three_servers_goes_on_when_a_master_dies_and_while_all_brokers_are_restarted() {
     let begin = Instant::now();
-    let (mut scene, _name_servers) = match Scene::set_up("2m-2s-async", "ASYNC_MASTER") {
-        Ok(made) => made,
-        Err(why) => return println!("skipped: {why}"),
-    };
+    let (mut scene, _name_servers) =
+        Scene::set_up("2m-2s-async", "ASYNC_MASTER").unwrap_or_else(|why| skip::because(&why));
     println!("7 processes on 3 hosts run after {:?}", begin.elapsed());
     scene.await_list(&ALL);
     let mut load = Load::start(&scene);
@@ -272,10 +270,8 @@ fn a_cluster_of_three_servers_goes_on_when_a_master_dies_and_while_all_brokers_a
 
 #[test]
 fn what_a_sync_master_has_acknowledged_is_at_its_slave_when_it_dies() {
-    let (mut scene, _name_servers) = match Scene::set_up("2m-2s-sync", "SYNC_MASTER") {
-        Ok(made) => made,
-        Err(why) => return println!("skipped: {why}"),
-    };
+    let (mut scene, _name_servers) =
+        Scene::set_up("2m-2s-sync", "SYNC_MASTER").unwrap_or_else(|why| skip::because(&why));
     let mut load = Load::start(&scene);
     assert_eq!(kill_a_master(&mut scene, &mut load), 0);
     bring_it_back(&mut scene, &mut load);

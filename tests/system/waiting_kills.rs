@@ -230,7 +230,7 @@ fn kill_9_in_sync_flush_loses_nothing_that_waits_and_delivers_nothing_twice() {
 #[test]
 fn a_power_cut_in_sync_flush_loses_nothing_that_waits_and_delivers_nothing_twice() {
     if let Some(why) = missing(&[Means::LoopExt4]) {
-        return println!("skipped: {why}");
+        skip::because(&why);
     }
     let dir = tempfile::tempdir().expect("a temporary folder can be made");
     let device = Loop::of_new_file(&dir.path().join("disk"), 2 << 30);

@@ -70,3 +70,29 @@ pub(crate) fn chaos(options: &ChaosOptions) -> Result<(), String> {
     arguments.extend(given.iter().map(String::as_str));
     run::check("cargo", &arguments)
 }
+
+#[derive(Debug, Args)]
+pub(crate) struct SoakOptions {
+    /// How long the churn lasts.
+    #[arg(long, default_value_t = 30)]
+    minutes: u64,
+}
+
+pub(crate) fn soak(options: &SoakOptions) -> Result<(), String> {
+    run::check("cargo", &["build", "--release", "--workspace", "--bins"])?;
+    let arguments = [
+        "test",
+        "--release",
+        "--package",
+        "tests",
+        "--test",
+        "soak",
+        "--",
+        "--nocapture",
+    ];
+    run::check_with(
+        "cargo",
+        &arguments,
+        &[("RINGMQ_SOAK_MINUTES", &options.minutes.to_string())],
+    )
+}

@@ -13,9 +13,10 @@ mod requirements;
 mod run;
 mod simulation;
 mod storage;
+mod tally;
 mod tests;
 
-use clap::{Parser, Subcommand};
+use clap::{Args, Parser, Subcommand};
 use std::process::ExitCode;
 
 #[derive(Debug, Parser)]
@@ -29,12 +30,15 @@ struct Arguments {
 enum Chore {
     /// Install what is missing, then run every test; the last line counts them all.
     #[command(
-        after_help = "Examples:\n  cargo xtask test            everything, with real Java, Go, Rust and C++ clients\n  cargo xtask test --quick    what needs no other language's tools"
+        after_help = "Examples:\n  cargo xtask test            everything, with real Java, Go, Rust and C++ clients\n  cargo xtask test --quick    what needs no other language's tools\n  cargo xtask test --all      also every long suite; takes hours"
     )]
     Test {
         /// Leave out what needs Java, Go or Python.
         #[arg(long)]
         quick: bool,
+        /// Also run the ignored tests and the long form of every suite.
+        #[arg(long, conflicts_with = "quick")]
+        all: bool,
     },
     /// Recover a store from recorded crashes: kills, and power cuts with every subset, tear and lost name.
     #[command(
@@ -83,6 +87,8 @@ enum Chore {
         after_help = "Examples:\n  cargo xtask chaos --minutes 10\n  cargo xtask chaos --seed 7     some seconds, with what seed 7 draws"
     )]
     Chaos(faults::ChaosOptions),
+    /// Create and delete topics, groups, connections and messages of every type; check that resource use levels off.
+    Soak(faults::SoakOptions),
     /// Hostile bytes for every decoder: libFuzzer on each target of the `fuzz` crate, 60 seconds in all if not told otherwise.
     #[command(
         after_help = "Examples:\n  cargo xtask fuzz --runs 20000000\n  cargo xtask fuzz --target recovery --seconds 600\n  cargo xtask fuzz --target frame --replay FILE"
@@ -99,13 +105,16 @@ enum Chore {
 
 fn main() -> ExitCode {
     let outcome = match Arguments::parse().chore {
-        Chore::Test { quick } => tests::run(quick),
+        Chore::Test { quick: true, .. } => tests::run(tests::Scope::Quick),
+        Chore::Test { all: true, .. } => tests::run(tests::Scope::All),
+        Chore::Test { .. } => tests::run(tests::Scope::Default),
         Chore::CrashStates { arguments } => storage::check("crash-states", &arguments),
         Chore::BitFlips { arguments } => storage::check("bit-flips", &arguments),
         Chore::Museum { clusters, arguments } => museum(clusters, &arguments),
         Chore::Sim { arguments } => simulation::run(&arguments),
         Chore::Faults(options) => faults::run(&options),
         Chore::Chaos(options) => faults::chaos(&options),
+        Chore::Soak(options) => faults::soak(&options),
         Chore::Fuzz(options) => fuzz::run(&options),
         Chore::Dist(options) => dist::run(&options),
         Chore::Lint => lint(),
@@ -117,6 +126,12 @@ fn main() -> ExitCode {
             ExitCode::FAILURE
         }
     }
+}
+
+/// The options of a chore as this command line gives them, with their defaults.
+fn options<T: Args>(line: &str) -> T {
+    let command = T::augment_args(clap::Command::new("xtask").no_binary_name(true));
+    T::from_arg_matches(&command.get_matches_from(line.split_whitespace())).unwrap_or_else(|error| error.exit())
 }
 
 fn museum(clusters: bool, arguments: &[String]) -> Result<(), String> {

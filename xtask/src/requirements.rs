@@ -1,79 +1,110 @@
 //! What the tests need beside Rust: looked for first, installed if it is missing and we may, named if we may not.
 
 use crate::run;
+use std::os::unix::fs::MetadataExt as _;
 
 struct Requirement {
     /// What to run to see whether it is there.
     program: &'static str,
-    argument: &'static str,
+    arguments: &'static [&'static str],
     /// Debian's package.
     package: &'static str,
     /// What for.
     needed_for: &'static str,
 }
 
-const CLIENTS: [Requirement; 9] = [
+const CLIENTS: &[Requirement] = &[
     Requirement {
         program: "javac",
-        argument: "-version",
+        arguments: &["-version"],
         package: "openjdk-17-jdk-headless",
         needed_for: "Java clients",
     },
     Requirement {
         program: "mvn",
-        argument: "--version",
+        arguments: &["--version"],
         package: "maven",
         needed_for: "Java clients and mqadmin",
     },
     Requirement {
         program: "go",
-        argument: "version",
+        arguments: &["version"],
         package: "golang-go",
         needed_for: "the Go client",
     },
     Requirement {
         program: "python3",
-        argument: "--version",
+        arguments: &["-c", "import ensurepip"],
         package: "python3-venv",
         needed_for: "the C++ client and the gRPC client for Python",
     },
     Requirement {
         program: "npm",
-        argument: "--version",
+        arguments: &["--version"],
         package: "npm",
         needed_for: "the gRPC client for Node.js",
     },
     Requirement {
         program: "strace",
-        argument: "--version",
+        arguments: &["--version"],
         package: "strace",
         needed_for: "proof that mqstore never writes",
     },
     Requirement {
         program: "chromium",
-        argument: "--version",
+        arguments: &["--version"],
         package: "chromium",
         needed_for: "the console",
     },
     Requirement {
         program: "prometheus",
-        argument: "--version",
+        arguments: &["--version"],
         package: "prometheus",
         needed_for: "the alert rules and the board for Grafana",
     },
     Requirement {
         program: "faketime",
-        argument: "--version",
+        arguments: &["--version"],
         package: "faketime",
         needed_for: "wall clocks that jump",
     },
+    Requirement {
+        program: "ip",
+        arguments: &["-V"],
+        package: "iproute2",
+        needed_for: "clusters in network namespaces",
+    },
+    Requirement {
+        program: "mkfs.ext4",
+        arguments: &["-V"],
+        package: "e2fsprogs",
+        needed_for: "disk faults",
+    },
+    Requirement {
+        program: "openssl",
+        arguments: &["version"],
+        package: "openssl",
+        needed_for: "TLS certificates",
+    },
+    Requirement {
+        program: "systemd-analyze",
+        arguments: &["--version"],
+        package: "systemd",
+        needed_for: "the unit files",
+    },
+    Requirement {
+        program: "xz",
+        arguments: &["--version"],
+        package: "xz-utils",
+        needed_for: "the programs of earlier releases",
+    },
 ];
 
-/// Makes sure that the tools of the client tests are there.
+/// Installs the missing tools when running as root. For other users the tests that need them are skipped.
 pub(crate) fn clients() -> Result<(), String> {
     let missing: Vec<&Requirement> = CLIENTS
         .iter()
-        .filter(|tool| !run::answers(tool.program, &[tool.argument]))
+        .filter(|tool| !run::answers(tool.program, tool.arguments))
         .collect();
     if missing.is_empty() {
         return Ok(());
@@ -83,6 +114,10 @@ pub(crate) fn clients() -> Result<(), String> {
     }
     let packages: Vec<&str> = missing.iter().map(|tool| tool.package).collect();
     let advice = format!("install these packages: {}", packages.join(" "));
+    if !std::fs::metadata("/proc/self").is_ok_and(|process| process.uid() == 0) {
+        println!("tests that need these tools will be skipped; to run them, {advice}");
+        return Ok(());
+    }
     run::check("apt-get", &["update", "-q"]).map_err(|error| format!("{error}; {advice}"))?;
     let mut arguments = vec!["install", "-y", "-q", "--no-install-recommends"];
     arguments.extend(packages);

@@ -1,52 +1,107 @@
-//! Runs the tests and counts them over all packages.
+//! Runs the test suites and reports what passed, failed and was skipped.
 
-use crate::{requirements, run, simulation, storage};
+use crate::tally::Tally;
+use crate::{faults, fuzz, requirements, run, simulation, storage};
 use std::io::{BufRead, BufReader};
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Command};
 
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-struct Counts {
-    passed: u64,
-    failed: u64,
-    skipped: u64,
+/// How much a run covers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Scope {
+    /// The tests that need only Rust.
+    Quick,
+    /// What CI runs.
+    Default,
+    /// Also the ignored tests and the long form of every suite.
+    All,
 }
 
-/// Runs every test, or with `quick` those that need only Rust, and prints the sum as the last line.
-pub(crate) fn run(quick: bool) -> Result<(), String> {
-    let mut counts = Counts::default();
-    let outcome = run_all(quick, &mut counts);
-    if let Err(problem) = &outcome {
-        println!("{problem}");
+/// Runs the tests; the last line of output has the totals.
+pub(crate) fn run(scope: Scope) -> Result<(), String> {
+    let mut tally = Tally::default();
+    let mut problems = run_suites(scope, &mut tally).unwrap_or_else(|problem| vec![problem]);
+    problems.extend(tally.failed_suites.iter().map(|suite| format!("failed: {suite}")));
+    for skip in &tally.skips {
+        println!("skipped {skip}");
     }
-    println!(
-        "{} passed, {} failed, {} skipped",
-        counts.passed, counts.failed, counts.skipped
-    );
-    outcome
+    if !tally.skips.is_empty() && std::env::var_os("CI").is_some() {
+        problems.push(format!(
+            "{} tests were skipped, which CI does not allow",
+            tally.skips.len()
+        ));
+    }
+    if scope != Scope::All && tally.ignored() > 0 {
+        println!("{} long tests run only with `cargo xtask test --all`", tally.ignored());
+    }
+    println!("{tally}");
+    if problems.is_empty() {
+        Ok(())
+    } else {
+        Err(problems.join("\n"))
+    }
 }
 
-fn run_all(quick: bool, counts: &mut Counts) -> Result<(), String> {
-    // All packages in one call: for each other choice of them cargo unites other features, and builds nearly everything again.
+/// Returns the suites' failures; an error means that they could not be run.
+fn run_suites(scope: Scope, tally: &mut Tally) -> Result<Vec<String>, String> {
+    // One call for all packages: cargo unifies features per selection, so another selection rebuilds nearly everything.
     let test = |more: &[&'static str]| [&["test", "--workspace", "--no-fail-fast"], more].concat();
-    if quick {
-        return cargo(&test(&["--exclude", "tests", "--", "--quiet"]), counts);
+    if scope == Scope::Quick {
+        return cargo(&test(&["--exclude", "tests", "--", "--quiet"]), &[], tally).map(|()| Vec::new());
     }
     requirements::clients()?;
-    // With the tests of `ringmq` come the real programs, with every assertion in them. `cargo xtask dist` builds those of servers.
+    // The tests of `ringmq` also build the programs, with debug assertions.
     run::check("cargo", &test(&["--no-run"]))?;
     let builds = [
         build_ahead("--release --package simulation --bins")?,
         build_ahead("--profile checks --package storage-checks")?,
     ];
-    let tests = cargo(&test(&[]), counts);
+    let mut outcomes = vec![cargo(&test(&[]), &[], tally)];
     builds.into_iter().try_for_each(finish)?;
-    // About a minute together; the whole of them is a chore of its own.
-    let states = storage::check("crash-states", &["--states".to_owned(), "6000".to_owned()]);
-    let flips = storage::check("bit-flips", &["--flips".to_owned(), "2000".to_owned()]);
-    tests.and(simulation::test()).and(states).and(flips)
+    outcomes.extend([
+        storage::check("crash-states", &words("--states 6000")),
+        storage::check("bit-flips", &words("--flips 2000")),
+        simulation::test(),
+    ]);
+    if scope == Scope::All {
+        outcomes.push(cargo(
+            &test(&["--exclude", "engine", "--", "--ignored"]),
+            &[("RUST_TEST_THREADS", "1")],
+            tally,
+        ));
+        outcomes.extend([ignored_engine_tests(tally)].into_iter().chain(long_suites()));
+    }
+    Ok(outcomes.into_iter().filter_map(Result::err).collect())
 }
 
-/// Begins to build what is played last. Tests of real programs mostly wait, and this takes only what they leave.
+/// These are benchmarks and the generator of a sample store; they need a release build and a scratch directory.
+fn ignored_engine_tests(tally: &mut Tally) -> Result<(), String> {
+    let store = run::target().join("sample-store");
+    if store.exists() {
+        std::fs::remove_dir_all(&store).map_err(|error| format!("cannot remove {}: {error}", store.display()))?;
+    }
+    let arguments = ["test", "--release", "--package", "engine", "--lib", "--", "--ignored"];
+    cargo(&arguments, &[("RINGMQ_NEW_STORE", &store.to_string_lossy())], tally)
+}
+
+fn long_suites() -> Vec<Result<(), String>> {
+    vec![
+        storage::check("crash-states", &words("--states 50000")),
+        storage::check("bit-flips", &words("--flips 20000")),
+        storage::museum(&[]),
+        simulation::run(&words("--seeds 10000")),
+        simulation::museum(&[]),
+        fuzz::run(&crate::options("")),
+        faults::run(&crate::options("--minutes 1")),
+        faults::chaos(&crate::options("--minutes 5")),
+        faults::soak(&crate::options("")),
+    ]
+}
+
+fn words(line: &str) -> Vec<String> {
+    line.split(' ').map(str::to_owned).collect()
+}
+
+/// Starts building what runs last. System tests mostly wait, and this uses only the CPU that they leave.
 fn build_ahead(what: &str) -> Result<Child, String> {
     let line = format!("nice -n 19 cargo build --quiet {what}");
     println!("+ {line} &");
@@ -67,74 +122,35 @@ fn finish(mut build: Child) -> Result<(), String> {
     }
 }
 
-fn cargo(arguments: &[&str], counts: &mut Counts) -> Result<(), String> {
+/// Runs `cargo test`. Failed suites go into the tally; an error is a failure that no suite accounts for.
+fn cargo(arguments: &[&str], variables: &[(&str, &str)], tally: &mut Tally) -> Result<(), String> {
     println!("+ cargo {}", arguments.join(" "));
+    let cannot_run = |error: std::io::Error| format!("cannot run cargo: {error}");
+    // One pipe for both streams keeps cargo's verdict on a suite after that suite's output.
+    let (output, input) = std::io::pipe().map_err(cannot_run)?;
     let mut child = Command::new("cargo")
         .args(arguments)
         .current_dir(run::workspace())
+        .env("CARGO_TERM_COLOR", "never")
         // Where the system tests look for the programs.
         .env("RINGMQ_BIN_DIR", run::target().join("debug"))
-        .stdout(Stdio::piped())
+        .envs(variables.iter().copied())
+        .stdout(input.try_clone().map_err(cannot_run)?)
+        .stderr(input)
         .spawn()
-        .map_err(|error| format!("cannot run cargo: {error}"))?;
-    if let Some(output) = child.stdout.take() {
-        for line in BufReader::new(output).lines().map_while(Result::ok) {
-            println!("{line}");
-            counts.add(&line);
+        .map_err(cannot_run)?;
+    let accounted = |tally: &Tally| tally.failed_suites.len() + tally.excused_suites;
+    let before = accounted(tally);
+    for line in BufReader::new(output).split(b'\n') {
+        if let Some(text) = tally.read(&String::from_utf8_lossy(&line.map_err(cannot_run)?)) {
+            println!("{text}");
         }
     }
-    let status = child
-        .wait()
-        .map_err(|error| format!("cannot wait for cargo: {error}"))?;
-    if status.success() {
+    let status = child.wait().map_err(cannot_run)?;
+    // Cargo exits with 101 after failed suites; anything else means that it was interrupted.
+    if status.success() || (status.code() == Some(101) && accounted(tally) > before) {
         Ok(())
     } else {
         Err(format!("cargo {} ended with {status}", arguments.join(" ")))
-    }
-}
-
-impl Counts {
-    /// Adds a closing line of Rust's test runner: `test result: ok. 3 passed; 0 failed; 1 ignored; …`.
-    fn add(&mut self, line: &str) {
-        let Some(rest) = line.strip_prefix("test result: ") else {
-            return;
-        };
-        let Some((_verdict, rest)) = rest.split_once(". ") else {
-            return;
-        };
-        for part in rest.split(';') {
-            let mut words = part.split_whitespace();
-            let (Some(number), Some(what)) = (words.next(), words.next()) else {
-                continue;
-            };
-            let Ok(number) = number.parse::<u64>() else { continue };
-            match what {
-                "passed" => self.passed += number,
-                "failed" => self.failed += number,
-                "ignored" => self.skipped += number,
-                _ => {}
-            }
-        }
-    }
-}
-
-#[cfg(test)]
-mod unit {
-    use super::Counts;
-
-    #[test]
-    fn closing_lines_of_the_test_runner_are_added_up() {
-        let mut counts = Counts::default();
-        counts.add("test result: ok. 3 passed; 0 failed; 1 ignored; 0 measured; 0 filtered out; finished in 0.00s");
-        counts.add("test result: FAILED. 2 passed; 1 failed; 0 ignored; 0 measured; 0 filtered out; finished in 0.00s");
-        counts.add("test broker::tests::passed ... ok");
-        assert_eq!(
-            counts,
-            Counts {
-                passed: 5,
-                failed: 1,
-                skipped: 1
-            }
-        );
     }
 }

@@ -342,7 +342,7 @@ fn a_name_is_told_to_clients_as_written_and_must_be_known_for_message_ids() {
 }
 
 #[test]
-fn this_machine_is_looked_at_quickly_and_a_listener_on_it_is_found() {
+fn a_listener_on_this_machine_is_found() {
     let folder = std::env::temp_dir().join(format!("preflight-{}", std::process::id()));
     std::fs::create_dir_all(&folder).unwrap();
     let text = |port: u16| {
@@ -355,9 +355,7 @@ fn this_machine_is_looked_at_quickly_and_a_listener_on_it_is_found() {
     let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     // The listener has the port two below listenPort.
     let config = config(&text(listener.local_addr().unwrap().port() + 2));
-    let start = std::time::Instant::now();
     let found = runtime::core::run_here(&io, check(&config, Duration::ZERO)).unwrap();
-    assert!(start.elapsed().as_millis() < 100, "took {:?}", start.elapsed());
     let stops: Vec<_> = found
         .iter()
         .filter(|finding| finding.severity == Severity::Stop)

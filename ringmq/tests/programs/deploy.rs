@@ -54,15 +54,16 @@ fn units_are_written_for_every_service_and_systemd_finds_nothing_wrong_with_them
         assert!(std::fs::exists(format!("{data}/{name}")).unwrap());
         files.push(file);
     }
-    match Command::new("systemd-analyze").arg("verify").args(&files).output() {
-        Ok(output) => {
-            let said = format!("{}{}", text(&output.stdout), text(&output.stderr));
-            // What it says of units that are not ours is not ours to mend.
-            let ours: Vec<&str> = said.lines().filter(|line| line.contains("ringmq-")).collect();
-            assert_eq!(ours, Vec::<&str>::new(), "{}", output.status);
-        }
-        Err(error) => println!("skipped: systemd-analyze: {error}"),
-    }
+    skip::unless_installed("systemd-analyze");
+    let output = Command::new("systemd-analyze")
+        .arg("verify")
+        .args(&files)
+        .output()
+        .unwrap();
+    let said = format!("{}{}", text(&output.stdout), text(&output.stderr));
+    // It also reports on the machine's own units.
+    let ours: Vec<&str> = said.lines().filter(|line| line.contains("ringmq-")).collect();
+    assert_eq!(ours, Vec::<&str>::new(), "{}", output.status);
 }
 
 #[test]

@@ -112,7 +112,7 @@ fn a_write_off_the_core_is_a_write_in_one_part_or_many() {
 #[test]
 fn a_write_of_the_ring_that_is_dropped_has_landed() {
     if !crate::paths().contains(&IoPath::Ring) {
-        return println!("SKIPPED: there is no ring");
+        skip::because("io_uring is not available");
     }
     let directory = tempfile::tempdir().unwrap();
     let directory = directory.path().to_owned();
@@ -272,26 +272,15 @@ fn disk_space_counts_what_is_used() {
 struct SmallDisk(tempfile::TempDir);
 
 impl SmallDisk {
-    /// None, said aloud, where this process may not mount.
-    fn mount() -> Option<SmallDisk> {
+    fn mount() -> SmallDisk {
         let directory = tempfile::tempdir().unwrap();
         let mounted = Command::new("mount")
             .args(["-t", "tmpfs", "-o", "size=1m", "tmpfs"])
             .arg(directory.path())
             .output();
         match mounted {
-            Ok(output) if output.status.success() => Some(SmallDisk(directory)),
-            Ok(output) => {
-                println!(
-                    "SKIPPED: no tmpfs can be mounted: {}",
-                    String::from_utf8_lossy(&output.stderr)
-                );
-                None
-            }
-            Err(error) => {
-                println!("SKIPPED: mount cannot be run: {error}");
-                None
-            }
+            Ok(output) if output.status.success() => SmallDisk(directory),
+            _ => skip::because("mounting a tmpfs needs root"),
         }
     }
 }
@@ -305,7 +294,7 @@ impl Drop for SmallDisk {
 #[test]
 fn a_full_disk_is_storage_full_and_takes_bytes_again_once_there_is_room() {
     for path in crate::paths() {
-        let Some(disk) = SmallDisk::mount() else { return };
+        let disk = SmallDisk::mount();
         let directory = disk.0.path().to_owned();
         runtime::core::run_here(&path, async move {
             let file = new_file(&directory).await;
@@ -326,8 +315,7 @@ fn a_full_disk_is_storage_full_and_takes_bytes_again_once_there_is_room() {
 fn direct_writes_are_whole_blocks_of_any_parts_and_read_back_from_any_position() {
     in_each_way(|directory| async move {
         if let Some(refusal) = runtime::direct_refusal(&directory).await.unwrap() {
-            println!("SKIPPED: {refusal}");
-            return;
+            skip::because(&refusal.to_string());
         }
         let path = directory.join("direct");
         let file = File::open(&path, OpenOptions::create_new()).await.unwrap();
@@ -363,8 +351,7 @@ fn direct_writes_are_whole_blocks_of_any_parts_and_read_back_from_any_position()
 fn the_loop_goes_on_while_direct_writes_are_made_and_each_ends() {
     in_each_way(|directory| async move {
         if let Some(refusal) = runtime::direct_refusal(&directory).await.unwrap() {
-            println!("SKIPPED: {refusal}");
-            return;
+            skip::because(&refusal.to_string());
         }
         let path = directory.join("direct");
         File::open(&path, OpenOptions::create_new())
@@ -401,8 +388,7 @@ fn the_loop_goes_on_while_direct_writes_are_made_and_each_ends() {
 fn a_file_system_without_direct_writes_is_refused_by_name_and_with_a_fix() {
     let memory = std::path::Path::new("/dev/shm");
     if !memory.is_dir() {
-        println!("SKIPPED: there is no /dev/shm");
-        return;
+        skip::because("there is no /dev/shm");
     }
     runtime::core::run_here(&runtime::probe::probe(), async {
         let directory = tempfile::tempdir_in(memory).unwrap();

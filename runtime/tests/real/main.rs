@@ -3,7 +3,7 @@
     clippy::unwrap_used,
     reason = "a test that meets an error it does not expect has failed"
 )]
-#![expect(clippy::print_stdout, reason = "what was skipped or measured must be seen")]
+#![expect(clippy::print_stdout, reason = "tests print their measurements")]
 
 mod busy_loop;
 mod files;
@@ -12,16 +12,22 @@ mod loops;
 use runtime::probe::{IoPath, Refusal, probe};
 use std::future::Future;
 
-/// The ways to reach files that this machine has; says so when the ring is refused.
+/// The ways to reach files that this machine has.
 fn paths() -> Vec<IoPath> {
     let pool = IoPath::Blocking(Refusal::Configured);
     match probe() {
         IoPath::Ring => vec![IoPath::Ring, pool],
-        refused @ IoPath::Blocking(_) => {
-            println!("SKIPPED for the ring: {refused}");
-            vec![pool]
-        }
+        IoPath::Blocking(_) => vec![pool],
     }
+}
+
+/// Without io_uring the other tests cover only the thread pool, which the run must report.
+#[test]
+fn the_tests_cover_io_uring() {
+    if let refused @ IoPath::Blocking(_) = probe() {
+        skip::because(&refused.to_string());
+    }
+    assert!(paths().contains(&IoPath::Ring));
 }
 
 /// Runs `work` once in each way, each time in an empty directory of its own.

@@ -8,9 +8,10 @@ pub(super) fn jars() -> Option<PathBuf> {
     std::env::var_os("RINGMQ_TEST_APACHE_LIB").map(PathBuf::from)
 }
 
-/// The folder of jars for tests that have servers of Apache's beside ours.
-pub fn apache_jars() -> Option<PathBuf> {
-    std::env::var_os("RINGMQ_APACHE_LIB").map(PathBuf::from)
+/// The directory of jars for tests that run Apache's servers beside ours.
+pub fn apache_jars() -> PathBuf {
+    let download = || super::build_maven("Apache's jars", "tests/apache", "apache", "apache.jar").join("lib");
+    std::env::var_os("RINGMQ_APACHE_LIB").map_or_else(download, PathBuf::from)
 }
 
 /// Apache's name server or broker; takes the arguments of `mqnamesrv` and `mqbroker`.

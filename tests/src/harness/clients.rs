@@ -269,6 +269,7 @@ impl Client {
 
     /// Chromium, which looks at every page of the console.
     pub fn browser() -> Client {
+        skip::unless_installed("chromium");
         Client::node("browser", "tests/console/pages.cjs", PLAYWRIGHT)
     }
 
@@ -347,6 +348,10 @@ impl Client {
 
 /// A Python of its own with a package from PyPI.
 fn python_with(what: &'static str, script: &Path, name: &str, package: &str) -> PathBuf {
+    let has_venv = Command::new("python3").args(["-c", "import ensurepip"]).output();
+    if !has_venv.is_ok_and(|output| output.status.success()) {
+        skip::because("python3 with the venv module is not installed");
+    }
     let venv = clients_dir().join(name);
     let stamp = venv.join("installed");
     build_once(what, script, &stamp, || {

@@ -47,8 +47,3 @@ pub fn binary(name: &str) -> PathBuf {
     );
     path
 }
-
-/// The same program of the release before, if `RINGMQ_RELEASED` names their folder.
-pub fn released(name: &str) -> PathBuf {
-    env::var_os("RINGMQ_RELEASED").map_or_else(|| binary(name), |folder| PathBuf::from(folder).join(name))
-}

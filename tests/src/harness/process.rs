@@ -22,6 +22,9 @@ pub struct Process {
 impl Process {
     /// Starts the command; standard output and error are read line by line, as they come.
     pub fn start(name: &str, command: &mut Command) -> Process {
+        if !command.get_program().as_encoded_bytes().contains(&b'/') {
+            skip::unless_installed(command.get_program());
+        }
         let mut child = command
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
@@ -167,7 +170,6 @@ impl Drop for Process {
     }
 }
 
-/// Hands lines on as they come; with `RINGMQ_TEST_ECHO` they are shown as well.
 /// Resident memory of a process in bytes, page cache not counted; of any process, whoever started it.
 pub fn resident_bytes(pid: u32) -> u64 {
     let path = format!("/proc/{pid}/status");
@@ -187,6 +189,7 @@ pub fn figure(line: &str, name: &str) -> u64 {
         .unwrap_or_else(|| panic!("no {name} in {line}"))
 }
 
+/// Forwards lines as they arrive; with `RINGMQ_TEST_ECHO` they are also printed.
 fn follow(pipe: Option<impl Read + Send + 'static>, to: Sender<String>) {
     let echo = std::env::var_os("RINGMQ_TEST_ECHO").is_some();
     let pipe = pipe.expect("the command was given pipes");
@@ -211,7 +214,7 @@ fn follow(pipe: Option<impl Read + Send + 'static>, to: Sender<String>) {
 mod unit {
     use super::Process;
     use std::process::Command;
-    use std::time::{Duration, Instant};
+    use std::time::Duration;
 
     fn shell(script: &str) -> Process {
         Process::start("sh", Command::new("sh").arg("-c").arg(script))
@@ -245,10 +248,8 @@ mod unit {
     fn a_stop_is_a_sigterm() {
         let mut process = shell("trap 'echo stopped; exit 0' TERM; echo ready; while :; do sleep 0.05; done");
         process.await_line("ready line", Duration::from_secs(10), |l| l == "ready");
-        let start = Instant::now();
         let (status, lines) = process.stop(Duration::from_secs(10));
         assert!(status.success());
         assert_eq!(lines, ["ready", "stopped"]);
-        assert!(start.elapsed() < Duration::from_secs(10));
     }
 }

@@ -151,6 +151,16 @@ impl History {
         count
     }
 
+    /// Whether a send has failed on every queue since `from`.
+    pub fn every_queue_failed_since(&self, from: Instant) -> bool {
+        let failures = || {
+            self.answers
+                .iter()
+                .filter(|answer| answer.at >= from && !answer.is_ok())
+        };
+        (0..self.queues).all(|queue| failures().any(|answer| self.queue_of(answer.sender) == queue))
+    }
+
     /// How often each failure was seen, the most frequent first.
     pub fn reasons(&self) -> String {
         let mut by_count: Vec<_> = self.reasons.iter().collect();

@@ -15,7 +15,6 @@ use lag::Watch;
 use pair::{Kind, Pair, Role};
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
-use tests::harness::apache_jars;
 
 const CATCH_UP_LIMIT: Duration = Duration::from_secs(600);
 
@@ -115,7 +114,7 @@ fn catch_up(round: u32, bytes: u64) {
 /// Latency at one rate, and closed-loop throughput, with and without waiting for the slave; then Apache, which waits as well.
 fn sync(round: u32, arguments: &Arguments) {
     let mut kinds = vec![(Kind::Ours, Role::AsyncMaster), (Kind::Ours, Role::SyncMaster)];
-    if apache_jars().is_some() {
+    if std::env::var_os("RINGMQ_APACHE_LIB").is_some() {
         kinds.extend([(Kind::Apache, Role::AsyncMaster), (Kind::Apache, Role::SyncMaster)]);
     }
     let first = round as usize % kinds.len();

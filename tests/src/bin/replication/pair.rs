@@ -213,6 +213,6 @@ fn server(kind: Kind, name: &str, dir: &Path) -> Command {
             command.env_remove("NAMESRV_ADDR");
             command
         }
-        Kind::Apache => apache_server(&apache_jars().expect("RINGMQ_APACHE_LIB is set"), name, dir),
+        Kind::Apache => apache_server(&apache_jars(), name, dir),
     }
 }

@@ -1,7 +1,7 @@
-//! The client against a real cluster, Apache's or ours: `NAMESRV=host:port cargo test -p client -- --ignored`.
-//! The cluster must create topics by request and have one master at least.
+//! The `client` crate against a real broker, or against the cluster that `RINGMQ_TEST_NAMESRV` names.
+#![expect(clippy::unwrap_used, reason = "an unexpected error fails the test")]
 
-use crate::{
+use client::{
     Admin, Client, KeyQuery, Message, Producer, PullConsumer, PullOptions, PullStatus, ResetTarget, SendStatus,
 };
 use protocol::body::group::SubscriptionGroupConfig;
@@ -32,7 +32,8 @@ async fn until(what: &str, mut done: impl AsyncFnMut() -> bool) {
 }
 
 fn run<F: Future>(test: impl FnOnce(Cluster) -> F) {
-    let namesrv = std::env::var("NAMESRV").expect("set NAMESRV=host:port to the name server of a test cluster");
+    let servers = tests::harness::Cluster::for_clients();
+    let namesrv = servers.namesrv();
     let work = async {
         let client = Client::new(&namesrv).unwrap();
         let admin = Admin::new(&client);
@@ -71,7 +72,6 @@ fn run<F: Future>(test: impl FnOnce(Cluster) -> F) {
 }
 
 #[test]
-#[ignore = "needs a cluster: NAMESRV=host:port"]
 fn messages_are_sent_and_read() {
     run(|cluster| async move {
         let producer = Producer::new(&cluster.client, "ClientTestProducers");
@@ -126,7 +126,6 @@ fn messages_are_sent_and_read() {
 }
 
 #[test]
-#[ignore = "needs a cluster: NAMESRV=host:port"]
 fn offsets_are_kept_and_times_are_found() {
     run(|cluster| async move {
         let producer = Producer::new(&cluster.client, "ClientTestProducers");
@@ -196,7 +195,6 @@ fn offsets_are_kept_and_times_are_found() {
 }
 
 #[test]
-#[ignore = "needs a cluster: NAMESRV=host:port"]
 fn messages_are_found_by_id_and_key() {
     run(|cluster| async move {
         let producer = Producer::new(&cluster.client, "ClientTestProducers");
@@ -247,7 +245,6 @@ fn messages_are_found_by_id_and_key() {
 }
 
 #[test]
-#[ignore = "needs a cluster: NAMESRV=host:port"]
 fn topics_groups_and_configuration_are_managed() {
     run(|cluster| async move {
         let (admin, master) = (&cluster.admin, cluster.master.as_str());
@@ -336,7 +333,6 @@ fn topics_groups_and_configuration_are_managed() {
 }
 
 #[test]
-#[ignore = "needs a cluster: NAMESRV=host:port"]
 fn members_of_groups_are_listed() {
     run(|cluster| async move {
         let subscription = SubscriptionData::of_tags(&cluster.topic, "*").unwrap();

@@ -1,0 +1,204 @@
+//! The soak's workload: short-lived applications that use every message type and are deleted with work still pending.
+
+use client::{
+    Admin, Client, Decision, Message, PopConsumer, PopOptions, Producer, PullConsumer, PullOptions, RouteQueue,
+    SendResult, SendStatus,
+};
+use protocol::body::group::SubscriptionGroupConfig;
+use protocol::body::heartbeat::ConsumerData;
+use protocol::body::topic::TopicConfig;
+use protocol::message::properties::names;
+use std::collections::BTreeSet;
+use std::ops::Range;
+use std::time::{Duration, Instant};
+
+const LIMIT: Duration = Duration::from_secs(120);
+/// Never deleted. It receives one timer message per session, due after retention has passed the place where it was stored.
+const PERMANENT: &str = "soak_permanent";
+const PLAIN_MESSAGES: usize = 8;
+
+#[derive(Clone, Debug)]
+pub(crate) struct Cluster {
+    pub(crate) namesrv: String,
+    pub(crate) master: String,
+    pub(crate) slave: String,
+}
+
+impl Cluster {
+    fn client(&self) -> Client {
+        let client = Client::new(&self.namesrv).unwrap();
+        client.set_request_limit(LIMIT);
+        client
+    }
+
+    /// Creates the permanent topic and waits until the slave acknowledges messages.
+    pub(crate) async fn await_slave(&self) {
+        let client = self.client();
+        self.create_topic(&client, PERMANENT).await;
+        let (producer, queue) = (Producer::new(&client, "soak"), queue(PERMANENT, 1));
+        until("the slave replicates", async || {
+            let sent = producer.send_to(&queue, &Message::new(PERMANENT, "probe")).await;
+            sent.is_ok_and(|sent| sent.status == SendStatus::Ok)
+        })
+        .await;
+    }
+
+    /// Runs these sessions concurrently, then has both brokers delete their expired segments.
+    pub(crate) async fn round(&self, sessions: Range<u64>) {
+        let tasks: Vec<_> = sessions
+            .map(|number| runtime::spawn(self.clone().session(number)))
+            .collect();
+        for task in tasks {
+            task.await.unwrap();
+        }
+        let admin = Admin::new(&self.client());
+        for broker in [&self.master, &self.slave] {
+            admin.delete_expired_commitlog(broker).await.unwrap();
+        }
+    }
+
+    /// Waits until the timer message of every session has been delivered.
+    pub(crate) async fn await_long_timers(&self, sessions: u64) {
+        let (consumer, queue) = (PullConsumer::new(&self.client(), "soak"), queue(PERMANENT, 0));
+        let delivered = async || u64::try_from(consumer.max_offset(&queue).await.unwrap()).unwrap();
+        until("all timer messages are delivered", async || {
+            delivered().await >= sessions
+        })
+        .await;
+        assert_eq!(delivered().await, sessions, "timer messages were duplicated");
+    }
+
+    async fn create_topic(&self, client: &Client, topic: &str) {
+        let config = TopicConfig {
+            topic_name: topic.to_owned(),
+            read_queue_nums: 4,
+            write_queue_nums: 4,
+            ..TopicConfig::default()
+        };
+        Admin::new(client).create_topic(&self.master, &config).await.unwrap();
+        until("the topic has a route", async || {
+            client.fresh_route(topic).await.is_ok()
+        })
+        .await;
+    }
+
+    /// One application's life, on connections of its own.
+    async fn session(self, number: u64) {
+        let (client, topic) = (self.client(), format!("soak_{number}"));
+        let (admin, groups) = (
+            Admin::new(&client),
+            ["pop", "pull"].map(|mode| format!("{topic}_{mode}")),
+        );
+        self.create_topic(&client, &topic).await;
+        for group in &groups {
+            let config = SubscriptionGroupConfig {
+                group_name: group.clone(),
+                ..SubscriptionGroupConfig::default()
+            };
+            admin.create_group(&self.master, &config).await.unwrap();
+        }
+        let members = groups.clone().map(|group_name| ConsumerData {
+            group_name,
+            ..ConsumerData::default()
+        });
+        let producers = std::slice::from_ref(&topic);
+        client.heartbeat(&self.master, producers, &members).await.unwrap();
+        let popper = PopConsumer::new(&client, &groups[0]);
+        let expected = produce(&Producer::new(&client, &topic), &topic).await;
+        pop_all(&popper, &topic, expected).await;
+        let held = hold_pull(PullConsumer::new(&client, &groups[1]), queue(&topic, 0)).await;
+        for group in &groups {
+            admin.delete_group(&self.master, group, true).await.unwrap();
+            admin
+                .delete_topic("DefaultCluster", &format!("%RETRY%{group}"))
+                .await
+                .unwrap();
+        }
+        admin.delete_topic("DefaultCluster", &topic).await.unwrap();
+        held.await.unwrap();
+    }
+}
+
+fn queue(topic: &str, queue_id: i32) -> RouteQueue {
+    RouteQueue {
+        topic: topic.into(),
+        broker_name: "soak".into(),
+        queue_id,
+    }
+}
+
+async fn send(producer: &Producer, queue: RouteQueue, message: Message) -> SendResult {
+    let sent = producer.send_to(&queue, &message).await.unwrap();
+    assert_eq!(sent.status, SendStatus::Ok);
+    sent
+}
+
+/// Sends every message type and returns the tags that must be delivered. One timer and one transaction stay pending.
+async fn produce(producer: &Producer, topic: &str) -> BTreeSet<String> {
+    let message = |tag: &str| {
+        Message::new(topic, vec![b'x'; 1024])
+            .tag(tag)
+            .keys(&format!("{topic}-{tag}"))
+    };
+    let mut expected: BTreeSet<String> = (0..PLAIN_MESSAGES).map(|number| format!("plain{number}")).collect();
+    for (tag, queue_id) in expected.iter().zip((0..4).cycle()) {
+        send(producer, queue(topic, queue_id), message(tag)).await;
+    }
+    for (tag, delay_ms) in [("timer", "50"), ("pending", "60000")] {
+        send(
+            producer,
+            queue(topic, 1),
+            message(tag).property(names::TIMER_DELAY_MS, delay_ms),
+        )
+        .await;
+    }
+    let long_timer = Message::new(PERMANENT, "timer").property(names::TIMER_DELAY_MS, "10000");
+    send(producer, queue(PERMANENT, 0), long_timer).await;
+    for (tag, decision) in [("committed", Decision::Commit), ("undone", Decision::Rollback)] {
+        let half = send(producer, queue(topic, 2), producer.half(message(tag))).await;
+        producer.end_transaction(&half, decision).await.unwrap();
+    }
+    send(producer, queue(topic, 3), producer.half(message("open"))).await;
+    expected.extend(["timer", "committed"].map(str::to_owned));
+    expected
+}
+
+/// Pops until every expected message has arrived. The last one stays in flight.
+async fn pop_all(consumer: &PopConsumer, topic: &str, mut expected: BTreeSet<String>) {
+    let options = PopOptions {
+        max: 4,
+        invisible: LIMIT,
+        hold: Duration::from_secs(1),
+    };
+    let begin = Instant::now();
+    while !expected.is_empty() {
+        assert!(begin.elapsed() < LIMIT, "{topic}: {expected:?} were not delivered");
+        for popped in consumer.pop(&queue(topic, -1), &options).await.unwrap() {
+            let tag = popped.message.tag().unwrap();
+            assert!(expected.remove(tag), "{topic}: unexpected delivery of {tag}");
+            if !expected.is_empty() {
+                consumer.acknowledge(&popped).await.unwrap();
+            }
+        }
+    }
+}
+
+/// Commits the end of the queue and leaves a pull held there, to expire after its topic and group were deleted.
+async fn hold_pull(consumer: PullConsumer, queue: RouteQueue) -> runtime::JoinHandle<()> {
+    let end = consumer.max_offset(&queue).await.unwrap();
+    consumer.commit_offset(&queue, end).await.unwrap();
+    let options = PullOptions {
+        hold: Duration::from_millis(300),
+        ..PullOptions::default()
+    };
+    // An error and an empty result are both correct responses after the deletion.
+    runtime::spawn(async move { drop(consumer.pull(&queue, end, &options).await) })
+}
+
+async fn until(what: &str, mut done: impl AsyncFnMut() -> bool) {
+    let begin = Instant::now();
+    while !done().await {
+        assert!(begin.elapsed() < LIMIT, "timed out waiting until {what}");
+        runtime::sleep(Duration::from_millis(20)).await;
+    }
+}

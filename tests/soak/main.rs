@@ -1,0 +1,114 @@
+//! A churn soak: topics, groups, connections, pops, timers and transactions are created and deleted on a master with a slave.
+//!
+//! Every round removes all that it created, so tables, metric series, files, descriptors and memory must level off on both
+//! brokers. The test runs a few rounds; `RINGMQ_SOAK_MINUTES` (`cargo xtask soak`) makes it run for that long.
+#![expect(clippy::unwrap_used, reason = "an unexpected error fails the test")]
+
+mod churn;
+mod usage;
+
+use std::process::Command;
+use std::time::{Duration, Instant};
+use tests::harness::{PortBlock, Process, binary, boot, setting, write};
+use tests::load::on_a_loop;
+use usage::Usage;
+
+const SAMPLES: u32 = 30;
+/// Sessions that run at the same time in one round.
+const SESSIONS: u64 = 4;
+const MIB: u64 = 1 << 20;
+
+struct Broker {
+    process: Process,
+    ports: PortBlock,
+    store: std::path::PathBuf,
+}
+
+impl Broker {
+    fn start(dir: &std::path::Path, role: &str, id: u8, namesrv: &str) -> Broker {
+        let (ports, store) = (PortBlock::free(), dir.join(role));
+        // Segments expire at once, but are deleted only on request, when a round has consumed its messages.
+        let conf = format!(
+            "brokerName=soak\nbrokerId={id}\nbrokerRole={role}\nlistenPort={}\nbindAddress=127.0.0.1\nbrokerIP1=127.0.0.1\n\
+             brokerIP2=127.0.0.1\nnamesrvAddr={namesrv}\nstorePathRootDir={}\ncores=2\nmaxMessageSize=65536\n\
+             mappedFileSizeCommitLog=1048576\nfileReservedTime=0\ndeleteWhen={:02}\ncleanFileForciblyEnable=false\n\
+             metricsExporterType=PROM\nmetricsPromExporterPort={}\n",
+            ports.broker,
+            store.display(),
+            hour_half_a_day_away(),
+            ports.grpc
+        );
+        let file = write(dir, &format!("{role}.conf"), &conf);
+        let mut command = Command::new(binary("mqbroker"));
+        let process = boot(role, command.env("TZ", "UTC").arg("-c").arg(file));
+        Broker { process, ports, store }
+    }
+}
+
+fn hour_half_a_day_away() -> i64 {
+    (runtime::wall_clock_ms() / 3_600_000 + 12) % 24
+}
+
+#[test]
+fn resource_use_levels_off_under_churn() {
+    let length = Duration::from_secs(60 * setting("RINGMQ_SOAK_MINUTES", 0));
+    let dir = tempfile::tempdir().unwrap();
+    let ports = PortBlock::free();
+    let conf = format!("listenPort={}\nbindAddress=127.0.0.1\n", ports.namesrv);
+    let file = write(dir.path(), "namesrv.conf", &conf);
+    let _namesrv = boot("mqnamesrv", Command::new(binary("mqnamesrv")).arg("-c").arg(file));
+    let namesrv = ports.namesrv_address();
+    let brokers = [("SYNC_MASTER", 0), ("SLAVE", 1)].map(|(role, id)| Broker::start(dir.path(), role, id, &namesrv));
+    let cluster = churn::Cluster {
+        namesrv,
+        master: brokers[0].ports.broker_address(),
+        slave: brokers[1].ports.broker_address(),
+    };
+    let samples = on_a_loop(async {
+        cluster.await_slave().await;
+        let (begin, mut rounds, mut samples) = (Instant::now(), 0, Vec::new());
+        for sample in 1..=SAMPLES {
+            while rounds < u64::from(sample) || begin.elapsed() < length * sample / SAMPLES {
+                cluster.round(rounds * SESSIONS..(rounds + 1) * SESSIONS).await;
+                rounds += 1;
+            }
+            let (master, slave) = (Usage::of(&brokers[0]).await, Usage::of(&brokers[1]).await);
+            let (seconds, sessions) = (begin.elapsed().as_secs(), rounds * SESSIONS);
+            println!("{seconds:5} s, {sessions:6} sessions; master: {master}; slave: {slave}");
+            samples.push([master, slave]);
+        }
+        cluster.await_long_timers(rounds * SESSIONS).await;
+        samples
+    });
+    assert_levels_off(&samples, !length.is_zero());
+}
+
+/// The least value in the last third of the run is compared with the greatest in the first third, so that a sample taken just
+/// before a periodic cleanup does not count as growth.
+fn assert_levels_off(samples: &[[Usage; 2]], long: bool) {
+    let (early, late) = (&samples[..samples.len() / 3], &samples[2 * samples.len() / 3..]);
+    for (broker, name) in ["master", "slave"].into_iter().enumerate() {
+        let check = |what: &str, value: fn(&Usage) -> u64, allowed: fn(u64) -> u64| {
+            let before = early.iter().map(|sample| value(&sample[broker])).max().unwrap();
+            let after = late.iter().map(|sample| value(&sample[broker])).min().unwrap();
+            assert!(after <= allowed(before), "{name}: {what} grew from {before} to {after}");
+        };
+        check("topics", |usage| usage.topics, |before| before);
+        check("groups", |usage| usage.groups, |before| before);
+        check("metric series", |usage| usage.series, |before| before + before / 20);
+        check("descriptors", |usage| usage.descriptors, |before| before + 16);
+        // Caches and retention need minutes to reach their steady state.
+        if long {
+            check("files", |usage| usage.files, |before| before + before / 4);
+            check("memory", |usage| usage.memory, |before| before + before / 10 + 4 * MIB);
+        }
+    }
+    if long {
+        let peak = |broker: usize| late.iter().map(|sample| sample[broker].memory).max().unwrap();
+        let (master, slave) = (peak(0), peak(1));
+        assert!(
+            slave * 10 <= master * 13,
+            "the slave uses {slave} bytes, the master {master}"
+        );
+    }
+}
