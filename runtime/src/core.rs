@@ -4,7 +4,8 @@ use crate::probe::IoPath;
 use crate::ring;
 use std::future::Future;
 use std::io;
-use std::sync::Arc;
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
+use std::sync::{Arc, mpsc};
 
 /// The CPUs this process may run on (a container may have been given only some), lowest first.
 #[must_use]
@@ -38,7 +39,11 @@ pub struct CoreOptions {
 /// the same closure and makes each core a group of tasks of the node.
 ///
 /// # Errors
-/// When a thread or an event loop cannot be made; `Unsupported` inside a simulated node.
+/// When a thread or an event loop cannot be created, in which case no core has begun its work; `Unsupported` inside a simulated
+/// node.
+///
+/// # Panics
+/// As soon as one core panics, because the others may be waiting for it.
 pub fn run_cores<T, F, W>(options: &CoreOptions, work: W) -> io::Result<Vec<T>>
 where
     T: Send + 'static,
@@ -48,23 +53,44 @@ where
     refuse_in_simulation()?;
     let work = Arc::new(work);
     let cpus = allowed_cpus();
-    let threads = (0..options.cores)
-        .map(|core| {
-            let work = Arc::clone(&work);
-            let cpu = options.pin.then(|| cpus[core % cpus.len()]);
-            let io = options.io.clone();
-            std::thread::Builder::new().name(format!("core-{core}")).spawn(move || {
-                if let Some(cpu) = cpu {
-                    pin(cpu);
-                }
-                run(&io, async move { work(core).await })
-            })
-        })
-        .collect::<io::Result<Vec<_>>>()?;
-    threads
+    let (ended, endings) = mpsc::channel();
+    // Cores wait for each other, so none begins before all have an event loop. Dropping these senders dismisses the threads.
+    let mut starts = Vec::new();
+    let mut threads = Vec::new();
+    for core in 0..options.cores {
+        let (work, io, ended) = (Arc::clone(&work), options.io.clone(), ended.clone());
+        let cpu = options.pin.then(|| cpus[core % cpus.len()]);
+        let (created, creation) = mpsc::channel();
+        let (start, started) = mpsc::channel();
+        let thread = std::thread::Builder::new().name(format!("core-{core}"));
+        threads.push(thread.spawn(move || {
+            if let Some(cpu) = cpu {
+                pin(cpu);
+            }
+            let event_loop = match event_loop() {
+                Ok(event_loop) => event_loop,
+                Err(error) => return drop(created.send(Err(error))),
+            };
+            if created.send(Ok(())).is_ok() && started.recv().is_ok() {
+                let run = || run(event_loop, &io, async move { work(core).await });
+                drop(ended.send((core, catch_unwind(AssertUnwindSafe(run)))));
+            }
+        })?);
+        creation.recv().map_err(io::Error::other)??;
+        starts.push(start);
+    }
+    drop(ended);
+    for start in starts {
+        start.send(()).map_err(io::Error::other)?;
+    }
+    let outcomes = endings
         .into_iter()
-        .map(|thread| thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
-        .collect()
+        .map(|(core, outcome)| (core, outcome.unwrap_or_else(|panic| resume_unwind(panic))));
+    let outcomes: std::collections::BTreeMap<usize, T> = outcomes.collect();
+    for thread in threads {
+        thread.join().unwrap_or_else(|panic| resume_unwind(panic));
+    }
+    Ok(outcomes.into_values().collect())
 }
 
 /// Runs `work` on an event loop of the calling thread: name server, tools, tests.
@@ -73,7 +99,7 @@ where
 /// When the event loop cannot be made; `Unsupported` inside a simulated node, whose event loop runs already.
 pub fn run_here<F: Future>(io: &IoPath, work: F) -> io::Result<F::Output> {
     refuse_in_simulation()?;
-    run(io, work)
+    Ok(run(event_loop()?, io, work))
 }
 
 fn refuse_in_simulation() -> io::Result<()> {
@@ -86,20 +112,30 @@ fn refuse_in_simulation() -> io::Result<()> {
     Ok(())
 }
 
-/// Runs `work` on a new event loop of this thread, with a ring beside it if `io` says so.
-fn run<F: Future>(io: &IoPath, work: F) -> io::Result<F::Output> {
-    let runtime = tokio::runtime::Builder::new_current_thread()
+fn event_loop() -> io::Result<tokio::runtime::Runtime> {
+    tokio::runtime::Builder::new_current_thread()
         .enable_all()
         // Syncs of a log's indexes hold some for as long as a slow disk takes, and its writeback must not wait for them.
         .max_blocking_threads(16)
-        .build()?;
+        .build()
+}
+
+/// Runs `work` on `event_loop`, with a ring if `io` asks for one and the kernel grants it.
+fn run<F: Future>(event_loop: tokio::runtime::Runtime, io: &IoPath, work: F) -> F::Output {
     let tasks = tokio::task::LocalSet::new();
-    runtime.block_on(tasks.run_until(async {
-        let _ring = match io {
-            IoPath::Ring => Some(ring::install()?),
-            IoPath::Blocking(_refusal) => None,
-        };
-        Ok(work.await)
+    event_loop.block_on(tasks.run_until(async {
+        // A successful probe promises nothing: RLIMIT_MEMLOCK may allow rings for only some cores.
+        let _ring = (*io == IoPath::Ring).then(|| {
+            ring::install().inspect_err(|error| {
+                let (thread, cause) = (std::thread::current(), crate::probe::refusal(error));
+                let thread = thread.name().unwrap_or_default();
+                tracing::warn!(
+                    thread,
+                    "failed to create an io_uring; this core uses blocking threads: {cause}"
+                );
+            })
+        });
+        work.await
     }))
 }
 

@@ -10,6 +10,7 @@
 //! 512-byte sector old or new.
 
 use crate::flusher::{AlignedBuffer, Flusher, Way};
+use crate::kernel::{Fallback, is_unavailable};
 use crate::open_file::OpenFile;
 use crate::ring::Ring;
 use crate::sim::file as sim;
@@ -26,6 +27,8 @@ use std::sync::Arc;
 
 /// Bytes of a block: positions, sizes and memory of direct writes are multiples of it.
 pub const BLOCK_SIZE: usize = 4096;
+
+static NO_ALIGNMENT: Fallback = Fallback::new("statx does not report the direct I/O alignment; assuming 4096 bytes");
 
 /// Why a directory's files cannot be written past the page cache.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -101,7 +104,7 @@ fn try_open(path: &Path) -> io::Result<Result<std::fs::File, Cause>> {
         Err(error) => return Err(error),
     };
     // Some file systems open the file and then write through the page cache (tmpfs since 6.6): statx tells.
-    match rustix::fs::statx(&file, "", AtFlags::EMPTY_PATH, StatxFlags::DIOALIGN) {
+    match rustix::fs::statx(&file, "", AtFlags::EMPTY_PATH, StatxFlags::DIOALIGN).map_err(io::Error::from) {
         Ok(found) if found.stx_mask & StatxFlags::DIOALIGN.bits() != 0 => {
             let wanted = found.stx_dio_offset_align.max(found.stx_dio_mem_align);
             let fits = |wanted: u32| (BLOCK_SIZE as u64).is_multiple_of(u64::from(wanted));
@@ -111,10 +114,16 @@ fn try_open(path: &Path) -> io::Result<Result<std::fs::File, Cause>> {
                 wanted => Err(Cause::Alignment(wanted)),
             })
         }
-        // Kernels before 6.1 do not say; there tmpfs refuses the open.
-        Ok(_) if is_in_memory(&file)? => Ok(Err(Cause::FileSystem)),
-        Ok(_) => Ok(Ok(file)),
-        Err(error) => Err(error.into()),
+        Err(error) if !is_unavailable(&error) => Err(error),
+        _ if is_in_memory(&file)? => Ok(Err(Cause::FileSystem)),
+        Ok(_) => {
+            NO_ALIGNMENT.taken("it needs Linux 6.1 and support by the file system");
+            Ok(Ok(file))
+        }
+        Err(error) => {
+            NO_ALIGNMENT.taken(error);
+            Ok(Ok(file))
+        }
     }
 }
 
@@ -226,6 +235,15 @@ fn check_alignment(position: u64, size: usize) -> io::Result<()> {
 impl RealDirect {
     /// Aligned bytes from an aligned position; fewer where the file ends, or as the kernel likes.
     async fn read_some(&self, position: u64, size: usize) -> io::Result<Bytes> {
+        loop {
+            match self.read_once(position, size).await {
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+                read => return read,
+            }
+        }
+    }
+
+    async fn read_once(&self, position: u64, size: usize) -> io::Result<Bytes> {
         let buffer = AlignedBuffer::zeroed(size);
         if let Some(ring) = &self.ring {
             return ring.read_aligned(&self.file, position, buffer).await;

@@ -8,6 +8,7 @@
 //! pool) only when they would have to wait for the disk. Syncs always go through the ring or the pool.
 
 use crate::real_file::RealFile;
+use crate::replace::Access;
 use crate::sim::file as sim;
 use crate::world::is_simulated;
 use bytes::Bytes;
@@ -284,11 +285,24 @@ pub async fn read(path: &Path) -> io::Result<Vec<u8>> {
     crate::task::blocking(move || std::fs::read(path)).await
 }
 
-/// Replaces a small file as a whole: after a crash at any moment it holds either the old bytes or the new ones.
+/// Replaces a small file as a whole: after a crash at any moment it holds either the old bytes or the new ones. A symbolic link is
+/// followed, and an existing file keeps its mode and, where permitted, its owner.
 ///
 /// # Errors
 /// As open(2), write(2), fsync(2) and rename(2); the old file is then still there.
 pub async fn replace(path: &Path, contents: Vec<u8>) -> io::Result<()> {
+    replace_with_access(path, contents, Access::Inherited).await
+}
+
+/// As [`replace`], for contents that may include secrets: only the owner can read the new file.
+///
+/// # Errors
+/// As [`replace`].
+pub async fn replace_private(path: &Path, contents: Vec<u8>) -> io::Result<()> {
+    replace_with_access(path, contents, Access::Private).await
+}
+
+async fn replace_with_access(path: &Path, contents: Vec<u8>, access: Access) -> io::Result<()> {
     if is_simulated() {
         return sim::replace(path, contents).await;
     }
@@ -296,15 +310,22 @@ pub async fn replace(path: &Path, contents: Vec<u8>) -> io::Result<()> {
     let turn = Turn::take(&path);
     crate::task::blocking(move || {
         turn.wait();
-        let temporary = temporary_name(&path);
-        let replaced = write_and_rename(&temporary, &contents, &path);
-        if replaced.is_err() {
-            // Half a file on a full disk would take space that others need; it may not even be there.
-            let _gone = std::fs::remove_file(&temporary);
-        }
-        replaced
+        crate::replace::replace(&path, &contents, access)
     })
     .await
+}
+
+/// Checks that an existing file may be written. [`replace`] alone needs only a writable directory, and would override a
+/// read-only mode.
+///
+/// # Errors
+/// As access(2).
+pub async fn check_writable(path: &Path) -> io::Result<()> {
+    if is_simulated() {
+        return Ok(());
+    }
+    let path = path.to_owned();
+    crate::task::blocking(move || Ok(rustix::fs::access(&path, rustix::fs::Access::WRITE_OK)?)).await
 }
 
 /// Replacements of a name come one after the other, in the order in which they were asked for: one whose future was dropped goes on to its
@@ -351,13 +372,6 @@ impl Drop for Turn {
         drop(turns);
         TURN_ENDED.notify_all();
     }
-}
-
-fn write_and_rename(temporary: &Path, contents: &[u8], path: &Path) -> io::Result<()> {
-    std::fs::write(temporary, contents)?;
-    std::fs::File::open(temporary)?.sync_all()?;
-    std::fs::rename(temporary, path)?;
-    std::fs::File::open(parent(path))?.sync_all()
 }
 
 pub(crate) fn temporary_name(path: &Path) -> PathBuf {

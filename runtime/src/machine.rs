@@ -5,7 +5,7 @@
 
 use crate::world::is_simulated;
 use std::io;
-use std::net::{IpAddr, SocketAddr, TcpListener, ToSocketAddrs, UdpSocket};
+use std::net::{IpAddr, SocketAddr, ToSocketAddrs, UdpSocket};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -41,7 +41,7 @@ pub fn is_own_address(address: IpAddr) -> bool {
 /// As bind(2): `AddrInUse` when somebody listens there, `PermissionDenied` when the port is reserved.
 pub fn check_port(address: SocketAddr) -> io::Result<()> {
     // Without SO_REUSEPORT, so that another listener of the same user is found too.
-    TcpListener::bind(address).map(drop)
+    crate::dual_stack::bind(address, false)?.listen(1)
 }
 
 /// How long a start waits for a port that is in use: the kernel may need some tenths of a second to take a killed process
@@ -275,7 +275,7 @@ mod tests {
 
     #[test]
     fn a_port_with_a_listener_is_found_in_use() {
-        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap();
         assert_eq!(check_port(address).unwrap_err().kind(), io::ErrorKind::AddrInUse);
         drop(listener);

@@ -70,16 +70,28 @@ impl fmt::Display for Refusal {
 /// Tries to make a ring like the ones the cores will use.
 #[must_use]
 pub fn probe() -> IoPath {
+    probe_rings(1)
+}
+
+/// Tries to create `count` rings at once.
+#[must_use]
+pub fn probe_rings(count: usize) -> IoPath {
     if crate::world::is_simulated() {
         return IoPath::Ring;
     }
-    match crate::ring::build() {
-        Ok(_ring) => IoPath::Ring,
-        Err(error) => {
-            let disabled = std::fs::read_to_string("/proc/sys/kernel/io_uring_disabled").unwrap_or_default();
-            IoPath::Blocking(explain(&error, disabled.trim()))
-        }
+    match (0..count)
+        .map(|_ring| crate::ring::build())
+        .collect::<io::Result<Vec<_>>>()
+    {
+        Ok(_rings) => IoPath::Ring,
+        Err(error) => IoPath::Blocking(refusal(&error)),
     }
+}
+
+/// Why creating a ring failed with `error`.
+pub(crate) fn refusal(error: &io::Error) -> Refusal {
+    let disabled = std::fs::read_to_string("/proc/sys/kernel/io_uring_disabled").unwrap_or_default();
+    explain(error, disabled.trim())
 }
 
 /// Why the ring was refused with `error`, where kernel.io_uring_disabled reads `disabled` (empty: the kernel has no such
@@ -89,9 +101,7 @@ fn explain(error: &io::Error, disabled: &str) -> Refusal {
     match error.raw_os_error().map(Errno::from_raw_os_error) {
         Some(Errno::PERM | Errno::ACCESS) if !matches!(disabled, "" | "0") => Refusal::Sysctl(disabled.to_owned()),
         Some(Errno::PERM | Errno::ACCESS) => Refusal::Seccomp,
-        Some(Errno::NOSYS | Errno::INVAL) => {
-            Refusal::KernelTooOld(rustix::system::uname().release().to_string_lossy().into_owned())
-        }
+        Some(Errno::NOSYS | Errno::INVAL) => Refusal::KernelTooOld(crate::kernel::release()),
         Some(Errno::NOMEM) => {
             let limit = rustix::process::getrlimit(rustix::process::Resource::Memlock).current;
             Refusal::Memlock(limit.unwrap_or(u64::MAX))

@@ -2,6 +2,7 @@
 
 use crate::file::OpenOptions;
 use crate::flusher::{Flusher, Way};
+use crate::kernel::{Fallback, is_unavailable};
 use crate::open_file::OpenFile;
 use crate::ring::Ring;
 use crate::task::blocking;
@@ -21,6 +22,11 @@ use std::sync::Arc;
 const WRITE_PARTS_MAX: usize = 256;
 /// Of one advice the kernel reads no more than the device takes at once, and says nothing of the rest: so much every device takes.
 const ADVICE_SIZE: usize = 128 << 10;
+
+static NO_CACHED_READS: Fallback = Fallback::new("RWF_NOWAIT is not available; all reads are made off the core");
+static EARLY_ZERO: Fallback = Fallback::new("RWF_NOWAIT returned 0 before the end of a file; such reads are repeated");
+static NO_SYNC_RANGE: Fallback = Fallback::new("sync_file_range is not available; writeback uses fdatasync");
+static NO_SEEK_DATA: Fallback = Fallback::new("SEEK_DATA is not available; recovery reads preallocated space too");
 
 #[derive(Debug)]
 pub(crate) struct RealFile {
@@ -62,24 +68,32 @@ impl RealFile {
     }
 
     pub(crate) async fn read_at(&self, position: u64, size: usize) -> io::Result<Bytes> {
+        self.read_trying(read_cached, position, size).await
+    }
+
+    /// Reads by `cached` as far as that makes progress. Only an ordinary read may report an error or a file that ends early.
+    async fn read_trying(
+        &self,
+        cached: impl Fn(&std::fs::File, u64, usize, &mut Vec<u8>) -> io::Result<usize>,
+        position: u64,
+        size: usize,
+    ) -> io::Result<Bytes> {
         let mut buffer = Vec::with_capacity(size);
         while buffer.len() < size {
             let (at, wanted) = (position + buffer.len() as u64, size - buffer.len());
-            let count = match read_cached(&self.file, at, wanted, &mut buffer) {
-                Ok(count) => count,
-                Err(error) if would_wait(&error) => {
-                    let rest = self.read_from_disk(at, wanted).await?;
-                    if rest.len() == size {
-                        return Ok(rest);
-                    }
-                    buffer.extend_from_slice(&rest);
-                    rest.len()
-                }
-                Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
+            match cached(&self.file, at, wanted, &mut buffer) {
+                Ok(0) if at >= self.len()? => break,
+                Ok(0) => EARLY_ZERO.taken("see BUGS in readv(2)"),
+                Ok(_count) => continue,
+                Err(error) if is_unavailable(&error) => NO_CACHED_READS.taken(error),
+                Err(_would_block) => {}
+            }
+            match self.read_from_disk(at, wanted).await {
+                Ok(rest) if rest.len() == size => return Ok(rest),
+                Ok(rest) if rest.is_empty() => break,
+                Ok(rest) => buffer.extend_from_slice(&rest),
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
                 Err(error) => return Err(error),
-            };
-            if count == 0 {
-                break;
             }
         }
         Ok(buffer.into())
@@ -127,13 +141,25 @@ impl RealFile {
 
     pub(crate) async fn start_writeback(&self, position: u64, size: u64) -> io::Result<()> {
         let file = Arc::clone(&self.file);
-        blocking(move || sync_range(&file, position, size, libc::SYNC_FILE_RANGE_WRITE)).await
+        match blocking(move || sync_range(&file, position, size, libc::SYNC_FILE_RANGE_WRITE)).await {
+            Err(error) if is_unavailable(&error) => {
+                NO_SYNC_RANGE.taken(error);
+                Ok(())
+            }
+            started => started,
+        }
     }
 
     pub(crate) async fn write_back(&self, position: u64, size: u64) -> io::Result<()> {
         let file = Arc::clone(&self.file);
         let all = libc::SYNC_FILE_RANGE_WAIT_BEFORE | libc::SYNC_FILE_RANGE_WRITE | libc::SYNC_FILE_RANGE_WAIT_AFTER;
-        blocking(move || sync_range(&file, position, size, all)).await
+        match blocking(move || sync_range(&file, position, size, all)).await {
+            Err(error) if is_unavailable(&error) => {
+                NO_SYNC_RANGE.taken(error);
+                self.sync_data().await
+            }
+            written => written,
+        }
     }
 
     pub(crate) async fn read_ahead(&self, position: u64, size: u64) {
@@ -154,8 +180,8 @@ impl RealFile {
     pub(crate) async fn allocate(&self, size: u64) -> io::Result<()> {
         let file = Arc::clone(&self.file);
         blocking(move || {
-            let allocated = rustix::fs::fallocate(&file, rustix::fs::FallocateFlags::empty(), 0, size);
-            match allocated {
+            let allocate = || rustix::fs::fallocate(&file, rustix::fs::FallocateFlags::empty(), 0, size);
+            match rustix::io::retry_on_intr(allocate) {
                 // NFS before 4.2, ext3, ramfs.
                 Err(Errno::OPNOTSUPP | Errno::NOSYS) => fill_up(&file, size),
                 allocated => Ok(allocated?),
@@ -253,12 +279,6 @@ fn read_cached(file: &std::fs::File, position: u64, size: usize, into: &mut Vec<
     Ok(count)
 }
 
-/// The page cache does not hold it, or this file system cannot tell.
-fn would_wait(error: &io::Error) -> bool {
-    error.kind() == io::ErrorKind::WouldBlock
-        || error.raw_os_error() == Some(rustix::io::Errno::OPNOTSUPP.raw_os_error())
-}
-
 #[expect(
     unsafe_code,
     reason = "no safe wrapper of sync_file_range is published; early writeback bounds dirty pages"
@@ -284,10 +304,42 @@ fn data_ranges(file: &std::fs::File, within: Range<u64>) -> io::Result<Vec<Range
         let data = match seek(file, SeekFrom::Data(position)) {
             Ok(data) if data < within.end => data,
             Ok(_) | Err(Errno::NXIO) => break,
+            Err(error) if is_unavailable(&error.into()) => {
+                NO_SEEK_DATA.taken(error);
+                ranges.push(position..within.end);
+                break;
+            }
             Err(error) => return Err(error.into()),
         };
         position = seek(file, SeekFrom::Hole(data))?.min(within.end);
         ranges.push(data..position);
     }
     Ok(ranges)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_cached_read_that_fails_or_returns_zero_early_does_not_shorten_the_result() {
+        let path = tempfile::NamedTempFile::new().unwrap().into_temp_path();
+        std::fs::write(&path, b"0123456789").unwrap();
+        let work = async {
+            let file = RealFile::open(&path, OpenOptions::read_only()).await.unwrap();
+            for outcome in [Ok(0), Err(Errno::AGAIN), Err(Errno::NOSYS), Err(Errno::PERM)] {
+                let cached = |_file: &_, at, _size, into: &mut Vec<u8>| {
+                    if at > 0 {
+                        return outcome.map_err(io::Error::from);
+                    }
+                    into.extend_from_slice(b"012");
+                    Ok(3)
+                };
+                assert_eq!(file.read_trying(cached, 0, 8).await.unwrap(), "01234567");
+                assert_eq!(file.read_trying(cached, 4, 20).await.unwrap(), "456789");
+                assert_eq!(file.read_trying(cached, 10, 20).await.unwrap(), "");
+            }
+        };
+        crate::core::run_here(&crate::probe::probe(), work).unwrap();
+    }
 }

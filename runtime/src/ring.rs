@@ -32,6 +32,8 @@ use tokio::io::unix::AsyncFd;
 
 /// Submission entries; an operation is submitted at once, so this is not the number that may be under way.
 const ENTRIES: u32 = 256;
+/// Pause before a refused submission is repeated.
+const SUBMIT_RETRY: std::time::Duration = std::time::Duration::from_millis(50);
 
 thread_local! {
     static RING: RefCell<Weak<Ring>> = const { RefCell::new(Weak::new()) };
@@ -101,7 +103,12 @@ impl std::fmt::Debug for Ring {
 /// A ring with the flags all cores use.
 pub(crate) fn build() -> io::Result<IoUring> {
     let ring = make()?;
-    // Kernels before 5.6 make rings that refuse these operations, and cannot be asked for them.
+    // Without NODROP a burst of completions is lost. EXT_ARG identifies 5.11: earlier rings are not tested.
+    if !ring.params().is_feature_nodrop() || !ring.params().is_feature_ext_arg() {
+        return Err(rustix::io::Errno::INVAL.into());
+    }
+    // A seccomp profile may allow io_uring_setup and still refuse io_uring_enter.
+    submit_pushed(&ring)?;
     let mut known = io_uring::Probe::new();
     ring.submitter().register_probe(&mut known)?;
     let operations = [opcode::Read::CODE, opcode::Write::CODE, opcode::Fsync::CODE];
@@ -226,6 +233,11 @@ impl Ring {
         };
         // What need not wait has completed by now: bytes in the page cache, and writes where the file system can tell.
         self.reap();
+        // A kernel short of memory may refuse the submission, and no completion would come to trigger a retry.
+        while !self.state.borrow_mut().uring.submission().is_empty() {
+            tokio::time::sleep(SUBMIT_RETRY).await;
+            self.reap();
+        }
         let (result, held) = poll_fn(|cx| self.poll(waiting.key, cx)).await;
         match usize::try_from(result) {
             Ok(count) => Ok((count, held)),
@@ -253,10 +265,8 @@ impl Ring {
                 return Err(error);
             }
         }
-        // If this fails the entry is in the queue all the same, and goes with the next: it must not be taken back.
-        if let Err(error) = submit_pushed(uring) {
-            tracing::error!(%error, "io_uring does not take operations");
-        }
+        // On failure the entry stays queued and `reap` submits it again: it must not be taken back.
+        let _retried = submit_pushed(uring);
         Ok(key)
     }
 
@@ -302,21 +312,32 @@ impl Ring {
         let mut wakers = Vec::new();
         let mut state = self.state.borrow_mut();
         let State { uring, operations } = &mut *state;
-        // Entries that the kernel would not take before, when its memory was short.
-        if !uring.submission().is_empty()
-            && let Err(error) = submit_pushed(uring)
-        {
-            tracing::error!(%error, "io_uring does not take operations");
-        }
-        for completion in uring.completion() {
-            let key = usize::try_from(completion.user_data()).expect("it was made from a table's key");
-            let operation = &mut operations[key];
-            match std::mem::replace(&mut operation.stage, Stage::Completed(completion.result())) {
-                Stage::UnderWay(waker) => wakers.extend(waker),
-                Stage::Abandoned => {
-                    operations.remove(key);
+        loop {
+            for completion in uring.completion() {
+                let key = usize::try_from(completion.user_data()).expect("it was made from a table's key");
+                let operation = &mut operations[key];
+                match std::mem::replace(&mut operation.stage, Stage::Completed(completion.result())) {
+                    Stage::UnderWay(waker) => wakers.extend(waker),
+                    Stage::Abandoned => {
+                        operations.remove(key);
+                    }
+                    Stage::Completed(_) => unreachable!("an operation completes once"),
                 }
-                Stage::Completed(_) => unreachable!("an operation completes once"),
+            }
+            // Completions that overflowed the queue, and submissions refused meanwhile, move only on io_uring_enter.
+            let backlog = {
+                let submissions = uring.submission();
+                submissions.cq_overflow() || !submissions.is_empty()
+            };
+            if !backlog {
+                break;
+            }
+            let entered = submit_pushed(uring);
+            if uring.completion().is_empty() {
+                if let Err(error) = entered {
+                    tracing::error!(%error, "failed to submit to io_uring; will retry");
+                }
+                break;
             }
         }
         drop(state);

@@ -1,5 +1,7 @@
 //! TCP sockets of one core.
 
+use crate::descriptors::{self, Peers};
+use crate::dual_stack::{self, canonical};
 use crate::sim::socket::{SimListener, SimStream};
 use crate::tls::{Outgoing, Session, State, write_plain};
 use crate::world::{is_simulated, simulated};
@@ -8,6 +10,7 @@ use std::cell::RefCell;
 use std::future::Future as _;
 use std::io::{self, IoSlice};
 use std::net::SocketAddr;
+use std::os::fd::AsRawFd as _;
 use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
@@ -40,16 +43,19 @@ pub struct TcpListener {
     listener: Listener,
     /// What is spoken here, for peers that ask for it in their TLS handshake.
     protocol: Option<&'static str>,
+    peers: Peers,
 }
 
 #[derive(Debug)]
 enum Listener {
-    Real(tokio::net::TcpListener),
+    /// With the address as configured: a dual-stack socket reports `::` for `0.0.0.0`.
+    Real(tokio::net::TcpListener, SocketAddr),
     Simulated(SimListener),
 }
 
 impl TcpListener {
-    /// Listens on `address`. `shared`: other sockets of this process may listen there too (SO_REUSEPORT).
+    /// Listens on `address`. `shared`: other sockets of this process may listen there too (SO_REUSEPORT). A wildcard
+    /// address serves IPv4 and IPv6.
     ///
     /// # Errors
     /// When the address is taken or not of this machine.
@@ -58,25 +64,29 @@ impl TcpListener {
             let listener = SimListener::bind(&here, address, shared)?;
             return Ok(TcpListener::new(Listener::Simulated(listener)));
         }
-        let socket = socket2::Socket::new(
-            socket2::Domain::for_address(address),
-            socket2::Type::STREAM,
-            Some(socket2::Protocol::TCP),
-        )?;
+        let socket = dual_stack::bind(address, shared)?;
         socket.set_nonblocking(true)?;
-        socket.set_reuse_address(true)?;
-        socket.set_reuse_port(shared)?;
         notice_vanished_peers(&socket)?;
-        socket.bind(&address.into())?;
         socket.listen(1024)?;
         let listener = tokio::net::TcpListener::from_std(socket.into())?;
-        Ok(TcpListener::new(Listener::Real(listener)))
+        let address = SocketAddr::new(address.ip(), listener.local_addr()?.port());
+        Ok(TcpListener::new(Listener::Real(listener, address)))
     }
 
     fn new(listener: Listener) -> TcpListener {
         TcpListener {
             listener,
             protocol: None,
+            peers: Peers::Clients,
+        }
+    }
+
+    /// Marks the port as one for replicas or controllers, which are still admitted when clients are refused for lack of descriptors.
+    #[must_use]
+    pub fn for_cluster(self) -> TcpListener {
+        TcpListener {
+            peers: Peers::Cluster,
+            ..self
         }
     }
 
@@ -89,14 +99,19 @@ impl TcpListener {
         }
     }
 
-    /// The next connection and where it comes from.
+    /// The next connection and where it comes from. Connections that would take a reserved descriptor are closed and skipped.
     ///
     /// # Errors
     /// As accept(2): some errors (no file descriptor left) pass, so callers wait and go on.
     pub async fn accept(&self) -> io::Result<(TcpStream, SocketAddr)> {
         match &self.listener {
-            Listener::Real(listener) => {
-                let (stream, peer) = listener.accept().await?;
+            Listener::Real(listener, _address) => {
+                let (stream, peer) = loop {
+                    let (stream, peer) = listener.accept().await?;
+                    if descriptors::admit(stream.as_raw_fd(), self.peers) {
+                        break (stream, canonical(peer));
+                    }
+                };
                 stream.set_nodelay(true)?;
                 let session = |writer: &Rc<OwnedWriteHalf>| Session::accepted(writer, self.protocol);
                 Ok((TcpStream(Stream::real(stream, session)), peer))
@@ -114,7 +129,7 @@ impl TcpListener {
     /// As getsockname(2).
     pub fn local_address(&self) -> io::Result<SocketAddr> {
         match &self.listener {
-            Listener::Real(listener) => listener.local_addr(),
+            Listener::Real(_listener, address) => Ok(*address),
             Listener::Simulated(listener) => listener.local_address(),
         }
     }
@@ -253,7 +268,7 @@ impl TcpStream {
     /// As getpeername(2).
     pub fn peer_address(&self) -> io::Result<SocketAddr> {
         match &self.0 {
-            Stream::Real { writer: stream, .. } => stream.peer_addr(),
+            Stream::Real { writer: stream, .. } => stream.peer_addr().map(canonical),
             Stream::Simulated(stream) => stream.peer_address(),
         }
     }
@@ -264,7 +279,7 @@ impl TcpStream {
     /// As getsockname(2).
     pub fn local_address(&self) -> io::Result<SocketAddr> {
         match &self.0 {
-            Stream::Real { writer: stream, .. } => stream.local_addr(),
+            Stream::Real { writer: stream, .. } => stream.local_addr().map(canonical),
             Stream::Simulated(stream) => stream.local_address(),
         }
     }
@@ -338,6 +353,21 @@ mod tests {
     use super::*;
     use crate::probe::{IoPath, Refusal};
     use rustix::net::sockopt;
+
+    #[test]
+    fn an_ipv4_peer_of_a_wildcard_listener_stays_ipv4() {
+        let work = async {
+            let listener = TcpListener::bind(SocketAddr::from(([0, 0, 0, 0], 0)), false).unwrap();
+            let listening = listener.local_address().unwrap();
+            assert_eq!(listening.ip().to_string(), "0.0.0.0");
+            let server = SocketAddr::from(([127, 0, 0, 1], listening.port()));
+            let (accepted, client) = tokio::join!(listener.accept(), TcpStream::connect(server));
+            let ((accepted, peer), client) = (accepted.unwrap(), client.unwrap().local_address().unwrap());
+            assert_eq!((peer, accepted.peer_address().unwrap()), (client, client));
+            assert_eq!(accepted.local_address().unwrap(), server);
+        };
+        crate::core::run_here(&IoPath::Blocking(Refusal::Configured), work).unwrap();
+    }
 
     #[test]
     fn both_ends_of_a_connection_notice_a_peer_that_vanished() {

@@ -186,3 +186,19 @@ fn asking_which_world_it_is_costs_nanoseconds() {
     // Printed, not asserted: a loaded machine says what it likes.
     println!("{:?} for each look at the world", start.elapsed() / rounds);
 }
+
+#[test]
+fn a_panic_in_a_core_does_not_wait_for_the_other_cores() {
+    let options = CoreOptions {
+        cores: 2,
+        pin: false,
+        io: runtime::probe::IoPath::Blocking(runtime::probe::Refusal::Configured),
+    };
+    let outcome = std::panic::catch_unwind(|| {
+        run_cores(&options, |core| async move {
+            assert_ne!(core, 1, "core 1 fails");
+            std::future::pending::<()>().await;
+        })
+    });
+    assert!(outcome.is_err());
+}
