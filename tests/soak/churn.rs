@@ -13,7 +13,7 @@ use std::ops::Range;
 use std::time::{Duration, Instant};
 
 const LIMIT: Duration = Duration::from_secs(120);
-/// Never deleted. It receives one timer message per session, due after retention has passed the place where it was stored.
+/// Never deleted. It receives one timer message per session, often due only after retention has reached it.
 const PERMANENT: &str = "soak_permanent";
 const PLAIN_MESSAGES: usize = 8;
 
@@ -21,7 +21,8 @@ const PLAIN_MESSAGES: usize = 8;
 pub(crate) struct Cluster {
     pub(crate) namesrv: String,
     pub(crate) master: String,
-    pub(crate) slave: String,
+    /// The delay of the timer messages on the permanent topic.
+    pub(crate) long_delay: Duration,
 }
 
 impl Cluster {
@@ -43,7 +44,7 @@ impl Cluster {
         .await;
     }
 
-    /// Runs these sessions concurrently, then has both brokers delete their expired segments.
+    /// Runs these sessions concurrently.
     pub(crate) async fn round(&self, sessions: Range<u64>) {
         let tasks: Vec<_> = sessions
             .map(|number| runtime::spawn(self.clone().session(number)))
@@ -51,14 +52,11 @@ impl Cluster {
         for task in tasks {
             task.await.unwrap();
         }
-        let admin = Admin::new(&self.client());
-        for broker in [&self.master, &self.slave] {
-            admin.delete_expired_commitlog(broker).await.unwrap();
-        }
     }
 
     /// Waits until the timer message of every session has been delivered.
     pub(crate) async fn await_long_timers(&self, sessions: u64) {
+        runtime::sleep(self.long_delay).await;
         let (consumer, queue) = (PullConsumer::new(&self.client(), "soak"), queue(PERMANENT, 0));
         let delivered = async || u64::try_from(consumer.max_offset(&queue).await.unwrap()).unwrap();
         until("all timer messages are delivered", async || {
@@ -104,7 +102,12 @@ impl Cluster {
         let producers = std::slice::from_ref(&topic);
         client.heartbeat(&self.master, producers, &members).await.unwrap();
         let popper = PopConsumer::new(&client, &groups[0]);
-        let expected = produce(&Producer::new(&client, &topic), &topic).await;
+        let expected = produce(
+            &Producer::new(&client, &topic),
+            &topic,
+            &self.long_delay.as_millis().to_string(),
+        )
+        .await;
         pop_all(&popper, &topic, expected).await;
         let held = hold_pull(PullConsumer::new(&client, &groups[1]), queue(&topic, 0)).await;
         for group in &groups {
@@ -134,9 +137,9 @@ async fn send(producer: &Producer, queue: RouteQueue, message: Message) -> SendR
 }
 
 /// Sends every message type and returns the tags that must be delivered. One timer and one transaction stay pending.
-async fn produce(producer: &Producer, topic: &str) -> BTreeSet<String> {
+async fn produce(producer: &Producer, topic: &str, delay_ms: &str) -> BTreeSet<String> {
     let message = |tag: &str| {
-        Message::new(topic, vec![b'x'; 1024])
+        Message::new(topic, vec![b'x'; 16 << 10])
             .tag(tag)
             .keys(&format!("{topic}-{tag}"))
     };
@@ -152,7 +155,7 @@ async fn produce(producer: &Producer, topic: &str) -> BTreeSet<String> {
         )
         .await;
     }
-    let long_timer = Message::new(PERMANENT, "timer").property(names::TIMER_DELAY_MS, "10000");
+    let long_timer = Message::new(PERMANENT, "timer").property(names::TIMER_DELAY_MS, delay_ms);
     send(producer, queue(PERMANENT, 0), long_timer).await;
     for (tag, decision) in [("committed", Decision::Commit), ("undone", Decision::Rollback)] {
         let half = send(producer, queue(topic, 2), producer.half(message(tag))).await;

@@ -7,8 +7,10 @@
 mod churn;
 mod usage;
 
+use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant};
+use tests::disks::Tmpfs;
 use tests::harness::{PortBlock, Process, binary, boot, setting, write};
 use tests::load::on_a_loop;
 use usage::Usage;
@@ -16,37 +18,32 @@ use usage::Usage;
 const SAMPLES: u32 = 30;
 /// Sessions that run at the same time in one round.
 const SESSIONS: u64 = 4;
+const DISK_SIZE: usize = 256 << 20;
 const MIB: u64 = 1 << 20;
 
 struct Broker {
     process: Process,
     ports: PortBlock,
-    store: std::path::PathBuf,
+    /// Small, so that forced cleaning deletes segments throughout the run. Dropped after the process.
+    disk: Tmpfs,
 }
 
 impl Broker {
-    fn start(dir: &std::path::Path, role: &str, id: u8, namesrv: &str) -> Broker {
-        let (ports, store) = (PortBlock::free(), dir.join(role));
-        // Segments expire at once, but are deleted only on request, when a round has consumed its messages.
+    fn start(dir: &Path, role: &str, id: u8, namesrv: &str) -> Broker {
+        let (ports, disk) = (PortBlock::free(), Tmpfs::mount(DISK_SIZE));
         let conf = format!(
             "brokerName=soak\nbrokerId={id}\nbrokerRole={role}\nlistenPort={}\nbindAddress=127.0.0.1\nbrokerIP1=127.0.0.1\n\
              brokerIP2=127.0.0.1\nnamesrvAddr={namesrv}\nstorePathRootDir={}\ncores=2\nmaxMessageSize=65536\n\
-             mappedFileSizeCommitLog=1048576\nfileReservedTime=0\ndeleteWhen={:02}\ncleanFileForciblyEnable=false\n\
-             metricsExporterType=PROM\nmetricsPromExporterPort={}\n",
+             mappedFileSizeCommitLog=1048576\nmetricsExporterType=PROM\nmetricsPromExporterPort={}\n",
             ports.broker,
-            store.display(),
-            hour_half_a_day_away(),
+            disk.path().join("store").display(),
             ports.grpc
         );
         let file = write(dir, &format!("{role}.conf"), &conf);
         let mut command = Command::new(binary("mqbroker"));
-        let process = boot(role, command.env("TZ", "UTC").arg("-c").arg(file));
-        Broker { process, ports, store }
+        let process = boot(role, command.arg("-c").arg(file));
+        Broker { process, ports, disk }
     }
-}
-
-fn hour_half_a_day_away() -> i64 {
-    (runtime::wall_clock_ms() / 3_600_000 + 12) % 24
 }
 
 #[test]
@@ -62,7 +59,7 @@ fn resource_use_levels_off_under_churn() {
     let cluster = churn::Cluster {
         namesrv,
         master: brokers[0].ports.broker_address(),
-        slave: brokers[1].ports.broker_address(),
+        long_delay: (length / 10).max(Duration::from_secs(1)),
     };
     let samples = on_a_loop(async {
         cluster.await_slave().await;
@@ -96,9 +93,9 @@ fn assert_levels_off(samples: &[[Usage; 2]], long: bool) {
         check("topics", |usage| usage.topics, |before| before);
         check("groups", |usage| usage.groups, |before| before);
         check("metric series", |usage| usage.series, |before| before + before / 20);
-        check("descriptors", |usage| usage.descriptors, |before| before + 16);
-        // Caches and retention need minutes to reach their steady state.
+        // The disks and caches need a few minutes to fill.
         if long {
+            check("descriptors", |usage| usage.descriptors, |before| before + 16);
             check("files", |usage| usage.files, |before| before + before / 4);
             check("memory", |usage| usage.memory, |before| before + before / 10 + 4 * MIB);
         }

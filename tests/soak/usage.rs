@@ -26,7 +26,7 @@ impl Usage {
         let groups = admin.all_group_config(&address).await.unwrap().subscription_group_table;
         Usage {
             memory: resident_bytes(pid),
-            files: count_files(&broker.store),
+            files: count_files(broker.disk.path()),
             descriptors: std::fs::read_dir(format!("/proc/{pid}/fd")).unwrap().count() as u64,
             topics: topics.len() as u64,
             groups: groups.len() as u64,

@@ -8,12 +8,14 @@ mod frozen;
 mod loops;
 mod ram;
 mod recorded;
+mod tmpfs;
 
 pub use ext4::{Ext4, Journal};
 pub use frozen::Frozen;
 pub use loops::Loop;
 pub use ram::{Filler, Zram};
 pub use recorded::{Fate, RecordedDisk, Recording};
+pub use tmpfs::Tmpfs;
 
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};

@@ -18,9 +18,8 @@ use std::collections::BTreeSet;
 use std::future::Future;
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 use std::time::{Duration, Instant};
-use tempfile::TempDir;
+use tests::disks::Tmpfs;
 use tests::harness::{FlushMode, Separate, Setup};
 
 const TOPIC: &str = "it_disk_full";
@@ -31,20 +30,11 @@ const DISK_SIZE: usize = 128 << 20;
 const MESSAGES_MAX: usize = 4 * DISK_SIZE / BODY_SIZE;
 const RESUME_LIMIT: Duration = Duration::from_secs(60);
 
-/// A file system in memory, unmounted at the end.
-struct SmallDisk(TempDir);
+struct SmallDisk(Tmpfs);
 
 impl SmallDisk {
     fn mount() -> SmallDisk {
-        let dir = tempfile::Builder::new().prefix("ringmq-disk-").tempdir().unwrap();
-        let mounted = Command::new("mount")
-            .args(["-t", "tmpfs", "-o", &format!("size={DISK_SIZE}"), "tmpfs"])
-            .arg(dir.path())
-            .output();
-        match mounted {
-            Ok(output) if output.status.success() => SmallDisk(dir),
-            _ => skip::because("mounting a tmpfs needs root"),
-        }
+        SmallDisk(Tmpfs::mount(DISK_SIZE))
     }
 
     fn store(&self) -> PathBuf {
@@ -61,12 +51,6 @@ impl SmallDisk {
         let block = vec![1; 1 << 20];
         while file.write_all(&block).is_ok() {}
         while file.write_all(&block[..4096]).is_ok() {}
-    }
-}
-
-impl Drop for SmallDisk {
-    fn drop(&mut self) {
-        let _stays = Command::new("umount").arg("-l").arg(self.0.path()).status();
     }
 }
 
@@ -229,11 +213,7 @@ fn a_full_disk_refuses_sends_until_there_is_room_and_loses_nothing() {
 
     std::fs::remove_file(disk.ballast()).unwrap();
     // What was free when sends were refused may be too little for a segment: there must be more room than that.
-    let remounted = Command::new("mount")
-        .args(["-o", &format!("remount,size={}", 2 * DISK_SIZE)])
-        .arg(disk.0.path())
-        .status();
-    assert!(remounted.unwrap().success());
+    disk.0.resize(2 * DISK_SIZE);
     let took = run(load.await_send(3 * MESSAGES_MAX));
     println!("sends went on {took:?} after there was room");
     acknowledged.insert(3 * MESSAGES_MAX as u64);
