@@ -19,6 +19,7 @@ pub mod fake_clock;
 pub mod harness;
 pub mod hosts;
 pub mod load;
+pub mod markdown;
 pub mod preflight;
 pub mod samples;
 pub mod servers_on_hosts;

@@ -1,31 +1,12 @@
-//! The checkout keeps its own rules: each source file says what it holds, the map names what is there, nothing is left half done.
+//! Repository rules: file comments and names, and documentation that matches the code and the manifests.
 
+use serde_json::Value;
+use std::collections::BTreeSet;
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::Path;
+use std::process::Command;
 use tests::harness::workspace;
-
-/// Sources of ours: everything but build results and what git keeps.
-fn sources(extensions: &[&str]) -> Vec<PathBuf> {
-    let mut found = Vec::new();
-    let mut waiting = vec![workspace()];
-    while let Some(dir) = waiting.pop() {
-        for entry in fs::read_dir(&dir).expect("the checkout can be read").flatten() {
-            let (path, name) = (entry.path(), entry.file_name().to_string_lossy().into_owned());
-            if path.is_dir() {
-                if !name.starts_with('.') && !name.starts_with("target") {
-                    waiting.push(path);
-                }
-            } else if path
-                .extension()
-                .is_some_and(|e| extensions.iter().any(|wanted| e == *wanted))
-            {
-                found.push(path);
-            }
-        }
-    }
-    found.sort();
-    found
-}
+use tests::markdown::{Page, source_files};
 
 fn read(path: &Path) -> String {
     fs::read_to_string(path).unwrap_or_else(|e| panic!("cannot read {}: {e}", path.display()))
@@ -37,7 +18,7 @@ fn short(path: &Path) -> String {
 
 #[test]
 fn every_rust_file_begins_by_saying_what_it_holds() {
-    let files = sources(&["rs"]);
+    let files = source_files(&workspace(), &["rs"]);
     assert!(files.len() > 20, "found only {} files", files.len());
     let silent: Vec<String> = files
         .iter()
@@ -56,7 +37,7 @@ fn every_rust_file_begins_by_saying_what_it_holds() {
 
 #[test]
 fn no_file_is_called_mod_rs() {
-    let files: Vec<String> = sources(&["rs"])
+    let files: Vec<String> = source_files(&workspace(), &["rs"])
         .iter()
         .filter(|path| path.file_name().is_some_and(|name| name == "mod.rs"))
         .map(|path| short(path))
@@ -69,7 +50,7 @@ fn what_is_left_to_do_has_an_issue_number() {
     // Spelled in two parts, or this file would name them itself.
     let words = [concat!("TO", "DO"), concat!("FIX", "ME"), concat!("XX", "X ")];
     let mut found = Vec::new();
-    for path in sources(&["rs", "java", "go", "py", "sh", "toml"]) {
+    for path in source_files(&workspace(), &["rs", "java", "go", "py", "sh", "toml"]) {
         for (number, line) in read(&path).lines().enumerate() {
             for word in words {
                 let numbered = line
@@ -88,8 +69,8 @@ fn what_is_left_to_do_has_an_issue_number() {
     );
 }
 
-/// A name in backquotes or a flow line of ARCHITECTURE.md that looks like a path of the checkout, with a function or without.
-fn references(map: &str) -> Vec<(String, Option<String>)> {
+/// Finds the words that look like a path in the repository, each with an optional `::item`.
+fn references(text: &str) -> Vec<(String, Option<String>)> {
     let tops: Vec<String> = fs::read_dir(workspace())
         .expect("the checkout can be read")
         .flatten()
@@ -97,7 +78,8 @@ fn references(map: &str) -> Vec<(String, Option<String>)> {
         .map(|entry| entry.file_name().to_string_lossy().into_owned())
         .collect();
     let separators = |c: char| c.is_whitespace() || matches!(c, '`' | '(' | ')' | ',' | ';' | '"' | '|' | '[' | ']');
-    map.split(separators)
+    text.split(separators)
+        .map(|word| word.split_once('#').map_or(word, |(path, _anchor)| path))
         .map(|word| word.trim_end_matches(['.', ':']))
         .filter(|word| {
             word.split_once('/')
@@ -134,50 +116,165 @@ fn defines(text: &str, item: &str) -> bool {
     })
 }
 
-/// What a document names and is not there.
-fn missing(document: &str) -> Vec<String> {
-    let references = references(&read(&workspace().join(document)));
-    assert!(
-        references.len() >= 10,
-        "{document} names only {} paths",
-        references.len()
-    );
-    let mut wrong = Vec::new();
-    for (file, item) in references {
+/// Describes each reference to a file or item that does not exist.
+fn stale_references(text: &str) -> Vec<String> {
+    let stale = |(file, item): (String, Option<String>)| {
         let full = workspace().join(&file);
         match item {
-            _ if !full.exists() => wrong.push(format!("{file} is not there")),
-            Some(item) if !defines(&read(&full), &item) => wrong.push(format!("{file} has no {item}")),
-            _ => {}
+            _ if !full.exists() => Some(format!("{file} does not exist")),
+            Some(item) if !full.is_file() || !defines(&read(&full), &item) => {
+                Some(format!("{file} does not define {item}"))
+            }
+            _ => None,
         }
-    }
-    wrong
+    };
+    references(text).into_iter().filter_map(stale).collect()
 }
 
 #[test]
-fn the_map_names_paths_and_functions_that_are_there() {
-    let wrong = missing("ARCHITECTURE.md");
-    assert!(wrong.is_empty(), "ARCHITECTURE.md is out of date: {wrong:#?}");
-}
-
-#[test]
-fn every_promise_names_a_check_that_is_there() {
-    let wrong = missing("docs/concepts/durability.md");
-    assert!(
-        wrong.is_empty(),
-        "docs/concepts/durability.md is out of date: {wrong:#?}"
-    );
-    let text = read(&workspace().join("docs/concepts/durability.md"));
-    let rows: Vec<&str> = text.lines().filter(|line| line.starts_with("| ")).skip(1).collect();
-    let checks = ["tests/", "crash states", "bit flips", "simulator"];
-    for row in &rows {
-        let checked_by = row.trim_end_matches('|').rsplit('|').next().unwrap_or_default();
-        assert!(
-            checks.iter().any(|check| checked_by.contains(check)),
-            "nothing checks this promise: {row}"
+fn documented_paths_and_functions_exist() {
+    let mut paths = source_files(&workspace().join("docs"), &["md"]);
+    paths.extend(["ARCHITECTURE.md", "CONTRIBUTING.md"].map(|name| workspace().join(name)));
+    let (mut checked, mut stale) = (0, Vec::new());
+    for path in paths {
+        // Only code is checked: prose such as "client/server" is not a path.
+        let code = Page::read(&path).code();
+        checked += references(&code).len();
+        stale.extend(
+            stale_references(&code)
+                .iter()
+                .map(|problem| format!("{}: {problem}", short(&path))),
         );
     }
-    assert!(rows.len() >= 8, "{} promises", rows.len());
+    assert!(stale.is_empty(), "the documentation is out of date: {stale:#?}");
+    assert!(checked >= 100, "found only {checked} references");
+}
+
+#[test]
+fn stale_references_are_reported() {
+    let text = "tests/system/tidy.rs::defines tests/system/tidy.rs::absent tests/absent.rs docs/README.md#internals";
+    assert_eq!(
+        stale_references(text),
+        [
+            "tests/system/tidy.rs does not define absent",
+            "tests/absent.rs does not exist"
+        ]
+    );
+}
+
+/// Describes why a link in the page at `from` does not resolve. External links are not checked.
+fn broken_link(from: &Path, link: &str) -> Option<String> {
+    if link.contains("://") || link.starts_with("mailto:") {
+        return None;
+    }
+    let (file, anchor) = link.split_once('#').unwrap_or((link, ""));
+    let target = match file {
+        "" => from.to_path_buf(),
+        _ => from.with_file_name(file),
+    };
+    let is_page = target.extension().is_some_and(|extension| extension == "md");
+    if !target.exists() {
+        Some(format!("{link}: no such file"))
+    } else if is_page && !anchor.is_empty() && !Page::read(&target).anchors.iter().any(|known| known == anchor) {
+        Some(format!("{link}: no such heading"))
+    } else {
+        None
+    }
+}
+
+#[test]
+fn relative_links_and_anchors_resolve() {
+    let (mut checked, mut broken) = (0, Vec::new());
+    for path in source_files(&workspace(), &["md"]) {
+        for link in Page::read(&path).links {
+            checked += 1;
+            broken.extend(broken_link(&path, &link).map(|problem| format!("{}: {problem}", short(&path))));
+        }
+    }
+    assert!(broken.is_empty(), "broken links: {broken:#?}");
+    assert!(checked >= 100, "found only {checked} links");
+}
+
+#[test]
+fn broken_links_are_reported() {
+    let readme = workspace().join("README.md");
+    assert_eq!(broken_link(&readme, "ARCHITECTURE.md#send-path"), None);
+    for link in ["absent.md", "#absent", "ARCHITECTURE.md#absent"] {
+        assert!(broken_link(&readme, link).is_some(), "{link}");
+    }
+}
+
+#[test]
+fn the_index_links_every_page() {
+    let docs = workspace().join("docs");
+    let index = docs.join("README.md");
+    let linked: Vec<_> = Page::read(&index).links.iter().map(|link| docs.join(link)).collect();
+    let mut unlisted = source_files(&docs, &["md"]);
+    unlisted.retain(|page| *page != index && !linked.contains(page));
+    assert!(unlisted.is_empty(), "add these pages to docs/README.md: {unlisted:#?}");
+}
+
+/// The registry crates that workspace members depend on directly.
+fn direct_dependencies() -> BTreeSet<String> {
+    let output = Command::new(env!("CARGO"))
+        .args(["metadata", "--no-deps", "--offline", "--format-version", "1"])
+        .current_dir(workspace())
+        .output()
+        .expect("cargo can be started");
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    let metadata: Value = serde_json::from_slice(&output.stdout).expect("cargo prints JSON");
+    let packages = metadata["packages"].as_array().expect("the metadata lists packages");
+    packages
+        .iter()
+        .flat_map(|package| {
+            package["dependencies"]
+                .as_array()
+                .expect("a package lists dependencies")
+        })
+        .filter(|dependency| !dependency["source"].is_null())
+        .map(|dependency| dependency["name"].as_str().expect("a dependency has a name").to_owned())
+        .collect()
+}
+
+#[test]
+fn the_dependency_table_matches_the_manifests() {
+    let page = Page::read(&workspace().join("docs/internals/dependencies.md"));
+    let documented: BTreeSet<String> = page.tables[0][1..]
+        .iter()
+        .flat_map(|row| row[0].split(", "))
+        .map(str::to_owned)
+        .collect();
+    let used = direct_dependencies();
+    let (missing, unused) = (&used - &documented, &documented - &used);
+    assert!(
+        missing.is_empty() && unused.is_empty(),
+        "update docs/internals/dependencies.md: add {missing:?}, remove {unused:?}"
+    );
+}
+
+#[test]
+fn every_durability_guarantee_names_its_test() {
+    let page = Page::read(&workspace().join("docs/concepts/durability.md"));
+    let names_tests = |header: &String| {
+        ["check", "test"]
+            .iter()
+            .any(|word| header.to_lowercase().contains(word))
+    };
+    let rows: Vec<&Vec<String>> = page
+        .tables
+        .iter()
+        .filter(|table| table[0].last().is_some_and(names_tests))
+        .flat_map(|table| &table[1..])
+        .collect();
+    let suites = ["tests/", "crash states", "bit flips", "simulator"];
+    for row in &rows {
+        let tests = row.last().expect("a row has cells").to_lowercase().replace('-', " ");
+        assert!(
+            suites.iter().any(|suite| tests.contains(suite)),
+            "no test is named for this guarantee: {row:?}"
+        );
+    }
+    assert!(rows.len() >= 8, "found only {} guarantees", rows.len());
 }
 
 #[test]

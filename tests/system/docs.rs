@@ -1,0 +1,8 @@
+//! Runs the documentation: the quick start with its examples, and every configuration snippet.
+
+#[path = "docs/quick_start.rs"]
+mod quick_start;
+#[path = "docs/shell.rs"]
+mod shell;
+#[path = "docs/snippets.rs"]
+mod snippets;
