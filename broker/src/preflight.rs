@@ -5,7 +5,7 @@
 //! Each finding names the setting, where it was written, and the fix.
 
 use crate::config::{BrokerConfig, BrokerRole, Finding, Severity};
-use crate::serving::plan;
+use crate::serving::resources::{Host, ResourcePlan, StoreShape};
 use crate::tables::plain_acl;
 use remoting::config_table::Origin;
 use runtime::machine::{self, DirectoryState};
@@ -30,12 +30,10 @@ pub struct Facts {
     pub ports: Vec<(&'static str, u16, io::Result<()>)>,
     /// For each directory to be used: its key, its path, what is there.
     pub directories: Vec<(&'static str, PathBuf, DirectoryState)>,
-    /// Free bytes where the commitlog will lie, and the whole; `None` when that could not be told.
-    pub commitlog_space: Option<runtime::file::DiskSpace>,
-    /// Whether a store is there already: it has its space.
-    pub store_exists: bool,
-    /// Shards that a new store would have, each with a commitlog of its own.
-    pub shards: u64,
+    /// CPUs, memory, descriptors and the commitlog's volume.
+    pub host: Host,
+    /// The shape of the store if it exists, or why that is unknown.
+    pub store: Result<Option<StoreShape>, String>,
     /// What brokerIP1 is on this machine.
     pub advertised: Advertised,
     /// What is wrong with the files of accounts, where they are to be read.
@@ -65,16 +63,11 @@ pub async fn look(config: &BrokerConfig, patience: Duration) -> Facts {
     if let Some(path) = &commitlog {
         directories.push(("storePathCommitLog", path.clone(), machine::directory_state(path)));
     }
-    let place = match directories.last() {
-        Some((_key, _path, DirectoryState::Missing(above))) => above.clone(),
-        _ => commitlog.unwrap_or_else(|| root.clone()),
-    };
     Facts {
         ports: look_at_ports(config, patience).await,
         directories,
-        commitlog_space: runtime::file::disk_space(&place).await.ok(),
-        store_exists: runtime::file::exists(&root.join("store.json")).await,
-        shards: u64::from(plan::store_options(config, plan::cores(config, machine::cpus())).shards),
+        host: Host::detect(config).await,
+        store: StoreShape::read(config).await,
         advertised: advertised(&config.broker_ip1),
         accounts: match config.acl_enable {
             true => plain_acl::read(config).await.err(),
@@ -152,7 +145,7 @@ pub fn judge(config: &BrokerConfig, facts: &Facts) -> Vec<Finding> {
     for (key, path, state) in &facts.directories {
         judge_directory(config, key, path, state, &mut found);
     }
-    judge_space(config, facts, &mut found);
+    judge_resources(config, facts, &mut found);
     judge_address(config, facts, &mut found);
     if let Some(problem) = &facts.accounts {
         let (what, fix) = problem.split_once("; fix: ").unwrap_or((problem, "correct the file"));
@@ -255,24 +248,40 @@ fn misses_levels(path: &Path, above: &Path) -> bool {
     path.strip_prefix(above).is_ok_and(|rest| rest.components().count() > 2)
 }
 
-fn judge_space(config: &BrokerConfig, facts: &Facts, found: &mut Vec<Finding>) {
-    let Some(space) = facts.commitlog_space else { return };
+fn judge_resources(config: &BrokerConfig, facts: &Facts, found: &mut Vec<Finding>) {
+    match &facts.store {
+        Ok(shape) => {
+            let plan = ResourcePlan::new(config, facts.host, *shape);
+            found.extend(plan.findings(config));
+            judge_space(config, facts, &plan, found);
+        }
+        Err(problem) => found.push(about(
+            config,
+            Severity::Warning,
+            "storePathRootDir",
+            format_args!("cannot be opened: {problem}"),
+            "run as the broker's user, or restore that file",
+        )),
+    }
+}
+
+fn judge_space(config: &BrokerConfig, facts: &Facts, plan: &ResourcePlan, found: &mut Vec<Finding>) {
+    let Some(space) = facts.host.volume else { return };
     let key = if config.commitlog_directory().is_some() {
         "storePathCommitLog"
     } else {
         "storePathRootDir"
     };
-    let needed = config
-        .mapped_file_size_commit_log
-        .saturating_mul(FREE_SEGMENTS * facts.shards);
-    if !facts.store_exists && space.available < needed {
+    let shards = u64::from(plan.store.shards);
+    let needed = plan.store.segment_size.saturating_mul(FREE_SEGMENTS * shards);
+    if facts.store == Ok(None) && space.available < needed {
         found.push(about(
             config,
             Severity::Stop,
             key,
             format_args!(
                 "has {} bytes free, and {FREE_SEGMENTS} segments for each of {} shards take {needed}",
-                space.available, facts.shards
+                space.available, shards
             ),
             "free some space, name another disk, or make mappedFileSizeCommitLog smaller",
         ));

@@ -10,6 +10,7 @@ pub mod plan;
 pub mod program;
 pub mod registration;
 pub mod request_table;
+pub mod resources;
 pub mod settings;
 pub mod shard;
 pub mod start;

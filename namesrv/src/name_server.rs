@@ -13,6 +13,7 @@ use controller::Service;
 use protocol::frame::Frame;
 use protocol::header::Header;
 use protocol::request_code::RequestCode;
+use remoting::config_file::{ConfigFile, OVERRIDES_FILE};
 use remoting::config_table::Settings;
 use remoting::{CloseReason, Connection, Connections, Handler, KeptSettings, Limits, NoRequests, RpcClient, serve};
 use runtime::beside::Beside;
@@ -76,13 +77,11 @@ impl NameServer {
         variable: impl Fn(&str) -> Option<String>,
     ) -> Result<Rc<NameServer>, Error> {
         let kv_file = path(&settings, "kvConfigPath", &variable)?;
-        let settings_file = match config_file {
-            Some(file) => file,
-            None => path(&settings, "configStorePath", &variable)?,
-        };
-        let door = Door::new(&settings)?;
+        // Several name servers may share a home directory.
+        let overrides = kv_file.with_file_name(format!("{}-{OVERRIDES_FILE}", settings.text("listenPort")));
+        let settings = keep_settings(settings, config_file, overrides, &variable).await?;
+        let door = Door::new(&settings.get())?;
         let kv = load_kv(&kv_file).await?;
-        let settings = Rc::new(KeptSettings::new(settings, settings_file));
         let controller = if settings.get().bool("enableControllerInNamesrv") {
             Some(start_controller(&settings, &variable).await?)
         } else {
@@ -247,6 +246,26 @@ async fn listen(address: SocketAddr) -> Result<TcpListener, Error> {
     machine::when_free(machine::PORT_PATIENCE, || TcpListener::bind(address, false))
         .await
         .map_err(|error| Error::Listen { address, error })
+}
+
+/// Settings whose live changes go to `config_file`, to `overrides` if that is read-only, or to `configStorePath` without one.
+pub(crate) async fn keep_settings(
+    settings: Settings,
+    config_file: Option<PathBuf>,
+    overrides: PathBuf,
+    variable: impl Fn(&str) -> Option<String>,
+) -> Result<Rc<KeptSettings>, Error> {
+    let Some(file) = config_file else {
+        let file = path(&settings, "configStorePath", variable)?;
+        return Ok(Rc::new(KeptSettings::new(settings, file)));
+    };
+    let shown = file.display().to_string();
+    let opened = KeptSettings::open(settings, ConfigFile { path: file, overrides }).await;
+    opened.map(Rc::new).map_err(|error| Error::File {
+        what: "cannot apply the overrides of",
+        path: shown,
+        error,
+    })
 }
 
 async fn load_kv(path: &Path) -> Result<KvConfig, Error> {

@@ -6,11 +6,12 @@
 use crate::config::{CONTROLLER_TABLE, TABLE};
 use crate::{Error, NameServer, start_controller};
 use clap::{CommandFactory as _, FromArgMatches as _, Parser};
-use remoting::KeptSettings;
+use remoting::config_file::OVERRIDES_FILE;
 use remoting::config_table::{ConfigTable, Settings};
 use runtime::probe::{IoPath, Refusal};
+use runtime::sync::{Either, race};
 use std::ffi::OsString;
-use std::io::{self, Write as _};
+use std::io;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::rc::Rc;
@@ -160,32 +161,31 @@ fn read(file: &Path) -> io::Result<Vec<u8>> {
 }
 
 fn serve(program: Program, settings: Settings, config_file: Option<PathBuf>) -> ExitCode {
+    handle_signals();
     log_to_standard_error();
     if let Err(error) = runtime::machine::raise_open_files() {
         tracing::warn!(%error, "cannot have more files open than at the start");
     }
     let ran = runtime::core::run_here(&BLOCKING, async {
-        // Listened for while the server starts: who hears that it serves may stop it at once.
-        let terminated = runtime::spawn(runtime::signal::terminated());
         let tls = crate::config::tls(&settings);
         remoting::tls::apply(&tls).await?;
         runtime::spawn(remoting::tls::watch(tls));
         let server = Server::start(program, settings, config_file).await;
         let server = server.map_err(|error| error.to_string())?;
-        // It has been asked at least once then, and its handlers are there.
-        runtime::yield_now().await;
         let (what, address) = match &server {
             Server::Names(server) => ("Name Server", server.address()),
             Server::Controller(controller) => ("Controller Server", controller.address()),
         };
-        say(&format!(
-            "The {what} boot success. serializeType=JSON, address {address}\n"
-        ));
-        runtime::service_manager::ready(&format!("serves at {address}"));
-        let signal = match terminated.await {
-            Some(signal) => signal.map_err(|error| format!("cannot wait for signals: {error}"))?,
-            None => return Err("nobody waits for signals any more".to_owned()),
+        let announce = async {
+            say(&format!(
+                "The {what} boot success. serializeType=JSON, address {address}\n"
+            ));
+            runtime::service_manager::ready(&format!("serves at {address}"));
+            std::future::pending::<std::convert::Infallible>().await
         };
+        // Polled first, so that a signal sent in response to the boot line gets an orderly shutdown.
+        let Either::First(signal) = race(runtime::signal::terminated(), announce).await;
+        let signal = signal.map_err(|error| format!("cannot wait for signals: {error}"))?;
         tracing::info!(signal, "the server stops");
         runtime::service_manager::stopping();
         server.stop().await;
@@ -203,16 +203,26 @@ fn serve(program: Program, settings: Settings, config_file: Option<PathBuf>) -> 
     }
 }
 
-/// Logs to standard error, from `info` on. Of how controllers agree with each other only errors are for people.
+/// From now on SIGTERM and SIGINT stop the process in every phase, and SIGHUP is ignored.
+pub fn handle_signals() {
+    if let Err(error) = runtime::signal::install() {
+        runtime::output::print_error(&format!("failed to install signal handlers: {error}\n"));
+    }
+}
+
+/// Logs to standard error without blocking, from `info` on. Of how controllers agree with each other only errors are for people.
 pub fn log_to_standard_error() {
     let wanted = Targets::new()
         .with_default(LevelFilter::INFO)
         // It calls each try to reach a controller an error; the controller itself tells who is away, and why Raft has ended.
         .with_target("openraft", LevelFilter::OFF);
     let lines = tracing_subscriber::fmt::layer()
-        .with_writer(std::io::stderr)
+        .with_writer(|| runtime::output::LogWriter)
         .with_ansi(false);
     tracing_subscriber::registry().with(lines.with_filter(wanted)).init();
+    if let Err(error) = runtime::output::start() {
+        tracing::warn!(%error, "failed to start the log writer; logging will block while standard error is full");
+    }
 }
 
 enum Server {
@@ -228,11 +238,9 @@ impl Server {
                 .await
                 .map(Server::Names);
         }
-        let file = match config_file {
-            Some(file) => file,
-            None => crate::name_server::path(&settings, "configStorePath", variable)?,
-        };
-        let settings = Rc::new(KeptSettings::new(settings, file));
+        let directory = crate::name_server::path(&settings, "controllerStorePath", variable)?;
+        let overrides = directory.join(format!("{}-{OVERRIDES_FILE}", settings.text("controllerDLegerSelfId")));
+        let settings = crate::name_server::keep_settings(settings, config_file, overrides, variable).await?;
         start_controller(&settings, variable).await.map(Server::Controller)
     }
 
@@ -245,13 +253,11 @@ impl Server {
 }
 
 fn say(text: &str) {
-    // Nobody may be reading any more, which is no reason to end.
-    let mut out = std::io::stdout();
-    let _closed_pipe = out.write_all(text.as_bytes()).and_then(|()| out.flush());
+    runtime::output::print(text);
 }
 
 impl Program {
     fn complain(self, text: &str) {
-        let _closed_pipe = writeln!(std::io::stderr(), "{}: {text}", self.table().program);
+        runtime::output::print_error(&format!("{}: {text}\n", self.table().program));
     }
 }

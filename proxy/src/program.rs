@@ -6,7 +6,6 @@ use crate::{Options, Proxy};
 use clap::Parser;
 use runtime::probe::{IoPath, Refusal};
 use std::ffi::OsString;
-use std::io::Write as _;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
@@ -49,14 +48,23 @@ pub fn main(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
         }
     };
     tracing_subscriber::fmt()
-        .with_writer(std::io::stderr)
+        .with_writer(|| runtime::output::LogWriter)
         .with_max_level(tracing::Level::INFO)
         .with_ansi(false)
         .init();
+    if let Err(error) = runtime::signal::install() {
+        tracing::warn!(%error, "failed to install signal handlers");
+    }
+    if let Err(error) = runtime::output::start() {
+        tracing::warn!(%error, "failed to start the log writer; logging will block while standard error is full");
+    }
+    if let Err(error) = runtime::machine::raise_open_files() {
+        tracing::warn!(%error, "failed to raise RLIMIT_NOFILE");
+    }
     match options(&arguments).and_then(serve) {
         Ok(()) => ExitCode::SUCCESS,
         Err(problem) => {
-            let _closed_pipe = writeln!(std::io::stderr(), "mqproxy: {problem}");
+            runtime::output::print_error(&format!("mqproxy: {problem}\n"));
             ExitCode::from(CANNOT_START)
         }
     }
@@ -96,10 +104,8 @@ fn serve(options: Options) -> Result<(), String> {
         runtime::spawn(remoting::tls::watch(options.tls.clone()));
         let (listen, remoting) = (options.listen, options.remoting);
         let proxy = Proxy::start(options)?;
-        let mut out = std::io::stdout();
         let remoting = remoting.map_or(String::new(), |address| format!(", remoting on {address}"));
-        let _closed_pipe =
-            writeln!(out, "The proxy boot success. gRPC on {listen}{remoting}").and_then(|()| out.flush());
+        runtime::output::print(&format!("The proxy boot success. gRPC on {listen}{remoting}\n"));
         runtime::service_manager::ready(&format!("serves gRPC at {listen}"));
         let stopped = async {
             if let Err(error) = runtime::signal::terminated().await {

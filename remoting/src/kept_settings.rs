@@ -1,5 +1,6 @@
 //! The settings of a running program, which may change: each change is in its file before it holds.
 
+use crate::config_file::ConfigFile;
 use crate::config_table::{ConfigError, Origin, Settings};
 use crate::properties_file;
 use runtime::file;
@@ -13,6 +14,8 @@ use std::path::{Path, PathBuf};
 pub struct KeptSettings {
     settings: RefCell<Settings>,
     file: PathBuf,
+    /// Where changes go if `file` is read-only.
+    overrides: Option<PathBuf>,
     /// Held by whoever writes the file.
     writing: Semaphore,
 }
@@ -40,8 +43,28 @@ impl KeptSettings {
         KeptSettings {
             settings: RefCell::new(settings),
             file,
+            overrides: None,
             writing: Semaphore::new(1),
         }
+    }
+
+    /// Keeps changes in `overrides` if the file is read-only. The caller has applied those saved earlier.
+    #[must_use]
+    pub fn with_overrides(self, overrides: PathBuf) -> KeptSettings {
+        KeptSettings {
+            overrides: Some(overrides),
+            ..self
+        }
+    }
+
+    /// Applies the overrides of `file` to `settings`, which were read from it.
+    ///
+    /// # Errors
+    /// Overrides that cannot be read or are invalid.
+    pub async fn open(mut settings: Settings, file: ConfigFile) -> io::Result<KeptSettings> {
+        let overrides = file.activate_overrides().await?;
+        overrides.apply(&mut settings).map_err(io::Error::other)?;
+        Ok(KeptSettings::new(settings, file.path).with_overrides(file.overrides))
     }
 
     /// What holds now.
@@ -87,8 +110,14 @@ impl KeptSettings {
     }
 
     async fn save(&self, changes: &[(&str, &str)]) -> io::Result<()> {
-        if file::exists(&self.file).await {
-            return properties_file::change(&self.file, changes).await;
+        if file::try_exists(&self.file).await? {
+            return match self.overrides.clone() {
+                Some(overrides) => {
+                    let path = self.file.clone();
+                    ConfigFile { path, overrides }.save(changes).await
+                }
+                None => properties_file::change(&self.file, changes).await,
+            };
         }
         if let Some(folder) = self.file.parent().filter(|folder| *folder != Path::new("")) {
             file::create_directory(folder).await?;

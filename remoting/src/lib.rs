@@ -5,6 +5,7 @@
 //! and [`RpcClient`] keeps connections to other servers.
 
 pub mod address;
+pub mod config_file;
 pub mod config_table;
 mod connection;
 mod connections;

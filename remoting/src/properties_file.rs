@@ -322,7 +322,8 @@ fn escape_all_but_ascii(text: &str) -> String {
     escaped
 }
 
-/// Sets keys in a file. What it held before is kept beside it, in a file of the same name with `.bak` at its end.
+/// Sets keys in a file. What it held before is kept beside it, in a file of the same name with `.bak` at its end, readable
+/// by the owner only.
 ///
 /// # Errors
 /// When it is no properties file, or cannot be read or written.
@@ -334,7 +335,7 @@ pub async fn change(path: &Path, changes: &[(&str, &str)]) -> io::Result<()> {
     }
     let mut kept = path.as_os_str().to_owned();
     kept.push(".bak");
-    runtime::file::replace(&PathBuf::from(kept), before).await?;
+    runtime::file::replace_private(&PathBuf::from(kept), before).await?;
     runtime::file::replace(path, changed).await
 }
 

@@ -34,6 +34,9 @@ pub(crate) struct DownOptions {
 /// # Errors
 /// What keeps a service from starting.
 pub(crate) fn up(layout: Layout, place: &Place, detach: bool) -> Result<(), Failure> {
+    if !detach {
+        broker::serving::start::handle_signals();
+    }
     let begun = Instant::now();
     let planned = layout::plan(layout, place)?;
     write_configurations(&planned)?;
@@ -190,7 +193,7 @@ fn name_server_address(file: &Path) -> Result<String, String> {
         lines.join("\n")
     })?;
     let host = match settings.text("bindAddress") {
-        "0.0.0.0" | "" => "127.0.0.1",
+        "0.0.0.0" | "::" | "" => "127.0.0.1",
         host => host,
     };
     Ok(format!("{host}:{}", settings.text("listenPort")))

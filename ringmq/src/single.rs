@@ -18,7 +18,6 @@ use proxy::config::DEFAULT_MESSAGE_SIZE;
 use remoting::config_table::{ConfigError, Origin, Settings};
 use runtime::beside::Beside;
 use std::net::SocketAddr;
-use std::sync::Arc;
 use std::time::Duration;
 
 const BROKER_NAME: &str = "broker-a";
@@ -34,6 +33,7 @@ pub(crate) fn run(options: &Options) -> Result<(), Failure> {
             code: BAD_ARGUMENTS,
         });
     }
+    start::handle_signals();
     let started = runtime::Instant::now();
     let operator = options.secure.then(|| secure::operator(&options.data)).transpose()?;
     let (credentials, setting) = operator.unzip();
@@ -50,8 +50,7 @@ pub(crate) fn run(options: &Options) -> Result<(), Failure> {
             broker.answer(questions.clone());
             let (words, credentials) = (words.clone(), credentials.clone());
             async move {
-                runtime::spawn(start::stop_on_signal(Arc::clone(&broker)));
-                broker.ready().await;
+                start::ready_unless_stopped(&broker).await;
                 match first_message::send(&words.name_server, BROKER_NAME, credentials).await {
                     Ok(()) => say(&words.ready(started.elapsed())),
                     Err(problem) => give_up(&problem),

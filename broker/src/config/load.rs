@@ -1,4 +1,4 @@
-//! Reading a configuration: defaults, environment, file, command line, in this order, so that the later ones hold.
+//! Reading a configuration: defaults, environment, file, overrides, command line, in this order, so that the later ones hold.
 
 use super::dead_keys::DEAD;
 use super::finding::{Finding, Severity};
@@ -6,6 +6,7 @@ use super::machine_defaults::Machine;
 use super::rules;
 use super::table;
 use super::used_keys::BrokerConfig;
+use remoting::config_file::Overrides;
 use remoting::config_table::{ConfigError, Key, Origin, Settings};
 use std::path::Path;
 
@@ -27,8 +28,33 @@ impl BrokerConfig {
     /// # Errors
     /// Everything that stops the start, and the notices and warnings as well.
     pub fn load(sources: &Sources<'_>) -> Result<(BrokerConfig, Vec<Finding>), Vec<Finding>> {
+        BrokerConfig::load_overridden(sources, &Overrides::default())
+    }
+
+    /// As [`BrokerConfig::load`], with the live changes that were saved in the store because the file was read-only.
+    ///
+    /// # Errors
+    /// As [`BrokerConfig::load`], and overrides that cannot be read.
+    pub async fn load_with_overrides(sources: &Sources<'_>) -> Result<(BrokerConfig, Vec<Finding>), Vec<Finding>> {
+        // The file alone may break a rule that an override resolves, and is needed first to find the store.
+        let located = read(sources, &Overrides::default(), &mut Vec::new());
+        let located = located.and_then(|settings| finish(settings, &mut Vec::new()));
+        let overrides = match located.and_then(|config| config.file()) {
+            Some(file) => file.read_overrides().await.map_err(|error| {
+                let fix = "run as the broker's user, or correct or delete that file";
+                vec![Finding::new(Severity::Stop, format_args!("{error}; fix: {fix}"))]
+            })?,
+            None => Overrides::default(),
+        };
+        BrokerConfig::load_overridden(sources, &overrides)
+    }
+
+    fn load_overridden(
+        sources: &Sources<'_>,
+        overrides: &Overrides,
+    ) -> Result<(BrokerConfig, Vec<Finding>), Vec<Finding>> {
         let mut findings = Vec::new();
-        let config = read(sources, &mut findings).and_then(|settings| finish(settings, &mut findings));
+        let config = read(sources, overrides, &mut findings).and_then(|settings| finish(settings, &mut findings));
         match config {
             Some(config) if !stops(&findings) => Ok((config, findings)),
             _ => Err(findings),
@@ -40,7 +66,7 @@ fn stops(findings: &[Finding]) -> bool {
     findings.iter().any(|finding| finding.severity == Severity::Stop)
 }
 
-fn read(sources: &Sources<'_>, findings: &mut Vec<Finding>) -> Option<Settings> {
+fn read(sources: &Sources<'_>, overrides: &Overrides, findings: &mut Vec<Finding>) -> Option<Settings> {
     let mut errors = Vec::new();
     let mut settings = table().defaults();
     errors.extend(sources.machine.set_defaults(&mut settings).err());
@@ -56,6 +82,7 @@ fn read(sources: &Sources<'_>, findings: &mut Vec<Finding>) -> Option<Settings> 
             }
             Err(found) => errors.extend(found),
         }
+        errors.extend(overrides.apply(&mut settings).err());
         errors.extend(settings.set("brokerConfigPath", &file, Origin::Argument("-c")).err());
     }
     for (option, key, value) in sources.options {

@@ -3,7 +3,28 @@
 use super::finding::{Finding, Severity};
 use super::rules;
 use super::used_keys::BrokerConfig;
-use remoting::config_table::{ConfigError, Origin};
+use remoting::config_file::{ConfigFile, OVERRIDES_FILE};
+use remoting::config_table::{ConfigError, Origin, Settings};
+use runtime::sync::Semaphore;
+use std::io;
+use std::sync::{Arc, Mutex, PoisonError};
+
+/// The state of live changes that outlasts each version of the configuration.
+#[derive(Debug)]
+pub(super) struct History {
+    updating: Semaphore,
+    /// The last version that was saved.
+    latest: Mutex<Option<Settings>>,
+}
+
+impl Default for History {
+    fn default() -> History {
+        History {
+            updating: Semaphore::new(1),
+            latest: Mutex::default(),
+        }
+    }
+}
 
 /// Why a change was not made. Nothing of it was.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -33,9 +54,69 @@ pub struct Updated {
     pub notices: Vec<String>,
 }
 
+impl Updated {
+    /// Makes the change durable, if the broker was started with a configuration file.
+    ///
+    /// # Errors
+    /// As [`ConfigFile::save`].
+    pub async fn save(&self) -> io::Result<()> {
+        if let Some(file) = self.config.file() {
+            let changes: Vec<_> = self.changes.iter().map(|(key, value)| (*key, value.as_str())).collect();
+            file.save(&changes).await?;
+        }
+        let latest = &self.config.history.latest;
+        *latest.lock().unwrap_or_else(PoisonError::into_inner) = Some(self.config.settings.clone());
+        Ok(())
+    }
+}
+
 impl BrokerConfig {
+    /// The file that the broker was started with, and the place of its overrides in the store.
+    #[must_use]
+    pub fn file(&self) -> Option<ConfigFile> {
+        Some(ConfigFile {
+            path: self.broker_config_path.clone()?,
+            overrides: self.store_path_root_dir.join(OVERRIDES_FILE),
+        })
+    }
+
+    /// Excludes other updates until the result is dropped, so that each starts from the outcome of the previous one.
+    pub async fn lock_updates(&self) -> impl Sized {
+        self.history
+            .updating
+            .acquire()
+            .await
+            .expect("the semaphore is never closed")
+    }
+
+    /// This configuration with all live changes saved since, for a restart within the process.
+    #[must_use]
+    pub fn latest(&self) -> BrokerConfig {
+        let latest = self
+            .history
+            .latest
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .clone();
+        latest.map_or_else(
+            || self.clone(),
+            |settings| {
+                self.successor(settings)
+                    .expect("the update was checked before it was saved")
+            },
+        )
+    }
+
+    fn successor(&self, settings: Settings) -> Result<BrokerConfig, &'static str> {
+        Ok(BrokerConfig {
+            named_ip: self.named_ip,
+            history: Arc::clone(&self.history),
+            ..BrokerConfig::from_settings(settings)?
+        })
+    }
+
     /// What the configuration would be after a change, given as the text of a properties file. The change is made by putting
-    /// the new configuration in place of this one, and lasts if its changes are written to the file (`properties_file::change`).
+    /// the new configuration in place of this one, and lasts after [`Updated::save`].
     ///
     /// # Errors
     /// When any key of it may not be changed while the broker runs, or has a value that cannot be used.
@@ -57,9 +138,9 @@ impl BrokerConfig {
             notices.extend(settings.set(key.name, &value, Origin::Update)?);
             changes.push((key.name, value));
         }
-        let mut config = BrokerConfig::from_settings(settings)
+        let config = self
+            .successor(settings)
             .map_err(|key| UpdateError::Unfit(format!("{key} has a value that its field cannot hold")))?;
-        config.named_ip = self.named_ip;
         match rules::check(&config)
             .into_iter()
             .find(|finding| finding.severity == Severity::Stop)

@@ -26,6 +26,8 @@ macro_rules! used_keys {
             pub named_ip: Option<IpAddr>,
             /// The text of every key, and where it came from.
             pub settings: Settings,
+            /// Shared by all versions of one running broker's configuration.
+            pub(super) history: std::sync::Arc<super::update::History>,
         }
 
         impl BrokerConfig {
@@ -34,6 +36,7 @@ macro_rules! used_keys {
                 Ok(BrokerConfig {
                     $( $field: FromText::from_text(settings.text($name)).ok_or($name)?, )*
                     named_ip: None,
+                    history: std::sync::Arc::default(),
                     settings,
                 })
             }
@@ -280,7 +283,7 @@ used_keys! {
     flush_interval_commit_log_ms: u64 = "flushIntervalCommitLog", POSITIVE, "500", important;
     /// With SYNC_FLUSH: a send that is not durable after so long is answered FLUSH_DISK_TIMEOUT.
     sync_flush_timeout_ms: u64 = "syncFlushTimeout", POSITIVE, "5000", updatable;
-    /// Size of a segment of a new store's commitlog, in bytes. A store keeps the size it was made with.
+    /// Size of a segment of a new store's commitlog, in bytes. If it is not set, a small volume gets smaller segments, down to 32 MiB. A store keeps the size it was made with.
     mapped_file_size_commit_log: u64 = "mappedFileSizeCommitLog", Kind::Int { min: 1_048_576, max: I32_MAX }, "1073741824";
     /// Hours for which messages are kept.
     file_reserved_time_hours: u64 = "fileReservedTime", POSITIVE, "72", important, updatable;
@@ -346,9 +349,9 @@ used_keys! {
     /// RingMQ's own. Names that browsers may reach the console by, parted by commas; addresses, localhost and this machine's own name need not be among them.
     console_names: String = "consoleNames", Kind::Text, "";
 
-    /// RingMQ's own. Shards of a new store: each has a commitlog and belongs to one core. 0 stands for one a core. A store keeps the number it was made with.
+    /// RingMQ's own. Shards of a new store: each has a commitlog and belongs to one core. 0 stands for one per core, or fewer if memory, disk or file descriptors are short. A store keeps the number it was made with.
     shards: u16 = "shards", Kind::Int { min: 0, max: 64 }, "0", important;
-    /// RingMQ's own. Cores that serve requests. 0 stands for all CPUs that the process may use, but of two it leaves one to the kernel, the disk and other processes.
+    /// RingMQ's own. Cores that serve requests. 0 stands for all CPUs that the process may use, but of two it leaves one to the kernel, the disk and other processes. It also stands for at most one per 64 MiB of memory and per 48 file descriptors.
     cores: u16 = "cores", Kind::Int { min: 0, max: 1_024 }, "0", important;
     /// RingMQ's own. Keeps each core on a CPU of its own.
     pin_cores: bool = "pinCores", Kind::Bool, "false";
@@ -356,9 +359,9 @@ used_keys! {
     io_path: IoPathChoice = "ioPath", Kind::Choice(IoPathChoice::WORDS), "auto";
     /// RingMQ's own. How the commitlog reaches the disk: buffered goes through the page cache, direct past it into segments that are used again, where the file system can; auto is direct with SYNC_FLUSH, else buffered.
     write_path: WritePathChoice = "writePath", Kind::Choice(WritePathChoice::WORDS), "auto";
-    /// RingMQ's own. Bytes of each shard's newest records that are kept in memory for pulls. 0 stands for as many as memory is free for: the page cache holds them beside 32 MiB here, and where the log is written past it, they take up to half of what the machine or the container has free, and give back what others need, and all of it at rest.
+    /// RingMQ's own. Bytes of each shard's newest records that are kept in memory for pulls. 0 stands for as many as memory is free for: the page cache holds them beside 32 MiB here (less if memory is short), and where the log is written past it, they take up to half of what the machine or the container has free, and give back what others need, and all of it at rest.
     tail_cache_bytes: usize = "tailCacheBytes", Kind::Int { min: 0, max: 1_099_511_627_776 }, "0";
-    /// RingMQ's own. Bytes of each shard's older records that are kept in memory after they were read. 0 stands for 32 MiB, and for up to 512 MiB more while consumers want the same records again and memory is free; they do not grow where tailCacheBytes is set.
+    /// RingMQ's own. Bytes of each shard's older records that are kept in memory after they were read. 0 stands for 32 MiB (less if memory is short), and for up to 512 MiB more while consumers want the same records again and memory is free; they do not grow where tailCacheBytes is set.
     cold_cache_bytes: usize = "coldCacheBytes", Kind::Int { min: 0, max: 1_099_511_627_776 }, "0";
 }
 

@@ -37,6 +37,7 @@ pub async fn runtime_info(core: Rc<Core>, control: Rc<Control>, _call: Call<Noth
         "startAcceptSendRequestTimeStamp",
         settings.config.start_accept_send_request_time_stamp,
     );
+    put_overrides(&settings.config, &mut table).await;
     put(&mut table, "brokerActive", true);
     put(&mut table, "brokerVersionDesc", Version::CURRENT_NAME);
     put(&mut table, "brokerVersion", Version::CURRENT.0);
@@ -57,6 +58,18 @@ pub async fn runtime_info(core: Rc<Core>, control: Rc<Control>, _call: Call<Noth
         put(&mut table, timer, "0.0");
     }
     Ok(Answer::body(to_java_json(&KvTable { table })))
+}
+
+/// The keys whose live changes are kept in the store because the configuration file is read-only.
+async fn put_overrides(config: &crate::config::BrokerConfig, table: &mut BTreeMap<String, String>) {
+    let Some(file) = config.file() else { return };
+    let keys = match file.read_overrides().await {
+        Ok(overrides) => overrides.keys().collect::<Vec<_>>().join(", "),
+        Err(error) => format!("unknown ({error})"),
+    };
+    if !keys.is_empty() {
+        put(table, "configOverrides", keys);
+    }
 }
 
 fn put(table: &mut BTreeMap<String, String>, key: &str, value: impl ToString) {
@@ -279,27 +292,22 @@ pub async fn get_config(core: Rc<Core>, control: Rc<Control>, _call: Call<Nothin
 pub async fn update_config(core: Rc<Core>, call: Call<Nothing>) -> Outcome {
     let text =
         std::str::from_utf8(call.request.frame.body()).map_err(|error| Error::body(call.request.code(), error))?;
+    let any_version = core.settings();
+    let _exclusive = any_version.config.lock_updates().await;
     let before = core.settings();
     let updated = before
         .config
         .update(text)
         .map_err(|error| Error::NoPermission(error.to_string()))?;
-    if let Some(path) = &before.config.broker_config_path {
-        let changes: Vec<_> = updated
-            .changes
-            .iter()
-            .map(|(key, value)| (*key, value.as_str()))
-            .collect();
-        let changed = remoting::properties_file::change(path, &changes).await;
-        changed.map_err(|error| Error::store("changing the configuration file", &error))?;
-    }
+    let settings = Arc::new(before.reconfigured(updated.config.clone()).map_err(Error::System)?);
+    let saved = updated.save().await;
+    saved.map_err(|error| Error::store("changing the configuration file", &error))?;
     for (key, value) in &updated.changes {
         tracing::info!(key, value, peer = %call.request.origin.peer, "the configuration was changed");
     }
-    let settings = Arc::new(before.reconfigured(updated.config).map_err(Error::System)?);
-    for other in 0..core.map.cores() {
+    core.ask_all(move |core| {
         let settings = Arc::clone(&settings);
-        core.run_on(other, move |core| {
+        async move {
             let retention = crate::serving::plan::retention(&settings.config);
             for shard in core.own_shards() {
                 shard.engine.set_retention(retention.clone());
@@ -313,8 +321,9 @@ pub async fn update_config(core: Rc<Core>, call: Call<Nothing>) -> Outcome {
                 control.set_settings(&settings);
             }
             core.set_settings(&settings);
-        });
-    }
+        }
+    })
+    .await;
     Ok(Answer::done())
 }
 

@@ -449,6 +449,18 @@ impl Figures {
         );
         page.gauge("ringmq_connections", "Connections", store.connections);
         page.metric(
+            "ringmq_connections_refused_total",
+            Kind::Counter,
+            "Connections closed to keep file descriptors for the store and replication",
+            |series| series.put(&[], runtime::descriptors::refused_connections()),
+        );
+        page.metric(
+            "ringmq_log_lines_dropped_total",
+            Kind::Counter,
+            "Log lines dropped because standard error was full or closed",
+            |series| series.put(&[], runtime::output::dropped_log_lines()),
+        );
+        page.metric(
             "ringmq_slave_behind_bytes",
             Kind::Gauge,
             "Bytes of the log that a slave lacks",

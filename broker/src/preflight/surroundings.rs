@@ -27,6 +27,8 @@ const CLOCK_SLACK_MS: i64 = 60_000;
 pub struct Surroundings {
     /// What the kernel offers; not asked if the configuration wants blocking threads.
     pub io: Option<IoPath>,
+    /// The kernel's release.
+    pub kernel: String,
     /// Files that this process may have open, sockets among them.
     pub open_files: u64,
     /// The wall clock, in milliseconds since 1970.
@@ -52,6 +54,7 @@ pub enum NameServerState {
 pub(super) async fn look(config: &BrokerConfig) -> Surroundings {
     Surroundings {
         io: (config.io_path != IoPathChoice::Blocking).then(runtime::probe::probe),
+        kernel: runtime::kernel::release(),
         open_files: machine::open_files_max(),
         now_ms: runtime::wall_clock_ms(),
         newest_change_ms: machine::newest_change_ms(&config.store_path_root_dir),
@@ -105,6 +108,7 @@ async fn ask(rpc: &RpcClient, address: &str) -> NameServerState {
 
 /// Decides what is wrong.
 pub(super) fn judge(config: &BrokerConfig, facts: &Surroundings, found: &mut Vec<Finding>) {
+    judge_kernel(facts, found);
     judge_io(config, facts, found);
     judge_open_files(facts, found);
     judge_clock(config, facts, found);
@@ -112,6 +116,17 @@ pub(super) fn judge(config: &BrokerConfig, facts: &Surroundings, found: &mut Vec
         judge_name_server(config, address, state, found);
     }
     judge_partners(config, facts, found);
+}
+
+fn judge_kernel(facts: &Surroundings, found: &mut Vec<Finding>) {
+    if runtime::kernel::is_too_old(&facts.kernel) {
+        let (major, minor) = runtime::kernel::OLDEST_SUPPORTED;
+        let text = format!(
+            "kernel {} is not supported; fix: run Linux {major}.{minor} or later",
+            facts.kernel
+        );
+        found.push(Finding::new(Severity::Warning, text));
+    }
 }
 
 fn judge_io(config: &BrokerConfig, facts: &Surroundings, found: &mut Vec<Finding>) {

@@ -36,17 +36,22 @@ fn good(config: &BrokerConfig) -> Facts {
             config.store_path_root_dir.clone(),
             DirectoryState::Usable,
         )],
-        commitlog_space: Some(DiskSpace {
-            total: 1 << 40,
-            available: 1 << 39,
-        }),
-        store_exists: false,
-        shards: 1,
+        host: Host {
+            cpus: 1,
+            memory: 16 << 30,
+            open_files: 655_350,
+            volume: Some(DiskSpace {
+                total: 1 << 40,
+                available: 1 << 39,
+            }),
+        },
+        store: Ok(None),
         advertised: Advertised::Own(IpAddr::from([192, 0, 2, 10]), Some("eth0".to_owned())),
         accounts: None,
         in_container: false,
         surroundings: Surroundings {
             io: Some(IoPath::Ring),
+            kernel: "6.1.0".to_owned(),
             open_files: 655_350,
             now_ms: 1_800_000_000_000,
             newest_change_ms: Some(1_800_000_030_000),
@@ -141,19 +146,29 @@ fn a_directory_that_cannot_be_used_is_named() {
 #[test]
 fn a_new_store_wants_room_for_two_segments_and_an_old_one_has_it() {
     let small = |facts: &mut Facts| {
-        facts.commitlog_space = Some(DiskSpace {
+        facts.host.volume = Some(DiskSpace {
             total: 4 << 30,
             available: 1 << 30,
         })
     };
-    finds("", small, Severity::Stop, &["1073741824 bytes free", "2147483648"]);
-    let config = config("");
-    let mut facts = good(&config);
+    let explicit = "mappedFileSizeCommitLog=1073741824";
+    finds(
+        explicit,
+        small,
+        Severity::Stop,
+        &["1073741824 bytes free", "2147483648"],
+    );
+    let mut facts = good(&config(""));
     small(&mut facts);
-    facts.store_exists = true;
+    assert_eq!(judge(&config(""), &facts), [], "default segments shrink to fit");
+    let config = config(explicit);
+    facts.store = Ok(Some(StoreShape {
+        shards: 1,
+        segment_size: 1 << 30,
+    }));
     assert_eq!(judge(&config, &facts), []);
     let full = |facts: &mut Facts| {
-        facts.commitlog_space = Some(DiskSpace {
+        facts.host.volume = Some(DiskSpace {
             total: 1 << 40,
             available: 1 << 35,
         })
@@ -164,6 +179,12 @@ fn a_new_store_wants_room_for_two_segments_and_an_old_one_has_it() {
         Severity::Warning,
         &["97% full", "diskSpaceWarningLevelRatio=90"],
     );
+}
+
+#[test]
+fn an_unsupported_kernel_is_reported() {
+    let old = |facts: &mut Facts| facts.surroundings.kernel = "3.10.0-1160.el7.x86_64".to_owned();
+    finds("", old, Severity::Warning, &["kernel 3.10.0", "Linux 4.18 or later"]);
 }
 
 #[test]

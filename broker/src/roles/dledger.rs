@@ -4,6 +4,7 @@
 use crate::config::BrokerConfig;
 use controller::{Options, Peers, Service};
 use remoting::KeptSettings;
+use remoting::config_file::OVERRIDES_FILE;
 use remoting::config_table::{ConfigTable, Key, Kind, Origin, Settings};
 use runtime::beside::Beside;
 use std::rc::Rc;
@@ -50,7 +51,9 @@ pub fn controller_beside(config: &BrokerConfig) -> Result<Option<Beside>, String
             peers_key: "dLegerPeers",
             bind_address: bind_address.map_err(|error| format!("bindAddress={}: {error}", config.bind_address))?,
             directory: config.store_path_root_dir.join("controller"),
-            settings: Rc::new(KeptSettings::new(settings, file)),
+            settings: Rc::new(
+                KeptSettings::new(settings, file).with_overrides(config.store_path_root_dir.join(OVERRIDES_FILE)),
+            ),
         };
         let controller = Service::start(options).await;
         let controller = controller.map_err(|error| error.to_string().replace("controllerDLeger", "dLeger"))?;

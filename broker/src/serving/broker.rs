@@ -14,9 +14,9 @@ use crate::replication::{self, apache, follower, leader};
 use crate::roles::{duty, last_word};
 use crate::serving::core::{CONTROL_CORE, Core, CoreMessage, ShardMap};
 use crate::serving::dispatch::Service;
-use crate::serving::registration;
 use crate::serving::settings::Settings;
 use crate::serving::shard::CoreShard;
+use crate::serving::{plan, registration};
 use crate::storing::{compaction, delayed_messages, lite_expiration, moved_queues, timers, transactions};
 use crate::tables::control::Control;
 use crate::tables::copies::TableCopies;
@@ -315,7 +315,7 @@ impl Broker {
     /// Lets others copy the log, on the HA port.
     fn serve_log(&self, core: &Rc<Core>) -> Result<(), StartError> {
         let config = &self.settings.config;
-        let listener = bind(&config.bind_address, config.ha_listen_port)?;
+        let listener = bind(&config.bind_address, config.ha_listen_port)?.for_cluster();
         runtime::spawn(leader::serve(Rc::clone(core), listener, self.layout.identity()));
         Ok(())
     }
@@ -463,7 +463,7 @@ impl Broker {
         Limits {
             idle,
             signed: !self.settings.guard.is_open(),
-            ..Limits::default()
+            ..plan::connection_limits(plan::memory(), self.map.cores())
         }
     }
 }

@@ -1,6 +1,7 @@
 //! What a configuration means for the engine and the event loops.
 
 use crate::config::{BrokerConfig, BrokerRole, FlushDiskType, IoPathChoice, WritePathChoice};
+use crate::serving::resources::CACHE_BYTES;
 use engine::{FlushMode, Retention, StoreOptions, TransferLimit, WritePath};
 use runtime::core::CoreOptions;
 use runtime::probe::{IoPath, Refusal};
@@ -13,16 +14,17 @@ const SHARDS_MAX: usize = 64;
 ///
 /// # Errors
 /// When `ioPath=io_uring` and io_uring is refused: why, and the fix.
-pub fn core_options(config: &BrokerConfig) -> Result<CoreOptions, String> {
-    let io = match (config.io_path, runtime::probe::probe()) {
-        (IoPathChoice::Blocking, _) => IoPath::Blocking(Refusal::Configured),
-        (IoPathChoice::Ring, IoPath::Blocking(refusal)) => {
-            return Err(format!("ioPath=io_uring cannot be had: {refusal}"));
-        }
-        (IoPathChoice::Auto | IoPathChoice::Ring, found) => found,
+pub fn core_options(config: &BrokerConfig, cores: usize) -> Result<CoreOptions, String> {
+    let io = match config.io_path {
+        IoPathChoice::Blocking => IoPath::Blocking(Refusal::Configured),
+        IoPathChoice::Auto => runtime::probe::probe(),
+        IoPathChoice::Ring => match runtime::probe::probe_rings(cores) {
+            IoPath::Blocking(refusal) => return Err(format!("ioPath=io_uring cannot be had: {refusal}")),
+            IoPath::Ring => IoPath::Ring,
+        },
     };
     Ok(CoreOptions {
-        cores: cores(config, runtime::machine::cpus()),
+        cores,
         pin: config.pin_cores,
         io,
     })
@@ -44,10 +46,7 @@ pub fn cores(config: &BrokerConfig, cpus: usize) -> usize {
     wanted.clamp(1, SHARDS_MAX)
 }
 
-/// Bytes of each shard's newest records in memory, and of older ones, however little of it is free.
-const CACHE_MIN: usize = 32 << 20;
-
-/// How the store is kept. Shards and segment size are of a new store only: one that exists keeps its own.
+/// Store options without a resource plan, for simulated hosts: a shard per core unless configured, and full buffers.
 #[must_use]
 pub fn store_options(config: &BrokerConfig, cores: usize) -> StoreOptions {
     let shards = match usize::from(config.shards) {
@@ -55,6 +54,11 @@ pub fn store_options(config: &BrokerConfig, cores: usize) -> StoreOptions {
         chosen => chosen,
     };
     let shards = u8::try_from(shards.clamp(1, SHARDS_MAX)).unwrap_or(1);
+    full_store_options(config, shards, memory())
+}
+
+/// Store options as configured, before the resource plan scales the defaults.
+pub(super) fn full_store_options(config: &BrokerConfig, shards: u8, memory: u64) -> StoreOptions {
     StoreOptions {
         commitlog_dir: config.commitlog_directory(),
         segment_size: config.mapped_file_size_commit_log,
@@ -67,24 +71,24 @@ pub fn store_options(config: &BrokerConfig, cores: usize) -> StoreOptions {
             WritePathChoice::Buffered => WritePath::Buffered,
             WritePathChoice::Direct => WritePath::Direct,
         },
-        unsynced_bytes_max: unsynced_bytes_max(shards),
+        unsynced_bytes_max: unsynced_bytes_max(shards, memory),
         copies: config.broker_role == BrokerRole::Slave || config.enable_controller_mode,
         flush_interval: Duration::from_millis(config.flush_interval_commit_log_ms),
         retention: retention(config),
         tail_cache_bytes: match config.tail_cache_bytes {
-            0 => CACHE_MIN,
+            0 => CACHE_BYTES,
             chosen => chosen,
         },
         tail_cache_grows: config.tail_cache_bytes == 0,
         cold_cache_bytes: match config.cold_cache_bytes {
-            0 => CACHE_MIN,
+            0 => CACHE_BYTES,
             chosen => chosen,
         },
         cold_cache_grows: config.cold_cache_bytes == 0
             && config.tail_cache_bytes == 0
             && runtime::machine::free_memory().is_some(),
         key_index: config.message_index_enable,
-        in_memory_distance: in_memory_distance(config, shards),
+        in_memory_distance: in_memory_distance(config, shards, memory),
         limit_in_memory: limit_in_memory(config),
         limit_on_disk: limit_on_disk(config),
         ..StoreOptions::new(&config.store_path_root_dir, shards)
@@ -93,10 +97,10 @@ pub fn store_options(config: &BrokerConfig, cores: usize) -> StoreOptions {
 
 /// What a shard may have written and not synced, with ASYNC_FLUSH. A quarter of it may wait for the disk: together a sixteenth of the memory, where
 /// the kernel begins to slow writers down at 15% of what is free.
-fn unsynced_bytes_max(shards: u8) -> u64 {
-    const MIN: u64 = 256 << 20;
+fn unsynced_bytes_max(shards: u8, memory: u64) -> u64 {
+    const MIN: u64 = 64 << 20;
     const MAX: u64 = 16 << 30;
-    (memory() / 4 / u64::from(shards)).clamp(MIN, MAX)
+    (memory / 4 / u64::from(shards)).clamp(MIN, MAX)
 }
 
 /// Limit of a pull of messages that count as in memory.
@@ -135,34 +139,34 @@ pub fn retention(config: &BrokerConfig) -> Retention {
     }
 }
 
-/// What the broker's memory is bounded by, for the log. `grows`: the newest messages also take what is free.
+/// Limits on the connections of one of `cores` cores, lowered on a host with little `memory`.
 #[must_use]
-pub fn memory_line(shards: u64, shard_bytes: u64, grows: bool) -> String {
-    let mib = |bytes: u64| bytes.div_ceil(1 << 20);
-    let limits = remoting::Limits::default();
-    let newest = if grows {
-        "up to half of the free memory for those that consumers are about to read (tailCacheBytes=0), "
-    } else {
-        ""
-    };
-    let (output, large) = (mib(limits.output_max as u64), mib(limits.large_frames_max as u64));
-    format!(
-        "memory: at most {} MiB for messages ({shards} shards of {} MiB: tailCacheBytes, coldCacheBytes, queue pages, what waits for the disk), \
-         {newest}{output} MiB for each client that does not take its answers, {large} MiB a core for large requests that are not whole yet, {} held pulls a core",
-        shards * mib(shard_bytes),
-        mib(shard_bytes),
-        crate::handlers::pull::HELD_PULLS_MAX
-    )
+pub fn connection_limits(memory: u64, cores: usize) -> remoting::Limits {
+    /// Enough for a response of the largest size on top of what pauses a client's requests.
+    const OUTPUT_MIN: usize = 64 << 20;
+    /// A frame larger than a core's room is still read, alone.
+    const FRAMES_MIN: usize = 4 << 20;
+    let (full, memory) = (
+        remoting::Limits::default(),
+        usize::try_from(memory).unwrap_or(usize::MAX),
+    );
+    let frames = (memory / 8 / cores).max(FRAMES_MIN);
+    remoting::Limits {
+        output_max: full.output_max.min((memory / 4).max(OUTPUT_MIN)),
+        large_frames_max: full.large_frames_max.min(frames),
+        strangers_frames_max: full.strangers_frames_max.min(frames / 4),
+        ..full
+    }
 }
 
 /// Bytes from the end of each shard's log within which records count as in memory.
-fn in_memory_distance(config: &BrokerConfig, shards: u8) -> u64 {
-    memory() / 100 * u64::from(config.access_message_in_memory_max_ratio) / u64::from(shards)
+fn in_memory_distance(config: &BrokerConfig, shards: u8, memory: u64) -> u64 {
+    memory / 100 * u64::from(config.access_message_in_memory_max_ratio) / u64::from(shards)
 }
 
 /// Bytes of memory that the broker may use.
-fn memory() -> u64 {
-    /// What a machine is taken to have that does not tell.
+pub(super) fn memory() -> u64 {
+    /// Memory size assumed when it cannot be detected.
     const UNKNOWN: u64 = 2 << 30;
     runtime::machine::memory().unwrap_or(UNKNOWN)
 }
@@ -217,18 +221,6 @@ mod tests {
     }
 
     #[test]
-    fn the_memory_line_says_the_sum_that_the_keys_allow() {
-        let options = store_options(&config("tailCacheBytes=16777216\ncoldCacheBytes=8388608\nshards=4"), 2);
-        // 16 + 8 MiB of the keys, 16 of queue pages, 64 staged, 64 of pages that could not be written.
-        assert_eq!(options.memory_max(), 168 << 20);
-        let line = memory_line(u64::from(options.shards), options.memory_max(), false);
-        assert!(
-            line.starts_with("memory: at most 672 MiB for messages (4 shards of 168 MiB"),
-            "{line}"
-        );
-    }
-
-    #[test]
     fn the_write_path_is_what_was_chosen() {
         let chosen = |text| store_options(&config(text), 1).write_path;
         assert_eq!(chosen(""), WritePath::Auto);
@@ -238,12 +230,12 @@ mod tests {
 
     #[test]
     fn the_io_path_is_what_was_chosen() {
-        let options = core_options(&config("ioPath=blocking\ncores=3\npinCores=true")).unwrap();
+        let options = core_options(&config("ioPath=blocking\npinCores=true"), 3).unwrap();
         assert_eq!(
             (options.io, options.cores, options.pin),
             (IoPath::Blocking(Refusal::Configured), 3, true)
         );
-        assert_eq!(core_options(&config("")).unwrap().io, runtime::probe::probe());
+        assert_eq!(core_options(&config(""), 1).unwrap().io, runtime::probe::probe());
     }
 
     #[test]

@@ -6,6 +6,7 @@
 
 use crate::config::{self, BrokerConfig, Finding, Machine, Severity, Sources, access};
 use crate::preflight;
+use crate::serving::resources::{Host, ResourcePlan, StoreShape};
 use clap::{CommandFactory as _, Parser};
 use runtime::probe::{IoPath, Refusal};
 use std::ffi::OsString;
@@ -61,8 +62,7 @@ Examples:
   mqbroker -c conf/2m-noslave/broker-a.properties -n '10.0.0.1:9876;10.0.0.2:9876'
   mqbroker -c broker.conf --check
 
-Memory: each shard (one a core) takes at most tailCacheBytes + coldCacheBytes + 144 MiB, by default 208 MiB and a part
-of what is free; the broker says the sum when it starts. docs/reference/broker-config.md has the rest.";
+Shards, caches, segments and open files are sized to the host; --check prints the plan, and the broker logs it at start.";
 
 /// The command line, for its man page.
 #[must_use]
@@ -107,8 +107,9 @@ impl Ending {
     }
 }
 
-/// Finds out what to do from the arguments (the first is the program's name) and the machine.
-pub fn task(arguments: impl IntoIterator<Item = OsString>, machine: &Machine) -> Task {
+/// Finds out what to do from the arguments (the first is the program's name) and the machine. `starting` is called as soon
+/// as it is known that a broker is to run, before the checks that may wait.
+pub fn task(arguments: impl IntoIterator<Item = OsString>, machine: &Machine, starting: impl FnOnce()) -> Task {
     let arguments = match Arguments::try_parse_from(arguments) {
         Ok(arguments) => arguments,
         Err(error) if error.use_stderr() => return Ending::error(BAD_ARGUMENTS, error.render().to_string()),
@@ -129,6 +130,7 @@ pub fn task(arguments: impl IntoIterator<Item = OsString>, machine: &Machine) ->
     } else if arguments.check {
         Look::AtOnce
     } else {
+        starting();
         Look::Patiently
     };
     let mut configured = configure(arguments.config_file.as_deref(), option.as_slice(), machine, look);
@@ -211,7 +213,7 @@ pub fn configure(
             None => None,
         };
         let file = file.zip(bytes.as_deref());
-        let (mut config, mut findings) = BrokerConfig::load(&Sources { file, options, machine })?;
+        let (mut config, mut findings) = BrokerConfig::load_with_overrides(&Sources { file, options, machine }).await?;
         findings.extend(config::access::exposure(&config));
         if let Err(problem) = remoting::tls::apply(&config.tls()).await {
             findings.push(Finding::new(Severity::Stop, problem));
@@ -251,6 +253,10 @@ pub fn complaint(program: &str, findings: &[Finding]) -> String {
 
 /// What `--check` says.
 fn checked(configured: Configured) -> Task {
+    let plan = configured
+        .as_ref()
+        .map(|(config, _findings)| plan_lines(config))
+        .unwrap_or_default();
     let (mut output, findings, code) = match configured {
         Ok((config, findings)) => {
             let line = format!(
@@ -268,11 +274,25 @@ fn checked(configured: Configured) -> Task {
     for finding in lines {
         output.push_str(&format!("{}: {finding}\n", finding.severity));
     }
+    output.push_str(&plan);
     Task::End(Ending {
         output,
         errors: String::new(),
         code,
     })
+}
+
+/// The resource plan for this host, a line each.
+fn plan_lines(config: &BrokerConfig) -> String {
+    let plan = async {
+        let shape = StoreShape::read(config).await?;
+        Ok(ResourcePlan::new(config, Host::detect(config).await, shape))
+    };
+    let planned = runtime::core::run_here(&IoPath::Blocking(Refusal::Configured), plan);
+    match planned.map_err(|error| error.to_string()).flatten() {
+        Ok(plan) => plan.lines().join("\n") + "\n",
+        Err(problem) => format!("no resource plan: {problem}\n"),
+    }
 }
 
 /// Logs what need not stop a start.
@@ -350,6 +370,7 @@ mod tests {
                 .chain(arguments.iter().copied())
                 .map(OsString::from),
             &machine,
+            || {},
         )
     }
 
@@ -438,6 +459,7 @@ mod tests {
         let good = ends(&["--check", "-c", &folder.file("sendMessageThreadPoolNums=16")]);
         assert_eq!(good.code, 0, "{}", good.output);
         assert!(good.output.starts_with("a broker can start: host at 127.0.0.1:25911"));
+        assert!(good.output.contains("\ndisk: segments of 16 MiB"), "{}", good.output);
         assert!(
             good.output.contains("notice: sendMessageThreadPoolNums")
                 && good.output.contains("warning: brokerIP1=127.0.0.1")

@@ -1,6 +1,6 @@
 //! From a checked configuration to a broker that runs, and to its end.
 
-use crate::config::{BrokerConfig, Finding, Machine};
+use crate::config::{BrokerConfig, Finding, Machine, Severity};
 use crate::metrics::{self, Questions};
 use crate::replication::{self, Original, apache};
 use crate::roles::{self, dledger};
@@ -8,24 +8,33 @@ use crate::serving::broker::{Broker, Origin};
 use crate::serving::core::CONTROL_CORE;
 use crate::serving::plan;
 use crate::serving::program::{self, START_FAILED, Task};
+use crate::serving::resources::{Host, ResourcePlan, StoreShape};
 use crate::serving::settings::Settings;
-use engine::{StoreLayout, StoreOptions};
+use engine::{StoreIdentity, StoreLayout, StoreOptions};
 use runtime::beside::Beside;
 use runtime::core::CoreOptions;
+use runtime::probe::{IoPath, Refusal};
+use runtime::sync::{Either, race};
 use std::ffi::OsString;
 use std::future::Future;
-use std::io::{self, Write as _};
+use std::io;
 use std::path::Path;
 use std::pin::Pin;
 use std::process::ExitCode;
 use std::sync::Arc;
+use std::time::Duration;
+
+pub use namesrv::program::{handle_signals, log_to_standard_error};
+
+/// How long a stop signal waits for a start to complete, so that the store can be closed cleanly.
+const START_GRACE: Duration = Duration::from_secs(3);
 
 /// Starts what answers over HTTP beside a broker, if its configuration wants that.
 pub type Http = fn(&BrokerConfig, Questions) -> Option<Beside>;
 
 /// The program `mqbroker`, from its arguments (the first is its name) to its exit code.
 pub fn main(arguments: impl IntoIterator<Item = OsString>, http: Http) -> ExitCode {
-    match program::task(arguments, &Machine::here()) {
+    match program::task(arguments, &Machine::here(), handle_signals) {
         Task::End(ending) => {
             say(&ending.output);
             complain(&ending.errors);
@@ -43,10 +52,8 @@ pub fn main(arguments: impl IntoIterator<Item = OsString>, http: Http) -> ExitCo
 
 fn serve(config: BrokerConfig, findings: &[Finding], proxy: Option<proxy::Options>, http: Http) -> Result<(), String> {
     log_to_standard_error();
-    if let Err(error) = runtime::machine::raise_open_files() {
-        tracing::warn!(%error, "cannot have more files open than at the start");
-    }
     program::log(findings);
+    activate_overrides(&config)?;
     let boot_line = program::boot_line(&config);
     let controller = dledger::controller_beside(&config)?;
     let questions = Questions::default();
@@ -62,8 +69,7 @@ fn serve(config: BrokerConfig, findings: &[Finding], proxy: Option<proxy::Option
         broker.answer(questions.clone());
         let boot_line = boot_line.clone();
         async move {
-            runtime::spawn(stop_on_signal(broker.clone()));
-            broker.ready().await;
+            ready_unless_stopped(&broker).await;
             say(&boot_line);
             runtime::service_manager::ready(boot_line.trim_end());
         }
@@ -79,25 +85,73 @@ fn serve(config: BrokerConfig, findings: &[Finding], proxy: Option<proxy::Option
     ended
 }
 
-/// Opens the store of a broker or makes it. A new slave waits for its master first, and learns what it is to copy.
+fn activate_overrides(config: &BrokerConfig) -> Result<(), String> {
+    let Some(file) = config.file() else { return Ok(()) };
+    let blocking = IoPath::Blocking(Refusal::Configured);
+    let activated = runtime::core::run_here(&blocking, file.activate_overrides()).flatten();
+    activated.map(drop).map_err(|error| error.to_string())
+}
+
+/// Opens or creates the store of a broker on a simulated host, without a resource plan. A new slave waits for its master first, and learns what it is to copy.
 ///
 /// # Errors
 /// A store that is in use, of another format, or in a directory that cannot be used.
 pub async fn open_store(settings: &Settings, store: &mut StoreOptions) -> Result<(StoreLayout, Origin), String> {
-    let root = store.root.clone();
-    let cannot = |error: io::Error| format!("{}: {error}", root.display());
-    let is_new = !runtime::file::exists(&store.root.join("store.json")).await;
-    if settings.starts_as_slave() && is_new {
-        match replication::join(settings).await? {
-            // It will have the shards, the segments and the name of its master's.
-            Original::Store(identity) => store.copy_of = Some(identity),
-            Original::Apache => apache::mark(&root).await.map_err(cannot)?,
-            Original::Nothing => {}
-        }
-    }
+    store.copy_of = join_master(settings, &store.root).await?;
     let layout = engine::prepare_store(store).await.map_err(|error| error.to_string())?;
-    let origin = origin_of(settings, &root).await;
-    Ok((layout, origin))
+    Ok((layout, origin_of(settings, &store.root).await))
+}
+
+/// A slave without a store waits for its master, and returns the identity of the store that it will replicate.
+async fn join_master(settings: &Settings, root: &Path) -> Result<Option<StoreIdentity>, String> {
+    let failed = |error: io::Error| format!("{}: {error}", root.display());
+    if !settings.starts_as_slave()
+        || runtime::file::try_exists(&root.join("store.json"))
+            .await
+            .map_err(failed)?
+    {
+        return Ok(None);
+    }
+    match replication::join(settings).await? {
+        Original::Store(identity) => return Ok(Some(identity)),
+        Original::Apache => apache::mark(root).await.map_err(failed)?,
+        Original::Nothing => {}
+    }
+    Ok(None)
+}
+
+/// Plans this host's resources and opens the store accordingly.
+async fn open_planned_store(settings: &Settings) -> Result<(ResourcePlan, StoreLayout, Origin), String> {
+    let (config, root) = (&settings.config, &settings.config.store_path_root_dir);
+    let master = join_master(settings, root).await?;
+    let fixed = match master {
+        Some(StoreIdentity {
+            shards, segment_size, ..
+        }) => Some(StoreShape { shards, segment_size }),
+        None => StoreShape::read(config).await?,
+    };
+    let mut plan = ResourcePlan::new(config, Host::detect(config).await, fixed);
+    let findings = plan.findings(config);
+    if let Some(refusal) = findings.iter().find(|finding| finding.severity == Severity::Stop) {
+        return Err(refusal.to_string());
+    }
+    if master.is_some() {
+        // The preflight check did not know the master's shards.
+        findings.iter().for_each(|finding| tracing::warn!("{finding}"));
+    }
+    plan.lines().iter().for_each(|line| tracing::info!("{line}"));
+    if let Some(shape) = fixed.filter(|shape| shape.contradicts(config)) {
+        tracing::warn!(
+            shards = shape.shards,
+            segment_size = shape.segment_size,
+            "the store keeps the number of shards and the segment size it was made with; the configured ones are not used"
+        );
+    }
+    runtime::descriptors::reserve(plan.reserve);
+    plan.store.copy_of = master;
+    let layout = engine::prepare_store_with_limits(&plan.store, plan.limits).await;
+    let layout = layout.map_err(|error| error.to_string())?;
+    Ok((plan, layout, origin_of(settings, root).await))
 }
 
 /// Where the messages of a broker come from.
@@ -127,19 +181,19 @@ pub fn prepare(config: BrokerConfig) -> Result<Prepared, String> {
     if let Err(error) = runtime::machine::use_small_pages() {
         tracing::warn!(%error, "cannot do without transparent huge pages: more memory may stay in use than is needed");
     }
-    let cores = plan::core_options(&config)?;
-    tracing::info!("{}", cores.io);
-    let mut store = plan::store_options(&config, cores.cores);
+    if let Err(error) = runtime::machine::raise_open_files() {
+        tracing::warn!(%error, "failed to raise RLIMIT_NOFILE");
+    }
     let mut settings = Settings::new(config.clone())?;
     let open = async {
         roles::enlist(&mut settings).await?;
-        open_store(&settings, &mut store).await
+        open_planned_store(&settings).await
     };
-    let (layout, origin) =
-        runtime::core::run_here(&cores.io, open).map_err(|error| format!("cannot make an event loop: {error}"))??;
-    let (shards, each) = (u64::from(layout.shards().get()), store.memory_max());
-    let grows = store.cold_cache_grows || store.tail_cache_grows && layout.is_direct();
-    tracing::info!("{}", plan::memory_line(shards, each, grows));
+    let blocking = IoPath::Blocking(Refusal::Configured);
+    let opened = runtime::core::run_here(&blocking, open);
+    let (resources, layout, origin) = opened.map_err(|error| format!("cannot make an event loop: {error}"))??;
+    let cores = plan::core_options(&config, resources.cores)?;
+    tracing::info!("{}", cores.io);
     Ok(Prepared {
         config,
         broker: Broker::with_origin(settings, layout, cores.cores, origin),
@@ -168,10 +222,10 @@ impl Prepared {
         let mut prepared = self;
         loop {
             let config = prepared.config.clone();
-            if !prepared.run_once(&beside)? {
+            if !prepared.run_once(&beside)? || runtime::signal::stop_requested() {
                 return Ok(());
             }
-            prepared = prepare(config)?;
+            prepared = prepare(config.latest())?;
         }
     }
 
@@ -198,6 +252,23 @@ impl Prepared {
     }
 }
 
+/// Waits until the broker is ready, and arranges for a signal to stop it. If the signal comes during a start that does not
+/// complete, such as a long recovery or a wait for a peer, the process exits; the next start recovers the store.
+pub async fn ready_unless_stopped(broker: &Arc<Broker>) {
+    let stopping = runtime::spawn(stop_on_signal(Arc::clone(broker)));
+    let overdue = async {
+        stopping.await;
+        if !runtime::signal::stop_requested() {
+            std::future::pending::<()>().await;
+        }
+        runtime::sleep(START_GRACE).await;
+    };
+    if let Either::Second(()) = race(broker.ready(), overdue).await {
+        tracing::info!("stopping before the start has completed");
+        std::process::exit(0);
+    }
+}
+
 /// Stops a broker when the process is asked to stop.
 pub async fn stop_on_signal(broker: Arc<Broker>) {
     match runtime::signal::terminated().await {
@@ -213,19 +284,12 @@ pub async fn stop_on_signal(broker: Arc<Broker>) {
     broker.stop();
 }
 
-/// Logs to standard error, from `info` on.
-pub fn log_to_standard_error() {
-    namesrv::program::log_to_standard_error();
-}
-
 /// Writes to standard output.
 pub fn say(text: &str) {
-    let mut out = std::io::stdout();
-    // Nobody may be reading any more, which is no reason to end.
-    let _closed_pipe = out.write_all(text.as_bytes()).and_then(|()| out.flush());
+    runtime::output::print(text);
 }
 
 /// Writes to standard error.
 pub fn complain(text: &str) {
-    let _closed_pipe = std::io::stderr().write_all(text.as_bytes());
+    runtime::output::print_error(text);
 }

@@ -135,6 +135,13 @@ fn of_broker(broker: &Broker, limits: &Limits) -> Vec<Finding> {
             fix,
         ));
     }
+    if let Some(keys) = said.figures.get("configOverrides") {
+        findings.push(warning(
+            &about,
+            format!("live changes override its read-only configuration file: {keys}"),
+            "write the values that getBrokerConfig shows into the configuration file",
+        ));
+    }
     if let Some(apart) = clock_difference(&said.figures, broker.asked_ms)
         && apart.abs() > limits.clock.max(1_000)
     {
