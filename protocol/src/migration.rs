@@ -1,0 +1,166 @@
+//! State of an Apache RocketMQ broker that a migration does not carry over. `mqstore import` and the live copy both refuse a source that has
+//! any, unless the operator accepts the loss by name.
+
+mod pops;
+
+pub use pops::{InFlightPops, REVIVE_GROUP, REVIVE_TOPIC_PREFIX};
+
+use std::fmt;
+use std::str::FromStr;
+
+/// A kind of state that would be lost.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
+pub enum Loss {
+    /// Messages that were popped and neither acknowledged nor moved to a retry topic.
+    InFlightPops,
+    /// Values of compacted topics that are no longer in the commitlog.
+    CompactedTopics,
+    /// Topics, groups and offsets kept in RocksDB.
+    RocksDbMetadata,
+    /// Consume queues kept in RocksDB.
+    RocksDbQueues,
+    /// Open transactions tracked in RocksDB.
+    RocksDbTransactions,
+    /// Timer progress kept in RocksDB.
+    RocksDbTimers,
+    /// Pop state kept in RocksDB.
+    RocksDbPops,
+}
+
+impl Loss {
+    /// Every kind.
+    pub const ALL: &[Loss] = &[
+        Loss::InFlightPops,
+        Loss::CompactedTopics,
+        Loss::RocksDbMetadata,
+        Loss::RocksDbQueues,
+        Loss::RocksDbTransactions,
+        Loss::RocksDbTimers,
+        Loss::RocksDbPops,
+    ];
+
+    /// The name by which an operator accepts it.
+    #[must_use]
+    pub fn name(self) -> &'static str {
+        match self {
+            Loss::InFlightPops => "in-flight-pops",
+            Loss::CompactedTopics => "compacted-topics",
+            Loss::RocksDbMetadata => "rocksdb-metadata",
+            Loss::RocksDbQueues => "rocksdb-queues",
+            Loss::RocksDbTransactions => "rocksdb-transactions",
+            Loss::RocksDbTimers => "rocksdb-timers",
+            Loss::RocksDbPops => "rocksdb-pops",
+        }
+    }
+
+    /// What happens if the migration continues, and the steps that avoid it.
+    fn consequence_and_fix(self) -> (&'static str, &'static str) {
+        match self {
+            Loss::InFlightPops => (
+                "they would never be redelivered",
+                "with the Apache broker running, stop the pop consumers and wait for the longest invisible time plus a minute, so that it moves \
+                 these messages to their retry topics; then migrate",
+            ),
+            Loss::CompactedTopics => (
+                "values that exist only in compaction/ would be missing",
+                "with the producers stopped, consume these topics from the Apache broker and send the latest value of each key to them again; \
+                 then accept the loss",
+            ),
+            Loss::RocksDbMetadata => (
+                "an import would lack current topics, groups and consumer offsets, and a live copy may lack LMQ offsets",
+                "for an import, export them to config/*.json with Apache's mqadmin rocksDBConfigToJson, then accept the loss; without LMQ, a \
+                 live copy requests them from the master and the loss can be accepted",
+            ),
+            Loss::RocksDbQueues => (
+                "a queue whose messages have all expired would restart at offset 0, behind its consumers",
+                "send one message to each such queue or reset its consumer offsets afterwards, then accept the loss; or use the live copy, which \
+                 requests the queue offsets from the master",
+            ),
+            Loss::RocksDbTransactions => (
+                "open transactions would never be checked or committed",
+                "restart the Apache broker with transRocksDBEnable=false only after stopping the transactional producers' sends and letting every \
+                 open transaction end; then migrate",
+            ),
+            Loss::RocksDbTimers => (
+                "the delivery progress of timer messages is not copied, so some could be skipped or delivered twice",
+                "let the pending timer messages be delivered, restart the Apache broker with timerRocksDBEnable=false, then migrate",
+            ),
+            Loss::RocksDbPops => (
+                "in-flight messages recorded in kvStore/ would never be redelivered",
+                "with the Apache broker running, stop the pop consumers and wait for the longest invisible time plus a minute; then accept the loss",
+            ),
+        }
+    }
+
+    /// Parses names separated by commas.
+    ///
+    /// # Errors
+    /// An unknown name, with the known ones.
+    pub fn parse_list(text: &str) -> Result<Vec<Loss>, String> {
+        let names = text.split(',').map(str::trim).filter(|name| !name.is_empty());
+        names.map(str::parse).collect()
+    }
+}
+
+impl FromStr for Loss {
+    type Err = String;
+
+    fn from_str(name: &str) -> Result<Loss, String> {
+        Loss::ALL
+            .iter()
+            .copied()
+            .find(|loss| loss.name() == name)
+            .ok_or_else(|| {
+                let names: Vec<&str> = Loss::ALL.iter().map(|loss| loss.name()).collect();
+                format!("{name} is not a kind of loss; fix: use one of {}", names.join(", "))
+            })
+    }
+}
+
+/// The losses found in a source that the operator has not accepted, each with what was found.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Refusal {
+    /// Never empty.
+    pub losses: Vec<(Loss, String)>,
+    /// How a loss is accepted, up to the names: `--accept-loss=`.
+    option: &'static str,
+}
+
+impl Refusal {
+    /// Refuses unless all of `found` is `accepted`.
+    ///
+    /// # Errors
+    /// The rest.
+    pub fn check(mut found: Vec<(Loss, String)>, accepted: &[Loss], option: &'static str) -> Result<(), Refusal> {
+        found.retain(|(loss, _found)| !accepted.contains(loss));
+        if found.is_empty() {
+            Ok(())
+        } else {
+            Err(Refusal { losses: found, option })
+        }
+    }
+
+    /// The names, separated by commas.
+    #[must_use]
+    pub fn names(&self) -> String {
+        let names: Vec<&str> = self.losses.iter().map(|(loss, _found)| loss.name()).collect();
+        names.join(",")
+    }
+}
+
+impl fmt::Display for Refusal {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        writeln!(
+            f,
+            "refusing to migrate, because state of the Apache broker would be lost:"
+        )?;
+        for (loss, found) in &self.losses {
+            let (consequence, fix) = loss.consequence_and_fix();
+            writeln!(f, "- {}: {found}; {consequence}; fix: {fix}", loss.name())?;
+        }
+        write!(f, "To accept the loss, add {}{}", self.option, self.names())
+    }
+}
+
+impl std::error::Error for Refusal {}
