@@ -7,16 +7,21 @@
 pub mod election;
 pub mod groups;
 pub mod liveness;
+mod members;
 mod newcomer;
 pub mod peers;
 pub mod raft;
+mod reconfigure;
 mod requests;
 mod server;
 mod service;
+mod survey;
 
 pub use peers::Peers;
 pub use server::{Controller, Options, StartError};
 pub use service::Service;
 
+#[cfg(test)]
+mod membership_tests;
 #[cfg(test)]
 mod simulation_tests;

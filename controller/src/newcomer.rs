@@ -1,112 +1,238 @@
-//! A controller that has nothing in its folder: the group begins, or it replaces one that has lost everything.
+//! A controller with an empty store: it bootstraps a cluster, joins one as a new member, or replaces a member that lost its store.
 //!
-//! In the second case it must not vote before it has all that the others have agreed on: with another one that was away it would be a majority
-//! that knows nothing of the last master. So it asks the others whether they have begun. If one has, it only listens until the one that leads has
-//! told it everything, also over starts of its own. If a majority has not, they begin together.
+//! A replacement has forgotten the votes and entries that it acknowledged. Together with a controller that was down, it would form a majority
+//! that knows nothing of the latest master. So it surveys the others until those that do not respond, itself included, cannot form a quorum:
+//! every earlier decision is then known to a responder. It accepts entries only from a leader at least as recent as the responders' votes, and
+//! votes only once its log is as recent as theirs. A marker file keeps it in this state across restarts.
 
-use crate::peers::Peers;
-use crate::raft::{Raft, Rpc, Types};
-use bytes::Bytes;
-use openraft::LogId;
-use openraft::raft::AppendEntriesRequest;
-use protocol::response_code::ResponseCode;
-use remoting::RpcClient;
-use runtime::file;
+use crate::members::{self, Identity};
+use crate::peers::{Peer, Peers};
+use crate::server::Controller;
+use crate::survey::{Stage, Status, survey};
+use openraft::{LeaderId, LogId, Vote};
+use runtime::{Instant, file};
 use std::cell::Cell;
+use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// How long another controller may take to say whether it has begun.
-const LIMIT: Duration = Duration::from_millis(500);
-/// Pause before they are asked again.
+/// Pause between surveys.
 const PAUSE: Duration = Duration::from_millis(100);
+/// How often the reason for waiting is logged.
+const REPORT_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Whether this controller has a voice.
+/// Whether this controller may vote and accept entries.
 #[derive(Debug)]
 pub(crate) struct Newcomer {
-    /// It is there as long as the controller only listens.
-    note: PathBuf,
-    listens: Cell<bool>,
+    /// Exists during [`Stage::Joining`]. Version 0.1 uses the same file.
+    marker: PathBuf,
+    stage: Cell<Stage>,
+    /// The oldest leader whose entries are accepted while joining.
+    oldest_leader: Cell<Option<LeaderId<u64>>>,
+}
+
+/// How [`join`] ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Joined {
+    Voting,
+    /// The cluster knows this controller by another Raft id than it started with. The id is persisted, and Raft must restart to use it.
+    Renumbered,
+}
+
+/// What a survey allows.
+#[derive(Debug, PartialEq, Eq)]
+enum Step {
+    Bootstrap,
+    /// The reason, for the log.
+    Wait(String),
+    CatchUp {
+        peers: Peers,
+        founders: String,
+        leader: LeaderId<u64>,
+        last_log_id: Option<LogId<u64>>,
+    },
 }
 
 impl Newcomer {
-    /// As the last start has left it.
-    pub(crate) async fn read(directory: &Path) -> Newcomer {
-        let note = directory.join("listens");
-        let listens = Cell::new(file::exists(&note).await);
-        Newcomer { note, listens }
+    /// The state that the previous run left.
+    pub(crate) async fn read(directory: &Path, store_is_empty: bool) -> io::Result<Newcomer> {
+        let marker = directory.join("listens");
+        let stage = match file::read(&marker).await {
+            Ok(_empty) => Stage::Joining,
+            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
+            Err(_absent) if store_is_empty => Stage::Undecided,
+            Err(_absent) => Stage::Voting,
+        };
+        Ok(Newcomer {
+            marker,
+            stage: Cell::new(stage),
+            oldest_leader: Cell::new(None),
+        })
     }
 
-    /// It has no vote yet.
-    pub(crate) fn listens(&self) -> bool {
-        self.listens.get()
+    pub(crate) fn stage(&self) -> Stage {
+        self.stage.get()
     }
 
-    /// Finds out whether the group has begun, and begins with the others if not.
-    pub(crate) async fn begin(&self, raft: &Raft, rpc: &RpcClient, peers: &Peers) -> io::Result<()> {
-        raft.runtime_config().elect(!self.listens());
-        if self.listens() || raft.is_initialized().await.map_err(io::Error::other)? {
-            return Ok(());
-        }
-        // Nobody may hear a vote of it before that is known.
-        self.listens.set(true);
-        let others: Vec<&str> = peers
-            .ids()
-            .into_iter()
-            .filter(|id| *id != peers.own_id())
-            .filter_map(|id| peers.get(id).map(|peer| peer.address.as_str()))
-            .collect();
-        loop {
-            let mut new = 1;
-            for address in &others {
-                let asked = rpc
-                    .invoke(address, Rpc::HAS_BEGUN, |_header| {}, Bytes::new(), LIMIT)
-                    .await;
-                match asked {
-                    Ok(answer) if answer.response_code() == ResponseCode::SUCCESS && answer.body().is_empty() => {
-                        new += 1
-                    }
-                    Ok(answer) if answer.response_code() == ResponseCode::SUCCESS => {
-                        tracing::warn!(
-                            address,
-                            "the other controllers have begun: this one votes when it knows what they know"
-                        );
-                        file::replace(&self.note, Vec::new()).await?;
-                        raft.runtime_config().elect(false);
-                        return Ok(());
-                    }
-                    Ok(_refused) => {}
-                    Err(_away) => rpc.disconnect(address),
-                }
-            }
-            if new > others.len().div_ceil(2) {
-                self.listens.set(false);
-                if let Err(error) = raft.initialize(peers.ids()).await {
-                    tracing::info!(%error, "the controllers have begun already");
-                }
-                return Ok(());
-            }
-            runtime::sleep(PAUSE).await;
-        }
+    /// Whether entries may be accepted from the leader with this vote. An acknowledgement counts towards a quorum just as a vote does, and a
+    /// deposed leader that restarts resumes replicating without an election.
+    pub(crate) fn accepts(&self, vote: &Vote<u64>) -> bool {
+        self.stage() == Stage::Voting || self.oldest_leader.get().is_some_and(|oldest| vote.leader_id >= oldest)
     }
 
-    /// It has taken what the one that leads said: from when it has all that is agreed on it votes.
-    pub(crate) async fn heard(&self, raft: &Raft, said: &AppendEntriesRequest<Types>) -> io::Result<()> {
-        if !self.listens() {
-            return Ok(());
+    async fn start_joining(&self) -> io::Result<()> {
+        if self.stage() == Stage::Undecided {
+            file::replace(&self.marker, Vec::new()).await?;
+            self.stage.set(Stage::Joining);
+            tracing::warn!("the controller cluster already exists; this controller will vote once it has caught up");
         }
-        let agreed: Option<LogId<u64>> = said.leader_commit;
-        let own = raft.metrics().borrow().last_log_index;
-        if agreed.is_none_or(|agreed| own < Some(agreed.index)) {
-            return Ok(());
-        }
-        if file::exists(&self.note).await {
-            file::remove(&self.note).await?;
-        }
-        self.listens.set(false);
-        raft.runtime_config().elect(true);
-        tracing::info!("this controller knows what the others know, and votes");
         Ok(())
+    }
+
+    async fn start_voting(&self) -> io::Result<()> {
+        if self.stage() == Stage::Joining {
+            file::remove(&self.marker).await?;
+        }
+        self.stage.set(Stage::Voting);
+        Ok(())
+    }
+}
+
+/// Runs until the controller may vote.
+///
+/// # Errors
+/// The store or Raft has failed.
+pub(crate) async fn join(controller: &Controller) -> io::Result<Joined> {
+    let (newcomer, raft) = (&controller.newcomer, &controller.raft);
+    let configured = controller.options.peers.borrow().clone();
+    let mut members: BTreeMap<String, Peer> = BTreeMap::new();
+    let mut reported = Instant::now();
+    while newcomer.stage() != Stage::Voting {
+        // Read again in each round: an operator may correct an address meanwhile.
+        let known = controller.options.peers.borrow().clone();
+        members.extend(known.iter().map(|(_id, peer)| (peer.name.clone(), peer.clone())));
+        members.remove(&known.own().name);
+        let targets: Vec<Peer> = members.values().cloned().collect();
+        let others = survey(&controller.rpc, &configured, &targets).await;
+        for status in others.iter().filter(|status| status.has_log()) {
+            newcomer.start_joining().await?;
+            let nodes = status.membership.nodes();
+            members.extend(nodes.map(|(_id, node)| (node.name.clone(), node.clone().into())));
+        }
+        let own = controller.status().await.map_err(io::Error::other)?;
+        let reason = match decide(&known, &own, &others) {
+            Step::Bootstrap => {
+                controller.set_identity(Identity::founder(&known)).await?;
+                newcomer.start_voting().await?;
+                if let Err(error) = raft.initialize(members::nodes(&known)).await {
+                    tracing::info!(%error, "another controller has bootstrapped the cluster first");
+                }
+                break;
+            }
+            Step::Wait(reason) => reason,
+            Step::CatchUp {
+                peers,
+                founders,
+                leader,
+                last_log_id,
+            } => {
+                let identity = Identity {
+                    id: peers.own_id(),
+                    founders,
+                    known_lists: [configured.names(), peers.names()].into(),
+                };
+                controller.set_identity(identity).await?;
+                if peers.own_id() != known.own_id() {
+                    return Ok(Joined::Renumbered);
+                }
+                controller.options.peers.replace(peers);
+                newcomer.oldest_leader.set(Some(leader));
+                if own.vote.leader_id >= leader && own.last_log_id >= last_log_id {
+                    newcomer.start_voting().await?;
+                    tracing::info!("this controller has caught up and votes");
+                    break;
+                }
+                "no leader has replicated the log to it yet".to_owned()
+            }
+        };
+        if reported.elapsed() >= REPORT_INTERVAL {
+            reported = Instant::now();
+            tracing::warn!(reason, "this controller does not vote yet");
+        }
+        runtime::sleep(PAUSE).await;
+    }
+    raft.runtime_config().elect(true);
+    Ok(Joined::Voting)
+}
+
+fn decide(configured: &Peers, own: &Status, others: &[Status]) -> Step {
+    let with_log = others.iter().filter(|status| status.has_log());
+    let Some(newest) = with_log.max_by_key(|status| status.last_log_id) else {
+        return decide_bootstrap(configured, own, others);
+    };
+    if own.has_log() && own.founders != newest.founders {
+        return Step::Wait(format!(
+            "{} belongs to another cluster than this controller's store; fix: correct the peer list, or empty this store",
+            newest.name
+        ));
+    }
+    let members = members::named(&newest.membership, configured);
+    let Some(peers) = members.and_then(|members| configured.with_members(members)) else {
+        return Step::Wait(format!(
+            "it is not a member of the running cluster; fix: {}",
+            members::set_peers_command(configured)
+        ));
+    };
+    let witnesses: Vec<&Status> = others
+        .iter()
+        .filter(|status| status.stage == Stage::Voting && status.founders == newest.founders)
+        .collect();
+    let is_witness = |id: u64| {
+        let peer = peers.get(id);
+        peer.is_some_and(|peer| witnesses.iter().any(|status| status.name == peer.name))
+    };
+    let mut voter_sets = newest.membership.get_joint_config().iter();
+    if voter_sets.all(|voters| voters.iter().filter(|id| !is_witness(**id)).count() * 2 > voters.len()) {
+        let missing = peers.iter().filter(|(id, _)| *id != peers.own_id() && !is_witness(*id));
+        let missing: Vec<&str> = missing.map(|(_id, peer)| peer.name.as_str()).collect();
+        return Step::Wait(format!(
+            "the latest decisions may be known only to controllers that are down or have lost their store ({}); fix: start them; if a majority \
+             of the stores is lost for good, stop all controllers, empty every store and start them, and the brokers restore the state",
+            missing.join(", ")
+        ));
+    }
+    let votes = witnesses.iter().map(|status| status.vote.leader_id);
+    Step::CatchUp {
+        founders: newest.founders.clone(),
+        leader: votes.fold(newest.vote.leader_id, Ord::max),
+        last_log_id: newest.last_log_id,
+        peers,
+    }
+}
+
+/// No responder has a log. A majority may bootstrap, unless one of them has seen a cluster: then all must confirm that it is gone.
+fn decide_bootstrap(configured: &Peers, own: &Status, others: &[Status]) -> Step {
+    let names = configured.names();
+    if let Some(other) = others.iter().find(|status| status.founders != names) {
+        return Step::Wait(format!(
+            "{} lists the controllers {}, and this one lists {names}; fix: give all the same list",
+            other.name, other.founders
+        ));
+    }
+    let (responding, all) = (others.len() + 1, configured.ids().len());
+    let cluster_was_seen = others.iter().chain([own]).any(|status| status.stage == Stage::Joining);
+    let needed = if cluster_was_seen { all } else { all / 2 + 1 };
+    if own.has_log() {
+        Step::Wait(
+            "no controller that could complete its log responds; fix: start the others, or empty this store too"
+                .to_owned(),
+        )
+    } else if responding < needed {
+        Step::Wait(format!(
+            "{responding} of the controllers {names} respond and {needed} are needed; fix: start the others"
+        ))
+    } else {
+        Step::Bootstrap
     }
 }

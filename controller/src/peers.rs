@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The controllers, each by its place in the order of names: the number by which they know each other.
+/// The controllers by Raft id. A parsed list numbers them in the order of their names; a stored membership overrides that.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Peers {
     all: BTreeMap<u64, Peer>,
@@ -24,6 +24,16 @@ impl Peers {
     /// # Errors
     /// What is wrong, with the fix.
     pub fn parse(peers: &str, own: &str) -> Result<Peers, String> {
+        Peers::of((0..).zip(Peers::parse_list(peers)?).collect(), own).ok_or_else(|| {
+            format!("controllerDLegerSelfId={own} is not among controllerDLegerPeers={peers}; fix: name the one that this program is")
+        })
+    }
+
+    /// The controllers of a list, in the order of their names.
+    ///
+    /// # Errors
+    /// What is wrong, with the fix.
+    pub(crate) fn parse_list(peers: &str) -> Result<Vec<Peer>, String> {
         let mut by_name = BTreeMap::new();
         for text in peers.split(';').map(str::trim).filter(|text| !text.is_empty()) {
             let peer = text
@@ -43,16 +53,18 @@ impl Peers {
         if by_name.is_empty() {
             return Err("controllerDLegerPeers is not set; fix: controllerDLegerPeers=n0-HOST:9878, with all controllers separated by ;".to_owned());
         }
-        let place = by_name.keys().position(|name| name == own).ok_or_else(|| {
-            format!("controllerDLegerSelfId={own} is not among controllerDLegerPeers={peers}; fix: name the one that this program is")
-        })?;
-        let all = (0..)
-            .zip(by_name)
-            .map(|(id, (name, address))| (id, Peer { name, address }));
-        Ok(Peers {
-            all: all.collect(),
-            own: place as u64,
-        })
+        let all = by_name.into_iter().map(|(name, address)| Peer { name, address });
+        Ok(all.collect())
+    }
+
+    fn of(all: BTreeMap<u64, Peer>, own: &str) -> Option<Peers> {
+        let own = all.iter().find_map(|(id, peer)| (peer.name == own).then_some(*id))?;
+        Some(Peers { all, own })
+    }
+
+    /// This controller among `members`; `None` if it is not one of them.
+    pub(crate) fn with_members(&self, members: BTreeMap<u64, Peer>) -> Option<Peers> {
+        Peers::of(members, &self.own().name)
     }
 
     /// The same controllers, of which others than this one are elsewhere now.
@@ -60,12 +72,12 @@ impl Peers {
     /// # Errors
     /// Any other change, with the fix.
     pub(crate) fn moved(&self, peers: &str) -> Result<Peers, String> {
-        let own = self.get(self.own).expect("it was found among them");
+        let own = self.own();
         let moved = Peers::parse(peers, &own.name)?;
-        let names = |peers: &Peers| peers.all.values().map(|peer| peer.name.clone()).collect::<Vec<_>>();
-        if names(&moved) != names(self) || moved.get(moved.own) != Some(own) {
+        if moved.names() != self.names() || moved.own() != own {
             return Err(format!(
-                "{peers} differs from {} in more than the addresses of other controllers; fix: keep all names, and the address of {}",
+                "{peers} differs from {} in more than the addresses of other controllers; fix: keep all names, and the address of {}; add and \
+                 remove controllers with mqadmin controller set-peers",
                 self.text(),
                 own.name
             ));
@@ -76,7 +88,47 @@ impl Peers {
                 "{peers} has an address twice, whose vote would count twice; fix: give each its own"
             ));
         }
-        Ok(moved)
+        let mut renumbered = self.clone();
+        for peer in renumbered.all.values_mut() {
+            let (_id, new) = moved.find(&peer.name).expect("both lists have the same names");
+            peer.clone_from(new);
+        }
+        Ok(renumbered)
+    }
+
+    /// The same list with `id` for this controller. The other ids are provisional until the membership is known.
+    pub(crate) fn with_own_id(&self, id: u64) -> Peers {
+        let mut all = self.all.clone();
+        let own = all.remove(&self.own).expect("this controller is in its list");
+        if let Some(displaced) = all.insert(id, own) {
+            all.insert(self.own, displaced);
+        }
+        Peers { all, own: id }
+    }
+
+    /// This controller.
+    pub(crate) fn own(&self) -> &Peer {
+        &self.all[&self.own]
+    }
+
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (u64, &Peer)> {
+        self.all.iter().map(|(id, peer)| (*id, peer))
+    }
+
+    pub(crate) fn find(&self, name: &str) -> Option<(u64, &Peer)> {
+        self.iter().find(|(_id, peer)| peer.name == name)
+    }
+
+    fn by_name(&self) -> Vec<&Peer> {
+        let mut peers: Vec<&Peer> = self.all.values().collect();
+        peers.sort_by_key(|peer| &peer.name);
+        peers
+    }
+
+    /// The sorted names: `n0;n1;n2`.
+    pub(crate) fn names(&self) -> String {
+        let names: Vec<&str> = self.by_name().into_iter().map(|peer| peer.name.as_str()).collect();
+        names.join(";")
     }
 
     /// The number of this one.
@@ -100,7 +152,10 @@ impl Peers {
     /// All as mqadmin shows them.
     #[must_use]
     pub fn text(&self) -> String {
-        let shown = self.all.values().map(|peer| format!("{}-{}", peer.name, peer.address));
+        let shown = self
+            .by_name()
+            .into_iter()
+            .map(|peer| format!("{}-{}", peer.name, peer.address));
         shown.collect::<Vec<_>>().join(";")
     }
 

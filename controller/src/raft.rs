@@ -3,15 +3,45 @@
 mod network;
 mod state_machine;
 mod store;
+#[cfg(test)]
+mod suite_tests;
 mod tasks;
 
 use crate::groups::{Command, Outcome};
+use crate::peers::Peer;
 use serde::{Deserialize, Serialize};
 use std::fmt;
+use std::time::Duration;
 
 pub(crate) use network::{Network, Rpc, answer};
 pub(crate) use state_machine::{Machine, StateMachine};
-pub(crate) use store::LogStore;
+pub(crate) use store::{LogStore, open, read_json};
+
+/// The time limit of a request to another controller. It covers connecting, a round trip between regions and the receiver's fsync. A failed
+/// leader is detected by its missing heartbeats, not by this limit.
+pub(crate) const RPC_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// A controller in the stored membership. Version 0.1 writes `{}` and ignores these fields.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Node {
+    /// Its name in the peer list; empty if version 0.1 wrote the membership.
+    pub name: String,
+    /// Its address when the membership was written, for controllers whose configuration does not list it.
+    pub address: String,
+}
+
+impl From<Peer> for Node {
+    fn from(Peer { name, address }: Peer) -> Node {
+        Node { name, address }
+    }
+}
+
+impl From<Node> for Peer {
+    fn from(Node { name, address }: Node) -> Peer {
+        Peer { name, address }
+    }
+}
 
 /// An entry of the log: a command for one group.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -34,11 +64,12 @@ openraft::declare_raft_types!(
         D = Change,
         R = Option<Outcome>,
         NodeId = u64,
-        Node = openraft::EmptyNode,
+        Node = Node,
         Entry = openraft::Entry<Types>,
         SnapshotData = Vec<u8>,
         AsyncRuntime = tasks::CoreTasks,
 );
 
+pub(crate) type Membership = openraft::Membership<u64, Node>;
 pub(crate) type Raft = openraft::Raft<Types>;
 pub(crate) type StorageError = openraft::StorageError<u64>;

@@ -3,6 +3,7 @@
 use crate::groups::{Command, Group, Refused, not_registered, unknown};
 use crate::liveness::Sign;
 use crate::raft::{self, Rpc};
+use crate::reconfigure;
 use crate::server::{Controller, Options};
 use bytes::{Bytes, BytesMut};
 use protocol::body::controller::{
@@ -52,6 +53,21 @@ impl Answer {
 
     fn with_body(self, body: Vec<u8>) -> Answer {
         Answer { body, ..self }
+    }
+
+    /// Adds the peer list, so that brokers learn of a membership change that leaves the leader in place.
+    fn with_peers(self, peers: String) -> Answer {
+        let Answer { fields, body } = self;
+        let fields: WriteFields = Box::new(move |writer| {
+            if let Some(fields) = fields {
+                fields(writer);
+            }
+            writer.put("peers", &peers);
+        });
+        Answer {
+            fields: Some(fields),
+            body,
+        }
     }
 
     /// Who is master, and who is in sync.
@@ -111,8 +127,8 @@ fn answer(connection: &Rc<Connection>, request: &Frame, done: Result<Answer, Ref
 async fn handle(controller: &Controller, connection: &Connection, request: &Frame) -> Result<Answer, Refused> {
     let code = request.request_code();
     match code {
-        Rpc::APPEND | Rpc::VOTE | Rpc::SNAPSHOT | Rpc::HAS_BEGUN => {
-            let answer = raft::answer(&controller.raft, &controller.newcomer, code, request.body()).await;
+        Rpc::APPEND | Rpc::VOTE | Rpc::SNAPSHOT | Rpc::HAS_BEGUN | Rpc::STATUS => {
+            let answer = raft::answer(controller, request).await;
             let body =
                 answer.map_err(|error| Refused::new(ResponseCode::CONTROLLER_INVALID_REQUEST, error.to_string()))?;
             return Ok(Answer::default().with_body(body));
@@ -141,7 +157,15 @@ async fn handle(controller: &Controller, connection: &Connection, request: &Fram
         return Err(Refused::new(ResponseCode::CONTROLLER_NOT_LEADER, remark));
     }
     match code {
-        RequestCode::BROKER_HEARTBEAT => heartbeat(controller, connection, request).await,
+        RequestCode::BROKER_HEARTBEAT => {
+            let answer = heartbeat(controller, connection, request).await?;
+            Ok(answer.with_peers(controller.options.peers.borrow().text()))
+        }
+        RequestCode::CONTROLLER_SET_PEERS => {
+            let changed = reconfigure::set_peers(controller, &String::from_utf8_lossy(request.body())).await;
+            changed.map_err(|problem| Refused::new(ResponseCode::CONTROLLER_INVALID_REQUEST, problem))?;
+            Ok(Answer::default())
+        }
         RequestCode::CONTROLLER_REGISTER_BROKER => register(controller, request).await,
         RequestCode::CONTROLLER_GET_NEXT_BROKER_ID => next_id(controller, request),
         RequestCode::CONTROLLER_APPLY_BROKER_ID => apply_id(controller, request).await,

@@ -3,19 +3,22 @@
 use crate::election;
 use crate::groups::{Command, Group, Outcome, Refused};
 use crate::liveness::Liveness;
-use crate::newcomer::Newcomer;
-use crate::peers::Peers;
-use crate::raft::{Change, LogStore, Machine, Network, Raft, StateMachine};
-use crate::requests;
+use crate::members::{self, Identity};
+use crate::newcomer::{self, Joined, Newcomer};
+use crate::peers::{Peer, Peers};
+use crate::raft::{self, Change, LogStore, Machine, Membership, Network, Raft, StateMachine};
+use crate::survey::{self, Stage, Status};
+use crate::{reconfigure, requests};
 use bytes::Bytes;
-use openraft::{ServerState, SnapshotPolicy};
+use openraft::error::Fatal;
+use openraft::{LogId, ServerState, SnapshotPolicy, StorageHelper};
 use protocol::body::to_java_json;
 use protocol::frame::Frame;
 use protocol::header::Header;
 use protocol::request_code::RequestCode;
 use protocol::response_code::ResponseCode;
 use remoting::{CloseReason, Connection, Connections, Handler, KeptSettings, Limits, NoRequests, RpcClient, serve};
-use runtime::sync::{Notify, race};
+use runtime::sync::{Either, Notify, Semaphore, race};
 use runtime::{Instant, JoinHandle, TcpListener, file};
 use std::cell::{Cell, Ref, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -79,6 +82,17 @@ pub enum StartError {
     /// Raft.
     #[error("the controller cannot start: {0}")]
     Raft(String),
+    /// The peer list disagrees with the stored membership.
+    #[error("{0}")]
+    Membership(String),
+}
+
+/// Why a controller has to restart.
+#[derive(Debug)]
+pub(crate) enum Ended {
+    Failed(String),
+    /// See [`Joined::Renumbered`].
+    Renumbered,
 }
 
 /// A running controller. It lives on one core.
@@ -89,6 +103,16 @@ pub struct Controller {
     has_reported: RefCell<Box<dyn FnMut() -> bool>>,
     reported_at: Cell<Instant>,
     pub(crate) newcomer: Newcomer,
+    pub(crate) identity: Rc<RefCell<Identity>>,
+    /// Whether `identity` is on disk; before that it is only what the configuration implies.
+    identity_is_saved: Cell<bool>,
+    /// Held during a membership change.
+    pub(crate) reconfiguring: Semaphore,
+    /// For requests to other controllers.
+    pub(crate) rpc: RpcClient,
+    ended: RefCell<Option<Ended>>,
+    has_ended: Notify,
+    log: LogStore,
     states: StateMachine,
     pub(crate) liveness: RefCell<Liveness>,
     /// Rung when a broker is lost or wants to hand over.
@@ -112,17 +136,43 @@ impl Controller {
         };
         file::create_directory(&directory).await.map_err(unusable)?;
         let lock = file::lock(&directory.join("lock")).await.map_err(unusable)?;
-        let log = LogStore::open(&directory).await.map_err(unusable)?;
-        let states = StateMachine::open(&directory).await.map_err(unusable)?;
+        let (mut log, mut states) = raft::open(&directory).await.map_err(unusable)?;
+        let newcomer = Newcomer::read(&directory, log.is_empty()).await.map_err(unusable)?;
+        let saved = Identity::read(&directory).await.map_err(unusable)?;
+        let connections = Connections::new(Limits::default());
+        let rpc = RpcClient::new(connections.clone(), Rc::new(NoRequests));
+        let failed = |error: &dyn fmt::Display| StartError::Raft(error.to_string());
+        let configured = options.peers.borrow().clone();
+        let votes = newcomer.stage() == Stage::Voting;
+        let peers = if votes {
+            let stored = StorageHelper::new(&mut log, &mut states).get_membership().await;
+            let stored = stored.map_err(|error| failed(&error))?;
+            stored_peers(
+                &options,
+                &rpc,
+                stored.effective().membership(),
+                log.last_log_id(),
+                saved.as_ref(),
+            )
+            .await?
+        } else {
+            saved
+                .as_ref()
+                .map_or_else(|| configured.clone(), |saved| configured.with_own_id(saved.id))
+        };
+        let mut identity = saved.clone().unwrap_or_else(|| Identity::founder(&configured));
+        identity.id = peers.own_id();
+        if votes && saved.is_none() {
+            identity.save(&directory).await.map_err(unusable)?;
+        }
+        let identity = Rc::new(RefCell::new(identity));
+        options.peers.replace(peers);
         let address = SocketAddr::new(options.bind_address, options.peers.borrow().own_port());
         let listener =
             runtime::machine::when_free(runtime::machine::PORT_PATIENCE, || TcpListener::bind(address, false))
                 .await
                 .map_err(|source| StartError::Listen { address, source })?;
-        let connections = Connections::new(Limits::default());
-        let others = RpcClient::new(connections.clone(), Rc::new(NoRequests));
-        let network = Network::new(others.clone(), Rc::clone(&options.peers));
-        let failed = |error: &dyn fmt::Display| StartError::Raft(error.to_string());
+        let network = Network::new(rpc.clone(), Rc::clone(&options.peers), Rc::clone(&identity));
         let config = openraft::Config {
             cluster_name: options.group.clone(),
             heartbeat_interval: HEARTBEAT_MS,
@@ -130,14 +180,14 @@ impl Controller {
             election_timeout_max: ELECTION_MS.end,
             snapshot_policy: SnapshotPolicy::LogsSinceLast(SNAPSHOT_ENTRIES),
             max_in_snapshot_log_to_keep: KEPT_ENTRIES,
+            enable_elect: votes,
             ..openraft::Config::default()
         };
         let config = config.validate().map_err(|error| failed(&error))?;
         let own_id = options.peers.borrow().own_id();
-        let raft = Raft::new(own_id, Arc::new(config), network, log, states.clone())
+        let raft = Raft::new(own_id, Arc::new(config), network, log.clone(), states.clone())
             .await
             .map_err(|error| failed(&error))?;
-        let newcomer = Newcomer::read(&directory).await;
         let mut reports = raft.metrics();
         let controller = Rc::new(Controller {
             options,
@@ -145,6 +195,13 @@ impl Controller {
             has_reported: RefCell::new(Box::new(move || reports.borrow_and_update().has_changed())),
             reported_at: Cell::new(Instant::now()),
             newcomer,
+            identity,
+            identity_is_saved: Cell::new(votes || saved.is_some()),
+            reconfiguring: Semaphore::new(1),
+            rpc,
+            ended: RefCell::default(),
+            has_ended: Notify::new(),
+            log,
             states,
             liveness: RefCell::default(),
             news: Notify::new(),
@@ -158,7 +215,7 @@ impl Controller {
             runtime::spawn(async move {
                 serving.await;
             }),
-            runtime::spawn(Rc::clone(&controller).begin(others)),
+            runtime::spawn(Rc::clone(&controller).take_part()),
             runtime::spawn(Rc::clone(&controller).watch()),
         ]);
         tracing::info!(%address, peers = controller.options.peers.borrow().text(), "the controller serves");
@@ -182,8 +239,15 @@ impl Controller {
         self.connections.close_all("the controller stops", STOP_LIMIT).await;
     }
 
-    /// Waits until it can agree to nothing any more, and says why.
-    pub(crate) async fn failure(&self) -> String {
+    /// Waits until the controller has to restart.
+    pub(crate) async fn ended(&self) -> Ended {
+        match race(self.raft_failure(), self.has_ended.notified()).await {
+            Either::First(failure) => Ended::Failed(failure),
+            Either::Second(()) => self.ended.take().expect("the reason is set before the notification"),
+        }
+    }
+
+    async fn raft_failure(&self) -> String {
         let mut metrics = self.raft.metrics();
         loop {
             if let Err(fatal) = &metrics.borrow_and_update().running_state {
@@ -193,6 +257,45 @@ impl Controller {
                 return "its Raft has ended".to_owned();
             }
         }
+    }
+
+    /// The membership in effect, committed or not.
+    pub(crate) fn membership(&self) -> Membership {
+        self.raft.metrics().borrow().membership_config.membership().clone()
+    }
+
+    /// The state that surveys ask for. It is read in Raft's task, where no write is in flight.
+    pub(crate) async fn status(&self) -> Result<Status, Fatal<u64>> {
+        let (log, stage) = (self.log.clone(), self.newcomer.stage());
+        let state = self.raft.with_raft_state(move |state| {
+            let membership = state.membership_state.effective().membership().clone();
+            (*state.vote_ref(), log.last_log_id(), membership)
+        });
+        let (vote, last_log_id, membership) = state.await?;
+        let peers = self.options.peers.borrow();
+        let nodes = match members::named(&membership, &peers) {
+            Some(members) => members.into_iter().map(|(id, peer)| (id, peer.into())).collect(),
+            None => members::nodes(&peers),
+        };
+        Ok(Status {
+            name: peers.own().name.clone(),
+            founders: self.identity.borrow().founders.clone(),
+            stage,
+            vote,
+            last_log_id,
+            membership: Membership::new(membership.get_joint_config().clone(), nodes),
+            is_legacy: false,
+        })
+    }
+
+    /// Persists `identity`, then uses it.
+    pub(crate) async fn set_identity(&self, identity: Identity) -> io::Result<()> {
+        if !self.identity_is_saved.get() || *self.identity.borrow() != identity {
+            identity.save(&self.options.directory).await?;
+            self.identity.replace(identity);
+            self.identity_is_saved.set(true);
+        }
+        Ok(())
     }
 
     /// What was agreed on, as far as it is known here.
@@ -261,12 +364,18 @@ impl Controller {
         self.change(broker_name, command).await
     }
 
-    async fn begin(self: Rc<Self>, others: RpcClient) {
-        let peers = self.options.peers.borrow().clone();
-        let begun = self.newcomer.begin(&self.raft, &others, &peers).await;
-        if let Err(error) = begun {
-            tracing::error!(%error, "this controller cannot begin; fix: start it again when its disk is well");
-        }
+    /// Joins the cluster if necessary, then follows its membership.
+    async fn take_part(self: Rc<Self>) {
+        let ended = match newcomer::join(&self).await {
+            Ok(Joined::Renumbered) => Ended::Renumbered,
+            Ok(Joined::Voting) => match reconfigure::follow(&self).await {
+                Ok(()) => return,
+                Err(error) => Ended::Failed(error.to_string()),
+            },
+            Err(error) => Ended::Failed(error.to_string()),
+        };
+        self.ended.replace(Some(ended));
+        self.has_ended.notify_one();
     }
 
     /// Elects new masters while this controller leads, and tells brokers what has changed.
@@ -340,6 +449,38 @@ impl Controller {
             }
         }
     }
+}
+
+/// The peers of a controller that has a stored membership.
+async fn stored_peers(
+    options: &Options,
+    rpc: &RpcClient,
+    stored: &Membership,
+    last_log_id: Option<LogId<u64>>,
+    identity: Option<&Identity>,
+) -> Result<Peers, StartError> {
+    let configured = options.peers.borrow().clone();
+    if stored.nodes().next().is_none() {
+        // It has voted in the first election and received nothing since.
+        return Ok(configured);
+    }
+    let problem = match members::reconcile(options.peers_key, &configured, stored, identity) {
+        Ok(peers) => return Ok(peers),
+        Err(problem) => problem,
+    };
+    // The list may be right and the store outdated: the membership changed while this controller was down.
+    let others = configured.iter().filter(|(id, _peer)| *id != configured.own_id());
+    let others: Vec<Peer> = others.map(|(_id, peer)| peer.clone()).collect();
+    let statuses = survey::survey(rpc, &configured, &others).await;
+    let same_cluster = statuses.iter().filter(|status| {
+        status.stage == Stage::Voting
+            && status.last_log_id > last_log_id
+            && identity.is_some_and(|identity| identity.founders == status.founders)
+    });
+    let newest = same_cluster.max_by_key(|status| status.last_log_id);
+    let peers =
+        newest.and_then(|status| members::reconcile(options.peers_key, &configured, &status.membership, identity).ok());
+    peers.ok_or(StartError::Membership(problem))
 }
 
 fn tell(connection: &Rc<Connection>, group: &Group) {

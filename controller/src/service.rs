@@ -1,6 +1,6 @@
 //! A controller that goes on: one whose disk has failed once agrees to nothing any more, and is started again.
 
-use crate::server::{Controller, Options, StartError};
+use crate::server::{Controller, Ended, Options, StartError};
 use runtime::JoinHandle;
 use std::cell::RefCell;
 use std::fmt;
@@ -72,8 +72,12 @@ async fn watch(current: Rc<RefCell<Option<Rc<Controller>>>>, options: Options) {
     loop {
         let controller = current.borrow().clone();
         if let Some(controller) = controller {
-            let failure = controller.failure().await;
-            tracing::error!(failure, "the controller has failed, and is started again");
+            match controller.ended().await {
+                Ended::Failed(failure) => tracing::error!(failure, "the controller has failed and will restart"),
+                Ended::Renumbered => {
+                    tracing::info!("the controller restarts with the Raft id that the cluster assigned")
+                }
+            }
             current.take();
             controller.stop().await;
         }

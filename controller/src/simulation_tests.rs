@@ -13,7 +13,7 @@ use protocol::header::controller::GroupStateHeader;
 use protocol::header_writer::HeaderWriter;
 use protocol::request_code::RequestCode;
 use protocol::response_code::ResponseCode;
-use remoting::config_table::ConfigTable;
+use remoting::config_table::{ConfigTable, Key, Kind};
 use remoting::{Connections, KeptSettings, Limits, NoRequests, RpcClient};
 use runtime::sim::{FaultKind, Faults, NodeId, Simulation};
 use std::cell::{Cell, RefCell};
@@ -23,9 +23,9 @@ use std::rc::Rc;
 use std::time::Duration;
 
 const PEERS: &str = "n0-10.0.0.1:9878;n1-10.0.0.2:9878;n2-10.0.0.3:9878";
-const NO_KEYS: ConfigTable = ConfigTable {
+const KEYS: ConfigTable = ConfigTable {
     program: "a test",
-    keys: &[],
+    keys: &[Key::used("peers", Kind::Text, PEERS, "The controllers.")],
     dead: &[],
 };
 const LIMIT: Duration = Duration::from_millis(800);
@@ -53,7 +53,7 @@ async fn controller(number: usize, leads: Rc<Cell<bool>>) {
         peers_key: "peers",
         bind_address: IpAddr::from([0, 0, 0, 0]),
         directory: "/controller".into(),
-        settings: Rc::new(KeptSettings::new(NO_KEYS.defaults(), "/settings".into())),
+        settings: Rc::new(KeptSettings::new(KEYS.defaults(), "/settings".into())),
     };
     let controller = Controller::start(options).await.unwrap();
     loop {

@@ -183,3 +183,9 @@ codes! {
     TRIGGER_LITE_DISPATCH = 200079;
     BATCH_ACK_MESSAGE = 200151;
 }
+
+/// RingMQ's own codes, far from RocketMQ's. Controllers use 19,201 to 19,205 among themselves.
+impl RequestCode {
+    /// Changes the controllers' membership to the peer list in the body.
+    pub const CONTROLLER_SET_PEERS: RequestCode = RequestCode(19_206);
+}

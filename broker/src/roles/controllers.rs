@@ -133,7 +133,9 @@ impl Controllers {
                 }
                 Ok(frame) => {
                     self.leader.replace(Some(address.clone()));
-                    if self.named_by.borrow().as_ref() != Some(&address) {
+                    if let Some(peers) = frame.ext().get("peers") {
+                        self.known.learn(&address, &peers.to_cow());
+                    } else if self.named_by.borrow().as_ref() != Some(&address) {
                         let _itself = self.ask_for_others(&address).await;
                     }
                     if frame.response_code() == ResponseCode::SUCCESS {

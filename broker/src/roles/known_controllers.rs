@@ -48,8 +48,13 @@ impl KnownControllers {
     pub(super) fn all(&self) -> Vec<String> {
         let mut all = self.configured.clone();
         let kept = self.kept.borrow();
-        // A configuration that names as many by host names names them all: none is to be asked twice. One with addresses may be out of date.
-        if kept.peers.len() > all.len() || all.iter().all(|address| address.parse::<SocketAddr>().is_ok()) {
+        // A configuration may list the same controllers under other host names, and none should be tried twice. Once one entry matches, the
+        // spelling is the same and the others are different controllers.
+        let same_spelling = kept.peers.iter().any(|peer| all.contains(peer));
+        if same_spelling
+            || kept.peers.len() > all.len()
+            || all.iter().all(|address| address.parse::<SocketAddr>().is_ok())
+        {
             let others = kept.peers.iter().filter(|peer| !self.configured.contains(peer));
             all.extend(others.cloned());
         }
@@ -123,6 +128,8 @@ mod tests {
             ["10.0.0.1:1", "10.0.0.2:1", "10.0.0.5:1"],
             "one has moved"
         );
+        let replaced = learned("c1:9878;c2:9878;c3:9878", "c1:9878", "n0-c1:9878;n1-c2:9878;n3-c4:9878");
+        assert_eq!(replaced, ["c1:9878", "c2:9878", "c3:9878", "c4:9878"]);
         // By other names, but all of them.
         let by_name = "a:9878;b:9878;c:9878";
         assert_eq!(learned(by_name, "a:9878", ours), ["a:9878", "b:9878", "c:9878"]);

@@ -1,7 +1,7 @@
 //! Controllers: who leads, who is master of a group and who is in sync, and to change that.
 
 use super::Admin;
-use crate::core::{NoFields, body_of};
+use crate::core::{NoFields, body_of, success};
 use crate::error::Error;
 use bytes::Bytes;
 use protocol::body::controller::{BrokerReplicasInfo, ElectMasterResponseBody};
@@ -12,6 +12,10 @@ use protocol::header::controller::{
 };
 use protocol::request_code::RequestCode;
 use remoting::properties_file;
+use std::time::Duration;
+
+/// Longer than the leader waits for new controllers to catch up, so that its response arrives.
+const SET_PEERS_LIMIT: Duration = Duration::from_secs(30);
 
 impl Admin {
     /// Which controller leads, as one of them knows it.
@@ -71,6 +75,20 @@ impl Admin {
         let request = RequestCode::CLEAN_BROKER_DATA;
         let _done = self.0.ask(&leader, request, header, Bytes::new()).await?;
         Ok(())
+    }
+
+    /// Adds and removes controllers so that the members are those of `peers`, which has the form of `controllerDLegerPeers`.
+    ///
+    /// # Errors
+    /// As [`Client::ask`](crate::Client::ask).
+    pub async fn set_controller_peers(&self, controller: &str, peers: &str) -> Result<(), Error> {
+        let leader = self.leading_controller(controller).await?;
+        let (request, body) = (RequestCode::CONTROLLER_SET_PEERS, Bytes::from(peers.to_owned()));
+        let response = self
+            .0
+            .ask_within(&leader, request, &NoFields, body, SET_PEERS_LIMIT)
+            .await?;
+        success(request, &leader, response).map(|_empty| ())
     }
 
     /// A controller's configuration, as the lines of a properties file.

@@ -1,20 +1,23 @@
 //! What controllers tell each other: openraft's messages as JSON in frames of the remoting protocol, on the port where brokers and mqadmin ask.
 
-use crate::newcomer::Newcomer;
+use crate::members::Identity;
 use crate::peers::Peers;
-use crate::raft::{Raft, Types};
+use crate::raft::{Node, RPC_TIMEOUT, Types};
+use crate::server::Controller;
+use crate::survey::Stage;
 use bytes::Bytes;
 use openraft::error::{
     Fatal, NetworkError, RPCError, RaftError, RemoteError, ReplicationClosed, StreamingError, Unreachable,
 };
 use openraft::network::{Backoff, RPCOption};
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, VoteRequest, VoteResponse};
-use openraft::{EmptyNode, RaftNetwork, RaftNetworkFactory, Snapshot, SnapshotMeta, Vote};
+use openraft::{RaftNetwork, RaftNetworkFactory, Snapshot, SnapshotMeta, Vote};
 use protocol::frame::Frame;
+use protocol::header_writer::HeaderWriter;
 use protocol::request_code::RequestCode;
 use protocol::response_code::ResponseCode;
 use remoting::RpcClient;
-use serde::de::{DeserializeOwned, Error as _};
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -27,6 +30,9 @@ use std::time::Duration;
 /// Pause before a controller that cannot be reached is tried again.
 const PAUSE: Duration = Duration::from_millis(200);
 
+/// The header field with the sender's [`Identity::founders`]. Version 0.1 does not send it.
+const FOUNDERS: &str = "founders";
+
 /// The request codes of [`answer`]. RocketMQ has none near.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Rpc;
@@ -35,14 +41,16 @@ impl Rpc {
     pub(crate) const APPEND: RequestCode = RequestCode(19_201);
     pub(crate) const VOTE: RequestCode = RequestCode(19_202);
     pub(crate) const SNAPSHOT: RequestCode = RequestCode(19_203);
-    /// Whether the controllers have agreed on anything yet: a body says so.
+    /// Sent by version 0.1: the response has a body if this controller has a log.
     pub(crate) const HAS_BEGUN: RequestCode = RequestCode(19_204);
+    /// The response is a [`crate::survey::Status`].
+    pub(crate) const STATUS: RequestCode = RequestCode(19_205);
 }
 
 #[derive(Debug, Serialize, Deserialize)]
 struct WholeSnapshot {
     vote: Vote<u64>,
-    meta: SnapshotMeta<u64, EmptyNode>,
+    meta: SnapshotMeta<u64, Node>,
     text: String,
 }
 
@@ -51,6 +59,7 @@ struct WholeSnapshot {
 pub(crate) struct Network {
     rpc: RpcClient,
     peers: Rc<RefCell<Peers>>,
+    identity: Rc<RefCell<Identity>>,
     /// Those whose last answer has not come.
     silent: Rc<RefCell<BTreeSet<u64>>>,
 }
@@ -60,26 +69,23 @@ pub(crate) struct Network {
 pub(crate) struct PeerLine {
     network: Network,
     id: u64,
+    node: Node,
 }
 
 impl Network {
-    pub(crate) fn new(rpc: RpcClient, peers: Rc<RefCell<Peers>>) -> Network {
+    pub(crate) fn new(rpc: RpcClient, peers: Rc<RefCell<Peers>>, identity: Rc<RefCell<Identity>>) -> Network {
         Network {
             rpc,
             peers,
+            identity,
             silent: Rc::default(),
         }
     }
 
     /// Tells the log when a controller falls silent and when it is back, not of each try.
-    async fn invoke(&self, id: u64, code: RequestCode, body: Bytes, limit: Duration) -> io::Result<Frame> {
-        let address = self
-            .peers
-            .borrow()
-            .get(id)
-            .map(|peer| peer.address.clone())
-            .unwrap_or_default();
-        let answer = self.rpc.invoke(&address, code, |_header| {}, body, limit).await;
+    async fn invoke(&self, id: u64, address: &str, code: RequestCode, body: Bytes) -> io::Result<Frame> {
+        let header = |out: &mut HeaderWriter<'_>| out.put(FOUNDERS, &self.identity.borrow().founders);
+        let answer = self.rpc.invoke(address, code, header, body, RPC_TIMEOUT).await;
         let mut silent = self.silent.borrow_mut();
         match &answer {
             Ok(_) if silent.remove(&id) => tracing::info!(address, "a controller answers again"),
@@ -93,23 +99,29 @@ impl Network {
 impl RaftNetworkFactory<Types> for Network {
     type Network = PeerLine;
 
-    async fn new_client(&mut self, id: u64, _node: &EmptyNode) -> PeerLine {
+    async fn new_client(&mut self, id: u64, node: &Node) -> PeerLine {
         PeerLine {
             network: self.clone(),
             id,
+            node: node.clone(),
         }
     }
 }
 
 impl PeerLine {
-    async fn ask<A: DeserializeOwned>(
-        &self,
-        code: RequestCode,
-        request: &impl Serialize,
-        limit: Duration,
-    ) -> io::Result<A> {
+    /// The configured address if there is one, since a controller can move without a membership change.
+    fn address(&self) -> String {
+        let peers = self.network.peers.borrow();
+        let peer = match self.node.name.as_str() {
+            "" => peers.get(self.id),
+            name => peers.find(name).map(|(_id, peer)| peer),
+        };
+        peer.map_or(&self.node.address, |peer| &peer.address).clone()
+    }
+
+    async fn ask<A: DeserializeOwned>(&self, code: RequestCode, request: &impl Serialize) -> io::Result<A> {
         let body = serde_json::to_vec(request).map_err(io::Error::other)?;
-        let answer = self.network.invoke(self.id, code, body.into(), limit).await?;
+        let answer = self.network.invoke(self.id, &self.address(), code, body.into()).await?;
         if answer.response_code() != ResponseCode::SUCCESS {
             return Err(io::Error::other(answer.remark().unwrap_or_default().into_owned()));
         }
@@ -117,21 +129,21 @@ impl PeerLine {
     }
 }
 
-type Failed = RPCError<u64, EmptyNode, RaftError<u64>>;
+type Failed = RPCError<u64, Node, RaftError<u64>>;
 
 impl RaftNetwork<Types> for PeerLine {
     async fn append_entries(
         &mut self,
         request: AppendEntriesRequest<Types>,
-        option: RPCOption,
+        _option: RPCOption,
     ) -> Result<AppendEntriesResponse<u64>, Failed> {
-        let answer = self.ask::<Result<_, RaftError<u64>>>(Rpc::APPEND, &request, option.hard_ttl());
+        let answer = self.ask::<Result<_, RaftError<u64>>>(Rpc::APPEND, &request);
         let answer = answer.await.map_err(|error| Unreachable::new(&error))?;
         answer.map_err(|error| RemoteError::new(self.id, error).into())
     }
 
-    async fn vote(&mut self, request: VoteRequest<u64>, option: RPCOption) -> Result<VoteResponse<u64>, Failed> {
-        let answer = self.ask::<Result<_, RaftError<u64>>>(Rpc::VOTE, &request, option.hard_ttl());
+    async fn vote(&mut self, request: VoteRequest<u64>, _option: RPCOption) -> Result<VoteResponse<u64>, Failed> {
+        let answer = self.ask::<Result<_, RaftError<u64>>>(Rpc::VOTE, &request);
         let answer = answer.await.map_err(|error| Unreachable::new(&error))?;
         answer.map_err(|error| RemoteError::new(self.id, error).into())
     }
@@ -141,7 +153,7 @@ impl RaftNetwork<Types> for PeerLine {
         vote: Vote<u64>,
         snapshot: Snapshot<Types>,
         _cancel: impl Future<Output = ReplicationClosed> + 'static,
-        option: RPCOption,
+        _option: RPCOption,
     ) -> Result<SnapshotResponse<u64>, StreamingError<Types, Fatal<u64>>> {
         let text = String::from_utf8(*snapshot.snapshot).map_err(|error| NetworkError::new(&error))?;
         let request = WholeSnapshot {
@@ -149,7 +161,7 @@ impl RaftNetwork<Types> for PeerLine {
             meta: snapshot.meta,
             text,
         };
-        let answer = self.ask::<Result<_, Fatal<u64>>>(Rpc::SNAPSHOT, &request, option.hard_ttl());
+        let answer = self.ask::<Result<_, Fatal<u64>>>(Rpc::SNAPSHOT, &request);
         let answer = answer.await.map_err(|error| Unreachable::new(&error))?;
         answer.map_err(|error| StreamingError::RemoteError(RemoteError::new(self.id, error)))
     }
@@ -159,38 +171,48 @@ impl RaftNetwork<Types> for PeerLine {
     }
 }
 
-/// Answers another controller.
-pub(crate) async fn answer(
-    raft: &Raft,
-    newcomer: &Newcomer,
-    code: RequestCode,
-    body: &Bytes,
-) -> serde_json::Result<Vec<u8>> {
-    match code {
+/// Handles a request from another controller.
+///
+/// # Errors
+/// The request is malformed or comes from another cluster, or this controller has not caught up enough to take part.
+pub(crate) async fn answer(controller: &Controller, request: &Frame) -> io::Result<Vec<u8>> {
+    let (raft, newcomer, body) = (&controller.raft, &controller.newcomer, request.body());
+    if let Some(founders) = request.ext().get(FOUNDERS)
+        && founders.to_cow() != controller.identity.borrow().founders
+    {
+        return Err(io::Error::other("this controller has not joined the sender's cluster"));
+    }
+    let not_caught_up = || {
+        Err(io::Error::other(
+            "this controller has not caught up with the cluster yet",
+        ))
+    };
+    let response = match request.request_code() {
         Rpc::HAS_BEGUN => {
-            let begun = raft.metrics().borrow().last_applied.is_some();
-            Ok(if begun { b"yes".to_vec() } else { Vec::new() })
+            let begun = controller.status().await.map_err(io::Error::other)?.has_log();
+            return Ok(if begun { b"yes".to_vec() } else { Vec::new() });
         }
+        Rpc::STATUS => serde_json::to_vec(&controller.status().await.map_err(io::Error::other)?),
         Rpc::APPEND => {
             let request: AppendEntriesRequest<Types> = serde_json::from_slice(body)?;
-            let taken = raft.append_entries(request.clone()).await;
-            if matches!(taken, Ok(AppendEntriesResponse::Success)) {
-                let heard = newcomer.heard(raft, &request).await;
-                heard.map_err(serde_json::Error::custom)?;
+            if !newcomer.accepts(&request.vote) {
+                return not_caught_up();
             }
-            serde_json::to_vec(&taken)
+            serde_json::to_vec(&raft.append_entries(request).await)
         }
-        Rpc::VOTE if newcomer.listens() => Err(serde_json::Error::custom(
-            "this controller has no vote yet: it does not know what the others have agreed on",
-        )),
+        Rpc::VOTE if newcomer.stage() != Stage::Voting => return not_caught_up(),
         Rpc::VOTE => serde_json::to_vec(&raft.vote(serde_json::from_slice(body)?).await),
         _ => {
             let whole: WholeSnapshot = serde_json::from_slice(body)?;
+            if !newcomer.accepts(&whole.vote) {
+                return not_caught_up();
+            }
             let snapshot = Snapshot {
                 meta: whole.meta,
                 snapshot: Box::new(whole.text.into_bytes()),
             };
             serde_json::to_vec(&raft.install_full_snapshot(whole.vote, snapshot).await)
         }
-    }
+    };
+    Ok(response?)
 }

@@ -1,27 +1,29 @@
 //! The groups as the log makes them, and their snapshot: a file that stands for the part of the log that is deleted.
 
 use crate::groups::Groups;
-use crate::raft::store::unreadable;
-use crate::raft::{StorageError, Types};
+use crate::raft::{Node, StorageError, Types, read_json};
 use openraft::storage::RaftStateMachine;
 use openraft::{
-    EmptyNode, Entry, EntryPayload, LogId, RaftSnapshotBuilder, Snapshot, SnapshotMeta, StorageIOError,
-    StoredMembership,
+    Entry, EntryPayload, LogId, RaftSnapshotBuilder, Snapshot, SnapshotMeta, StorageIOError, StoredMembership,
 };
 use runtime::file;
 use runtime::sync::Notify;
 use serde::{Deserialize, Serialize};
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
+use std::time::Duration;
+
+/// How long a purge waits for the snapshot. A failed write is not signalled, so this also ends that wait.
+const SAVE_LIMIT: Duration = Duration::from_secs(5);
 
 /// What all entries up to one have made.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Machine {
     pub(crate) groups: Groups,
     applied: Option<LogId<u64>>,
-    membership: StoredMembership<u64, EmptyNode>,
+    membership: StoredMembership<u64, Node>,
 }
 
 /// The state machine. Cloning gives the same one.
@@ -31,16 +33,46 @@ pub(crate) struct StateMachine {
     pub(crate) machine: Rc<RefCell<Machine>>,
     /// Rung when groups have changed.
     pub(crate) changed: Rc<Notify>,
+    pub(super) saved: Rc<SavedSnapshot>,
+}
+
+/// How far the durable snapshot reaches.
+#[derive(Debug, Default)]
+pub(super) struct SavedSnapshot {
+    last_log_id: Cell<Option<LogId<u64>>>,
+    advanced: Notify,
+}
+
+impl SavedSnapshot {
+    pub(super) fn last_log_id(&self) -> Option<LogId<u64>> {
+        self.last_log_id.get()
+    }
+
+    fn advance(&self, to: Option<LogId<u64>>) {
+        self.last_log_id.set(self.last_log_id().max(to));
+        self.advanced.notify_one();
+    }
+
+    pub(super) async fn wait_for(&self, log_id: LogId<u64>) -> io::Result<()> {
+        while self.last_log_id() < Some(log_id) {
+            let advanced = runtime::timeout(SAVE_LIMIT, self.advanced.notified()).await;
+            advanced.map_err(|_elapsed| io::Error::other(format!("the snapshot up to {log_id} was not saved")))?;
+        }
+        Ok(())
+    }
 }
 
 impl StateMachine {
     pub(crate) async fn open(directory: &Path) -> io::Result<StateMachine> {
         let path = directory.join("snapshot.json");
-        let machine = read(&path).await?.unwrap_or_default();
+        let machine: Machine = read_json(&path).await?.unwrap_or_default();
+        let saved = Rc::<SavedSnapshot>::default();
+        saved.advance(machine.applied);
         Ok(StateMachine {
             path,
             machine: Rc::new(RefCell::new(machine)),
             changed: Rc::default(),
+            saved,
         })
     }
 
@@ -48,17 +80,8 @@ impl StateMachine {
         let failed = |error: io::Error| StorageError::from(StorageIOError::write_snapshot(None, &error));
         let text = serde_json::to_vec(machine).map_err(|error| failed(io::Error::other(error)))?;
         file::replace(&self.path, text.clone()).await.map_err(failed)?;
+        self.saved.advance(machine.applied);
         Ok(snapshot(machine, text))
-    }
-}
-
-async fn read(path: &Path) -> io::Result<Option<Machine>> {
-    match file::read(path).await {
-        Ok(bytes) => serde_json::from_slice(&bytes)
-            .map(Some)
-            .map_err(|error| unreadable(path, &error)),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        Err(error) => Err(error),
     }
 }
 
@@ -83,7 +106,7 @@ impl RaftSnapshotBuilder<Types> for StateMachine {
 impl RaftStateMachine<Types> for StateMachine {
     type SnapshotBuilder = StateMachine;
 
-    async fn applied_state(&mut self) -> Result<(Option<LogId<u64>>, StoredMembership<u64, EmptyNode>), StorageError> {
+    async fn applied_state(&mut self) -> Result<(Option<LogId<u64>>, StoredMembership<u64, Node>), StorageError> {
         let machine = self.machine.borrow();
         Ok((machine.applied, machine.membership.clone()))
     }
@@ -119,19 +142,20 @@ impl RaftStateMachine<Types> for StateMachine {
 
     async fn install_snapshot(
         &mut self,
-        _meta: &SnapshotMeta<u64, EmptyNode>,
+        _meta: &SnapshotMeta<u64, Node>,
         snapshot: Box<Vec<u8>>,
     ) -> Result<(), StorageError> {
         let machine: Machine =
             serde_json::from_slice(&snapshot).map_err(|error| StorageIOError::read_snapshot(None, &error))?;
+        // Memory first: a snapshot that is built during the write must not replace this one with older state.
+        self.machine.borrow_mut().clone_from(&machine);
         let _saved = self.save(&machine).await?;
-        *self.machine.borrow_mut() = machine;
         self.changed.notify_one();
         Ok(())
     }
 
     async fn get_current_snapshot(&mut self) -> Result<Option<Snapshot<Types>>, StorageError> {
-        let kept = read(&self.path).await;
+        let kept = read_json::<Machine>(&self.path).await;
         let kept = kept.map_err(|error| StorageIOError::read_snapshot(None, &error))?;
         let Some(machine) = kept else { return Ok(None) };
         let text = serde_json::to_vec(&machine).map_err(|error| StorageIOError::read_snapshot(None, &error))?;

@@ -1,10 +1,12 @@
 //! The log and the vote of a controller: a few entries, since who is master changes seldom. Both are one file, which is replaced as a whole
 //! and durable before anybody is told, so a controller never votes twice and never forgets what it has agreed to.
 
-use crate::raft::{StorageError, Types};
+use crate::raft::state_machine::SavedSnapshot;
+use crate::raft::{StateMachine, StorageError, Types};
 use openraft::storage::{LogFlushed, RaftLogStorage};
 use openraft::{Entry, LogId, LogState, RaftLogReader, StorageIOError, Vote};
 use runtime::file;
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -19,6 +21,9 @@ use std::rc::Rc;
 struct Kept {
     vote: Option<Vote<u64>>,
     purged: Option<LogId<u64>>,
+    /// Replayed into the state machine at start. Version 0.1 neither writes nor reads it.
+    #[serde(default)]
+    committed: Option<LogId<u64>>,
     entries: BTreeMap<u64, Entry<Types>>,
 }
 
@@ -27,21 +32,49 @@ struct Kept {
 pub(crate) struct LogStore {
     path: PathBuf,
     kept: Rc<RefCell<Kept>>,
+    /// The snapshot that must cover entries before they are purged.
+    snapshot: Option<Rc<SavedSnapshot>>,
+}
+
+/// Opens the log and the state machine in a directory.
+///
+/// # Errors
+/// A file cannot be read or is corrupt, or one is missing that the other needs.
+pub(crate) async fn open(directory: &Path) -> io::Result<(LogStore, StateMachine)> {
+    let mut log = LogStore::open(directory).await?;
+    let states = StateMachine::open(directory).await?;
+    let snapshot = states.saved.last_log_id();
+    if log.kept.borrow().purged > snapshot {
+        return Err(corrupt(directory, "snapshot.json is missing or older than log.json"));
+    }
+    if log.is_empty() && snapshot.is_some() {
+        return Err(corrupt(directory, "log.json is missing"));
+    }
+    log.snapshot = Some(Rc::clone(&states.saved));
+    Ok((log, states))
 }
 
 impl LogStore {
     /// Opens the log in a directory, or begins one.
     pub(crate) async fn open(directory: &Path) -> io::Result<LogStore> {
         let path = directory.join("log.json");
-        let kept = match file::read(&path).await {
-            Ok(bytes) => serde_json::from_slice(&bytes).map_err(|error| unreadable(&path, &error))?,
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Kept::default(),
-            Err(error) => return Err(error),
-        };
+        let kept: Kept = read_json(&path).await?.unwrap_or_default();
         Ok(LogStore {
             path,
             kept: Rc::new(RefCell::new(kept)),
+            snapshot: None,
         })
+    }
+
+    /// Whether it has neither a vote nor an entry.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.kept.borrow().vote.is_none() && self.last_log_id().is_none()
+    }
+
+    pub(crate) fn last_log_id(&self) -> Option<LogId<u64>> {
+        let kept = self.kept.borrow();
+        let last = kept.entries.last_key_value().map(|(_index, entry)| entry.log_id);
+        last.or(kept.purged)
     }
 
     async fn save(&self) -> io::Result<()> {
@@ -50,12 +83,23 @@ impl LogStore {
     }
 }
 
+/// Reads a file of the store. Only a file that does not exist is `None`: any other error leaves its content unknown.
+pub(crate) async fn read_json<T: DeserializeOwned>(path: &Path) -> io::Result<Option<T>> {
+    match file::read(path).await {
+        Ok(bytes) => serde_json::from_slice(&bytes)
+            .map_err(|error| corrupt(path, &error.to_string()))
+            .map(Some),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        Err(error) => Err(error),
+    }
+}
+
 /// A controller that has forgotten its vote could elect two masters, so it does not start.
-pub(super) fn unreadable(path: &Path, error: &serde_json::Error) -> io::Error {
+fn corrupt(path: &Path, problem: &str) -> io::Error {
     io::Error::new(
         io::ErrorKind::InvalidData,
         format!(
-            "{} is damaged: {error}; fix: if the other controllers are well, move the folder away and start this one again",
+            "{} is corrupt: {problem}; fix: if the other controllers are healthy, move the directory away and restart this one",
             path.display()
         ),
     )
@@ -75,11 +119,9 @@ impl RaftLogStorage<Types> for LogStore {
     type LogReader = LogStore;
 
     async fn get_log_state(&mut self) -> Result<LogState<Types>, StorageError> {
-        let kept = self.kept.borrow();
-        let last = kept.entries.last_key_value().map(|(_index, entry)| entry.log_id);
         Ok(LogState {
-            last_purged_log_id: kept.purged,
-            last_log_id: last.or(kept.purged),
+            last_purged_log_id: self.kept.borrow().purged,
+            last_log_id: self.last_log_id(),
         })
     }
 
@@ -98,6 +140,17 @@ impl RaftLogStorage<Types> for LogStore {
         Ok(self.kept.borrow().vote)
     }
 
+    async fn save_committed(&mut self, committed: Option<LogId<u64>>) -> Result<(), StorageError> {
+        self.kept.borrow_mut().committed = committed;
+        self.save()
+            .await
+            .map_err(|error| StorageIOError::write_logs(&error).into())
+    }
+
+    async fn read_committed(&mut self) -> Result<Option<LogId<u64>>, StorageError> {
+        Ok(self.kept.borrow().committed)
+    }
+
     async fn append<I>(&mut self, entries: I, callback: LogFlushed<Types>) -> Result<(), StorageError>
     where
         I: IntoIterator<Item = Entry<Types>>,
@@ -109,6 +162,11 @@ impl RaftLogStorage<Types> for LogStore {
     }
 
     async fn truncate(&mut self, from: LogId<u64>) -> Result<(), StorageError> {
+        let committed = self.kept.borrow().committed;
+        if committed.is_some_and(|committed| from.index <= committed.index) {
+            let error = corrupt(&self.path, "the leader's log conflicts with committed entries");
+            return Err(StorageIOError::write_logs(&error).into());
+        }
         let _removed = self.kept.borrow_mut().entries.split_off(&from.index);
         self.save()
             .await
@@ -116,6 +174,11 @@ impl RaftLogStorage<Types> for LogStore {
     }
 
     async fn purge(&mut self, upto: LogId<u64>) -> Result<(), StorageError> {
+        // openraft purges while a received snapshot is still being written. A crash in between would lose both.
+        if let Some(snapshot) = &self.snapshot {
+            let covered = snapshot.wait_for(upto).await;
+            covered.map_err(|error| StorageIOError::write_logs(&error))?;
+        }
         {
             let mut kept = self.kept.borrow_mut();
             kept.purged = Some(upto);

@@ -1,5 +1,6 @@
 //! openraft's view of `runtime`: the same code runs on a core of a server and in the simulator.
 
+use crate::raft::RPC_TIMEOUT;
 use openraft::AsyncRuntime;
 use openraft::async_runtime::AsyncOneshotSendExt;
 use runtime::sync::oneshot;
@@ -169,10 +170,12 @@ impl AsyncRuntime for CoreTasks {
         Self::sleep(deadline - <Moment as openraft::Instant>::now())
     }
 
+    /// openraft 0.9 uses this for its requests only, and derives the limits from the heartbeat interval and the election timeout. Raising
+    /// those would slow down every failover, so the limit is raised here instead.
     fn timeout<R, F: Future<Output = R>>(limit: Duration, work: F) -> Limited<F> {
         Limited {
             work: Box::pin(work),
-            over: Self::sleep(limit),
+            over: Self::sleep(limit.max(RPC_TIMEOUT)),
         }
     }
 

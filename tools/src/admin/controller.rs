@@ -49,6 +49,14 @@ pub(super) const COMMANDS: &[Entry] = &[
             "-a 127.0.0.1:9878 -k orderMessageEnable -v false",
         ],
     ),
+    Entry::new::<SetPeers>(
+        ("", "controller set-peers"),
+        "Add and remove controllers while they run",
+        &[
+            "-a 10.0.0.1:9878 -p 'n0-10.0.0.1:9878;n1-10.0.0.2:9878;n2-10.0.0.3:9878'",
+            "-a 10.0.0.1:9878 -p n0-10.0.0.1:9878",
+        ],
+    ),
 ];
 
 #[derive(Debug, Args)]
@@ -283,6 +291,30 @@ impl Run for UpdateConfig {
             out,
             "update controller config success![{}]\n{key} : {value}",
             self.address
+        )?)
+    }
+}
+
+#[derive(Debug, Args)]
+pub(super) struct SetPeers {
+    /// Any current controller
+    #[arg(short, long = "controllerAddress", value_name = "ADDRESS")]
+    address: String,
+    /// The complete new list, as in controllerDLegerPeers. All must be running; start new ones with this list and an empty store
+    #[arg(short, long, value_name = "LIST")]
+    peers: String,
+}
+
+impl Run for SetPeers {
+    async fn run(&self, context: &Context, out: &mut dyn Write) -> Result<(), Error> {
+        let peers = self.peers.trim();
+        context.admin.set_controller_peers(self.address.trim(), peers).await?;
+        if context.wants_document() {
+            return context.document(out, &json!({"peers": addresses(peers).collect::<Vec<_>>()}));
+        }
+        Ok(writeln!(
+            out,
+            "the controllers are now {peers}; stop any that were removed"
         )?)
     }
 }

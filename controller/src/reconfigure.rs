@@ -1,0 +1,163 @@
+//! Online membership changes: the leader's procedure, and how every controller follows the result.
+
+use crate::members;
+use crate::peers::{Peer, Peers};
+use crate::raft::{Membership, Node};
+use crate::server::Controller;
+use crate::survey::{self, Stage};
+use openraft::ChangeMembers;
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::time::Duration;
+
+/// How long a membership change may take, catching up included.
+const LIMIT: Duration = Duration::from_secs(20);
+/// Pause between polls of a controller that is catching up.
+const PAUSE: Duration = Duration::from_millis(100);
+
+/// Makes the controllers of `list` the voters. New ones are learners until they have caught up. Repeating the request completes an interrupted
+/// change, and repeating it with the previous list reverts one.
+///
+/// # Errors
+/// What prevents the change, with the fix.
+pub(crate) async fn set_peers(controller: &Controller, list: &str) -> Result<(), String> {
+    let Ok(_permit) = controller.reconfiguring.try_acquire() else {
+        return Err("another membership change is in progress; fix: retry when it has finished".to_owned());
+    };
+    let current = controller.options.peers.borrow().clone();
+    let target = assign_ids(&current, &controller.membership(), Peers::parse_list(list)?)?;
+    let changed = runtime::timeout(LIMIT, change(controller, &current, &target)).await;
+    changed.unwrap_or_else(|_elapsed| {
+        Err(format!(
+            "the membership change did not finish within {} s; fix: check the logs of the new controllers, then repeat the command, or run it \
+             with the previous list",
+            LIMIT.as_secs()
+        ))
+    })
+}
+
+/// Members keep their ids. New ones get the lowest free ids in the order of their names, as version 0.1 would number them.
+fn assign_ids(current: &Peers, membership: &Membership, list: Vec<Peer>) -> Result<BTreeMap<u64, Peer>, String> {
+    let mut free = (0..).filter(|id| current.get(*id).is_none() && membership.get_node(id).is_none());
+    let mut target = BTreeMap::new();
+    for peer in list {
+        let id = match current.find(&peer.name) {
+            Some((_id, known)) if known.address != peer.address => {
+                return Err(format!(
+                    "{} is at {}, not {}; fix: keep its address in this list, and change addresses with mqadmin updateControllerConfig",
+                    peer.name, known.address, peer.address
+                ));
+            }
+            Some((id, _known)) => id,
+            None => free.next().expect("the ids are unbounded"),
+        };
+        target.insert(id, peer);
+    }
+    Ok(target)
+}
+
+async fn change(controller: &Controller, current: &Peers, target: &BTreeMap<u64, Peer>) -> Result<(), String> {
+    for peer in target.values().filter(|peer| *peer != current.own()) {
+        check_candidate(controller, current, peer).await?;
+    }
+    let write = async |change: ChangeMembers<u64, Node>| {
+        let written = controller.raft.change_membership(change, false).await;
+        written.map_err(|error| format!("the membership change was interrupted: {error}; fix: repeat the command"))
+    };
+    // This also names the members of a membership that version 0.1 stored.
+    let mut nodes = members::nodes(current);
+    nodes.extend(target.iter().map(|(id, peer)| (*id, peer.clone().into())));
+    let written = write(ChangeMembers::SetNodes(nodes)).await?;
+    let learners = written.membership.iter().flat_map(Membership::learner_ids);
+    let abandoned: BTreeSet<u64> = learners.filter(|id| !target.contains_key(id)).collect();
+    if !abandoned.is_empty() {
+        write(ChangeMembers::RemoveNodes(abandoned)).await?;
+    }
+    for peer in target.values().filter(|peer| *peer != current.own()) {
+        while !survey::status(&controller.rpc, current, peer)
+            .await
+            .is_ok_and(|status| status.stage == Stage::Voting)
+        {
+            runtime::sleep(PAUSE).await;
+        }
+    }
+    write(ChangeMembers::ReplaceAllVoters(target.keys().copied().collect())).await?;
+    Ok(())
+}
+
+/// Every controller of the new list must run, so that the change cannot cost the quorum.
+async fn check_candidate(controller: &Controller, current: &Peers, peer: &Peer) -> Result<(), String> {
+    let Peer { name, address } = peer;
+    let status = survey::status(&controller.rpc, current, peer).await.map_err(|error| {
+        format!("{name} at {address} does not respond: {error}; fix: start it with the new list, or leave it out")
+    })?;
+    if status.is_legacy {
+        return Err(format!(
+            "{name} runs a version that cannot change its membership; fix: upgrade it first"
+        ));
+    }
+    let has_store = status.stage == Stage::Voting || status.has_log();
+    if has_store && (current.find(name).is_none() || status.founders != controller.identity.borrow().founders) {
+        return Err(format!(
+            "{name} has the store of another cluster or of an earlier membership; fix: stop it, empty its store, and start it while this \
+             cluster runs"
+        ));
+    }
+    Ok(())
+}
+
+/// Keeps the peer list, which brokers learn, and the configuration file in step with the membership. Returns when Raft has ended.
+///
+/// # Errors
+/// The store has failed.
+pub(crate) async fn follow(controller: &Controller) -> io::Result<()> {
+    let mut metrics = controller.raft.metrics();
+    let mut followed = None;
+    loop {
+        let stored = metrics.borrow_and_update().membership_config.clone();
+        if followed.as_ref() != Some(&stored) {
+            adopt(controller, stored.membership()).await?;
+            followed = Some(stored);
+        }
+        if metrics.changed().await.is_err() {
+            return Ok(());
+        }
+    }
+}
+
+async fn adopt(controller: &Controller, membership: &Membership) -> io::Result<()> {
+    let options = &controller.options;
+    let current = options.peers.borrow().clone();
+    let Some(members) = members::named(membership, &current).filter(|members| !members.is_empty()) else {
+        return Ok(());
+    };
+    let Some(peers) = current.with_members(members) else {
+        tracing::warn!("this controller was removed from the cluster and can be stopped");
+        return Ok(());
+    };
+    if peers != current {
+        tracing::info!(peers = peers.text(), "the controller membership has changed");
+        options.peers.replace(peers.clone());
+    }
+    let mut identity = controller.identity.borrow().clone();
+    identity.known_lists.insert(peers.names());
+    controller.set_identity(identity).await?;
+
+    let is_final = membership.get_joint_config().len() == 1 && membership.learner_ids().next().is_none();
+    let (key, text) = (options.peers_key, peers.text());
+    let configured = Peers::parse(options.settings.get().text(key), &peers.own().name);
+    if is_final && !configured.is_ok_and(|configured| configured.names() == peers.names()) {
+        match options.settings.set(key, &text).await {
+            Ok(()) => tracing::warn!(
+                key,
+                peers = text,
+                "replaced the configured peer list with the stored membership"
+            ),
+            Err(error) => tracing::warn!(
+                %error,
+                "the configured peer list is outdated and the stored membership applies; fix: set {key}={text}"
+            ),
+        }
+    }
+    Ok(())
+}

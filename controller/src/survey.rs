@@ -1,0 +1,111 @@
+//! Polls other controllers for their Raft state. Joining, membership changes and the start-up check decide by it.
+
+use crate::members;
+use crate::peers::{Peer, Peers};
+use crate::raft::{Membership, RPC_TIMEOUT, Rpc};
+use bytes::Bytes;
+use openraft::raft::{VoteRequest, VoteResponse};
+use openraft::{LogId, Vote};
+use protocol::frame::Frame;
+use protocol::request_code::RequestCode;
+use protocol::response_code::ResponseCode;
+use remoting::{RequestError, RpcClient};
+use runtime::sync::join_all;
+use serde::{Deserialize, Serialize};
+
+/// How far a controller is from voting.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Stage {
+    /// Its store is empty and it has not seen a cluster yet.
+    Undecided,
+    /// A cluster exists, and this controller has not caught up with it.
+    Joining,
+    Voting,
+}
+
+/// The response to [`Rpc::STATUS`].
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Status {
+    pub(crate) name: String,
+    pub(crate) founders: String,
+    pub(crate) stage: Stage,
+    pub(crate) vote: Vote<u64>,
+    pub(crate) last_log_id: Option<LogId<u64>>,
+    /// With the names and addresses that the responder uses.
+    pub(crate) membership: Membership,
+    /// The responder runs version 0.1, and the status is pieced together from a vote request.
+    #[serde(skip)]
+    pub(crate) is_legacy: bool,
+}
+
+impl Status {
+    /// Whether a leader has ever replicated to it. Entry 0 is the initial membership, which each founder writes by itself.
+    pub(crate) fn has_log(&self) -> bool {
+        self.last_log_id.is_some_and(|last| last.index > 0)
+    }
+}
+
+/// The statuses of those `targets` that respond under the expected name.
+pub(crate) async fn survey(rpc: &RpcClient, configured: &Peers, targets: &[Peer]) -> Vec<Status> {
+    let statuses = join_all(targets.iter().map(|peer| status(rpc, configured, peer))).await;
+    statuses.into_iter().flatten().collect()
+}
+
+/// The status of one controller.
+///
+/// # Errors
+/// It does not respond, or another controller does.
+pub(crate) async fn status(rpc: &RpcClient, configured: &Peers, peer: &Peer) -> Result<Status, String> {
+    let response = invoke(rpc, peer, Rpc::STATUS, Vec::new()).await?;
+    let status = match response.response_code() {
+        ResponseCode::SUCCESS => serde_json::from_slice(response.body()).map_err(|error| error.to_string())?,
+        ResponseCode::CONTROLLER_NOT_LEADER | ResponseCode::REQUEST_CODE_NOT_SUPPORTED => {
+            legacy_status(rpc, configured, peer).await?
+        }
+        _ => return Err(response.remark().unwrap_or_default().into_owned()),
+    };
+    if status.name != peer.name {
+        return Err(format!("the controller at {} is named {}", peer.address, status.name));
+    }
+    Ok(status)
+}
+
+/// Version 0.1 has no status request, and after a restart its response to [`Rpc::HAS_BEGUN`] is wrong. A request for the lowest possible vote
+/// changes nothing, and the response carries the vote and the end of the log.
+async fn legacy_status(rpc: &RpcClient, configured: &Peers, peer: &Peer) -> Result<Status, String> {
+    let probe = serde_json::to_vec(&VoteRequest::<u64>::new(Vote::default(), None));
+    let response = invoke(rpc, peer, Rpc::VOTE, probe.map_err(|error| error.to_string())?).await?;
+    let (stage, vote, last_log_id) = match response.response_code() {
+        ResponseCode::SUCCESS => {
+            let result: Result<VoteResponse<u64>, serde_json::Value> =
+                serde_json::from_slice(response.body()).map_err(|error| error.to_string())?;
+            let state = result.map_err(|error| error.to_string())?;
+            (Stage::Voting, state.vote, state.last_log_id)
+        }
+        ResponseCode::CONTROLLER_INVALID_REQUEST => (Stage::Undecided, Vote::default(), None),
+        _ => return Err(response.remark().unwrap_or_default().into_owned()),
+    };
+    Ok(Status {
+        name: peer.name.clone(),
+        founders: configured.names(),
+        stage,
+        vote,
+        last_log_id,
+        membership: Membership::new(vec![configured.ids()], members::nodes(configured)),
+        is_legacy: true,
+    })
+}
+
+async fn invoke(rpc: &RpcClient, peer: &Peer, code: RequestCode, body: Vec<u8>) -> Result<Frame, String> {
+    let body = Bytes::from(body);
+    let send = || rpc.invoke(&peer.address, code, |_header| {}, body.clone(), RPC_TIMEOUT);
+    let response = match send().await {
+        // The cached connection may date from before the peer restarted.
+        Err(RequestError::Closed { .. }) => send().await,
+        response => response,
+    };
+    response.map_err(|error| {
+        rpc.disconnect(&peer.address);
+        error.to_string()
+    })
+}
