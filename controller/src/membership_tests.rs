@@ -325,7 +325,10 @@ fn a_leader_is_elected_and_replaced_at_a_round_trip_of_200_ms() {
 fn a_replacement_catches_up_from_a_snapshot_despite_disk_errors_and_power_cuts() {
     for seed in 0..3 {
         let cluster = Cluster::running(seed, &[0, 1, 2]);
-        let leader = (2..=260).map(|id| cluster.register_broker(id)).last().unwrap();
+        for id in 2..260 {
+            cluster.register_broker(id);
+        }
+        let leader = cluster.register_broker(260);
         let replaced = (leader + 1) % 3;
         let host = cluster.hosts[replaced];
         cluster.wipe(replaced);

@@ -171,7 +171,8 @@ impl Controller {
         let listener =
             runtime::machine::when_free(runtime::machine::PORT_PATIENCE, || TcpListener::bind(address, false))
                 .await
-                .map_err(|source| StartError::Listen { address, source })?;
+                .map_err(|source| StartError::Listen { address, source })?
+                .for_cluster();
         let network = Network::new(rpc.clone(), Rc::clone(&options.peers), Rc::clone(&identity));
         let config = openraft::Config {
             cluster_name: options.group.clone(),
