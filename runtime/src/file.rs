@@ -209,8 +209,16 @@ impl File {
     /// # Errors
     /// `StorageFull` when there is no space; else as fallocate(2).
     pub async fn allocate(&self, size: u64) -> io::Result<()> {
+        self.allocate_from(0, size).await
+    }
+
+    /// As [`File::allocate`], for a file whose first `start` bytes have their space. XFS would demand free space for them again.
+    ///
+    /// # Errors
+    /// As [`File::allocate`].
+    pub async fn allocate_from(&self, start: u64, size: u64) -> io::Result<()> {
         match &self.inner {
-            Inner::Real(file) => file.allocate(size).await,
+            Inner::Real(file) => file.allocate(start, size).await,
             Inner::Simulated(file) => file.allocate(size).await,
         }
     }

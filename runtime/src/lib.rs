@@ -39,6 +39,7 @@ pub mod sync;
 pub mod task;
 pub mod timer;
 pub mod tls;
+pub mod volume;
 mod world;
 
 pub use clock::{Instant, wall_clock_ms};

@@ -177,10 +177,17 @@ impl RealFile {
         }
     }
 
-    pub(crate) async fn allocate(&self, size: u64) -> io::Result<()> {
+    pub(crate) async fn allocate(&self, start: u64, size: u64) -> io::Result<()> {
         let file = Arc::clone(&self.file);
         blocking(move || {
-            let allocate = || rustix::fs::fallocate(&file, rustix::fs::FallocateFlags::empty(), 0, size);
+            let allocate = || {
+                rustix::fs::fallocate(
+                    &file,
+                    rustix::fs::FallocateFlags::empty(),
+                    start,
+                    size.saturating_sub(start),
+                )
+            };
             match rustix::io::retry_on_intr(allocate) {
                 // NFS before 4.2, ext3, ramfs.
                 Err(Errno::OPNOTSUPP | Errno::NOSYS) => fill_up(&file, size),
