@@ -251,6 +251,8 @@ used_keys! {
     enable_slave_acting_master: bool = "enableSlaveActingMaster", Kind::Bool, "false";
     /// A slave's master, host:port of its HA port. Empty: the name servers are asked.
     ha_master_address: Option<String> = "haMasterAddress", Kind::Text, "";
+    /// Live migration from an Apache master: the losses to accept, separated by commas, as the refusal names them (such as in-flight-pops).
+    migration_accept_loss: Option<String> = "migrationAcceptLoss", Kind::Text, "";
     /// With SYNC_MASTER: copies that a message must have before its send is answered SEND_OK, this broker's own included. 0 stands for 2: it waits for one slave. RocketMQ's default, 1, waits for none, whatever the role says; write 1 for that.
     in_sync_replicas: usize = "inSyncReplicas", Kind::Int { min: 0, max: 64 }, "0", important, updatable;
     /// With SYNC_MASTER and enableSlaveActingMaster and enableAutoInSyncReplicas: copies that do while slaves are behind; a send is refused when there are fewer.
