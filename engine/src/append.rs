@@ -4,7 +4,7 @@ use crate::QueueSlot;
 use crate::error::AppendError;
 use crate::indexed::MessageAdds;
 use crate::inner::{Inner, OFFSET_UNKNOWN, add};
-use crate::log::control_record::{KIND_DELETE_TOPIC, META_HEADER_SIZE};
+use crate::log::control_record::{KIND_DELETE_TOPIC, META_HEADER_SIZE, RESERVED_SIZE, SEAL_SIZE};
 use crate::message::{Appended, BatchId, NewMessage, NewMetadata};
 use protocol::model::{PhysicalOffset, QueueOffset};
 
@@ -61,6 +61,9 @@ impl Inner {
                 .saturating_add(record.payload.len());
         }
         self.make_room_as(size, admission)?;
+        if admission == Admission::Carried {
+            self.watermarks.note_carried(size as u64, self.log.base_of(self.end()));
+        }
         let now = runtime::wall_clock_ms();
         let placed: Result<Vec<Appended>, AppendError> =
             messages.iter().map(|message| self.place(message, now)).collect();
@@ -126,6 +129,9 @@ impl Inner {
         {
             return Err(refusal.clone());
         }
+        if let Some(refusal) = &*self.write_refusal.borrow() {
+            return Err(refusal.clone());
+        }
         let marks = self.marks();
         let mut staging = self.staging.borrow_mut();
         let size_max = staging.size_max();
@@ -143,16 +149,10 @@ impl Inner {
             });
         }
         let rolls = !staging.fits_segment(size);
-        let segment = if rolls { staging.next_segment() } else { staging.end() };
-        if segment >= self.positions.prepared.get() {
-            self.wakes.preparer.notify_one();
-            runtime::mark!("append refused: no segment is ready");
-            let not_ready_yet = AppendError::Busy {
-                resource: "segments made ready",
-                used: segment,
-                limit: self.positions.prepared.get(),
-            };
-            return Err(self.no_segment.borrow().clone().unwrap_or(not_ready_yet));
+        let start = if rolls { staging.next_segment() } else { staging.end() };
+        let end = start + (size + SEAL_SIZE + RESERVED_SIZE) as u64;
+        if end > self.positions.prepared.get() {
+            self.check_allocated(end.min(self.log.end_of(start)))?;
         }
         if rolls {
             staging.roll(marks);

@@ -4,10 +4,10 @@
 //! ```text
 //! magic u32 | CRC-32 of the rest u32 | format u8 | shard u8 | flags u16 (1: closed in good order; 2: it copies another log)
 //! store id u64 | last epoch u32 | CRC of the seal before `start` u32 | start u64 | synced u64 | end u64 | snapshot position u64
-//! newest record's store time ms i64 | unsynced bytes at most u64
+//! wall clock ms i64 | unsynced bytes at most u64
 //! boot id: length u16, bytes | damaged ranges: count u32, each from u64, to u64, reason: length u16, bytes
 //! metadata: count u32, each kind u16, length u32, bytes | epochs: count u32, each epoch u32, begin u64 | metadata of the kinds that
-//! release 6702b96 does not know: as before | shown u64
+//! release 6702b96 does not know: as before | shown u64 | clock gaps: count u32, each from ms i64, to ms i64
 //! ```
 //! Release 6702b96 ends before the epochs, and does not look at what follows.
 //! Numbers are big-endian. `start` is where a walk over the log begins: below it nothing is missing in any index, and all
@@ -25,6 +25,7 @@ use protocol::model::PhysicalOffset;
 use runtime::file;
 use std::cell::{Cell, RefCell};
 use std::io;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 const MAGIC: u32 = u32::from_be_bytes(*b"RQcp");
@@ -54,6 +55,8 @@ pub(crate) struct Checkpoint {
     pub(crate) epochs: Epochs,
     /// Readers may have seen the log below; what was behind was not acknowledged by all who must have it. `None`: all up to `end`.
     pub(crate) shown: Option<u64>,
+    /// Periods of the wall clock that retention does not count; see [`crate::retention::ages`].
+    pub(crate) clock_gaps: Vec<Range<i64>>,
     /// A version wrote it that stepped over metadata of [`LATER_META_KINDS`].
     pub(crate) lacks_later_metadata: bool,
 }
@@ -81,6 +84,8 @@ pub(crate) struct CheckpointState {
     pub(crate) used: Cell<bool>,
     /// As [`Checkpoint::copies`], for the next one.
     pub(crate) copies: Cell<bool>,
+    /// The file of queue floors is out of date.
+    pub(crate) floors_dirty: Cell<bool>,
 }
 
 impl CheckpointState {
@@ -92,7 +97,15 @@ impl CheckpointState {
             taken_at: Cell::new(end),
             dirty: Cell::default(),
             used: Cell::default(),
+            floors_dirty: Cell::default(),
         }
+    }
+
+    /// An empty log begins at `position` instead of 0.
+    pub(crate) fn begin_at(&self, position: u64) {
+        self.taken_at.set(position);
+        self.floors_dirty.set(true);
+        self.dirty.set(true);
     }
 }
 
@@ -128,8 +141,15 @@ impl Checkpoint {
         }
         if !self.lacks_later_metadata {
             put_metadata(&mut out, &later);
-            if let Some(shown) = self.shown {
-                out.put_u64(shown);
+            if self.shown.is_some() || !self.clock_gaps.is_empty() {
+                out.put_u64(self.shown.unwrap_or(self.end));
+            }
+            if !self.clock_gaps.is_empty() {
+                out.put_u32(crate::index_file::count_u32(self.clock_gaps.len()));
+            }
+            for gap in &self.clock_gaps {
+                out.put_i64(gap.start);
+                out.put_i64(gap.end);
             }
         }
         seal(MAGIC, &out)
@@ -184,6 +204,9 @@ impl Checkpoint {
             None => checkpoint.lacks_later_metadata = true,
         }
         checkpoint.shown = reader.u64();
+        for _ in 0..reader.u32().unwrap_or(0) {
+            checkpoint.clock_gaps.push(reader.i64()?..reader.i64()?);
+        }
         checkpoint.is_possible().then_some(checkpoint)
     }
 
@@ -220,17 +243,18 @@ impl Checkpoint {
     }
 
     /// How far the log of a shard had come by its checkpoints; 0 without any.
-    pub(crate) async fn reached(directory: &Path, store_id: u64, shard: u8) -> u64 {
+    pub(crate) async fn reached(directory: &Path, store_id: u64, shard: u8) -> Result<u64, Error> {
         let mut reached = 0;
         for path in [current(directory), previous(directory)] {
-            let found = file::read(&path)
-                .await
-                .ok()
-                .and_then(|bytes| Checkpoint::decode(&bytes).ok());
+            let found = match file::read(&path).await {
+                Ok(bytes) => Checkpoint::decode(&bytes).ok(),
+                Err(error) if error.kind() == io::ErrorKind::NotFound => None,
+                Err(error) => return Err(Error::io("read", &path)(error)),
+            };
             let found = found.filter(|found| found.store_id == store_id && found.shard == shard);
             reached = found.map_or(0, |found| found.end.max(found.synced)).max(reached);
         }
-        reached
+        Ok(reached)
     }
 
     /// The newest checkpoint in `directory` that is sound and of this shard; what is wrong with others goes to `reports`. The one
@@ -348,6 +372,7 @@ mod tests {
                 .to_vec(),
             epochs: Epochs(vec![EpochStart { epoch: 5, position: 6 }]),
             shown: Some(8),
+            clock_gaps: vec![1..2, 5..9],
             lacks_later_metadata: false,
         }
     }

@@ -10,6 +10,7 @@
 pub(crate) mod size;
 
 use crate::error::ReadError;
+use crate::health::Activity;
 use crate::inner::Inner;
 use crate::log::batches::first_seal;
 use crate::log::control_record::{Kind, SEAL_SIZE, Seal, kind_and_size};
@@ -337,18 +338,21 @@ impl Inner {
                     self.wakes.cached.notify_one();
                 }
                 Err(error) if *at == start => {
-                    return Err(ReadError::Io {
+                    let error = ReadError::Io {
                         physical_offset: self.physical(start),
                         size: self.block_size(start),
                         path: segment.path().to_owned(),
                         reason: error.to_string(),
-                    });
+                    };
+                    self.note_failure(Activity::Read, &error);
+                    return Err(error);
                 }
                 // Who wants that one is told.
                 Err(_) => {}
             }
         }
         drop(under_way);
+        self.note_success(Activity::Read);
         Ok(wanted)
     }
 
@@ -380,7 +384,7 @@ impl Inner {
         let found = checkpoint
             .damage
             .iter()
-            .find(|range| (range.from..range.to).contains(&position));
+            .find(|range| (range.from..range.to).contains(&position) && !range.is_unproven());
         found.map_or(Ok(()), |range| {
             Err(ReadError::Damaged {
                 physical_offset: self.physical(position),

@@ -14,6 +14,7 @@
 //! No borrow is held over an await; work on files takes turns (`turn`), appends and reads go on meanwhile.
 
 mod directory;
+mod floors;
 pub(crate) mod inspect;
 mod maintain;
 mod open;
@@ -386,6 +387,8 @@ impl ConsumeQueues {
             return Ok(());
         }
         queue.raise_max(next);
+        // A deletion voids every earlier page of its queue.
+        state.stage_deletions(&self.log);
         let mut floors = Floors::new(self.log.shard, position);
         floors.add(&mut state, slot, &self.log);
         floors.finish(&mut state, &self.log);
@@ -401,6 +404,7 @@ impl ConsumeQueues {
     /// with the next checkpoint. The log ends at `log_end`. Returns how many queues it concerned.
     pub fn skip_offsets(&self, log_end: u64, lost: impl Fn(QueueSlot) -> i64) -> usize {
         let mut state = self.state.borrow_mut();
+        state.stage_deletions(&self.log);
         let mut floors = Floors::new(self.log.shard, log_end);
         let mut concerned = 0;
         for slot in (0..crate::index_file::count_u32(state.queues.len())).map(QueueSlot) {
@@ -671,6 +675,20 @@ impl ConsumeQueues {
             state.forget(topic, deletion.queue_id, position);
             state.deletions.push((deletion.clone(), position));
         }
+    }
+
+    /// Bytes of the last file that are allocated and hold no page yet.
+    pub(crate) fn unused_bytes(&self) -> u64 {
+        let files = self.log.files.borrow();
+        let end = files
+            .back()
+            .filter(|file| file.created)
+            .map_or(0, |file| file.first_page + self.log.file_pages);
+        u64::from(end.saturating_sub(self.log.next_page())) * page::PAGE_SIZE as u64
+    }
+
+    pub(crate) fn open_files(&self) -> &crate::open_files::OpenFiles<runtime::File> {
+        &self.log.open_files
     }
 
     /// Whether pages wait for [`ConsumeQueues::write_pages`].

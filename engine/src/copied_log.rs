@@ -3,8 +3,10 @@
 //!
 //! They go through the same writer as a leader's own, and are indexed at their commit.
 
+use crate::IndexError;
 use crate::checkpoint::DamagedRange;
-use crate::error::{AppendError, FenceReason};
+use crate::error::{AppendError, Error, FenceReason};
+use crate::health::Backoff;
 use crate::indexed::{MessageAdds, MetadataAdds};
 use crate::inner::Inner;
 use crate::log::batches::LogPosition;
@@ -88,6 +90,11 @@ impl Inner {
         self.positions.min.set(begin.position);
         self.positions.prepared.set(begin.position);
         self.stand_at(begin);
+        self.checkpoint.begin_at(begin.position);
+        self.boundaries.borrow_mut().push_back((begin.position, begin.chain));
+        // The segments that were allocated for a log from position 0 would make a restart believe that it begins there.
+        self.log.expire_below(begin.position);
+        self.wakes.upkeep.notify_one();
         Ok(())
     }
 
@@ -111,11 +118,19 @@ impl Inner {
                 reason: "it was damaged where it was copied from".to_owned(),
             });
             self.stand_at(to);
+            self.write_refusal.replace(Some(self.retrying()));
         }
         // Durable before anything is written behind it: a start would take the hole for the log's end.
-        self.take_checkpoint().await.map_err(|error| {
-            CopyError::from(self.fence_with("note damage of", self.log.directory().to_owned(), &error))
-        })?;
+        let mut backoff = Backoff::default();
+        while let Err(error) = self.take_checkpoint().await {
+            if self.stopping() || matches!(error, Error::Index(IndexError::Fenced { .. })) {
+                return Err(self
+                    .fence_with("note damage of", self.log.directory().to_owned(), &error)
+                    .into());
+            }
+            runtime::sleep(backoff.next_pause()).await;
+        }
+        self.write_refusal.replace(None);
         self.wakes.commit.notify_waiters();
         Ok(())
     }
@@ -135,6 +150,7 @@ impl Inner {
             position.set(place.position);
         }
         self.check_positions();
+        self.log.unpin_below(place.position);
         self.confirmed_crc.set(place.chain);
         self.wakes.preparer.notify_one();
     }
@@ -156,8 +172,10 @@ impl Inner {
                     reason: "it ends before its segment does".to_owned(),
                 });
             }
+            self.check_allocated((end.position + with_blank as u64).min(self.log.end_of(end.position)))?;
             let batch = self.copied_batch(&seal, batches.slice(..with_blank))?;
             batches.advance(with_blank);
+            self.copied_epoch.set(seal.epoch);
             self.staging.borrow_mut().push_copied(batch);
             self.wake_writer();
         }
@@ -171,7 +189,13 @@ impl Inner {
         if let Some(reason) = self.fenced() {
             return Err(AppendError::Fenced(reason));
         }
-        if let Some(refusal) = &*self.refusal.borrow() {
+        // A slave's watermarks advance only through the master's log, so refusing it would keep the disk full for ever.
+        if let Some(refusal) = &*self.refusal.borrow()
+            && !(self.watermarks.is_blocking() && matches!(refusal, AppendError::DiskFull { .. }))
+        {
+            return Err(refusal.clone());
+        }
+        if let Some(refusal) = &*self.write_refusal.borrow() {
             return Err(refusal.clone());
         }
         let end = self.end();
@@ -186,20 +210,7 @@ impl Inner {
                 limit,
             });
         }
-        if end >= self.positions.prepared.get() {
-            self.wakes.preparer.notify_one();
-            let not_ready_yet = AppendError::Busy {
-                resource: "segments made ready",
-                used: end,
-                limit: self.positions.prepared.get(),
-            };
-            return Err(self.no_segment.borrow().clone().unwrap_or(not_ready_yet));
-        }
-        // The next segment is made while this one fills.
-        if self.log.end_of(end) >= self.positions.prepared.get() {
-            self.wakes.preparer.notify_one();
-        }
-        Ok(())
+        self.check_allocated(end + 1)
     }
 
     /// The seal of the batch that `bytes` begin with, if the batch is sound and the next one.
@@ -240,7 +251,7 @@ impl Inner {
             if seal.previous != end.chain {
                 return Err(not_next(seal.start, "it follows another seal than the last one here"));
             }
-            if seal.epoch < self.epoch() {
+            if seal.epoch < self.epoch().max(self.copied_epoch.get()) {
                 return Err(not_next(
                     seal.start,
                     "it was made in an older epoch than the last one here",

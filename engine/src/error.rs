@@ -171,7 +171,7 @@ impl Error {
 
 /// Why a shard takes no more data until it is opened again. What was acknowledged before can still be read.
 ///
-/// After a failed write or sync nobody knows which bytes are on the disk, and a later sync would not say: the kernel has
+/// After a failed sync nobody knows which bytes are on the disk, and a later sync would not say: the kernel has
 /// marked the pages clean. So nothing is tried twice on the same bytes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FenceReason {
@@ -212,7 +212,7 @@ pub enum AppendError {
     #[error(transparent)]
     Unfit(#[from] RecordError),
     /// The store is full for now: try again, or elsewhere.
-    #[error("too much waits for the disk: {resource} at {used} of {limit}; try again later")]
+    #[error("{}", busy_text(resource, *used, *limit))]
     Busy {
         /// What is used up.
         resource: &'static str,
@@ -242,7 +242,20 @@ pub enum AppendError {
     Closing,
 }
 
-/// Why a message cannot be read.
+/// The resource of [`AppendError::Busy`] when no file can be created.
+pub(crate) const INODES: &str = "inodes";
+
+fn busy_text(resource: &str, used: u64, limit: u64) -> String {
+    if resource == INODES {
+        format!(
+            "the store's file system has no free inodes ({used} of {limit} used, see `df -i`); delete files there or enlarge it"
+        )
+    } else {
+        format!("too much waits for the disk: {resource} at {used} of {limit}; try again later")
+    }
+}
+
+/// Why a message cannot be read. [`ReadError::classify`] tells corrupt data from a system error.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum ReadError {
     /// The file system said no.

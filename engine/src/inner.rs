@@ -9,6 +9,7 @@ use crate::cold::Block;
 use crate::cold::size::Rereads;
 use crate::consume_queue::ConsumeQueues;
 use crate::error::{AppendError, FenceReason};
+use crate::health::Health;
 use crate::key_index::KeyIndex;
 use crate::log::log_writer::LogWriter;
 use crate::log::pace::Pace;
@@ -22,10 +23,10 @@ use crate::page_cache::PageCache;
 use crate::planted::{self, Bug};
 use crate::readable::Hidden;
 use crate::reserve::Reserve;
+use crate::retention::ages::Ages;
 use crate::retention::watermarks::Watermarks;
 use crate::role::{Epochs, Role};
 use crate::store::StoreLayout;
-use crate::upkeep::Ages;
 use protocol::model::{PhysicalOffset, ShardId};
 use runtime::JoinHandle;
 use runtime::sync::{Notify, Semaphore};
@@ -63,7 +64,7 @@ pub(crate) struct Inner {
     /// CRC of the seal that ends at the confirm offset.
     pub(crate) confirmed_crc: Cell<u32>,
     /// Judges how old segments are.
-    pub(crate) ages: Ages,
+    pub(crate) ages: RefCell<Ages>,
     /// The last batch that has been committed.
     pub(crate) committed_batch: Cell<u64>,
     /// Positions where batches begin, with the CRC of the seal before: where a walk can start.
@@ -74,6 +75,11 @@ pub(crate) struct Inner {
     pub(crate) refusal: RefCell<Option<AppendError>>,
     /// Why the next segment could not be made; goes by itself.
     pub(crate) no_segment: RefCell<Option<AppendError>>,
+    /// Why appends are refused while a write is being retried.
+    pub(crate) write_refusal: RefCell<Option<AppendError>>,
+    pub(crate) health: Health,
+    /// Files below the log's start may still exist.
+    pub(crate) deletion_unfinished: Cell<bool>,
     /// For a full disk.
     pub(crate) reserve: Reserve,
     pub(crate) watermarks: Watermarks,
@@ -82,6 +88,8 @@ pub(crate) struct Inner {
     pub(crate) role: Cell<Role>,
     /// Of what is committed.
     pub(crate) epochs: RefCell<Epochs>,
+    /// Of the last replicated batch, committed or not.
+    pub(crate) copied_epoch: Cell<u32>,
     /// How far that log has been imported, as committed.
     pub(crate) source_position: Cell<Option<u64>>,
     /// The same, counting what is appended and not committed.
@@ -106,6 +114,8 @@ pub(crate) struct Positions {
     pub(crate) confirmed: Cell<u64>,
     /// Up to here segments have their space.
     pub(crate) prepared: Cell<u64>,
+    /// An append was refused because there was no space up to here.
+    pub(crate) wanted: Cell<u64>,
     /// Up to here the kernel was asked to begin writing, and up to here it was seen to have written; see [`crate::log::writeback`].
     pub(crate) writeback: Cell<u64>,
     pub(crate) taken: Cell<u64>,
@@ -152,6 +162,8 @@ pub(crate) struct Wakes {
     pub(crate) sync_turn: Semaphore,
     /// Held while a checkpoint is taken or segments are deleted.
     pub(crate) checkpoint_turn: Semaphore,
+    /// Held while corrupt runs of the key index are rebuilt.
+    pub(crate) reindex_turn: Semaphore,
 }
 
 impl Default for Wakes {
@@ -176,6 +188,7 @@ impl Default for Wakes {
             write_turn: Semaphore::new(1),
             sync_turn: Semaphore::new(1),
             checkpoint_turn: Semaphore::new(1),
+            reindex_turn: Semaphore::new(1),
         }
     }
 }
@@ -292,6 +305,7 @@ impl Inner {
 
     /// Makes the batch visible: its bytes, its entries, then the confirm offset; then tells the broker.
     pub(crate) fn commit(&self, mut batch: Batch) -> Result<(), FenceReason> {
+        self.assert_is_next(&batch);
         if self.tail.borrow_mut().push(batch.start, batch.bytes.clone()) {
             self.wakes.tail_full.notify_one();
         }
@@ -330,6 +344,22 @@ impl Inner {
         });
         self.staging.borrow_mut().recycle(std::mem::take(&mut batch.arrivals));
         Ok(())
+    }
+
+    fn assert_is_next(&self, batch: &Batch) {
+        let (shard, confirmed) = (self.id, self.positions.confirmed.get());
+        assert!(
+            batch.start == confirmed && batch.start < batch.end,
+            "shard {shard}: batch {}..{} is committed at {confirmed}",
+            batch.start,
+            batch.end
+        );
+        let last = self.epochs.borrow().0.last().map_or(0, |last| last.epoch);
+        assert!(
+            batch.epoch >= last,
+            "shard {shard}: a batch of epoch {} is committed after one of epoch {last}",
+            batch.epoch
+        );
     }
 
     fn index(&self, batch: &Batch) -> Result<(), crate::IndexError> {

@@ -17,8 +17,9 @@ mod run;
 
 use crate::IndexError;
 use crate::index_file::{count_u32, index, seal};
+use crate::open_files::OpenFiles;
 use crate::page_cache::PageCache;
-use run::{KeyEntry, Run, RunEncoder};
+use run::{KeyEntry, Run, RunEncoder, RunError};
 use runtime::file::{self, File, OpenOptions};
 use runtime::sync::Semaphore;
 use std::cell::{Cell, RefCell};
@@ -105,6 +106,8 @@ pub struct KeyIndex {
     merge_bytes_per_second: u64,
     state: RefCell<State>,
     cache: RefCell<PageCache>,
+    /// By sequence number.
+    files: Rc<OpenFiles<File>>,
     /// Held by whoever changes which runs there are.
     turn: Semaphore,
     merging: Semaphore,
@@ -189,8 +192,36 @@ impl KeyIndex {
     }
 
     /// Positions of records that may have the key (a hash is compared: check the record), greatest position first. A damaged
-    /// run is passed over and its range becomes [`KeyIndex::missing`].
+    /// run is passed over and its range becomes [`KeyIndex::missing`]. A run that cannot be read is passed over too: use
+    /// [`KeyIndex::try_query`] if the result must be complete.
     pub async fn query(&self, query: KeyQuery<'_>) -> Vec<u64> {
+        self.search(query).await.0
+    }
+
+    /// As [`KeyIndex::query`], but fails instead of passing over a run that cannot be read.
+    ///
+    /// # Errors
+    /// The file system's.
+    pub async fn try_query(&self, query: KeyQuery<'_>) -> Result<Vec<u64>, IndexError> {
+        let (found, error) = self.search(query).await;
+        error.map_or(Ok(found), Err)
+    }
+
+    pub(crate) fn open_files(&self) -> &OpenFiles<File> {
+        &self.files
+    }
+
+    async fn search(&self, query: KeyQuery<'_>) -> (Vec<u64>, Option<IndexError>) {
+        loop {
+            if let Some(outcome) = self.search_current_runs(query).await {
+                return outcome;
+            }
+        }
+    }
+
+    /// `None` if a run was merged or deleted during the search, which must then be repeated.
+    async fn search_current_runs(&self, query: KeyQuery<'_>) -> Option<(Vec<u64>, Option<IndexError>)> {
+        let mut failure = None;
         let hash = hash(query.topic, query.key);
         let seconds = second(query.store_time_ms.0)..=second(query.store_time_ms.1);
         let wanted =
@@ -222,23 +253,30 @@ impl KeyIndex {
             }
             match run.find(hash, &self.cache).await {
                 Ok(entries) => found.extend(entries.iter().filter(|entry| wanted(entry)).map(|entry| entry.position)),
-                Err(damage) => self.give_up(&run, &damage),
+                Err(RunError::Unavailable(error)) => failure = Some(error),
+                Err(RunError::Corrupt(damage)) => {
+                    if !self.give_up(&run, &damage) {
+                        return None;
+                    }
+                }
             }
         }
-        found.into_iter().rev().take(query.max).collect()
+        Some((found.into_iter().rev().take(query.max).collect(), failure))
     }
 
-    /// Does without a run from now on.
-    fn give_up(&self, run: &Run, damage: &run::Damage) {
-        let path = run.path().display();
-        tracing::error!(%path, page = damage.page, reason = %damage.reason, "a run of the key index is damaged");
+    /// Does without a run from now on. Returns whether it was still part of the index.
+    fn give_up(&self, run: &Run, damage: &run::Damage) -> bool {
         let mut state = self.state.borrow_mut();
         let before = state.runs.len();
         state.runs.retain(|other| other.head.sequence != run.head.sequence);
-        if state.runs.len() < before {
-            state.missing.push(run.head.min_position..run.head.max_position + 1);
-            self.garbage.borrow_mut().push(run.head.sequence);
+        if state.runs.len() == before {
+            return false;
         }
+        let path = run.path().display();
+        tracing::error!(%path, page = damage.page, reason = %damage.reason, "a run of the key index is damaged");
+        state.missing.push(run.head.min_position..run.head.max_position + 1);
+        self.garbage.borrow_mut().push(run.head.sequence);
+        true
     }
 
     /// Store time in ms (whole seconds) and position of the last entry; RocketMQ's indexLastUpdateTimestamp and
@@ -344,9 +382,23 @@ impl KeyIndex {
             (encoder.finish(), encoder.out)
         })
         .await;
-        let file = self.create_run(sequence).await?;
-        write_chunks(&file, out).await?;
-        self.end_run(file, head).await
+        let written = async {
+            let file = self.create_run(sequence).await?;
+            write_chunks(&file, out).await?;
+            self.end_run(file, head).await
+        };
+        self.discard_on_error(sequence, written.await).await
+    }
+
+    /// Every retry creates a new file, so an unfinished one must not be left to fill the disk.
+    async fn discard_on_error<T>(&self, sequence: u64, outcome: Result<T, IndexError>) -> Result<T, IndexError> {
+        if outcome.is_err() {
+            let removed = file::remove(&run::path(&self.directory, sequence)).await;
+            if removed.or_else(ignore_not_found).is_err() {
+                self.garbage.borrow_mut().push(sequence);
+            }
+        }
+        outcome
     }
 
     fn take_sequence(&self) -> u64 {
@@ -363,9 +415,10 @@ impl KeyIndex {
 
     async fn end_run(&self, file: File, head: run::Head) -> Result<Run, IndexError> {
         self.fencing(file.sync_data().await.map_err(IndexError::io("sync", file.path())))?;
+        // A failure here does not fence: the run is discarded and written again.
         let synced = file::sync_directory(&self.directory).await;
-        self.fencing(synced.map_err(IndexError::io("sync", &self.directory)))?;
-        Ok(Run::new(file, head))
+        synced.map_err(IndexError::io("sync", &self.directory))?;
+        Ok(Run::new(file.path().to_owned(), head, &self.files))
     }
 
     fn fencing(&self, outcome: Result<(), IndexError>) -> Result<(), IndexError> {
@@ -391,6 +444,7 @@ impl KeyIndex {
         self.state.borrow_mut().rebuilt_from = rebuilt_from;
         for sequence in garbage {
             let path = run::path(&self.directory, sequence);
+            self.files.close(sequence);
             let removed = file::remove(&path).await;
             if let Err(error) = removed.or_else(ignore_not_found) {
                 return Err(IndexError::io("delete", &path)(error));
@@ -513,7 +567,9 @@ impl KeyIndex {
         if runs.is_empty() {
             return Ok(false);
         }
-        let merged = self.merge_runs(&runs, log_min).await?;
+        let sequence = self.take_sequence();
+        let merged = self.merge_runs(&runs, sequence, log_min).await;
+        let merged = self.discard_on_error(sequence, merged).await?;
         let _turn = self.take_turn().await;
         let Some(merged) = merged else { return Ok(true) };
         let gone: Vec<u64> = runs.iter().map(|run| run.head.sequence).collect();
@@ -533,9 +589,8 @@ impl KeyIndex {
     }
 
     /// `None` when a run turned out damaged.
-    async fn merge_runs(&self, runs: &[Rc<Run>], log_min: u64) -> Result<Option<Run>, IndexError> {
+    async fn merge_runs(&self, runs: &[Rc<Run>], sequence: u64, log_min: u64) -> Result<Option<Run>, IndexError> {
         let entries_max: u32 = runs.iter().map(|run| run.head.entries).sum();
-        let sequence = self.take_sequence();
         let mut encoder = RunEncoder::new(self.shard, sequence, entries_max);
         let file = self.create_run(sequence).await?;
         let mut inputs: Vec<Input<'_>> = runs.iter().map(|run| Input::new(run)).collect();
@@ -545,7 +600,8 @@ impl KeyIndex {
             for input in &mut inputs {
                 match input.fill().await {
                     Ok(pages) => pace.spent(index(pages) * run::PAGE_SIZE),
-                    Err(damage) => {
+                    Err(RunError::Unavailable(error)) => return Err(error),
+                    Err(RunError::Corrupt(damage)) => {
                         self.give_up(input.run, &damage);
                         self.garbage.borrow_mut().push(sequence);
                         return Ok(None);
@@ -620,7 +676,7 @@ impl<'a> Input<'a> {
     }
 
     /// Reads on if there is nothing left. Returns how many pages it read.
-    async fn fill(&mut self) -> Result<u32, run::Damage> {
+    async fn fill(&mut self) -> Result<u32, RunError> {
         if !self.entries.is_empty() {
             return Ok(0);
         }

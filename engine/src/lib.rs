@@ -10,6 +10,7 @@ mod cold;
 pub mod consume_queue;
 mod copied_log;
 mod error;
+mod health;
 mod imported;
 mod index_file;
 mod indexed;
@@ -19,8 +20,10 @@ pub mod key_index;
 mod limits;
 mod log;
 mod message;
+mod open_files;
 mod options;
 mod page_cache;
+mod queue_floors;
 mod read;
 mod read_failure;
 mod readable;
@@ -52,6 +55,7 @@ pub use message::{
     is_brokers_kind, tag_hash_of,
 };
 pub use options::{FlushMode, Retention, StoreIdentity, StoreOptions, TransferLimit, WritePath};
+pub use queue_floors::InvalidFloors;
 pub use read::{Boundary, KeyRequest, KeyResult, ReadRequest, ReadResult, ReadStatus};
 pub use read_failure::{Corrupt, ReadFailure, Unavailable};
 pub use recovery::{Damage, Recovered};

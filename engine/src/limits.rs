@@ -9,8 +9,9 @@ pub struct ResourceLimits {
     pub open_segments_max: usize,
     /// Files kept open for reading by each of the two indexes (consume queues and key index).
     pub open_index_files_max: usize,
-    /// Bytes of commitlog allocated at a time, and roughly how far allocation runs ahead of the log's end. `None`, or a value
-    /// of at least the segment size, allocates whole segments: the current one and the next.
+    /// Bytes of commitlog allocated at a time, and roughly how far allocation runs ahead of the log's end. At least 8 MiB is
+    /// used. A value of at least the segment size allocates whole segments: the current one and the next. `None` chooses a value
+    /// with which all shards together preallocate at most about 5% of the volume.
     pub preallocation_bytes: Option<u64>,
     /// Bytes of key index pages cached for queries.
     pub key_cache_bytes: usize,

@@ -9,6 +9,8 @@ pub(crate) mod cut;
 pub(crate) mod log_walk;
 pub(crate) mod log_writer;
 pub(crate) mod pace;
+pub(crate) mod preallocation;
+pub(crate) mod recheck;
 pub(crate) mod renumbering;
 pub(crate) mod scrub;
 pub(crate) mod segmented_log;

@@ -113,7 +113,7 @@ impl Shard {
                 }
             })
             .await;
-        if !whole {
+        if !whole.is_ok_and(|whole| whole) {
             // What cannot be read now may be of any queue, and may be read a moment later.
             inner.queues.for_each(|queue, _topic, _queue_id, bounds| {
                 if !bounds.is_empty() {

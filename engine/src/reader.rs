@@ -7,11 +7,14 @@
 
 use crate::cold::Block;
 use crate::error::ReadError;
+use crate::health::Activity;
 use crate::indexed::{MessageAdds, index_keys};
 use crate::inner::{Inner, add};
 use crate::key_index::KeyQuery;
+use crate::log::log_walk::{LogWalk, Unsound};
 use crate::message::Arrival;
 use crate::read::{Boundary, KeyRequest, KeyResult, ReadRequest, ReadResult, ReadStatus};
+use crate::read_failure::ReadFailure;
 use crate::{Entry, IndexError, QueueSlot};
 use bytes::Bytes;
 use protocol::message::record::{self, RecordView};
@@ -22,6 +25,8 @@ use std::sync::Arc;
 const ENTRIES_MAX: usize = 800;
 /// Positions that one look into the key index gives.
 const CANDIDATES_MAX: usize = 256;
+/// Bytes read at once in search of the first seal of a segment.
+const SEAL_SEARCH_SIZE: usize = 64 << 10;
 
 /// A read under way: what it has found and may still take.
 struct Gathering {
@@ -232,7 +237,10 @@ impl Inner {
         match self.queues.entries(queue, from, count, &mut entries).await {
             Ok(_) => return Ok(entries),
             Err(IndexError::Hole(hole)) => self.fill(&hole).await?,
-            Err(error) => return Err(error.into()),
+            Err(error) => {
+                self.note_failure(Activity::Read, &error);
+                return Err(error.into());
+            }
         }
         entries.clear();
         match self.queues.entries(queue, from, count, &mut entries).await {
@@ -259,24 +267,30 @@ impl Inner {
                 entries.push((view.queue_offset.0, entry));
             }
         })
-        .await;
+        .await?;
         self.queues.fill(hole, &entries).await.map_err(ReadError::from)
     }
 
-    /// Visits the records of sound batches between two positions; says whether all were sound.
-    pub(crate) async fn each_record(&self, from: u64, to: u64, mut visit: impl FnMut(u64, &RecordView<'_>)) -> bool {
+    /// Visits the records between two positions, except those in corrupt batches. Returns whether there were none of those.
+    pub(crate) async fn each_record(
+        &self,
+        from: u64,
+        to: u64,
+        mut visit: impl FnMut(u64, &RecordView<'_>),
+    ) -> Result<bool, ReadError> {
         let mut whole = true;
-        let mut walk = crate::log::log_walk::LogWalk::new(&self.log, self.layout.log_identity(self.id));
+        let mut walk = LogWalk::new(&self.log, self.layout.log_identity(self.id));
         let boundary = self.boundary_below(from).map(|(start, _)| start);
         let mut position = boundary.unwrap_or(self.log.base_of(from)).max(self.positions.min.get());
         while position < to {
-            let Ok(batch) = walk.batch(position, None).await else {
-                match walk.behind_damage(position).await {
-                    Some(gap) => position = gap.to,
-                    None => return false,
+            let batch = match walk.batch(position, None).await {
+                Ok(batch) => batch,
+                Err(Unsound::Unreadable(error)) => return Err(error),
+                Err(Unsound::Corrupt(_)) => {
+                    position = walk.behind_damage(position).await?.map_or(to, |gap| gap.to);
+                    whole &= position <= from;
+                    continue;
                 }
-                whole &= position <= from;
-                continue;
             };
             for (kind, at, bytes) in crate::log::log_walk::records(&batch) {
                 if kind == crate::log::control_record::Kind::Message
@@ -290,7 +304,7 @@ impl Inner {
             // A long walk shares the core with everybody else.
             runtime::yield_now().await;
         }
-        whole
+        Ok(whole)
     }
 
     /// Checks what came from the disk, of a batch that matches its seal.
@@ -413,24 +427,25 @@ impl Inner {
         }
         let mut below = self.positions.confirmed.get();
         while result.records.len() < request.max {
-            let candidates = keys
-                .query(KeyQuery {
-                    topic: request.topic,
-                    key: request.key,
-                    store_time_ms: request.store_time_ms,
-                    below,
-                    max: CANDIDATES_MAX,
-                })
-                .await;
+            let query = KeyQuery {
+                topic: request.topic,
+                key: request.key,
+                store_time_ms: request.store_time_ms,
+                below,
+                max: CANDIDATES_MAX,
+            };
+            let candidates = keys.try_query(query).await?;
             if !keys.missing().is_empty() {
-                // A run turned out damaged; what it held is indexed again from the log.
+                // A partial result would make an older message look like the newest of its key.
                 self.wakes.upkeep.notify_one();
+                self.feed_missing_keys(keys).await?;
+                continue;
             }
             let Some(&last) = candidates.last() else { break };
             below = last;
             for position in candidates {
                 if result.records.len() < request.max
-                    && let Some(record) = self.matching(position, request).await
+                    && let Some(record) = self.matching(position, request).await?
                 {
                     result.records.push(record);
                 }
@@ -440,19 +455,23 @@ impl Inner {
     }
 
     /// The index compares hashes; the record says whether it has the key.
-    async fn matching(&self, position: u64, request: &KeyRequest<'_>) -> Option<Bytes> {
-        let record = match self.record_at(position).await {
-            Ok(record) => record?,
-            Err(error) => {
-                tracing::warn!(shard = self.id.get(), %error, "a message left out of a query by key");
-                return None;
+    async fn matching(&self, position: u64, request: &KeyRequest<'_>) -> Result<Option<Bytes>, ReadError> {
+        let record = match self.record_at(position).await.map_err(ReadError::classify) {
+            Ok(record) => record,
+            Err(ReadFailure::Corrupt(error)) => {
+                tracing::warn!(shard = self.id.get(), %error, "skipped a corrupt message in a query by key");
+                None
             }
+            Err(unavailable) => return Err(unavailable.into()),
         };
-        let view = RecordView::decode(&record).ok()?;
         let (begin, end) = request.store_time_ms;
-        let in_time = (begin..=end).contains(&view.store_timestamp);
-        let matches = in_time && view.topic == request.topic && index_keys(&view).any(|key| key == request.key);
-        matches.then_some(record)
+        Ok(record.filter(|record| {
+            RecordView::decode(record).is_ok_and(|view| {
+                (begin..=end).contains(&view.store_timestamp)
+                    && view.topic == request.topic
+                    && index_keys(&view).any(|key| key == request.key)
+            })
+        }))
     }
 
     pub(crate) async fn earliest_store_time(&self) -> Result<Option<i64>, ReadError> {
@@ -474,9 +493,9 @@ impl Inner {
         if segment.base >= self.positions.confirmed.get() {
             return Ok(None);
         }
-        let mut walk = crate::log::log_walk::LogWalk::new(&self.log, self.layout.log_identity(self.id));
+        let mut walk = LogWalk::with_window(&self.log, self.layout.log_identity(self.id), SEAL_SEARCH_SIZE);
         // The seal's time is that of the batch, the same to the millisecond as its records'. Behind damage any later one will do.
-        let time = walk.next_seal(segment.base).await.map(|seal| seal.wall_clock_ms);
+        let time = walk.next_seal(segment.base).await?.map(|seal| seal.wall_clock_ms);
         segment.first_store_time.set(time);
         Ok(time)
     }

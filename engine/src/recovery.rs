@@ -9,6 +9,8 @@
 //! 4. Consume queues and key index get what they miss; metadata records since the snapshot are gathered. A queue that may have
 //!    had messages in damage that nothing else knows of goes on behind all offsets that fit in there: see `feed`.
 //!
+//! A system error fails the start: nothing is truncated or marked because it could not be read.
+//!
 //! All of it may be cut short by a crash and done again.
 
 mod feed;
@@ -17,7 +19,8 @@ mod verdict;
 use crate::checkpoint::{Checkpoint, CheckpointState, DamagedRange};
 use crate::cold::size::Rereads;
 use crate::consume_queue::{ConsumeQueueOptions, ConsumeQueues};
-use crate::error::Error;
+use crate::error::{Error, ReadError};
+use crate::health::Health;
 use crate::imported;
 use crate::inner::{BOUNDARY_DISTANCE, Inner, Positions};
 use crate::key_index::{KeyIndex, KeyIndexOptions};
@@ -27,6 +30,7 @@ use crate::log::cut::want_metadata;
 use crate::log::log_walk::{LogWalk, SoundBatch, Unsound};
 use crate::log::log_writer::LogWriter;
 use crate::log::pace::Pace;
+use crate::log::recheck::recheck;
 use crate::log::segmented_log::SegmentedLog;
 use crate::log::staging::{BLOCK_SIZE, Staging, StagingStart};
 use crate::log::tail_cache::TailCache;
@@ -34,17 +38,19 @@ use crate::log::zeros_ahead::ZerosAhead;
 use crate::message::{Hooks, MetaRecord};
 use crate::page_cache::PageCache;
 use crate::planted::{self, Bug};
+use crate::queue_floors::QueueFloors;
 use crate::reserve::Reserve;
+use crate::retention::ages::Ages;
 use crate::retention::watermarks::Watermarks;
 use crate::role::{Epochs, Role};
 use crate::store::StoreLayout;
-use crate::upkeep::Ages;
 use bytes::Bytes;
 use feed::Feed;
 use protocol::model::{PhysicalOffset, ShardId};
 use runtime::{Instant, file};
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
+use std::io;
 use std::path::Path;
 use std::rc::Rc;
 use std::time::Duration;
@@ -114,9 +120,10 @@ pub(crate) async fn open_shard(
     // A start writes files.
     Reserve::new(&directory).give_back_if_needed().await;
     let log = SegmentedLog::open(layout.commitlog_dir(id), layout.segment_size(), layout.is_direct()).await?;
+    log.set_open_limit(layout.limits().open_segments_max);
     let mut found = Recovered::default();
-    let boot_id = boot_id().await;
-    let checkpoint = Checkpoint::read(&directory, layout.store_id(), id.get(), &mut found.reports).await?;
+    let boot_id = boot_id().await?;
+    let mut checkpoint = Checkpoint::read(&directory, layout.store_id(), id.get(), &mut found.reports).await?;
     let is_known = !boot_id.is_empty();
     found.same_boot = is_known && checkpoint.as_ref().is_some_and(|last| last.boot_id == boot_id);
     found.clean = checkpoint
@@ -126,24 +133,16 @@ pub(crate) async fn open_shard(
     let owner = crash_memory::Owner::of(layout, id);
     crash_memory::settle(&directory, owner, &log, &boot_id, &mut found).await?;
 
+    let floors = QueueFloors::read(&directory, layout.log_identity(id), &mut found.reports).await?;
     let mut walk = LogWalk::new(&log, layout.log_identity(id));
+    if let Some(checkpoint) = &mut checkpoint {
+        prepare_walk(&log, &mut walk, checkpoint, floors.as_ref()).await;
+    }
     let mut end = find_end(&mut walk, &log, checkpoint.as_ref(), &mut found).await?;
     found.end = end.end;
     found.min = log.min().unwrap_or(end.end);
     found.torn_bytes = end.torn_to.saturating_sub(end.end);
-    let is_torn = end.last_used > end.end;
-    if is_torn {
-        runtime::mark!("torn tail cut");
-    }
-    // Into what a recycled segment holds the page cache would read before each write.
-    let was_direct = !layout.is_direct() && log.is_used_behind(end.end).await;
-    if (is_torn || was_direct) && !planted::is(Bug::NoCut) {
-        log.cut(end.end).await?;
-    }
-    let unsynced = std::mem::take(&mut end.unsynced);
-    if !planted::is(Bug::NoRewrite) {
-        unsynced.make_durable(&log, end.end).await?;
-    }
+    settle_end(&log, &mut end).await?;
 
     if checkpoint
         .as_ref()
@@ -166,6 +165,7 @@ pub(crate) async fn open_shard(
     if !planted::is(Bug::NoIndexCut) {
         indexes.cut(&mut found).await?;
     }
+    let floors_are_current = indexes.restore_floors(floors.as_ref(), &mut found)?;
     let metadata = std::mem::take(&mut checkpoint.metadata);
     found.metadata = metadata;
     let feed = Feed::new(&indexes, &hooks, &checkpoint, end.end);
@@ -188,7 +188,10 @@ pub(crate) async fn open_shard(
     checkpoint.synced = end.end;
     checkpoint.end = end.end;
     checkpoint.shown = Some(found.shown);
-    checkpoint.newest_ms = end.newest_ms.unwrap_or_else(runtime::wall_clock_ms);
+    let newest_ms = end.newest_ms.unwrap_or_else(runtime::wall_clock_ms);
+    let mut ages = Ages::new(newest_ms, std::mem::take(&mut checkpoint.clock_gaps));
+    checkpoint.newest_ms = ages.now_ms();
+    checkpoint.clock_gaps = ages.gaps().to_vec();
     checkpoint.unsynced_max = layout.unsynced_reach();
     checkpoint.write(&directory).await?;
     let physical = |position| layout.log_identity(id).physical(position);
@@ -201,9 +204,51 @@ pub(crate) async fn open_shard(
     let log_writer = LogWriter::open(&log, layout.is_direct(), end.end).await;
     let log_writer = log_writer.map_err(Error::io("read the last block of the log in", log.directory()))?;
     let inner = make_inner(layout, id, hooks, (log, log_writer), indexes, checkpoint, &end);
+    inner.checkpoint.floors_dirty.set(!floors_are_current);
     inner.source_position.set(source_position);
     inner.imported_to.set(source_position);
     Ok((Rc::new(inner), found))
+}
+
+/// Drops the segments that retention had given up before a crash, and the marks from ranges that verify.
+async fn prepare_walk(
+    log: &SegmentedLog,
+    walk: &mut LogWalk<'_>,
+    checkpoint: &mut Checkpoint,
+    floors: Option<&QueueFloors>,
+) {
+    if let Some(start) = floors.map(|floors| floors.log_start)
+        && checkpoint.start >= start
+        && log.get(start).is_some_and(|segment| segment.base == start)
+    {
+        log.expire_below(start);
+    }
+    checkpoint.damage = recheck(walk, &checkpoint.damage, log.min().unwrap_or(0)).await;
+}
+
+/// Truncates a torn tail, and makes the rest of the log durable.
+async fn settle_end(log: &SegmentedLog, end: &mut LogEnd) -> Result<(), Error> {
+    let is_torn = end.last_used > end.end;
+    if is_torn {
+        runtime::mark!("torn tail cut");
+        assert!(
+            end.end >= end.synced || planted::is(Bug::RotIsTorn),
+            "the log would be truncated at {}, below the durable position {}",
+            end.end,
+            end.synced
+        );
+    }
+    // Into what a recycled segment holds the page cache would read before each write.
+    let was_direct = !log.is_direct() && log.is_used_behind(end.end).await;
+    if (is_torn || was_direct) && !planted::is(Bug::NoCut) {
+        log.cut(end.end).await?;
+    }
+    let unsynced = std::mem::take(&mut end.unsynced);
+    if !planted::is(Bug::NoRewrite) {
+        unsynced.make_durable(log, end.end).await?;
+    }
+    log.unpin_below(end.end);
+    Ok(())
 }
 
 impl DamagedRange {
@@ -217,10 +262,14 @@ impl DamagedRange {
 }
 
 /// Identifies this start of the machine; empty where there is no such thing.
-pub(crate) async fn boot_id() -> Vec<u8> {
-    file::read(Path::new("/proc/sys/kernel/random/boot_id"))
-        .await
-        .unwrap_or_default()
+pub(crate) async fn boot_id() -> Result<Vec<u8>, Error> {
+    let path = Path::new("/proc/sys/kernel/random/boot_id");
+    match file::read(path).await {
+        Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::PermissionDenied) => {
+            Ok(Vec::new())
+        }
+        read => read.map_err(Error::io("read", path)),
+    }
 }
 
 fn make_inner(
@@ -246,10 +295,11 @@ fn make_inner(
         synced: Cell::new(end.end),
         confirmed: Cell::new(end.end),
         prepared: Cell::new(0),
+        wanted: Cell::new(0),
         writeback: Cell::new(end.end),
         taken: Cell::new(end.end),
     };
-    let newest_ms = checkpoint.newest_ms;
+    let ages = Ages::new(checkpoint.newest_ms, checkpoint.clock_gaps.clone());
     let epochs = checkpoint.epochs.clone();
     let state = CheckpointState::new(checkpoint, end.end);
     Inner {
@@ -273,13 +323,17 @@ fn make_inner(
         positions,
         hidden: RefCell::default(),
         confirmed_crc: Cell::new(end.chain),
-        ages: Ages::new(newest_ms),
+        ages: RefCell::new(ages),
         committed_batch: Cell::new(0),
         boundaries: RefCell::new(end.boundaries.clone()),
         checkpoint: state,
         fence: RefCell::default(),
         refusal: RefCell::default(),
         no_segment: RefCell::default(),
+        write_refusal: RefCell::default(),
+        health: Health::default(),
+        deletion_unfinished: Cell::default(),
+        copied_epoch: Cell::default(),
         reserve: Reserve::new(&layout.shard_dir(id)),
         watermarks: Watermarks::default(),
         closing: Cell::default(),
@@ -311,7 +365,7 @@ struct LogEnd {
     last_used: u64,
     /// Behind the last byte that an unfinished write has left.
     torn_to: u64,
-    /// Wall clock of the last seal, in milliseconds since 1970.
+    /// Wall clock of the checkpoint, or without one of the last seal, in milliseconds since 1970.
     newest_ms: Option<i64>,
     damage: Vec<DamagedRange>,
     boundaries: VecDeque<(u64, u32)>,
@@ -352,39 +406,41 @@ async fn find_end(
                     end.synced = end.synced.max(batch.seal.synced_to);
                 }
                 end.unsynced.push(log, &batch, end.synced).await?;
-                end.newest_ms = Some(batch.seal.wall_clock_ms);
+                if checkpoint.is_none() {
+                    end.newest_ms = Some(batch.seal.wall_clock_ms);
+                }
                 end.end = batch.next;
                 previous = Some(batch.seal.crc);
                 continue;
             }
-            Err(reason) => reason,
+            Err(Unsound::Corrupt(reason)) => reason,
+            Err(Unsound::Unreadable(error)) => return Err(error.into()),
         };
         let mut place = Place {
             position: end.end,
             synced: end.synced,
-            is_unreadable: matches!(reason, Unsound::Unreadable(_)),
             segment_is_lost: false,
             called_synced_behind: None,
         };
-        if planted::is(Bug::RotIsTorn) && !place.is_unreadable {
-            end.last_used = walk.scan_seals(end.end, u64::MAX, |_| false).await;
+        if planted::is(Bug::RotIsTorn) {
+            end.last_used = walk.scan_seals(end.end, u64::MAX, |_| false).await?;
             break;
         }
         if place.verdict() == Verdict::LookBehind {
-            look_behind(walk, log, &mut end, &mut place, reach).await;
+            look_behind(walk, log, &mut end, &mut place, reach).await?;
         }
         if place.verdict() != Verdict::Rot {
             break;
         }
-        let gap = walk.behind_damage(end.end).await;
-        let to = place.goes_on_at(gap.as_ref().map(|gap| gap.to), log.end_of(end.end));
+        let gap = walk.behind_damage(end.end).await?;
+        let to = place.goes_on_at(gap.as_ref().map(|gap| gap.to));
         previous = gap.and_then(|gap| gap.previous);
         runtime::mark!("damage found in the log");
         tracing::error!(from = end.end, to, %reason, "the log is damaged");
         end.damage.push(DamagedRange {
             from: end.end,
             to,
-            reason: reason.to_string(),
+            reason,
         });
         end.end = to;
     }
@@ -401,11 +457,17 @@ async fn find_end(
 }
 
 /// Finds what seals behind a place say of it, and the last byte that an unfinished write has left.
-async fn look_behind(walk: &mut LogWalk<'_>, log: &SegmentedLog, end: &mut LogEnd, place: &mut Place, reach: u64) {
+async fn look_behind(
+    walk: &mut LogWalk<'_>,
+    log: &SegmentedLog,
+    end: &mut LogEnd,
+    place: &mut Place,
+    reach: u64,
+) -> Result<(), ReadError> {
     let from = place.position;
-    place.segment_is_lost = log.get(from).is_none() && walk.next_seal(from).await.is_some();
+    place.segment_is_lost = log.get(from).is_none() && walk.next_seal(from).await?.is_some();
     if place.segment_is_lost {
-        return;
+        return Ok(());
     }
     let (mut later_synced_to, copied) = (0, end.copied);
     // Of the log itself: the batch that was begun, and batches behind it.
@@ -417,7 +479,7 @@ async fn look_behind(walk: &mut LogWalk<'_>, log: &SegmentedLog, end: &mut LogEn
         own_end = own_end.max(seal.end());
         synced_to > from
     };
-    let last_used = walk.scan_seals(from, from.saturating_add(reach), visit).await;
+    let last_used = walk.scan_seals(from, from.saturating_add(reach), visit).await?;
     // A recycled segment is full of what it held before, which may stay: it is not where it says it is.
     end.last_used = if log.is_direct() { own_end } else { last_used };
     end.torn_to = own_end;
@@ -425,6 +487,7 @@ async fn look_behind(walk: &mut LogWalk<'_>, log: &SegmentedLog, end: &mut LogEn
         end.synced = end.synced.max(later_synced_to);
     }
     place.called_synced_behind = Some(later_synced_to);
+    Ok(())
 }
 
 /// Where damage ends that is known to be at `position`.
@@ -576,6 +639,10 @@ impl Indexes {
             found.min,
         )
         .await?;
+        queues
+            .queues
+            .open_files()
+            .set_limit(layout.limits().open_index_files_max);
         for report in &queues.reports {
             tracing::warn!(shard = id.get(), %report, "consume queues");
         }
@@ -596,6 +663,7 @@ impl Indexes {
                 merge_bytes_per_second: KEY_MERGE_BYTES_PER_SECOND,
             })
             .await?;
+            keys.index.open_files().set_limit(layout.limits().open_index_files_max);
             for report in &keys.reports {
                 tracing::warn!(shard = id.get(), %report, "key index");
             }
@@ -621,6 +689,26 @@ impl Indexes {
             self.keys_from = keys.truncate(found.end).await?;
         }
         Ok(())
+    }
+
+    /// Restores the offsets of queues whose messages have all been deleted. Returns whether the file of floors is up to date.
+    fn restore_floors(&self, floors: Option<&QueueFloors>, found: &mut Recovered) -> Result<bool, Error> {
+        let index_is_incomplete = self.queues_from < found.min;
+        let Some(floors) = floors else {
+            if index_is_incomplete {
+                found.reports.push(
+                    "the consume queues are rebuilt without the file queue-floors; queues whose messages have all expired may restart at offset 0"
+                        .to_owned(),
+                );
+            }
+            return Ok(found.min == 0);
+        };
+        // If an earlier release has deleted segments since, the file may name queues that no longer exist.
+        if floors.log_start >= found.min || index_is_incomplete {
+            self.queues
+                .raise_floors(&floors.floors(), floors.log_start, found.min)?;
+        }
+        Ok(floors.log_start == found.min)
     }
 
     async fn drop_below(&self, min: u64) -> Result<(), Error> {

@@ -8,6 +8,7 @@
 use crate::inspect::PAGE_SIZE;
 use crate::recovery::QUEUE_FILE_PAGES;
 use runtime::file::{self, File, OpenOptions};
+use runtime::volume::Volume;
 use std::io;
 use std::path::{Path, PathBuf};
 
@@ -15,6 +16,8 @@ use std::path::{Path, PathBuf};
 const SIZE: u64 = QUEUE_FILE_PAGES as u64 * PAGE_SIZE as u64 + (8 << 20);
 /// So much must be free before it is taken: it must not be what fills the disk.
 const ROOM: u64 = 3 * SIZE;
+/// The same for inodes: a checkpoint creates several files.
+const INODES_ROOM: u64 = 16;
 
 /// The reserve of one shard.
 #[derive(Debug)]
@@ -32,7 +35,10 @@ impl Reserve {
 
     /// Takes the space if there is plenty.
     pub(crate) async fn take_if_roomy(&self) {
-        if self.is_held().await || self.available().await.is_none_or(|available| available < ROOM) {
+        let is_roomy =
+            self.available().await.is_some_and(|available| available >= ROOM) && self.inodes() >= INODES_ROOM;
+        // After an error nothing is taken: a failed attempt would delete a reserve that exists.
+        if !is_roomy || file::try_exists(&self.path).await.unwrap_or(true) {
             return;
         }
         if let Err(error) = self.take().await {
@@ -45,7 +51,8 @@ impl Reserve {
     /// Gives the space back if the disk is full. For when a write has failed or many will come: what is given back too early is
     /// taken by others.
     pub(crate) async fn give_back_if_needed(&self) {
-        if !self.is_held().await || self.available().await.is_none_or(|available| available >= SIZE) {
+        let is_full = self.available().await.is_some_and(|available| available < SIZE) || self.inodes() == 0;
+        if !is_full || !self.is_held().await {
             return;
         }
         match file::remove(&self.path).await {
@@ -65,6 +72,15 @@ impl Reserve {
 
     async fn is_held(&self) -> bool {
         file::exists(&self.path).await
+    }
+
+    /// Free inodes; `u64::MAX` if there is no known limit.
+    fn inodes(&self) -> u64 {
+        let inodes = self
+            .path
+            .parent()
+            .and_then(|directory| Volume::of(directory).ok()?.inodes);
+        inodes.map_or(u64::MAX, |inodes| inodes.available)
     }
 
     async fn available(&self) -> Option<u64> {

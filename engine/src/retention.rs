@@ -1,3 +1,373 @@
 //! Retention: which segments are deleted, and when.
+//!
+//! A segment expires by age ([`ages`]) or, above the force ratio, because it is the oldest on its file system ([`shared_disk`]).
+//! Either way it is deleted ([`deletion`]) only once no holder of live records needs it ([`watermarks`]). Space that is allocated
+//! but holds no data does not count as used.
 
+pub(crate) mod ages;
+mod deletion;
+pub(crate) mod shared_disk;
 pub(crate) mod watermarks;
+
+use crate::error::{AppendError, Error};
+use crate::health::Activity;
+use crate::inner::Inner;
+use crate::options::Retention;
+use runtime::Instant;
+use runtime::file::DiskSpace;
+use runtime::sync::race;
+use runtime::volume::Volume;
+use shared_disk::Usage;
+use std::rc::Rc;
+use std::time::Duration;
+
+/// Pause between rounds after a failure or under disk pressure.
+const RETRY: Duration = Duration::from_secs(1);
+/// After this many checkpoints without a message between them, a restart reads nothing that is committed.
+const CHECKPOINTS_TO_CATCH_UP: usize = 3;
+/// Holders start carrying their records forward this far below the force ratio.
+const CARRY_MARGIN: f64 = 0.05;
+/// How long other shards wait for the one with the oldest data, if it cannot delete that.
+const BLOCKED_GRACE: Duration = Duration::from_secs(30);
+/// How long an explicit cleaning waits for holders to carry their records forward.
+const CARRY_WAIT: Duration = Duration::from_secs(2);
+/// Unreadable segments that are passed over in search of a timestamp.
+const UNREADABLE_SEGMENTS_MAX: usize = 2;
+
+/// Watches the disk and deletes old segments.
+pub(crate) async fn run_retention(inner: Rc<Inner>) {
+    let mut cleaner = Cleaner {
+        inner: &inner,
+        blocked_since: None,
+    };
+    while !inner.stopping() {
+        inner.close_idle_files();
+        let round = cleaner.round().await;
+        inner.note_outcome(Activity::Retention, &round);
+        if round.is_err() {
+            inner.reserve.give_back_if_needed().await;
+        }
+        let interval = inner.retention().interval;
+        let delay = if round.unwrap_or(true) {
+            RETRY.min(interval)
+        } else {
+            interval
+        };
+        let woken = race(
+            inner.wakes.retention.notified(),
+            inner.layout.shared_disk().woken(inner.id),
+        );
+        race(race(runtime::sleep(delay), woken), inner.stopped()).await;
+    }
+}
+
+/// The state of a shard's retention task.
+struct Cleaner<'a> {
+    inner: &'a Inner,
+    /// Since when forced cleaning has been unable to delete this shard's oldest segment.
+    blocked_since: Option<Instant>,
+}
+
+impl Drop for Cleaner<'_> {
+    fn drop(&mut self) {
+        self.inner.layout.shared_disk().publish(self.inner.id, None);
+    }
+}
+
+impl Cleaner<'_> {
+    /// Deletes what may be deleted. Returns whether the disk is under pressure.
+    async fn round(&mut self) -> Result<bool, Error> {
+        let (inner, retention) = (self.inner, self.inner.retention());
+        inner.reserve.take_if_roomy().await;
+        let failed = || Error::io("inspect the file system of", inner.log.directory());
+        let device = Volume::of(inner.log.directory()).map_err(failed())?.device;
+        self.publish(device).await;
+        let physical = inner.log.disk_space().await.map_err(failed())?;
+        let unused = inner.layout.shared_disk().unused_bytes(device);
+        let space = DiskSpace {
+            available: physical.available.saturating_add(unused).min(physical.total),
+            ..physical
+        };
+        let tight = retention
+            .force_ratio
+            .map_or(retention.stop_ratio, |force| force.min(retention.stop_ratio));
+        let recycle = physical.used_ratio() < tight && inner.no_segment.borrow().is_none();
+        let cleaned = self.clean(&retention, (device, space), recycle).await;
+        self.publish(device).await;
+        let used = space.used_ratio();
+        let forced = retention.force_ratio.is_some_and(|force| used >= force);
+        // With nothing but live records on the disk, a new message could only be accepted to be deleted at once.
+        let full = used >= retention.stop_ratio || (forced && inner.watermarks.is_carrying_futile());
+        if full {
+            inner.refusal.replace(Some(inner.disk_full(Some(space))));
+        } else if matches!(&*inner.refusal.borrow(), Some(AppendError::DiskFull { .. })) {
+            inner.refusal.replace(None);
+        }
+        cleaned.map(|()| full || forced || inner.no_segment.borrow().is_some())
+    }
+
+    async fn publish(&self, device: u64) {
+        let inner = self.inner;
+        let gave_up = self.blocked_since.is_some_and(|since| since.elapsed() >= BLOCKED_GRACE);
+        let oldest_ms = match inner.segment_ends().first() {
+            // An unreadable timestamp only costs this shard its place in the order; cleaning reports the error.
+            Some(end) if !gave_up => inner.completed_at(*end).await.ok().flatten(),
+            _ => None,
+        };
+        let shares_disk = inner.options().commitlog_dir.is_none();
+        let index_bytes = if shares_disk { inner.queues.unused_bytes() } else { 0 };
+        let usage = Usage {
+            device,
+            oldest_ms: oldest_ms.unwrap_or(i64::MAX),
+            unused_bytes: inner.log.unused_bytes(inner.positions.written.get()) + index_bytes,
+        };
+        inner.layout.shared_disk().publish(inner.id, Some(usage));
+    }
+
+    async fn clean(
+        &mut self,
+        retention: &Retention,
+        (device, space): (u64, DiskSpace),
+        recycle: bool,
+    ) -> Result<(), Error> {
+        let inner = self.inner;
+        inner.finish_deletion(recycle).await?;
+        if !recycle {
+            inner.log.drop_spares().await?;
+        }
+        let is_due =
+            space.used_ratio() >= retention.clean_ratio || retention.delete_hours.contains(&local_hour(retention));
+        let expired = if is_due {
+            inner.expired_ends(retention.batch_max, retention.reserved).await?
+        } else {
+            Vec::new()
+        };
+        let excess = |ratio: f64| segments_above(space, ratio, inner.layout.segment_size()).min(retention.batch_max);
+        let (needed, soon) = retention
+            .force_ratio
+            .map_or((0, 0), |force| (excess(force), excess(force - CARRY_MARGIN)));
+        let oldest = inner.oldest_ends(soon, device).await?;
+        let forced = oldest.iter().take(needed).next_back();
+        if let Some(end) = oldest.last().max(expired.last()) {
+            inner.watermarks.request_carry(*end);
+        }
+        let wanted = forced.max(expired.last()).copied();
+        inner
+            .watermarks
+            .set_blocking(wanted.is_some_and(|end| !inner.watermarks.allow(end)));
+        let deleted = match wanted {
+            Some(end) => inner.catch_up_and_delete(end, recycle).await,
+            None => Ok(0),
+        };
+        let count = *deleted.as_ref().unwrap_or(&0);
+        if count > 0 || needed == 0 {
+            self.blocked_since = None;
+        } else if forced.is_some() {
+            self.note_blocked();
+        }
+        if count > expired.len() {
+            tracing::warn!(
+                shard = inner.id.get(),
+                used_percent = percent(space.used_ratio()),
+                segments = count - expired.len(),
+                "the disk is above diskSpaceCleanForciblyRatio; deleted the oldest segments before they expired"
+            );
+        }
+        // Only a shard with older data than this one's is woken, so two shards never keep waking each other.
+        if count < needed
+            && (count > 0 || forced.is_none())
+            && let Some((other, _)) = inner.layout.shared_disk().oldest_other(inner.id, device)
+        {
+            self.publish(device).await;
+            inner.layout.shared_disk().wake(other);
+        }
+        deleted.map(drop)
+    }
+
+    fn note_blocked(&mut self) {
+        let inner = self.inner;
+        if self.blocked_since.is_none() {
+            self.blocked_since = Some(Instant::now());
+            if let Some((holder, position)) = inner.watermarks.lowest().filter(|_| inner.watermarks.is_blocking()) {
+                tracing::info!(
+                    shard = inner.id.get(),
+                    holder,
+                    position,
+                    "forced cleaning is waiting for live records to be carried forward"
+                );
+            }
+        }
+    }
+}
+
+impl Inner {
+    /// Deletes the segments that are old enough, whatever the hour. Returns how many.
+    pub(crate) async fn clean_expired(&self) -> Result<usize, Error> {
+        let expired = self.expired_ends(usize::MAX, self.retention().reserved).await?;
+        let Some(&end) = expired.last() else { return Ok(0) };
+        if !self.watermarks.allow(end) {
+            self.watermarks.request_carry(end);
+            // Whatever has not been released by then is left to a later round.
+            let _late = runtime::timeout(CARRY_WAIT, self.watermarks.released(end)).await;
+        }
+        self.delete_below(end, true).await
+    }
+
+    /// Only data below the last two checkpoints may be deleted, and a shard that accepts no messages takes none by itself.
+    async fn catch_up_and_delete(&self, wanted: u64, recycle: bool) -> Result<usize, Error> {
+        let needed_from = self.watermarks.lowest().map_or(u64::MAX, |(_, position)| position);
+        let end = wanted.min(self.log.base_of(needed_from));
+        let before = self.positions.min.get();
+        let mut count = self.delete_below(end, recycle).await?;
+        for _ in 0..CHECKPOINTS_TO_CATCH_UP {
+            if count > 0 || self.checkpoint.deletable_to.get() >= end {
+                break;
+            }
+            self.take_checkpoint().await?;
+            count = self.delete_below(end, recycle).await?;
+        }
+        if count > 0 && self.watermarks.note_deletion(before..self.positions.min.get()) {
+            tracing::warn!(
+                shard = self.id.get(),
+                "the log holds almost only live records (timers, retries, half messages, compacted values); pausing carry-forward"
+            );
+        }
+        Ok(count)
+    }
+
+    /// The positions at which the log could begin after a deletion, in ascending order.
+    fn segment_ends(&self) -> Vec<u64> {
+        let (min, confirmed) = (self.positions.min.get(), self.positions.confirmed.get());
+        let mut ends = self.log.bases();
+        ends.retain(|base| *base > min && *base <= confirmed);
+        ends
+    }
+
+    /// The ends of up to `count` of the first segments whose records are all at least `age` old.
+    async fn expired_ends(&self, count: usize, age: Duration) -> Result<Vec<u64>, Error> {
+        let mut expired = Vec::new();
+        for end in self.segment_ends().into_iter().take(count) {
+            if !age.is_zero() {
+                let Some(completed_ms) = self.completed_at(end).await? else {
+                    break;
+                };
+                if self.age_of(completed_ms).is_none_or(|found| found < age) {
+                    break;
+                }
+            }
+            expired.push(end);
+        }
+        Ok(expired)
+    }
+
+    /// The ends of up to `count` of the first segments, as far as no other shard on `device` has an older one.
+    async fn oldest_ends(&self, count: usize, device: u64) -> Result<Vec<u64>, Error> {
+        let mut oldest = Vec::new();
+        for end in self.segment_ends().into_iter().take(count) {
+            if let Some((_, other_ms)) = self.layout.shared_disk().oldest_other(self.id, device)
+                && self.completed_at(end).await?.is_none_or(|own_ms| own_ms > other_ms)
+            {
+                break;
+            }
+            oldest.push(end);
+        }
+        Ok(oldest)
+    }
+
+    /// A time by which everything below `end` had been stored: that of any later batch with a readable, plausible timestamp.
+    async fn completed_at(&self, end: u64) -> Result<Option<i64>, Error> {
+        let (mut position, mut unreadable, mut failure) = (end, 0, None);
+        while let Some(segment) = self.log.first_from(position)
+            && segment.base < self.positions.confirmed.get()
+            && unreadable <= UNREADABLE_SEGMENTS_MAX
+        {
+            match self.first_store_time(&segment).await {
+                Ok(Some(stored_ms)) if self.age_of(stored_ms).is_some() => return Ok(Some(stored_ms)),
+                Ok(_) => {}
+                Err(error) => (unreadable, failure) = (unreadable + 1, Some(error)),
+            }
+            position = self.log.end_of(segment.base);
+        }
+        failure.map_or(Ok(None), |error| Err(error.into()))
+    }
+
+    fn age_of(&self, stored_ms: i64) -> Option<Duration> {
+        let mut ages = self.ages.borrow_mut();
+        let now_ms = ages.now_ms();
+        ages.age_ms(stored_ms, now_ms).map(Duration::from_millis)
+    }
+
+    pub(crate) fn disk_full(&self, space: Option<DiskSpace>) -> AppendError {
+        runtime::mark!("append refused: disk full");
+        let space = space.unwrap_or(DiskSpace { total: 0, available: 0 });
+        AppendError::DiskFull {
+            path: self.log.directory().to_owned(),
+            available: space.available,
+            used_percent: percent(space.used_ratio()),
+        }
+    }
+
+    fn close_idle_files(&self) {
+        self.log.close_idle();
+        self.queues.open_files().close_idle();
+        if let Some(keys) = &self.keys {
+            keys.open_files().close_idle();
+        }
+    }
+}
+
+/// How many segments must be deleted to bring the used share of a disk below `ratio`.
+#[expect(
+    clippy::cast_possible_truncation,
+    clippy::cast_sign_loss,
+    clippy::cast_precision_loss,
+    reason = "an estimate, which is not negative and saturates"
+)]
+fn segments_above(space: DiskSpace, ratio: f64, segment_size: u64) -> usize {
+    let excess = space.used_ratio() - ratio;
+    if excess < 0.0 {
+        return 0;
+    }
+    ((excess * space.total as f64 / segment_size as f64) as usize).saturating_add(1)
+}
+
+fn percent(ratio: f64) -> u8 {
+    #[expect(
+        clippy::cast_possible_truncation,
+        clippy::cast_sign_loss,
+        reason = "a ratio of 0.0 to 1.0 is 0 to 100 percent"
+    )]
+    let percent = (ratio.clamp(0.0, 1.0) * 100.0) as u8;
+    percent
+}
+
+/// Hour of the local day.
+fn local_hour(retention: &Retention) -> u8 {
+    let local_minutes = runtime::wall_clock_ms() / 60_000 + i64::from(retention.utc_offset_minutes);
+    u8::try_from((local_minutes / 60).rem_euclid(24)).unwrap_or(0)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_hour_is_that_of_the_people_who_run_the_broker() {
+        let hour = |utc_offset_minutes| {
+            local_hour(&Retention {
+                utc_offset_minutes,
+                ..Retention::default()
+            })
+        };
+        assert_eq!((hour(0) + 8) % 24, hour(8 * 60));
+        assert_eq!(hour(-24 * 60), hour(24 * 60));
+    }
+
+    #[test]
+    fn percents_stay_within_what_they_can_be() {
+        assert_eq!(
+            (percent(0.0), percent(0.756), percent(1.0), percent(7.0)),
+            (0, 75, 100, 100)
+        );
+    }
+}

@@ -2,11 +2,11 @@
 
 use crate::append::Admission;
 use crate::cold::size::run_cold_sizer;
-use crate::error::{AppendError, Error, ReadError};
+use crate::error::{AppendError, Error, INODES, ReadError};
 use crate::inner::Inner;
 use crate::log::tail_size::run_tail_sizer;
 use crate::log::zeros_ahead::run_zeros_ahead;
-use crate::log::{pace, scrub, writeback, writer};
+use crate::log::{pace, preallocation, scrub, writeback, writer};
 use crate::message::{Appended, Arrival, BatchId, Hooks, NewMessage, NewMetadata, is_brokers_kind};
 use crate::options::{FlushMode, Retention, StoreIdentity, TransferLimit};
 use crate::read::{Boundary, KeyRequest, KeyResult, ReadRequest, ReadResult};
@@ -14,7 +14,7 @@ use crate::recovery::{Damage, Recovered, open_shard};
 use crate::rest::run_rest;
 use crate::stats::ShardStats;
 use crate::store::StoreLayout;
-use crate::{Entry, QueueSlot, upkeep};
+use crate::{Entry, QueueSlot, retention, upkeep};
 use bytes::Bytes;
 use protocol::model::{PhysicalOffset, QueueOffset, ShardId};
 use std::rc::Rc;
@@ -48,6 +48,12 @@ impl Shard {
     ) -> Result<(Shard, Recovered), Error> {
         let (inner, found) = open_shard(layout, shard, hooks).await?;
         inner.watermarks.register(holders);
+        if inner.checkpoint.floors_dirty.get()
+            && let Err(error) = inner.write_floors(found.min).await
+        {
+            tracing::warn!(shard = shard.get(), %error, "failed to write the queue floors; will retry at the next checkpoint");
+            inner.checkpoint.dirty.set(true);
+        }
         // A full disk is no reason not to open: reads go on, and appends say why they are refused.
         let prepared = if layout.is_direct() {
             inner.prepare_current().await
@@ -63,7 +69,7 @@ impl Shard {
             inner.start_task(writeback::run_writeback);
             inner.start_task(pace::run_pacer);
         }
-        inner.start_task(upkeep::run_preparer);
+        inner.start_task(preallocation::run_preparer);
         if layout.is_direct() {
             inner.start_task(run_zeros_ahead);
             if inner.options().tail_cache_grows {
@@ -78,7 +84,7 @@ impl Shard {
         }
         inner.start_task(upkeep::run_upkeep);
         inner.start_task(upkeep::run_merger);
-        inner.start_task(upkeep::run_retention);
+        inner.start_task(retention::run_retention);
         inner.start_task(scrub::run_scrubber);
         Ok((Shard(inner), found))
     }
@@ -326,7 +332,7 @@ impl Shard {
     /// # Errors
     /// The file system's.
     pub async fn clean_expired(&self) -> Result<usize, Error> {
-        self.0.delete_segments(usize::MAX, self.0.retention().reserved).await
+        self.0.clean_expired().await
     }
 
     /// Takes a checkpoint now.
@@ -379,8 +385,13 @@ impl Shard {
     /// Whether the log takes nothing because its disk has no room.
     #[must_use]
     pub fn is_disk_full(&self) -> bool {
-        let is_full = |refusal: &Option<AppendError>| matches!(refusal, Some(AppendError::DiskFull { .. }));
-        is_full(&self.0.refusal.borrow()) || is_full(&self.0.no_segment.borrow())
+        let refusals = [&self.0.refusal, &self.0.no_segment, &self.0.write_refusal];
+        refusals.iter().any(|refusal| {
+            matches!(
+                &*refusal.borrow(),
+                Some(AppendError::DiskFull { .. } | AppendError::Busy { resource: INODES, .. })
+            )
+        })
     }
 
     /// Figures. Asking resets [`ShardStats::commit_time_max_recent`].

@@ -4,7 +4,7 @@
 //! lock                      held while the process lives
 //! store.json                what the store is: format, shards, segment size, id
 //! shard-NN/commitlog/       segments, named by the 20 digits of their first position
-//! shard-NN/consumequeue/    shard-NN/index/    shard-NN/checkpoint
+//! shard-NN/consumequeue/    shard-NN/index/    shard-NN/checkpoint    shard-NN/queue-floors
 //! ```
 //! With a commitlog directory of its own, segments lie in `<commitlog directory>/shard-NN/`, beside a `lock` and a copy of
 //! `store.json`, so that directories of different stores cannot be mixed.
@@ -13,7 +13,9 @@ use crate::checkpoint::Checkpoint;
 use crate::error::Error;
 use crate::limits::ResourceLimits;
 use crate::log::LogIdentity;
+use crate::log::preallocation::allocation_step;
 use crate::options::{StoreIdentity, StoreOptions};
+use crate::retention::shared_disk::SharedDisk;
 use protocol::model::{OffsetForm, ShardCount, ShardId};
 use runtime::file::{self, DirectoryLock};
 use serde::{Deserialize, Serialize};
@@ -71,6 +73,8 @@ struct Layout {
     shards: ShardCount,
     identity: StoreIdentity,
     direct: bool,
+    allocation_step: Option<u64>,
+    shared_disk: SharedDisk,
     _locks: Vec<DirectoryLock>,
 }
 
@@ -118,6 +122,16 @@ impl StoreLayout {
     #[must_use]
     pub fn options(&self) -> &StoreOptions {
         &self.0.options
+    }
+
+    /// Bytes of commitlog allocated at a time; `None` for whole segments.
+    #[must_use]
+    pub fn allocation_step(&self) -> Option<u64> {
+        self.0.allocation_step
+    }
+
+    pub(crate) fn shared_disk(&self) -> &SharedDisk {
+        &self.0.shared_disk
     }
 
     /// The limits of each shard.
@@ -239,6 +253,15 @@ pub async fn prepare_store_with_limits(options: &StoreOptions, limits: ResourceL
         );
     }
     let direct = is_direct(options, description.segment_size).await?;
+    let volume = options.commitlog_dir.as_ref().unwrap_or(&options.root);
+    let space = file::disk_space(volume).await;
+    let volume_bytes = space.map_err(Error::io("inspect the file system of", volume))?.total;
+    let allocation_step = allocation_step(
+        limits.preallocation_bytes,
+        volume_bytes,
+        description.shards,
+        description.segment_size,
+    );
     Ok(StoreLayout(Arc::new(Layout {
         options: options.clone(),
         limits,
@@ -250,6 +273,8 @@ pub async fn prepare_store_with_limits(options: &StoreOptions, limits: ResourceL
             segment_size: description.segment_size,
         },
         direct,
+        allocation_step,
+        shared_disk: SharedDisk::new(description.shards),
         _locks: locks,
     })))
 }
@@ -261,7 +286,7 @@ const UNFINISHED: &str = "import-unfinished";
 async fn check_import(options: &StoreOptions, exists: bool) -> Result<(), Error> {
     let unfinished = options.root.join(UNFINISHED);
     let directory = options.root.clone();
-    match (options.importing, file::exists(&unfinished).await) {
+    match (options.importing, is_there(&unfinished).await?) {
         (false, true) => Err(Error::UnfinishedImport { directory }),
         (true, false) if exists => Err(Error::NotEmpty { directory }),
         (true, false) => {
@@ -340,6 +365,10 @@ fn check_options(options: &StoreOptions) -> Result<(), Error> {
     Ok(())
 }
 
+async fn is_there(path: &Path) -> Result<bool, Error> {
+    file::try_exists(path).await.map_err(Error::io("inspect", path))
+}
+
 async fn lock_directory(directory: &Path) -> Result<DirectoryLock, Error> {
     file::create_directory(directory)
         .await
@@ -415,7 +444,7 @@ async fn create(options: &StoreOptions) -> Result<Description, Error> {
     refuse_foreign(&options.root).await?;
     // A store whose description was lost must not be taken for a new one: its data would be written over.
     let first_shard = options.root.join(shard_name(ShardId::ZERO));
-    if file::exists(&first_shard).await {
+    if is_there(&first_shard).await? {
         return Err(Error::BadDescription {
             path: options.root.join("store.json"),
             reason: format!("it is not there, but {} is; put it back", first_shard.display()),
@@ -452,7 +481,7 @@ async fn write_description(directory: &Path, description: &Description) -> Resul
 /// Apache's files beside ours would be read as a store by Apache's tools, and ours would be deleted by its broker.
 async fn refuse_foreign(root: &Path) -> Result<(), Error> {
     for found in ["commitlog", "consumequeue", "abort", "timerwheel"] {
-        if file::exists(&root.join(found)).await {
+        if is_there(&root.join(found)).await? {
             return Err(Error::ForeignStore {
                 directory: root.to_owned(),
                 found: found.to_owned(),
@@ -466,10 +495,10 @@ async fn refuse_foreign(root: &Path) -> Result<(), Error> {
 /// new ones once it is back.
 async fn check_log_is_there(options: &StoreOptions, store_id: u64, shard: ShardId) -> Result<(), Error> {
     let missing = commitlog_dir(options, shard);
-    if file::exists(&missing).await {
+    if is_there(&missing).await? {
         return Ok(());
     }
-    let reached = Checkpoint::reached(&options.root.join(shard_name(shard)), store_id, shard.get()).await;
+    let reached = Checkpoint::reached(&options.root.join(shard_name(shard)), store_id, shard.get()).await?;
     if reached == 0 {
         return Ok(());
     }

@@ -7,6 +7,7 @@ use crate::*;
 use protocol::message::record::{RecordView, Records};
 use protocol::model::{OffsetForm, PhysicalOffset, QueueId, QueueOffset, ShardId};
 use runtime::probe::{IoPath, Refusal};
+use runtime::sim::{NodeId, Simulation, Transient};
 use std::cell::RefCell;
 use std::future::Future;
 use std::path::Path;
@@ -19,18 +20,77 @@ mod crash;
 mod crash_memory;
 mod direct;
 mod disk;
+mod floors;
 mod imported;
 mod reading;
 mod recycled;
 mod released;
+mod retention;
 mod rot;
 mod simulated;
 mod together;
+mod unavailable;
 mod writing;
 
 /// Runs a test on an event loop of its own; what is still running at the end is dropped, as by a crash.
 pub(crate) fn run<F: Future>(test: F) -> F::Output {
     runtime::core::run_here(&IoPath::Blocking(Refusal::Configured), test).unwrap()
+}
+
+/// One simulated machine, for tests that need hours, a small disk or system errors.
+#[derive(Clone)]
+struct Machine {
+    world: Rc<Simulation>,
+    node: NodeId,
+}
+
+impl Machine {
+    fn new() -> Machine {
+        let world = Simulation::new(1, runtime::sim::Options::default());
+        let node = world.node("broker", "10.0.0.1".parse().unwrap());
+        world.start(node, std::future::pending::<()>);
+        let world = Rc::new(world);
+        Machine { world, node }
+    }
+
+    /// Runs one process, which is killed when `process` returns.
+    fn run<T: 'static>(&self, process: impl AsyncFnOnce(Machine) -> T + 'static) -> T {
+        let machine = self.clone();
+        let limit = Duration::from_secs(48 * 3600);
+        let outcome = self
+            .world
+            .block_on(self.node, async move { process(machine).await }, limit);
+        self.world.kill(self.node);
+        self.world.restart(self.node);
+        outcome.unwrap()
+    }
+
+    /// Makes every operation that can fail in this way do so, until [`Machine::heal`].
+    fn inject(&self, kind: Transient) {
+        self.world
+            .inject(self.node, kind, runtime::sim::MILLION, Duration::from_secs(24 * 3600));
+    }
+
+    fn heal(&self) {
+        self.world.end_injections(self.node);
+    }
+}
+
+/// Waits for a condition, in simulated or real time.
+async fn until(condition: impl Fn() -> bool) {
+    let holds = async {
+        while !condition() {
+            runtime::sleep(Duration::from_millis(20)).await;
+        }
+    };
+    runtime::timeout(Duration::from_secs(300), holds).await.unwrap();
+}
+
+/// Sends messages of which three fill a segment.
+async fn send_large(shard: &Shard, topic: &str, count: usize) {
+    for _ in 0..count {
+        send(shard, topic, 0, &[7; 20_000]).await;
+    }
 }
 
 /// A small store: segments of 64 KiB, so that tests roll often. How full the machine's disk is, is not the test's business.

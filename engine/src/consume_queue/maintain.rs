@@ -153,6 +153,7 @@ impl ConsumeQueues {
         let _turn = self.take_turn().await;
         self.log.check_fence()?;
         self.log.check_numbers()?;
+        self.log.remove_garbage().await?;
         self.raise_mins(log_min).await?;
         let droppable: Vec<u32> = {
             let files = self.log.files.borrow();
@@ -179,10 +180,16 @@ impl ConsumeQueues {
             }
             return Err(error);
         }
-        for first_page in &droppable {
-            self.log.remove(*first_page).await?;
-        }
+        self.log.garbage.borrow_mut().extend(&droppable);
+        self.log.remove_garbage().await?;
         Ok(droppable.len())
+    }
+
+    /// Moves min offsets to the first entry at or above `log_min`, in memory.
+    pub(crate) async fn raise_bounds(&self, log_min: u64) -> Result<(), IndexError> {
+        let _turn = self.take_turn().await;
+        self.log.check_numbers()?;
+        self.raise_mins(log_min).await
     }
 
     /// Queues that have no entries left then get a floor at once, so that their next offset is in two places.

@@ -190,8 +190,12 @@ impl Opening {
             created: true,
             dirty: false,
         });
+        let pages = self.queues.log.path(first_page);
+        let exists = file::try_exists(&pages)
+            .await
+            .map_err(IndexError::io("inspect", &pages))?;
         let directory = match from_directory {
-            Some(directory) if file::exists(&self.queues.log.path(first_page)).await => directory,
+            Some(directory) if exists => directory,
             Some(_) => return Ok(Err("it is missing".to_owned())),
             None => match self.queues.read_directory(first_page, durable_end).await? {
                 (directory, None) => directory,

@@ -8,7 +8,9 @@
 
 use super::page::{self, PAGE_SIZE, PageBuilder};
 use super::{ConsumeQueueOptions, IndexError};
+use crate::ResourceLimits;
 use crate::index_file::index;
+use crate::open_files::OpenFiles;
 use crate::page_cache::PageCache;
 use bytes::Bytes;
 use runtime::file::{self, File, OpenOptions};
@@ -21,8 +23,6 @@ use std::rc::Rc;
 const WRITE_PAGES_MAX: usize = 256;
 /// Pages read at once by a scan: 1 MiB.
 const SCAN_PAGES: u32 = 256;
-/// Files kept open for readers.
-const OPEN_FILES_MAX: usize = 32;
 /// Page numbers stay below this, so that sums with pages of one file do not overflow.
 const PAGE_NUMBER_MAX: u32 = u32::MAX - (1 << 20);
 
@@ -54,7 +54,10 @@ pub(super) struct PageLog {
     next_page: Cell<u32>,
     staged: RefCell<VecDeque<(u32, Bytes)>>,
     cache: RefCell<PageCache>,
-    open_files: RefCell<VecDeque<(u32, Rc<File>)>>,
+    /// By first page.
+    pub(super) open_files: OpenFiles<File>,
+    /// First pages of files that the manifest no longer names.
+    pub(super) garbage: RefCell<Vec<u32>>,
     /// A new name in the directory is not synced yet.
     names_dirty: Cell<bool>,
     fenced: RefCell<Option<String>>,
@@ -78,7 +81,8 @@ impl PageLog {
             next_page: Cell::new(0),
             staged: RefCell::default(),
             cache: RefCell::new(PageCache::new(options.cache_bytes)),
-            open_files: RefCell::default(),
+            open_files: OpenFiles::new(ResourceLimits::default().open_index_files_max),
+            garbage: RefCell::default(),
             names_dirty: Cell::new(false),
             fenced: RefCell::default(),
         }
@@ -241,7 +245,12 @@ impl PageLog {
             .borrow()
             .iter()
             .any(|file| file.first_page == first_page && file.created);
-        let file = self.open_file(first_page).await?;
+        let options = if created {
+            OpenOptions::existing()
+        } else {
+            OpenOptions::read_write()
+        };
+        let file = self.open_file(first_page, options, true).await?;
         if !created {
             let size = u64::from(self.file_pages) * PAGE_SIZE as u64;
             file.allocate(size)
@@ -253,33 +262,12 @@ impl PageLog {
         Ok(file)
     }
 
-    async fn open_file(&self, first_page: u32) -> Result<Rc<File>, IndexError> {
-        if let Some(file) = self.already_open(first_page) {
-            return Ok(file);
-        }
-        let path = self.path(first_page);
-        let file = File::open(&path, OpenOptions::read_write())
-            .await
-            .map_err(IndexError::io("open", &path))?;
-        if let Some(file) = self.already_open(first_page) {
-            return Ok(file);
-        }
-        let file = Rc::new(file);
-        let mut open_files = self.open_files.borrow_mut();
-        open_files.push_back((first_page, Rc::clone(&file)));
-        if open_files.len() > OPEN_FILES_MAX {
-            open_files.pop_front();
-        }
-        Ok(file)
-    }
-
-    fn already_open(&self, first_page: u32) -> Option<Rc<File>> {
-        let mut open_files = self.open_files.borrow_mut();
-        let at = open_files.iter().position(|(first, _)| *first == first_page)?;
-        let entry = open_files.remove(at)?;
-        let file = Rc::clone(&entry.1);
-        open_files.push_back(entry);
-        Some(file)
+    async fn open_file(&self, first_page: u32, options: OpenOptions, pin: bool) -> Result<Rc<File>, IndexError> {
+        let open = async || {
+            let path = self.path(first_page);
+            File::open(&path, options).await.map_err(IndexError::io("open", &path))
+        };
+        self.open_files.get(u64::from(first_page), pin, open).await
     }
 
     /// Makes durable what was written. A failure fences the log: which pages are on disk is unknown from then on.
@@ -294,10 +282,12 @@ impl PageLog {
                 .collect()
         };
         for first_page in dirty {
-            let file = self.open_file(first_page).await?;
+            let file = self.open_file(first_page, OpenOptions::existing(), true).await?;
             self.fencing(file.sync_data().await.map_err(IndexError::io("sync", file.path())))?;
             self.with_file(first_page, |file| file.dirty = false);
         }
+        self.open_files
+            .unpin_below(u64::from(self.file_of(self.next_page.get())));
         if self.names_dirty.get() {
             self.sync_names().await?;
             self.names_dirty.set(false);
@@ -306,8 +296,9 @@ impl PageLog {
     }
 
     async fn sync_names(&self) -> Result<(), IndexError> {
+        // A failure does not fence: unlike pages, names are not dropped from memory, and most failures are those of the open.
         let synced = file::sync_directory(&self.directory).await;
-        self.fencing(synced.map_err(IndexError::io("sync", &self.directory)))
+        synced.map_err(IndexError::io("sync", &self.directory))
     }
 
     fn fencing(&self, outcome: Result<(), IndexError>) -> Result<(), IndexError> {
@@ -355,18 +346,22 @@ impl PageLog {
     async fn read_pages(&self, first: u32, count: u32) -> Result<Bytes, PageError> {
         let first_page = self.file_of(first);
         let path = self.path(first_page);
-        if !self.files.borrow().iter().any(|file| file.first_page == first_page) || !file::exists(&path).await {
-            let reason = "the file is gone".to_owned();
-            return Err(PageError::Damaged { path, reason });
+        let gone = |path| PageError::Damaged {
+            path,
+            reason: "the file is gone".to_owned(),
+        };
+        if !self.files.borrow().iter().any(|file| file.first_page == first_page) {
+            return Err(gone(path));
         }
-        let file = self.open_file(first_page).await.map_err(PageError::Other)?;
+        let file = match self.open_file(first_page, OpenOptions::existing(), false).await {
+            Err(IndexError::Io { source, .. }) if source.kind() == std::io::ErrorKind::NotFound => {
+                return Err(gone(path));
+            }
+            opened => opened.map_err(PageError::Other)?,
+        };
         let position = u64::from(first - first_page) * PAGE_SIZE as u64;
-        file.read_at(position, index(count) * PAGE_SIZE)
-            .await
-            .map_err(|error| PageError::Damaged {
-                reason: format!("page {first} cannot be read: {error}"),
-                path,
-            })
+        let read = file.read_at(position, index(count) * PAGE_SIZE).await;
+        read.map_err(|error| PageError::Other(IndexError::io("read", &path)(error)))
     }
 
     /// Visits the pages of one file below `end`, checked, in order.
@@ -417,10 +412,19 @@ impl PageLog {
         self.sync().await
     }
 
+    pub(super) async fn remove_garbage(&self) -> Result<(), IndexError> {
+        let garbage = self.garbage.borrow().clone();
+        for first_page in garbage {
+            self.remove(first_page).await?;
+        }
+        self.garbage.borrow_mut().clear();
+        Ok(())
+    }
+
     /// Deletes a file with its directory. Nothing may point into it any more.
     pub(super) async fn remove(&self, first_page: u32) -> Result<(), IndexError> {
         self.files.borrow_mut().retain(|file| file.first_page != first_page);
-        self.open_files.borrow_mut().retain(|(first, _)| *first != first_page);
+        self.open_files.close(u64::from(first_page));
         let pages = u64::from(first_page)..u64::from(first_page) + u64::from(self.file_pages);
         self.cache.borrow_mut().remove_where(|key| pages.contains(&key));
         remove_if_there(&self.path(first_page)).await?;

@@ -2,11 +2,12 @@
 //! the whole index is made again.
 
 use super::inspect::KeyManifest;
-use super::run::{self, Run};
+use super::run::{self, Run, RunError};
 use super::{KeyIndex, KeyIndexOptions, MANIFEST_MAGIC, MANIFEST_NAME, OpenedKeyIndex, State, VERSION};
-use crate::IndexError;
 use crate::index_file::{Reader, unseal};
+use crate::open_files::OpenFiles;
 use crate::page_cache::PageCache;
+use crate::{IndexError, ResourceLimits};
 use runtime::file;
 use runtime::sync::Semaphore;
 use std::cell::{Cell, RefCell};
@@ -99,12 +100,13 @@ impl KeyIndex {
         let mut state = State::default();
         let mut next_sequence = after_all;
         let mut named = Vec::new();
+        let files = Rc::new(OpenFiles::new(ResourceLimits::default().open_index_files_max));
         if let Some(manifest) = manifest {
             named = manifest.runs.iter().map(|(sequence, _)| *sequence).collect();
             next_sequence = next_sequence.max(manifest.next_sequence);
             state.rebuilt_from = manifest.rebuilt_from;
             state.missing = manifest.missing;
-            open_runs(&options, manifest.runs, &mut state, &mut reports).await?;
+            open_runs(&options, &files, manifest.runs, &mut state, &mut reports).await?;
         }
         let garbage = on_disk.into_iter().filter(|sequence| !named.contains(sequence));
         let last = state
@@ -126,6 +128,7 @@ impl KeyIndex {
                 merge_bytes_per_second: options.merge_bytes_per_second,
                 state: RefCell::new(state),
                 cache: RefCell::new(PageCache::new(options.cache_bytes)),
+                files,
                 turn: Semaphore::new(1),
                 merging: Semaphore::new(1),
                 fenced: RefCell::default(),
@@ -149,14 +152,16 @@ async fn run_files(options: &KeyIndexOptions) -> Result<Vec<u64>, IndexError> {
 
 async fn open_runs(
     options: &KeyIndexOptions,
+    files: &Rc<OpenFiles<file::File>>,
     runs: Vec<(u64, Range<u64>)>,
     state: &mut State,
     reports: &mut Vec<String>,
 ) -> Result<(), IndexError> {
     for (sequence, positions) in runs {
-        match Run::open(&options.directory, options.shard, sequence).await? {
+        match Run::open(&options.directory, options.shard, sequence, files).await {
             Ok(run) => state.runs.push(Rc::new(run)),
-            Err(damage) => {
+            Err(RunError::Unavailable(error)) => return Err(error),
+            Err(RunError::Corrupt(damage)) => {
                 let path = run::path(&options.directory, sequence);
                 reports.push(format!(
                     "page {} of {} is damaged ({}); keys of records {}..{} are indexed again",

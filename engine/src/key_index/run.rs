@@ -12,11 +12,13 @@
 
 use crate::IndexError;
 use crate::index_file::{Reader, index};
+use crate::open_files::OpenFiles;
 use crate::page_cache::PageCache;
 use bytes::{Bytes, BytesMut};
 use runtime::file::{File, OpenOptions};
 use std::cell::RefCell;
 use std::path::{Path, PathBuf};
+use std::rc::Rc;
 use zerocopy::byteorder::big_endian::{U16, U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
@@ -350,11 +352,12 @@ impl RunEncoder {
     }
 }
 
-/// A run on disk, open for reading.
+/// A run on disk.
 #[derive(Debug)]
 pub(super) struct Run {
     pub(super) head: Head,
-    file: File,
+    path: PathBuf,
+    files: Rc<OpenFiles<File>>,
 }
 
 /// Why a page of a run cannot be used.
@@ -364,51 +367,71 @@ pub(super) struct Damage {
     pub(super) reason: String,
 }
 
+/// Why a run cannot be read.
+#[derive(Debug)]
+pub(super) enum RunError {
+    Corrupt(Damage),
+    Unavailable(IndexError),
+}
+
+fn corrupt<T>(page: u32, reason: &str) -> Result<T, RunError> {
+    let reason = reason.to_owned();
+    Err(RunError::Corrupt(Damage { page, reason }))
+}
+
+async fn open_file(path: &Path) -> Result<File, RunError> {
+    match File::open(path, OpenOptions::read_only()).await {
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => corrupt(0, "the file is gone"),
+        opened => opened.map_err(|error| RunError::Unavailable(IndexError::io("open", path)(error))),
+    }
+}
+
 pub(super) fn path(directory: &Path, sequence: u64) -> PathBuf {
     directory.join(format!("{sequence:020}.run"))
 }
 
 impl Run {
-    pub(super) fn new(file: File, head: Head) -> Run {
-        Run { head, file }
+    pub(super) fn new(path: PathBuf, head: Head, files: &Rc<OpenFiles<File>>) -> Run {
+        let files = Rc::clone(files);
+        Run { head, path, files }
     }
 
-    pub(super) async fn open(directory: &Path, shard: u8, sequence: u64) -> Result<Result<Run, Damage>, IndexError> {
+    pub(super) async fn open(
+        directory: &Path,
+        shard: u8,
+        sequence: u64,
+        files: &Rc<OpenFiles<File>>,
+    ) -> Result<Run, RunError> {
         let path = path(directory, sequence);
-        let damage = |reason: &str| {
-            Ok(Err(Damage {
-                page: 0,
-                reason: reason.to_owned(),
-            }))
-        };
-        let file = match File::open(&path, OpenOptions::read_only()).await {
-            Ok(file) => file,
-            Err(error) if error.kind() == std::io::ErrorKind::NotFound => return damage("the file is gone"),
-            Err(error) => return Err(IndexError::io("open", &path)(error)),
-        };
-        let page = match read_pages(&file, sequence, 0, 1).await {
-            Ok(page) => page,
-            Err(damage) => return Ok(Err(damage)),
-        };
-        let Some(head) = Head::decode(&page) else {
-            return damage("its head does not parse");
+        let file = open_file(&path).await?;
+        let Some(head) = Head::decode(&read_pages(&file, sequence, 0, 1).await?) else {
+            return corrupt(0, "its head does not parse");
         };
         if head.shard != shard || head.sequence != sequence {
-            return damage("it is another run");
+            return corrupt(0, "it is another run");
         }
-        let length = file.len().await.map_err(IndexError::io("look at", &path))?;
-        if length < u64::from(head.pages()) * PAGE_SIZE as u64 {
-            return damage("it is cut off");
+        let length = file.len().await.map_err(IndexError::io("inspect", &path));
+        if length.map_err(RunError::Unavailable)? < u64::from(head.pages()) * PAGE_SIZE as u64 {
+            return corrupt(0, "it is cut off");
         }
-        Ok(Ok(Run { head, file }))
+        Ok(Run::new(path, head, files))
     }
 
     pub(super) fn path(&self) -> &Path {
-        self.file.path()
+        &self.path
+    }
+
+    async fn read_pages(&self, first: u32, count: u32) -> Result<Bytes, RunError> {
+        let sequence = self.head.sequence;
+        let file = self
+            .files
+            .get(sequence, false, async || open_file(&self.path).await)
+            .await?;
+        read_pages(&file, sequence, first, count).await
     }
 
     /// Entries with this hash.
-    pub(super) async fn find(&self, hash: u64, cache: &RefCell<PageCache>) -> Result<Vec<KeyEntry>, Damage> {
+    pub(super) async fn find(&self, hash: u64, cache: &RefCell<PageCache>) -> Result<Vec<KeyEntry>, RunError> {
         if self.head.entries == 0 || !self.may_hold(hash, cache).await? {
             return Ok(Vec::new());
         }
@@ -428,7 +451,7 @@ impl Run {
         Ok(found)
     }
 
-    pub(super) async fn may_hold(&self, hash: u64, cache: &RefCell<PageCache>) -> Result<bool, Damage> {
+    pub(super) async fn may_hold(&self, hash: u64, cache: &RefCell<PageCache>) -> Result<bool, RunError> {
         let block = share(hash, self.head.blocks);
         let page = self
             .page(self.head.filter_page() + block / BLOCKS_A_PAGE, cache)
@@ -438,33 +461,31 @@ impl Run {
         Ok(filter_bits(hash).all(|bit| block.get(bit / 8).is_some_and(|byte| byte & (1 << (bit % 8)) != 0)))
     }
 
-    async fn fence(&self, bucket: u32, cache: &RefCell<PageCache>) -> Result<u32, Damage> {
+    async fn fence(&self, bucket: u32, cache: &RefCell<PageCache>) -> Result<u32, RunError> {
         let page = self.head.fence_page() + bucket / FENCES_A_PAGE;
         let content = self.page(page, cache).await?;
         let at = index(bucket % FENCES_A_PAGE) * 4;
         let fence = content.get(at..).and_then(|bytes| Reader(bytes).u32());
-        fence.filter(|&fence| fence <= self.head.entries).ok_or_else(|| Damage {
-            page,
-            reason: "a fence points beyond the entries".to_owned(),
-        })
+        let fence = fence.filter(|&fence| fence <= self.head.entries);
+        fence.map_or_else(|| corrupt(page, "a fence points beyond the entries"), Ok)
     }
 
-    async fn page(&self, page: u32, cache: &RefCell<PageCache>) -> Result<Bytes, Damage> {
+    async fn page(&self, page: u32, cache: &RefCell<PageCache>) -> Result<Bytes, RunError> {
         let key = (self.head.sequence << 32) | u64::from(page);
         let cached = cache.borrow_mut().get(key);
         if let Some(page) = cached {
             return Ok(page);
         }
-        let read = read_pages(&self.file, self.head.sequence, page, 1).await?;
+        let read = self.read_pages(page, 1).await?;
         cache.borrow_mut().insert(key, read.clone());
         Ok(read)
     }
 
     /// The entries of some data pages, from the `from`th of them on, and how many pages that were.
-    pub(super) async fn read_entries(&self, from: u32) -> Result<(Vec<KeyEntry>, u32), Damage> {
+    pub(super) async fn read_entries(&self, from: u32) -> Result<(Vec<KeyEntry>, u32), RunError> {
         let pages = self.head.entries.div_ceil(ENTRIES_A_PAGE);
         let count = CHUNK_PAGES.min(pages.saturating_sub(from));
-        let bytes = read_pages(&self.file, self.head.sequence, self.head.data_page() + from, count).await?;
+        let bytes = self.read_pages(self.head.data_page() + from, count).await?;
         let mut left = self.head.entries - (from * ENTRIES_A_PAGE).min(self.head.entries);
         let mut entries = Vec::with_capacity(index(count * ENTRIES_A_PAGE));
         for page in bytes.chunks(PAGE_SIZE) {
@@ -488,20 +509,17 @@ fn decode_entries(page: &[u8], first: u32, count: u32) -> impl Iterator<Item = K
     })
 }
 
-async fn read_pages(file: &File, sequence: u64, first: u32, count: u32) -> Result<Bytes, Damage> {
-    let damage = |page: u32, reason: String| Err(Damage { page, reason });
+async fn read_pages(file: &File, sequence: u64, first: u32, count: u32) -> Result<Bytes, RunError> {
     let position = u64::from(first) * PAGE_SIZE as u64;
-    let bytes = match file.read_at(position, index(count) * PAGE_SIZE).await {
-        Ok(bytes) => bytes,
-        Err(error) => return damage(first, format!("it cannot be read: {error}")),
-    };
+    let read = file.read_at(position, index(count) * PAGE_SIZE).await;
+    let bytes = read.map_err(|error| RunError::Unavailable(IndexError::io("read", file.path())(error)))?;
     if bytes.len() != index(count) * PAGE_SIZE {
-        return damage(first, "it is cut off".to_owned());
+        return corrupt(first, "it is cut off");
     }
     for (number, page) in (first..).zip(bytes.chunks_exact(PAGE_SIZE)) {
         let (content, crc) = page.split_at(CONTENT_SIZE);
         if Reader(crc).u32() != Some(page_crc(sequence, number, content)) {
-            return damage(number, "its checksum does not match".to_owned());
+            return corrupt(number, "its checksum does not match");
         }
     }
     Ok(bytes)

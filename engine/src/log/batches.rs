@@ -3,8 +3,10 @@
 //! The seals are a chain, so two logs whose last seals are the same hold the same bytes up to there.
 
 use crate::error::ReadError;
+use crate::health::Activity;
 use crate::inner::Inner;
 use crate::log::control_record::{Kind, SEAL_SIZE, Seal, kind_and_size};
+use crate::read_failure::ReadFailure;
 use crate::shard::Shard;
 use bytes::Bytes;
 use protocol::message::record;
@@ -51,7 +53,7 @@ impl Shard {
     }
 
     /// Where one that copies this log goes on, when what lies at `position` is damaged. The damage is noted, if nobody knew of it; `None` when
-    /// there is none after all.
+    /// there is none after all, or a system error prevents finding its end: the caller must then retry instead of skipping.
     pub async fn behind_damage(&self, position: u64) -> Option<LogPosition> {
         self.0.behind_damage(position).await
     }
@@ -87,13 +89,27 @@ impl Inner {
     async fn behind_damage(&self, position: u64) -> Option<LogPosition> {
         let mut to = position;
         while to < self.positions.confirmed.get() {
-            let damaged = matches!(self.batches_from(to, 1).await, Err(ReadError::Damaged { .. }));
-            if damaged && self.quarantined(to).is_none() {
-                let (_to, _new) = self.scrub_again(to).await;
-            }
-            match self.quarantined(to) {
-                Some(further) => to = further,
-                None => break,
+            let unproven = self
+                .checkpoint
+                .last
+                .borrow()
+                .damage
+                .iter()
+                .any(|range| range.is_unproven() && (range.from..range.to).contains(&to));
+            match self.batches_from(to, 1).await.map_err(ReadError::classify) {
+                Err(ReadFailure::Unavailable(_)) => return None,
+                Err(ReadFailure::Corrupt(_)) if unproven || self.quarantined(to).is_none() => {
+                    let (further, marked) = self.scrub_again(to).await.ok()?;
+                    if !marked {
+                        break;
+                    }
+                    to = further;
+                }
+                Ok(_) if unproven => break,
+                Ok(_) | Err(ReadFailure::Corrupt(_)) => match self.quarantined(to) {
+                    Some(further) => to = further,
+                    None => break,
+                },
             }
         }
         if to == position {
@@ -149,7 +165,13 @@ impl Inner {
         loop {
             let size = usize::try_from(committed - position).unwrap_or(usize::MAX).min(wanted);
             let read = self.log.read(position, size).await;
-            let bytes = read.map_err(|error| self.unreadable(position, size, &error))?;
+            if position < self.positions.min.get() {
+                let deleted = io::Error::other("retention has deleted the segment");
+                return Err(self.unreadable(position, size, &deleted));
+            }
+            let read = read.map_err(|error| self.unreadable(position, size, &error));
+            self.note_outcome(Activity::Read, &read);
+            let bytes = read?;
             let whole = sound_batches(&bytes);
             if whole > 0 {
                 return Ok(bytes.slice(..whole));
@@ -185,7 +207,7 @@ impl Inner {
         }
         let parts = match self.batches_from(position, 1).await {
             // The batch there says nothing any more, but the one before it may.
-            Err(ReadError::Damaged { .. }) => return Ok(self.seal_that_ends_at(position).await),
+            Err(ReadError::Damaged { .. }) => return self.seal_that_ends_at(position).await,
             parts => parts?,
         };
         let first = parts.first().map_or(&[][..], |(bytes, _next)| &bytes[..]);
@@ -194,14 +216,19 @@ impl Inner {
             .map(|seal| seal.previous))
     }
 
-    /// The checksum of the seal of the batch that ends at a position, if it can be read.
-    async fn seal_that_ends_at(&self, position: u64) -> Option<u32> {
-        let before = position.checked_sub(1)?;
+    /// The checksum of the seal of the batch that ends at a position, unless that batch is corrupt.
+    async fn seal_that_ends_at(&self, position: u64) -> Result<Option<u32>, ReadError> {
+        let Some(before) = position.checked_sub(1) else {
+            return Ok(None);
+        };
         let base = self.log.base_of(before).max(self.positions.min.get());
         let mut at = self.boundary_below(before).map_or(base, |(start, _)| start.max(base));
         let mut found = None;
         while at < position && found.is_none() {
-            let parts = self.batches_from(at, LOOK_SIZE).await.ok()?;
+            let parts = match self.batches_from(at, LOOK_SIZE).await {
+                Err(ReadError::Damaged { .. }) => return Ok(None),
+                parts => parts?,
+            };
             for (batches, next) in parts {
                 for_each_seal(&batches, |seal| {
                     let end = if seal.ends_segment {
@@ -216,7 +243,7 @@ impl Inner {
                 at = next;
             }
         }
-        found
+        Ok(found)
     }
 }
 

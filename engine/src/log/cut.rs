@@ -13,8 +13,8 @@ use crate::error::{Error, ReadError};
 use crate::inner::Inner;
 use crate::log::batches::LogPosition;
 use crate::log::crash_memory::{self, Owner};
-use crate::log::log_walk::LogWalk;
-use crate::log::segmented_log::SegmentedLog;
+use crate::log::log_walk::{LogWalk, Unsound};
+use crate::log::segmented_log::{SegmentedLog, remove_if_there};
 use crate::planted::{self, Bug};
 use crate::recovery::{Recovered, boot_id};
 use crate::shard::Shard;
@@ -63,9 +63,11 @@ impl Shard {
         self.0.called_synced_from(from).await
     }
 
-    /// Whether all metadata must come from the master anew, since the log was cut or begins late.
+    /// Whether all metadata must come from the master anew, since the log was cut or begins late. Also true if that cannot
+    /// be determined.
     pub async fn metadata_wanted(&self) -> bool {
-        file::exists(&self.0.layout.shard_dir(self.id()).join(METADATA_WANTED)).await
+        let path = self.0.layout.shard_dir(self.id()).join(METADATA_WANTED);
+        file::try_exists(&path).await.unwrap_or(true)
     }
 
     /// Notes that it must.
@@ -85,7 +87,7 @@ impl Shard {
         self.0.checkpoint.used.set(true);
         self.checkpoint().await?;
         let path = self.0.layout.shard_dir(self.id()).join(METADATA_WANTED);
-        file::remove(&path).await.map_err(Error::io("delete", &path))
+        remove_if_there(&path).await.map_err(Error::io("delete", &path))
     }
 }
 
@@ -105,8 +107,15 @@ pub async fn cut_log(layout: &StoreLayout, id: ShardId, at: LogPosition) -> Resu
     let directory = layout.shard_dir(id);
     let log = SegmentedLog::open(layout.commitlog_dir(id), layout.segment_size(), layout.is_direct()).await?;
     let owner = Owner::of(layout, id);
-    crash_memory::settle(&directory, owner, &log, &boot_id().await, &mut Recovered::default()).await?;
-    let end = sound_end(&log, layout, id, at).await;
+    crash_memory::settle(&directory, owner, &log, &boot_id().await?, &mut Recovered::default()).await?;
+    if log.min().is_some_and(|min| at.position < min) {
+        return Err(Error::BadOption {
+            option: "the truncation point",
+            value: at.position.to_string(),
+            reason: "it lies before the start of the log",
+        });
+    }
+    let end = sound_end(&log, layout, id, at).await?;
     let kept_in = directory.join(format!("cut-{:020}-{}", at.position, runtime::wall_clock_ms()));
     let bytes = keep(&log, at.position, end, &kept_in).await?;
     want_metadata(&directory).await?;
@@ -135,13 +144,16 @@ pub async fn cut_log(layout: &StoreLayout, id: ShardId, at: LogPosition) -> Resu
 }
 
 /// Where the sound part of the log ends.
-async fn sound_end(log: &SegmentedLog, layout: &StoreLayout, id: ShardId, at: LogPosition) -> u64 {
+async fn sound_end(log: &SegmentedLog, layout: &StoreLayout, id: ShardId, at: LogPosition) -> Result<u64, ReadError> {
     let mut walk = LogWalk::new(log, layout.log_identity(id));
     let (mut position, mut previous) = (at.position, Some(at.chain));
-    while let Ok(batch) = walk.batch(position, previous).await {
-        (position, previous) = (batch.next, Some(batch.seal.crc));
+    loop {
+        match walk.batch(position, previous).await {
+            Ok(batch) => (position, previous) = (batch.next, Some(batch.seal.crc)),
+            Err(Unsound::Corrupt(_)) => return Ok(position),
+            Err(Unsound::Unreadable(error)) => return Err(error),
+        }
     }
-    position
 }
 
 /// Copies a part of the log into a file, durably.

@@ -4,12 +4,12 @@
 //! A batch counts only if its records follow each other up to a seal, each record says that it lies where it lies, the seal
 //! says where the batch began, is of this store and shard, follows the seal before, and its CRC covers the bytes.
 
+use crate::error::ReadError;
 use crate::log::LogIdentity;
 use crate::log::control_record::{Kind, MAGIC_SEAL, SEAL_SIZE, Seal, kind_and_size, own_offset};
 use crate::log::segmented_log::SegmentedLog;
 use crate::planted::{self, Bug};
 use bytes::Bytes;
-use std::fmt;
 
 /// Bytes read at once.
 const WINDOW_SIZE: usize = 4 << 20;
@@ -34,28 +34,20 @@ struct Window {
     position: u64,
     bytes: Bytes,
     /// Why it ends where it does, when that is a sector that cannot be read.
-    unreadable: Option<String>,
+    unreadable: Option<ReadError>,
 }
 
 /// Why there is no sound batch at a position.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug)]
 pub(crate) enum Unsound {
-    /// What is there is none.
-    Contents(String),
-    /// The disk does not say what is there.
-    Unreadable(String),
-}
-
-impl fmt::Display for Unsound {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Unsound::Contents(reason) | Unsound::Unreadable(reason) => f.write_str(reason),
-        }
-    }
+    /// The bytes were read and do not verify.
+    Corrupt(String),
+    /// The system returned an error. Nothing may be skipped, truncated or marked because of it.
+    Unreadable(ReadError),
 }
 
 fn unsound<T>(reason: String) -> Result<T, Unsound> {
-    Err(Unsound::Contents(reason))
+    Err(Unsound::Corrupt(reason))
 }
 
 /// A batch that is as it was written.
@@ -101,7 +93,7 @@ impl<'a> LogWalk<'a> {
             if kind == Kind::Seal {
                 let seal = self
                     .seal_at(&record, position)
-                    .ok_or_else(|| Unsound::Contents(format!("the seal at {position} is damaged")))?;
+                    .ok_or_else(|| Unsound::Corrupt(format!("the seal at {position} is damaged")))?;
                 return self.check(start, records, seal, previous);
             }
             if own_offset(kind, &record) != Some(self.identity.physical(position)) {
@@ -121,13 +113,13 @@ impl<'a> LogWalk<'a> {
         }
         let bytes = self
             .in_window(start, seal.length as usize)
-            .ok_or_else(|| Unsound::Contents("the batch was not read as a whole".to_owned()))?;
+            .ok_or_else(|| Unsound::Corrupt("the batch was not read as a whole".to_owned()))?;
         if crc32fast::hash(&bytes) != seal.batch_crc && !planted::is(Bug::UncheckedBatches) {
             return unsound(format!("the checksum of the batch at {start} does not match"));
         }
         let whole = self
             .in_window(start, seal.length as usize + SEAL_SIZE)
-            .ok_or_else(|| Unsound::Contents("the seal was not read as a whole".to_owned()))?;
+            .ok_or_else(|| Unsound::Corrupt("the seal was not read as a whole".to_owned()))?;
         Ok(SoundBatch {
             records: bytes,
             whole,
@@ -163,24 +155,34 @@ impl<'a> LogWalk<'a> {
         }
         // The whole batch stays in one window, and most of what follows comes with it.
         let wanted = usize::try_from(end - keep_from).unwrap_or(usize::MAX);
-        self.read(keep_from, wanted.saturating_add(self.window_size)).await?;
+        let read = self.read(keep_from, wanted.saturating_add(self.window_size)).await;
+        read.map_err(Unsound::Unreadable)?;
         if let Some(bytes) = self.in_window(position, size) {
             return Ok(bytes);
         }
-        match &self.window.unreadable {
-            Some(reason) => Err(Unsound::Unreadable(reason.clone())),
+        match self.window.unreadable.take() {
+            Some(error) => Err(Unsound::Unreadable(error)),
             None => unsound(format!("the log's file ends within the record at {position}")),
         }
     }
 
-    async fn read(&mut self, position: u64, size: usize) -> Result<(), Unsound> {
+    async fn read(&mut self, position: u64, size: usize) -> Result<(), ReadError> {
         let (bytes, unreadable) = match self.log.read_again(position, size).await {
             Ok(bytes) => (bytes, None),
             // One bad sector fails the whole read; what is before it may be all that is wanted.
             Err(error) => {
-                let reason = format!("the log cannot be read at {position}: {error}");
+                let segment = self.log.get(position);
+                let reason = ReadError::Io {
+                    physical_offset: self.identity.physical(position),
+                    size,
+                    path: segment
+                        .as_ref()
+                        .map_or(self.log.directory(), |segment| segment.path())
+                        .to_owned(),
+                    reason: error.to_string(),
+                };
                 match self.read_sectors(position, size).await {
-                    bytes if bytes.is_empty() => return Err(Unsound::Unreadable(reason)),
+                    bytes if bytes.is_empty() => return Err(reason),
                     bytes => (bytes, Some(reason)),
                 }
             }
@@ -219,7 +221,12 @@ impl<'a> LogWalk<'a> {
 
     /// Looks from `from` on, through all segments up to `to`, for seals of this log that are sound in themselves. `visit` gets
     /// each, in order, and says whether to stop there. Returns the position behind the last byte that is not zero.
-    pub(crate) async fn scan_seals(&mut self, from: u64, to: u64, mut visit: impl FnMut(&Seal) -> bool) -> u64 {
+    pub(crate) async fn scan_seals(
+        &mut self,
+        from: u64,
+        to: u64,
+        mut visit: impl FnMut(&Seal) -> bool,
+    ) -> Result<u64, ReadError> {
         let mut last_used = from;
         let mut position = from;
         while let Some(segment) = self.log.get(position).or_else(|| self.log.first_from(position)) {
@@ -233,13 +240,13 @@ impl<'a> LogWalk<'a> {
                 // A seal begins with zeros, which may be in front of the first data that the file system knows of.
                 let start = data.start.saturating_sub(SEAL_SIZE as u64 - 1).max(position);
                 let end = (data.end + SEAL_SIZE as u64).min(segment_end);
-                if self.scan_range(start, end, &mut last_used, &mut visit).await {
-                    return last_used;
+                if self.scan_range(start, end, &mut last_used, &mut visit).await? {
+                    return Ok(last_used);
                 }
             }
             position = self.log.end_of(segment.base);
         }
-        last_used
+        Ok(last_used)
     }
 
     /// Scans a part of one segment; says whether `visit` has seen enough.
@@ -249,28 +256,30 @@ impl<'a> LogWalk<'a> {
         end: u64,
         last_used: &mut u64,
         visit: &mut impl FnMut(&Seal) -> bool,
-    ) -> bool {
+    ) -> Result<bool, ReadError> {
         let mut position = start;
         while position < end {
             // Windows overlap by less than a seal, so that none is missed between two.
-            let wanted = usize::try_from(end - position).unwrap_or(WINDOW_SIZE).min(WINDOW_SIZE);
-            if self.read(position, wanted).await.is_err() {
-                position = (position - position % SECTOR_SIZE + SECTOR_SIZE).min(end);
-                continue;
-            }
+            let wanted = usize::try_from(end - position)
+                .unwrap_or(usize::MAX)
+                .min(self.window_size);
+            self.read(position, wanted).await?;
             let bytes = self.window.bytes.clone();
             if let Some(at) = last_not_zero(&bytes) {
                 *last_used = (*last_used).max(position + at as u64 + 1);
                 if self.visit_seals(&bytes, position, visit) {
-                    return true;
+                    return Ok(true);
                 }
+            }
+            if let Some(error) = self.window.unreadable.take() {
+                return Err(error);
             }
             if position + bytes.len() as u64 >= end || bytes.len() < SEAL_SIZE {
                 break;
             }
             position += bytes.len() as u64 - (SEAL_SIZE as u64 - 1);
         }
-        false
+        Ok(false)
     }
 
     fn visit_seals(&self, bytes: &[u8], position: u64, visit: &mut impl FnMut(&Seal) -> bool) -> bool {
@@ -293,14 +302,14 @@ impl<'a> LogWalk<'a> {
     }
 
     /// The next seal at or behind `from`.
-    pub(crate) async fn next_seal(&mut self, from: u64) -> Option<Seal> {
+    pub(crate) async fn next_seal(&mut self, from: u64) -> Result<Option<Seal>, ReadError> {
         let mut found = None;
         self.scan_seals(from, u64::MAX, |seal| {
             found = Some(*seal);
             true
         })
-        .await;
-        found
+        .await?;
+        Ok(found)
     }
 }
 
@@ -350,22 +359,30 @@ pub(crate) struct Gap {
 
 impl LogWalk<'_> {
     /// Where the walk goes on behind damage that begins at `from`, a batch's begin: at the next batch whose seal is sound.
-    pub(crate) async fn behind_damage(&mut self, from: u64) -> Option<Gap> {
+    pub(crate) async fn behind_damage(&mut self, from: u64) -> Result<Option<Gap>, ReadError> {
         let mut search = from;
         loop {
-            let seal = self.next_seal(search).await?;
-            if seal.start > from && self.batch(seal.start, None).await.is_ok() {
-                return Some(Gap {
-                    to: seal.start,
-                    previous: None,
-                });
+            let Some(seal) = self.next_seal(search).await? else {
+                return Ok(None);
+            };
+            if seal.start > from {
+                match self.batch(seal.start, None).await {
+                    Ok(_) => {
+                        return Ok(Some(Gap {
+                            to: seal.start,
+                            previous: None,
+                        }));
+                    }
+                    Err(Unsound::Unreadable(error)) => return Err(error),
+                    Err(Unsound::Corrupt(_)) => {}
+                }
             }
             // Its own batch is the damaged one, or one of them.
             if seal.start >= from {
-                return Some(Gap {
+                return Ok(Some(Gap {
                     to: self.next_after(&seal),
                     previous: Some(seal.crc),
-                });
+                }));
             }
             search = seal.position() + 1;
         }

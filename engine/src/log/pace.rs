@@ -74,8 +74,9 @@ pub(crate) async fn run_pacer(inner: Rc<Inner>) {
                 Ok(own) => Ok(Rc::new(own)),
                 Err(_no_room_for_it) => segment.file().await,
             };
-            let taken = async { file?.write_back(from - segment.base, to - from).await };
-            if let Err(error) = taken.await
+            // A segment that cannot be opened is no longer pinned, so it is synced already.
+            if let Ok(file) = file
+                && let Err(error) = file.write_back(from - segment.base, to - from).await
                 && inner.log.get(from).is_some()
             {
                 inner.fence_with("write back", segment.path().to_owned(), &error);

@@ -1,11 +1,14 @@
-//! The scrubber: reads the log that nobody reads, slowly, and reports what has rotted while it is known where and when.
+//! The scrubber: slowly reads the whole durable log, so that corruption is found and reported before a consumer meets it.
 //!
-//! It walks from the log's begin to what is durable, batch by batch, and begins anew. What does not check twice is quarantined as
-//! recovery does it: readers get an error with the reason, checkpoints remember the range, nothing is cut.
+//! A range that fails verification twice is marked as corrupt, as recovery does it: readers get an error with the reason,
+//! checkpoints remember the range, and nothing is truncated. A range that cannot be read is never marked.
 
 use crate::checkpoint::DamagedRange;
+use crate::error::ReadError;
+use crate::health::Backoff;
 use crate::inner::Inner;
-use crate::log::log_walk::LogWalk;
+use crate::log::log_walk::{LogWalk, Unsound};
+use crate::log::recheck::recheck;
 use runtime::sync::race;
 use std::rc::Rc;
 use std::time::Duration;
@@ -14,8 +17,10 @@ use std::time::Duration;
 const WINDOW_SIZE: usize = 256 << 10;
 /// Between two rounds, and before the first: a broker that starts has better things to read.
 const PAUSE: Duration = Duration::from_secs(600);
+/// Attempts to read one position before the rest of its segment is left to the next round.
+const READ_ATTEMPTS: u32 = 8;
 
-/// Goes round and round, as fast as the options say.
+/// Scrubs in rounds, as fast as the options allow.
 pub(crate) async fn run_scrubber(inner: Rc<Inner>) {
     let rate = inner.options().scrub_bytes_per_second;
     if rate == 0 {
@@ -35,10 +40,13 @@ pub(crate) async fn run_scrubber(inner: Rc<Inner>) {
 }
 
 impl Inner {
-    /// One round over all that is durable, at so many bytes a second; returns how many damaged ranges are new.
+    /// One round over all that is durable, at the given rate; returns how many corrupt ranges are new.
     pub(crate) async fn scrub(&self, bytes_per_second: u64) -> usize {
+        if !self.stopping() {
+            self.recheck_marks().await;
+        }
         let mut walk = self.scrub_walk();
-        let mut found = 0;
+        let (mut found, mut attempts, mut backoff) = (0, 0, Backoff::default());
         let mut position = self.positions.min.get();
         while !self.stopping() && position < self.positions.synced.get() {
             position = position.max(self.positions.min.get());
@@ -47,21 +55,32 @@ impl Inner {
                 continue;
             }
             let before = walk.bytes_read;
-            match walk.batch(position, None).await {
-                Ok(batch) => position = batch.next,
-                Err(_) => {
-                    let (to, is_new) = self.scrub_again(position).await;
+            if let Ok(batch) = walk.batch(position, None).await {
+                position = batch.next;
+                let read = walk.bytes_read - before;
+                if read > 0 {
+                    let pause = Duration::from_nanos(read.saturating_mul(1_000_000_000) / bytes_per_second.max(1));
+                    race(runtime::sleep(pause), self.stopped()).await;
+                }
+                continue;
+            }
+            walk = self.scrub_walk();
+            match self.scrub_again(position).await {
+                Ok((to, is_new)) => {
                     found += usize::from(is_new);
                     position = to;
-                    walk = self.scrub_walk();
+                }
+                Err(_) if attempts < READ_ATTEMPTS => {
+                    attempts += 1;
+                    race(runtime::sleep(backoff.next_pause()), self.stopped()).await;
                     continue;
                 }
+                Err(error) => {
+                    tracing::error!(shard = self.id.get(), %error, "the scrubber failed to read a segment; will retry in its next round");
+                    position = self.log.end_of(position);
+                }
             }
-            let read = walk.bytes_read - before;
-            if read > 0 {
-                let pause = Duration::from_nanos(read.saturating_mul(1_000_000_000) / bytes_per_second.max(1));
-                race(runtime::sleep(pause), self.stopped()).await;
-            }
+            (attempts, backoff) = (0, Backoff::default());
         }
         found
     }
@@ -70,24 +89,29 @@ impl Inner {
         LogWalk::with_window(&self.log, self.layout.log_identity(self.id), WINDOW_SIZE)
     }
 
-    /// Looks once more at what did not check. Returns where to go on, and whether it is damage that nobody knew of.
-    pub(crate) async fn scrub_again(&self, position: u64) -> (u64, bool) {
+    /// Verifies a batch again and marks it if it is corrupt. Returns where to continue, and whether a range was marked.
+    pub(crate) async fn scrub_again(&self, position: u64) -> Result<(u64, bool), ReadError> {
         let mut walk = self.scrub_walk();
         let reason = match walk.batch(position, None).await {
-            Ok(batch) => return (batch.next, false),
-            Err(reason) => reason.to_string(),
+            Ok(batch) => return Ok((batch.next, false)),
+            Err(Unsound::Unreadable(error)) => return Err(error),
+            Err(Unsound::Corrupt(reason)) => reason,
         };
         let synced = self.positions.synced.get();
         let to = walk
             .behind_damage(position)
-            .await
+            .await?
             .map_or(synced, |gap| gap.to.min(synced));
-        // Segments may have been deleted meanwhile: what is gone is not damaged.
-        if position < self.positions.min.get() {
-            return (self.positions.min.get(), false);
-        }
-        // A checkpoint under way would write over what is noted now.
+        // A checkpoint in progress would overwrite the mark.
         let _turn = self.wakes.checkpoint_turn.acquire().await;
+        // Segments may have been deleted in the meantime.
+        if position < self.positions.min.get() {
+            return Ok((self.positions.min.get(), false));
+        }
+        if to <= position {
+            // Only durable data is marked.
+            return Ok((position, false));
+        }
         tracing::error!(shard = self.id.get(), from = position, to, %reason, "the log is damaged");
         self.checkpoint.last.borrow_mut().damage.push(DamagedRange {
             from: position,
@@ -96,10 +120,25 @@ impl Inner {
         });
         self.checkpoint.dirty.set(true);
         self.wakes.upkeep.notify_one();
-        (to, true)
+        Ok((to, true))
     }
 
-    /// Where known damage at `position` ends.
+    /// Removes the marks from ranges that verify.
+    async fn recheck_marks(&self) {
+        let marked = self.checkpoint.last.borrow().damage.clone();
+        let remaining = recheck(&mut self.scrub_walk(), &marked, self.positions.min.get()).await;
+        if remaining == marked {
+            return;
+        }
+        let _turn = self.wakes.checkpoint_turn.acquire().await;
+        let damage = &mut self.checkpoint.last.borrow_mut().damage;
+        damage.retain(|range| !marked.contains(range));
+        damage.extend(remaining);
+        self.checkpoint.dirty.set(true);
+        self.wakes.upkeep.notify_one();
+    }
+
+    /// Where the marked range at `position` ends.
     pub(crate) fn quarantined(&self, position: u64) -> Option<u64> {
         crate::recovery::known_damage(&self.checkpoint.last.borrow().damage, position)
     }

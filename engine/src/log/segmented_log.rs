@@ -1,16 +1,18 @@
 //! The files of one shard's log: segments of one size, named by the 20 decimal digits of their first position.
 //!
-//! A segment is made whole (allocated, its name durable) before anything is written into it, so a write never meets a full
-//! disk, and a sync never needs the directory.
+//! A segment's name is durable and its space allocated before anything is written into it, so a sync never needs the directory.
+//! Only segments that are being written and those read recently are open.
 
 use crate::error::Error;
+use crate::limits::ResourceLimits;
 use crate::log::spare_segments::SpareSegments;
+use crate::open_files::OpenFiles;
 use crate::planted::{self, Bug};
 use bytes::Bytes;
 use runtime::file::{self, DiskSpace};
 use runtime::{DirectFile, File, OpenOptions};
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
@@ -22,33 +24,61 @@ pub(crate) struct Segment {
     /// Position of its first byte.
     pub(crate) base: u64,
     path: PathBuf,
-    file: RefCell<Option<Rc<File>>>,
-    /// The file past the page cache, opened at the first use, where the log is written and read so.
-    direct: Option<RefCell<Option<Rc<DirectFile>>>>,
+    files: Rc<SegmentFiles>,
+    /// Length of its file; assumed to be the segment size until [`SegmentedLog::prepare`] has checked.
+    allocated: Cell<u64>,
     /// Store time of its first record, once somebody has looked.
     pub(crate) first_store_time: Cell<Option<i64>>,
 }
 
+/// The open files of a log, by segment base.
+#[derive(Debug)]
+struct SegmentFiles {
+    buffered: OpenFiles<File>,
+    /// Where the log bypasses the page cache.
+    direct: Option<OpenFiles<DirectFile>>,
+}
+
 impl Segment {
+    pub(crate) fn allocated(&self) -> u64 {
+        self.allocated.get()
+    }
+
     pub(crate) fn path(&self) -> &Path {
         &self.path
     }
 
-    /// Its file, opened at the first use. Retention may have taken it by then.
+    /// Its file, opened if necessary. Retention may have deleted it by then.
     pub(crate) async fn file(&self) -> io::Result<Rc<File>> {
-        if let Some(file) = &*self.file.borrow() {
-            return Ok(Rc::clone(file));
-        }
-        let opened = Rc::new(File::open(&self.path, OpenOptions::existing()).await?);
-        Ok(Rc::clone(self.file.borrow_mut().get_or_insert(opened)))
+        self.buffered_file(false).await
     }
 
-    async fn direct_file(&self, opened: &RefCell<Option<Rc<DirectFile>>>) -> io::Result<Rc<DirectFile>> {
-        if let Some(file) = &*opened.borrow() {
-            return Ok(Rc::clone(file));
+    async fn buffered_file(&self, pin: bool) -> io::Result<Rc<File>> {
+        let open = async || File::open(&self.path, OpenOptions::existing()).await;
+        self.files.buffered.get(self.base, pin, open).await
+    }
+
+    async fn direct_file(&self, pin: bool) -> io::Result<Rc<DirectFile>> {
+        let files = self.files.direct.as_ref().ok_or(io::ErrorKind::Unsupported)?;
+        files
+            .get(self.base, pin, async || DirectFile::open(&self.path).await)
+            .await
+    }
+
+    /// Keeps the file open until [`SegmentedLog::unpin_below`], so that neither a write nor a sync needs a new descriptor.
+    pub(crate) async fn open_for_writing(&self) -> io::Result<()> {
+        if self.files.direct.is_some() {
+            self.direct_file(true).await.map(drop)
+        } else {
+            self.buffered_file(true).await.map(drop)
         }
-        let file = Rc::new(DirectFile::open(&self.path).await?);
-        Ok(Rc::clone(opened.borrow_mut().get_or_insert(file)))
+    }
+
+    fn close(&self) {
+        self.files.buffered.close(self.base);
+        if let Some(direct) = &self.files.direct {
+            direct.close(self.base);
+        }
     }
 
     /// Up to `size` bytes from `position`, one of the log; fewer where the file ends.
@@ -56,9 +86,10 @@ impl Segment {
         let at = position - self.base;
         #[cfg(test)]
         faults::BYTES_READ.set(faults::BYTES_READ.get() + size as u64);
-        match &self.direct {
-            Some(opened) => self.direct_file(opened).await?.read_at(at, size).await,
-            None => self.file().await?.read_at(at, size).await,
+        if self.files.direct.is_some() {
+            self.direct_file(false).await?.read_at(at, size).await
+        } else {
+            self.file().await?.read_at(at, size).await
         }
     }
 
@@ -73,8 +104,7 @@ impl Segment {
 
     /// As [`Segment::write_direct`], for what nobody waits for: space that the log has not come to.
     pub(crate) async fn write_ahead(&self, position: u64, blocks: Vec<Bytes>) -> io::Result<()> {
-        let opened = self.direct.as_ref().ok_or(io::ErrorKind::Unsupported)?;
-        self.direct_file(opened)
+        self.direct_file(true)
             .await?
             .write_at(position - self.base, blocks)
             .await
@@ -84,7 +114,10 @@ impl Segment {
     pub(crate) async fn write(&self, position: u64, parts: Vec<Bytes>) -> io::Result<()> {
         #[cfg(test)]
         faults::on_write()?;
-        self.file().await?.write_off_core(position - self.base, parts).await
+        self.buffered_file(true)
+            .await?
+            .write_off_core(position - self.base, parts)
+            .await
     }
 
     /// The parts of a range of the log that may have been written, as far as the file system tells; all of it where it cannot.
@@ -118,6 +151,9 @@ pub(crate) struct SegmentedLog {
     direct: bool,
     spares: SpareSegments,
     segments: RefCell<BTreeMap<u64, Rc<Segment>>>,
+    /// Segments below the log's start whose files still exist, oldest first.
+    expired: RefCell<VecDeque<Rc<Segment>>>,
+    files: Rc<SegmentFiles>,
 }
 
 impl SegmentedLog {
@@ -136,10 +172,16 @@ impl SegmentedLog {
             direct,
             spares: SpareSegments::default(),
             segments: RefCell::default(),
+            expired: RefCell::default(),
+            files: Rc::new(SegmentFiles {
+                buffered: OpenFiles::new(0),
+                direct: direct.then(|| OpenFiles::new(0)),
+            }),
         };
+        log.set_open_limit(ResourceLimits::default().open_segments_max);
         for path in paths {
             match base_of_name(&path) {
-                Some(base) if base % segment_size == 0 => log.insert(base, path),
+                Some(base) if base % segment_size == 0 => log.insert(base, path, segment_size),
                 _ if SpareSegments::is_spare(&path) => {
                     let adopted = log.spares.adopt(path.clone(), direct).await;
                     adopted.map_err(Error::io("delete the spare segment", &path))?;
@@ -150,12 +192,50 @@ impl SegmentedLog {
         Ok(log)
     }
 
-    fn insert(&self, base: u64, path: PathBuf) {
+    pub(crate) fn set_open_limit(&self, limit: usize) {
+        match &self.files.direct {
+            Some(direct) => {
+                direct.set_limit(limit);
+                // Only allocation uses these.
+                self.files.buffered.set_limit(1);
+            }
+            None => self.files.buffered.set_limit(limit),
+        }
+    }
+
+    /// Allows the segments that end at or below `synced` to be closed.
+    pub(crate) fn unpin_below(&self, synced: u64) {
+        match &self.files.direct {
+            Some(direct) => {
+                direct.unpin_below(self.base_of(synced));
+                // Recovery rewrites through the page cache, and has synced.
+                self.files.buffered.unpin_below(u64::MAX);
+            }
+            None => self.files.buffered.unpin_below(self.base_of(synced)),
+        }
+    }
+
+    pub(crate) fn close_idle(&self) {
+        self.files.buffered.close_idle();
+        if let Some(direct) = &self.files.direct {
+            direct.close_idle();
+        }
+    }
+
+    /// Bytes that are allocated and hold no data: after `written`, and in spare segments.
+    pub(crate) fn unused_bytes(&self, written: u64) -> u64 {
+        let segments = self.segments.borrow();
+        let ahead = segments.range(self.base_of(written)..);
+        let unwritten = ahead.map(|(base, segment)| (base + segment.allocated()).saturating_sub(written.max(*base)));
+        unwritten.sum::<u64>() + self.spares.count() as u64 * self.segment_size
+    }
+
+    fn insert(&self, base: u64, path: PathBuf, allocated: u64) {
         let segment = Segment {
             base,
             path,
-            file: RefCell::default(),
-            direct: self.direct.then(RefCell::default),
+            files: Rc::clone(&self.files),
+            allocated: Cell::new(allocated),
             first_store_time: Cell::default(),
         };
         self.segments.borrow_mut().insert(base, Rc::new(segment));
@@ -208,51 +288,62 @@ impl SegmentedLog {
         self.segments.borrow().keys().next().copied()
     }
 
-    /// Makes the segment that begins at `base`, with all its space, if it is not there.
-    pub(crate) async fn prepare(&self, base: u64) -> Result<(), Error> {
+    /// Makes the segment that begins at `base` ready for writing its first `size` bytes: created, allocated and open.
+    pub(crate) async fn prepare(&self, base: u64, size: u64) -> Result<(), Error> {
         assert!(base.is_multiple_of(self.segment_size), "no segment begins at {base}");
-        if self.segments.borrow().contains_key(&base) {
-            return Ok(());
-        }
         let path = self.directory.join(format!("{base:020}"));
-        if let Err(error) = self.make(&path).await {
-            // A segment without its space must not be found at the next start.
-            if let Err(left) = file::remove(&path).await
-                && left.kind() != io::ErrorKind::NotFound
-            {
-                tracing::warn!(path = %path.display(), error = %left, "half a segment is left");
+        if let Some(segment) = self.get(base) {
+            self.extend(&segment, size)
+                .await
+                .map_err(Error::io("allocate", &path))?;
+        } else {
+            match self.make(&path, size).await {
+                Ok(allocated) => self.insert(base, path.clone(), allocated),
+                Err(error) => {
+                    // A segment without its space must not be found at the next start.
+                    if let Err(left) = remove_if_there(&path).await {
+                        tracing::warn!(path = %path.display(), error = %left, "failed to delete an incomplete segment");
+                    }
+                    return Err(Error::io("make the segment", &path)(error));
+                }
             }
-            return Err(Error::io("make the segment", &path)(error));
         }
-        self.insert(base, path);
-        Ok(())
+        match self.get(base) {
+            Some(segment) => segment.open_for_writing().await.map_err(Error::io("open", &path)),
+            None => Ok(()),
+        }
     }
 
-    async fn make(&self, path: &Path) -> io::Result<()> {
+    /// Returns the length of the new file.
+    async fn make(&self, path: &Path, size: u64) -> io::Result<u64> {
         #[cfg(test)]
         faults::on_allocate().await?;
         if self.direct && self.spares.provide(path, self.segment_size).await? {
-            return file::sync_directory(&self.directory).await;
+            file::sync_directory(&self.directory).await?;
+            return Ok(self.segment_size);
         }
         let opened = File::open(path, OpenOptions::read_write()).await?;
         // A file of this name can only be the rest of an attempt that a crash ended.
         opened.set_len(0).await?;
-        opened.allocate(self.segment_size).await?;
+        opened.allocate(size).await?;
         opened.sync_data().await?;
-        if planted::is(Bug::NoNameSync) {
-            return Ok(());
+        if !planted::is(Bug::NoNameSync) {
+            file::sync_directory(&self.directory).await?;
         }
-        file::sync_directory(&self.directory).await
+        Ok(size)
     }
 
-    /// Gives the segment all its space again, if it has lost some: fails as [`SegmentedLog::prepare`] does.
-    pub(crate) async fn complete(&self, segment: &Segment) -> io::Result<()> {
+    async fn extend(&self, segment: &Segment, size: u64) -> io::Result<()> {
         #[cfg(test)]
         faults::on_allocate().await?;
-        let file = segment.file().await?;
-        if file.len().await? < self.segment_size {
-            file.allocate(self.segment_size).await?;
-            file.sync_data().await?;
+        segment.open_for_writing().await?;
+        let length = segment.file().await?.len().await?;
+        segment.allocated.set(length.min(self.segment_size));
+        if length < size {
+            // Without fallocate(2) this syncs. A failed writeback is reported once per descriptor, and the log's must get it too.
+            let own = File::open(&segment.path, OpenOptions::existing()).await?;
+            own.allocate_from(length, size).await?;
+            segment.allocated.set(size);
         }
         Ok(())
     }
@@ -288,6 +379,7 @@ impl SegmentedLog {
             let file = segment.file().await.map_err(Error::io("open", &segment.path))?;
             let cut = file.set_len(position - segment.base).await;
             cut.map_err(Error::io("cut", &segment.path))?;
+            segment.allocated.set(position - segment.base);
             file.sync_data().await.map_err(Error::io("sync", &segment.path))?;
         }
         self.sync_names().await
@@ -299,21 +391,34 @@ impl SegmentedLog {
         synced.map_err(Error::io("sync the directory", &self.directory))
     }
 
-    /// Lets the segment that begins at `base` go: it becomes a spare, if those are used and wanted, or is deleted.
-    pub(crate) async fn retire(&self, base: u64) -> Result<(), Error> {
-        let retired = self.segments.borrow().get(&base).cloned();
-        if let Some(segment) = retired.filter(|_| self.direct) {
-            self.segments.borrow_mut().remove(&base);
-            match self.spares.keep(&segment.path).await {
-                Ok(true) => return Ok(()),
-                Ok(false) => self.insert(base, segment.path.clone()),
-                Err(error) => {
-                    self.insert(base, segment.path.clone());
-                    return Err(Error::io("rename", &segment.path)(error));
-                }
-            }
+    /// Takes the segments below `min` out of the log and returns how many. [`SegmentedLog::delete_first_expired`] deletes their files.
+    pub(crate) fn expire_below(&self, min: u64) -> usize {
+        let mut segments = self.segments.borrow_mut();
+        let kept = segments.split_off(&min);
+        let expired = std::mem::replace(&mut *segments, kept);
+        let count = expired.len();
+        self.expired.borrow_mut().extend(expired.into_values());
+        count
+    }
+
+    pub(crate) fn has_expired(&self) -> bool {
+        !self.expired.borrow().is_empty()
+    }
+
+    /// Deletes the oldest expired segment, or with `recycle` may keep it as a spare. Returns its base; `None` if there is none.
+    pub(crate) async fn delete_first_expired(&self, recycle: bool) -> Result<Option<u64>, Error> {
+        let first = self.expired.borrow().front().cloned();
+        let Some(segment) = first else { return Ok(None) };
+        segment.close();
+        // A file that cannot be renamed is deleted instead.
+        let is_spare = recycle && self.direct && self.spares.keep(&segment.path).await.is_ok_and(|kept| kept);
+        if !is_spare {
+            remove_if_there(&segment.path)
+                .await
+                .map_err(Error::io("delete", &segment.path))?;
         }
-        self.remove(base).await
+        self.expired.borrow_mut().pop_front();
+        Ok(Some(segment.base))
     }
 
     /// Deletes the spare segments.
@@ -323,9 +428,10 @@ impl SegmentedLog {
     }
 
     /// Deletes the segment that begins at `base`.
-    pub(crate) async fn remove(&self, base: u64) -> Result<(), Error> {
+    async fn remove(&self, base: u64) -> Result<(), Error> {
         let removed = self.segments.borrow_mut().remove(&base);
         if let Some(segment) = removed {
+            segment.close();
             file::remove(&segment.path)
                 .await
                 .map_err(Error::io("delete", &segment.path))?;
@@ -342,7 +448,7 @@ impl SegmentedLog {
         segment.read(position, size.min(rest)).await
     }
 
-    /// As [`SegmentedLog::read`], tried again a few times: what a start cannot read it must take for lost.
+    /// As [`SegmentedLog::read`], tried again a few times, so that a single error does not fail a start.
     pub(crate) async fn read_again(&self, position: u64, size: usize) -> io::Result<Bytes> {
         const TRIES: usize = 4;
         for _ in 1..TRIES {
@@ -355,6 +461,13 @@ impl SegmentedLog {
 
     pub(crate) async fn disk_space(&self) -> io::Result<DiskSpace> {
         file::disk_space(&self.directory).await
+    }
+}
+
+pub(crate) async fn remove_if_there(path: &Path) -> io::Result<()> {
+    match file::remove(path).await {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        removed => removed,
     }
 }
 

@@ -6,6 +6,7 @@
 //! rename makes it one again. Its old records cannot be taken for new ones: each says where it lies, and so does each seal,
 //! and a position is never given twice.
 
+use crate::log::segmented_log::remove_if_there;
 use runtime::{File, OpenOptions, file};
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -26,6 +27,10 @@ impl SpareSegments {
     /// Whether a file has the name of a spare.
     pub(crate) fn is_spare(path: &Path) -> bool {
         path.extension().is_some_and(|extension| extension == "spare")
+    }
+
+    pub(crate) fn count(&self) -> usize {
+        self.waiting.borrow().len()
     }
 
     /// Takes in the spares of an earlier life; what is too many goes, or all of them, when `wanted` is false.
@@ -50,37 +55,49 @@ impl SpareSegments {
 
     /// Deletes all spares: the disk needs their space.
     pub(crate) async fn clear(&self) -> io::Result<()> {
-        loop {
-            let next = self.waiting.borrow_mut().pop_front();
-            let Some(path) = next else { return Ok(()) };
-            file::remove(&path).await?;
+        while let Some(path) = self.take() {
+            let removed = remove_if_there(&path).await;
+            removed.inspect_err(|_| self.put_back(path))?;
         }
+        Ok(())
     }
 
     /// Puts a spare of `size` bytes at `path`, where no file is; false when there is none. Its name becomes durable with the
     /// directory.
     pub(crate) async fn provide(&self, path: &Path, size: u64) -> io::Result<bool> {
-        match self.take(size).await? {
-            Some(spare) => file::rename(&spare, path).await.map(|()| true),
-            None => Ok(false),
+        while let Some(spare) = self.take() {
+            match reuse(&spare, path, size).await {
+                Ok(true) => return Ok(true),
+                Err(error) if error.kind() != io::ErrorKind::NotFound => {
+                    self.put_back(spare);
+                    return Err(error);
+                }
+                Ok(false) | Err(_) => {}
+            }
         }
+        Ok(false)
     }
 
-    /// A spare that has its size; others are deleted.
-    async fn take(&self, size: u64) -> io::Result<Option<PathBuf>> {
-        loop {
-            let next = self.waiting.borrow_mut().pop_front();
-            let Some(path) = next else { return Ok(None) };
-            let file = File::open(&path, OpenOptions::read_write()).await?;
-            if file.len().await? == size {
-                // Its making may have been cut short before its size was durable.
-                file.sync_data().await?;
-                return Ok(Some(path));
-            }
-            drop(file);
-            file::remove(&path).await?;
-        }
+    fn take(&self) -> Option<PathBuf> {
+        self.waiting.borrow_mut().pop_front()
     }
+
+    /// A spare that is forgotten after an error would hold its space until the next start.
+    fn put_back(&self, path: PathBuf) {
+        self.waiting.borrow_mut().push_back(path);
+    }
+}
+
+/// Renames a spare to `path` if it has `size` bytes, and deletes it otherwise.
+async fn reuse(spare: &Path, path: &Path, size: u64) -> io::Result<bool> {
+    let file = File::open(spare, OpenOptions::existing()).await?;
+    if file.len().await? != size {
+        drop(file);
+        return file::remove(spare).await.map(|()| false);
+    }
+    // Its making may have been cut short before its size was durable.
+    file.sync_data().await?;
+    file::rename(spare, path).await.map(|()| true)
 }
 
 fn spare_name(segment: &Path) -> PathBuf {

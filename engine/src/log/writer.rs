@@ -8,16 +8,20 @@
 //! something to sync. Sync flush: write, sync, commit. Where the log is written directly (see [`crate::log::log_writer`]) a write is a
 //! sync as well, in both modes.
 //!
-//! After a failed write or sync nothing is tried again on the same bytes: the shard is fenced, see [`FenceReason`].
+//! A failed write is repeated from memory until it succeeds, and appends are refused meanwhile. A failed sync is never repeated: it
+//! fences the shard, see [`FenceReason`]. A direct write that the device fails counts as a failed sync.
 
 use crate::error::FenceReason;
+use crate::health::{Activity, Backoff, is_device_error, is_out_of_resources, is_out_of_space};
 use crate::inner::{Inner, add};
+use crate::log::segmented_log::Segment;
 use crate::log::staging::{Batch, LogPart};
 use crate::options::FlushMode;
 use crate::planted::{self, Bug};
 use bytes::Bytes;
 use runtime::sync::race;
 use std::collections::VecDeque;
+use std::io;
 use std::rc::Rc;
 
 /// Bytes after which the flusher does not wait for its interval to end: a start after a kill writes again what was not synced.
@@ -125,14 +129,13 @@ impl Inner {
         if self.options().flush == FlushMode::Async && !self.log_writer.is_direct() {
             self.keep_pace().await;
         }
-        self.await_next_segment().await;
+        self.await_allocation().await;
         for (start, end, together) in self.by_segment(parts) {
             self.check_fence()?;
             self.write_parts(start, together).await?;
             self.positions.written.set(end);
             if self.log_writer.is_direct() {
-                self.positions.synced.set(end);
-                self.check_positions();
+                self.advance_synced(end);
                 add(&self.counters.syncs, 1);
                 if self.zeros_ahead.wanted(end) {
                     self.wakes.zeros.notify_one();
@@ -152,14 +155,42 @@ impl Inner {
             let path = self.log.directory().to_owned();
             return Err(self.fence_with("find the segment of a batch in", path, &"it is gone"));
         };
-        let written = {
-            let _turn = self.wakes.write_turn.acquire().await;
-            self.log_writer.write(&segment, position, parts).await
-        };
-        if self.log_writer.is_direct() && planted::is(Bug::AckAfterFailedSync) {
-            return Ok(());
+        let mut backoff = Backoff::default();
+        loop {
+            let Err((error, may_retry)) = self.try_write(&segment, position, parts.clone()).await else {
+                if self.write_refusal.take().is_some() {
+                    self.note_success(Activity::Write);
+                }
+                return Ok(());
+            };
+            if !may_retry && self.log_writer.is_direct() && planted::is(Bug::AckAfterFailedSync) {
+                return Ok(());
+            }
+            if !may_retry || self.stopping() {
+                return Err(self.fence_with("write to", segment.path().to_owned(), &error));
+            }
+            runtime::mark!("log write retried");
+            self.note_failure(Activity::Write, &format_args!("{}: {error}", segment.path().display()));
+            let refusal = self.refusal_for(&error).await;
+            self.write_refusal.replace(Some(refusal));
+            self.wakes.retention.notify_one();
+            race(runtime::sleep(backoff.next_pause()), self.stopped()).await;
         }
-        written.map_err(|error| self.fence_with("write to", segment.path().to_owned(), &error))
+    }
+
+    /// Returns the error together with whether the write may be repeated.
+    async fn try_write(&self, segment: &Segment, position: u64, parts: Vec<Bytes>) -> Result<(), (io::Error, bool)> {
+        if let Err(error) = segment.open_for_writing().await {
+            let may_retry = error.kind() != io::ErrorKind::NotFound;
+            return Err((error, may_retry));
+        }
+        let _turn = self.wakes.write_turn.acquire().await;
+        self.log_writer.write(segment, position, parts).await.map_err(|error| {
+            let may_retry = is_out_of_space(&error)
+                || is_out_of_resources(&error)
+                || (is_device_error(&error) && !self.log_writer.is_direct());
+            (error, may_retry)
+        })
     }
 
     /// Makes everything up to `target`, which is written, durable. One at a time; who comes meanwhile is served by the next.
@@ -183,10 +214,22 @@ impl Inner {
                 }
             }
             position = end;
-            self.positions.synced.set(position);
-            self.check_positions();
+            self.advance_synced(position);
         }
         Ok(())
+    }
+
+    fn advance_synced(&self, synced: u64) {
+        let before = self.positions.synced.replace(synced);
+        assert!(
+            before <= synced,
+            "shard {}: the synced position moves back from {before} to {synced}",
+            self.id
+        );
+        self.check_positions();
+        if self.log.end_of(before) <= synced {
+            self.log.unpin_below(synced);
+        }
     }
 
     fn after_commit(&self) {

@@ -19,9 +19,11 @@ use std::collections::VecDeque;
 use std::io;
 use std::ops::Range;
 use std::rc::Rc;
+use std::time::Duration;
 
 /// Bytes ahead of the log's end; when half of it is used up, more is written.
 const AHEAD: u64 = 16 << 20;
+const RETRY: Duration = Duration::from_secs(60);
 /// Bytes of one write: the log's own may have to wait for it.
 const SIZE: usize = 256 << 10;
 /// A log that writes so many bytes at a time hardly feels what the zeros would save, and would feel their writes.
@@ -60,9 +62,9 @@ pub(crate) async fn run_zeros_ahead(inner: Rc<Inner>) {
         if let Err(error) = done {
             tracing::warn!(
                 shard = inner.id.get(), %error,
-                "the space ahead of the log is no longer written in advance: durable writes may be slower"
+                "failed to write zeros ahead of the log; durable writes may be slower until a retry succeeds"
             );
-            return;
+            race(runtime::sleep(RETRY), inner.stopped()).await;
         }
         race(inner.wakes.zeros.notified(), inner.stopped()).await;
     }
@@ -103,7 +105,9 @@ impl Inner {
         let _turn = self.wakes.write_turn.acquire().await;
         // Nothing that is appended later is written before the turn ends.
         let from = self.zeros_ahead.0.get().max(self.end());
-        let limit = (self.end() + AHEAD).min(self.log.end_of(segment.base));
+        let limit = (self.end() + AHEAD)
+            .min(self.log.end_of(segment.base))
+            .min(self.positions.prepared.get());
         let Some(range) = next_blocks(&mut space.unwritten, from..limit) else {
             self.zeros_ahead.0.set(limit);
             return Ok(false);

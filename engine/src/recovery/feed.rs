@@ -10,7 +10,7 @@ use crate::consume_queue::Fed;
 use crate::error::Error;
 use crate::indexed::{MessageAdds, MetadataAdds};
 use crate::log::control_record::{Kind, Metadata};
-use crate::log::log_walk::{LogWalk, SoundBatch, records};
+use crate::log::log_walk::{LogWalk, SoundBatch, Unsound, records};
 use crate::log::segmented_log::SegmentedLog;
 use crate::message::{Hooks, MetaRecord};
 use crate::planted::{self, Bug};
@@ -99,16 +99,17 @@ impl<'a> Feed<'a> {
                     self.batch(&batch, found).await?;
                     position = batch.next;
                 }
-                Err(reason) => {
+                Err(Unsound::Unreadable(error)) => return Err(error.into()),
+                Err(Unsound::Corrupt(reason)) => {
                     let to = walk
                         .behind_damage(position)
-                        .await
+                        .await?
                         .map_or(self.end, |gap| gap.to.min(self.end));
                     tracing::error!(from = position, to, %reason, "the log is damaged");
                     damage.push(DamagedRange {
                         from: position,
                         to,
-                        reason: reason.to_string(),
+                        reason,
                     });
                     self.pass_damage(position, to);
                     position = to;

@@ -6,8 +6,6 @@ pub(super) struct Place {
     pub(super) position: u64,
     /// Everything below was durable once, by the checkpoint or by seals before the place.
     pub(super) synced: u64,
-    /// The disk refuses to read it.
-    pub(super) is_unreadable: bool,
     /// Its segment is not there, though there are sound seals in later ones.
     pub(super) segment_is_lost: bool,
     /// The highest position that a sound seal behind the place calls durable; `None` while nobody has looked.
@@ -28,7 +26,7 @@ pub(super) enum Verdict {
 impl Place {
     pub(super) fn verdict(&self) -> Verdict {
         // A segment's file is durable before anything is written into it: one that is not there was lost.
-        if self.position < self.synced || self.is_unreadable || self.segment_is_lost {
+        if self.position < self.synced || self.segment_is_lost {
             return Verdict::Rot;
         }
         match self.called_synced_behind {
@@ -38,15 +36,9 @@ impl Place {
         }
     }
 
-    /// Where the log goes on behind rot: at the next sound batch, if there is one; else behind what was durable, and where it can be
-    /// read again.
-    pub(super) fn goes_on_at(&self, next_sound: Option<u64>, segment_end: u64) -> u64 {
-        let synced = self.synced.max(self.called_synced_behind.unwrap_or(0));
-        match next_sound {
-            Some(next) => next,
-            None if self.is_unreadable => segment_end.max(synced),
-            None => synced,
-        }
+    /// Where the log goes on behind rot: at the next sound batch, if there is one; else after what was durable.
+    pub(super) fn goes_on_at(&self, next_sound: Option<u64>) -> u64 {
+        next_sound.unwrap_or(self.synced.max(self.called_synced_behind.unwrap_or(0)))
     }
 }
 
@@ -57,7 +49,6 @@ mod tests {
     const PLACE: Place = Place {
         position: 100,
         synced: 100,
-        is_unreadable: false,
         segment_is_lost: false,
         called_synced_behind: None,
     };
@@ -68,14 +59,6 @@ mod tests {
             (
                 "below what the checkpoint calls durable",
                 Place { synced: 101, ..PLACE },
-                Verdict::Rot,
-            ),
-            (
-                "the disk says no",
-                Place {
-                    is_unreadable: true,
-                    ..PLACE
-                },
                 Verdict::Rot,
             ),
             (
@@ -120,10 +103,6 @@ mod tests {
     #[test]
     fn behind_rot_the_log_goes_on_where_no_offset_was_given_out() {
         let rot = Place { synced: 300, ..PLACE };
-        let unreadable = Place {
-            is_unreadable: true,
-            ..rot
-        };
         let told_by_a_seal = Place {
             called_synced_behind: Some(400),
             ..PLACE
@@ -132,11 +111,9 @@ mod tests {
             ("a sound batch follows", rot, Some(200), 200),
             ("nothing sound follows", rot, None, 300),
             ("nothing follows, and a seal knew of more", told_by_a_seal, None, 400),
-            ("the rest of the segment may be as bad", unreadable, None, 1000),
-            ("unreadable, with a sound batch behind", unreadable, Some(600), 600),
         ];
         for (what, place, next_sound, expected) in table {
-            assert_eq!(place.goes_on_at(next_sound, 1000), expected, "{what}");
+            assert_eq!(place.goes_on_at(next_sound), expected, "{what}");
         }
     }
 }

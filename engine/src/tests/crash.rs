@@ -58,7 +58,7 @@ fn a_kill_loses_nothing_that_was_acknowledged_and_offsets_go_on() {
             );
             assert_eq!(
                 recovered.same_boot,
-                start > 0 && !crate::recovery::boot_id().await.is_empty() && recovered.end > 0
+                start > 0 && !crate::recovery::boot_id().await.unwrap().is_empty() && recovered.end > 0
             );
             for number in start * 50..(start + 1) * 50 {
                 let appended = send(&shard, "t", 0, format!("body {number}").as_bytes()).await;

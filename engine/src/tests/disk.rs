@@ -165,9 +165,10 @@ fn a_deleted_segment_is_not_made_again_by_one_who_still_holds_it() {
     run(async {
         let opened = SegmentedLog::open(directory.path().to_owned(), 1 << 16, false);
         let log = opened.await.unwrap();
-        log.prepare(0).await.unwrap();
+        log.prepare(0, 1 << 16).await.unwrap();
         let segment = log.get(0).unwrap();
-        log.retire(0).await.unwrap();
+        log.expire_below(1 << 16);
+        log.delete_first_expired(true).await.unwrap();
         let read = segment.read(0, 100).await;
         assert!(!segment.path().exists());
         assert_eq!(read.unwrap_err().kind(), std::io::ErrorKind::NotFound);

@@ -1,0 +1,59 @@
+//! Exchanging queue floors (see [`crate::queue_floors`]) with the index.
+
+use super::ConsumeQueues;
+use super::maintain::Floors;
+use crate::IndexError;
+use crate::queue_floors::Floor;
+use std::ops::Range;
+
+impl ConsumeQueues {
+    pub(crate) fn slot_count(&self) -> usize {
+        self.state.borrow().queues.len()
+    }
+
+    /// Visits the queues in a range of slots that do not begin at offset 0. `visit` must not call back.
+    pub(crate) fn for_each_floor(&self, slots: Range<usize>, mut visit: impl FnMut(Floor<'_>)) {
+        let state = self.state.borrow();
+        let queues = state.queues.iter().skip(slots.start).take(slots.len());
+        for queue in queues.filter(|queue| queue.exists && queue.min > 0) {
+            visit(Floor {
+                topic: &state.topic(queue.topic).name,
+                queue_id: queue.queue_id,
+                queue_offset: queue.min,
+            });
+        }
+    }
+
+    /// Makes queues without entries continue at their floors, unless they were deleted at or after `as_of`. The log begins at
+    /// `log_min`. Returns how many queues were raised.
+    pub(crate) fn raise_floors(&self, floors: &[Floor<'_>], as_of: u64, log_min: u64) -> Result<usize, IndexError> {
+        self.log.check_numbers()?;
+        let mut raised = Vec::new();
+        for floor in floors {
+            let deleted_at = {
+                let state = self.state.borrow();
+                let topic = state.by_name.get(floor.topic);
+                topic.map_or(0, |&topic| state.deleted_below(topic, floor.queue_id))
+            };
+            if deleted_at > 0 && deleted_at >= as_of {
+                continue;
+            }
+            let slot = self.queue(floor.topic, floor.queue_id)?;
+            let mut state = self.state.borrow_mut();
+            let queue = state.queue_mut(slot);
+            if queue.is_empty() && floor.queue_offset > queue.max() {
+                queue.raise_max(floor.queue_offset);
+                raised.push(slot);
+            }
+        }
+        let mut state = self.state.borrow_mut();
+        // A deletion voids every earlier page of its queue.
+        state.stage_deletions(&self.log);
+        let mut pages = Floors::new(self.log.shard, log_min);
+        for slot in &raised {
+            pages.add(&mut state, *slot, &self.log);
+        }
+        pages.finish(&mut state, &self.log);
+        Ok(raised.len())
+    }
+}

@@ -1,0 +1,81 @@
+//! Verifying ranges again that are marked as corrupt, at every start and in every scrubber round.
+//!
+//! Earlier releases also marked ranges that they merely failed to read, and an operator may have restored a segment since.
+
+use crate::checkpoint::DamagedRange;
+use crate::log::log_walk::{LogWalk, Unsound};
+
+/// How earlier releases began the reason of a range that they failed to read.
+const UNREADABLE: &str = "the log cannot be read at";
+
+impl DamagedRange {
+    /// Whether the range was marked because of a system error, so that the mark proves nothing about its contents.
+    pub(crate) fn is_unproven(&self) -> bool {
+        self.reason.starts_with(UNREADABLE)
+    }
+}
+
+/// The parts of `marked` at or after `min` that must stay marked.
+pub(crate) async fn recheck(walk: &mut LogWalk<'_>, marked: &[DamagedRange], min: u64) -> Vec<DamagedRange> {
+    let mut remaining = Vec::new();
+    for range in marked.iter().filter(|range| range.to > min) {
+        let from = range.from.max(min);
+        let parts = if range.is_unproven() {
+            failing_parts(walk, from, range).await
+        } else if verifies_as_a_whole(walk, from, range.to).await {
+            Vec::new()
+        } else {
+            vec![range.clone()]
+        };
+        if parts.is_empty() {
+            tracing::warn!(
+                from,
+                to = range.to,
+                reason = range.reason,
+                "a range that was marked as corrupt verifies and is served again"
+            );
+        }
+        remaining.extend(parts);
+    }
+    remaining
+}
+
+/// A stale batch that a lost write has left behind matches its own seal, so the range must also link to the batch after it.
+async fn verifies_as_a_whole(walk: &mut LogWalk<'_>, from: u64, to: u64) -> bool {
+    let (mut position, mut previous) = (from, None);
+    while position < to {
+        let Ok(batch) = walk.batch(position, previous).await else {
+            return false;
+        };
+        (position, previous) = (batch.next, Some(batch.seal.crc));
+        runtime::yield_now().await;
+    }
+    position == to && walk.batch(to, previous).await.is_ok()
+}
+
+/// The parts of an unproven range that are corrupt or still unreadable.
+async fn failing_parts(walk: &mut LogWalk<'_>, from: u64, range: &DamagedRange) -> Vec<DamagedRange> {
+    let mut parts = Vec::new();
+    let (mut position, mut previous) = (from, None);
+    while position < range.to {
+        let (to, reason) = match walk.batch(position, previous).await {
+            Ok(batch) => {
+                (position, previous) = (batch.next, Some(batch.seal.crc));
+                runtime::yield_now().await;
+                continue;
+            }
+            Err(Unsound::Corrupt(reason)) => match walk.behind_damage(position).await {
+                Ok(gap) => (gap.map_or(range.to, |gap| gap.to.min(range.to)), reason),
+                Err(_) => (range.to, range.reason.clone()),
+            },
+            Err(Unsound::Unreadable(_)) => (range.to, range.reason.clone()),
+        };
+        parts.push(DamagedRange {
+            from: position,
+            to,
+            reason,
+        });
+        (position, previous) = (to, None);
+    }
+    parts
+}

@@ -1,0 +1,182 @@
+//! Queue floors: the offset at which each queue stands where the log begins.
+//!
+//! The log determines every queue offset, except those whose messages retention has deleted. Floors replace that deleted prefix,
+//! so floors and log together give the end offset of every queue, whatever happens to the index. They are written to the file
+//! `queue-floors` before segments are deleted, and a master sends them to its slaves.
+//!
+//! ```text
+//! magic u32 | CRC-32 of the rest u32 | store id u64 | shard u8 | log start u64 | floors until the end
+//! floor: queue offset i64 | queue id u32 | topic: length u16, bytes
+//! ```
+//! A floor is void if its queue was deleted at or after the log start. Earlier releases ignore the file.
+
+use crate::error::Error;
+use crate::index_file::{Reader, seal, unseal};
+use crate::inner::Inner;
+use crate::log::LogIdentity;
+use crate::shard::Shard;
+use bytes::BufMut as _;
+use runtime::file;
+use std::io;
+use std::path::Path;
+
+pub(crate) const FILE_NAME: &str = "queue-floors";
+const MAGIC: u32 = u32::from_be_bytes(*b"RQqf");
+/// Queues encoded without yielding, and in one replicated chunk.
+const QUEUES_PER_CHUNK: usize = 4096;
+
+/// The first offset of a queue that retention has not deleted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Floor<'a> {
+    pub(crate) topic: &'a str,
+    pub(crate) queue_id: u32,
+    pub(crate) queue_offset: i64,
+}
+
+impl<'a> Floor<'a> {
+    pub(crate) fn encode(&self, out: &mut Vec<u8>) {
+        out.put_i64(self.queue_offset);
+        out.put_u32(self.queue_id);
+        out.put_u16(u16::try_from(self.topic.len()).expect("a topic fits in an index page"));
+        out.put_slice(self.topic.as_bytes());
+    }
+
+    fn decode_all(bytes: &'a [u8]) -> Option<Vec<Floor<'a>>> {
+        let mut reader = Reader(bytes);
+        let mut floors = Vec::new();
+        while !reader.0.is_empty() {
+            // The upper bound keeps later additions from overflowing.
+            let queue_offset = reader.i64().filter(|offset| (1..1 << 62).contains(offset))?;
+            let queue_id = reader.u32()?;
+            let length = reader.u16()?;
+            floors.push(Floor {
+                topic: std::str::from_utf8(reader.take(usize::from(length))?).ok()?,
+                queue_id,
+                queue_offset,
+            });
+        }
+        Some(floors)
+    }
+}
+
+/// The contents of the file.
+#[derive(Debug)]
+pub(crate) struct QueueFloors {
+    /// Retention has given up everything below this position.
+    pub(crate) log_start: u64,
+    pub(crate) encoded: Vec<u8>,
+}
+
+impl QueueFloors {
+    pub(crate) fn floors(&self) -> Vec<Floor<'_>> {
+        Floor::decode_all(&self.encoded).expect("floors are checked when the file is read")
+    }
+
+    pub(crate) fn encode(&self, store_id: u64, shard: u8) -> Vec<u8> {
+        let mut out = Vec::with_capacity(self.encoded.len() + 17);
+        out.put_u64(store_id);
+        out.put_u8(shard);
+        out.put_u64(self.log_start);
+        out.put_slice(&self.encoded);
+        seal(MAGIC, &out)
+    }
+
+    pub(crate) fn decode(bytes: &[u8], store_id: u64, shard: u8) -> Result<QueueFloors, &'static str> {
+        let mut reader = unseal(MAGIC, bytes)?;
+        if (reader.u64(), reader.u8()) != (Some(store_id), Some(shard)) {
+            return Err("it belongs to another store or shard");
+        }
+        match reader.u64() {
+            Some(log_start) if Floor::decode_all(reader.0).is_some() => Ok(QueueFloors {
+                log_start,
+                encoded: reader.0.to_vec(),
+            }),
+            _ => Err("it does not parse"),
+        }
+    }
+
+    /// Reads the file in a shard's directory. A corrupt file is reported and ignored, since the index holds the same offsets.
+    pub(crate) async fn read(
+        directory: &Path,
+        identity: LogIdentity,
+        reports: &mut Vec<String>,
+    ) -> Result<Option<QueueFloors>, Error> {
+        let path = directory.join(FILE_NAME);
+        let bytes = match file::read(&path).await {
+            Ok(bytes) => bytes,
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+            Err(error) => return Err(Error::io("read", &path)(error)),
+        };
+        let decoded = QueueFloors::decode(&bytes, identity.store_id, identity.shard.get());
+        let report = |reason: &&str| {
+            let path = path.display();
+            reports.push(format!(
+                "{path} is corrupt ({reason}); it is rewritten from the consume queues"
+            ));
+        };
+        Ok(decoded.inspect_err(report).ok())
+    }
+}
+
+/// Why floors from another broker were rejected.
+#[derive(Debug, thiserror::Error)]
+#[error("the master sent invalid queue offsets: {0}")]
+pub struct InvalidFloors(String);
+
+impl Shard {
+    /// The offsets at which queues stand where this log begins, in chunks for [`Shard::raise_queue_floors`] on a replica.
+    pub async fn queue_floors(&self) -> Vec<Vec<u8>> {
+        self.0.encode_floors().await
+    }
+
+    /// Makes queues without messages continue at the offsets in a chunk of the master's [`Shard::queue_floors`]. Durable with the
+    /// next checkpoint.
+    ///
+    /// # Errors
+    /// If the chunk is malformed or names a queue that cannot exist.
+    pub fn raise_queue_floors(&self, chunk: &[u8]) -> Result<(), InvalidFloors> {
+        let inner = &self.0;
+        let floors = Floor::decode_all(chunk).ok_or_else(|| InvalidFloors("they do not parse".to_owned()))?;
+        // The master's floors are current, so no deletion in this log voids them.
+        let raised = inner.queues.raise_floors(&floors, u64::MAX, inner.positions.min.get());
+        if raised.map_err(|error| InvalidFloors(error.to_string()))? > 0 {
+            inner.checkpoint.floors_dirty.set(true);
+            inner.checkpoint.dirty.set(true);
+            inner.wakes.upkeep.notify_one();
+        }
+        Ok(())
+    }
+}
+
+impl Inner {
+    async fn encode_floors(&self) -> Vec<Vec<u8>> {
+        let mut chunks = Vec::new();
+        for first in (0..self.queues.slot_count()).step_by(QUEUES_PER_CHUNK) {
+            if first > 0 {
+                runtime::yield_now().await;
+            }
+            let mut chunk = Vec::new();
+            let slots = first..first + QUEUES_PER_CHUNK;
+            self.queues.for_each_floor(slots, |floor| floor.encode(&mut chunk));
+            if !chunk.is_empty() {
+                chunks.push(chunk);
+            }
+        }
+        chunks
+    }
+
+    /// Writes the file for a log that begins at `log_start`. The caller holds the checkpoint lock and has raised the queue bounds.
+    pub(crate) async fn write_floors(&self, log_start: u64) -> Result<(), Error> {
+        self.checkpoint.floors_dirty.set(false);
+        let floors = QueueFloors {
+            log_start,
+            encoded: self.encode_floors().await.concat(),
+        };
+        let path = self.layout.shard_dir(self.id).join(FILE_NAME);
+        let written = file::replace(&path, floors.encode(self.layout.store_id(), self.id.get())).await;
+        if written.is_err() {
+            self.checkpoint.floors_dirty.set(true);
+        }
+        written.map_err(Error::io("write", &path))
+    }
+}

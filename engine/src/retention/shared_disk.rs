@@ -1,0 +1,69 @@
+//! What the shards of a store know about each other's use of the disk, so that forced cleaning deletes the oldest data first.
+
+use protocol::model::ShardId;
+use runtime::sync::Notify;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+/// One shard's part in the use of a file system.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Usage {
+    /// Identifies the file system of its commitlog.
+    pub(crate) device: u64,
+    /// When its oldest deletable segment was completed, in milliseconds since 1970. `i64::MAX` if other shards need not wait for it.
+    pub(crate) oldest_ms: i64,
+    /// Bytes that it has allocated and that hold no data.
+    pub(crate) unused_bytes: u64,
+}
+
+/// Shared by all cores; the lock is held only to copy a few numbers.
+#[derive(Debug)]
+pub(crate) struct SharedDisk {
+    /// By shard; `None` while it is not open.
+    usage: Mutex<Vec<Option<Usage>>>,
+    wakes: Vec<Notify>,
+}
+
+impl SharedDisk {
+    pub(crate) fn new(shards: u8) -> SharedDisk {
+        SharedDisk {
+            usage: Mutex::new(vec![None; usize::from(shards)]),
+            wakes: (0..shards).map(|_| Notify::new()).collect(),
+        }
+    }
+
+    fn usage(&self) -> MutexGuard<'_, Vec<Option<Usage>>> {
+        self.usage.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn publish(&self, shard: ShardId, usage: Option<Usage>) {
+        self.usage()[shard.index()] = usage;
+    }
+
+    /// Bytes that all shards on `device` have allocated and that hold no data.
+    pub(crate) fn unused_bytes(&self, device: u64) -> u64 {
+        let usage = self.usage();
+        let on_device = usage.iter().flatten().filter(|usage| usage.device == device);
+        on_device.map(|usage| usage.unused_bytes).sum()
+    }
+
+    /// Of the other shards on `device`, the one with the oldest deletable segment, and that segment's time.
+    pub(crate) fn oldest_other(&self, shard: ShardId, device: u64) -> Option<(usize, i64)> {
+        let usage = self.usage();
+        let open = usage
+            .iter()
+            .enumerate()
+            .filter_map(|(index, usage)| Some((index, (*usage)?)));
+        open.filter(|(index, usage)| *index != shard.index() && usage.device == device && usage.oldest_ms < i64::MAX)
+            .map(|(index, usage)| (index, usage.oldest_ms))
+            .min_by_key(|(_, oldest_ms)| *oldest_ms)
+    }
+
+    /// Makes a shard run a retention round now.
+    pub(crate) fn wake(&self, shard_index: usize) {
+        self.wakes[shard_index].notify_one();
+    }
+
+    pub(crate) async fn woken(&self, shard: ShardId) {
+        self.wakes[shard.index()].notified().await;
+    }
+}

@@ -1,0 +1,220 @@
+//! Retention in simulated time: watermarks, the order across shards, ages and preallocated space.
+
+use super::*;
+
+const HOUR: Duration = Duration::from_secs(3600);
+const MINUTE: Duration = Duration::from_secs(60);
+
+fn store() -> StoreOptions {
+    StoreOptions {
+        scrub_bytes_per_second: 0,
+        ..options(Path::new("/store"))
+    }
+}
+
+fn forced() -> Retention {
+    Retention {
+        force_ratio: Some(0.0),
+        ..store().retention
+    }
+}
+
+async fn open_with_holder(options: &StoreOptions) -> Shard {
+    let layout = prepare_store(options).await.unwrap();
+    let opened = Shard::open_with_holders(&layout, ShardId::ZERO, Hooks::default(), &["timers"]);
+    opened.await.unwrap().0
+}
+
+fn first_offset(shard: &Shard) -> i64 {
+    shard.bounds(shard.queue("t", 0).unwrap()).0.0
+}
+
+#[test]
+fn forced_cleaning_stops_at_the_watermark_and_carrying_works_on_a_full_disk() {
+    Machine::new().run(async |_| {
+        let shard = open_with_holder(&store()).await;
+        send_large(&shard, "t", 12).await;
+        let live = shard.position(send(&shard, "live", 0, b"timer").await.physical_offset);
+        send_large(&shard, "t", 12).await;
+        shard.set_retention(Retention {
+            stop_ratio: 0.0,
+            ..forced()
+        });
+        runtime::sleep(MINUTE).await;
+        assert_eq!(shard.log_bounds().0, 0, "the holder has not published");
+        shard.publish_low_watermark("timers", live);
+        runtime::sleep(MINUTE).await;
+        assert_eq!(shard.log_bounds().0, live - live % (64 << 10));
+
+        assert!(shard.carry_request("timers").await > live);
+        let copy = message(&shard, "live", 0, b"timer");
+        assert!(matches!(shard.append(&copy), Err(AppendError::DiskFull { .. })));
+        let (batch, copies) = shard.append_carried(&[copy], &[]).unwrap();
+        shard.committed(batch).await.unwrap();
+        shard.publish_low_watermark("timers", shard.position(copies[0].physical_offset));
+        until(|| shard.log_bounds().0 > live).await;
+        assert_eq!(read_all(&shard, "live", 0).await, [(1, b"timer".to_vec())]);
+    });
+}
+
+#[test]
+fn live_records_that_fill_the_disk_refuse_sends_and_are_not_carried_in_circles() {
+    Machine::new().run(async |_| {
+        let shard = open_with_holder(&store()).await;
+        let mut live = std::collections::VecDeque::new();
+        for _ in 0..12 {
+            live.push_back(shard.position(send(&shard, "t", 0, &[7; 20_000]).await.physical_offset));
+        }
+        shard.set_retention(forced());
+        let carry = async {
+            loop {
+                let below = shard.carry_request("timers").await;
+                while live[0] < below {
+                    let Ok((batch, copies)) = shard.append_carried(&[message(&shard, "t", 0, &[7; 20_000])], &[])
+                    else {
+                        break;
+                    };
+                    shard.committed(batch).await.unwrap();
+                    live.pop_front();
+                    live.push_back(shard.position(copies[0].physical_offset));
+                }
+                shard.publish_low_watermark("timers", live[0]);
+            }
+        };
+        runtime::sync::race(carry, runtime::sleep(MINUTE / 2)).await;
+        assert!(shard.stats().puts <= 4 * 12, "{} appends", shard.stats().puts);
+        assert!(read_all(&shard, "t", 0).await.len() >= 12);
+        let refused = shard.append(&message(&shard, "t", 0, b"x"));
+        assert!(matches!(refused, Err(AppendError::DiskFull { .. })), "{refused:?}");
+    });
+}
+
+#[test]
+fn forced_cleaning_deletes_the_oldest_segments_of_all_shards_and_no_more_than_needed() {
+    Machine::new().run(async |machine| {
+        machine.world.set_disk_capacity(machine.node, 1 << 30);
+        let layout = prepare_store(&StoreOptions { shards: 2, ..store() }).await.unwrap();
+        let mut shards = Vec::new();
+        // The shard with the newer messages is the first to notice the pressure.
+        for id in [1, 0] {
+            let (shard, _) = Shard::open(&layout, ShardId::new(id).unwrap(), Hooks::default())
+                .await
+                .unwrap();
+            send_large(&shard, "t", 120).await;
+            runtime::sleep(MINUTE).await;
+            shards.insert(0, shard);
+        }
+        let mut space = runtime::file::disk_space(Path::new("/store")).await.unwrap();
+        space.available += layout.shared_disk().unused_bytes(0) + 10 * (64 << 10);
+        for shard in &shards {
+            shard.set_retention(Retention {
+                force_ratio: Some(space.used_ratio()),
+                ..store().retention
+            });
+        }
+        runtime::sleep(10 * MINUTE).await;
+        assert_eq!(first_offset(&shards[0]), 0);
+        assert!(
+            (30..60).contains(&first_offset(&shards[1])),
+            "{}",
+            first_offset(&shards[1])
+        );
+    });
+}
+
+#[test]
+fn a_clock_jump_deletes_nothing_and_later_messages_expire_on_time_across_restarts() {
+    let options = || {
+        let mut options = store();
+        options.retention.reserved = 3 * HOUR;
+        options.retention.delete_hours = (0..24).collect();
+        options
+    };
+    let machine = Machine::new();
+    machine.run(async move |_| send_large(&open(&options()).await.0, "t", 12).await);
+    machine.world.shift_wall_clock(machine.node, 7 * 24 * 3_600_000);
+    machine.run(async move |_| {
+        let (shard, _) = open(&options()).await;
+        send_large(&shard, "t", 12).await;
+        runtime::sleep(2 * HOUR).await;
+        assert_eq!(first_offset(&shard), 0);
+        shard.close().await.unwrap();
+    });
+    machine.run(async move |_| {
+        let (shard, _) = open(&options()).await;
+        runtime::sleep(HOUR / 2).await;
+        assert_eq!(first_offset(&shard), 0);
+        runtime::sleep(HOUR).await;
+        assert_eq!(first_offset(&shard), 21);
+    });
+}
+
+#[test]
+fn a_deletion_that_fails_raises_the_bounds_for_good_and_is_finished_later() {
+    let first_segment = Path::new("/store/shard-00/commitlog/00000000000000000000");
+    let options = || {
+        let mut options = store();
+        options.retention.reserved = Duration::ZERO;
+        options.retention.delete_hours = Vec::new();
+        options
+    };
+    let machine = Machine::new();
+    let first = machine.run(async move |machine| {
+        let (shard, _) = open(&options()).await;
+        send_large(&shard, "t", 30).await;
+        for _ in 0..3 {
+            shard.checkpoint().await.unwrap();
+        }
+        let cleaner = shard.clone();
+        let deletion = runtime::spawn(async move { cleaner.clean_expired().await });
+        while shard.log_bounds().0 == 0 {
+            runtime::sleep(Duration::from_micros(1)).await;
+        }
+        machine.inject(Transient::WriteError);
+        deletion.await.unwrap().unwrap_err();
+        assert!(machine.world.file(machine.node, first_segment).is_some());
+        assert_eq!(read_all(&shard, "t", 0).await.len(), 3);
+        first_offset(&shard)
+    });
+    machine.heal();
+    machine.run(async move |machine| {
+        let (shard, _) = open(&options()).await;
+        assert_eq!((first, first_offset(&shard)), (27, 27));
+        until(|| machine.world.file(machine.node, first_segment).is_none()).await;
+    });
+}
+
+#[test]
+fn preallocation_is_bounded_and_does_not_count_as_disk_pressure() {
+    for write_path in [WritePath::Buffered, WritePath::Direct] {
+        for preallocation_bytes in [None, Some(u64::MAX)] {
+            let machine = Machine::new();
+            machine.world.set_disk_capacity(machine.node, 200 << 20);
+            let mut options = StoreOptions {
+                segment_size: 24 << 20,
+                write_path,
+                ..store()
+            };
+            // Reserve and data take 25%; whole segments and the index would add another 30%.
+            options.retention.force_ratio = Some(0.4);
+            options.retention.stop_ratio = 0.4;
+            let limits = ResourceLimits {
+                preallocation_bytes,
+                ..ResourceLimits::default()
+            };
+            let reopened = options.clone();
+            machine.run(async move |_| {
+                let layout = prepare_store_with_limits(&options, limits).await.unwrap();
+                let (shard, _) = Shard::open(&layout, ShardId::ZERO, Hooks::default()).await.unwrap();
+                for megabytes in [1, 18, 3, 4] {
+                    send(&shard, "t", 0, &vec![7; megabytes << 20]).await;
+                }
+                runtime::sleep(MINUTE).await;
+                assert_eq!((first_offset(&shard), shard.is_disk_full()), (0, false));
+                let unused = layout.shared_disk().unused_bytes(0);
+                assert_eq!(unused <= 32 << 20, preallocation_bytes.is_none(), "{unused} bytes");
+            });
+            machine.run(async move |_| assert_eq!(read_all(&open(&reopened).await.0, "t", 0).await.len(), 4));
+        }
+    }
+}
