@@ -115,6 +115,7 @@ impl ApacheStore {
             segment_size: SEGMENT_SIZE,
             delay_levels: protocol::message::delay_levels::DelayLevels::default(),
             after_crash: false,
+            accepted_losses: Vec::new(),
         }
     }
 }

@@ -54,3 +54,4 @@ mod trace;
 mod version_text;
 
 pub use cli::{Unanswered, ask, command_line, run};
+pub(crate) use credentials::signed_client;

@@ -20,7 +20,7 @@ pub mod record_walk;
 #[cfg(test)]
 pub(crate) mod tests;
 
-use crate::store::files::{Error, LogFiles, numbered_files, read_if_there};
+use crate::store::files::{Error, LogFiles, exists, numbered_files, read_if_there};
 use consume_queue::{ConsumeQueue, QueueKind, QueueName};
 use key_index::IndexFile;
 use protocol::body::BodyError;
@@ -104,6 +104,14 @@ impl ApacheStore {
             return Err(Error::NoStore {
                 directory: root.to_owned(),
                 reason: "there are no files with names of 20 digits in its commitlog".to_owned(),
+            });
+        }
+        if let [directory] = &commitlogs[..]
+            && !exists(directory)?
+            && !names(&root.join(QueueKind::Single.directory()))?.is_empty()
+        {
+            return Err(Error::NoCommitlog {
+                directory: directory.clone(),
             });
         }
         Ok(ApacheStore {

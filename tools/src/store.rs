@@ -18,7 +18,9 @@ pub mod moving;
 pub mod open;
 pub mod quarantine;
 mod read_ahead;
+pub mod record_file;
 pub mod repair;
+pub mod resend;
 pub mod scan;
 pub mod stats;
 #[cfg(test)]

@@ -12,6 +12,7 @@
 pub mod copy;
 mod empty_queues;
 mod ha;
+mod losses;
 pub mod tables;
 pub mod takeover;
 
@@ -71,7 +72,10 @@ pub async fn mark(root: &Path) -> io::Result<()> {
     file::replace(&root.join(COPIES_APACHE), NOTE.as_bytes().to_vec()).await
 }
 
-/// Whether that was noted.
-pub async fn is_marked(root: &Path) -> bool {
-    file::exists(&root.join(COPIES_APACHE)).await
+/// Whether the store is a copy of an Apache master's that has not taken over yet.
+///
+/// # Errors
+/// The file system's.
+pub async fn is_marked(root: &Path) -> io::Result<bool> {
+    file::try_exists(&root.join(COPIES_APACHE)).await
 }

@@ -99,7 +99,7 @@ fn activate_overrides(config: &BrokerConfig) -> Result<(), String> {
 pub async fn open_store(settings: &Settings, store: &mut StoreOptions) -> Result<(StoreLayout, Origin), String> {
     store.copy_of = join_master(settings, &store.root).await?;
     let layout = engine::prepare_store(store).await.map_err(|error| error.to_string())?;
-    Ok((layout, origin_of(settings, &store.root).await))
+    Ok((layout, origin_of(settings, &store.root).await?))
 }
 
 /// A slave without a store waits for its master, and returns the identity of the store that it will replicate.
@@ -151,18 +151,21 @@ async fn open_planned_store(settings: &Settings) -> Result<(ResourcePlan, StoreL
     plan.store.copy_of = master;
     let layout = engine::prepare_store_with_limits(&plan.store, plan.limits).await;
     let layout = layout.map_err(|error| error.to_string())?;
-    Ok((plan, layout, origin_of(settings, root).await))
+    Ok((plan, layout, origin_of(settings, root).await?))
 }
 
 /// Where the messages of a broker come from.
-async fn origin_of(settings: &Settings, root: &Path) -> Origin {
-    if !settings.starts_as_slave() {
+async fn origin_of(settings: &Settings, root: &Path) -> Result<Origin, String> {
+    Ok(if !settings.starts_as_slave() {
         Origin::Clients
-    } else if apache::is_marked(root).await {
+    } else if apache::is_marked(root)
+        .await
+        .map_err(|error| format!("{}: {error}", root.display()))?
+    {
         Origin::ApacheMaster
     } else {
         Origin::Master
-    }
+    })
 }
 
 /// A broker whose store is locked and whose cores do not run yet.

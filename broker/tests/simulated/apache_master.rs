@@ -39,6 +39,7 @@ struct Apache {
     next: RefCell<Vec<i64>>,
     offsets: RefCell<String>,
     delays: RefCell<String>,
+    config: RefCell<String>,
     /// What it says of where its log begins.
     min: Cell<usize>,
     acknowledged: Cell<u64>,
@@ -47,6 +48,11 @@ struct Apache {
 
 impl Apache {
     fn put(&self, topic: &str, queue_id: i32, queue_offset: i64, properties: &str) {
+        let body = vec![b'x'; 100 + self.log.borrow().len() % 700];
+        self.put_body(topic, (queue_id, queue_offset), properties, &body);
+    }
+
+    fn put_body(&self, topic: &str, (queue_id, queue_offset): (i32, i64), properties: &str, body: &[u8]) {
         let mut log = self.log.borrow_mut();
         loop {
             let mut out = BytesMut::new();
@@ -62,7 +68,7 @@ impl Apache {
                 store_host: "10.0.0.3:10911".parse().unwrap(),
                 reconsume_times: 0,
                 prepared_transaction_offset: 0,
-                body: &vec![b'x'; 100 + log.len() % 700],
+                body,
                 topic,
                 properties,
             };
@@ -112,6 +118,7 @@ impl Apache {
                 self.min.get(),
                 self.end()
             ),
+            RequestCode::GET_BROKER_CONFIG => self.config.borrow().clone(),
             RequestCode::GET_ALL_TOPIC_CONFIG => TOPICS.to_owned(),
             RequestCode::GET_ALL_SUBSCRIPTIONGROUP_CONFIG => GROUPS.to_owned(),
             RequestCode::GET_ALL_CONSUMER_OFFSET => self.offsets.borrow().clone(),
@@ -394,4 +401,64 @@ fn a_master_that_has_lost_its_log_is_not_copied_again() {
     pair.world.run_for(10);
     assert_eq!(pair.apache.connections.get(), connections);
     assert_eq!(pair.world.pull("g", "T", 0, 0).number("maxOffset"), 25);
+}
+
+#[test]
+fn a_master_with_state_in_rocksdb_is_not_copied_until_the_loss_is_accepted() {
+    let pair = Pair::new(10);
+    let world = &pair.world;
+    world.stop();
+    pair.apache
+        .config
+        .replace("storeType=default\ntransRocksDBEnable=true\n".to_owned());
+    pair.put_some(10);
+    let connections = pair.apache.connections.get();
+    world.restart();
+    world.run_for(5);
+    assert_eq!(pair.apache.connections.get(), connections);
+    assert!(refused_takeover(world).contains("migrationAcceptLoss=rocksdb-transactions"));
+    world.configure(&format!("{SLAVE}migrationAcceptLoss=rocksdb-transactions\n"));
+    world.restart();
+    pair.await_copy();
+    world.stop();
+    world.configure(MASTER);
+    world.restart();
+    pair.assert_copied();
+}
+
+#[test]
+fn a_takeover_is_refused_while_popped_messages_are_unacknowledged() {
+    let pair = Pair::new(10);
+    let world = &pair.world;
+    let log = |queue_offset: i64, tag: &str, body: &str| {
+        let properties = format!(
+            "TAGS\u{1}{tag}\u{2}REAL_TOPIC\u{1}rmq_sys_REVIVE_LOG_c\u{2}REAL_QID\u{1}0\u{2}TIMER_OUT_MS\u{1}1900000000000\u{2}"
+        );
+        let put = || {
+            pair.apache
+                .put_body("rmq_sys_wheel_timer", (0, queue_offset), &properties, body.as_bytes())
+        };
+        world.simulation.on(pair.master, put);
+        pair.await_copy();
+    };
+    log(
+        0,
+        "ck",
+        r#"{"bm":0,"c":"g","d":[0],"n":1,"pt":17,"q":0,"so":0,"t":"T"}"#,
+    );
+    assert!(refused_takeover(world).contains("1 of topic T for group g"));
+    world.configure(SLAVE);
+    world.restart();
+    log(1, "ack", r#"{"ao":0,"c":"g","pt":17,"q":0,"so":0,"t":"T"}"#);
+    world.stop();
+    world.configure(MASTER);
+    world.restart();
+    pair.assert_copied();
+}
+
+fn refused_takeover(world: &World) -> String {
+    world.stop();
+    world.configure(MASTER);
+    world.simulation.restart(world.broker);
+    world.await_end().unwrap_err()
 }

@@ -2,7 +2,7 @@
 
 use super::error::Error;
 use auth::Credentials;
-use client::environment;
+use client::{Client, environment};
 use std::path::PathBuf;
 
 /// RINGMQ_ACCESS_KEY and RINGMQ_SECRET_KEY, else `conf/tools.yml` of ROCKETMQ_HOME, else the one beside the folder of this program; nothing, if
@@ -35,4 +35,14 @@ pub(super) async fn find() -> Result<Option<Credentials>, Error> {
 pub(super) async fn speak_tls() -> Result<(), Error> {
     let applied = environment::speak_tls().await;
     applied.map_err(|problem| Error::other(problem, "mend the file, or take RINGMQ_TLS away"))
+}
+
+/// A client with the same TLS settings and credentials as mqadmin's, for other tools.
+pub(crate) async fn signed_client(name_servers: &str) -> Result<Client, String> {
+    let client = Client::new(name_servers).map_err(|error| error.to_string())?;
+    speak_tls().await.map_err(|error| error.to_string())?;
+    if let Some(credentials) = find().await.map_err(|error| error.to_string())? {
+        client.sign_as(credentials);
+    }
+    Ok(client)
 }

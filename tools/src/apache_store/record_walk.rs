@@ -99,8 +99,26 @@ impl RecordWalk {
     /// The next record, damage or the end. After the end it looks again: a broker may have written more.
     ///
     /// # Errors
-    /// The directory cannot be listed any more. A file that cannot be read is damage.
+    /// The directory cannot be listed any more, or a segment cannot be read.
     pub fn step(&mut self) -> Result<Step, Error> {
+        let step = self.next_step()?;
+        match step {
+            Step::Record(_) => self.window.log.clear_failure(),
+            Step::Damage(_) => self.window.log.check_skippable()?,
+            Step::End(_) => self.check_available()?,
+        }
+        Ok(step)
+    }
+
+    /// See [`LogFiles::check_available`].
+    ///
+    /// # Errors
+    /// [`Error::Unavailable`]
+    pub fn check_available(&mut self) -> Result<(), Error> {
+        self.window.log.check_available()
+    }
+
+    fn next_step(&mut self) -> Result<Step, Error> {
         loop {
             if let Some(step) = self.skip_missing_segment()? {
                 return Ok(step);
@@ -113,6 +131,7 @@ impl RecordWalk {
                 }
                 Ok(Look::Blank) => self.position = self.window.log.end_of(self.position),
                 Err(reason) => {
+                    self.window.log.check_before_search()?;
                     if let Some(step) = self.judge(reason)? {
                         return Ok(step);
                     }

@@ -4,6 +4,7 @@
 //! is wrong.
 
 mod arguments;
+mod recovery;
 mod screen;
 mod side_by_side;
 mod tables;
@@ -53,6 +54,9 @@ pub fn run(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
         Command::Extract(arguments) => extract_to(arguments, &mut out),
         Command::Diff(arguments) => compare(arguments, &mut out),
         Command::Repair(arguments) => mend(arguments, &mut out),
+        Command::Cuts(arguments) => recovery::cuts(arguments, &mut out),
+        Command::Read(arguments) => recovery::read(arguments, &mut out),
+        Command::Resend(arguments) => recovery::resend(arguments, &mut out),
         Command::Import(arguments) => moving::import(arguments, &mut out),
         Command::Export(arguments) => moving::export(arguments, &mut out),
     };

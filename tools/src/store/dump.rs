@@ -5,6 +5,7 @@ mod entries;
 
 use super::filter::Filter;
 use super::open::Store;
+use super::record_file::RecordFile;
 use super::scan::{Item, LogScan};
 use super::verify::Stopped;
 use super::walk::{Batch, DamagedRange};
@@ -128,6 +129,15 @@ impl Dump<'_> {
             }
         }
         Ok(sound)
+    }
+
+    /// Writes the messages of a file; positions are those in the file.
+    ///
+    /// # Errors
+    /// [`Stopped`]
+    pub fn file(&mut self, file: &RecordFile) -> Result<(), Stopped> {
+        file.messages()
+            .try_for_each(|(position, record)| self.message(ShardId::ZERO, position, record.bytes))
     }
 
     /// Up to the end of a log, the limit, or the last position that is wanted.

@@ -398,7 +398,8 @@ struct CommitlogWriter {
 impl CommitlogWriter {
     fn new(root: &Path, file_size: u64) -> Result<CommitlogWriter, Error> {
         let is_empty = match std::fs::read_dir(root) {
-            Ok(mut entries) => entries.next().is_none(),
+            // A fresh mount point is not quite empty.
+            Ok(mut entries) => entries.all(|entry| entry.is_ok_and(|entry| entry.file_name() == "lost+found")),
             Err(error) if error.kind() == io::ErrorKind::NotFound => true,
             Err(error) => return Err(io_error("list", root)(error)),
         };

@@ -71,6 +71,20 @@ pub enum Error {
         /// What they are.
         found: (&'static str, &'static str),
     },
+    /// The store has been written to, and its commitlog is not where it was looked for.
+    #[error("there is no commitlog at {}; if the broker sets storePathCommitLog, give that directory with --commitlog, and check that it is mounted", directory.display())]
+    NoCommitlog {
+        /// Where it was looked for.
+        directory: PathBuf,
+    },
+    /// A system error hides a part of the store, which may well be intact.
+    #[error("cannot read {}: {source}; this is a system error and says nothing about the data; fix: resolve it and run the command again, or copy the store from a failing disk first", path.display())]
+    Unavailable {
+        /// The file.
+        path: PathBuf,
+        /// The error.
+        source: io::Error,
+    },
     /// A shard that the store does not have.
     #[error("the store has no shard {shard}; it has {shards}, from 0 on")]
     NoSuchShard {
@@ -95,6 +109,11 @@ impl Error {
     pub(crate) fn io(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Error {
         let path = path.to_owned();
         move |source| Error::Io { action, path, source }
+    }
+
+    pub(crate) fn unavailable(path: &Path) -> impl FnOnce(io::Error) -> Error {
+        let path = path.to_owned();
+        move |source| Error::Unavailable { path, source }
     }
 }
 
@@ -160,14 +179,28 @@ impl StoreFiles {
     /// The segments of a shard.
     ///
     /// # Errors
-    /// [`Error::Io`]
+    /// [`Error::NoCommitlog`], [`Error::Io`].
     pub fn log(&self, shard: ShardId) -> Result<LogFiles, Error> {
         let directory = match &self.commitlog {
             Some(commitlog) => commitlog.join(format!("shard-{:02}", shard.get())),
             None => self.shard_dir(shard).join("commitlog"),
         };
-        // A shard that was never opened has none.
+        // A shard that was never opened has neither.
+        if !exists(&directory)? && exists(&self.shard_dir(shard).join("checkpoint"))? {
+            return Err(Error::NoCommitlog { directory });
+        }
         LogFiles::find(vec![directory], self.description.segment_size)
+    }
+}
+
+/// Whether a path exists.
+///
+/// # Errors
+/// [`Error::Io`]: that cannot be determined.
+pub fn exists(path: &Path) -> Result<bool, Error> {
+    match path.try_exists() {
+        Err(error) if error.kind() == io::ErrorKind::NotADirectory => Ok(false),
+        exists => exists.map_err(Error::io("inspect", path)),
     }
 }
 
@@ -211,6 +244,9 @@ pub struct LogFiles {
     /// First position of each segment, and the directory that it is in.
     bases: BTreeMap<u64, usize>,
     open: Option<(u64, Arc<File>)>,
+    /// The first failed read since [`LogFiles::check_available`] was last called.
+    failure: Option<(PathBuf, io::Error)>,
+    salvages: bool,
 }
 
 impl LogFiles {
@@ -224,6 +260,8 @@ impl LogFiles {
             segment_size: segment_size.max(1),
             bases: BTreeMap::new(),
             open: None,
+            failure: None,
+            salvages: false,
         };
         log.refresh()?;
         Ok(log)
@@ -301,8 +339,60 @@ impl LogFiles {
     /// Reads up to `size` bytes from `position`, not beyond its segment; fewer where the file ends, none without a file.
     ///
     /// # Errors
-    /// The file system's.
+    /// The file system's. It is also kept for [`LogFiles::check_available`].
     pub fn read(&mut self, position: u64, size: usize, into: &mut Vec<u8>) -> io::Result<()> {
+        self.read_segment(position, size, into).map_err(|error| {
+            let copy = io::Error::new(error.kind(), error.to_string());
+            let path = self.path_of(position).unwrap_or_default();
+            self.failure.get_or_insert((path, error));
+            copy
+        })
+    }
+
+    /// Lets walks continue past unreadable sectors, for commands that save what is left and change nothing.
+    #[must_use]
+    pub fn salvaging(self) -> LogFiles {
+        LogFiles { salvages: true, ..self }
+    }
+
+    /// Fails if a read has failed since the last call. Bytes that could not be read look like missing ones, so this comes before any verdict.
+    ///
+    /// # Errors
+    /// [`Error::Unavailable`]
+    pub fn check_available(&mut self) -> Result<(), Error> {
+        self.failure
+            .take()
+            .map_or(Ok(()), |(path, source)| Err(Error::Unavailable { path, source }))
+    }
+
+    /// The same before a range is skipped as damaged, which a salvaging walk may do after an I/O error.
+    ///
+    /// # Errors
+    /// [`Error::Unavailable`]
+    pub fn check_skippable(&mut self) -> Result<(), Error> {
+        self.check_before_search()?;
+        self.clear_failure();
+        Ok(())
+    }
+
+    /// The same, but an I/O error stays on record: if no damage is found, the log must not appear to end there.
+    ///
+    /// # Errors
+    /// [`Error::Unavailable`]
+    pub fn check_before_search(&mut self) -> Result<(), Error> {
+        let bad_sector = Some(rustix::io::Errno::IO.raw_os_error());
+        match &self.failure {
+            Some((_path, error)) if self.salvages && error.raw_os_error() == bad_sector => Ok(()),
+            _ => self.check_available(),
+        }
+    }
+
+    /// Forgets failed reads, once the bytes in question have verified.
+    pub fn clear_failure(&mut self) {
+        self.failure = None;
+    }
+
+    fn read_segment(&mut self, position: u64, size: usize, into: &mut Vec<u8>) -> io::Result<()> {
         into.clear();
         let base = self.base_of(position);
         let Some(file) = self.segment(position)? else {

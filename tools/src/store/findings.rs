@@ -18,6 +18,10 @@ pub enum Part {
     KeyIndex,
     /// A checkpoint.
     Checkpoint,
+    /// Messages in another shard than their queue's home shard.
+    HomeShard,
+    /// A range that the store has marked corrupt although it verifies.
+    CorruptMark,
 }
 
 impl Part {
@@ -31,6 +35,8 @@ impl Part {
             Part::ConsumeQueue => "consume queue",
             Part::KeyIndex => "key index",
             Part::Checkpoint => "checkpoint",
+            Part::HomeShard => "queue placement",
+            Part::CorruptMark => "marked range",
         }
     }
 
@@ -52,6 +58,7 @@ impl Part {
                 "no message is lost, but queries by key may miss some: stop the broker and move index away"
             }
             Part::Checkpoint => "no message is lost: the next start makes it again, and reads more of the log",
+            Part::HomeShard | Part::CorruptMark => self.fix(),
         }
     }
 
@@ -67,6 +74,12 @@ impl Part {
             }
             Part::Checkpoint => {
                 "no message is lost: the next start uses the checkpoint before it, or reads the whole log"
+            }
+            Part::HomeShard => {
+                "consumers cannot read these messages: save them with mqstore extract --shard N -t TOPIC -q QUEUE, then send them with mqstore resend"
+            }
+            Part::CorruptMark => {
+                "no message is lost: start the broker with this version, which verifies marked ranges again and serves them"
             }
         }
     }

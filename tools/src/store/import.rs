@@ -1,5 +1,6 @@
 //! `mqstore import`: the store of an Apache broker that is stopped, into a new store of ours.
 //!
+//! 0. A store with state that would be lost is refused ([`losses`]).
 //! 1. The commitlog is read from its first file to its end. Records keep topic, queue, queue offset and every other byte, and go to the home shard
 //!    of their queue. Each shard notes with them up to where it has the log, so a run that was ended anywhere goes on there when it is run again.
 //! 2. Queues whose messages are all deleted go on where their consume queue says that they ended.
@@ -8,6 +9,7 @@
 //!
 //! Until all of that is done no broker opens the store.
 
+mod losses;
 mod proof;
 pub mod source;
 
@@ -19,6 +21,7 @@ use protocol::message::delay_levels::DelayLevels;
 use protocol::message::light_copies::light_copies;
 use protocol::message::record::{RecordError, RecordView};
 use protocol::message::sys_flag;
+use protocol::migration::{Loss, Refusal};
 use protocol::model::{QueueId, QueueOffset, ShardId, home_shard};
 use serde::Serialize;
 use source::{ApacheLog, SourceError};
@@ -54,6 +57,14 @@ pub enum Error {
     /// What is to be imported.
     #[error(transparent)]
     Source(#[from] SourceError),
+    /// State of the source would be lost.
+    #[error(transparent)]
+    WouldLose(#[from] Refusal),
+    /// The consumer offsets cannot be parsed.
+    #[error(
+        "the consumer offsets in config/ of the Apache store are corrupt: {0}; fix: replace the file with its .bak copy"
+    )]
+    Offsets(String),
     /// Where it is to go.
     #[error(transparent)]
     Store(#[from] engine::Error),
@@ -124,6 +135,8 @@ pub struct Import {
     pub delay_levels: DelayLevels,
     /// The Apache broker was killed: what it has not finished writing is left out.
     pub after_crash: bool,
+    /// State that may be lost.
+    pub accepted_losses: Vec<Loss>,
 }
 
 /// What an import did.
@@ -167,6 +180,14 @@ impl Import {
 
     async fn all(&self, progress: Progress<'_>) -> Result<Summary, Error> {
         let mut log = ApacheLog::find(&self.from, self.from_commitlog.as_deref(), self.after_crash)?;
+        let found = losses::find(
+            &self.from,
+            &log,
+            self.offsets()?.as_deref(),
+            &self.accepted_losses,
+            progress,
+        )?;
+        Refusal::check(found, &self.accepted_losses, "--accept-loss=")?;
         let layout = engine::prepare_store(&self.options()).await?;
         let shards = self.open(&layout).await?;
         let mut summary = Summary::default();
@@ -338,14 +359,19 @@ impl Import {
         }
     }
 
-    /// The offsets of a broker that had light queues last.
-    fn newer_offsets(&self) -> Result<Option<Vec<u8>>, Error> {
+    /// The consumer offsets, from whichever of the two files was written last.
+    fn offsets(&self) -> Result<Option<Vec<u8>>, Error> {
         let from = self.from.join("config");
-        let written = |name: &str| std::fs::metadata(from.join(name)).and_then(|file| file.modified()).ok();
-        if written(OFFSETS_WITH_LIGHT_QUEUES) < written(OFFSETS) {
-            return Ok(None);
+        let written = |name: &str| match std::fs::metadata(from.join(name)).and_then(|file| file.modified()) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+            time => time.map(Some).map_err(io_error("inspect", &from.join(name))),
+        };
+        if written(OFFSETS_WITH_LIGHT_QUEUES)? >= written(OFFSETS)?
+            && let Some(text) = source::table(&from, OFFSETS_WITH_LIGHT_QUEUES)?
+        {
+            return Ok(Some(text));
         }
-        Ok(source::table(&from, OFFSETS_WITH_LIGHT_QUEUES)?)
+        Ok(source::table(&from, OFFSETS)?)
     }
 
     async fn copy_tables(&self) -> Result<Vec<String>, Error> {
@@ -357,8 +383,12 @@ impl Import {
         let marked = runtime::file::replace(&unfinished, Vec::new()).await;
         marked.map_err(io_error("write", &unfinished))?;
         for name in TABLES.into_iter().chain([TIMER_CHECKPOINT]) {
-            let offsets = if name == OFFSETS { self.newer_offsets()? } else { None };
-            let Some(text) = offsets.map_or_else(|| source::table(&from, name), |text| Ok(Some(text)))? else {
+            let text = if name == OFFSETS {
+                self.offsets()?
+            } else {
+                source::table(&from, name)?
+            };
+            let Some(text) = text else {
                 continue;
             };
             let path = to.join(name);

@@ -96,8 +96,15 @@ impl KeyRuns {
         for (sequence, file) in &self.runs {
             let path = run_path(&self.directory, *sequence);
             let count = match file {
-                Ok(file) => check_run(file, self.shard, *sequence, &mut |entry| visit(&path, entry)),
-                Err(error) => Err(error.to_string()),
+                Ok(file) => check_run(file, self.shard, *sequence, &mut |entry| visit(&path, entry))
+                    .map_err(Error::unavailable(&path))?,
+                Err(error) if error.kind() == io::ErrorKind::NotFound => Err(error.to_string()),
+                Err(error) => {
+                    return Err(Error::unavailable(&path)(io::Error::new(
+                        error.kind(),
+                        error.to_string(),
+                    )));
+                }
             };
             match count {
                 Ok(count) => checked.pages += u64::from(count),
@@ -124,28 +131,35 @@ fn run_path(directory: &Path, sequence: u64) -> PathBuf {
 }
 
 /// The number of pages, or the first thing that is wrong.
-fn check_run(file: &File, shard: ShardId, sequence: u64, visit: &mut dyn FnMut(KeyEntry)) -> Result<u32, String> {
+fn check_run(
+    file: &File,
+    shard: ShardId,
+    sequence: u64,
+    visit: &mut dyn FnMut(KeyEntry),
+) -> io::Result<Result<u32, String>> {
     let (mut chunk, mut head, mut pages, mut number) = (Vec::new(), Vec::new(), 1, 0);
     let mut previous = None;
     while number < pages {
         let at = u64::from(number) * KEY_PAGE_SIZE as u64;
-        let read = read_at(file, at, PAGES_AT_ONCE * KEY_PAGE_SIZE, &mut chunk);
-        read.map_err(|error| format!("page {number} cannot be read: {error}"))?;
+        read_at(file, at, PAGES_AT_ONCE * KEY_PAGE_SIZE, &mut chunk)?;
         if chunk.len() < KEY_PAGE_SIZE {
-            return Err(format!("it is cut off at page {number} of {pages}"));
+            return Ok(Err(format!("it is cut off at page {number} of {pages}")));
         }
         for page in chunk.chunks_exact(KEY_PAGE_SIZE) {
             if !key_page_is_sound(sequence, number, page) {
-                return Err(format!("page {number} is damaged: its checksum does not match"));
+                return Ok(Err(format!("page {number} is damaged: its checksum does not match")));
             }
             if number == 0 {
-                pages = key_run_pages(page, shard.get(), sequence).ok_or("its head is of another run")?;
+                let Some(count) = key_run_pages(page, shard.get(), sequence) else {
+                    return Ok(Err("its head is of another run".to_owned()));
+                };
+                pages = count;
                 head = page.to_vec();
             }
             for entry in key_page_entries(&head, number, page) {
                 // Queries find entries by their order.
                 if previous.is_some_and(|previous| previous > entry) {
-                    return Err(format!("page {number} is damaged: its entries are not in order"));
+                    return Ok(Err(format!("page {number} is damaged: its entries are not in order")));
                 }
                 previous = Some(entry);
                 visit(entry);
@@ -156,5 +170,5 @@ fn check_run(file: &File, shard: ShardId, sequence: u64, visit: &mut dyn FnMut(K
             }
         }
     }
-    Ok(pages)
+    Ok(Ok(pages))
 }

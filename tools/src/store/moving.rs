@@ -7,6 +7,7 @@ use super::verify::Stopped;
 use crate::output::{Format, json_line};
 use clap::Args;
 use protocol::message::delay_levels::{self, DelayLevels};
+use protocol::migration::Loss;
 use std::io::{self, Write};
 use std::path::PathBuf;
 
@@ -34,6 +35,9 @@ pub struct ImportArgs {
     /// Import what a broker has written that was killed: bytes at the end that are no whole record are left out
     #[arg(long)]
     after_crash: bool,
+    /// Import although this state is lost; the refusal lists the names. Separate several with commas
+    #[arg(long, value_name = "NAMES", value_delimiter = ',')]
+    accept_loss: Vec<Loss>,
     /// How to print
     #[arg(short, long, value_enum, default_value_t)]
     output: Format,
@@ -82,6 +86,7 @@ pub fn import(arguments: &ImportArgs, out: &mut dyn Write) -> Result<bool, Stopp
         segment_size: arguments.segment_size,
         delay_levels: arguments.delay_levels.clone(),
         after_crash: arguments.after_crash,
+        accepted_losses: arguments.accept_loss.clone(),
     };
     let bar = progress_bar(arguments.quiet);
     let summary = import.run(&mut |step, position, end| {

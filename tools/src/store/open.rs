@@ -1,10 +1,11 @@
 //! What kind of store a directory holds, and its logs as one reader sees them.
 
-use super::files::{Error, StoreFiles, numbered_files};
+use super::files::{Error, StoreFiles, exists, numbered_files};
 use super::scan::LogScan;
 use super::verify::checkpoint_of;
 use super::walk::LogWalk;
 use crate::apache_store::ApacheStore;
+use crate::apache_store::record_walk::RecordWalk;
 use protocol::model::{ShardCount, ShardId};
 use std::path::{Path, PathBuf};
 
@@ -23,7 +24,7 @@ impl Store {
     /// # Errors
     /// [`Error::NoStore`] says what is missing for either kind.
     pub fn find(root: &Path, commitlogs: &[PathBuf]) -> Result<Store, Error> {
-        if root.join("store.json").exists() {
+        if exists(&root.join("store.json"))? {
             let commitlog = match commitlogs {
                 [] => None,
                 [one] => Some(one.as_path()),
@@ -82,10 +83,18 @@ impl Store {
         match self {
             Store::Own(files) => {
                 let checkpoint = checkpoint_of(files, shard)?;
-                let walk = LogWalk::new(files.log(shard)?, shard, &files.description, checkpoint.as_ref());
+                let walk = LogWalk::new(
+                    files.log(shard)?.salvaging(),
+                    shard,
+                    &files.description,
+                    checkpoint.as_ref(),
+                );
                 Ok(LogScan::Own(walk))
             }
-            Store::Apache(store) => Ok(LogScan::Apache(store.walk()?)),
+            Store::Apache(store) => Ok(LogScan::Apache(RecordWalk::new(
+                store.log()?.salvaging(),
+                store.was_not_closed(),
+            ))),
         }
     }
 

@@ -270,6 +270,7 @@ pub fn apply(files: &StoreFiles, plan: &Plan, _held: &Lock, name: &str) -> Resul
                     reason: reason.clone(),
                     kept_in: format!("{name}/shard-{shard:02}"),
                 };
+                window.log.check_available()?;
                 note(root, range)?;
             }
         }
@@ -297,13 +298,16 @@ fn sync_directory(directory: &Path) -> Result<(), Error> {
     synced.map_err(Error::io("sync the directory", directory))
 }
 
-/// Copies what can be read of a range; what cannot be stays zero in the copy.
+/// Copies a range; what is missing from the log stays zero in the copy.
 fn copy_range(window: &mut Window, from: u64, to: u64, path: &Path) -> Result<(), Error> {
     let file = File::create_new(path).map_err(Error::io("make the file", path))?;
     let copied: io::Result<()> = visit_range(window, from, to, |position, bytes| {
         file.write_all_at(bytes, position - from)
     });
-    copied.and_then(|()| file.sync_all()).map_err(Error::io("write", path))
+    copied
+        .and_then(|()| file.sync_all())
+        .map_err(Error::io("write", path))?;
+    window.log.check_available()
 }
 
 fn wipe(window: &Window, from: u64, to: u64) -> Result<(), Error> {

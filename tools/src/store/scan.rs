@@ -52,12 +52,10 @@ impl LogScan {
                 Step::End(end) => return Ok(Some(end)),
             },
             LogScan::Apache(walk) => match walk.step()? {
-                record_walk::Step::Record(place) => {
-                    let record = walk.record(place);
-                    if let Ok(record) = record {
-                        visit(place.position, Item::Message(record.bytes))?;
-                    }
-                }
+                record_walk::Step::Record(place) => match walk.record(place) {
+                    Ok(record) => visit(place.position, Item::Message(record.bytes))?,
+                    Err(_unparsed) => walk.check_available()?,
+                },
                 record_walk::Step::Damage(range) => visit(range.from, Item::Damage(&range))?,
                 record_walk::Step::End(end) => return Ok(Some(end)),
             },

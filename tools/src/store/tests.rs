@@ -1,7 +1,10 @@
 //! Stores that the engine itself wrote, whole and damaged.
 
+mod cuts;
+mod diagnosis;
 mod import;
 mod keys;
+mod losses;
 mod waiting;
 
 use super::diff::{self, Compared, Piece};

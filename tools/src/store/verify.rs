@@ -13,7 +13,7 @@ mod keys;
 mod queues;
 
 use super::entry_sums::EntrySums;
-use super::files::{Error, StoreFiles, read_if_there};
+use super::files::{Error, StoreFiles, numbered_files, read_if_there};
 use super::findings::{Counts, Finding, Part};
 use super::intervals::Intervals;
 use super::key_pages;
@@ -24,7 +24,7 @@ use engine::inspect::{Checkpoint, Manifest, Metadata, RecordKind, deletion_of, k
 use engine::{in_consume_queue, tag_hash_of};
 use protocol::message::record::RecordView;
 use protocol::message::waiting;
-use protocol::model::ShardId;
+use protocol::model::{ShardId, home_shard};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
@@ -52,6 +52,12 @@ pub enum Stopped {
     /// An export.
     #[error(transparent)]
     Export(#[from] super::export::Error),
+    /// A resend.
+    #[error(transparent)]
+    Resend(#[from] super::resend::Error),
+    /// A client for the cluster cannot be set up.
+    #[error("{0}")]
+    Cluster(String),
     /// The result cannot be told.
     #[error("cannot write the result: {0}")]
     Output(#[from] std::io::Error),
@@ -66,6 +72,8 @@ struct QueueSeen {
     in_pages: Intervals,
     /// The entries that its messages ask for.
     sums: EntrySums,
+    /// Its home shard has been checked.
+    is_placed: bool,
 }
 
 /// The newest checkpoint of a shard that can be read.
@@ -116,6 +124,7 @@ pub fn verify_shard(files: &StoreFiles, shard: ShardId, watcher: &mut dyn Watche
     verify.covered = verify.covered_keys(checkpoint.as_ref())?;
     verify.key_sums = KeySums::new(&verify.covered, walk.position());
     verify.log(&mut walk, checkpoint.as_ref())?;
+    verify.corrupt_marks(checkpoint.as_ref())?;
     if let Some(manifest) = manifest {
         verify.consume_queues(&manifest, &mut walk)?;
     }
@@ -179,7 +188,7 @@ impl Verify<'_> {
     fn manifest(&mut self) -> Result<Option<Manifest>, Stopped> {
         let path = self.queue_dir().join(Manifest::NAME);
         let Some(bytes) = read_if_there(&path)? else {
-            if self.queue_dir().is_dir() && self.has_pages()? {
+            if !numbered_files(&self.queue_dir())?.is_empty() {
                 self.found_in_file(Part::ConsumeQueue, &path, "it is missing, so that no page counts")?;
             }
             return Ok(None);
@@ -191,13 +200,6 @@ impl Verify<'_> {
         };
         self.found_in_file(Part::ConsumeQueue, &path, reason)?;
         Ok(None)
-    }
-
-    fn has_pages(&self) -> Result<bool, Stopped> {
-        let directory = self.queue_dir();
-        let list = std::fs::read_dir(&directory).map_err(Error::io("list", &directory))?;
-        let mut names = list.flatten().map(|entry| entry.file_name());
-        Ok(names.any(|name| name.to_str().and_then(super::files::twenty_digits).is_some()))
     }
 }
 
@@ -218,10 +220,11 @@ impl Verify<'_> {
                 }
                 Step::Damage(range) => {
                     let (from, to) = (range.from, range.to);
-                    if self
+                    let is_known = self
                         .quarantine
-                        .holds(self.shard.get(), (from, to), || walk.crc_of_range(from, to))
-                    {
+                        .holds(self.shard.get(), (from, to), || walk.crc_of_range(from, to));
+                    walk.check_available()?;
+                    if is_known {
                         self.counts.quarantined += 1;
                     } else {
                         self.found(Part::Log, Some((from, to)), range.reason.clone())?;
@@ -239,6 +242,22 @@ impl Verify<'_> {
             self.watcher
                 .at(self.shard, self.counts.min, walk.position(), end.max(walk.position()));
         }
+    }
+
+    /// The broker serves nothing of a marked range. One that overlaps corruption has been reported with that.
+    fn corrupt_marks(&mut self, checkpoint: Option<&Checkpoint>) -> Result<(), Stopped> {
+        for mark in checkpoint.iter().flat_map(|checkpoint| &checkpoint.damage) {
+            let is_corrupt = self
+                .damage
+                .iter()
+                .any(|range| range.from < mark.end && mark.start < range.to);
+            if !is_corrupt && mark.end > self.counts.min && mark.start < self.counts.end {
+                let reason =
+                    "the store has marked this range corrupt and does not serve it, but it verifies".to_owned();
+                self.found(Part::CorruptMark, Some((mark.start, mark.end)), reason)?;
+            }
+        }
+        Ok(())
     }
 
     /// Which messages were passed over nobody knows.
@@ -282,6 +301,15 @@ impl Verify<'_> {
         }
         let size = u32::try_from(bytes.len()).unwrap_or(u32::MAX);
         queue.sums.add(offset, position, size, tag_hash_for_sum(&record));
+        if !std::mem::replace(&mut queue.is_placed, true) {
+            let home = home_shard(record.topic, record.queue_id, self.files.description.shards);
+            if home != self.shard {
+                let (queue_id, topic) = (record.queue_id, record.topic);
+                let reason =
+                    format!("this shard has messages of queue {queue_id} of topic {topic}, whose home shard is {home}");
+                self.found(Part::HomeShard, Some(range), reason)?;
+            }
+        }
         match expected {
             Some(expected) if expected != offset => {
                 let reason = format!(

@@ -131,7 +131,10 @@ impl Verify<'_> {
         self.counts.bytes += place.size as u64;
         let record = match walk.record(place) {
             Ok(record) => record,
-            Err(reason) => return self.found(Part::Record, Some(range), reason),
+            Err(reason) => {
+                walk.check_available()?;
+                return self.found(Part::Record, Some(range), reason);
+            }
         };
         if let Err(error) = record.check_body() {
             self.found(Part::Record, Some(range), error.to_string())?;

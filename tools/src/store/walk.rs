@@ -135,15 +135,37 @@ impl LogWalk {
     /// The next batch, damage or the end; after the end, the end.
     ///
     /// # Errors
-    /// The directory cannot be listed any more. A file that cannot be read is damage.
+    /// The directory cannot be listed any more, or a segment cannot be read.
     pub fn step(&mut self) -> Result<Step, Error> {
+        let step = self.next_step()?;
+        match step {
+            Step::Batch(_) => self.window.log.clear_failure(),
+            Step::Damage(_) => self.window.log.check_skippable()?,
+            Step::End(_) => self.check_available()?,
+        }
+        Ok(step)
+    }
+
+    /// See [`LogFiles::check_available`].
+    ///
+    /// # Errors
+    /// [`Error::Unavailable`]
+    pub fn check_available(&mut self) -> Result<(), Error> {
+        self.window.log.check_available()
+    }
+
+    fn next_step(&mut self) -> Result<Step, Error> {
         if let Some(step) = self.skip_missing_segment()? {
             return Ok(step);
         }
         match self.check_batch(self.position, self.previous) {
             Ok(batch) => Ok(self.go_on(batch)),
             Err(_) if self.clean_end == Some(self.position) => Ok(self.end(0)),
-            Err(reason) => self.judge(reason),
+            Err(reason) => {
+                // Before the search for the next seal, which would try every sector of an unreadable log.
+                self.window.log.check_before_search()?;
+                self.judge(reason)
+            }
         }
     }
 
@@ -198,7 +220,7 @@ impl LogWalk {
     fn judge(&mut self, reason: String) -> Result<Step, Error> {
         let from = self.position;
         if self.is_gone(from)? {
-            return self.step();
+            return self.next_step();
         }
         let to = if from < self.synced {
             u64::MAX
@@ -214,7 +236,7 @@ impl LogWalk {
         }
         // That took a while.
         if self.is_gone(from)? {
-            return self.step();
+            return self.next_step();
         }
         let reason = self.explain(from, reason);
         let Some((to, previous)) = self.behind_damage(from) else {

@@ -4,7 +4,7 @@
 //! A copy begins at the least of these; records that a shard has already are passed over. There is no other state.
 
 use super::ha::{self, Incoming};
-use super::{empty_queues, figures_of};
+use super::{empty_queues, figures_of, losses};
 use crate::serving::core::Core;
 use bytes::Bytes;
 use engine::{AppendError, BatchId, ImportError};
@@ -79,6 +79,8 @@ async fn copy(core: &Rc<Core>, rpc: &RpcClient) -> Result<(), String> {
     let bounds = Bounds::of(rpc, &master).await?;
     let positions = positions(core).await?;
     let begin = begin_at(&positions, bounds)?;
+    let log_has_gap = positions.iter().any(|(_shard, at)| at.unwrap_or(0) < bounds.min);
+    losses::check_master(core, rpc, &master, log_has_gap).await?;
     note_begin(core, &positions, begin).await?;
     let stream = crate::replication::join::open(&address).await;
     let stream = stream.map_err(|error| error.to_string())?;
@@ -98,8 +100,9 @@ async fn copy(core: &Rc<Core>, rpc: &RpcClient) -> Result<(), String> {
     };
     let working = race(copying.take(&stream, begin), copying.report(&stream));
     let beside = async {
-        if let Err(problem) = empty_queues::go_on(core, rpc, &master, &copying.acknowledged, bounds.max).await {
-            tracing::warn!(problem, "queues that are empty here may begin at 0 again");
+        while let Err(problem) = empty_queues::go_on(core, rpc, &master, &copying.acknowledged, bounds.max).await {
+            tracing::warn!(problem, "failed to copy the end offsets of empty queues; will retry");
+            runtime::sleep(PAUSE).await;
         }
         std::future::pending::<()>().await;
     };

@@ -77,7 +77,7 @@ async fn queue_ends(rpc: &RpcClient, master: &str) -> Result<Vec<QueueEnd>, Stri
 }
 
 /// `None` when the topic was deleted meanwhile.
-async fn stats_of(rpc: &RpcClient, master: &str, topic: &str) -> Result<Option<TopicStatsTable>, String> {
+pub(super) async fn stats_of(rpc: &RpcClient, master: &str, topic: &str) -> Result<Option<TopicStatsTable>, String> {
     let header = GetTopicStatsInfoRequest {
         topic: topic.to_owned(),
     };

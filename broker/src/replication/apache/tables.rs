@@ -4,7 +4,7 @@
 //! Offsets only move forward, and no further than the messages that are here: consumers may have told this broker more than the
 //! master, which may have been told of messages that have not come yet. Topics and groups that the master deletes stay.
 
-use super::ask;
+use super::{ANSWER_LIMIT, ask};
 use crate::serving::core::Core;
 use crate::storing::{delayed_messages, timers};
 use crate::tables::control::Control;
@@ -14,6 +14,7 @@ use crate::tables::table_files::import::{self, Kept};
 use bytes::Bytes;
 use protocol::body::lenient;
 use protocol::request_code::RequestCode;
+use protocol::response_code::ResponseCode;
 use remoting::{NoRequests, RpcClient};
 use std::rc::Rc;
 use std::time::Duration;
@@ -89,9 +90,13 @@ pub(super) async fn take(core: &Rc<Core>, control: &Control, rpc: &RpcClient, ma
     let delays: DelayOffsetsFile =
         lenient::from_slice(&delays).map_err(|error| format!("the progress of delay levels: {error}"))?;
     delayed_messages::advance_everywhere(core, delays.offset_table).await;
-    // Masters before 5.0 have no timers, and do not know the question.
-    if let Ok(checkpoint) = ask(rpc, master, RequestCode::GET_TIMER_CHECK_POINT).await
-        && let Some(delivered_to) = checkpoint.first_chunk()
+    // A master before 5.0, or with timers disabled, responds with an error. No response at all leaves the progress unknown.
+    let code = RequestCode::GET_TIMER_CHECK_POINT;
+    let checkpoint = rpc.invoke(master, code, |_none| {}, Bytes::new(), ANSWER_LIMIT).await;
+    let checkpoint =
+        checkpoint.map_err(|error| format!("the master at {master} does not respond to {code}: {error}"))?;
+    if checkpoint.response_code() == ResponseCode::SUCCESS
+        && let Some(delivered_to) = checkpoint.body().first_chunk()
     {
         timers::advance_everywhere(core, i64::from_be_bytes(*delivered_to)).await;
     }

@@ -3,7 +3,7 @@
 //! Messages came as they were stored, topics once a second. A topic that was made in the Apache master's last second has messages here and no
 //! entry in the table, so nobody could read them: it is made again, with the queues that are there.
 
-use super::is_marked;
+use super::{is_marked, losses};
 use crate::requests::error::Error;
 use crate::serving::core::Core;
 use crate::tables::control::Control;
@@ -18,19 +18,19 @@ use std::rc::Rc;
 /// is done again by the next start.
 ///
 /// # Errors
-/// In words: the log takes no records, or the file system.
+/// State of the Apache master would be lost, or the log or the file system has failed.
 pub async fn take_over(core: &Rc<Core>, control: &Control) -> Result<(), String> {
     let root = core.settings().config.store_path_root_dir.clone();
-    if !is_marked(&root).await {
+    let failed = |error: std::io::Error| format!("{}: {error}", root.display());
+    if !is_marked(&root).await.map_err(failed)? {
         return Ok(());
     }
+    losses::check_takeover(core).await?;
     tracing::info!("this broker takes over from the Apache master that it was a slave of");
     make_unknown_topics(core, control)
         .await
         .map_err(|error| error.to_string())?;
-    unmark(&root)
-        .await
-        .map_err(|error| format!("{}: {error}", root.display()))
+    unmark(&root).await.map_err(failed)
 }
 
 async fn unmark(root: &Path) -> std::io::Result<()> {

@@ -96,11 +96,35 @@ range. Everything that is moved or given up is kept in the store, in repair-TIME
 
 Exit codes: 0 nothing to do, or all of it done, 1 there is something to do (--plan) or that cannot be mended, 2 usage.")]
     Repair(RepairArgs),
+    /// List the cut-* files, which hold the messages that a replica truncated from its log
+    #[command(after_help = "Examples:
+  mqstore cuts ~/store
+
+Exit codes: 0 all files are intact or there are none, 1 one is corrupt or unreadable, 2 usage.")]
+    Cuts(CutsArgs),
+    /// Print the messages of a cut-* file, or of a file that extract or repair wrote
+    #[command(after_help = "Examples:
+  mqstore read ~/store/shard-00/cut-00000000000000004096-1767225600000 -t Orders --bodies
+
+Positions are byte positions in the file, and the shard is shown as 0.
+Exit codes: 0 the file is intact, 1 it is corrupt or unreadable, 2 usage.")]
+    Read(ReadArgs),
+    /// Send the messages of such a file to a cluster again
+    #[command(after_help = "Examples:
+  mqstore resend FILE --dry-run
+  mqstore resend FILE -n 127.0.0.1:9876 -b broker-a
+
+Messages keep their unique id, keys, tags and order, and get new offsets. Consumers may have received them before. Pending timer
+and delayed messages become pending again. Half messages are skipped. Credentials and TLS are configured as for mqadmin.
+
+Exit codes: 0 all were sent, 1 a send failed or the file is corrupt, 2 usage.")]
+    Resend(ResendArgs),
     /// Fill a new store with the messages, offsets, topics and groups of an Apache broker that is stopped
     #[command(after_help = "Examples:
   mqstore import /data/rocketmq/store /data/ringmq/store
   mqstore import /data/rocketmq/store /data/ringmq/store --commitlog /disk2/commitlog --shards 8
 
+A store with state that would be lost (in-flight pops, expired compacted values, RocksDB data) is refused before anything is written.
 The Apache store is only read. Messages keep topic, queue, queue offset, keys, times and hosts; offset message ids change, unique
 ids stay. Ended by anything, run it again: it goes on where it was. What is there is compared with what went in, queue by queue.
 The broker takes topics, groups and offsets in at its first start on the new store; before the import is done none starts there.
@@ -304,6 +328,55 @@ pub(super) struct RepairArgs {
     /// Do it
     #[arg(long, group = "mode")]
     pub(super) apply: bool,
+    /// How to print
+    #[arg(short, long, value_enum, default_value_t)]
+    pub(super) output: Format,
+}
+
+#[derive(Debug, Args)]
+pub(super) struct CutsArgs {
+    /// The store: the broker's storePathRootDir
+    #[arg(value_name = "DIR")]
+    pub(super) directory: PathBuf,
+    /// How to print
+    #[arg(short, long, value_enum, default_value_t)]
+    pub(super) output: Format,
+}
+
+#[derive(Debug, Args)]
+pub(super) struct ReadArgs {
+    /// A cut-* file, or a file that extract or repair wrote
+    pub(super) file: PathBuf,
+    #[command(flatten)]
+    pub(super) filter: FilterArgs,
+    /// How to print
+    #[arg(short, long, value_enum, default_value_t)]
+    pub(super) output: Form,
+    /// With bodies
+    #[arg(long)]
+    pub(super) bodies: bool,
+}
+
+#[derive(Debug, Args)]
+pub(super) struct ResendArgs {
+    /// A cut-* file, or a file that extract or repair wrote
+    pub(super) file: PathBuf,
+    /// The name servers, separated by ;
+    #[arg(
+        short,
+        long = "namesrvAddr",
+        value_name = "ADDRESSES",
+        required_unless_present = "dry_run"
+    )]
+    pub(super) name_servers: Option<String>,
+    /// Send only to this broker group; give the file's own to keep messages in their queues
+    #[arg(short, long = "brokerName", value_name = "NAME")]
+    pub(super) broker_name: Option<String>,
+    /// Count what would be sent, and send nothing
+    #[arg(long)]
+    pub(super) dry_run: bool,
+    #[command(flatten)]
+    pub(super) filter: FilterArgs,
     /// How to print
     #[arg(short, long, value_enum, default_value_t)]
     pub(super) output: Format,

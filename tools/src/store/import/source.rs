@@ -4,6 +4,7 @@
 use crate::store::files::{read_if_there, twenty_digits};
 use bytes::Bytes;
 use protocol::message::commitlog::{CommitlogError, CommitlogStream};
+use protocol::message::record::{MAGIC_V1, MAGIC_V2, QUEUE_OFFSET_AT, decode_size_and_magic};
 use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -81,7 +82,7 @@ impl ApacheLog {
     pub fn find(root: &Path, commitlog: Option<&Path>, after_crash: bool) -> Result<ApacheLog, SourceError> {
         let directory = commitlog.map_or_else(|| root.join("commitlog"), Path::to_owned);
         let abort = root.join("abort");
-        if abort.exists() && !after_crash {
+        if exists(&abort)? && !after_crash {
             return Err(SourceError::NotStopped { path: abort });
         }
         let files = numbered_files(&directory)?;
@@ -307,6 +308,47 @@ fn queue_end(directory: &Path) -> Result<i64, SourceError> {
     Ok(0)
 }
 
+/// The first queue offset in each compaction log, by topic and queue.
+///
+/// # Errors
+/// [`SourceError::Io`]
+pub fn compacted_queues(root: &Path) -> Result<BTreeMap<String, BTreeMap<u32, i64>>, SourceError> {
+    let mut queues: BTreeMap<String, BTreeMap<u32, i64>> = BTreeMap::new();
+    for (topic, topic_directory) in directories(&root.join("compaction/compactionLog"))? {
+        for (queue_id, directory) in directories(&topic_directory)? {
+            let (Ok(queue_id), Some((begin, _size))) = (queue_id.parse(), numbered_files(&directory)?.pop_first())
+            else {
+                continue;
+            };
+            let path = directory.join(format!("{begin:020}"));
+            let mut head = Vec::new();
+            let read = File::open(&path).and_then(|file| file.take(QUEUE_OFFSET_AT as u64 + 8).read_to_end(&mut head));
+            read.map_err(io_error("read", &path))?;
+            // A file that was allocated and never written holds zeros.
+            if head.iter().any(|byte| *byte != 0) {
+                let is_record =
+                    decode_size_and_magic(&head).is_some_and(|(_size, magic)| [MAGIC_V1, MAGIC_V2].contains(&magic));
+                let first = head
+                    .get(QUEUE_OFFSET_AT..)
+                    .and_then(<[u8]>::first_chunk)
+                    .filter(|_offset| is_record);
+                // What cannot be parsed cannot be shown to be in the commitlog.
+                let first = first.map_or(i64::MIN, |offset| i64::from_be_bytes(*offset));
+                queues.entry(topic.clone()).or_default().insert(queue_id, first);
+            }
+        }
+    }
+    Ok(queues)
+}
+
+/// Whether a path exists; an error if that cannot be determined.
+pub(super) fn exists(path: &Path) -> Result<bool, SourceError> {
+    match path.try_exists() {
+        Err(error) if error.kind() == io::ErrorKind::NotADirectory => Ok(false),
+        exists => exists.map_err(io_error("inspect", path)),
+    }
+}
+
 /// A table of the store, or the copy that Apache's broker keeps of the one before, where that is missing or empty.
 ///
 /// # Errors
@@ -333,7 +375,9 @@ fn numbered_files(directory: &Path) -> Result<BTreeMap<u64, u64>, SourceError> {
         let Some(begin) = entry.file_name().to_str().and_then(twenty_digits) else {
             continue;
         };
-        let size = entry.metadata().map_err(io_error("look at", &entry.path()))?.len();
+        let size = std::fs::metadata(entry.path())
+            .map_err(io_error("look at", &entry.path()))?
+            .len();
         files.insert(begin, size);
     }
     Ok(files)
@@ -342,7 +386,9 @@ fn numbered_files(directory: &Path) -> Result<BTreeMap<u64, u64>, SourceError> {
 fn directories(directory: &Path) -> Result<Vec<(String, PathBuf)>, SourceError> {
     let mut found = Vec::new();
     for entry in entries(directory)? {
-        let is_directory = entry.file_type().map_err(io_error("look at", &entry.path()))?.is_dir();
+        let is_directory = std::fs::metadata(entry.path())
+            .map_err(io_error("look at", &entry.path()))?
+            .is_dir();
         if let Some(name) = entry.file_name().to_str().filter(|_name| is_directory) {
             found.push((name.to_owned(), entry.path()));
         }

@@ -58,6 +58,7 @@ fn light_queues_come_along_with_their_messages_and_offsets() {
         segment_size: 1 << 20,
         delay_levels: DelayLevels::parse(protocol::message::delay_levels::DEFAULT).unwrap(),
         after_crash: false,
+        accepted_losses: Vec::new(),
     };
     let summary = import.run(&mut |_what, _at, _end| {}).unwrap();
     // The import itself compares all queues with the log, record by record.

@@ -1,7 +1,7 @@
 //! The consume queues: their pages, and their entries against the log.
 
 use super::super::entry_sums::{EntrySums, block_of};
-use super::super::files::{read_at, read_if_there};
+use super::super::files::{Error, read_at, read_if_there};
 use super::super::findings::Part;
 use super::super::intervals::Intervals;
 use super::super::walk::{DamagedRange, LogWalk};
@@ -114,6 +114,9 @@ impl Verify<'_> {
         let path = self.queue_dir().join(format!("{first_page:020}"));
         let file = match File::open(&path) {
             Ok(file) => file,
+            Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
+                return Err(Error::unavailable(&path)(error).into());
+            }
             Err(error) if tell => return self.found_unless_replaced(manifest, &path, &error.to_string()),
             Err(_) => return Ok(()),
         };
@@ -122,13 +125,7 @@ impl Verify<'_> {
         while next < end {
             let count = PAGES_AT_ONCE.min(end - next);
             let at = u64::from(next - first_page) * PAGE_SIZE as u64;
-            if let Err(error) = read_at(&file, at, count as usize * PAGE_SIZE, &mut chunk) {
-                if tell {
-                    let reason = format!("page {next} cannot be read: {error}");
-                    self.found_in_file(Part::ConsumeQueue, &path, &reason)?;
-                }
-                chunk.clear();
-            }
+            read_at(&file, at, count as usize * PAGE_SIZE, &mut chunk).map_err(Error::unavailable(&path))?;
             for number in next..next + count {
                 let start = (number - next) as usize * PAGE_SIZE;
                 let page = chunk
@@ -211,6 +208,7 @@ impl Verify<'_> {
             found.and_then(|(kind, bytes)| agree(kind, bytes, run, offset, entry))
         };
         let Err(reason) = agrees else { return Ok(()) };
+        walk.check_available()?;
         if walk.is_deleted(position)? {
             return Ok(());
         }

@@ -181,6 +181,7 @@ impl Verify<'_> {
         };
         match agrees {
             Err(reason) => {
+                walk.check_available()?;
                 let reason = format!("{}, entry {slot} points to {position}: {reason}", place(name));
                 self.found(Part::ConsumeQueue, None, reason)
             }

@@ -1,0 +1,160 @@
+//! Files of records outside the log: `shard-NN/cut-POSITION-TIME`, which holds what a replica truncated, and the output of `extract` and `repair`.
+//!
+//! A cut file is a copy of the log, so it has seals, and after the last seal of a segment whatever that segment held before.
+
+use super::files::{Error, StoreFiles};
+use engine::inspect::{RecordKind, Seal, kind_and_size, own_offset};
+use protocol::message::record::RecordView;
+use protocol::model::ShardId;
+use runtime::MappedFile;
+use serde::Serialize;
+use std::collections::BTreeMap;
+use std::io;
+use std::ops::Range;
+use std::path::{Path, PathBuf};
+
+/// The messages of a file.
+#[derive(Debug)]
+pub struct RecordFile {
+    file: MappedFile,
+    messages: Vec<Range<usize>>,
+    /// Byte ranges that do not verify. Their messages are left out.
+    pub corrupt: Vec<Range<usize>>,
+}
+
+impl RecordFile {
+    /// Opens and verifies a file.
+    ///
+    /// # Errors
+    /// [`Error::Io`]
+    pub fn open(path: &Path) -> Result<RecordFile, Error> {
+        let file = MappedFile::open(path).map_err(Error::io("open", path))?;
+        let (messages, corrupt) = index(file.bytes());
+        Ok(RecordFile {
+            file,
+            messages,
+            corrupt,
+        })
+    }
+
+    /// The messages in order, each with its position in the file.
+    pub fn messages(&self) -> impl Iterator<Item = (u64, RecordView<'_>)> {
+        self.messages.iter().map(|range| {
+            let record = RecordView::decode(&self.file.bytes()[range.clone()]);
+            (
+                range.start as u64,
+                record.expect("it was decoded when the file was opened"),
+            )
+        })
+    }
+}
+
+/// The record at `at`, if it is complete and, as far as it can tell alone, intact.
+fn record_at(bytes: &[u8], at: usize) -> Option<(RecordKind, &[u8])> {
+    let rest = bytes.get(at..)?;
+    let (kind, size) = kind_and_size(rest.get(..8)?)?;
+    let record = rest.get(..size)?;
+    let is_intact = match kind {
+        RecordKind::Message => RecordView::decode(record).is_ok_and(|view| view.check_body().is_ok()),
+        RecordKind::Seal => Seal::decode(record).is_some(),
+        RecordKind::Metadata => true,
+    };
+    is_intact.then_some((kind, record))
+}
+
+/// The ranges of the messages, and the corrupt ranges.
+fn index(bytes: &[u8]) -> (Vec<Range<usize>>, Vec<Range<usize>>) {
+    let (mut messages, mut corrupt) = (Vec::new(), Vec::new());
+    // The physical offset of the file's first byte. Only a record that agrees with it is trusted after a gap: a body may contain anything.
+    let origin_by = |at: usize| {
+        let (kind, record) = record_at(bytes, at)?;
+        own_offset(kind, record)?.to_wire().checked_sub(i64::try_from(at).ok()?)
+    };
+    let origin = (0..bytes.len()).find_map(origin_by);
+    let resume = |from: usize| (from..bytes.len()).find(|at| origin.is_some() && origin_by(*at) == origin);
+    let (mut at, mut batch_start, mut crc) = (0, 0, crc32fast::Hasher::new());
+    while at < bytes.len() {
+        let Some((kind, record)) = record_at(bytes, at) else {
+            let next = resume(at + 1).unwrap_or(bytes.len());
+            corrupt.push(at..next);
+            (at, batch_start, crc) = (next, next, crc32fast::Hasher::new());
+            continue;
+        };
+        let range = at..at + record.len();
+        at = range.end;
+        let Some(seal) = Seal::decode(record).filter(|_seal| kind == RecordKind::Seal) else {
+            crc.update(record);
+            messages.extend((kind == RecordKind::Message).then_some(range));
+            continue;
+        };
+        // After a gap only a part of the batch was seen, and the body checksums have to do.
+        let is_whole =
+            seal.position().map(|position| position - seal.start) == Some((range.start - batch_start) as u64);
+        if std::mem::take(&mut crc).finalize() != seal.batch_crc && is_whole {
+            messages.truncate(messages.partition_point(|message: &Range<usize>| message.start < batch_start));
+            corrupt.push(batch_start..at);
+        }
+        if seal.ends_segment {
+            at = resume(at).unwrap_or(bytes.len());
+        }
+        batch_start = at;
+    }
+    (messages, corrupt)
+}
+
+/// A summary of a cut file.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Cut {
+    /// The file.
+    pub path: PathBuf,
+    /// The shard.
+    pub shard: u8,
+    /// Where the log was truncated.
+    pub position: u64,
+    /// When, in milliseconds since 1970.
+    pub truncated_at: i64,
+    /// Messages by topic.
+    pub messages: BTreeMap<String, u64>,
+    /// Bytes that do not verify.
+    pub corrupt_bytes: usize,
+}
+
+/// The cut files of a shard, oldest first.
+///
+/// # Errors
+/// [`Error::Io`]
+pub fn cuts(files: &StoreFiles, shard: ShardId) -> Result<Vec<Cut>, Error> {
+    let directory = files.shard_dir(shard);
+    let entries = match std::fs::read_dir(&directory) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
+        entries => entries.map_err(Error::io("list", &directory))?,
+    };
+    let mut cuts = Vec::new();
+    for entry in entries {
+        let path = entry.map_err(Error::io("list", &directory))?.path();
+        let Some((position, truncated_at)) = parse_name(&path) else {
+            continue;
+        };
+        let file = RecordFile::open(&path)?;
+        let mut messages = BTreeMap::new();
+        for (_at, record) in file.messages() {
+            *messages.entry(record.topic.to_owned()).or_default() += 1;
+        }
+        cuts.push(Cut {
+            path,
+            shard: shard.get(),
+            position,
+            truncated_at,
+            messages,
+            corrupt_bytes: file.corrupt.iter().map(ExactSizeIterator::len).sum(),
+        });
+    }
+    cuts.sort_by_key(|cut| cut.truncated_at);
+    Ok(cuts)
+}
+
+fn parse_name(path: &Path) -> Option<(u64, i64)> {
+    let (position, time) = path.file_name()?.to_str()?.strip_prefix("cut-")?.split_once('-')?;
+    Some((position.parse().ok()?, time.parse().ok()?))
+}
