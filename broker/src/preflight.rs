@@ -145,7 +145,6 @@ pub fn judge(config: &BrokerConfig, facts: &Facts) -> Vec<Finding> {
     for (key, path, state) in &facts.directories {
         judge_directory(config, key, path, state, &mut found);
     }
-    judge_resources(config, facts, &mut found);
     judge_address(config, facts, &mut found);
     if let Some(problem) = &facts.accounts {
         let (what, fix) = problem.split_once("; fix: ").unwrap_or((problem, "correct the file"));
@@ -158,6 +157,7 @@ pub fn judge(config: &BrokerConfig, facts: &Facts) -> Vec<Finding> {
         ));
     }
     surroundings::judge(config, &facts.surroundings, &mut found);
+    judge_resources(config, facts, &mut found);
     found
 }
 

@@ -19,6 +19,23 @@ pub fn version() -> String {
     }
 }
 
+/// Lets SIGTERM and SIGINT end a tool that runs as process 1 of a container, which receives only signals that it handles. The exit
+/// code is the one that a shell reports for the signal.
+pub fn exit_on_signal_as_process_1() {
+    use runtime::probe::{IoPath, Refusal};
+    if std::process::id() != 1 {
+        return;
+    }
+    std::thread::spawn(|| {
+        let blocking = IoPath::Blocking(Refusal::Configured);
+        match runtime::core::run_here(&blocking, runtime::signal::terminated()).flatten() {
+            Ok("SIGINT") => std::process::exit(130),
+            Ok(_terminate) => std::process::exit(143),
+            Err(error) => runtime::output::print_error(&format!("failed to install signal handlers: {error}\n")),
+        }
+    });
+}
+
 /// Answers `PROGRAM --version` and `PROGRAM -V`; says whether that was asked.
 #[must_use]
 pub fn told_version(program: &str) -> bool {

@@ -7,6 +7,7 @@ use crate::tables::control::{Control, publish};
 use crate::tables::copies::TableUpdate;
 use crate::tables::meta::Meta;
 use auth::plain::PlainAcl;
+use std::io;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::sync::Arc;
@@ -31,11 +32,21 @@ fn folder(config: &BrokerConfig) -> PathBuf {
 /// No file, or one that is wrong, with its name and the reason.
 pub async fn read(config: &BrokerConfig) -> Result<PlainAcl, String> {
     let folder = folder(config);
-    let mut files: Vec<PathBuf> = runtime::file::list(&folder.join("acl")).await.unwrap_or_default();
+    // A passing error must not look like deleted files: the reload would drop their accounts.
+    let unreadable = |path: &Path, error: io::Error| format!("{} cannot be read: {error}", path.display());
+    let directory = folder.join("acl");
+    let mut files = match runtime::file::list(&directory).await {
+        Ok(files) => files,
+        Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => Vec::new(),
+        Err(error) => return Err(unreadable(&directory, error)),
+    };
     files.retain(|path| path.extension().is_some_and(|kind| kind == "yml" || kind == "yaml"));
     files.sort();
     let chief = folder.join("plain_acl.yml");
-    if runtime::file::exists(&chief).await {
+    if runtime::file::try_exists(&chief)
+        .await
+        .map_err(|error| unreadable(&chief, error))?
+    {
         files.insert(0, chief.clone());
     }
     if files.is_empty() {
@@ -48,7 +59,7 @@ pub async fn read(config: &BrokerConfig) -> Result<PlainAcl, String> {
     for path in files {
         let bytes = runtime::file::read(&path)
             .await
-            .map_err(|error| format!("{} cannot be read: {error}", path.display()))?;
+            .map_err(|error| unreadable(&path, error))?;
         let text = String::from_utf8_lossy(&bytes);
         acl.read(&text)
             .map_err(|error| format!("{}: {error}", path.display()))?;

@@ -9,5 +9,6 @@ fn main() -> ExitCode {
     if ringmq::told_version("mqbench") {
         return ExitCode::SUCCESS;
     }
+    ringmq::exit_on_signal_as_process_1();
     bench::program::main()
 }
