@@ -288,6 +288,18 @@ impl CoreStats {
 }
 
 impl StatsDelta {
+    /// Drops what was counted under other names. The totals stay.
+    pub fn retain(&mut self, is_topic: impl Fn(&str) -> bool, is_group: impl Fn(&str) -> bool) {
+        self.topics.retain(|topic, delta| {
+            delta.groups.retain(|group, _delta| is_group(group));
+            is_topic(topic)
+        });
+        self.others.retain(|(_name, key), _amount| {
+            let names = key.rsplit_once('@');
+            names.is_none_or(|(topic, group)| (topic.is_empty() || is_topic(topic)) && is_group(group))
+        });
+    }
+
     /// Whether nothing has happened.
     #[must_use]
     pub fn is_empty(&self) -> bool {

@@ -12,10 +12,13 @@ pub mod incoming;
 pub mod light_queues;
 pub mod lite_expiration;
 pub mod moved_queues;
+pub mod pending;
 pub mod recall;
 pub mod replies;
+pub mod retry;
 pub mod timers;
 pub mod transactions;
+pub mod watermarks;
 
 use crate::requests::ReplyTo;
 use crate::requests::error::Error;
@@ -32,6 +35,7 @@ use protocol::model::{QueueId, names as topics, tag_hash};
 use protocol::response_code::ResponseCode;
 use runtime::Instant;
 use smallvec::SmallVec;
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::rc::Rc;
 
@@ -81,6 +85,24 @@ impl OwnedMessage {
         }
     }
 
+    /// A message that the broker creates for one of its system topics.
+    #[must_use]
+    pub fn internal(core: &Core, topic: &str, queue_id: QueueId, body: Bytes) -> OwnedMessage {
+        OwnedMessage {
+            topic: topic.to_owned(),
+            queue_id,
+            flag: 0,
+            sys_flag: 0,
+            born_timestamp: runtime::wall_clock_ms(),
+            born_host: core.settings().store_host,
+            reconsume_times: 0,
+            prepared_transaction_offset: 0,
+            body,
+            properties: String::new(),
+            tag_hash: tag_hash(None),
+        }
+    }
+
     /// Sets a property.
     pub fn set_property(&mut self, name: &str, value: &str) {
         self.properties = properties::with(&self.properties, name, value);
@@ -122,6 +144,9 @@ impl OwnedMessage {
     }
 }
 
+type EngineAppend =
+    fn(&engine::Shard, &[NewMessage<'_>], &[NewMetadata<'_>]) -> Result<(BatchId, Vec<Appended>), AppendError>;
+
 impl CoreShard {
     /// Gives a message its place in the log.
     ///
@@ -154,11 +179,54 @@ impl CoreShard {
     /// # Errors
     /// As [`CoreShard::append`], for all of them together.
     pub fn append_together(&self, core: &Core, messages: &[OwnedMessage], metadata: &[Meta]) -> Result<BatchId, Error> {
+        let (batch, appended) = self.append_with(core, messages, metadata, engine::Shard::append_together)?;
+        for (message, one) in messages.iter().zip(&appended) {
+            if message.topic != topics::TRANS_OP_HALF_TOPIC {
+                core.stats.put_accepted(&message.topic, one.size);
+            }
+        }
+        Ok(batch)
+    }
+
+    /// As [`CoreShard::append_together`], for records that are carried forward. They may use the space that sends may not, and are
+    /// not counted as new messages.
+    ///
+    /// # Errors
+    /// As there.
+    pub fn append_carried(&self, core: &Core, messages: &[OwnedMessage], metadata: &[Meta]) -> Result<BatchId, Error> {
+        let appended = self.append_with(core, messages, metadata, engine::Shard::append_carried);
+        appended.map(|(batch, _appended)| batch)
+    }
+
+    /// Waits for a group commit.
+    ///
+    /// # Errors
+    /// When it fails.
+    pub async fn await_commit(&self, batch: BatchId) -> Result<(), Error> {
+        self.engine.committed(batch).await.map_err(|error| not_appended(&error))
+    }
+
+    /// The group commit of the newest change to delivery state.
+    #[must_use]
+    pub fn last_delivery_batch(&self) -> BatchId {
+        BatchId(self.delivery_batch.get().0.max(self.pop_batch.get().0))
+    }
+
+    fn append_with(
+        &self,
+        core: &Core,
+        messages: &[OwnedMessage],
+        metadata: &[Meta],
+        append: EngineAppend,
+    ) -> Result<(BatchId, Vec<Appended>), Error> {
         let store_host = core.settings().store_host;
         let keys: Vec<_> = messages.iter().map(OwnedMessage::keys).collect();
         let mut new = Vec::with_capacity(messages.len());
         for (message, keys) in messages.iter().zip(&keys) {
-            let queue = self.queue(&message.topic, message.queue_id)?;
+            let (topic, queue_id) = (&message.topic, message.queue_id);
+            let home = core.map.home(topic, queue_id);
+            assert_eq!(home, self.id, "queue {queue_id} of {topic} has another home shard");
+            let queue = self.queue(topic, queue_id)?;
             new.push(message.as_new(queue, store_host, keys));
         }
         let records: Vec<MetaRecord> = metadata.iter().map(Meta::to_record).collect();
@@ -169,16 +237,14 @@ impl CoreShard {
                 payload: &record.payload,
             })
             .collect();
-        let appended = self.engine.append_together(&new, &records);
+        let appended = append(&self.engine, &new, &records);
         let (batch, appended) = appended.map_err(|error| not_appended(&error))?;
         new.iter().for_each(|message| self.compaction.note(message));
         for (message, one) in messages.iter().zip(&appended) {
             self.note_waiting(core, message, one);
-            if message.topic != topics::TRANS_OP_HALF_TOPIC {
-                core.stats.put_accepted(&message.topic, one.size);
-            }
         }
-        Ok(batch)
+        self.delivery_batch.set(batch);
+        Ok((batch, appended))
     }
 
     /// What waits is known from the moment it has its place: nothing that comes behind it may overtake it.
@@ -249,16 +315,59 @@ impl Core {
                 receipts.push(receipt);
             }
             let mut outcomes = Vec::with_capacity(receipts.len());
+            let shards = receipts.iter().flatten().map(|receipt| &receipt.shard);
+            let shards: BTreeMap<_, _> = shards.map(|shard| (shard.id.get(), Rc::clone(shard))).collect();
             for receipt in receipts {
                 outcomes.push(match receipt {
                     Ok(receipt) => receipt.committed().await,
                     Err(error) => Err(error),
                 });
             }
+            // The caller logs its progress in another shard, which a new master must not have without these messages.
+            for shard in shards.values() {
+                let end = shard.engine.committed_position();
+                let replicated = || {
+                    shard
+                        .followers
+                        .acknowledged_by(&core.standing.in_sync().unwrap_or_default())
+                        >= end
+                };
+                shard.followers.until(replicated).await;
+            }
             outcomes
         });
         let outcomes = stored.await;
         outcomes.unwrap_or_else(|| (0..count).map(|_message| Err(Error::stopping())).collect())
+    }
+
+    /// Stores messages in their home shards as [`Core::store_in_order`] does, before the caller records them as delivered.
+    ///
+    /// # Errors
+    /// The first failure; other messages may be stored.
+    pub async fn store_at_home(self: &Rc<Self>, messages: Vec<OwnedMessage>) -> Result<(), Error> {
+        self.store_each_at_home(messages).await.into_iter().collect()
+    }
+
+    /// As [`Core::store_at_home`], with one outcome per message.
+    pub async fn store_each_at_home(self: &Rc<Self>, messages: Vec<OwnedMessage>) -> Vec<Result<(), Error>> {
+        let mut outcomes: Vec<_> = messages.iter().map(|_message| Err(Error::stopping())).collect();
+        let mut by_home: BTreeMap<usize, (Vec<usize>, Vec<OwnedMessage>)> = BTreeMap::new();
+        for (number, message) in messages.into_iter().enumerate() {
+            let (numbers, messages) = by_home.entry(self.home_of(&message)).or_default();
+            numbers.push(number);
+            messages.push(message);
+        }
+        let store = |(home, (numbers, messages))| {
+            let core = Rc::clone(self);
+            runtime::spawn(async move { (numbers, core.store_in_order(home, messages).await) })
+        };
+        for stored in by_home.into_iter().map(store).collect::<Vec<_>>() {
+            let (numbers, stored): (Vec<usize>, _) = stored.await.unwrap_or_default();
+            for (number, outcome) in numbers.into_iter().zip(stored) {
+                outcomes[number] = outcome;
+            }
+        }
+        outcomes
     }
 
     fn home_of(&self, message: &OwnedMessage) -> usize {
@@ -304,6 +413,26 @@ impl Core {
         self.shard(home)
             .ok_or_else(|| Error::System(format!("shard {} is not on this core", home.get())))
     }
+}
+
+/// Starts the delivery tasks of this core, when the broker starts as master or is promoted.
+pub fn start_delivery(core: &Rc<Core>) {
+    crate::consuming::progress_repair::run(core);
+    crate::consuming::popping::announce_queues_in_flight(core);
+    delayed_messages::start(core);
+    timers::start(core);
+    transactions::start(core);
+    moved_queues::start(core);
+    for shard in core.own_shards() {
+        shard.watermarks.enable_carrying();
+    }
+}
+
+/// `fileReservedTime` in milliseconds.
+#[must_use]
+pub fn retention_ms(core: &Core) -> i64 {
+    let hours = i64::try_from(core.settings().config.file_reserved_time_hours).unwrap_or(i64::MAX);
+    hours.saturating_mul(3_600_000)
 }
 
 /// What a failed append is to the client.

@@ -510,6 +510,14 @@ impl ConsumerOffsets {
         count
     }
 
+    /// Topic, group, queue and offset of everything that is not a pending reset.
+    pub fn committed(&self) -> impl Iterator<Item = (&str, &str, QueueId, i64)> {
+        self.iter().flat_map(|(topic, group, progress)| {
+            let queues = progress.queues.iter().filter(|queue| !queue.reset_pending);
+            queues.map(move |queue| (topic, group, queue.queue_id, queue.queue_offset))
+        })
+    }
+
     /// The topics in which any group has an offset.
     pub fn topics(&self) -> impl Iterator<Item = &str> {
         self.topics.keys().map(String::as_str)

@@ -298,6 +298,14 @@ impl Interests {
         }
     }
 
+    /// Forgets all other interests.
+    pub fn retain(&mut self, keep: impl Fn(&Wanted) -> bool) {
+        self.0.retain(|_queue, interested| {
+            interested.retain(|(_core, wanted)| keep(wanted));
+            !interested.is_empty()
+        });
+    }
+
     /// Whom to tell of something in a queue. The one look-up that every arriving message pays.
     #[must_use]
     pub fn of(&self, queue: QueueKey) -> &[(usize, Wanted)] {

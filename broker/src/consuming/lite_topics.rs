@@ -47,7 +47,7 @@ struct Ready {
     /// The same, to have each once.
     listed: HashSet<Arc<str>>,
     /// Those of which somebody has messages in hand, by the end of their time.
-    later: BTreeSet<(i64, Arc<str>)>,
+    later: BTreeSet<(Instant, Arc<str>)>,
 }
 
 impl Default for Ready {
@@ -71,7 +71,7 @@ impl Ready {
         if self.listed.remove(light_queue) {
             self.now.retain(|one| **one != *light_queue);
         }
-        self.later.retain(|(_end_ms, one)| **one != *light_queue);
+        self.later.retain(|(_end, one)| **one != *light_queue);
     }
 }
 
@@ -207,6 +207,16 @@ impl LiteTopics {
         Some(client)
     }
 
+    /// Removes the clients of a deleted parent or group.
+    pub fn remove_clients(&mut self, is_deleted: impl Fn(&Wanted) -> bool) {
+        self.clients.retain(|_key, client| !is_deleted(&client.taker));
+        self.ready.retain(|taker, _ready| !is_deleted(taker));
+        self.takers.retain(|_light_queue, takers| {
+            takers.retain(|taker| !is_deleted(taker));
+            !takers.is_empty()
+        });
+    }
+
     /// Clients that have said nothing for so long.
     #[must_use]
     pub fn silent(&self, limit: Duration) -> Vec<ClientKey> {
@@ -299,10 +309,10 @@ impl LiteTopics {
     }
 
     /// Takes out the light queue that a taker is to look into next.
-    pub fn next(&mut self, taker: &Wanted, now_ms: i64) -> Option<Arc<str>> {
+    pub fn next(&mut self, taker: &Wanted, now: Instant) -> Option<Arc<str>> {
         let ready = self.ready.get_mut(taker)?;
-        while ready.later.first().is_some_and(|&(end_ms, _)| end_ms <= now_ms)
-            && let Some((_end_ms, light_queue)) = ready.later.pop_first()
+        while ready.later.first().is_some_and(|&(end, _)| end <= now)
+            && let Some((_end, light_queue)) = ready.later.pop_first()
         {
             ready.add(&light_queue);
         }
@@ -318,15 +328,15 @@ impl LiteTopics {
     }
 
     /// A taker is to look into a light queue when the time of a message there is over.
-    pub fn look_later(&mut self, taker: &Wanted, light_queue: Arc<str>, end_ms: i64) {
+    pub fn look_later(&mut self, taker: &Wanted, light_queue: Arc<str>, end: Instant) {
         if let Some(ready) = self.ready.get_mut(taker) {
-            ready.later.insert((end_ms, light_queue));
+            ready.later.insert((end, light_queue));
         }
     }
 
     /// When that is, for the first of them.
     #[must_use]
-    pub fn first_end_ms(&self, taker: &Wanted) -> Option<i64> {
-        self.ready.get(taker)?.later.first().map(|&(end_ms, _)| end_ms)
+    pub fn first_end(&self, taker: &Wanted) -> Option<Instant> {
+        self.ready.get(taker)?.later.first().map(|&(end, _)| end)
     }
 }

@@ -5,7 +5,7 @@
 //! that were deleted while it read; who must act is told by the log and by the counter `lostMessages` of the runtime info.
 
 use crate::serving::shard::CoreShard;
-use engine::{QueueSlot, ReadError};
+use engine::{QueueSlot, ReadError, ReadFailure};
 use protocol::model::QueueOffset;
 use runtime::collections::{HashSet, hash_set};
 use std::cell::{Cell, RefCell};
@@ -19,14 +19,19 @@ const SAID_MAX: usize = 65_536;
 pub struct LostMessages {
     /// Queue and first queue offset of each range.
     said: RefCell<HashSet<(usize, i64)>>,
+    /// Log positions of single records.
+    records: RefCell<HashSet<u64>>,
     count: Cell<u64>,
+    expired_pops: Cell<u64>,
 }
 
 impl Default for LostMessages {
     fn default() -> Self {
         LostMessages {
             said: RefCell::new(hash_set()),
+            records: RefCell::new(hash_set()),
             count: Cell::new(0),
+            expired_pops: Cell::new(0),
         }
     }
 }
@@ -36,6 +41,26 @@ impl LostMessages {
     #[must_use]
     pub fn count(&self) -> u64 {
         self.count.get()
+    }
+
+    /// How many popped messages expired without an acknowledgement.
+    #[must_use]
+    pub fn expired_pops(&self) -> u64 {
+        self.expired_pops.get()
+    }
+
+    /// Counts such messages.
+    pub fn note_expired_pops(&self, count: usize) {
+        self.expired_pops
+            .set(self.expired_pops.get().saturating_add(count as u64));
+    }
+
+    /// Counts the record at a log position. Returns whether it is met for the first time.
+    pub fn note_record(&self, position: u64) -> bool {
+        let mut records = self.records.borrow_mut();
+        let is_new = records.len() < SAID_MAX && records.insert(position);
+        self.count.set(self.count.get().saturating_add(u64::from(is_new)));
+        is_new
     }
 
     /// Whether a range is met for the first time.
@@ -55,15 +80,16 @@ impl CoreShard {
     /// error says nothing of that kind, and trying again may help.
     #[must_use]
     pub fn behind_damage(&self, queue: QueueSlot, from: QueueOffset, error: &ReadError) -> Option<QueueOffset> {
+        let ReadFailure::Corrupt(corrupt) = error.clone().classify() else {
+            return None;
+        };
+        let next = corrupt.resume_at()?.0;
         let (lost, physical_offset) = match error {
-            ReadError::Damaged {
-                next, physical_offset, ..
-            } => {
+            ReadError::Damaged { physical_offset, .. } => {
                 // What is not durable is not lost for good: after a failed sync a restart may find it, or end the log before it.
                 if self.engine.position(*physical_offset) >= self.engine.synced_position() {
                     return None;
                 }
-                let next = (*next)?.0;
                 (next.saturating_sub(1)..next, physical_offset.to_wire())
             }
             // Nobody knows where they were.

@@ -14,11 +14,14 @@ pub use queue::{Claim, QueueLedger};
 
 use crate::tables::meta::pop::{PopChange, PopEvent};
 use protocol::model::QueueId;
+use runtime::Instant;
 use runtime::collections::{HashMap, hash_map};
 use std::collections::BTreeMap;
 
 /// Most messages in one record of a snapshot.
 const SNAPSHOT_MESSAGES: usize = 2048;
+/// Smaller differences between the wall clock and the monotonic clock are not taken for a step.
+const CLOCK_STEP_MIN_MS: i64 = 100;
 
 type Queues = BTreeMap<QueueId, QueueLedger>;
 
@@ -29,6 +32,11 @@ pub struct PopLedger {
     topics: HashMap<String, HashMap<String, Queues>>,
     in_hand: usize,
     known_since_ms: i64,
+    /// Both clocks at the last [`PopLedger::observe_clock`].
+    clock: Option<(i64, Instant)>,
+    /// The latest pop time applied since the last clock step.
+    latest_pop_ms: i64,
+    removals: u64,
 }
 
 impl Default for PopLedger {
@@ -37,6 +45,9 @@ impl Default for PopLedger {
             topics: hash_map(),
             in_hand: 0,
             known_since_ms: 0,
+            clock: None,
+            latest_pop_ms: 0,
+            removals: 0,
         }
     }
 }
@@ -51,6 +62,45 @@ impl PopLedger {
     /// Topics of which any group has something in hand.
     pub fn topics(&self) -> impl Iterator<Item = &str> {
         self.topics.keys().map(String::as_str)
+    }
+
+    /// Topic, group and queue of every entry.
+    pub fn queues(&self) -> impl Iterator<Item = (&str, &str, QueueId, &QueueLedger)> {
+        self.topics.iter().flat_map(|(topic, groups)| {
+            groups.iter().flat_map(move |(group, queues)| {
+                let entry = move |(&queue_id, queue)| (topic.as_str(), group.as_str(), queue_id, queue);
+                queues.iter().map(entry)
+            })
+        })
+    }
+
+    /// Whether any group has a message of the topic in flight.
+    #[must_use]
+    pub fn has_in_flight(&self, topic: &str) -> bool {
+        let groups = self.topics.get(topic).into_iter().flat_map(|groups| groups.values());
+        groups.flat_map(Queues::values).any(|queue| queue.in_hand() > 0)
+    }
+
+    /// How many topics and groups have been removed. A task compares it across a read, so that it does not bring one back.
+    #[must_use]
+    pub fn removals(&self) -> u64 {
+        self.removals
+    }
+
+    /// Detects that the wall clock has stepped back, here or against the clock that logged the pops, and moves the deadlines with it.
+    pub fn observe_clock(&mut self, now_ms: i64, now: Instant) {
+        let step_ms = self.clock.replace((now_ms, now)).map_or(0, |(before_ms, before)| {
+            let elapsed_ms = i64::try_from((now - before).as_millis()).unwrap_or(i64::MAX);
+            before_ms.saturating_add(elapsed_ms).saturating_sub(now_ms).max(0)
+        });
+        if step_ms.max(self.latest_pop_ms.saturating_sub(now_ms)) < CLOCK_STEP_MIN_MS {
+            return;
+        }
+        self.latest_pop_ms = now_ms;
+        let groups = self.topics.values_mut().flat_map(|groups| groups.values_mut());
+        for queue in groups.flat_map(Queues::values_mut) {
+            queue.follow_clock(step_ms, now_ms);
+        }
     }
 
     /// Messages that all groups have in hand.
@@ -82,7 +132,12 @@ impl PopLedger {
             .or_default();
         let mut first_not_done = None;
         for event in &change.events {
-            if matches!(event, PopEvent::Done { .. }) && !queues.contains_key(&change.queue_id) {
+            if let PopEvent::Out(out) = event {
+                self.latest_pop_ms = self.latest_pop_ms.max(out.popped_at_ms);
+            }
+            if matches!(event, PopEvent::Done { .. } | PopEvent::Carried { .. })
+                && !queues.contains_key(&change.queue_id)
+            {
                 // All of the queue was done before.
                 continue;
             }
@@ -114,6 +169,7 @@ impl PopLedger {
     /// Forgets what was in hand of a topic, of a group, or of a group in a topic; `None` stands for each. Their consumer offsets are gone too.
     pub fn remove(&mut self, topic: Option<&str>, consumer_group: Option<&str>) {
         let is_meant = |asked: Option<&str>, name: &str| asked.is_none_or(|asked| asked == name);
+        self.removals += 1;
         let mut removed = 0;
         self.topics.retain(|name, groups| {
             if is_meant(topic, name) {

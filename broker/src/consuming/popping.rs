@@ -3,23 +3,29 @@
 //! First come messages whose time is over, where they lie, with their count raised in what is given out; then new ones. A read of the disk
 //! may take a while: meanwhile no other pop of the group looks at that queue.
 
+use crate::consuming::carried_pops::GroupQueue;
 use crate::consuming::held_pops::{Interests, Wanted};
 use crate::consuming::held_pulls::QueueKey;
 use crate::consuming::pop_ledger::QueueLedger;
 use crate::requests::error::Error;
 use crate::serving::core::Core;
 use crate::serving::shard::CoreShard;
+use crate::storing::watermarks::Holder;
+use crate::tables::control::publish;
+use crate::tables::copies::TableUpdate;
 use crate::tables::meta::Meta;
 use crate::tables::meta::pop::{PopChange, PopEvent};
 use bytes::{Bytes, BytesMut};
-use engine::{QueueSlot, ReadRequest, ReadStatus};
+use engine::{BatchId, QueueSlot, ReadRequest, ReadStatus};
 use filter::Filter;
 use protocol::message::receipt::{PopTopic, PoppedQueue};
 use protocol::message::record::{Records, set_reconsume_times};
 use protocol::model::{QueueId, QueueOffset};
+use runtime::Instant;
 use runtime::collections::{HashMap, hash_map};
 use runtime::planted::{self, Bug};
 use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -72,6 +78,8 @@ pub struct Found {
     pub rest: i64,
     /// When the time of the first message that is out is over, milliseconds since 1970.
     pub first_end_ms: Option<i64>,
+    /// The group was new to a queue and got its first offset there.
+    pub is_first_visit: bool,
 }
 
 impl Found {
@@ -116,6 +124,7 @@ impl Found {
         self.count += other.count;
         self.size += other.size;
         self.rest += other.rest;
+        self.is_first_visit |= other.is_first_visit;
     }
 }
 
@@ -146,6 +155,27 @@ struct Place<'a> {
     topic: &'a str,
     queue_id: QueueId,
     slot: QueueSlot,
+    /// The topic has shrunk and no longer has this queue, so only its in-flight messages are delivered.
+    is_retired: bool,
+    /// The ledger's count of removals when the pop began here.
+    removals: u64,
+}
+
+/// Tells every core about queues that their topic no longer has but that have messages in flight.
+pub fn announce_queues_in_flight(core: &Core) {
+    let mut counts: BTreeMap<Arc<str>, u32> = BTreeMap::new();
+    for shard in core.own_shards() {
+        for (topic, _group, queue_id, _queue) in shard.pop_ledger.borrow().queues() {
+            let topic = core.tables.borrow().topic(topic);
+            if let Some(topic) = topic.filter(|topic| queue_id.get() >= topic.read_queues) {
+                let count = counts.entry(Arc::clone(&topic.name)).or_default();
+                *count = (queue_id.get() + 1).max(*count);
+            }
+        }
+    }
+    for (topic, count) in counts {
+        publish(core, &TableUpdate::FormerQueues(topic, count));
+    }
 }
 
 /// Looks into queues that are at home on this core.
@@ -159,6 +189,20 @@ pub async fn look(core: &Rc<Core>, look: &Look) -> Result<Found, Error> {
         let Some(shard) = core.shard(core.map.home(&topic, queue_id)).cloned() else {
             continue;
         };
+        let read_queues = core.tables.borrow().topic(&topic).map(|topic| topic.read_queues);
+        // A queue that was just added may not be in this core's copy of the topic yet.
+        let is_retired = read_queues.is_some_and(|count| queue_id.get() >= count)
+            && queue_id.get() < core.tables.borrow().former_queues(&topic);
+        let in_ledger = || {
+            shard
+                .pop_ledger
+                .borrow()
+                .queue(&topic, &look.consumer_group, queue_id)
+                .is_some()
+        };
+        if is_retired && !in_ledger() {
+            continue;
+        }
         let slot = shard.engine.queue(&topic, queue_id.get());
         let slot = slot.map_err(|error| Error::store("opening the queue", &error))?;
         let key = QueueKey {
@@ -181,13 +225,20 @@ pub async fn look(core: &Rc<Core>, look: &Look) -> Result<Found, Error> {
             topic: &topic,
             queue_id,
             slot,
+            is_retired,
+            removals: shard.pop_ledger.borrow().removals(),
         };
         let outcome = place.take(kind, &mut found).await;
         let sent_away = core.popping.reading.borrow_mut().remove(&reader);
-        if sent_away == Some(true) {
+        if sent_away == Some(true) || place.is_stale() {
             crate::handlers::pop::ring(core, key);
         }
-        outcome?;
+        match outcome {
+            Ok(()) => {}
+            // Messages from earlier queues are in flight already and must reach the consumer.
+            Err(_) if found.count > 0 => break,
+            Err(error) => return Err(error),
+        }
     }
     Ok(found)
 }
@@ -195,27 +246,35 @@ pub async fn look(core: &Rc<Core>, look: &Look) -> Result<Found, Error> {
 impl Place<'_> {
     async fn take(&self, kind: PopTopic, found: &mut Found) -> Result<(), Error> {
         let (min, max) = self.shard.engine.bounds(self.slot);
+        let look = self.look;
+        let all = self.shard.engine.next_queue_offset(self.slot).0;
+        if all < max.0 {
+            // The topic is deleted, and readers will see that with the next commit.
+            return Ok(());
+        }
+        if look.invisible_ms.is_some() {
+            // A start may hide what the group has had: that does not send it back.
+            let end = if planted::is(Bug::SendsGroupsBack) { max.0 } else { all };
+            // Also in an empty queue: without an offset the group would count as new later, and start at the newest message.
+            if !self.find_consumer_offset((min.0, end), found).await? {
+                return Ok(());
+            }
+        }
         if max.0 == 0 {
             return Ok(());
         }
-        let look = self.look;
-        if look.invisible_ms.is_some() {
-            // A start may hide what the group has had: that does not send it back.
-            let all = self.shard.engine.next_queue_offset(self.slot).0;
-            let end = if planted::is(Bug::SendsGroupsBack) {
-                max.0
-            } else {
-                all.max(max.0)
-            };
-            self.find_consumer_offset((min.0, end)).await?;
-        }
+        let ledger = &self.shard.pop_ledger;
+        ledger
+            .borrow_mut()
+            .observe_clock(runtime::wall_clock_ms(), Instant::now());
         let bytes_max = look.bytes_max.saturating_sub(found.size);
         let room = if bytes_max == 0 {
             0
         } else {
             look.messages_max.saturating_sub(found.count)
         };
-        let plan = self.plan(room);
+        let mut plan = self.plan(room);
+        plan.new_allowed &= !self.is_retired;
         if let Some(blocked_until_ms) = plan.blocked_until_ms {
             found.note_end(Some(blocked_until_ms));
             return Ok(());
@@ -224,13 +283,14 @@ impl Place<'_> {
             next: plan.next.max(min.0),
             ..Taken::default()
         };
-        for run in runs(&plan.again) {
-            self.read_again(run, bytes_max, plan.repeated, &mut taken).await?;
-        }
+        self.read_all_again(&plan, bytes_max, &mut taken).await?;
         let near = plan.again.first().is_none_or(|first| taken.next - first < SPAN_MAX);
         let room = room.saturating_sub(taken.again.len());
         if plan.new_allowed && near && room > 0 && taken.size < bytes_max {
             self.read_new(room, bytes_max - taken.size, &mut taken).await?;
+        }
+        if self.is_stale() {
+            return Ok(());
         }
         if look.invisible_ms.is_some() {
             self.note(&plan, &mut taken)?;
@@ -254,8 +314,14 @@ impl Place<'_> {
         Ok(())
     }
 
-    /// Makes sure that the group has a consumer offset in the queue, and that the ledger agrees with it.
-    async fn find_consumer_offset(&self, (min, max): (i64, i64)) -> Result<(), Error> {
+    /// Whether a topic or group was deleted while this pop waited for a read. It may have been this one.
+    fn is_stale(&self) -> bool {
+        self.shard.pop_ledger.borrow().removals() != self.removals
+    }
+
+    /// Makes sure that the group has a consumer offset in the queue, and that the ledger agrees with it. Returns false if the group
+    /// or the topic has been deleted.
+    async fn find_consumer_offset(&self, (min, max): (i64, i64), found: &mut Found) -> Result<bool, Error> {
         let (look, group) = (self.look, &*self.look.consumer_group);
         let reset = self
             .shard
@@ -268,7 +334,7 @@ impl Place<'_> {
                 since_ms: look.now_ms,
             };
             self.happen(vec![begin])?;
-            return Ok(());
+            return Ok(true);
         }
         let known = self
             .shard
@@ -276,8 +342,21 @@ impl Place<'_> {
             .borrow()
             .offset(self.topic, group, self.queue_id);
         let queue_offset = match known.filter(|&known| known >= 0) {
-            Some(known) => known.clamp(min, max),
-            None => self.first_offset((min, max)).await,
+            Some(known) => {
+                // Carried messages stay in flight below the start of the queue.
+                let ledger = self.shard.pop_ledger.borrow();
+                let queue = ledger.queue(self.topic, group, self.queue_id);
+                known.clamp(queue.map_or(min, QueueLedger::first_not_done).min(min), max)
+            }
+            None => {
+                let first = self.first_offset((min, max)).await?;
+                let has_topic = max > 0 || self.core.tables.borrow().topic(self.topic).is_some();
+                if !has_topic || !self.core.is_group(group).await || self.is_stale() {
+                    return Ok(false);
+                }
+                found.is_first_visit = true;
+                first
+            }
         };
         if known != Some(queue_offset) {
             self.core
@@ -291,20 +370,20 @@ impl Place<'_> {
         if let Some(event) = moved {
             self.happen(vec![event])?;
         }
-        Ok(())
+        Ok(true)
     }
 
     /// Where a group begins that is new to the queue, by Apache's rule: one that wants the newest gets the last message, or all of a young
     /// queue.
-    async fn first_offset(&self, (min, max): (i64, i64)) -> i64 {
+    async fn first_offset(&self, (min, max): (i64, i64)) -> Result<i64, Error> {
         if !self.look.from_newest || self.topic != &*self.look.topic {
-            return min;
+            return Ok(min);
         }
         let zero = QueueOffset(0);
-        if min <= 0 && self.shard.is_in_memory(self.topic, self.queue_id, zero).await {
-            return 0;
+        if min <= 0 && self.shard.is_in_memory(self.topic, self.queue_id, zero).await? {
+            return Ok(0);
         }
-        (max - 1).max(min)
+        Ok((max - 1).max(min))
     }
 
     fn plan(&self, room: usize) -> Plan {
@@ -347,6 +426,41 @@ impl Place<'_> {
         }
         let offsets = self.shard.consumer_offsets.borrow();
         offsets.offset(self.topic, group, queue_id).unwrap_or(0)
+    }
+
+    /// Reads the messages to redeliver in order, each from its queue or from its carried copy.
+    async fn read_all_again(&self, plan: &Plan, bytes_max: usize, taken: &mut Taken) -> Result<(), Error> {
+        let source = GroupQueue {
+            core: self.core,
+            shard: self.shard,
+            topic: self.topic,
+            group: &self.look.consumer_group,
+            queue_id: self.queue_id,
+        };
+        let sources: Vec<(i64, Option<i64>)> = plan.again.iter().map(|&at| (at, self.copy_of(at))).collect();
+        for run in sources.chunk_by(|before, after| (before.0 + 1, before.1, after.1) == (after.0, None, None)) {
+            match *run {
+                [(from, None), ..] => {
+                    self.read_again((from, run.len()), bytes_max, plan.repeated, taken)
+                        .await?
+                }
+                [(queue_offset, copy)] if taken.size < bytes_max => match source.read(queue_offset, copy).await? {
+                    Some(record) => self.take_again(&record, plan.repeated, taken, &mut Vec::new()),
+                    None => taken.gone.push(queue_offset),
+                },
+                _ => {}
+            }
+        }
+        // A message that was carried during the read may have been missed at its old place, and is not gone.
+        let is_unmoved = |&at: &i64| sources.contains(&(at, self.copy_of(at)));
+        taken.gone.retain(is_unmoved);
+        Ok(())
+    }
+
+    fn copy_of(&self, queue_offset: i64) -> Option<i64> {
+        let ledger = self.shard.pop_ledger.borrow();
+        let queue = ledger.queue(self.topic, &self.look.consumer_group, self.queue_id)?;
+        queue.copy_of(queue_offset)
     }
 
     /// Reads messages again that follow each other. What is there no more is done.
@@ -414,9 +528,11 @@ impl Place<'_> {
             taken.next = next.max(taken.next);
             if ends {
                 for part in &records {
-                    taken
-                        .new
-                        .extend(Records::new(part).flatten().map(|view| view.queue_offset.0));
+                    for view in Records::new(part).flatten() {
+                        let position = self.shard.engine.position(view.physical_offset);
+                        taken.first_new_position.get_or_insert(position);
+                        taken.new.push(view.queue_offset.0);
+                    }
                     taken.size += part.len();
                 }
                 taken.new_records = records;
@@ -492,6 +608,9 @@ impl Place<'_> {
         if !events.is_empty() {
             self.happen(events)?;
         }
+        if let Some(position) = taken.first_new_position {
+            self.shard.lower_watermark(Holder::Pops, position);
+        }
         Ok(())
     }
 
@@ -520,16 +639,30 @@ pub fn happen(
     let record = meta.to_record();
     let batch = shard.engine.append_metadata(record.kind, &record.payload);
     let batch = batch.map_err(|error| crate::storing::not_appended(&error))?;
+    if let Meta::Pop(change) = &meta {
+        apply_appended(core, shard, change, batch);
+    }
+    Ok(())
+}
+
+/// Applies a change whose record was just appended, and moves the group's consumer offset with it.
+pub(super) fn apply_appended(core: &Core, shard: &CoreShard, change: &PopChange, batch: BatchId) {
+    let (topic, consumer_group, queue_id) = (&*change.topic, &*change.consumer_group, change.queue_id);
+    let home = core.map.home(topic, queue_id);
+    assert_eq!(home, shard.id, "queue {queue_id} of {topic} has another home shard");
     shard.pop_batch.set(batch);
-    let Meta::Pop(change) = meta else { return Ok(()) };
-    let first_not_done = shard.pop_ledger.borrow_mut().apply(&change);
-    if let Some(queue_offset) = first_not_done {
+    let mut ledger = shard.pop_ledger.borrow_mut();
+    // Deadlines set from here on follow the current clock, and must not be moved for an earlier step.
+    ledger.observe_clock(runtime::wall_clock_ms(), Instant::now());
+    let first_not_done = ledger.apply(change);
+    drop(ledger);
+    // A carry moves no progress, and must not undo a commit by a pull consumer.
+    if let Some(queue_offset) = first_not_done.filter(|_offset| !change.is_carry()) {
         let known = shard.consumer_offsets.borrow().offset(topic, consumer_group, queue_id);
         if known != Some(queue_offset) {
             core.commit_consumer_offset(shard, consumer_group, topic, queue_id, queue_offset);
         }
     }
-    Ok(())
 }
 
 /// What a look is to take from a queue.
@@ -558,6 +691,7 @@ struct Taken {
     /// Messages that were not.
     new: Vec<i64>,
     new_records: Vec<Bytes>,
+    first_new_position: Option<u64>,
     /// The first message that was not looked at.
     next: i64,
     size: usize,
@@ -568,10 +702,4 @@ impl Taken {
         let again = self.again.iter().map(|&(queue_offset, ..)| queue_offset);
         again.chain(self.new.iter().copied())
     }
-}
-
-/// Queue offsets in order, as first and count of those that follow each other.
-fn runs(queue_offsets: &[i64]) -> Vec<(i64, usize)> {
-    let chunks = queue_offsets.chunk_by(|before, after| before + 1 == *after);
-    chunks.filter_map(|run| Some((*run.first()?, run.len()))).collect()
 }

@@ -34,6 +34,14 @@ impl PullOffsets {
             .unwrap_or(0)
     }
 
+    /// Forgets all other queues.
+    pub fn retain_queues(&mut self, exists: impl Fn(usize) -> bool) {
+        self.0.retain(|_group, queues| {
+            queues.retain(|&slot, _next| exists(slot));
+            !queues.is_empty()
+        });
+    }
+
     /// A group was deleted.
     pub fn forget(&mut self, group: &str) {
         self.0.remove(group);

@@ -161,6 +161,19 @@ impl QueueLocks {
         });
     }
 
+    /// Drops the locks of a deleted group.
+    pub fn remove_group(&mut self, consumer_group: &str) {
+        self.groups.remove(consumer_group);
+    }
+
+    /// Drops the locks on the queues of a deleted topic.
+    pub fn remove_topic(&mut self, topic: &str) {
+        self.groups.retain(|_group, locks| {
+            locks.retain(|queue, _lock| *queue.topic != *topic);
+            !locks.is_empty()
+        });
+    }
+
     /// How many locks there are, those that are over among them.
     #[must_use]
     pub fn len(&self) -> usize {

@@ -1,5 +1,6 @@
 //! Running a broker: its figures, its configuration, upkeep on demand. On core 0.
 
+use crate::consuming::deletion;
 use crate::handlers::{Answer, Outcome};
 use crate::replication::apache::VERSION_KEY;
 use crate::requests::error::Error;
@@ -13,6 +14,8 @@ use protocol::body::json::to_java_json;
 use protocol::body::stats::{BrokerStatsData, BrokerStatsItem, KvTable};
 use protocol::body::topic::TopicList;
 use protocol::header::admin::{GetBrokerConfigResponse, ViewBrokerStatsDataRequest};
+use protocol::lite_topic;
+use protocol::model::names;
 use protocol::version::Version;
 use runtime::Instant;
 use std::collections::BTreeMap;
@@ -110,6 +113,7 @@ struct CoreFigures {
     shards: Vec<(u8, ShardStats)>,
     /// Messages that readers have met and could not read.
     lost: u64,
+    expired_pops: u64,
     earliest_ms: Option<i64>,
     connections: usize,
 }
@@ -127,6 +131,7 @@ async fn put_store_figures(core: &Rc<Core>, table: &mut BTreeMap<String, String>
             }
             CoreFigures {
                 lost: core.own_shards().map(|shard| shard.lost.count()).sum(),
+                expired_pops: core.own_shards().map(|shard| shard.lost.expired_pops()).sum(),
                 shards,
                 earliest_ms,
                 connections: core.connections.count(),
@@ -164,6 +169,8 @@ async fn put_store_figures(core: &Rc<Core>, table: &mut BTreeMap<String, String>
         figures.iter().map(|core| core.connections).sum::<usize>(),
     );
     put(table, "lostMessages", figures.iter().map(|core| core.lost).sum::<u64>());
+    let expired_pops: u64 = figures.iter().map(|core| core.expired_pops).sum();
+    put(table, "expiredPopMessages", expired_pops);
     for (shard, stats) in &shards {
         let place = |position: u64| {
             protocol::model::ShardId::new(*shard)
@@ -232,7 +239,15 @@ async fn put_delay_figures(core: &Rc<Core>, table: &mut BTreeMap<String, String>
 
 /// Takes over what every core has counted since the last time. Says whether there was anything.
 pub async fn gather_stats(core: &Rc<Core>, control: &Control) -> bool {
-    let deltas = core.ask_all(|core| async move { core.stats.take() }).await;
+    let mut deltas = core.ask_all(|core| async move { core.stats.take() }).await;
+    // Counts that arrive after a deletion must not bring its series back. Lite topics come and go, and count under their parent.
+    let is_topic = |topic: &str| {
+        let exists = core.tables.borrow().topic(topic).is_some();
+        (exists && lite_topic::of_light_queue(topic).is_none()) || names::is_system_topic(topic)
+    };
+    for delta in &mut deltas {
+        delta.retain(is_topic, |group| core.knows_group(group));
+    }
     let mut stats = control.stats.borrow_mut();
     let now = Instant::now();
     let mut counted = false;
@@ -361,22 +376,20 @@ pub async fn clean_expired(core: Rc<Core>, _call: Call<Nothing>) -> Outcome {
     Ok(Answer::done())
 }
 
-/// CLEAN_UNUSED_TOPIC: queues of topics that are not there any more go.
+/// CLEAN_UNUSED_TOPIC: deletes the queues of topics that no longer exist. LMQs and system topics need no entry in the table.
 pub async fn clean_unused_topics(core: Rc<Core>, _call: Call<Nothing>) -> Outcome {
     let cleaned = core
         .ask_all(|core| async move {
             for shard in core.own_shards() {
                 let mut unused = std::collections::BTreeSet::new();
                 shard.engine.for_each_queue(|_slot, topic, _queue_id, _bounds| {
-                    if core.tables.borrow().topic(topic).is_none() {
+                    let is_exempt = topic.starts_with(names::LMQ_PREFIX) || names::is_system_topic(topic);
+                    if !is_exempt && core.tables.borrow().topic(topic).is_none() {
                         unused.insert(topic.to_owned());
                     }
                 });
                 for topic in unused {
-                    shard
-                        .engine
-                        .delete_queues(&topic)
-                        .map_err(|error| Error::store("deleting queues", &error))?;
+                    deletion::delete_queues(shard, &topic)?;
                 }
             }
             Ok::<(), Error>(())

@@ -1,5 +1,6 @@
 //! Subscription groups: making, changing, deleting, listing. On core 0.
 
+use crate::consuming::deletion;
 use crate::handlers::{Answer, Outcome};
 use crate::requests::error::Error;
 use crate::requests::{Call, Json};
@@ -13,7 +14,6 @@ use protocol::header::group::{
     GetSubscriptionGroupConfigRequest, UpdateGroupForbiddenRequest,
 };
 use std::rc::Rc;
-use std::sync::Arc;
 
 /// UPDATE_AND_CREATE_SUBSCRIPTIONGROUP.
 pub async fn update(core: Rc<Core>, control: Rc<Control>, call: Call<Json<SubscriptionGroupConfig>>) -> Outcome {
@@ -42,50 +42,35 @@ pub async fn update_all(core: Rc<Core>, control: Rc<Control>, call: Call<Json<Su
     Ok(Answer::done())
 }
 
-/// DELETE_SUBSCRIPTIONGROUP, and, if asked for, what the group has consumed.
+/// DELETE_SUBSCRIPTIONGROUP. As in Apache RocketMQ its progress is deleted too if the request asks for that or it consumes lite topics.
 pub async fn delete(core: Rc<Core>, control: Rc<Control>, call: Call<DeleteSubscriptionGroupRequest>) -> Outcome {
     let header = call.parameters;
+    let group = core.tables.borrow().group(&header.group_name);
+    let clean_offsets = header.clean_offset || group.is_some_and(|group| group.lite.is_some());
     let gone = control
         .subscription_groups
         .borrow_mut()
         .delete(&header.group_name, runtime::wall_clock_ms());
-    if let Some(gone) = gone {
-        control
-            .record_and_wait(&core, &Meta::SubscriptionGroupGone(gone))
-            .await?;
-    }
-    if header.clean_offset {
-        let group: Arc<str> = Arc::from(header.group_name.as_str());
-        let removed = core
-            .ask_all(move |core| {
-                let group = Arc::clone(&group);
-                async move { forget_offsets(&core, &group).await }
-            })
-            .await;
-        for outcome in removed {
-            outcome?;
+    let batch = gone.map(|gone| control.record(&core, &Meta::SubscriptionGroupGone(gone)));
+    let batch = batch.transpose()?.flatten();
+    // Without waiting for that record, so that a group recreated meanwhile keeps its new offsets.
+    let name = header.group_name.clone();
+    let deleted = core.ask_all(move |core| {
+        // An LMQ group is in no table, so no record removes its state.
+        deletion::forget_group(&core, &name);
+        let deletion = clean_offsets.then(|| deletion::delete_group_progress(&core, &name));
+        async move {
+            match deletion {
+                Some(deletion) => deletion?.stored(&core).await,
+                None => Ok(()),
+            }
         }
-    }
+    });
+    deleted.await.into_iter().collect::<Result<(), Error>>()?;
+    control.await_recorded(&core, batch).await?;
+    super::admin::gather_stats(&core, &control).await;
     control.stats.borrow_mut().forget_group(&header.group_name);
     Ok(Answer::done())
-}
-
-async fn forget_offsets(core: &Core, group: &str) -> Result<(), Error> {
-    let failed = |error: engine::AppendError| Error::NotAvailable(format!("the deletion does not last: {error}"));
-    for shard in core.own_shards() {
-        shard.pull_offsets.borrow_mut().forget(group);
-        let removed = shard.consumer_offsets.borrow_mut().remove_group(group);
-        shard.pop_ledger.borrow_mut().remove(None, Some(group));
-        if let Some(removed) = removed {
-            let record = Meta::ConsumerOffsetsRemoved(removed).to_record();
-            let batch = shard
-                .engine
-                .append_metadata(record.kind, &record.payload)
-                .map_err(failed)?;
-            shard.engine.committed(batch).await.map_err(failed)?;
-        }
-    }
-    Ok(())
 }
 
 /// GET_SUBSCRIPTIONGROUP_CONFIG: proxies ask for it before a group's first consumer comes, so it is a use that makes the group.

@@ -49,10 +49,12 @@ pub async fn query(core: Rc<Core>, call: Call<QueryConsumerOffsetRequest>) -> Ou
         .find_queue(&header.topic, queue_id.get())
         .map(|queue| shard.engine.bounds(queue));
     let min_offset = bounds.map_or(0, |(min, _max)| min.0);
+    let offsets = &shard.consumer_offsets;
+    let is_new = offsets.borrow().offset(&header.topic, &header.consumer_group, queue_id) < Some(0);
     let start = QueueStart {
         set_zero_if_not_found: header.set_zero_if_not_found,
         min_offset,
-        zero_in_memory: shard.is_in_memory(&header.topic, queue_id, QueueOffset(0)).await,
+        zero_in_memory: is_new && shard.is_in_memory(&header.topic, queue_id, QueueOffset(0)).await?,
     };
     let answer = shard
         .consumer_offsets

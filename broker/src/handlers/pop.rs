@@ -223,8 +223,31 @@ fn readable(core: &Rc<Core>, topic: &str, consumer_group: &str, queue_id: i32) -
     Ok(found)
 }
 
+/// Makes sure that the pop's group exists. A new request may create it; a held one must not bring back a deleted group, and sees the
+/// topic as it is now.
+async fn revalidate(core: &Rc<Core>, pop: &mut Pop) -> Result<(), Error> {
+    let group = Arc::clone(&pop.look.consumer_group);
+    if !pop.request.was_held {
+        if core.knows_group(&group) {
+            return Ok(());
+        }
+        let created = core.with_control(|core, control| async move { control.group_of_use(&core, &group).await });
+        return created.await.map(drop);
+    }
+    if !core.is_group(&group).await {
+        return Err(Error::SubscriptionGroupNotExist(group.to_string()));
+    }
+    pop.topic = readable(core, &pop.look.topic, &group, pop.wanted.queue_id)?;
+    Ok(())
+}
+
 async fn run(core: Rc<Core>, mut pop: Pop) {
     loop {
+        if let Err(error) = revalidate(&core, &mut pop).await {
+            // This pop may have used up a wake-up that the next one needs.
+            ring_here(&core, &pop.wanted);
+            return core.refuse(&pop.request.reply_to(), &error);
+        }
         let rings = core.held_pops.borrow_mut().begin_look(&pop.wanted);
         let waits = pop.deadline > Instant::now();
         pop.look.waits = waits.then(|| (core.index, pop.wanted.clone()));
@@ -308,12 +331,19 @@ async fn look_everywhere(core: &Rc<Core>, pop: &mut Pop) -> Result<Found, Error>
     for (home, queues) in by_core(core, pop) {
         let look = Look {
             queues,
-            messages_max: pop.look.messages_max - found.count,
+            messages_max: pop.look.messages_max.saturating_sub(found.count),
             bytes_max: pop.look.bytes_max.saturating_sub(found.size),
             ..pop.look.clone()
         };
-        found.join(look_at(core, home, look).await?);
-        if found.count >= pop.look.messages_max || found.size >= pop.look.bytes_max {
+        match look_at(core, home, look).await {
+            Ok(more) => found.join(more),
+            // Messages from other cores are in flight already and must reach the consumer.
+            Err(_) if found.count > 0 => break,
+            Err(error) => return Err(error),
+        }
+        // A new group gets its offset in every queue at once, or it would skip what is sent before its next visit there.
+        let is_full = found.count >= pop.look.messages_max || found.size >= pop.look.bytes_max;
+        if is_full && !found.is_first_visit {
             break;
         }
     }
@@ -378,7 +408,23 @@ fn by_core(core: &Core, pop: &Pop) -> Vec<(usize, Vec<(PopTopic, QueueId)>)> {
             }
         }
     }
+    add_retired_queues(core, pop, &mut by_core);
     by_core
+}
+
+/// Adds the queues that the topic had before it shrank: their in-flight messages are still redelivered. They come first, since they
+/// have little to give and a busy topic would otherwise fill every response.
+fn add_retired_queues(core: &Core, pop: &Pop, by_core: &mut Vec<(usize, Vec<(PopTopic, QueueId)>)>) {
+    let is_bound_to_queue = pop.look.attempt.is_some() && pop.wanted.queue_id >= 0;
+    let former = core.tables.borrow().former_queues(&pop.topic.name);
+    let retired = (pop.topic.read_queues..former).filter(|_queue_id| !is_bound_to_queue);
+    for queue_id in retired.filter_map(QueueId::new) {
+        let home = core.map.core_of(core.map.home(&pop.topic.name, queue_id));
+        match by_core.iter_mut().find(|(known, _)| *known == home) {
+            Some((_, queues)) => queues.insert(0, (PopTopic::Normal, queue_id)),
+            None => by_core.insert(0, (home, vec![(PopTopic::Normal, queue_id)])),
+        }
+    }
 }
 
 /// Whether a pop looks at the queues in the order of what they mean, in a topic in which they mean how urgent a message is; and then, whether the

@@ -50,6 +50,7 @@ pub const HELD_PULLS_MAX: usize = 65_536;
 #[derive(Debug)]
 pub struct HeldPull {
     request: Request,
+    group: Arc<str>,
     filter: Arc<Filter>,
 }
 
@@ -158,12 +159,32 @@ pub fn pull(core: &Rc<Core>, request: Request) {
 
 /// Serves a pull that was held: a message came.
 pub fn run_again(core: &Rc<Core>, held: HeldPull) {
-    run(core, held.request, false);
+    resume(core, held.request, &held.group);
+}
+
+/// Continues a pull that has waited. Unlike a new one it must not create its group, which may have been deleted meanwhile.
+fn resume(core: &Rc<Core>, request: Request, group: &Arc<str>) {
+    if core.knows_group(group) {
+        return run(core, request, false);
+    }
+    let (core, group) = (Rc::clone(core), Arc::clone(group));
+    runtime::spawn(async move {
+        if core.is_group(&group).await {
+            run(&core, request, false);
+        } else {
+            core.refuse(
+                &request.reply_to(),
+                &Error::SubscriptionGroupNotExist(group.to_string()),
+            );
+        }
+    });
 }
 
 /// Serves a pull that has waited for something else than a message.
 pub(crate) fn pull_again(core: &Rc<Core>, request: Request) {
-    run(core, request, false);
+    let group = request.frame.ext().get("consumerGroup");
+    let group = group.map_or_else(Arc::default, |group| Arc::from(&*group.to_cow()));
+    resume(core, request, &group);
 }
 
 /// The consumers of a group have told what they want: pulls that are held for something else are answered, and their clients ask anew.
@@ -442,7 +463,7 @@ fn hold(core: &Rc<Core>, mut accepted: Accepted, time: Duration) {
     let (_min, max) = accepted.shard.engine.bounds(accepted.read.queue);
     if accepted.end.is_none() && max > accepted.read.from {
         // A message came while this pull was read from the disk.
-        return run(core, accepted.request, false);
+        return resume(core, accepted.request, &accepted.group.name);
     }
     if core.held_pulls.borrow().len() >= HELD_PULLS_MAX {
         let remark = format!(
@@ -458,6 +479,7 @@ fn hold(core: &Rc<Core>, mut accepted: Accepted, time: Duration) {
     accepted.request.was_held = true;
     let held = HeldPull {
         request: accepted.request,
+        group: Arc::clone(&accepted.group.name),
         filter: accepted.filter,
     };
     let is_first = core.held_pulls.borrow_mut().hold(queue, Instant::now() + time, held);

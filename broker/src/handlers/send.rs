@@ -7,6 +7,7 @@ use crate::requests::Request;
 use crate::requests::error::Error;
 use crate::serving::core::Core;
 use crate::serving::settings::Settings;
+use crate::serving::shard::CoreShard;
 use crate::serving::static_topics;
 use crate::storing::OwnedMessage;
 use crate::storing::delayed_messages;
@@ -128,6 +129,10 @@ fn send(core: &Rc<Core>, request: &Request, incoming: &mut Incoming) -> Result<O
             return Ok(None);
         }
         Destination::DelayLevel(level) => delayed_messages::delay(settings, &mut message, level),
+        Destination::Timer(due_ms) if !shard.timers.accepts(due_ms) => {
+            sent.store_in_reopened_lane(shard, message, due_ms);
+            return Ok(None);
+        }
         Destination::Timer(due_ms) => drop(shard.wait_until(core, &mut message, due_ms)),
         Destination::Half => {
             shard.transactions.check_room()?;
@@ -307,6 +312,20 @@ impl Sent<'_> {
             properties: incoming.stored().to_owned(),
             tag_hash: incoming.tag_hash(),
         }
+    }
+
+    /// Stores a timer message after the wall clock has stepped back so far that no lane accepts its time.
+    fn store_in_reopened_lane(&self, shard: &Rc<CoreShard>, mut message: OwnedMessage, due_ms: i64) {
+        let (core, shard, to) = (Rc::clone(self.core), Rc::clone(shard), self.request.reply_to());
+        let (arrived, queue_id) = (self.request.arrived, self.told_queue());
+        runtime::spawn(async move {
+            if let Err(error) = crate::storing::timers::open_lane(&core, &shard, due_ms).await {
+                core.stats.put_refused();
+                return core.refuse(&to, &error);
+            }
+            shard.wait_until(&core, &mut message, due_ms);
+            core.store_and_answer(message, (to, arrived, queue_id));
+        });
     }
 
     /// A consumer sends a message to its retry topic itself.

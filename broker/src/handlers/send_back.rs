@@ -3,6 +3,7 @@
 //! The message is read at its physical offset, so this runs on the core of that shard; the retry goes through the delay
 //! level's queue to the group's retry topic, or, after the last try, to its dead letter queue.
 
+use crate::consuming::carried_pops;
 use crate::handlers::{Answer, Outcome};
 use crate::requests::Call;
 use crate::requests::error::Error;
@@ -11,6 +12,7 @@ use crate::serving::core::Core;
 use crate::storing::OwnedMessage;
 use crate::storing::delayed_messages;
 use crate::storing::destination::dead_letter;
+use crate::storing::pending::decode;
 use protocol::access::Action;
 use protocol::header::send::SendBackRequest;
 use protocol::lite_topic;
@@ -76,7 +78,8 @@ async fn read_message(core: &Rc<Core>, header: &SendBackRequest) -> Result<Owned
         .await
         .map_err(|error| Error::store("reading the message", &error))?;
     let record = record.ok_or_else(|| Error::System(format!("look message by offset failed, {}", header.offset)))?;
-    let view = RecordView::decode(&record).map_err(|error| Error::store("reading the message", &error))?;
+    let record = carried_pops::original_of(&decode(&record)?).unwrap_or(record);
+    let view = decode(&record)?;
     if !is_meant(header.origin_msg_id.as_deref(), &view, place) {
         return Err(Error::System(format!(
             "look message by offset failed, {}: another message lies there",

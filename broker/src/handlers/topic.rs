@@ -1,10 +1,10 @@
 //! Topics: making, changing, deleting, listing. On core 0.
 
+use crate::consuming::{carried_pops, deletion};
 use crate::handlers::{Answer, Outcome};
 use crate::requests::error::Error;
 use crate::requests::{Call, Json};
 use crate::serving::core::Core;
-use crate::serving::shard::CoreShard;
 use crate::storing::moved_queues;
 use crate::tables::control::Control;
 use crate::tables::meta::Meta;
@@ -17,8 +17,10 @@ use protocol::body::topic::{
 use protocol::header::topic::{
     CreateTopicRequest, DeleteTopicRequest, GetAllTopicConfigRequest, GetAllTopicConfigResponse, GetTopicConfigRequest,
 };
-use protocol::lite_topic;
-use std::collections::BTreeMap;
+use protocol::message::receipt::PopTopic;
+use protocol::message::waiting;
+use protocol::model::names;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 /// UPDATE_AND_CREATE_TOPIC.
@@ -86,61 +88,66 @@ pub async fn update_static(core: Rc<Core>, control: Rc<Control>, call: Call<Crea
     Ok(Answer::done())
 }
 
-/// DELETE_TOPIC_IN_BROKER: the topic, its queues on every shard, and what groups had consumed of it.
+/// DELETE_TOPIC_IN_BROKER: the topic, its queues on every shard, what groups had consumed of it, and its pop retry topics.
 pub async fn delete(core: Rc<Core>, control: Rc<Control>, call: Call<DeleteTopicRequest>) -> Outcome {
-    let header = call.parameters;
-    let gone = control
-        .topics
-        .borrow_mut()
-        .delete(&header.topic, runtime::wall_clock_ms())?;
-    if let Some(gone) = gone {
-        control.record_and_wait(&core, &Meta::TopicGone(gone)).await?;
+    let topic = call.parameters.topic;
+    if waiting::has_numbers(&topic) || topic == carried_pops::TOPIC {
+        return Err(Error::InvalidParameter(format!(
+            "The topic[{topic}] is conflict with system topic. It holds pending messages and cannot be deleted."
+        )));
     }
-    let topic = header.topic.clone();
-    let deleted = core
-        .ask_all(move |core| {
-            let topic = topic.clone();
-            async move { delete_queues(&core, &topic).await }
-        })
-        .await;
-    for outcome in deleted {
-        outcome?;
+    let retry_topics = pop_retry_topics(&core, &control, &topic).await;
+    delete_one(&core, &control, &topic).await?;
+    for retry_topic in retry_topics {
+        delete_one(&core, &control, &retry_topic).await?;
     }
-    control.stats.borrow_mut().forget_topic(&header.topic);
     Ok(Answer::done())
 }
 
-/// Those of its lite topics, too.
-async fn delete_queues(core: &Core, topic: &str) -> Result<(), Error> {
-    for shard in core.own_shards() {
-        let mut light_queues = Vec::new();
-        shard.engine.for_each_queue(|_slot, name, _queue_id, _bounds| {
-            if lite_topic::of_light_queue(name).is_some_and(|(parent, _lite_topic)| parent == topic) {
-                light_queues.push(name.to_owned());
-            }
-        });
-        for light_queue in light_queues {
-            delete_queues_of(shard, &light_queue).await?;
+/// The pop retry topics that an Apache broker created for `topic`. Pops read them, so they would feed a recreated topic.
+async fn pop_retry_topics(core: &Core, control: &Control, topic: &str) -> Vec<String> {
+    let name = topic.to_owned();
+    let groups = core.ask_all(move |core| {
+        let mut groups = Vec::new();
+        for shard in core.own_shards() {
+            groups.extend(shard.consumer_offsets.borrow().groups_of(&name).map(str::to_owned));
         }
-        delete_queues_of(shard, topic).await?;
-    }
-    Ok(())
+        std::future::ready(groups)
+    });
+    let groups: BTreeSet<String> = groups.await.into_iter().flatten().collect();
+    let candidates = groups
+        .iter()
+        .flat_map(|group| [PopTopic::RetryV1, PopTopic::RetryV2].map(|kind| kind.name(topic, group)));
+    // `%RETRY%a_b` may also be the ordinary retry topic of group `a_b`.
+    let is_of_group = |name: &str| {
+        let group = name.strip_prefix(names::RETRY_PREFIX).unwrap_or(name);
+        control.subscription_groups.borrow().get(group).is_some()
+    };
+    candidates
+        .filter(|name| control.topics.borrow().get(name).is_some() && !is_of_group(name))
+        .collect()
 }
 
-/// Deletes the queues of a topic that a shard has, and what groups had consumed of them. All of it is decided before it first waits.
-pub async fn delete_queues_of(shard: &CoreShard, topic: &str) -> Result<(), Error> {
-    let failed = |error: engine::AppendError| Error::NotAvailable(format!("the deletion does not last: {error}"));
-    let removed = shard.consumer_offsets.borrow_mut().remove_topic(topic);
-    shard.pop_ledger.borrow_mut().remove(Some(topic), None);
-    if let Some(removed) = removed {
-        let record = Meta::ConsumerOffsetsRemoved(removed).to_record();
-        shard
-            .engine
-            .append_metadata(record.kind, &record.payload)
-            .map_err(failed)?;
+async fn delete_one(core: &Rc<Core>, control: &Control, topic: &str) -> Result<(), Error> {
+    let gone = control.topics.borrow_mut().delete(topic, runtime::wall_clock_ms())?;
+    let batch = gone
+        .map(|gone| control.record(core, &Meta::TopicGone(gone)))
+        .transpose()?;
+    // The queues are deleted without waiting for that record. A send could otherwise recreate the topic meanwhile, and lose its
+    // acknowledged message to this deletion.
+    let name = topic.to_owned();
+    let deleted = core.ask_all(move |core| {
+        let deletion = deletion::delete_topic(&core, &name);
+        async move { deletion?.stored(&core).await }
+    });
+    deleted.await.into_iter().collect::<Result<(), Error>>()?;
+    control.await_recorded(core, batch.flatten()).await?;
+    if topic.starts_with(names::LMQ_PREFIX) {
+        // An LMQ is in no table, so no record has removed its statistics.
+        super::admin::gather_stats(core, control).await;
+        control.stats.borrow_mut().forget_topic(topic);
     }
-    let batch = shard.engine.delete_queues(topic).map_err(failed)?;
-    shard.engine.committed(batch).await.map_err(failed)
+    Ok(())
 }
 
 /// GET_TOPIC_CONFIG; for who asks for logical queues (`lo`) with those of a static topic.

@@ -36,6 +36,14 @@ pub async fn end(core: Rc<Core>, call: Call<EndTransactionRequest>) -> Outcome {
     let not_found = || Error::System("Find prepared transaction message failed".to_owned());
     let place = PhysicalOffset::from_wire(header.commit_log_offset).ok_or_else(not_found)?;
     let shard = core.shard_at(place).ok_or_else(not_found)?;
+    // Retention may have carried the half message forward since the producer sent it.
+    let sent = (shard.engine.position(place), header.tran_state_table_offset);
+    let (position, queue_offset) = shard.transactions.find(sent.0, sent.1).unwrap_or(sent);
+    let place = if position == sent.0 {
+        place
+    } else {
+        shard.engine.physical_offset(position)
+    };
     let record = shard.engine.record_at(place).await;
     let record = record.map_err(|error| Error::store("reading the half message", &error))?;
     let record = record.ok_or_else(not_found)?;
@@ -52,7 +60,7 @@ pub async fn end(core: Rc<Core>, call: Call<EndTransactionRequest>) -> Outcome {
         Action::Pub,
         half.property(names::REAL_TOPIC).unwrap_or_default(),
     )?;
-    if half.queue_offset.0 != header.tran_state_table_offset {
+    if half.queue_offset.0 != queue_offset {
         return Err(Error::System("The transaction state table offset wrong".to_owned()));
     }
     if !header.from_transaction_check && is_late(&half) {
@@ -92,15 +100,17 @@ pub async fn resume_check(core: Rc<Core>, call: Call<ResumeCheckHalfMessageReque
         .physical_offset;
     let home = core.map.shard_at(place).unwrap_or(ShardId::ZERO);
     let read = core.ask(core.map.core_of(home), move |core| async move {
-        let shard = core.shard_at(place)?;
-        let record = shard.engine.record_at(place).await.ok().flatten()?;
-        let view = RecordView::decode(&record).ok()?;
-        (view.topic == topics::TRANS_CHECK_MAX_TIME_TOPIC).then(|| OwnedMessage::of_record(&view))
+        let Some(shard) = core.shard_at(place) else {
+            return Ok(None);
+        };
+        let record = shard.engine.record_at(place).await;
+        let record = record.map_err(|error| Error::store("reading the message", &error))?;
+        let view = record.as_ref().and_then(|record| RecordView::decode(record).ok());
+        let view = view.filter(|view| view.topic == topics::TRANS_CHECK_MAX_TIME_TOPIC);
+        Ok(view.map(|view| OwnedMessage::of_record(&view)))
     });
-    let message = read
-        .await
-        .flatten()
-        .filter(|message| message.property(names::REAL_TOPIC).is_some());
+    let message = read.await.unwrap_or_else(|| Err(Error::stopping()))?;
+    let message = message.filter(|message| message.property(names::REAL_TOPIC).is_some());
     let mut message = message.ok_or_else(|| {
         Error::InvalidParameter(format!(
             "{id} is no message of {}, where transactions are that nobody ended",

@@ -447,6 +447,14 @@ impl Figures {
                 series.put(&[], store.lost);
             },
         );
+        page.metric(
+            "ringmq_pop_messages_expired_total",
+            Kind::Counter,
+            "Popped messages that were neither acknowledged nor fetched again within the retention period",
+            |series| {
+                series.put(&[], store.expired_pops);
+            },
+        );
         page.gauge("ringmq_connections", "Connections", store.connections);
         page.metric(
             "ringmq_connections_refused_total",

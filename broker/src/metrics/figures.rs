@@ -80,6 +80,8 @@ pub struct StoreFigures {
     pub closed_shards: u64,
     /// Messages that could not be read.
     pub lost: u64,
+    /// Popped messages that expired without an acknowledgement.
+    pub expired_pops: u64,
     /// Connections.
     pub connections: usize,
     /// Messages that wait for their time, as far as they are held in memory.
@@ -243,6 +245,7 @@ async fn of_stores(core: Rc<Core>) -> StoreFigures {
             earliest_ms: shard.engine.earliest_store_time().await.ok().flatten(),
             closed_shards: u64::from(stats.fenced.is_some() || stats.disk_full),
             lost: shard.lost.count(),
+            expired_pops: shard.lost.expired_pops(),
             connections: 0,
             timers: shard.timers.waiting().0,
             next_due_ms: shard.timers.next_due_ms(),
@@ -258,6 +261,7 @@ impl StoreFigures {
         self.dispatch_behind += other.dispatch_behind;
         self.closed_shards += other.closed_shards;
         self.lost += other.lost;
+        self.expired_pops += other.expired_pops;
         self.connections += other.connections;
         self.timers += other.timers;
         self.open_transactions += other.open_transactions;

@@ -29,7 +29,7 @@ enum Question {
 pub enum Health {
     /// It opens its store, waits for its master, or stops.
     Away,
-    /// It serves. What keeps it from taking messages, if anything does.
+    /// It serves. What keeps it from taking or delivering messages, if anything does.
     Serves(Vec<String>),
     /// It does not answer, and why.
     StandsStill(String),
@@ -129,9 +129,13 @@ async fn health(core: &Rc<Core>) -> Health {
 fn troubles_of(core: &Core) -> Vec<String> {
     let mut troubles = Vec::new();
     for shard in core.own_shards() {
+        let stalls = shard.stalls.report().into_iter();
+        troubles.extend(stalls.map(|stall| format!("shard {}: {stall}", shard.id.get())));
         let stats = shard.stats();
         if let Some(reason) = stats.fenced {
             troubles.push(format!("shard {} takes no messages: {reason}", shard.id.get()));
+        } else if let Some(error) = shard.engine.unavailable() {
+            troubles.push(format!("shard {} is unavailable: {error}", shard.id.get()));
         } else if stats.disk_full {
             troubles.push(format!("shard {} takes no messages: its disk is full", shard.id.get()));
         }

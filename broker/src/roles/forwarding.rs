@@ -43,6 +43,13 @@ pub(crate) fn master_for(core: &Core, row: &Row, request: &Request) -> Option<St
     core.master_broker_address().filter(|_address| is_masters && is_new)
 }
 
+/// The master to which a slave forwards a request that changes the control tables, with or without controllers. Admin tools send
+/// those to every broker of a cluster. For core 0, which alone is sure to know the address.
+pub(crate) fn master_of_tables(core: &Core, request: &Request) -> Option<String> {
+    let is_new = request.frame.ext().get(HANDED_OVER).is_none();
+    core.master_broker_address().filter(|_address| is_new)
+}
+
 /// Has the master at that address answer.
 pub(crate) fn forward(core: &Rc<Core>, request: Request, held: bool, master: String) {
     let core = Rc::clone(core);

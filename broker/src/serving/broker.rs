@@ -17,7 +17,8 @@ use crate::serving::dispatch::Service;
 use crate::serving::settings::Settings;
 use crate::serving::shard::CoreShard;
 use crate::serving::{plan, registration};
-use crate::storing::{compaction, delayed_messages, lite_expiration, moved_queues, timers, transactions};
+use crate::storing::watermarks::{self, Holder};
+use crate::storing::{self, delayed_messages, lite_expiration};
 use crate::tables::control::Control;
 use crate::tables::copies::TableCopies;
 use crate::tables::table_files::{TableFiles, import};
@@ -248,6 +249,8 @@ impl Broker {
                     .map_err(StartError::TakeOver)?;
             }
             control.publish_all(core);
+            // Retention and delivery consult the tables as soon as the cores go on, so every core must have applied them.
+            core.ask_all(|_core| std::future::ready(())).await;
             runtime::spawn(remoting::tls::watch(self.settings.config.tls()));
             plain_acl::start(core, control).await.map_err(StartError::Config)?;
         }
@@ -259,6 +262,7 @@ impl Broker {
         runtime::spawn(pop::lite::forget_silent_clients(Rc::clone(core)));
         runtime::spawn(lite_expiration::run(Rc::clone(core)));
         Arc::clone(&self).start_role(core)?;
+        watermarks::start(core);
         if let Some(control) = control {
             let files = TableFiles::new(core, &control);
             runtime::spawn(Rc::clone(&files).keep());
@@ -302,11 +306,7 @@ impl Broker {
 
     /// What only a master does beside answering requests: from its start on, or from when it is elected.
     pub(crate) fn serve_messages(core: &Rc<Core>) {
-        delayed_messages::start(core);
-        timers::start(core);
-        transactions::start(core);
-        compaction::start(core);
-        moved_queues::start(core);
+        storing::start_delivery(core);
         for shard in core.own_shards() {
             runtime::spawn(Rc::clone(shard).keep_consumer_offsets());
         }
@@ -388,7 +388,8 @@ impl Broker {
 
     /// Opens a shard; that of a slave with an end that its master has lost is cut first. Says whether its log was compared with the master's.
     async fn open_shard(&self, id: ShardId, hooks: impl Fn() -> Hooks) -> Result<(Shard, Recovered, bool), StartError> {
-        let (shard, recovered) = Shard::open(&self.layout, id, hooks()).await?;
+        let (shard, recovered) =
+            Shard::open_with_holders(&self.layout, id, hooks(), &Holder::ALL.map(Holder::name)).await?;
         if self.settings.enlisted.is_some() {
             // Before anything is awaited: a checkpoint would say that readers have seen all of the log, and the next start would show it.
             shard.hide_from(Some(recovered.shown));
@@ -407,7 +408,8 @@ impl Broker {
             kept_in = %cut.kept_in.display(),
             "the end of the log was cut: the master has lost it and gone on; messages in it are in that file alone"
         );
-        let (shard, recovered) = Shard::open(&self.layout, id, hooks()).await?;
+        let (shard, recovered) =
+            Shard::open_with_holders(&self.layout, id, hooks(), &Holder::ALL.map(Holder::name)).await?;
         Ok((shard, recovered, true))
     }
 

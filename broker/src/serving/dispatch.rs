@@ -172,6 +172,11 @@ pub fn run_here(core: &Rc<Core>, request: Request) {
 
 fn serve(core: &Rc<Core>, row: &Row, request: Request) {
     if row.masters_only && core.is_slave() {
+        if row.home == Home::Control
+            && let Some(master) = forwarding::master_of_tables(core, &request)
+        {
+            return forwarding::forward(core, request, false, master);
+        }
         let error = Error::NotAvailable("this broker is a slave: its master's tables count; ask the master".to_owned());
         return core.refuse(&request.reply_to(), &error);
     }

@@ -46,11 +46,17 @@ impl Core {
         Ok(new_group(group))
     }
 
+    /// Whether a consumer group exists according to this core's copy of the tables. LMQ groups are in no table.
+    #[must_use]
+    pub fn knows_group(&self, group: &str) -> bool {
+        self.tables.borrow().group(group).is_some()
+            || (group.starts_with(topics::LMQ_PREFIX) && self.settings().config.enable_lmq)
+    }
+
     /// Whether there is a consumer group of this name: in this core's replica or, if a pull that makes it is still on its way,
     /// in the table.
     pub async fn is_group(&self, group: &str) -> bool {
-        let is_light = self.settings().config.enable_lmq && group.starts_with(topics::LMQ_PREFIX);
-        if is_light || self.tables.borrow().group(group).is_some() {
+        if self.knows_group(group) {
             return true;
         }
         let name = group.to_owned();
@@ -163,21 +169,16 @@ impl Core {
 
 impl CoreShard {
     /// Whether a message is young enough to count as held in memory.
-    pub async fn is_in_memory(&self, topic: &str, queue_id: QueueId, queue_offset: QueueOffset) -> bool {
+    ///
+    /// # Errors
+    /// When the consume queue is unavailable. A new group's first offset depends on the result, so it is never guessed.
+    pub async fn is_in_memory(&self, topic: &str, queue_id: QueueId, queue_offset: QueueOffset) -> Result<bool, Error> {
         let Some(queue) = self.engine.find_queue(topic, queue_id.get()) else {
-            return true;
+            return Ok(true);
         };
-        let (min, max) = self.engine.bounds(queue);
-        if min == max {
-            return true;
-        }
-        let Ok(entries) = self.engine.entries(queue, queue_offset.max(min), 1).await else {
-            return false;
-        };
-        let distance = self.in_memory_distance;
-        entries
-            .first()
-            .is_none_or(|entry| self.stats().end.saturating_sub(entry.position) <= distance)
+        let position = self.first_position(queue, queue_offset.0).await?;
+        let end = self.engine.log_end().position;
+        Ok(position.is_none_or(|position| end.saturating_sub(position) <= self.in_memory_distance))
     }
 }
 

@@ -261,7 +261,8 @@ const HEAD: &str = "\
 # Requests that the broker serves
 
 A code that is not here is answered REQUEST_CODE_NOT_SUPPORTED (3), with the reason where RocketMQ has such a request. \"Right\" is what its
-sender must be allowed to do where authorization is on. A slave refuses what is marked as its master's. A request that is held waits at the
+sender must be allowed to do where authorization is on. A slave forwards admin requests that are marked as its master's, and refuses the
+other marked requests unless controllers elect its master. A request that is held waits at the
 broker until there is something to answer; the fast port (listenPort - 2) does not serve those.
 
 This page is made by `mqbroker --requests-reference`.

@@ -15,8 +15,10 @@ use crate::stats::recent::RecentMax;
 use crate::storing::commits::Unanswered;
 use crate::storing::compaction::Compaction;
 use crate::storing::delayed_messages::DelayedMessages;
+use crate::storing::retry::Stalls;
 use crate::storing::timers::Timers;
 use crate::storing::transactions::Transactions;
+use crate::storing::watermarks::Watermarks;
 use crate::tables::meta::Meta;
 use engine::{AppendError, Arrival, BatchId, QueueSlot, ShardStats};
 use protocol::message::record::RecordView;
@@ -47,6 +49,12 @@ pub struct CoreShard {
     pub pop_ledger: RefCell<PopLedger>,
     /// The group commit that has the newest record of it.
     pub pop_batch: Cell<BatchId>,
+    /// The group commit of the newest delivery or carry by the broker's own tasks.
+    pub delivery_batch: Cell<BatchId>,
+    /// What retention must keep.
+    pub watermarks: Watermarks,
+    /// Delivery tasks that keep failing.
+    pub stalls: Stalls,
     /// The delay levels whose queues are here.
     pub delayed: DelayedMessages,
     /// Messages that wait for a time of their own.
@@ -84,6 +92,9 @@ impl CoreShard {
             consumer_offsets: RefCell::default(),
             pop_ledger: RefCell::default(),
             pop_batch: Cell::default(),
+            delivery_batch: Cell::default(),
+            watermarks: Watermarks::default(),
+            stalls: Stalls::default(),
             delayed: DelayedMessages::default(),
             timers: Timers::default(),
             transactions: Transactions::default(),

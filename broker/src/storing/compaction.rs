@@ -1,8 +1,8 @@
 //! Topics with `cleanup.policy=COMPACTION`: of each key the newest message stays, however old it is.
 //!
 //! Their messages lie in the commitlog like all others. Before retention takes a segment, each message in it that is still the newest of its key in its
-//! queue is stored again at the queue's end. The key index says which those are, so nothing about keys is held in memory, and what was done is not noted: a message
-//! that was stored again is not the newest any more. A message without a body ends its key.
+//! queue is stored again at the queue's end. The key index says which those are, so nothing about keys is held in memory. The log position up to which
+//! that is done is a metadata record, from which slaves take their low watermark. A message without a body ends its key.
 //!
 //! What is stored again says where it was ([`KEPT_FROM`]). As long as that place is there, readers are led past the copy: they have had the message.
 //!
@@ -12,21 +12,20 @@
 use crate::requests::error::Error;
 use crate::serving::core::Core;
 use crate::serving::shard::CoreShard;
-use crate::storing::{OwnedMessage, not_appended};
+use crate::storing::OwnedMessage;
 use crate::tables::meta::Meta;
 use bytes::Bytes;
-use engine::{KeyRequest, NewMessage, QueueSlot, ReadError};
+use engine::{Boundary, Entry, KeyRequest, NewMessage, QueueSlot};
 use filter::KEPT_FROM;
 use protocol::message::properties::{self, names};
 use protocol::message::record::RecordView;
-use protocol::model::QueueOffset;
-use runtime::collections::{HashMap, HashSet, hash_map, hash_set};
+use protocol::model::QueueId;
+use runtime::collections::{HashSet, hash_set};
 use std::cell::{Cell, RefCell};
-use std::rc::Rc;
 use std::time::Duration;
 
-/// How often it is looked for messages that grow old.
-const INTERVAL: Duration = Duration::from_secs(600);
+/// How often values are checked for their age.
+const AGING_INTERVAL: Duration = Duration::from_secs(600);
 /// Messages that are looked at before the survivors are stored.
 const LOOKED_AT_ONCE: usize = 256;
 /// Bytes of survivors from which on they are stored.
@@ -39,8 +38,8 @@ pub struct Compaction {
     looks_at: Cell<Option<usize>>,
     /// What the property `KEYS` of the messages says that have come to it meanwhile.
     came: RefCell<HashSet<String>>,
-    /// By queue: the messages below were looked at since the start.
-    done: RefCell<HashMap<usize, i64>>,
+    /// Every value that was the newest of its key below this log position has been carried.
+    carried_to: Cell<u64>,
 }
 
 impl Default for Compaction {
@@ -48,12 +47,23 @@ impl Default for Compaction {
         Compaction {
             looks_at: Cell::default(),
             came: RefCell::new(hash_set()),
-            done: RefCell::new(hash_map()),
+            carried_to: Cell::default(),
         }
     }
 }
 
 impl Compaction {
+    /// The log position below which no value is needed any more.
+    #[must_use]
+    pub fn carried_to(&self) -> u64 {
+        self.carried_to.get()
+    }
+
+    /// Applies a record of that position.
+    pub fn apply(&self, carried_to: u64) {
+        self.carried_to.set(carried_to);
+    }
+
     /// A message has got its place.
     pub fn note(&self, message: &NewMessage<'_>) {
         if self.looks_at.get() == Some(message.queue.index())
@@ -79,136 +89,142 @@ impl Compaction {
     }
 }
 
-/// Keeps the newest messages of compacted topics in this core's shards.
-pub fn start(core: &Rc<Core>) {
-    for shard in core.own_shards() {
-        runtime::spawn(run(Rc::clone(core), Rc::clone(shard)));
+/// The position from which compacted values have not been carried yet.
+///
+/// # Errors
+/// When a consume queue cannot be read.
+pub async fn low_watermark(core: &Core, shard: &CoreShard) -> Result<Option<u64>, Error> {
+    let carried_to = shard.compaction.carried_to();
+    let mut positions = Vec::new();
+    for queue in compacted_queues(core, shard) {
+        positions.extend(shard.first_position(queue, 0).await?);
     }
+    Ok(positions.into_iter().min().map(|oldest| oldest.max(carried_to)))
 }
 
-async fn run(core: Rc<Core>, shard: Rc<CoreShard>) {
+/// Carries the values below a log position that are the newest of their key.
+///
+/// # Errors
+/// When a value cannot be read or appended.
+pub async fn carry(core: &Core, shard: &CoreShard, below: u64) -> Result<(), Error> {
+    let below = below.min(shard.engine.log_bounds().1);
+    let queues = compacted_queues(core, shard);
+    if queues.is_empty() || below <= shard.compaction.carried_to() {
+        return Ok(());
+    }
+    for queue in queues {
+        let pass = Pass {
+            core,
+            shard,
+            queue,
+            below,
+        };
+        let kept = pass.keep_newest().await;
+        shard.compaction.end_to_note();
+        kept?;
+    }
+    shard.append_carried(core, &[], &[Meta::CompactedTo(below)])?;
+    shard.compaction.apply(below);
+    Ok(())
+}
+
+/// Waits until some values are three quarters of the retention period old, and returns the position below which they lie.
+///
+/// Readers skip a copy only while its original exists, so values are carried well before retention asks. That merely spares
+/// up-to-date consumers a duplicate: no value depends on it.
+pub async fn aging_values(core: &Core, shard: &CoreShard) -> u64 {
     loop {
-        for (queue, topic) in compacted_queues(&core, &shard) {
-            let kept = Look::new(&core, &shard, queue).keep_newest().await;
-            shard.compaction.end_to_note();
-            if let Err(error) = kept {
-                tracing::warn!(topic, %error, "the newest messages of keys are not stored again yet; trying again");
-            }
+        runtime::sleep(AGING_INTERVAL).await;
+        match first_young_position(core, shard).await {
+            Ok(Some(below)) if below > shard.compaction.carried_to() => return below,
+            Ok(_) => {}
+            Err(error) => tracing::warn!(%error, "failed to find the age of compacted values; will retry"),
         }
-        runtime::sleep(INTERVAL).await;
     }
 }
 
-fn compacted_queues(core: &Core, shard: &CoreShard) -> Vec<(QueueSlot, String)> {
+/// `None` if no value is old.
+async fn first_young_position(core: &Core, shard: &CoreShard) -> Result<Option<u64>, Error> {
+    let old_ms = runtime::wall_clock_ms().saturating_sub(super::retention_ms(core) / 4 * 3);
+    let (mut position, mut any_old) = (shard.engine.log_bounds().1, false);
+    for queue in compacted_queues(core, shard) {
+        let young = shard.engine.offset_by_time(queue, old_ms, Boundary::Lower).await;
+        let young = young.map_err(|error| failed(&error))?;
+        any_old |= young > shard.engine.committed_bounds(queue).0;
+        position = position.min(shard.first_position(queue, young.0).await?.unwrap_or(position));
+    }
+    Ok(any_old.then_some(position))
+}
+
+fn compacted_queues(core: &Core, shard: &CoreShard) -> Vec<QueueSlot> {
     let tables = core.tables.borrow();
     let mut queues = Vec::new();
-    shard.engine.for_each_queue(|queue, topic, _queue_id, (min, end)| {
-        if min < end && tables.topic(topic).is_some_and(|topic| topic.keeps_newest) {
-            queues.push((queue, topic.to_owned()));
+    shard.engine.for_each_queue(|queue, topic, queue_id, (min, end)| {
+        // Earlier releases committed imported transactions into shards where no consumer reads them.
+        let is_home = || QueueId::new(queue_id).is_some_and(|queue_id| core.map.home(topic, queue_id) == shard.id);
+        if min < end && tables.topic(topic).is_some_and(|topic| topic.keeps_newest) && is_home() {
+            queues.push(queue);
         }
     });
     queues
 }
 
-/// A look at the old messages of one queue.
-struct Look<'a> {
-    core: &'a Rc<Core>,
-    shard: &'a Rc<CoreShard>,
+/// One pass over the old messages of one queue.
+struct Pass<'a> {
+    core: &'a Core,
+    shard: &'a CoreShard,
     queue: QueueSlot,
-    /// What was stored before is old: retention takes it soon.
-    old_ms: i64,
+    below: u64,
 }
 
-impl Look<'_> {
-    fn new<'a>(core: &'a Rc<Core>, shard: &'a Rc<CoreShard>, queue: QueueSlot) -> Look<'a> {
-        let kept_ms = i64::try_from(core.settings().config.file_reserved_time_hours).unwrap_or(i64::MAX);
-        Look {
-            core,
-            shard,
-            queue,
-            old_ms: runtime::wall_clock_ms().saturating_sub(kept_ms.saturating_mul(3_600_000 / 4 * 3)),
-        }
-    }
-
+impl Pass<'_> {
     /// Stores again what is old and the newest of its key.
     async fn keep_newest(&self) -> Result<(), Error> {
-        let mut next = self.begin();
-        while self.is_old(next).await? {
-            self.shard.compaction.begin_to_note(self.queue);
-            // What has its place and is not committed yet cannot be found by its key.
-            self.all_committed().await?;
-            let (mut newest, behind) = self.newest_from(next).await?;
+        let (shard, mut next) = (self.shard, 0);
+        loop {
+            let removals = shard.pop_ledger.borrow().removals();
+            let (first, mut entries) = shard.entries_from(self.queue, next, LOOKED_AT_ONCE).await?;
+            entries.retain(|entry| entry.position < self.below);
+            if entries.is_empty() {
+                return Ok(());
+            }
+            let (mut newest, inspected) = self.newest_of(&entries).await?;
+            if shard.pop_ledger.borrow().removals() != removals {
+                // The topic may have been deleted, and a copy would bring its queue back.
+                return Err(Error::Busy("a topic or group was deleted meanwhile".to_owned()));
+            }
             // From here to the append nothing else comes.
-            newest.retain(|message| !self.shard.compaction.has_come(message));
+            newest.retain(|message| !shard.compaction.has_come(message));
             if !newest.is_empty() {
                 runtime::mark!("newest messages of keys stored again");
-                self.shard.append_together(self.core, &newest, &[])?;
+                shard.append_carried(self.core, &newest, &[])?;
             }
-            next = behind;
-            let mut done = self.shard.compaction.done.borrow_mut();
-            done.insert(self.queue.index(), next.0);
-        }
-        Ok(())
-    }
-
-    /// The first message that was not looked at.
-    fn begin(&self) -> QueueOffset {
-        let (min, end) = self.shard.engine.committed_bounds(self.queue);
-        let done = self.shard.compaction.done.borrow().get(&self.queue.index()).copied();
-        // A topic that was deleted and made again begins at 0.
-        let done = done.filter(|&done| done <= end.0);
-        done.map_or(min, |done| min.max(QueueOffset(done)))
-    }
-
-    async fn is_old(&self, queue_offset: QueueOffset) -> Result<bool, Error> {
-        if queue_offset >= self.shard.engine.committed_bounds(self.queue).1 {
-            return Ok(false);
-        }
-        match self.shard.engine.store_time_of(self.queue, queue_offset).await {
-            Ok(stored_ms) => Ok(stored_ms.is_none_or(|stored_ms| stored_ms <= self.old_ms)),
-            // Whoever reads it finds the way behind the damage.
-            Err(ReadError::Damaged { .. } | ReadError::Lost { .. }) => Ok(true),
-            Err(error) => Err(failed(&error)),
+            next = first.saturating_add_unsigned(inspected as u64);
+            runtime::yield_now().await;
         }
     }
 
-    async fn all_committed(&self) -> Result<(), Error> {
-        let nothing = Meta::DelayProgress(Vec::new()).to_record();
-        let batch = self.shard.engine.append_metadata(nothing.kind, &nothing.payload);
-        let batch = batch.map_err(|error| not_appended(&error))?;
-        let committed = self.shard.engine.committed(batch).await;
-        committed.map_err(|error| not_appended(&error))
-    }
-
-    /// Some of the old messages that are the newest of their keys, and the queue offset behind the last one looked at.
-    async fn newest_from(&self, mut next: QueueOffset) -> Result<(Vec<OwnedMessage>, QueueOffset), Error> {
+    /// The messages that are the newest of their keys among the first entries, and how many entries were inspected.
+    async fn newest_of(&self, entries: &[Entry]) -> Result<(Vec<OwnedMessage>, usize), Error> {
+        let shard = self.shard;
+        let mut inspected = entries.partition_point(|entry| entry.position < shard.compaction.carried_to());
         let (mut newest, mut size) = (Vec::new(), 0);
-        for _message in 0..LOOKED_AT_ONCE {
-            if size >= COMMIT_BYTES || !self.is_old(next).await? {
-                break;
-            }
-            match self.record_of(next).await {
-                Ok(record) => {
-                    if let Some(message) = self.if_newest(record.as_ref()).await? {
-                        size += message.body.len();
-                        newest.push(message);
-                    }
-                    next.0 += 1;
-                }
-                Err(error) => {
-                    let behind = self.shard.behind_damage(self.queue, next, &error);
-                    next = behind.ok_or_else(|| failed(&error))?;
-                }
-            }
+        if inspected == entries.len() {
+            return Ok((newest, inspected));
         }
-        Ok((newest, next))
-    }
-
-    async fn record_of(&self, queue_offset: QueueOffset) -> Result<Option<Bytes>, ReadError> {
-        let engine = &self.shard.engine;
-        let entries = engine.entries(self.queue, queue_offset, 1).await?;
-        let Some(entry) = entries.first() else { return Ok(None) };
-        engine.record_at(engine.physical_offset(entry.position)).await
+        shard.compaction.begin_to_note(self.queue);
+        // A message that is appended but not committed cannot be found by its key.
+        let barrier = shard.append_carried(self.core, &[], &[Meta::DelayProgress(Vec::new())])?;
+        shard.await_commit(barrier).await?;
+        while let Some(entry) = entries.get(inspected).filter(|_entry| size < COMMIT_BYTES) {
+            let record = shard.read_pending(entry.position).await?;
+            if let Some(message) = self.if_newest(record.as_ref()).await? {
+                size += message.body.len();
+                newest.push(message);
+            }
+            inspected += 1;
+        }
+        Ok((newest, inspected))
     }
 
     /// The message of a record, unless it says that its key has ended, or the queue has a newer one with the same `KEYS`. One without a key is

@@ -7,37 +7,54 @@
 //! Delivered records still carry DELAY, REAL_TOPIC and REAL_QID, as RocketMQ's do. How far a level is lasts as a metadata
 //! record in the shard of the level's queue, written after the delivery has been committed: a crash in between delivers
 //! again, never not at all.
+//!
+//! When retention wants the segment of a pending message, the message becomes a timer with the same due time. Appended to its level
+//! again, it would wait behind younger messages.
 
+mod due;
+
+use crate::consuming::progress_repair::rewound;
+use crate::requests::error::Error;
 use crate::serving::core::Core;
 use crate::serving::settings::Settings;
 use crate::serving::shard::CoreShard;
-use crate::storing::{OwnedMessage, light_queues, transactions};
+use crate::storing::pending::COMMIT_BYTES;
+use crate::storing::retry::Retry;
+use crate::storing::{OwnedMessage, light_queues, timers, transactions};
 use crate::tables::meta::{DelayProgress, Meta};
-use engine::Entry;
+use due::{DueTimes, millis};
+use engine::{Entry, QueueSlot};
 use protocol::message::properties::names;
 use protocol::message::record::RecordView;
 use protocol::message::waiting;
-use protocol::model::{QueueId, QueueOffset, ShardId, names as topics};
-use runtime::sync::Notify;
-use std::cell::{Cell, RefCell};
+use protocol::model::{QueueId, names as topics};
+use runtime::Instant;
+use runtime::sync::{Notify, Semaphore};
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
 /// Messages of a level that are stored again at the same time.
 const DELIVERED_AT_ONCE: usize = 64;
-/// After a failure (the disk is full, the target's core is busy) a level waits this long.
-const PAUSE_AFTER_FAILURE: Duration = Duration::from_secs(1);
-/// Longest sleep: the wall clock may be set forward meanwhile, and a message must not be late by as much.
-const SLEEP_MAX: Duration = Duration::from_secs(10);
 
 /// The levels whose queues are at home in one shard.
 #[derive(Debug, Default)]
 pub struct DelayedMessages {
     /// Next queue offset to deliver, by level.
     progress: RefCell<BTreeMap<i32, i64>>,
-    /// Rung when a message comes to a level, by the engine's handle of its queue.
-    wakers: RefCell<BTreeMap<usize, Rc<Notify>>>,
+    /// The levels that are being delivered, by the engine's handle of their queue.
+    levels: RefCell<BTreeMap<usize, Rc<Level>>>,
+}
+
+/// One level on a master.
+#[derive(Debug)]
+struct Level {
+    number: i32,
+    queue: QueueSlot,
+    arrived: Notify,
+    /// Held while messages are taken from the queue, by delivery or by a carry.
+    lock: Semaphore,
 }
 
 impl DelayedMessages {
@@ -65,9 +82,13 @@ impl DelayedMessages {
 
     /// A message has arrived in a queue of this shard.
     pub fn arrived(&self, queue: usize) {
-        if let Some(waker) = self.wakers.borrow().get(&queue) {
-            waker.notify_one();
+        if let Some(level) = self.levels.borrow().get(&queue) {
+            level.arrived.notify_one();
         }
+    }
+
+    fn next_offset(&self, level: i32) -> i64 {
+        self.progress.borrow().get(&level).copied().unwrap_or(0)
     }
 }
 
@@ -84,7 +105,7 @@ pub fn delay(settings: &Settings, message: &mut OwnedMessage, level: i32) {
     message.set_property(names::REAL_QID, &queue_id.get().to_string());
     topics::SCHEDULE_TOPIC.clone_into(&mut message.topic);
     message.queue_id = queue_of(level);
-    let delay_ms = i64::try_from(settings.delay_levels.delay(level).as_millis()).unwrap_or(i64::MAX);
+    let delay_ms = millis(settings.delay_levels.delay(level));
     message.tag_hash = runtime::wall_clock_ms().saturating_add(delay_ms);
 }
 
@@ -112,8 +133,7 @@ pub fn figures(core: &Core) -> Vec<(i32, i64, i64)> {
         let Some(queue) = shard.engine.find_queue(topics::SCHEDULE_TOPIC, queue_of(level).get()) else {
             continue;
         };
-        let progress = shard.delayed.progress.borrow().get(&level).copied().unwrap_or(0);
-        figures.push((level, progress, shard.engine.bounds(queue).1.0));
+        figures.push((level, shard.delayed.next_offset(level), shard.engine.bounds(queue).1.0));
     }
     figures
 }
@@ -127,8 +147,10 @@ pub async fn advance_everywhere(core: &Core, levels: BTreeMap<i32, i64>) {
             for (level, delivered, end) in figures(&core) {
                 let told = levels.get(&level).copied().unwrap_or(0).min(end);
                 let home = core.map.home(topics::SCHEDULE_TOPIC, queue_of(level));
-                if let Some(shard) = core.shard(home).filter(|_shard| told > delivered) {
-                    save(shard, level, QueueOffset(told));
+                if let Some(shard) = core.shard(home).filter(|_shard| told > delivered)
+                    && let Err(error) = save(&core, shard, level, told)
+                {
+                    tracing::warn!(level, %error, "failed to save the progress of a delay level");
                 }
             }
         }
@@ -136,172 +158,224 @@ pub async fn advance_everywhere(core: &Core, levels: BTreeMap<i32, i64>) {
     core.ask_all(advance).await;
 }
 
+/// The levels at home in a shard: those configured, and any that an earlier, longer `messageDelayLevel` has left behind.
+fn levels_of(core: &Core, shard: &CoreShard) -> Vec<i32> {
+    let mut last = core.settings().delay_levels.count();
+    shard.engine.for_each_queue(|_slot, topic, queue_id, _bounds| {
+        if topic == topics::SCHEDULE_TOPIC {
+            last = last.max(i32::try_from(queue_id).map_or(0, |queue_id| queue_id.saturating_add(1)));
+        }
+    });
+    let is_here = |&level: &i32| core.map.home(topics::SCHEDULE_TOPIC, queue_of(level)) == shard.id;
+    (1..=last).filter(is_here).collect()
+}
+
+/// Rewinds the levels whose progress lies beyond the end of their queue.
+pub fn repair_progress(core: &Core, shard: &CoreShard) {
+    for progress in shard.delayed.progress() {
+        let level = progress.delay_level;
+        if let Some(first) = rewound(shard, topics::SCHEDULE_TOPIC, queue_of(level), progress.queue_offset)
+            && let Err(error) = save(core, shard, level, first)
+        {
+            tracing::warn!(level, %error, "failed to save the progress of a delay level");
+        }
+    }
+}
+
 /// Starts the delivery of every level whose queue is at home in one of this core's shards.
 pub fn start(core: &Rc<Core>) {
-    for level in 1..=core.settings().delay_levels.count() {
-        let home: ShardId = core.map.home(topics::SCHEDULE_TOPIC, queue_of(level));
-        if let Some(shard) = core.shard(home) {
+    for shard in core.own_shards() {
+        for level in levels_of(core, shard) {
             runtime::spawn(deliver_level(Rc::clone(core), Rc::clone(shard), level));
         }
     }
 }
 
 /// Delivers the messages of one level, for ever.
-async fn deliver_level(core: Rc<Core>, shard: Rc<CoreShard>, level: i32) {
-    let queue = match shard.engine.queue(topics::SCHEDULE_TOPIC, queue_of(level).get()) {
-        Ok(queue) => queue,
-        Err(error) => {
-            tracing::error!(level, %error, "messages of this delay level are not delivered");
-            return;
+async fn deliver_level(core: Rc<Core>, shard: Rc<CoreShard>, number: i32) {
+    let mut retry = Retry::new(&shard, format!("delivery of delay level {number}"));
+    let queue = loop {
+        match shard.queue(topics::SCHEDULE_TOPIC, queue_of(number)) {
+            Ok(queue) => break queue,
+            Err(error) => retry.back_off(&error).await,
         }
     };
-    let waker = Rc::new(Notify::new());
-    shard
-        .delayed
-        .wakers
-        .borrow_mut()
-        .insert(queue.index(), Rc::clone(&waker));
-    let saved = shard.delayed.progress.borrow().get(&level).copied().unwrap_or(0);
-    let next = Cell::new(QueueOffset(saved));
+    let level = Rc::new(Level {
+        number,
+        queue,
+        arrived: Notify::new(),
+        lock: Semaphore::new(1),
+    });
+    let levels = &shard.delayed.levels;
+    levels.borrow_mut().insert(queue.index(), Rc::clone(&level));
+    let mut due_times = DueTimes::new(shard.engine.committed_bounds(queue).1.0);
     loop {
-        let arrived = waker.notified();
-        // Retention may have taken what was to be delivered: a disk that is full forces it.
-        let (min, _max) = shard.engine.bounds(queue);
-        next.set(next.get().max(min));
-        match due_entries(&shard, queue, next.get()).await {
-            Ok(Due::Now(entries)) => {
-                if !deliver(&core, &shard, level, &entries, &next).await {
-                    runtime::sleep(PAUSE_AFTER_FAILURE).await;
+        let arrived = level.arrived.notified();
+        match deliver_due(&core, &shard, &level, &mut due_times).await {
+            Ok(wait) => {
+                retry.reset();
+                match wait {
+                    Some(Duration::ZERO) => {}
+                    Some(wait) => runtime::sleep(wait).await,
+                    None => arrived.await,
                 }
             }
-            Ok(Due::Later(delay)) => runtime::sleep(delay.min(SLEEP_MAX)).await,
-            Ok(Due::Empty) => arrived.await,
-            Err(error) => {
-                if let Some(behind) = shard.behind_damage(queue, next.get(), &error) {
-                    next.set(behind);
-                    save(&shard, level, behind);
-                    continue;
-                }
-                tracing::error!(level, queue_offset = next.get().0, %error, "cannot read delayed messages");
-                runtime::sleep(PAUSE_AFTER_FAILURE).await;
-            }
+            Err(error) => retry.back_off(&error).await,
         }
     }
 }
 
-enum Due {
-    /// These, in order.
-    Now(Vec<Entry>),
-    /// The next one is due after this time.
-    Later(Duration),
-    /// None waits.
-    Empty,
-}
-
-async fn due_entries(shard: &CoreShard, queue: engine::QueueSlot, next: QueueOffset) -> Result<Due, engine::ReadError> {
-    let entries = shard.engine.entries(queue, next, DELIVERED_AT_ONCE).await?;
-    let now = runtime::wall_clock_ms();
-    let Some(first) = entries.first() else {
-        return Ok(Due::Empty);
-    };
-    if first.tag_hash > now {
-        let wait_ms = u64::try_from(first.tag_hash.saturating_sub(now)).unwrap_or(0);
-        return Ok(Due::Later(Duration::from_millis(wait_ms)));
-    }
-    Ok(Due::Now(
-        entries.into_iter().take_while(|entry| entry.tag_hash <= now).collect(),
-    ))
-}
-
-/// Stores due messages where they belong, in the order in which they were delayed; false if it has to be tried again.
-async fn deliver(
+/// Delivers the next due messages. Returns how long to wait before the next call; `None` if nothing is pending.
+async fn deliver_due(
     core: &Rc<Core>,
     shard: &Rc<CoreShard>,
-    level: i32,
-    entries: &[Entry],
-    next: &Cell<QueueOffset>,
-) -> bool {
-    let reads: Vec<_> = entries
-        .iter()
-        .map(|entry| runtime::spawn(read(Rc::clone(shard), level, *entry)))
-        .collect();
-    // By home core, each with its number among the entries: there they are stored one behind the other.
-    let mut by_home: BTreeMap<usize, (Vec<usize>, Vec<OwnedMessage>)> = BTreeMap::new();
-    for (number, reading) in reads.into_iter().enumerate() {
-        let Some(message) = reading.await.flatten() else {
-            continue;
-        };
-        for message in light_queues::copies_of(&core.settings(), &message)
-            .into_iter()
-            .chain([message])
-        {
-            let home = core.map.core_of(core.map.home(&message.topic, message.queue_id));
-            let (numbers, messages) = by_home.entry(home).or_default();
-            numbers.push(number);
-            messages.push(message);
-        }
+    level: &Level,
+    due_times: &mut DueTimes,
+) -> Result<Option<Duration>, Error> {
+    let _lock = level.lock.acquire().await;
+    let delay = core.settings().delay_levels.delay(level.number);
+    due_times.observe(shard.engine.committed_bounds(level.queue).1.0, delay, Instant::now());
+    let next = shard.delayed.next_offset(level.number);
+    let (first, mut entries) = shard.entries_from(level.queue, next, DELIVERED_AT_ONCE).await?;
+    let Some(head_due_ms) = entries.first().map(|entry| entry.tag_hash) else {
+        return Ok(None);
+    };
+    let now_ms = runtime::wall_clock_ms();
+    let is_due = |&(queue_offset, entry): &(i64, &Entry)| due_times.is_due(queue_offset, entry.tag_hash, delay, now_ms);
+    let due = (first..).zip(&entries).take_while(is_due).count();
+    if due == 0 {
+        let wait = Duration::from_millis(head_due_ms.saturating_sub(now_ms).unsigned_abs());
+        return Ok(Some(wait.min(DueTimes::interval(delay))));
     }
-    let stores: Vec<_> = by_home
-        .into_iter()
-        .map(|(home, (numbers, messages))| {
-            let core = Rc::clone(core);
-            runtime::spawn(async move { (numbers, core.store_in_order(home, messages).await) })
-        })
-        .collect();
-    // A message that went through behind one that did not is delivered again, so that none is left out.
-    let mut delivered = entries.len();
-    for stored in stores {
-        let Some((numbers, outcomes)) = stored.await else {
-            return false;
-        };
-        for (number, outcome) in numbers.into_iter().zip(outcomes) {
-            if let Err(error) = outcome {
-                tracing::warn!(level, %error, "a delayed message could not be delivered; trying again");
-                delivered = delivered.min(number);
+    entries.truncate(due);
+    let (delivered, outcome) = deliver(core, shard, &entries).await;
+    if delivered > 0 {
+        save(
+            core,
+            shard,
+            level.number,
+            first.saturating_add_unsigned(delivered as u64),
+        )?;
+    }
+    outcome.map(|()| Some(Duration::ZERO))
+}
+
+/// Stores due messages where they belong, in order. Returns how many entries are finished, and why the next one is not.
+async fn deliver(core: &Rc<Core>, shard: &Rc<CoreShard>, entries: &[Entry]) -> (usize, Result<(), Error>) {
+    let spawn_read = |entry: &Entry| {
+        let (shard, position) = (Rc::clone(shard), entry.position);
+        runtime::spawn(async move { read(&shard, position).await })
+    };
+    let reads: Vec<_> = entries.iter().map(spawn_read).collect();
+    let mut finished = (entries.len(), Ok(()));
+    // An entry yields several messages if it names LMQs.
+    let (mut numbers, mut messages) = (Vec::new(), Vec::new());
+    for (number, reading) in reads.into_iter().enumerate() {
+        match reading.await.unwrap_or_else(|| Err(Error::stopping())) {
+            Ok(Some(message)) => {
+                messages.extend(light_queues::copies_of(&core.settings(), &message));
+                messages.push(message);
+                numbers.resize(messages.len(), number);
+            }
+            Ok(None) => {}
+            Err(error) => {
+                finished = (number, Err(error));
+                break;
             }
         }
     }
-    if delivered > 0 {
-        next.set(QueueOffset(next.get().0.saturating_add_unsigned(delivered as u64)));
-        save(shard, level, next.get());
+    // Messages stored after one that failed are delivered again, so that none is skipped.
+    let mut outcomes = numbers.into_iter().zip(core.store_each_at_home(messages).await);
+    outcomes.find(|(_number, outcome)| outcome.is_err()).unwrap_or(finished)
+}
+
+/// A delayed message with its real topic and queue; `None` if it can never be delivered.
+async fn read(shard: &CoreShard, position: u64) -> Result<Option<OwnedMessage>, Error> {
+    let Some(mut message) = shard.read_pending_message(position).await? else {
+        return Ok(None);
+    };
+    if !message.go_home() {
+        let physical_offset = shard.engine.physical_offset(position);
+        tracing::error!(%physical_offset, "a delayed message names no real topic and queue, and is skipped");
+        return Ok(None);
     }
-    delivered == entries.len()
+    Ok(Some(message))
 }
 
-/// A due message as it is to be stored; `None` if there is none at that place: waiting would not bring it back.
-async fn read(shard: Rc<CoreShard>, level: i32, entry: Entry) -> Option<OwnedMessage> {
-    let place = shard.engine.physical_offset(entry.position);
-    let record = match shard.engine.record_at(place).await {
-        // Without a record retention has deleted it, or it is damaged and was reported.
-        Ok(record) => record?,
-        Err(error) => {
-            tracing::error!(level, %place, %error, "a delayed message cannot be read and is left out");
-            return None;
-        }
-    };
-    let mut message = OwnedMessage::of_record(&RecordView::decode(&record).ok()?);
-    let queue_id = message
-        .property(names::REAL_QID)
-        .and_then(|queue_id| queue_id.parse().ok())
-        .and_then(QueueId::new);
-    let (Some(topic), Some(queue_id)) = (message.property(names::REAL_TOPIC).map(str::to_owned), queue_id) else {
-        tracing::error!(level, %place, "a delayed message does not say where it belongs and is left out");
-        return None;
-    };
-    (message.topic, message.queue_id) = (topic, queue_id);
-    Some(message)
-}
-
-fn save(shard: &CoreShard, level: i32, next: QueueOffset) {
+/// Moves a level's progress. If the log refuses the record, the next delivery or checkpoint saves it; a crash before that redelivers.
+fn save(core: &Core, shard: &CoreShard, level: i32, next: i64) -> Result<(), Error> {
     let progress = DelayProgress {
         delay_level: level,
-        queue_offset: next.0,
+        queue_offset: next,
     };
+    let queue = shard.engine.find_queue(topics::SCHEDULE_TOPIC, queue_of(level).get());
+    let end = queue.map_or(0, |queue| shard.engine.committed_bounds(queue).1.0);
+    assert!(next <= end, "delay level {level} moves to {next}, beyond its end {end}");
     shard.delayed.apply(&[progress]);
-    let mut payload = Vec::new();
-    let kind = Meta::DelayProgress(vec![progress]).encode(&mut payload);
-    if let Err(error) = shard.engine.append_metadata(kind, &payload) {
-        // The next delivery says it again; a crash before that delivers once more.
-        tracing::warn!(level, %error, "cannot save how far delayed messages are");
+    let appended = shard.append_carried(core, &[], &[Meta::DelayProgress(vec![progress])]);
+    appended.map(drop)
+}
+
+/// The position of the oldest message that is not delivered yet.
+///
+/// # Errors
+/// When a level's queue cannot be read.
+pub async fn low_watermark(core: &Core, shard: &CoreShard) -> Result<Option<u64>, Error> {
+    let mut positions = Vec::new();
+    for level in levels_of(core, shard) {
+        if let Some(queue) = shard.engine.find_queue(topics::SCHEDULE_TOPIC, queue_of(level).get()) {
+            positions.extend(shard.first_position(queue, shard.delayed.next_offset(level)).await?);
+        }
     }
+    Ok(positions.into_iter().min())
+}
+
+/// Turns the pending messages below a log position into timers.
+///
+/// # Errors
+/// When a message cannot be read or appended.
+pub async fn carry(core: &Core, shard: &CoreShard, below: u64) -> Result<(), Error> {
+    let levels: Vec<Rc<Level>> = shard.delayed.levels.borrow().values().cloned().collect();
+    for level in levels {
+        while carry_batch(core, shard, &level, below).await? {}
+    }
+    Ok(())
+}
+
+/// Returns whether the level's progress moved.
+async fn carry_batch(core: &Core, shard: &CoreShard, level: &Level, below: u64) -> Result<bool, Error> {
+    let _lock = level.lock.acquire().await;
+    let before = shard.delayed.next_offset(level.number);
+    let (mut next, entries) = shard.entries_from(level.queue, before, DELIVERED_AT_ONCE).await?;
+    let (mut pending, mut bytes) = (Vec::new(), 0);
+    for entry in entries.iter().take_while(|entry| entry.position < below) {
+        if let Some(message) = read(shard, entry.position).await? {
+            bytes += message.size();
+            pending.push((entry.tag_hash, message));
+        }
+        next += 1;
+        if bytes >= COMMIT_BYTES {
+            break;
+        }
+    }
+    if next == before {
+        return Ok(false);
+    }
+    let earliest_ms = runtime::wall_clock_ms().saturating_add(1);
+    let latest_ms = earliest_ms.saturating_add(millis(core.settings().delay_levels.delay(level.number)));
+    timers::open_lane(core, shard, earliest_ms).await?;
+    let to_timer = |(due_ms, mut message): (i64, OwnedMessage)| {
+        shard.wait_until(core, &mut message, due_ms.clamp(earliest_ms, latest_ms));
+        message
+    };
+    let messages: Vec<OwnedMessage> = pending.into_iter().map(to_timer).collect();
+    let progress = DelayProgress {
+        delay_level: level.number,
+        queue_offset: next,
+    };
+    let batch = shard.append_carried(core, &messages, &[Meta::DelayProgress(vec![progress])])?;
+    shard.delayed.apply(&[progress]);
+    runtime::mark!("delayed messages carried forward");
+    shard.await_commit(batch).await?;
+    Ok(true)
 }

@@ -89,7 +89,7 @@ pub async fn retry_or_give_up(
     let max = max_from_client.unwrap_or(core.subscription_group(group)?.retry_max_times);
     let name = group.to_owned();
     let locked = core.with_control(|_core, control| async move { Ok(control.holds_locks(&name)) });
-    if message.reconsume_times > max || locked.await.unwrap_or(false) {
+    if message.reconsume_times > max || locked.await? {
         return dead_letter(core, group, message).await;
     }
     let level = message.property(names::DELAY).and_then(|level| level.parse().ok());

@@ -1,6 +1,6 @@
 //! Lite topics whose time is over are deleted: so many minutes after their last message, as their parent says (`lite.topic.expiration`).
 
-use crate::handlers::topic::delete_queues_of;
+use crate::consuming::deletion::delete_queues;
 use crate::requests::error::Error;
 use crate::serving::core::Core;
 use crate::serving::shard::CoreShard;
@@ -60,12 +60,19 @@ async fn delete_expired(core: &Core, shard: &CoreShard) -> Result<(), Error> {
         let stored = shard.engine.store_time_of(candidate.queue, last).await;
         let stored = stored.map_err(|error| Error::store("reading a message's time", &error))?;
         let age_ms = stored.map(|stored| runtime::wall_clock_ms().saturating_sub(stored));
-        // One whose messages retention has taken is over in any case.
-        let is_over =
-            age_ms.is_none_or(|age_ms| u64::try_from(age_ms).is_ok_and(|age_ms| age_ms > candidate.expires_ms));
+        let is_over = match age_ms {
+            Some(age_ms) => u64::try_from(age_ms).is_ok_and(|age_ms| age_ms > candidate.expires_ms),
+            // Retention has deleted its messages, but carried copies of in-flight ones may remain.
+            None => {
+                let (min, end) = shard.engine.committed_bounds(candidate.queue);
+                min == end && !shard.pop_ledger.borrow().has_in_flight(&candidate.light_queue)
+            }
+        };
         // A message may have come while the disk was read.
         if is_over && shard.engine.next_queue_offset(candidate.queue) == candidate.end {
-            delete_queues_of(shard, &candidate.light_queue).await?;
+            shard
+                .await_commit(delete_queues(shard, &candidate.light_queue)?)
+                .await?;
             tracing::info!(
                 light_queue = candidate.light_queue,
                 "a lite topic was deleted: its time is over"

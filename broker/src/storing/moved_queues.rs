@@ -226,7 +226,8 @@ async fn is_expired(core: &Rc<Core>, mapping: &QueueMapping, part: &LogicQueueIt
             let queue = shard.engine.find_queue(&topic, queue_id.get())?;
             Some(shard.engine.bounds(queue))
         });
-        return Ok(bounds.await.flatten().is_none_or(|(min, max)| min == max));
+        let bounds = bounds.await.ok_or_else(Error::stopping)?;
+        return Ok(bounds.is_none_or(|(min, max)| min == max));
     }
     let of_broker = |out: &mut HeaderWriter<'_>| {
         out.put("topic", &topic);
@@ -302,8 +303,16 @@ impl Moved {
                 max_bytes: None,
                 filter: None,
             };
-            let result = engine.read(&request).await;
-            let result = result.map_err(|error| Error::store("reading a moved queue", &error))?;
+            let result = match engine.read(&request).await {
+                Ok(result) => result,
+                Err(error) => {
+                    let resume_at = self.shard.behind_damage(queue, request.from, &error);
+                    next = resume_at
+                        .ok_or_else(|| Error::store("reading a moved queue", &error))?
+                        .0;
+                    continue;
+                }
+            };
             for part in &result.records {
                 for record in Records::new(part).flatten() {
                     self.send(core, OwnedMessage::of_record(&record)).await?;
@@ -325,7 +334,7 @@ impl Moved {
         if leader.bname == self.static_topic.mapping.bname {
             // The queue has come back.
             message.queue_id = QueueId::from_wire(leader.queue_id).unwrap_or(self.queue_id);
-            return core.store(message).await.map(drop);
+            return core.store_at_home(vec![message]).await;
         }
         let header = SendHeader {
             producer_group: GROUP.into(),

@@ -3,27 +3,33 @@
 //! A message waits in the shard in which it will be delivered, in one of four queues of `rmq_sys_wheel_timer` ([`lane`]): short and long waits lie apart,
 //! so that a start and a look for the next ones pass few that are over. A fifth queue is for what another broker has left in its own. A message is stored with `REAL_TOPIC`, `REAL_QID` and `TIMER_OUT_MS`; the consume
 //! queue has its time. Messages that are due and the word that they are done are one group commit: a crash leaves both or none.
-//! What grows old is stored again at the end of the log, with the same word about its old place, before retention takes it.
+//! Pending timers are carried to the end of the log when retention wants their segment.
 
 mod ahead;
+mod carry;
 pub mod lane;
 
+pub use carry::{carry, low_watermark, open_lane};
+
+use crate::consuming::progress_repair::rewound;
 use crate::requests::error::Error;
 use crate::serving::core::Core;
 use crate::serving::shard::CoreShard;
 use crate::storing::OwnedMessage;
 use crate::storing::light_queues;
+use crate::storing::pending::{COMMIT_BYTES, decode};
+use crate::storing::retry::Retry;
 use crate::storing::timers::ahead::{Ahead, Place};
 use crate::storing::timers::lane::Lane;
 use crate::tables::meta::{DelayProgress, Meta};
-use engine::{Appended, BatchId, Entry, QueueSlot, ReadError};
+use engine::{Appended, BatchId, Entry, QueueSlot};
 use protocol::message::properties::{self, names};
-use protocol::message::record::RecordView;
 use protocol::message::waiting::{self, Done, Turn, is_key, key, key_of};
 use protocol::model::{QueueId, QueueOffset, names as topics};
-use runtime::sync::{Notify, race};
+use runtime::sync::{Notify, Semaphore, race};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
+use std::io;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -33,25 +39,22 @@ const LANES: usize = 5;
 const WAITS_MS: [i64; LANES] = [i64::MIN, 600_000, 86_400_000, 30 * 86_400_000, i64::MAX];
 /// Messages that are delivered with one group commit.
 const DELIVERED_AT_ONCE: usize = 512;
-/// Bytes of them, from which on there is another commit.
-const COMMIT_BYTES: usize = 256 << 10;
 /// Entries of a consume queue that are read at once.
 const ENTRIES_AT_ONCE: usize = 4096;
 /// Messages that are read ahead before others have their turn.
 const READ_IN_A_TURN: usize = 16;
-/// After a failure (the disk is full, a read fails) it is tried again.
-const PAUSE_AFTER_FAILURE: Duration = Duration::from_secs(1);
-const PAUSE_WHEN_BUSY: Duration = Duration::from_millis(10);
 /// Longest sleep while something waits: the wall clock may be set forward meanwhile, and a message must not be late by as much.
 const SLEEP_MAX: Duration = Duration::from_secs(10);
 /// How far an Apache broker was with its timers, as it leaves it beside its store: the first 8 bytes are a time.
 const APACHE_CHECKPOINT: &str = "config/timercheck";
-/// How often it is looked at what grows old.
-const CARRY_INTERVAL_MS: i64 = 600_000;
+/// How much a timer may be postponed so that a lane accepts it. Beyond that a lane is reopened.
+const POSTPONE_MAX_MS: i64 = 100;
 
 /// The timers of one shard.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct Timers {
+    /// Held while a lane's progress changes, by delivery or by a carry. It has no permit until the lanes are loaded.
+    lock: Semaphore,
     lanes: [RefCell<Lane>; LANES],
     ahead: RefCell<Ahead>,
     /// Rung when a message comes that is due before all others.
@@ -60,6 +63,19 @@ pub struct Timers {
     newest: Cell<BatchId>,
     /// When the task wakes up, in milliseconds since 1970.
     wakes_at: Cell<i64>,
+}
+
+impl Default for Timers {
+    fn default() -> Timers {
+        Timers {
+            lock: Semaphore::new(0),
+            lanes: Default::default(),
+            ahead: RefCell::default(),
+            changed: Notify::new(),
+            newest: Cell::default(),
+            wakes_at: Cell::default(),
+        }
+    }
 }
 
 impl Timers {
@@ -131,7 +147,14 @@ impl Timers {
         }
     }
 
-    /// The lane for a message of this time, and the time itself: a little later, if the wall clock was set back so often that no lane takes it.
+    /// Whether a timer due at this time can be stored without a call of [`open_lane`].
+    #[must_use]
+    pub fn accepts(&self, due_ms: i64) -> bool {
+        let latest_ms = due_ms.saturating_add(POSTPONE_MAX_MS);
+        self.lanes.iter().skip(1).any(|lane| lane.borrow().takes(latest_ms))
+    }
+
+    /// The lane for a message of this time, and the time itself, postponed if no lane takes it.
     fn lane_for(&self, due_ms: i64, now_ms: i64) -> (usize, i64) {
         let wait_ms = due_ms.saturating_sub(now_ms);
         let wanted = WAITS_MS
@@ -143,8 +166,10 @@ impl Timers {
         match (wanted..LANES).chain(1..wanted).find(takes) {
             Some(lane) => (lane, due_ms),
             None => {
-                let done = self.lanes.get(wanted).map(|lane| lane.borrow().done().last.due_ms());
-                (wanted, done.unwrap_or(due_ms).saturating_add(1))
+                let own_lanes = self.lanes.iter().enumerate().skip(1);
+                let closed = own_lanes.map(|(number, lane)| (lane.borrow().closed_until_ms(), number));
+                let (closed_until_ms, number) = closed.min().expect("there are several lanes");
+                (number, closed_until_ms.saturating_add(1))
             }
         }
     }
@@ -171,6 +196,23 @@ impl CoreShard {
     }
 }
 
+/// Rewinds the lanes whose base lies beyond the end of their queue.
+pub fn repair_progress(core: &Core, shard: &CoreShard) {
+    for (number, lane) in shard.timers.lanes.iter().enumerate() {
+        let queue_id = core.map.queue_at_home(topics::TIMER_TOPIC, shard.id, number);
+        let done = lane.borrow().done();
+        let Some(base) = rewound(shard, topics::TIMER_TOPIC, queue_id, done.base) else {
+            continue;
+        };
+        let done = Done { base, ..done };
+        lane.borrow_mut().set_done(done);
+        if let Err(error) = shard.append_carried(core, &[], &[Meta::DelayProgress(progress_of(number, done).to_vec())])
+        {
+            tracing::warn!(lane = number, %error, "failed to save the progress of a timer lane");
+        }
+    }
+}
+
 /// Starts the delivery of what waits in this core's shards.
 pub fn start(core: &Rc<Core>) {
     for shard in core.own_shards() {
@@ -180,13 +222,16 @@ pub fn start(core: &Rc<Core>) {
 
 async fn run(core: Rc<Core>, shard: Rc<CoreShard>) {
     let timers = &shard.timers;
-    take_over(&core, &shard).await;
+    let mut retry = Retry::new(&shard, "delivery of timer messages");
+    while let Err(error) = take_over(&core, &shard).await {
+        retry.back_off(&error).await;
+    }
     for (number, lane) in timers.lanes.iter().enumerate() {
         let found = lane.borrow_mut().begin_reading();
         read_queue(&core, &shard, number, found).await;
     }
     let mut recalled = Recalled::default();
-    let mut carry_at = 0;
+    timers.lock.add_permits(1);
     loop {
         let changed = timers.changed.notified();
         for (number, lane) in timers.lanes.iter().enumerate() {
@@ -198,23 +243,15 @@ async fn run(core: Rc<Core>, shard: Rc<CoreShard>) {
         }
         let now_ms = runtime::wall_clock_ms();
         read_ahead(&shard, now_ms);
-        let delivered = match deliver(&core, &shard, &mut recalled, now_ms).await {
-            Ok(delivered) if carry_at <= now_ms && shard.timers.waiting() != (0, false) => {
-                carry_at = now_ms + CARRY_INTERVAL_MS;
-                carry(&core, &shard).await.map(|()| delivered)
-            }
-            delivered => delivered,
-        };
-        match delivered {
-            Ok(true) => continue,
-            Ok(false) => {}
-            Err(Error::Busy(_)) => {
-                runtime::sleep(PAUSE_WHEN_BUSY).await;
-                continue;
+        match deliver(&core, &shard, &mut recalled, now_ms).await {
+            Ok(delivered) => {
+                retry.reset();
+                if delivered {
+                    continue;
+                }
             }
             Err(error) => {
-                tracing::warn!(shard = shard.id.get(), %error, "timers could not be delivered; trying again");
-                runtime::sleep(PAUSE_AFTER_FAILURE).await;
+                retry.back_off(&error).await;
                 continue;
             }
         }
@@ -280,6 +317,7 @@ type Due = (usize, Turn, Option<OwnedMessage>);
 
 /// Stores what is due at `now_ms` where it belongs. False if nothing is.
 async fn deliver(core: &Rc<Core>, shard: &Rc<CoreShard>, recalled: &mut Recalled, now_ms: i64) -> Result<bool, Error> {
+    let _lock = shard.timers.lock.acquire().await;
     let mut due: Vec<(usize, Turn, u64)> = Vec::new();
     for (number, lane) in shard.timers.lanes.iter().enumerate() {
         let lane = lane.borrow();
@@ -299,8 +337,7 @@ async fn deliver(core: &Rc<Core>, shard: &Rc<CoreShard>, recalled: &mut Recalled
     // What is not committed yet cannot be read, and what comes behind it must not overtake it.
     let committed = shard.engine.committed_position();
     if due.iter().any(|&(_number, _turn, position)| position >= committed) {
-        let newest = shard.engine.committed(shard.timers.newest.get()).await;
-        newest.map_err(|error| super::not_appended(&error))?;
+        shard.await_commit(shard.timers.newest.get()).await?;
     }
     let reads: Vec<_> = due
         .iter()
@@ -382,7 +419,7 @@ async fn store(core: &Rc<Core>, shard: &Rc<CoreShard>, batch: Vec<Due>) -> Resul
     // at all.
     let is_strange = |message: &mut OwnedMessage| core.map.home(&message.topic, message.queue_id) != shard.id;
     let strangers: Vec<OwnedMessage> = messages.extract_if(.., is_strange).collect();
-    core.store_all(strangers).await?;
+    core.store_at_home(strangers).await?;
     let last_ms = turns
         .iter()
         .filter_map(|turns| turns.last())
@@ -402,6 +439,8 @@ async fn store(core: &Rc<Core>, shard: &Rc<CoreShard>, batch: Vec<Due>) -> Resul
             continue;
         };
         let mut will_be = lane.borrow().done_with(last, over);
+        let is_late = last.due_ms() < lane.borrow().done().last.due_ms();
+        assert!(!is_late, "lane {number} delivers {last:?} after a later timer");
         if turns.iter().any(|turn| turn.queue_offset == will_be.base) {
             will_be.base = next_base(core, shard, number, will_be).await;
         }
@@ -448,30 +487,8 @@ fn queue_of(core: &Core, shard: &CoreShard, number: usize) -> Option<QueueSlot> 
     shard.engine.find_queue(topics::TIMER_TOPIC, queue_id.get())
 }
 
-/// The message at a position; `None` if there is none any more: waiting would not bring it back.
 async fn read(shard: Rc<CoreShard>, position: u64) -> Result<Option<OwnedMessage>, Error> {
-    let place = shard.engine.physical_offset(position);
-    let record = match shard.engine.record_at(place).await {
-        Ok(Some(record)) => record,
-        Ok(None) if position >= shard.engine.log_bounds().1 => {
-            return Err(Error::NotAvailable(
-                "a message that is due is not committed yet".to_owned(),
-            ));
-        }
-        Ok(None) => {
-            tracing::error!(%place, "a message that waited is gone: the disk was so full that its segment was deleted");
-            return Ok(None);
-        }
-        Err(error @ (ReadError::Io { .. } | ReadError::Index(_))) => {
-            return Err(Error::store("reading a message that waits", &error));
-        }
-        Err(error) => {
-            tracing::error!(%place, %error, "a message that waited cannot be read and is left out");
-            return Ok(None);
-        }
-    };
-    let view = RecordView::decode(&record).map_err(|error| Error::store("reading a message that waits", &error))?;
-    Ok(Some(OwnedMessage::of_record(&view)))
+    shard.read_pending_message(position).await
 }
 
 /// Finds in a lane's consume queue what waits, and keeps the next ones in memory.
@@ -482,31 +499,33 @@ async fn read_queue(core: &Rc<Core>, shard: &Rc<CoreShard>, number: usize, mut f
     let Some(queue) = queue_of(core, shard, number) else {
         return lane.borrow_mut().end_reading(found, 0);
     };
+    let mut retry = Retry::new(shard, format!("loading of timer lane {number}"));
     // What was appended before this moment and is too far for memory can be read after its commit.
-    while let Err(error) = shard.engine.committed(shard.timers.newest.get()).await {
-        tracing::warn!(shard = shard.id.get(), %error, "timers wait for the log");
-        runtime::sleep(PAUSE_AFTER_FAILURE).await;
+    while let Err(error) = shard.await_commit(shard.timers.newest.get()).await {
+        retry.back_off(&error).await;
     }
-    let (min, _end) = shard.engine.committed_bounds(queue);
-    let mut next = found.done().base.max(min.0);
-    let mut base = None;
-    while next < shard.engine.committed_bounds(queue).1.0 {
-        let entries = match shard.engine.entries(queue, QueueOffset(next), ENTRIES_AT_ONCE).await {
-            Ok(entries) => entries,
+    let (mut next, mut base) = (found.done().base, None);
+    loop {
+        let (first, keyed) = match keys_from(shard, queue, next).await {
+            Ok(read) => read,
             Err(error) => {
-                match shard.behind_damage(queue, QueueOffset(next), &error) {
-                    Some(behind) => next = behind.0,
-                    None => runtime::sleep(PAUSE_AFTER_FAILURE).await,
-                }
+                retry.back_off(&error).await;
                 continue;
             }
         };
-        for entry in &entries {
-            let turn = Turn {
-                key: key_of_entry(shard, entry).await,
-                queue_offset: next,
-            };
-            if found.read(turn, entry.position) {
+        retry.reset();
+        next = first;
+        if keyed.is_empty() {
+            break;
+        }
+        for (key, position) in keyed {
+            if found.read(
+                Turn {
+                    key,
+                    queue_offset: next,
+                },
+                position,
+            ) {
                 base.get_or_insert(next);
             }
             next += 1;
@@ -517,30 +536,47 @@ async fn read_queue(core: &Rc<Core>, shard: &Rc<CoreShard>, number: usize, mut f
     shard.timers.changed.notify_one();
 }
 
+/// As [`CoreShard::entries_from`], with the key and position of each timer.
+async fn keys_from(shard: &CoreShard, queue: QueueSlot, from: i64) -> Result<(i64, Vec<(i64, u64)>), Error> {
+    let (first, entries) = shard.entries_from(queue, from, ENTRIES_AT_ONCE).await?;
+    let mut keyed = Vec::with_capacity(entries.len());
+    for entry in &entries {
+        keyed.push((key_of_entry(shard, entry).await?, entry.position));
+    }
+    Ok((first, keyed))
+}
+
 /// A queue that another broker filled: its file says up to when it has delivered. Without one that is when its last message came.
-async fn take_over(core: &Core, shard: &CoreShard) {
+async fn take_over(core: &Core, shard: &CoreShard) -> Result<(), Error> {
     let (Some(queue), [lane, ..]) = (queue_of(core, shard, 0), &shard.timers.lanes) else {
-        return;
+        return Ok(());
     };
     let (min, end) = shard.engine.committed_bounds(queue);
     if min == end || lane.borrow().done() != Done::default() {
-        return;
+        return Ok(());
     }
     let path = core.settings().config.store_path_root_dir.join(APACHE_CHECKPOINT);
-    let checkpoint = runtime::file::read(&path).await.ok();
-    let delivered_to = match checkpoint.as_deref().and_then(<[u8]>::first_chunk) {
-        Some(time_ms) => Some(i64::from_be_bytes(*time_ms)),
-        None => {
-            let last = shard.engine.store_time_of(queue, QueueOffset(end.0 - 1)).await;
-            last.ok().flatten().map(|last_ms| last_ms.saturating_add(1))
-        }
+    let checkpoint = match runtime::file::read(&path).await {
+        Ok(checkpoint) => checkpoint,
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
+        Err(error) => return Err(Error::store(&format!("reading {}", path.display()), &error)),
     };
-    if let Some(delivered_to) = delivered_to {
-        lane.borrow_mut().set_done(Done {
-            base: min.0,
-            ..Done::before(delivered_to)
-        });
-    }
+    let delivered_to = match (checkpoint.first_chunk(), shard.first_position(queue, end.0 - 1).await?) {
+        (Some(time_ms), _) => i64::from_be_bytes(*time_ms),
+        (None, None) => return Ok(()),
+        (None, Some(last)) => match shard.read_pending(last).await? {
+            Some(record) => decode(&record)?.store_timestamp.saturating_add(1),
+            None => return Ok(()),
+        },
+    };
+    let done = Done {
+        base: min.0,
+        ..Done::before(delivered_to)
+    };
+    // Slaves need it for their low watermark, and do not have the file.
+    shard.append_carried(core, &[], &[Meta::DelayProgress(progress_of(0, done).to_vec())])?;
+    lane.borrow_mut().set_done(done);
+    Ok(())
 }
 
 /// The Apache master that is copied has delivered what was due before this time: those messages are not delivered here again.
@@ -566,87 +602,19 @@ pub async fn advance_everywhere(core: &Core, delivered_to: i64) {
     core.ask_all(advance).await;
 }
 
-async fn key_of_entry(shard: &Rc<CoreShard>, entry: &Entry) -> i64 {
+async fn key_of_entry(shard: &CoreShard, entry: &Entry) -> Result<i64, Error> {
     if is_key(entry.tag_hash) {
-        return entry.tag_hash;
+        return Ok(entry.tag_hash);
     }
-    let place = shard.engine.physical_offset(entry.position);
-    let record = shard.engine.record_at(place).await.ok().flatten();
-    record.map_or(0, |record| RecordView::decode(&record).map_or(0, |view| key_of(&view)))
-}
-
-/// Stores at the end of the log what still waits and will soon be as old as retention allows.
-async fn carry(core: &Rc<Core>, shard: &Rc<CoreShard>) -> Result<(), Error> {
-    let kept_ms = i64::try_from(core.settings().config.file_reserved_time_hours).unwrap_or(i64::MAX);
-    let old_ms = runtime::wall_clock_ms().saturating_sub(kept_ms.saturating_mul(3_600_000 / 4 * 3));
-    for number in 0..LANES {
-        let Some(queue) = queue_of(core, shard, number) else {
-            continue;
-        };
-        while carry_some(core, shard, (number, queue), old_ms).await? {}
+    match shard.read_pending(entry.position).await? {
+        Some(record) => Ok(key_of(&decode(&record)?)),
+        None => Ok(0),
     }
-    Ok(())
-}
-
-async fn carry_some(
-    core: &Rc<Core>,
-    shard: &Rc<CoreShard>,
-    (number, queue): (usize, QueueSlot),
-    old_ms: i64,
-) -> Result<bool, Error> {
-    let Some(lane) = shard.timers.lanes.get(number) else {
-        return Ok(false);
-    };
-    let failed = |error: ReadError| Error::store("reading messages that wait", &error);
-    let mut done = lane.borrow().done();
-    done.base = done.base.max(shard.engine.committed_bounds(queue).0.0);
-    let entries = shard
-        .engine
-        .entries(queue, QueueOffset(done.base), DELIVERED_AT_ONCE)
-        .await;
-    let (mut messages, mut gone, mut bytes) = (Vec::new(), Vec::new(), 0);
-    for entry in &entries.map_err(failed)? {
-        let stored_ms = shard
-            .engine
-            .store_time_of(queue, QueueOffset(done.base))
-            .await
-            .map_err(failed)?;
-        let turn = Turn {
-            key: key_of_entry(shard, entry).await,
-            queue_offset: done.base,
-        };
-        if stored_ms.is_none_or(|stored_ms| stored_ms > old_ms) || bytes >= COMMIT_BYTES {
-            break;
-        }
-        if done.leaves(turn) {
-            let message = read(Rc::clone(shard), entry.position).await?;
-            bytes += message.as_ref().map_or(0, OwnedMessage::size);
-            messages.extend(message.map(|message| OwnedMessage {
-                tag_hash: turn.key,
-                ..message
-            }));
-            gone.push(turn);
-        }
-        done.base += 1;
-    }
-    if done.base == lane.borrow().done().base {
-        return Ok(false);
-    }
-    if !messages.is_empty() {
-        runtime::mark!("timers carried forward");
-    }
-    shard.append_together(
-        core,
-        &messages,
-        &[Meta::DelayProgress(progress_of(number, done).to_vec())],
-    )?;
-    lane.borrow_mut().remove(gone, done);
-    Ok(true)
 }
 
 impl OwnedMessage {
     /// Bytes of it that count, for the size of a group commit.
-    fn size(&self) -> usize {
+    pub(super) fn size(&self) -> usize {
         self.body.len() + self.properties.len()
     }
 

@@ -3,15 +3,24 @@
 //! A half message lies in `RMQ_SYS_TRANS_HALF_TOPIC`, in the shard in which its message will be delivered. Its end is a record of
 //! `RMQ_SYS_TRANS_OP_HALF_TOPIC`, as Apache's, with the half's queue offset in its body; the message itself comes in the same group commit: a crash
 //! leaves both or none, and an end that comes twice finds the first. Which halves are open is held in memory and read from the two queues at a
-//! start, from where the group `CID_RMQ_SYS_TRANS` is. A producer of the group is asked about what stays open; the half stays where it is.
+//! start, from where the group `CID_RMQ_SYS_TRANS` is. A producer of the group is asked about what stays open; the half stays where it is
+//! until retention wants its segment. Checks are scheduled by the monotonic clock.
 
+mod carry;
+
+pub use carry::{carry, low_watermark};
+
+use crate::consuming::progress_repair::rewound;
 use crate::requests::error::Error;
 use crate::serving::core::Core;
 use crate::serving::shard::CoreShard;
 use crate::storing::OwnedMessage;
 use crate::storing::incoming::Timing;
-use crate::storing::light_queues;
+use crate::storing::pending::decode;
+use crate::storing::retry::Retry;
+use crate::storing::{light_queues, timers};
 use bytes::{Bytes, BytesMut};
+use carry::{ORIGIN, Origin};
 use engine::{Appended, BatchId, Entry, QueueSlot};
 use protocol::header::Header;
 use protocol::header::transaction::CheckTransactionStateRequest;
@@ -21,8 +30,9 @@ use protocol::message::properties::{self, names};
 use protocol::message::record::{RecordFields, RecordView};
 use protocol::message::sys_flag;
 use protocol::message::waiting::ended_halves;
-use protocol::model::{PhysicalOffset, QueueId, QueueOffset, ShardId, names as topics};
+use protocol::model::{PhysicalOffset, QueueId, ShardId, names as topics};
 use protocol::request_code::RequestCode;
+use runtime::Instant;
 use runtime::sync::{Notify, race};
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -40,38 +50,55 @@ const ENTRIES_AT_ONCE: usize = 4096;
 /// Producers that are asked at once.
 const ASKED_AT_ONCE: usize = 64;
 /// How often it is saved how far the queues are done.
-const SAVE_INTERVAL_MS: i64 = 5_000;
-const PAUSE_AFTER_FAILURE: Duration = Duration::from_secs(1);
+const SAVE_INTERVAL: Duration = Duration::from_secs(5);
 
 /// A half message whose transaction is open.
 #[derive(Clone, Copy, Debug)]
 struct Half {
     position: u64,
-    /// When its producer is asked, in milliseconds since 1970.
-    check_at: i64,
+    /// When its producer is asked.
+    check_at: Instant,
     /// How often one was.
     checks: u32,
     /// Its end lies behind this offset of the other queue.
     ends_from: i64,
+    /// Log position and queue offset of the original, if this is known to be a carried copy.
+    origin: Option<(u64, i64)>,
 }
 
 #[derive(Debug, Default)]
 struct Open {
     /// By queue offset.
     halves: BTreeMap<i64, Half>,
-    by_time: BTreeSet<(i64, i64)>,
+    by_time: BTreeSet<(Instant, i64)>,
+    /// Queue offsets of carried copies, by [`Half::origin`].
+    by_origin: BTreeMap<(u64, i64), i64>,
 }
 
 impl Open {
     fn insert(&mut self, queue_offset: i64, half: Half) {
-        self.halves.insert(queue_offset, half);
+        let before = self.halves.insert(queue_offset, half);
+        assert!(before.is_none(), "half message {queue_offset} was opened twice");
+        self.by_origin.extend(half.origin.map(|origin| (origin, queue_offset)));
         self.by_time.insert((half.check_at, queue_offset));
     }
 
     fn remove(&mut self, queue_offset: i64) -> Option<Half> {
         let half = self.halves.remove(&queue_offset)?;
         self.by_time.remove(&(half.check_at, queue_offset));
+        if let Some(origin) = half.origin {
+            self.by_origin.remove(&origin);
+        }
         Some(half)
+    }
+
+    /// Position and queue offset of the open half message that was stored, or first stored, at these.
+    fn find(&self, (position, queue_offset): (u64, i64)) -> Option<(u64, i64)> {
+        if let Some(&copy) = self.by_origin.get(&(position, queue_offset)) {
+            return Some((self.halves.get(&copy)?.position, copy));
+        }
+        let half = self.halves.get(&queue_offset)?;
+        (half.position == position).then_some((position, queue_offset))
     }
 }
 
@@ -88,7 +115,8 @@ pub struct Transactions {
     moved: Cell<bool>,
     /// Rung when the task has something to do before it wakes up by itself.
     changed: Notify,
-    wakes_at: Cell<i64>,
+    /// `None` while the task has no deadline.
+    wakes_at: Cell<Option<Instant>>,
 }
 
 impl Transactions {
@@ -115,13 +143,26 @@ impl Transactions {
     pub(super) fn add(&self, core: &Core, shard: &CoreShard, tag_hash: i64, appended: &Appended) {
         let half = Half {
             position: shard.engine.position(appended.physical_offset),
-            check_at: appended.store_timestamp.saturating_add(patience_ms(core, tag_hash)),
+            check_at: Instant::now() + patience(core, tag_hash),
             checks: 0,
+            origin: None,
             ends_from: next_offset(shard, topics::TRANS_OP_HALF_TOPIC, end_queue(core, shard.id)),
         };
         self.open.borrow_mut().insert(appended.queue_offset.0, half);
-        if half.check_at < self.wakes_at.get() {
+        if self.wakes_at.get().is_none_or(|wakes_at| half.check_at < wakes_at) {
             self.changed.notify_one();
+        }
+    }
+
+    /// The current position and queue offset of an open half message, which differ from the given ones if it was carried.
+    #[must_use]
+    pub fn find(&self, position: u64, queue_offset: i64) -> Option<(u64, i64)> {
+        self.open.borrow().find((position, queue_offset))
+    }
+
+    async fn loaded(&self) {
+        while !self.ready.get() {
+            self.became_ready.notified().await;
         }
     }
 
@@ -133,12 +174,16 @@ impl Transactions {
 }
 
 /// How long a producer has until it is asked, by the number that its half message has in the consume queue.
-fn patience_ms(core: &Core, number: i64) -> i64 {
+fn patience(core: &Core, number: i64) -> Duration {
     if number >= NUMBER {
-        number - NUMBER
+        millis(number - NUMBER)
     } else {
-        core.settings().config.transaction_timeout_ms
+        millis(core.settings().config.transaction_timeout_ms)
     }
+}
+
+fn millis(time_ms: i64) -> Duration {
+    Duration::from_millis(u64::try_from(time_ms).unwrap_or(0))
 }
 
 fn next_offset(shard: &CoreShard, topic: &str, queue_id: QueueId) -> i64 {
@@ -159,6 +204,9 @@ fn end_queue(core: &Core, shard: ShardId) -> QueueId {
 /// Turns a message into a half one, in the shard of the queue that it is for.
 pub fn prepare(core: &Core, message: &mut OwnedMessage) {
     let shard = core.map.home(&message.topic, message.queue_id);
+    if message.property(ORIGIN).is_some() {
+        message.properties = properties::without(&message.properties, &[ORIGIN]);
+    }
     message.set_property(names::REAL_TOPIC, &message.topic.clone());
     message.set_property(names::REAL_QID, &message.queue_id.get().to_string());
     if let Some(id) = message.property(names::UNIQ_KEY).map(str::to_owned) {
@@ -202,34 +250,35 @@ impl CoreShard {
         half: &RecordView<'_>,
         commit: bool,
     ) -> Result<Option<BatchId>, Error> {
-        while !self.transactions.ready.get() {
-            let ready = self.transactions.became_ready.notified();
-            if !self.transactions.ready.get() {
-                ready.await;
-            }
+        self.transactions.loaded().await;
+        let due_ms = if commit { due_at_commit(core, half) } else { None };
+        if let Some(due_ms) = due_ms {
+            timers::open_lane(core, self, due_ms).await?;
         }
-        let queue_offset = half.queue_offset.0;
-        let open = self.transactions.open.borrow().halves.get(&queue_offset).copied();
-        if open.is_none_or(|open| open.position != self.engine.position(half.physical_offset))
-            || self.transactions.ending.borrow().contains(&queue_offset)
-        {
+        let position = self.engine.position(half.physical_offset);
+        let open = self.transactions.find(position, half.queue_offset.0);
+        let is_ending = |queue_offset| self.transactions.ending.borrow().contains(&queue_offset);
+        let Some((_position, queue_offset)) = open.filter(|&(_position, queue_offset)| !is_ending(queue_offset)) else {
             return Ok(None);
-        }
+        };
         let mut messages = Vec::with_capacity(2);
         if commit {
-            let message = self.committed_message(core, half)?;
-            let mut copies = light_queues::copies_of(&core.settings(), &message);
-            let is_strange = |copy: &mut OwnedMessage| core.map.home(&copy.topic, copy.queue_id) != self.id;
-            let strangers: Vec<OwnedMessage> = copies.extract_if(.., is_strange).collect();
-            if !strangers.is_empty() {
-                // Those of other shards come first. Cut short, the commit is repeated, and they come twice.
+            let mut message = committed_message(half)?;
+            if let Some(due_ms) = due_ms {
+                self.wait_until(core, &mut message, due_ms);
+            }
+            messages = light_queues::copies_of(&core.settings(), &message);
+            messages.push(message);
+            // LMQs may have other home shards, and so may the queue itself if the half message was imported.
+            let is_remote = |message: &mut OwnedMessage| core.map.home(&message.topic, message.queue_id) != self.id;
+            let remote: Vec<OwnedMessage> = messages.extract_if(.., is_remote).collect();
+            if !remote.is_empty() {
+                // They are stored first: after a crash the commit is repeated, which duplicates them but loses none.
                 self.transactions.ending.borrow_mut().insert(queue_offset);
-                let stored = core.store_all(strangers).await;
+                let stored = core.store_at_home(remote).await;
                 self.transactions.ending.borrow_mut().remove(&queue_offset);
                 stored?;
             }
-            messages.push(message);
-            messages.append(&mut copies);
         }
         messages.push(end_of(core, self.id, queue_offset));
         let batch = self.append_together(core, &messages, &[])?;
@@ -241,51 +290,63 @@ impl CoreShard {
         core.stats.transaction_ended(topic, committed_after_s);
         Ok(Some(batch))
     }
+}
 
-    /// The message of a half, as it is stored at its commit; it may have to wait for its time from now on.
-    fn committed_message(&self, core: &Core, half: &RecordView<'_>) -> Result<OwnedMessage, Error> {
-        let mut message = OwnedMessage::of_record(half);
-        if !message.go_home() {
-            return Err(Error::System(
-                "the half message does not say where it belongs".to_owned(),
-            ));
-        }
-        let internal = [names::TRAN_MSG, names::REAL_TOPIC, names::REAL_QID];
-        message.properties = properties::without(&message.properties, &internal);
-        message.sys_flag = sys_flag::with_transaction(message.sys_flag, sys_flag::TRANSACTION_COMMIT);
-        message.prepared_transaction_offset = half.physical_offset.to_wire();
-        let now_ms = runtime::wall_clock_ms();
-        let timing = Timing::of(&message.properties);
-        let level = timing
-            .delay_level()
-            .map(|level| core.settings().delay_levels.delay(level));
-        let level_ms = level.map(|delay| i64::try_from(delay.as_millis()).unwrap_or(i64::MAX));
-        let due_ms = level_ms.map_or_else(
-            || timing.due_ms(now_ms),
-            |delay_ms| Some(now_ms.saturating_add(delay_ms)),
-        );
-        if let Some(due_ms) = due_ms.filter(|&due_ms| due_ms > now_ms) {
-            self.wait_until(core, &mut message, due_ms);
-        }
-        Ok(message)
+/// The message of a half, as it is stored at its commit.
+fn committed_message(half: &RecordView<'_>) -> Result<OwnedMessage, Error> {
+    let mut message = OwnedMessage::of_record(half);
+    if !message.go_home() {
+        return Err(Error::System(
+            "the half message does not say where it belongs".to_owned(),
+        ));
     }
+    let internal = [names::TRAN_MSG, names::REAL_TOPIC, names::REAL_QID, ORIGIN];
+    message.properties = properties::without(&message.properties, &internal);
+    message.sys_flag = sys_flag::with_transaction(message.sys_flag, sys_flag::TRANSACTION_COMMIT);
+    message.prepared_transaction_offset = half.physical_offset.to_wire();
+    Ok(message)
+}
+
+/// When the message of a half is due if it is committed now; `None` if at once. Its delay counts from the commit.
+fn due_at_commit(core: &Core, half: &RecordView<'_>) -> Option<i64> {
+    let now_ms = runtime::wall_clock_ms();
+    let timing = Timing::of(&half.properties_text());
+    let due_ms = match timing.delay_level() {
+        Some(level) => {
+            let delay = core.settings().delay_levels.delay(level);
+            now_ms.saturating_add(i64::try_from(delay.as_millis()).unwrap_or(i64::MAX))
+        }
+        None => timing.due_ms(now_ms)?,
+    };
+    (due_ms > now_ms).then_some(due_ms)
 }
 
 /// The record that ends the transaction of a half message.
 fn end_of(core: &Core, shard: ShardId, queue_offset: i64) -> OwnedMessage {
+    let body = Bytes::from(format!("{queue_offset},"));
     OwnedMessage {
-        topic: topics::TRANS_OP_HALF_TOPIC.to_owned(),
-        queue_id: end_queue(core, shard),
-        flag: 0,
-        sys_flag: 0,
-        born_timestamp: runtime::wall_clock_ms(),
-        born_host: core.settings().store_host,
-        reconsume_times: 0,
-        prepared_transaction_offset: 0,
-        body: Bytes::from(format!("{queue_offset},")),
         properties: "TAGS\u{1}d\u{2}".to_owned(),
         tag_hash: NUMBER.saturating_add(queue_offset),
+        ..OwnedMessage::internal(core, topics::TRANS_OP_HALF_TOPIC, end_queue(core, shard), body)
     }
+}
+
+/// Rewinds the progress in both queues if either lies beyond its queue's end: halves read again need their ends read again too.
+pub fn repair_progress(core: &Core, shard: &CoreShard) {
+    let queues = [
+        (topics::TRANS_HALF_TOPIC, half_queue(core, shard.id)),
+        (topics::TRANS_OP_HALF_TOPIC, end_queue(core, shard.id)),
+    ];
+    let is_beyond = |&(topic, queue_id): &(&str, QueueId)| {
+        let progress = shard.consumer_offsets.borrow().offset(topic, GROUP, queue_id);
+        progress.is_some_and(|progress| rewound(shard, topic, queue_id, progress).is_some())
+    };
+    if is_beyond(&queues[0]) {
+        core.commit_consumer_offset(shard, GROUP, queues[0].0, queues[0].1, 0);
+    } else if !is_beyond(&queues[1]) {
+        return;
+    }
+    core.commit_consumer_offset(shard, GROUP, queues[1].0, queues[1].1, 0);
 }
 
 /// Has producers asked about the transactions that stay open in this core's shards.
@@ -297,19 +358,20 @@ pub fn start(core: &Rc<Core>) {
 
 async fn run(core: Rc<Core>, shard: Rc<CoreShard>) {
     let transactions = &shard.transactions;
+    let mut retry = Retry::new(&shard, "checking of transactions");
     while let Err(error) = load(&core, &shard).await {
-        tracing::error!(shard = shard.id.get(), %error, "open transactions cannot be read; trying again");
-        runtime::sleep(PAUSE_AFTER_FAILURE).await;
+        retry.back_off(&error).await;
     }
+    retry.reset();
     transactions.ready.set(true);
     transactions.became_ready.notify_waiters();
-    let mut save_at = 0;
+    let mut save_at = Instant::now();
     loop {
         let changed = transactions.changed.notified();
-        let now_ms = runtime::wall_clock_ms();
-        if transactions.moved.get() && save_at <= now_ms {
+        let now = Instant::now();
+        if transactions.moved.get() && save_at <= now {
             transactions.moved.set(false);
-            save_at = now_ms + SAVE_INTERVAL_MS;
+            save_at = now + SAVE_INTERVAL;
             save(&core, &shard);
         }
         let due: Vec<i64> = {
@@ -317,16 +379,22 @@ async fn run(core: Rc<Core>, shard: Rc<CoreShard>) {
             let due = open
                 .by_time
                 .iter()
-                .take_while(|(check_at, _queue_offset)| *check_at <= now_ms);
+                .take_while(|(check_at, _queue_offset)| *check_at <= now);
             due.map(|&(_check_at, queue_offset)| queue_offset)
                 .take(ASKED_AT_ONCE)
                 .collect()
         };
         for &queue_offset in &due {
-            check(&core, &shard, queue_offset).await;
+            match check(&core, &shard, queue_offset).await {
+                Ok(()) => retry.reset(),
+                Err(error) => retry.back_off(&error).await,
+            }
         }
         if !due.is_empty() {
             continue;
+        }
+        if transactions.count() == 0 {
+            retry.reset();
         }
         let next = transactions
             .open
@@ -336,19 +404,25 @@ async fn run(core: Rc<Core>, shard: Rc<CoreShard>) {
             .map(|&(check_at, _queue_offset)| check_at);
         let save = transactions.moved.get().then_some(save_at);
         let Some(wake_at) = next.into_iter().chain(save).min() else {
-            transactions.wakes_at.set(i64::MAX);
+            transactions.wakes_at.set(None);
             changed.await;
             continue;
         };
-        transactions.wakes_at.set(wake_at);
-        let wait = Duration::from_millis(u64::try_from(wake_at - runtime::wall_clock_ms()).unwrap_or(0));
-        let _woken = race(runtime::sleep(wait), changed).await;
+        transactions.wakes_at.set(Some(wake_at));
+        let _woken = race(runtime::sleep_until(wake_at), changed).await;
     }
 }
 
 /// Saves from where on a start has to read the two queues.
 fn save(core: &Core, shard: &CoreShard) {
     let (half_id, end_id) = (half_queue(core, shard.id), end_queue(core, shard.id));
+    if shard
+        .engine
+        .find_queue(topics::TRANS_HALF_TOPIC, half_id.get())
+        .is_none()
+    {
+        return;
+    }
     let next = |topic, queue_id| next_offset(shard, topic, queue_id);
     let oldest = shard
         .transactions
@@ -440,14 +514,15 @@ async fn load(core: &Rc<Core>, shard: &Rc<CoreShard>) -> Result<(), Error> {
         }
     }
     // Producers have as long again as at first.
-    let now_ms = runtime::wall_clock_ms();
+    let now = Instant::now();
     each_entry(shard, halves, from, end.0, |queue_offset, entry| {
         let mut open = shard.transactions.open.borrow_mut();
         if !ended.contains(queue_offset) && !open.halves.contains_key(&queue_offset) {
             let half = Half {
                 position: entry.position,
-                check_at: now_ms.saturating_add(patience_ms(core, entry.tag_hash)),
+                check_at: now + patience(core, entry.tag_hash),
                 checks: 0,
+                origin: None,
                 ends_from,
             };
             open.insert(queue_offset, half);
@@ -472,10 +547,8 @@ async fn ends(shard: &Rc<CoreShard>, queue_id: QueueId, from: i64, halves_from: 
     })
     .await?;
     for position in unread {
-        let record = shard.engine.record_at(shard.engine.physical_offset(position)).await;
-        let record = record.map_err(|error| Error::store("reading the end of a transaction", &error))?;
-        if let Some(view) = record.as_ref().and_then(|record| RecordView::decode(record).ok()) {
-            ended.extend(ended_halves(view.body));
+        if let Some(record) = shard.read_pending(position).await? {
+            ended.extend(ended_halves(decode(&record)?.body));
         }
     }
     ended.retain(|&queue_offset| queue_offset >= halves_from);
@@ -491,71 +564,53 @@ async fn each_entry(
 ) -> Result<(), Error> {
     let mut next = from;
     while next < end {
-        match shard.engine.entries(queue, QueueOffset(next), ENTRIES_AT_ONCE).await {
-            Ok(entries) if entries.is_empty() => return Ok(()),
-            Ok(entries) => {
-                let upto = usize::try_from(end - next).unwrap_or(usize::MAX);
-                for entry in entries.iter().take(upto) {
-                    visit(next, entry);
-                    next += 1;
-                }
-                runtime::yield_now().await;
-            }
-            Err(error) => match shard.behind_damage(queue, QueueOffset(next), &error) {
-                Some(behind) => next = behind.0,
-                None => return Err(Error::store("reading a queue of transactions", &error)),
-            },
+        let (first, entries) = shard.entries_from(queue, next, ENTRIES_AT_ONCE).await?;
+        if entries.is_empty() {
+            break;
         }
+        for (queue_offset, entry) in (first..end).zip(&entries) {
+            visit(queue_offset, entry);
+        }
+        next = first.saturating_add_unsigned(entries.len() as u64);
+        runtime::yield_now().await;
     }
     Ok(())
 }
 
 /// Asks a producer what became of a transaction, or gives it up.
-async fn check(core: &Rc<Core>, shard: &Rc<CoreShard>, queue_offset: i64) {
-    let Some(half) = shard.transactions.open.borrow_mut().remove(queue_offset) else {
-        return;
+async fn check(core: &Rc<Core>, shard: &Rc<CoreShard>, queue_offset: i64) -> Result<(), Error> {
+    let open = &shard.transactions.open;
+    let update = |change: &dyn Fn(&mut Half)| {
+        let mut open = open.borrow_mut();
+        let mut half = open.remove(queue_offset)?;
+        change(&mut half);
+        open.insert(queue_offset, half);
+        Some(half)
     };
-    // It stays open, and is asked about later, whatever happens here.
+    // The transaction stays open and is checked again later, whatever happens here.
     let settings = core.settings();
-    let config = &settings.config;
-    let now_ms = runtime::wall_clock_ms();
-    let mut next = Half {
-        check_at: now_ms.saturating_add(config.transaction_check_interval_ms),
-        ..half
+    let check_at = Instant::now() + millis(settings.config.transaction_check_interval_ms);
+    let Some(half) = update(&|half| half.check_at = check_at) else {
+        return Ok(());
     };
-    shard.transactions.open.borrow_mut().insert(queue_offset, next);
-    let place = shard.engine.physical_offset(half.position);
-    let record = match shard.engine.record_at(place).await {
-        Ok(Some(record)) => record,
-        // A disk that stands still, or a slave that must have it first: its producer has not even been answered.
-        Ok(None) if half.position >= shard.engine.log_bounds().1 => return,
-        Ok(None) => {
-            tracing::error!(%place, "the half message of an open transaction is gone: its transaction can end no more");
-            shard.transactions.open.borrow_mut().remove(queue_offset);
-            return;
-        }
-        Err(error) => {
-            tracing::error!(%place, %error, "the half message of an open transaction cannot be read");
-            return;
-        }
+    let Some(record) = shard.read_pending(half.position).await? else {
+        open.borrow_mut().remove(queue_offset);
+        shard.transactions.note_end();
+        return Ok(());
     };
-    let Ok(view) = RecordView::decode(&record) else { return };
-    let kept_ms = i64::try_from(config.file_reserved_time_hours)
-        .unwrap_or(i64::MAX)
-        .saturating_mul(3_600_000);
-    if half.checks >= config.transaction_check_max || now_ms.saturating_sub(view.store_timestamp) > kept_ms {
-        if let Err(error) = give_up(core, shard, &view).await {
-            tracing::warn!(%place, %error, "a transaction that nobody ends is not given up yet; trying again");
-        }
-        return;
+    let view = decode(&record)?;
+    let origin = Origin::of(&view);
+    // After a restart this is the first time that the record is read.
+    update(&|half| half.origin = origin.map(|origin| origin.place));
+    let stored_ms = origin.map_or(view.store_timestamp, |origin| origin.stored_ms);
+    let is_too_old = runtime::wall_clock_ms().saturating_sub(stored_ms) > super::retention_ms(core);
+    if half.checks >= settings.config.transaction_check_max || is_too_old {
+        return give_up(core, shard, &view).await;
     }
-    if ask_producer(core, &view, place).await {
-        next.checks += 1;
-        let mut open = shard.transactions.open.borrow_mut();
-        if open.remove(queue_offset).is_some() {
-            open.insert(queue_offset, next);
-        }
+    if ask_producer(core, &view, view.physical_offset).await {
+        update(&|half| half.checks += 1);
     }
+    Ok(())
 }
 
 /// Moves the message of a transaction that nobody ends to where an operator finds it. RESUME_CHECK_HALF_MESSAGE brings it back.
@@ -565,7 +620,7 @@ async fn give_up(core: &Rc<Core>, shard: &Rc<CoreShard>, half: &RecordView<'_>) 
     message.queue_id = QueueId::ZERO;
     core.ensure_topic(&message.topic, 1).await?;
     // First there, then the end: a crash in between leaves it in both places, never in none.
-    core.store(message).await?;
+    core.store_at_home(vec![message]).await?;
     if shard.end_transaction(core, half, false).await?.is_some() {
         let group = half.property(names::PGROUP).unwrap_or_default();
         let topic = half.property(names::REAL_TOPIC).unwrap_or_default();

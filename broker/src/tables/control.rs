@@ -8,6 +8,7 @@ use crate::clients::Channel;
 use crate::clients::consumer_groups::ConsumerGroups;
 use crate::clients::producer_groups::ProducerGroups;
 use crate::clients::routes::Routes;
+use crate::consuming::deletion;
 use crate::consuming::queue_locks::QueueLocks;
 use crate::replication::known_slaves::KnownSlaves;
 use crate::requests::error::Error;
@@ -98,6 +99,7 @@ impl Control {
 
     /// Takes a record that was written before; for a start.
     pub fn take_back(&self, record: Meta) {
+        self.remove_dependents(&record);
         match record {
             Meta::Topic(change) => self.topics.borrow_mut().apply(change),
             Meta::TopicGone(gone) => self.topics.borrow_mut().apply_gone(&gone),
@@ -117,7 +119,29 @@ impl Control {
                     limits.insert(limit.consumer_group, limit.bytes);
                 }
             }
-            Meta::ConsumerOffsets(_) | Meta::ConsumerOffsetsRemoved(_) | Meta::DelayProgress(_) | Meta::Pop(_) => {}
+            Meta::ConsumerOffsets(_)
+            | Meta::ConsumerOffsetsRemoved(_)
+            | Meta::DelayProgress(_)
+            | Meta::Pop(_)
+            | Meta::CompactedTo(_) => {}
+        }
+    }
+
+    /// Removes a deleted topic or group from the other tables. No record of its own is needed: every broker derives it from the deletion.
+    fn remove_dependents(&self, change: &Meta) {
+        match change {
+            Meta::TopicGone(topic) => {
+                self.request_modes.borrow_mut().remove_topic(&topic.name);
+                self.queue_locks.borrow_mut().remove_topic(&topic.name);
+                self.stats.borrow_mut().forget_topic(&topic.name);
+            }
+            Meta::SubscriptionGroupGone(group) => {
+                self.request_modes.borrow_mut().remove_group(&group.name);
+                self.queue_locks.borrow_mut().remove_group(&group.name);
+                self.cold_read_limits.borrow_mut().remove(&group.name);
+                self.stats.borrow_mut().forget_group(&group.name);
+            }
+            _ => {}
         }
     }
 
@@ -188,6 +212,16 @@ impl Control {
         if matches!(change, Meta::Topic(_) | Meta::TopicGone(_) | Meta::QueueMapping(_)) {
             self.news.add();
         }
+        let (name, forget): (_, fn(&Core, &str)) = match change {
+            Meta::TopicGone(topic) => (&topic.name, deletion::forget_topic),
+            Meta::SubscriptionGroupGone(group) => (&group.name, deletion::forget_group),
+            _ => return,
+        };
+        self.remove_dependents(change);
+        for other in 0..core.map.cores() {
+            let name = name.clone();
+            core.run_on(other, move |core| forget(core, &name));
+        }
     }
 
     /// Records a change: in every core's replica and in the log. It lasts when the batch is committed. On a slave there is no batch, and
@@ -211,7 +245,15 @@ impl Control {
     /// # Errors
     /// As [`Control::record`], and when the group commit fails.
     pub async fn record_and_wait(&self, core: &Core, change: &Meta) -> Result<(), Error> {
-        let Some(batch) = self.record(core, change)? else {
+        self.await_recorded(core, self.record(core, change)?).await
+    }
+
+    /// Waits until the change for which [`Control::record`] returned `batch` lasts.
+    ///
+    /// # Errors
+    /// When the group commit fails.
+    pub async fn await_recorded(&self, core: &Core, batch: Option<BatchId>) -> Result<(), Error> {
+        let Some(batch) = batch else {
             return Ok(());
         };
         let shard = core.shard(ShardId::ZERO).ok_or_else(Error::stopping)?;
@@ -326,6 +368,7 @@ fn update_of(change: &Meta) -> Option<TableUpdate> {
         | Meta::ConsumerOffsetsRemoved(_)
         | Meta::DelayProgress(_)
         | Meta::Pop(_)
+        | Meta::CompactedTo(_)
         | Meta::QueuesLocked(_)
         | Meta::QueuesUnlocked(_)
         | Meta::RequestMode(_) => return None,

@@ -152,6 +152,8 @@ pub enum TableUpdate {
     Topic(Arc<Topic>),
     /// A topic was deleted.
     TopicGone(Arc<str>),
+    /// A topic had so many readable queues before it shrank.
+    FormerQueues(Arc<str>, u32),
     /// The queues of a static topic are these.
     StaticTopic(Arc<StaticTopic>),
     /// A subscription group was made or changed.
@@ -185,6 +187,7 @@ pub enum TableUpdate {
 #[derive(Debug)]
 pub struct TableCopies {
     topics: HashMap<Arc<str>, Arc<Topic>>,
+    former_queues: HashMap<Arc<str>, u32>,
     static_topics: HashMap<Arc<str>, Arc<StaticTopic>>,
     groups: HashMap<Arc<str>, Arc<SubscriptionGroup>>,
     subscriptions: HashMap<Arc<str>, Arc<Subscriptions>>,
@@ -200,6 +203,7 @@ impl Default for TableCopies {
     fn default() -> Self {
         TableCopies {
             topics: hash_map(),
+            former_queues: hash_map(),
             static_topics: hash_map(),
             groups: hash_map(),
             subscriptions: hash_map(),
@@ -216,9 +220,19 @@ impl TableCopies {
     /// several cores change would go to and fro between their caches.
     pub fn apply(&mut self, update: TableUpdate) {
         match update {
-            TableUpdate::Topic(topic) => drop(self.topics.insert(Arc::clone(&topic.name), Arc::new((*topic).clone()))),
+            TableUpdate::Topic(topic) => {
+                let before = self.topics.insert(Arc::clone(&topic.name), Arc::new((*topic).clone()));
+                if let Some(before) = before.filter(|before| before.read_queues > topic.read_queues) {
+                    self.apply(TableUpdate::FormerQueues(Arc::clone(&topic.name), before.read_queues));
+                }
+            }
+            TableUpdate::FormerQueues(topic, count) => {
+                let former = self.former_queues.entry(topic).or_default();
+                *former = count.max(*former);
+            }
             TableUpdate::TopicGone(topic) => {
                 self.topics.remove(&topic);
+                self.former_queues.remove(&topic);
                 self.static_topics.remove(&topic);
             }
             TableUpdate::StaticTopic(topic) => {
@@ -226,7 +240,11 @@ impl TableCopies {
                 self.static_topics.insert(name, Arc::new((*topic).clone()));
             }
             TableUpdate::Group(group) => drop(self.groups.insert(Arc::clone(&group.name), Arc::new((*group).clone()))),
-            TableUpdate::GroupGone(group) => drop(self.groups.remove(&group)),
+            TableUpdate::GroupGone(group) => {
+                self.groups.remove(&group);
+                self.cold_read_limits.remove(&group);
+                self.forbidden.retain(|(known, _topic)| *known != group);
+            }
             TableUpdate::Subscriptions(group, all) => drop(self.subscriptions.insert(group, all)),
             TableUpdate::SubscriptionsGone(group) => drop(self.subscriptions.remove(&group)),
             TableUpdate::Account(account) => {
@@ -267,6 +285,12 @@ impl TableCopies {
         known
             .cloned()
             .or_else(|| is_light().then(|| Arc::new(Topic::light(topic))))
+    }
+
+    /// The most readable queues that a topic has had before it shrank; 0 if it has not.
+    #[must_use]
+    pub fn former_queues(&self, topic: &str) -> u32 {
+        self.former_queues.get(topic).copied().unwrap_or(0)
     }
 
     /// Whether any topic is static: nothing else is to be looked at if not.

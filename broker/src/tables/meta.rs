@@ -22,6 +22,8 @@
 //! | L + 33 | a user is gone | name |
 //! | L + 41 | a client holds queue locks, from now on or still | JSON of request 41 with the queues that it got |
 //! | L + 42 | it has given them back | JSON of request 42 |
+//! | L + 50 | compacted values are carried up to here | log position i64 |
+//! | L + 51 | in-flight messages were carried forward | as L + 16, see [`pop`] |
 //!
 //! L is `engine::LATER_META_KINDS`: release 6702b96 steps over these, so its brokers can copy newer ones. New kinds begin there.
 //!
@@ -69,6 +71,8 @@ mod kind {
     pub(super) const ACCOUNT_GONE: u16 = LATER + 33;
     pub(super) const QUEUES_LOCKED: u16 = LATER + 41;
     pub(super) const QUEUES_UNLOCKED: u16 = LATER + 42;
+    pub(super) const COMPACTED_TO: u16 = LATER + 50;
+    pub(super) const POP_CARRIED: u16 = LATER + 51;
 }
 
 /// One metadata record.
@@ -94,6 +98,8 @@ pub enum Meta {
     DelayProgress(Vec<DelayProgress>),
     /// Pop consumers have been given messages of a queue, or are done with them.
     Pop(pop::PopChange),
+    /// Compacted values below this position of the shard's log have been carried forward.
+    CompactedTo(u64),
     /// A group gets the messages of a topic by pull or by pop.
     RequestMode(SetMessageRequestModeRequestBody),
     /// How much a group may read of old messages.
@@ -301,7 +307,15 @@ impl Meta {
             }
             Meta::Pop(change) => {
                 change.write(&mut writer);
-                kind::POP
+                if change.is_carry() {
+                    kind::POP_CARRIED
+                } else {
+                    kind::POP
+                }
+            }
+            Meta::CompactedTo(position) => {
+                writer.i64(i64::try_from(*position).unwrap_or(i64::MAX));
+                kind::COMPACTED_TO
             }
             Meta::Account(account) => {
                 write_json(&**account, &mut writer);
@@ -403,7 +417,11 @@ impl Meta {
                     consumer_group: reader.text("consumer group")?,
                 })
             }
-            kind::POP => Meta::Pop(pop::PopChange::read(&mut reader)?),
+            kind::COMPACTED_TO => {
+                let position = reader.i64("position")?;
+                Meta::CompactedTo(u64::try_from(position).map_err(|_| reader.impossible("position", position))?)
+            }
+            kind::POP | kind::POP_CARRIED => Meta::Pop(pop::PopChange::read(&mut reader)?),
             kind::ACCOUNT => Meta::Account(Arc::new(read_json(&mut reader, "account")?)),
             kind::ACCOUNT_GONE => Meta::AccountGone(reader.text("username")?),
             kind::QUEUES_LOCKED => Meta::QueuesLocked(read_json(&mut reader, "queue locks")?),

@@ -2,7 +2,7 @@
 
 use protocol::body::assignment::{MessageRequestModes, SetMessageRequestModeRequestBody};
 
-/// What was set. It stays when a topic or group goes, as in Apache's broker.
+/// What was set, until its topic or group is deleted.
 #[derive(Debug, Default)]
 pub struct RequestModes(MessageRequestModes);
 
@@ -17,6 +17,19 @@ impl RequestModes {
     pub fn set(&mut self, mode: SetMessageRequestModeRequestBody) {
         let groups = self.0.message_request_mode_map.entry(mode.topic.clone()).or_default();
         groups.insert(mode.consumer_group.clone(), mode);
+    }
+
+    /// Drops the modes of a deleted topic.
+    pub fn remove_topic(&mut self, topic: &str) {
+        self.0.message_request_mode_map.remove(topic);
+    }
+
+    /// Drops the modes of a deleted group.
+    pub fn remove_group(&mut self, consumer_group: &str) {
+        self.0.message_request_mode_map.retain(|_topic, groups| {
+            groups.remove(consumer_group);
+            !groups.is_empty()
+        });
     }
 
     /// All of it, as tools read it.

@@ -1,8 +1,10 @@
 //! What a shard's log knows beside messages: written as records, taken back at a start, taken over from a master.
 
+use crate::consuming::deletion;
 use crate::serving::core::Core;
 use crate::serving::settings::Settings;
 use crate::serving::shard::CoreShard;
+use crate::storing::watermarks::Holder;
 use crate::tables::meta::Meta;
 use crate::tables::meta::pop::PopChange;
 use engine::MetaRecord;
@@ -25,6 +27,8 @@ pub fn snapshot(core: &Core, shard: &CoreShard) -> Vec<MetaRecord> {
     let mut delays = shard.delayed.progress();
     delays.extend(shard.timers.progress());
     records.push(Meta::DelayProgress(delays));
+    let carried_to = shard.compaction.carried_to();
+    records.extend((carried_to > 0).then_some(Meta::CompactedTo(carried_to)));
     if shard.id == ShardId::ZERO
         && let Some(control) = core.control()
     {
@@ -79,9 +83,16 @@ pub fn take_copied(core: &Rc<Core>, shard: &CoreShard, record: &MetaRecord) {
 /// What is no record of consumer offsets, or a log that takes none.
 pub async fn merge_offsets(shard: &CoreShard, payload: &[u8]) -> Result<(), String> {
     let meta = Meta::decode(crate::tables::meta::OFFSETS_KIND, payload).map_err(|error| error.to_string())?;
-    let Meta::ConsumerOffsets(changes) = meta else {
+    let Meta::ConsumerOffsets(mut changes) = meta else {
         return Err("a slave's consumer offsets are a record of another kind".to_owned());
     };
+    // An offset beyond its queue's end belongs to a topic that was deleted meanwhile, and would skip messages of a new one.
+    for group in &mut changes.groups {
+        group.offsets.retain(|change| {
+            let queue = shard.engine.find_queue(&group.topic, change.queue_id.get());
+            queue.is_some_and(|queue| change.queue_offset <= shard.engine.committed_bounds(queue).1.0)
+        });
+    }
     shard.consumer_offsets.borrow_mut().merge(&changes);
     shard.save_consumer_offsets().await.map_err(|error| error.to_string())
 }
@@ -115,8 +126,13 @@ pub async fn keep_told_offsets(settings: &Settings, shard: &CoreShard) -> io::Re
 /// Takes that back at a start. An offset never lies beyond the end of its queue here, which may have been cut.
 pub async fn take_told_offsets(settings: &Settings, shard: &CoreShard) {
     let path = told_offsets_file(settings, shard.id);
-    let Ok(bytes) = runtime::file::read(&path).await else {
-        return;
+    let bytes = match runtime::file::read(&path).await {
+        Ok(bytes) => bytes,
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return,
+        Err(error) => {
+            // Without them consumers resume from older offsets, which redelivers but skips nothing.
+            return tracing::warn!(path = %path.display(), %error, "failed to read offsets committed at this slave");
+        }
     };
     let mut rest = &bytes[..];
     while let Some((length, after)) = rest.split_first_chunk::<4>() {
@@ -148,11 +164,8 @@ fn take_own(shard: &CoreShard, meta: Meta) -> Option<Meta> {
             shard.consumer_offsets.borrow_mut().apply_of_master(&changes);
         }
         Meta::ConsumerOffsets(changes) => shard.consumer_offsets.borrow_mut().apply(&changes),
-        Meta::ConsumerOffsetsRemoved(removed) => {
-            shard.consumer_offsets.borrow_mut().apply_removed(&removed);
-            let (topic, group) = (removed.topic.as_deref(), removed.consumer_group.as_deref());
-            shard.pop_ledger.borrow_mut().remove(topic, group);
-        }
+        Meta::ConsumerOffsetsRemoved(removed) => deletion::apply_removal(shard, &removed),
+        Meta::CompactedTo(position) => shard.compaction.apply(position),
         Meta::Pop(change) => take_pop_change(shard, &change),
         Meta::DelayProgress(levels) => {
             shard.delayed.apply(&levels);
@@ -166,12 +179,13 @@ fn take_own(shard: &CoreShard, meta: Meta) -> Option<Meta> {
 /// Takes over what pop consumers have in hand, and with it where their group is.
 fn take_pop_change(shard: &CoreShard, change: &PopChange) {
     let mut ledger = shard.pop_ledger.borrow_mut();
-    if let Some(queue_offset) = ledger.apply(change) {
+    if let Some(queue_offset) = ledger.apply(change).filter(|_offset| !change.is_carry()) {
         let mut offsets = shard.consumer_offsets.borrow_mut();
         offsets.follow(&change.topic, &change.consumer_group, change.queue_id, queue_offset);
     }
     if shard.engine.follows() {
         // Should this slave become the master, what was handed out after the last record it has is not known here.
         ledger.know_since(runtime::wall_clock_ms());
+        shard.watermarks.invalidate(Holder::Pops);
     }
 }

@@ -5,18 +5,27 @@
     reason = "a test stops where something is not as it should be"
 )]
 
+mod admin;
 mod apache_master;
 mod clients;
+mod clock_steps;
 mod damage;
+mod deletion;
 mod disk_full;
 mod filters;
+mod imported_transactions;
 mod kinds_of_topics;
 mod lite;
+mod live_records;
 mod overload;
 mod pop;
+mod pop_lifecycle;
+mod progress_repair;
 mod replication;
 mod settings;
 mod static_topics;
+mod store_editor;
 mod table_files;
+mod unavailable_reads;
 mod waiting;
 mod world;

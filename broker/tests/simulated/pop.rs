@@ -13,9 +13,9 @@ type Fields = Vec<(&'static str, String)>;
 
 /// A message that was popped.
 #[derive(Clone, Debug)]
-struct Popped {
-    body: String,
-    reconsume_times: i32,
+pub(crate) struct Popped {
+    pub(crate) body: String,
+    pub(crate) reconsume_times: i32,
     queue_offset: i64,
     receipt: ReceiptHandle,
 }
@@ -30,7 +30,7 @@ fn text(answer: &Answer, field: &str) -> String {
 }
 
 /// Asks for messages of topic T, as Java's client does, and makes the receipts that it makes.
-fn pop(world: &World, more: &[(&str, &str)]) -> (Answer, Vec<Popped>) {
+pub(crate) fn pop(world: &World, more: &[(&str, &str)]) -> (Answer, Vec<Popped>) {
     let born = "1";
     let mut fields = vec![
         ("consumerGroup", "g"),
@@ -101,17 +101,17 @@ fn ask(world: &World, code: RequestCode, fields: &[(&'static str, String)]) -> A
     world.ask(code, &fields, b"")
 }
 
-fn acknowledge(world: &World, message: &Popped) -> ResponseCode {
+pub(crate) fn acknowledge(world: &World, message: &Popped) -> ResponseCode {
     ask(world, RequestCode::ACK_MESSAGE, &receipt_fields(message)).code()
 }
 
-fn change_time(world: &World, message: &Popped, time_ms: u32) -> Answer {
+pub(crate) fn change_time(world: &World, message: &Popped, time_ms: u32) -> Answer {
     let mut fields = receipt_fields(message);
     fields.push(("invisibleTime", time_ms.to_string()));
     ask(world, RequestCode::CHANGE_MESSAGE_INVISIBLETIME, &fields)
 }
 
-fn bodies(popped: &[Popped]) -> Vec<&str> {
+pub(crate) fn bodies(popped: &[Popped]) -> Vec<&str> {
     let mut bodies: Vec<&str> = popped.iter().map(|message| message.body.as_str()).collect();
     bodies.sort_unstable();
     bodies

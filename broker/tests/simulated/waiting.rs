@@ -9,7 +9,7 @@ use protocol::response_code::ResponseCode;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-const COMMIT: &str = "8";
+pub(crate) const COMMIT: &str = "8";
 const ROLLBACK: &str = "12";
 
 fn send_until_ok(world: &World, topic: &str) {
@@ -49,7 +49,7 @@ fn all(world: &World, topic: &str, queue_id: i32) -> Vec<Got> {
     }
 }
 
-fn bodies(world: &World, topic: &str, queue_id: i32) -> Vec<String> {
+pub(crate) fn bodies(world: &World, topic: &str, queue_id: i32) -> Vec<String> {
     all(world, topic, queue_id)
         .into_iter()
         .map(|message| message.body)
@@ -61,14 +61,14 @@ fn text(answer: &Answer, field: &str) -> String {
     value.unwrap_or_else(|| panic!("no {field}: {}", answer.remark()))
 }
 
-fn half(world: &World, topic: &str, queue_id: i32, more: &str, body: &str) -> Answer {
+pub(crate) fn half(world: &World, topic: &str, queue_id: i32, more: &str, body: &str) -> Answer {
     let properties = format!("TRAN_MSG\u{1}true\u{2}PGROUP\u{1}p\u{2}{more}");
     let answer = world.send_with(topic, queue_id, &properties, body.as_bytes());
     assert_eq!(answer.code(), ResponseCode::SUCCESS, "{}", answer.remark());
     answer
 }
 
-fn end(world: &World, half: &Answer, group: &str, what: &str) -> Answer {
+pub(crate) fn end(world: &World, half: &Answer, group: &str, what: &str) -> Answer {
     let place = OffsetMessageId::decode(&text(half, "msgId")).unwrap().physical_offset;
     end_at(
         world,
@@ -78,7 +78,7 @@ fn end(world: &World, half: &Answer, group: &str, what: &str) -> Answer {
     )
 }
 
-fn end_at(world: &World, (place, queue_offset): (&str, &str), group: &str, what: &str) -> Answer {
+pub(crate) fn end_at(world: &World, (place, queue_offset): (&str, &str), group: &str, what: &str) -> Answer {
     let fields = [
         ("producerGroup", group),
         ("tranStateTableOffset", queue_offset),

@@ -18,20 +18,26 @@ pub struct QueueLedger {
     out: BTreeMap<i64, Out>,
     /// The same messages by the end of their time.
     ends: BTreeSet<(i64, i64)>,
+    /// Those that were carried forward, with the queue offset of their copy.
+    copies: BTreeMap<i64, i64>,
 }
 
 /// A message that is out.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Eq)]
 struct Out {
     popped_at_ms: i64,
     invisible_ms: u32,
     /// How often it was handed out; 0 if nobody knows that it was.
     times: u32,
+    /// When it becomes visible again; earlier than the fields above say if the wall clock has stepped back. Not logged.
+    end_ms: i64,
+    /// When this broker first saw it handed out. Not logged.
+    first_popped_at_ms: i64,
 }
 
-impl Out {
-    fn end_ms(self) -> i64 {
-        self.popped_at_ms.saturating_add(i64::from(self.invisible_ms))
+impl PartialEq for Out {
+    fn eq(&self, other: &Out) -> bool {
+        (self.popped_at_ms, self.invisible_ms, self.times) == (other.popped_at_ms, other.invisible_ms, other.times)
     }
 }
 
@@ -121,6 +127,51 @@ impl QueueLedger {
         self.out.contains_key(&queue_offset)
     }
 
+    /// Every in-flight message in order, with the queue offset of its copy if it was carried.
+    pub fn in_flight(&self) -> impl Iterator<Item = (i64, Option<i64>)> {
+        self.out.keys().map(|&offset| (offset, self.copy_of(offset)))
+    }
+
+    /// The queue offset of a message's copy, if it was carried.
+    #[must_use]
+    pub fn copy_of(&self, queue_offset: i64) -> Option<i64> {
+        self.copies.get(&queue_offset).copied()
+    }
+
+    /// The first in-flight message that exists only in its own queue.
+    #[must_use]
+    pub fn first_not_carried(&self) -> Option<i64> {
+        self.out
+            .keys()
+            .copied()
+            .find(|offset| !self.copies.contains_key(offset))
+    }
+
+    /// The lowest queue offset among the copies.
+    #[must_use]
+    pub fn oldest_copy(&self) -> Option<i64> {
+        self.copies.values().copied().min()
+    }
+
+    /// When an in-flight message becomes visible again.
+    #[must_use]
+    pub fn visible_at_ms(&self, queue_offset: i64) -> Option<i64> {
+        self.out.get(&queue_offset).map(|out| out.end_ms)
+    }
+
+    /// The wall clock has stepped back by `step_ms`, or by an unknown amount if that is 0. No message stays invisible longer for it.
+    pub fn follow_clock(&mut self, step_ms: i64, now_ms: i64) {
+        for (&queue_offset, out) in &mut self.out {
+            let latest_ms = now_ms.saturating_add(i64::from(out.invisible_ms));
+            let end_ms = out.end_ms.saturating_sub(step_ms).min(latest_ms);
+            if end_ms != out.end_ms {
+                self.ends.remove(&(out.end_ms, queue_offset));
+                self.ends.insert((end_ms, queue_offset));
+                out.end_ms = end_ms;
+            }
+        }
+    }
+
     /// How often a message has been handed out.
     #[must_use]
     pub fn times(&self, queue_offset: i64) -> u32 {
@@ -130,6 +181,12 @@ impl QueueLedger {
     /// Messages are handed out; `next` is the first that was not looked at.
     #[must_use]
     pub fn hand_out(&self, messages: &[i64], next: i64, time: (i64, u32), attempt: &str) -> PopEvent {
+        let end = next.max(self.next);
+        let is_valid = |&offset: &i64| offset < end && (offset >= self.next || self.is_out(offset));
+        assert!(
+            messages.iter().all(is_valid),
+            "{messages:?} are neither new nor in flight below {end}"
+        );
         let again = u32::from(!self.is_repeated(attempt));
         let counted = |&queue_offset: &i64| (queue_offset, self.times(queue_offset).saturating_add(again).max(1));
         PopEvent::Out(OutEvent {
@@ -144,11 +201,19 @@ impl QueueLedger {
     /// What a receipt for a message is worth. Nothing that was handed out since `known_since_ms` can have been forgotten.
     #[must_use]
     pub fn claim(&self, queue_offset: i64, popped_at_ms: i64, known_since_ms: i64) -> Claim {
-        if popped_at_ms < self.since_ms {
+        let out = self.out.get(&queue_offset);
+        // Checked first, because the times below are not in order after the wall clock has stepped back.
+        if out.is_some_and(|out| out.times > 0 && out.popped_at_ms == popped_at_ms) {
+            return Claim::InHand;
+        }
+        // This broker knows every delivery since `known_since_ms`, so an earlier one was to a group or topic that has been
+        // deleted or reset.
+        let predates = |out: &Out| (known_since_ms..out.first_popped_at_ms).contains(&popped_at_ms);
+        if popped_at_ms < self.since_ms || out.is_some_and(predates) {
             return Claim::BeforeReset;
         }
         if queue_offset < self.next {
-            return match self.out.get(&queue_offset) {
+            return match out {
                 None => Claim::Done,
                 Some(out) if out.popped_at_ms == popped_at_ms || out.times == 0 => Claim::InHand,
                 Some(_) => Claim::HandedOutAgain,
@@ -219,6 +284,8 @@ impl QueueLedger {
                             popped_at_ms: event.popped_at_ms,
                             invisible_ms: event.invisible_ms,
                             times,
+                            end_ms: event.popped_at_ms.saturating_add(i64::from(event.invisible_ms)),
+                            first_popped_at_ms: event.popped_at_ms,
                         },
                     );
                 }
@@ -226,18 +293,30 @@ impl QueueLedger {
             PopEvent::Done { queue_offsets } => {
                 for &queue_offset in queue_offsets {
                     if let Some(out) = self.out.remove(&queue_offset) {
-                        self.ends.remove(&(out.end_ms(), queue_offset));
+                        self.ends.remove(&(out.end_ms, queue_offset));
+                        self.copies.remove(&queue_offset);
                     }
                 }
             }
+            PopEvent::Carried { copies } => {
+                let in_flight = copies.iter().filter(|(offset, _copy)| self.out.contains_key(offset));
+                self.copies.extend(in_flight.copied());
+            }
         }
+        assert_eq!(
+            self.out.len(),
+            self.ends.len(),
+            "an in-flight message has exactly one deadline"
+        );
     }
 
-    fn put(&mut self, queue_offset: i64, out: Out) {
-        if let Some(before) = self.out.insert(queue_offset, out) {
-            self.ends.remove(&(before.end_ms(), queue_offset));
+    fn put(&mut self, queue_offset: i64, mut out: Out) {
+        if let Some(before) = self.out.get(&queue_offset) {
+            self.ends.remove(&(before.end_ms, queue_offset));
+            out.first_popped_at_ms = out.first_popped_at_ms.min(before.first_popped_at_ms);
         }
-        self.ends.insert((out.end_ms(), queue_offset));
+        self.out.insert(queue_offset, out);
+        self.ends.insert((out.end_ms, queue_offset));
     }
 
     /// Everything, as events in parts of so many messages.
@@ -272,6 +351,9 @@ impl QueueLedger {
             }
         }
         parts.push(events);
+        let copies: Vec<(i64, i64)> = self.copies.iter().map(|(&offset, &copy)| (offset, copy)).collect();
+        let carried = copies.chunks(messages_max).map(<[_]>::to_vec);
+        parts.extend(carried.map(|copies| vec![PopEvent::Carried { copies }]));
         parts
     }
 }

@@ -3,7 +3,7 @@
 //! Subscriptions and pops of a parent run on the home core of its first queue ([`crate::consuming::lite_topics`]); the messages lie in light queues,
 //! each at home where its name says. A message that comes there rings for those who have looked into the queue before, as for any pop.
 
-use super::{MESSAGES_MAX, Pop, begin, held_for, invisible_ms, look_at, look_for, readable, says_nothing};
+use super::{MESSAGES_MAX, Pop, begin, held_for, instant_of, invisible_ms, look_at, look_for, readable, says_nothing};
 use crate::consuming::held_pops::Wanted;
 use crate::consuming::lite_topics::ClientKey;
 use crate::consuming::popping::{Found, Look};
@@ -115,7 +115,7 @@ pub(super) async fn look(core: &Rc<Core>, pop: &Pop) -> Result<Found, Error> {
     let client = (Arc::clone(&pop.topic.name), pop.client_id.clone().unwrap_or_default());
     let (taker, now_ms) = (&pop.wanted, pop.look.now_ms);
     while found.count < pop.look.messages_max && found.size < pop.look.bytes_max {
-        let next = core.lite_topics.borrow_mut().next(taker, now_ms);
+        let next = core.lite_topics.borrow_mut().next(taker, Instant::now());
         let Some(light_queue) = next else { break };
         let look = Look {
             topic: Arc::clone(&light_queue),
@@ -139,7 +139,7 @@ pub(super) async fn look(core: &Rc<Core>, pop: &Pop) -> Result<Found, Error> {
         };
         let mut lite_topics = core.lite_topics.borrow_mut();
         if let Some(end_ms) = one.first_end_ms {
-            lite_topics.look_later(taker, Arc::clone(&light_queue), end_ms);
+            lite_topics.look_later(taker, Arc::clone(&light_queue), instant_of(end_ms));
         }
         if one.count > 0 {
             lite_topics.gives(&client, &light_queue, now_ms);
@@ -149,7 +149,10 @@ pub(super) async fn look(core: &Rc<Core>, pop: &Pop) -> Result<Found, Error> {
     }
     let lite_topics = core.lite_topics.borrow();
     found.rest = i64::from(lite_topics.has_next(taker));
-    found.first_end_ms = lite_topics.first_end_ms(taker);
+    found.first_end_ms = lite_topics.first_end(taker).map(|end| {
+        let wait_ms = (end - Instant::now()).as_nanos().div_ceil(1_000_000);
+        runtime::wall_clock_ms().saturating_add(i64::try_from(wait_ms).unwrap_or(i64::MAX))
+    });
     Ok(found)
 }
 

@@ -14,7 +14,7 @@ use crate::requests::{Call, Json};
 use crate::serving::core::Core;
 use crate::serving::shard::CoreShard;
 use crate::tables::meta::pop::PopEvent;
-use engine::QueueSlot;
+use engine::{QueueSlot, ReadError, ReadFailure};
 use protocol::body::pop::{BatchAck, BatchAckMessageRequestBody};
 use protocol::header::pop::{AckMessageRequest, ChangeInvisibleTimeRequest, ChangeInvisibleTimeResponse};
 use protocol::lite_topic;
@@ -148,7 +148,7 @@ async fn change(core: &Rc<Core>, header: &ChangeInvisibleTimeRequest) -> Result<
     let receipt = read(&header.extra_info)?;
     let popped = Popped::of(&receipt);
     let wanted_ms = invisible_ms(header.invisible_time)?;
-    match place.claim_after_crash(header.offset, popped).await {
+    match place.verified_claim(header.offset, popped).await? {
         Claim::InHand => {}
         Claim::Forgotten => place.happen(place.queue(|queue| queue.remember(header.offset)))?,
         _ => return Err(place.no_message(header.offset)),
@@ -157,7 +157,7 @@ async fn change(core: &Rc<Core>, header: &ChangeInvisibleTimeRequest) -> Result<
     let time = if popped.ordered {
         // All of an ordered pop keep the time at which they were handed out.
         let since_ms = now_ms.saturating_sub(popped.at_ms).saturating_add(i64::from(wanted_ms));
-        (popped.at_ms, invisible_ms(since_ms.max(0))?)
+        (popped.at_ms, invisible_ms(since_ms.max(wanted_ms.into()))?)
     } else {
         (now_ms, wanted_ms)
     };
@@ -193,7 +193,9 @@ impl<'a> Place<'a> {
     fn find(core: &'a Rc<Core>, topic: &'a str, consumer_group: &'a str, queue_id: i32) -> Result<Place<'a>, Error> {
         let config = core.tables.borrow().topic(topic);
         let config = config.ok_or_else(|| Error::TopicNotExist(topic.to_owned()))?;
-        let known = QueueId::from_wire(queue_id).filter(|queue_id| queue_id.get() < config.read_queues);
+        // Messages of queues that the topic had before it shrank may still be in flight.
+        let queues = config.read_queues.max(core.tables.borrow().former_queues(topic));
+        let known = QueueId::from_wire(queue_id).filter(|queue_id| queue_id.get() < queues);
         let queue_id = known.ok_or_else(|| {
             let queues = config.read_queues;
             Error::MessageIllegal(format!(
@@ -240,7 +242,8 @@ impl<'a> Place<'a> {
     }
 
     fn claim(&self, queue_offset: i64, popped: Popped) -> Claim {
-        if !(self.bounds.0..self.bounds.1).contains(&queue_offset) {
+        let is_carried = || self.queue(|queue| queue.copy_of(queue_offset).is_some());
+        if !(self.bounds.0..self.bounds.1).contains(&queue_offset) && !is_carried() {
             return Claim::Unknown;
         }
         let known_since_ms = self.shard.pop_ledger.borrow().known_since_ms();
@@ -251,7 +254,7 @@ impl<'a> Place<'a> {
     async fn done(&self, queue_offsets: &[i64], popped: Popped) -> Result<usize, Error> {
         let (mut done, mut known) = (Vec::new(), 0);
         for &queue_offset in queue_offsets {
-            match self.claim_after_crash(queue_offset, popped).await {
+            match self.verified_claim(queue_offset, popped).await? {
                 Claim::InHand => done.push(queue_offset),
                 // In order, another consumer is at it now, and what comes next must wait for that one.
                 Claim::HandedOutAgain if popped.ordered => continue,
@@ -299,22 +302,19 @@ impl<'a> Place<'a> {
         Ok(())
     }
 
-    /// What a receipt is worth. After a crash has taken the end of the log, other messages lie where those were that were handed out before.
-    async fn claim_after_crash(&self, queue_offset: i64, popped: Popped) -> Claim {
+    /// What a receipt is worth. A message stored after the pop is not the one that the receipt is for: the topic was recreated, or a
+    /// crash took the end of the log.
+    async fn verified_claim(&self, queue_offset: i64, popped: Popped) -> Result<Claim, Error> {
         let claim = self.claim(queue_offset, popped);
-        if claim != Claim::Forgotten {
-            return claim;
+        if !matches!(claim, Claim::Forgotten | Claim::HandedOutAgain) {
+            return Ok(claim);
         }
-        // One that cannot be read can be done none the less.
-        let stored = self
-            .shard
-            .engine
-            .store_time_of(self.slot, QueueOffset(queue_offset))
-            .await;
-        if stored.is_ok_and(|stored_ms| stored_ms > Some(popped.at_ms)) {
-            return Claim::Done;
+        let stored = self.shard.engine.store_time_of(self.slot, QueueOffset(queue_offset));
+        match stored.await.map_err(ReadError::classify) {
+            Ok(stored_ms) if stored_ms > Some(popped.at_ms) => Ok(Claim::Done),
+            // The ledger may have changed during the read.
+            Ok(_) | Err(ReadFailure::Corrupt(_)) => Ok(self.claim(queue_offset, popped)),
+            Err(ReadFailure::Unavailable(error)) => Err(Error::store("verifying the receipt", &error)),
         }
-        // Others may have said something of it meanwhile.
-        self.claim(queue_offset, popped)
     }
 }

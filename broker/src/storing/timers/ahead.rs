@@ -29,7 +29,8 @@ pub(super) struct Ahead {
 impl Ahead {
     /// Whether it is time to look for what is due next.
     pub(super) fn wants_reading(&self, now_ms: i64) -> bool {
-        !self.is_reading && self.until_ms < now_ms.saturating_add(LEFT_MS)
+        let clock_stepped_back = self.until_ms > Ahead::end(now_ms);
+        !self.is_reading && (self.until_ms < now_ms.saturating_add(LEFT_MS) || clock_stepped_back)
     }
 
     /// Up to when messages are looked for.
@@ -41,6 +42,9 @@ impl Ahead {
     pub(super) fn begin(&mut self, now_ms: i64, due: impl IntoIterator<Item = Place>) -> Vec<Place> {
         let mut due: Vec<Place> = due.into_iter().collect();
         due.sort_unstable();
+        if self.until_ms > Ahead::end(now_ms) {
+            *self = Ahead::default();
+        }
         // What was due before the first of them has been delivered.
         let first = due.first().map_or(i64::MAX, |&(due_ms, _position)| due_ms);
         self.messages = self.messages.split_off(&(first, 0));

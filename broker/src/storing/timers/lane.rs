@@ -41,12 +41,24 @@ impl Lane {
     /// Whether a message of this time can enter.
     #[must_use]
     pub fn takes(&self, due_ms: i64) -> bool {
-        due_ms > self.done.last.due_ms().max(self.taking_ms)
+        due_ms > self.closed_until_ms()
+    }
+
+    /// The latest time for which no message can enter.
+    #[must_use]
+    pub fn closed_until_ms(&self) -> i64 {
+        self.done.last.due_ms().max(self.taking_ms)
+    }
+
+    /// Forgets the last delivery. Every message from `done.base` on must be pending.
+    pub fn reopen(&mut self, done: Done) {
+        self.taking_ms = 0;
+        self.set_done(done);
     }
 
     /// Messages of this time are being delivered: none may come that would be due before them.
     pub fn take(&mut self, due_ms: i64) {
-        self.taking_ms = due_ms;
+        self.taking_ms = self.taking_ms.max(due_ms);
     }
 
     /// A message has got its place in the log.
@@ -148,6 +160,8 @@ impl Lane {
     /// The consume queue has been read: no message below `base` waits.
     pub fn end_reading(&mut self, read: Lane, base: i64) {
         let fresh = self.fresh.take().unwrap_or_default();
+        // If the lane was reopened meanwhile, the reader took its new messages for delivered ones.
+        let base = if read.done.last > self.done.last { 0 } else { base };
         let done = Done {
             last: self.done.last,
             base: self.done.base.max(base),

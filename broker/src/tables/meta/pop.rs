@@ -9,6 +9,9 @@
 //! | 0: all begins anew | queue offset i64, time i64 |
 //! | 1: messages are out | time i64, invisible for u32 ms, next queue offset i64, attempt, count u32, then (queue offset i64, times u32) |
 //! | 2: messages are done | count u32, then queue offset i64 |
+//! | 3: messages were carried forward | count u32, then (queue offset i64, queue offset of the copy i64) |
+//!
+//! Event 3 is written in records of its own kind, which earlier releases skip.
 
 use super::codec::{MetaError, Reader, Writer};
 use protocol::model::QueueId;
@@ -43,6 +46,11 @@ pub enum PopEvent {
         /// Which.
         queue_offsets: Vec<i64>,
     },
+    /// In-flight messages were copied to [`crate::consuming::carried_pops::TOPIC`].
+    Carried {
+        /// The queue offset of each message, and that of its copy.
+        copies: Vec<(i64, i64)>,
+    },
 }
 
 /// Messages that were handed out at the same time.
@@ -63,8 +71,17 @@ pub struct OutEvent {
 const BEGIN: u8 = 0;
 const OUT: u8 = 1;
 const DONE: u8 = 2;
+const CARRIED: u8 = 3;
 
 impl PopChange {
+    /// Whether this records carried copies.
+    #[must_use]
+    pub fn is_carry(&self) -> bool {
+        self.events
+            .iter()
+            .any(|event| matches!(event, PopEvent::Carried { .. }))
+    }
+
     pub(super) fn write(&self, writer: &mut Writer<'_>) {
         writer.text(&self.topic);
         writer.text(&self.consumer_group);
@@ -111,6 +128,14 @@ impl PopEvent {
                     writer.u32(times);
                 }
             }
+            PopEvent::Carried { copies } => {
+                writer.u8(CARRIED);
+                writer.count(copies.len());
+                for &(queue_offset, copy) in copies {
+                    writer.i64(queue_offset);
+                    writer.i64(copy);
+                }
+            }
             PopEvent::Done { queue_offsets } => {
                 writer.u8(DONE);
                 writer.count(queue_offsets.len());
@@ -148,6 +173,13 @@ impl PopEvent {
                 let queue_offsets = (0..reader.count("messages", 8)?).map(|_| reader.i64("queue offset"));
                 Ok(PopEvent::Done {
                     queue_offsets: queue_offsets.collect::<Result<_, _>>()?,
+                })
+            }
+            CARRIED => {
+                let count = reader.count("copies", 16)?;
+                let copies = (0..count).map(|_| Ok((reader.i64("queue offset")?, reader.i64("copy")?)));
+                Ok(PopEvent::Carried {
+                    copies: copies.collect::<Result<_, MetaError>>()?,
                 })
             }
             other => Err(reader.impossible("event", other)),

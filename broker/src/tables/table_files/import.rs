@@ -86,7 +86,7 @@ struct Found {
 pub async fn into_empty_store(core: &Rc<Core>, control: &Control, empty: bool) -> Result<(), ImportError> {
     let folder = folder(&core.settings().config.store_path_root_dir);
     let unfinished = folder.join(UNFINISHED);
-    if !empty && !file::exists(&unfinished).await {
+    if !empty && read(&folder, UNFINISHED).await?.is_none() {
         return Ok(());
     }
     let found = read_all(&folder).await?;
@@ -165,11 +165,9 @@ pub fn readable_offsets(text: &[u8]) -> Result<Vec<ImportedOffset>, Error> {
 
 async fn read(folder: &Path, name: &str) -> Result<Option<String>, ImportError> {
     let path = folder.join(name);
-    if !file::exists(&path).await {
-        return Ok(None);
-    }
     let bytes = match file::read(&path).await {
         Ok(bytes) => bytes,
+        Err(source) if source.kind() == std::io::ErrorKind::NotFound => return Ok(None),
         Err(source) => return Err(ImportError::Unreadable { path, source }),
     };
     match String::from_utf8(bytes) {

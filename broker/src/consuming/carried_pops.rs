@@ -1,0 +1,245 @@
+//! Keeps in-flight messages deliverable after retention has deleted their segment.
+//!
+//! An in-flight message is carried by appending its whole record as the body of a message of [`TOPIC`] in the same shard. The ledger
+//! notes where the copy is in the same group commit. The message keeps its queue offset, so receipts, order and delivery counts are
+//! unaffected. A message that has been available for redelivery for a whole retention period expires instead.
+
+use crate::consuming::popping::apply_appended;
+use crate::requests::error::Error;
+use crate::serving::core::Core;
+use crate::serving::shard::CoreShard;
+use crate::storing::OwnedMessage;
+use crate::storing::pending::{COMMIT_BYTES, decode};
+use crate::tables::meta::Meta;
+use crate::tables::meta::pop::{PopChange, PopEvent};
+use bytes::{Bytes, BytesMut};
+use protocol::message::record::{PHYSICAL_OFFSET_AT, RecordView};
+use protocol::model::QueueId;
+
+/// The system topic of the copies. Each shard uses the first queue whose home it is.
+pub const TOPIC: &str = "rmq_sys_pop_in_flight";
+/// Messages per group commit.
+const BATCH_MAX: usize = 512;
+
+/// The position of the oldest record that an in-flight message needs.
+///
+/// # Errors
+/// When a consume queue cannot be read.
+pub async fn low_watermark(core: &Core, shard: &CoreShard) -> Result<Option<u64>, Error> {
+    let mut oldest = Vec::new();
+    let mut oldest_copy = None;
+    for (topic, _group, queue_id, queue) in shard.pop_ledger.borrow().queues() {
+        oldest.extend(
+            shard
+                .engine
+                .find_queue(topic, queue_id.get())
+                .zip(queue.first_not_carried()),
+        );
+        oldest_copy = oldest_copy.into_iter().chain(queue.oldest_copy()).min();
+    }
+    let copies = shard.engine.find_queue(TOPIC, copy_queue(core, shard).get());
+    oldest.extend(copies.zip(oldest_copy));
+    let mut lowest = None;
+    for (number, (queue, queue_offset)) in oldest.into_iter().enumerate() {
+        let position = shard.first_position(queue, queue_offset).await?;
+        lowest = lowest.into_iter().chain(position).min();
+        if number % BATCH_MAX == 0 {
+            runtime::yield_now().await;
+        }
+    }
+    Ok(lowest)
+}
+
+/// Carries or expires the in-flight messages whose records lie below a log position.
+///
+/// # Errors
+/// When a message cannot be read or appended.
+pub async fn carry(core: &Core, shard: &CoreShard, below: u64) -> Result<(), Error> {
+    let queues: Vec<(String, String, QueueId)> = {
+        let ledger = shard.pop_ledger.borrow();
+        let names = ledger.queues();
+        names
+            .map(|(topic, group, queue_id, _queue)| (topic.to_owned(), group.to_owned(), queue_id))
+            .collect()
+    };
+    for (topic, group, queue_id) in &queues {
+        let queue = GroupQueue {
+            core,
+            shard,
+            topic,
+            group,
+            queue_id: *queue_id,
+        };
+        queue.carry(below).await?;
+        runtime::yield_now().await;
+    }
+    Ok(())
+}
+
+/// The original record inside a copy, with the copy's physical offset so that a consumer can still send it back.
+#[must_use]
+pub fn original_of(copy: &RecordView<'_>) -> Option<Bytes> {
+    if copy.topic != TOPIC {
+        return None;
+    }
+    let mut record = BytesMut::from(copy.body);
+    let field = record.get_mut(PHYSICAL_OFFSET_AT..PHYSICAL_OFFSET_AT + 8)?;
+    field.copy_from_slice(&copy.physical_offset.to_wire().to_be_bytes());
+    Some(record.freeze())
+}
+
+fn copy_queue(core: &Core, shard: &CoreShard) -> QueueId {
+    core.map.queue_at_home(TOPIC, shard.id, 0)
+}
+
+/// One consumer group in one queue.
+#[derive(Clone, Copy)]
+pub(super) struct GroupQueue<'a> {
+    pub(super) core: &'a Core,
+    pub(super) shard: &'a CoreShard,
+    pub(super) topic: &'a str,
+    pub(super) group: &'a str,
+    pub(super) queue_id: QueueId,
+}
+
+/// An in-flight message whose record is about to be deleted.
+struct Endangered {
+    queue_offset: i64,
+    /// `None` if the message is lost or has expired.
+    record: Option<Bytes>,
+}
+
+impl GroupQueue<'_> {
+    /// Reads an in-flight message, from its copy if it has one; `None` if it is lost.
+    pub(super) async fn read(&self, queue_offset: i64, copy: Option<i64>) -> Result<Option<Bytes>, Error> {
+        let Some(position) = self.position_of(queue_offset, copy).await? else {
+            return Ok(None);
+        };
+        let record = self.shard.read_pending(position).await?;
+        let (Some(record), Some(_copy)) = (&record, copy) else {
+            return Ok(record);
+        };
+        // An earlier release does not know the topic of the copies, and may have deleted and so renumbered its queue.
+        let is_wanted = |original: &Bytes| {
+            let wanted = (self.topic, self.queue_id, queue_offset);
+            decode(original).is_ok_and(|view| (view.topic, view.queue_id, view.queue_offset.0) == wanted)
+        };
+        Ok(original_of(&decode(record)?).filter(is_wanted))
+    }
+
+    async fn position_of(&self, queue_offset: i64, copy: Option<i64>) -> Result<Option<u64>, Error> {
+        let (topic, queue_id, offset) = match copy {
+            Some(copy) => (TOPIC, copy_queue(self.core, self.shard), copy),
+            None => (self.topic, self.queue_id, queue_offset),
+        };
+        let Some(queue) = self.shard.engine.find_queue(topic, queue_id.get()) else {
+            return Ok(None);
+        };
+        let (first, entries) = self.shard.entries_from(queue, offset, 1).await?;
+        Ok(entries.first().filter(|_| first == offset).map(|entry| entry.position))
+    }
+
+    async fn carry(&self, below: u64) -> Result<(), Error> {
+        let ledger = &self.shard.pop_ledger;
+        let removals = ledger.borrow().removals();
+        let in_flight = ledger
+            .borrow()
+            .queue(self.topic, self.group, self.queue_id)
+            .map(|queue| queue.in_flight().collect::<Vec<_>>());
+        let (mut batch, mut bytes, mut originals_are_safe) = (Vec::new(), 0, false);
+        for (queue_offset, copy) in in_flight.unwrap_or_default() {
+            if copy.is_none() && originals_are_safe {
+                continue;
+            }
+            if self.position_of(queue_offset, copy).await? >= Some(below) {
+                originals_are_safe |= copy.is_none();
+                continue;
+            }
+            let record = if self.has_expired(queue_offset) {
+                None
+            } else {
+                self.read(queue_offset, copy).await?
+            };
+            bytes += record.as_ref().map_or(0, Bytes::len);
+            batch.push(Endangered { queue_offset, record });
+            if bytes >= COMMIT_BYTES || batch.len() >= BATCH_MAX {
+                self.store(std::mem::take(&mut batch), removals).await?;
+                bytes = 0;
+            }
+        }
+        self.store(batch, removals).await
+    }
+
+    fn has_expired(&self, queue_offset: i64) -> bool {
+        let ledger = self.shard.pop_ledger.borrow();
+        let queue = ledger.queue(self.topic, self.group, self.queue_id);
+        let visible_ms = queue.and_then(|queue| queue.visible_at_ms(queue_offset));
+        let oldest_ms = runtime::wall_clock_ms().saturating_sub(crate::storing::retention_ms(self.core));
+        visible_ms.is_some_and(|visible_ms| visible_ms <= oldest_ms)
+    }
+
+    /// Appends the copies with the ledger's record of them. `removals` is the ledger's count from before they were read.
+    async fn store(&self, mut batch: Vec<Endangered>, removals: u64) -> Result<(), Error> {
+        let (core, shard) = (self.core, self.shard);
+        if batch.is_empty() {
+            return Ok(());
+        }
+        {
+            let ledger = shard.pop_ledger.borrow();
+            if ledger.removals() != removals {
+                return Err(Error::Busy("a topic or group was deleted meanwhile".to_owned()));
+            }
+            let queue = ledger.queue(self.topic, self.group, self.queue_id);
+            batch.retain(|message| queue.is_some_and(|queue| queue.is_out(message.queue_offset)));
+        }
+        let queue_id = copy_queue(core, shard);
+        let mut next = shard.engine.next_queue_offset(shard.queue(TOPIC, queue_id)?).0;
+        let (mut messages, mut copies, mut dropped) = (Vec::new(), Vec::new(), Vec::new());
+        for Endangered { queue_offset, record } in batch {
+            let Some(record) = record else {
+                dropped.push(queue_offset);
+                continue;
+            };
+            messages.push(OwnedMessage::internal(core, TOPIC, queue_id, record));
+            copies.push((queue_offset, next));
+            next += 1;
+        }
+        let expired = dropped.iter().filter(|&&offset| self.has_expired(offset)).count();
+        let carried = (!copies.is_empty()).then_some(PopEvent::Carried { copies });
+        let done = (!dropped.is_empty()).then_some(PopEvent::Done { queue_offsets: dropped });
+        let changes: Vec<PopChange> = carried
+            .into_iter()
+            .chain(done)
+            .map(|event| self.change(event))
+            .collect();
+        if changes.is_empty() {
+            return Ok(());
+        }
+        let records: Vec<Meta> = changes.iter().cloned().map(Meta::Pop).collect();
+        let appended = shard.append_carried(core, &messages, &records)?;
+        for change in &changes {
+            apply_appended(core, shard, change, appended);
+        }
+        runtime::mark!("in-flight messages carried forward");
+        if expired > 0 {
+            shard.lost.note_expired_pops(expired);
+            tracing::warn!(
+                topic = self.topic,
+                group = self.group,
+                queue_id = self.queue_id.get(),
+                messages = expired,
+                "unacknowledged pop messages expired: the group did not fetch them again within fileReservedTime"
+            );
+        }
+        shard.await_commit(appended).await
+    }
+
+    fn change(&self, event: PopEvent) -> PopChange {
+        PopChange {
+            topic: self.topic.to_owned(),
+            consumer_group: self.group.to_owned(),
+            queue_id: self.queue_id,
+            events: vec![event],
+        }
+    }
+}

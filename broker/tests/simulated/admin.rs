@@ -1,0 +1,122 @@
+//! Admin requests for tests, and tests of those that a slave forwards or that clean up.
+
+use crate::waiting::bodies;
+use crate::world::{Answer, World};
+use protocol::body::from_slice;
+use protocol::body::stats::KvTable;
+use protocol::request_code::RequestCode;
+use protocol::response_code::ResponseCode;
+use remoting::{Connection, Connections, Handler, Limits};
+use std::rc::Rc;
+
+#[track_caller]
+pub(crate) fn ok(answer: Answer) -> Answer {
+    assert_eq!(answer.code(), ResponseCode::SUCCESS, "{}", answer.remark());
+    answer
+}
+
+pub(crate) fn create_topic(world: &World, topic: &str, queues: u32, attributes: &str) {
+    let queues = queues.to_string();
+    let fields = [
+        ("topic", topic),
+        ("defaultTopic", "TBW102"),
+        ("readQueueNums", &queues),
+        ("writeQueueNums", &queues),
+        ("perm", "6"),
+        ("topicFilterType", "SINGLE_TAG"),
+        ("order", "false"),
+        ("attributes", attributes),
+    ];
+    ok(world.ask(RequestCode::UPDATE_AND_CREATE_TOPIC, &fields, b""));
+}
+
+pub(crate) fn create_group(world: &World, group: &str) {
+    let body = format!(r#"{{"groupName":"{group}"}}"#);
+    ok(world.ask(RequestCode::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP, &[], body.as_bytes()));
+}
+
+pub(crate) fn delete_topic(world: &World, topic: &str) {
+    ok(world.ask(RequestCode::DELETE_TOPIC_IN_BROKER, &[("topic", topic)], b""));
+}
+
+pub(crate) fn delete_group(world: &World, group: &str) {
+    let fields = [("groupName", group), ("cleanOffset", "true")];
+    ok(world.ask(RequestCode::DELETE_SUBSCRIPTIONGROUP, &fields, b""));
+}
+
+/// Whether the response to a request that lists a table contains `text`.
+pub(crate) fn lists(world: &World, code: RequestCode, text: &str) -> bool {
+    String::from_utf8_lossy(ok(world.ask(code, &[], b"")).0.body()).contains(text)
+}
+
+pub(crate) fn runtime_info(world: &World, key: &str) -> String {
+    let answer = ok(world.ask(RequestCode::GET_BROKER_RUNTIME_INFO, &[], b""));
+    from_slice::<KvTable>(answer.0.body()).unwrap().table[key].clone()
+}
+
+pub(crate) fn min_offset(world: &World, topic: &str, queue_id: i32) -> i64 {
+    let fields = [("topic", topic), ("queueId", &queue_id.to_string())];
+    world.ask(RequestCode::GET_MIN_OFFSET, &fields, b"").number("offset")
+}
+
+/// Tells every broker that registers where the master is.
+struct NameServer;
+
+impl Handler for NameServer {
+    fn on_request(&self, connection: &Rc<Connection>, request: protocol::frame::Frame) {
+        connection.reply(|out| {
+            let (serialize, code) = (request.serialize(), ResponseCode::SUCCESS);
+            let mut header = protocol::header_writer::HeaderWriter::response(out, serialize, code, request.opaque());
+            header.put("masterAddr", "10.0.0.1:10911");
+            header.put("haServerAddr", "10.0.0.1:10912");
+            header.finish(0).unwrap();
+        });
+    }
+}
+
+#[test]
+fn a_slave_forwards_changes_of_topics_and_groups_to_its_master() {
+    let world = World::with_slave("", "namesrvAddr=10.0.0.4:9876\n");
+    let name_server = world.simulation.node("namesrv", [10, 0, 0, 4].into());
+    world.simulation.start(name_server, || async {
+        let listener = runtime::TcpListener::bind("10.0.0.4:9876".parse().unwrap(), false).unwrap();
+        remoting::serve(listener, Connections::new(Limits::default()), Rc::new(NameServer)).await;
+    });
+    world.run_for(40);
+    world.ask_slave();
+    create_topic(&world, "orders", 2, "");
+    create_group(&world, "billing");
+    world.ask_master();
+    assert!(lists(&world, RequestCode::GET_ALL_TOPIC_CONFIG, "orders"));
+    assert!(lists(&world, RequestCode::GET_ALL_SUBSCRIPTIONGROUP_CONFIG, "billing"));
+    world.ask_slave();
+    delete_topic(&world, "orders");
+    world.ask_master();
+    assert!(!lists(&world, RequestCode::GET_ALL_TOPIC_CONFIG, "orders"));
+}
+
+#[test]
+fn cleaning_unused_topics_keeps_lmqs_while_they_are_disabled() {
+    let lmq = "enableLmq=true\nenableMultiDispatch=true\n";
+    let world = World::new(lmq, &[]);
+    ok(world.send_with("T", 0, "INNER_MULTI_DISPATCH\u{1}%LMQ%a\u{2}", b"kept"));
+    world.stop();
+    world.configure("");
+    world.restart();
+    ok(world.ask(RequestCode::CLEAN_UNUSED_TOPIC, &[], b""));
+    world.stop();
+    world.configure(lmq);
+    world.restart();
+    assert_eq!(bodies(&world, "%LMQ%a", 0), ["kept"]);
+}
+
+#[test]
+fn topics_of_pending_messages_cannot_be_deleted_even_without_validation() {
+    let world = World::new("validateSystemTopicWhenUpdateTopic=false\n", &[]);
+    ok(world.send_delayed("T", 0, 2));
+    let fields = [("topic", "SCHEDULE_TOPIC_XXXX")];
+    let refused = world.ask(RequestCode::DELETE_TOPIC_IN_BROKER, &fields, b"");
+    assert_eq!(refused.code(), ResponseCode::INVALID_PARAMETER);
+    world.run_for(6);
+    assert_eq!(bodies(&world, "T", 0), ["body"]);
+}

@@ -1,0 +1,122 @@
+//! A deleted topic or group leaves no state behind, and nothing that was waiting brings it back.
+
+use crate::admin::{create_group, create_topic, delete_group, delete_topic, lists, ok};
+use crate::pop::pop;
+use crate::world::World;
+use protocol::request_code::RequestCode;
+use protocol::response_code::ResponseCode;
+use remoting::{Connections, Limits, NoRequests, RpcClient};
+use std::rc::Rc;
+use std::time::Duration;
+
+/// Starts a pop of group `gone` that is held for up to 20 s.
+fn hold_pop(world: &World) {
+    let fields = [
+        ("consumerGroup", "gone"),
+        ("topic", "T"),
+        ("queueId", "-1"),
+        ("maxMsgNums", "1"),
+        ("invisibleTime", "60000"),
+        ("pollTime", "20000"),
+        ("bornTime", "1"),
+        ("initMode", "0"),
+    ];
+    world.simulation.spawn(world.client, async move {
+        let rpc = RpcClient::new(Connections::new(Limits::default()), Rc::new(NoRequests));
+        let fill = |out: &mut protocol::header_writer::HeaderWriter<'_>| {
+            fields.iter().for_each(|(key, value)| out.put(key, value));
+        };
+        let limit = Duration::from_secs(30);
+        let response = rpc.invoke(
+            "10.0.0.1:10911",
+            RequestCode::POP_MESSAGE,
+            fill,
+            bytes::Bytes::new(),
+            limit,
+        );
+        response.await.unwrap();
+    });
+    world.run_for(1);
+}
+
+fn has_statistics(world: &World, name: &str, key: &str) -> bool {
+    let fields = [("statsName", name), ("statsKey", key)];
+    world.ask(RequestCode::VIEW_BROKER_STATS_DATA, &fields, b"").code() == ResponseCode::SUCCESS
+}
+
+#[test]
+fn held_pulls_and_pops_do_not_bring_back_a_deleted_group() {
+    let world = World::on_cores(2, "", &[]);
+    create_topic(&world, "T", 2, "");
+    create_group(&world, "gone");
+    world.hold_pulls("gone", "T", 0, 0, 1);
+    hold_pop(&world);
+    delete_group(&world, "gone");
+    ok(world.send("T", 0, b"wakes both"));
+    world.run_for(30);
+    assert!(!lists(&world, RequestCode::GET_ALL_SUBSCRIPTIONGROUP_CONFIG, "gone"));
+    assert!(!lists(&world, RequestCode::GET_ALL_CONSUMER_OFFSET, "gone"));
+    assert!(!has_statistics(&world, "GROUP_GET_NUMS", "T@gone"));
+}
+
+#[test]
+fn deletion_removes_offsets_modes_and_statistics_on_master_and_slave() {
+    let deletions: [fn(&World); 2] = [|world| delete_topic(world, "T"), |world| delete_group(world, "g")];
+    for delete in deletions {
+        let world = World::with_slave("", "");
+        ok(world.send("T", 0, b"m"));
+        assert_eq!(pop(&world, &[]).1.len(), 1);
+        let mode = br#"{"topic":"T","consumerGroup":"g","mode":"POP","popShareQueueNum":0}"#;
+        ok(world.ask(RequestCode::SET_MESSAGE_REQUEST_MODE, &[], mode));
+        let state = |world: &World| {
+            [
+                lists(world, RequestCode::GET_ALL_CONSUMER_OFFSET, "T@g"),
+                lists(world, RequestCode::GET_ALL_MESSAGE_REQUEST_MODE, "POP"),
+                has_statistics(world, "GROUP_GET_NUMS", "T@g"),
+            ]
+        };
+        world.ask_slave();
+        world.await_that("the slave has all of it", |world| {
+            world.pull("g", "T", 0, 0);
+            state(world) == [true; 3]
+        });
+        // Counted, but not yet gathered when the deletion arrives.
+        ok(world.pull("g", "T", 0, 0));
+        world.ask_master();
+        ok(world.pull("g", "T", 0, 0));
+        delete(&world);
+        world.run_for(12);
+        assert_eq!(state(&world), [false; 3]);
+        world.ask_slave();
+        assert_eq!(state(&world), [false; 3]);
+        world.ask_master();
+        world.simulation.kill(world.broker);
+        world.restart();
+        assert_eq!(state(&world), [false; 3]);
+    }
+}
+
+#[test]
+fn a_recreated_group_is_not_forbidden_what_the_deleted_one_was() {
+    let world = World::new("", &[]);
+    ok(world.send("T", 0, b"m"));
+    create_group(&world, "g");
+    let forbid = [("group", "g"), ("topic", "T"), ("readable", "false")];
+    ok(world.ask(RequestCode::UPDATE_AND_GET_GROUP_FORBIDDEN, &forbid, b""));
+    assert_eq!(pop(&world, &[]).0.code(), ResponseCode::NO_PERMISSION);
+    delete_group(&world, "g");
+    assert_eq!(pop(&world, &[]).1.len(), 1);
+}
+
+#[test]
+fn a_topic_takes_its_pop_retry_topics_along_but_not_the_retry_topic_of_another_group() {
+    let world = World::new("", &[]);
+    ok(world.send("T", 0, b"m"));
+    assert_eq!(pop(&world, &[]).1.len(), 1);
+    create_group(&world, "g_T");
+    create_topic(&world, "%RETRY%g_T", 1, "");
+    create_topic(&world, "%RETRY%g+T", 1, "");
+    delete_topic(&world, "T");
+    assert!(!lists(&world, RequestCode::GET_ALL_TOPIC_CONFIG, "%RETRY%g+T"));
+    assert!(lists(&world, RequestCode::GET_ALL_TOPIC_CONFIG, "%RETRY%g_T"));
+}
