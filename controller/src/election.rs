@@ -1,4 +1,8 @@
-//! Who becomes master of a group.
+//! Chooses the master of a group.
+//!
+//! Every member of the SyncStateSet has all acknowledged messages, unless its store was replaced while it was down. So a
+//! member that has replicated since its start is elected at once, and one that has restarted only after its log was
+//! compared with those of the other members and with what is known to be acknowledged.
 
 use crate::groups::Group;
 use crate::liveness::{Liveness, Sign};
@@ -8,44 +12,207 @@ use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// A new leader hears all brokers that live within this time.
+/// A new leader receives a heartbeat from every live broker within this time.
 pub const SETTLE: Duration = Duration::from_millis(700);
+/// How long a restarted broker, whose store shows no sign of loss, waits for the rest of the SyncStateSet.
+pub const COMPARISON_WAIT: Duration = Duration::from_secs(5);
 
-/// The broker that is to become master now; `None` if the group has one that lives, or nobody may take its place.
-///
-/// Whoever is in sync has all that was acknowledged. Of these the one with the longest log is taken, since the others cut theirs to it.
-#[must_use]
-pub fn choose(name: &str, group: &Group, liveness: &Liveness, now: Instant, leads_since: Instant) -> Option<i64> {
-    if let Some(master) = group.master {
-        let settled = now - leads_since >= SETTLE;
-        match liveness.alive(name, master, now) {
-            Some(sign) if !sign.hands_over => return None,
-            None if !settled => return None,
-            _ => {}
-        }
-    }
-    if group.in_sync.is_empty() {
-        return first(name, group, liveness, now);
-    }
-    longest_log(name, group, liveness, now, |id, _sign| {
-        let has_all = group.in_sync.contains(&id) || planted::is(Bug::ElectsLongestLog);
-        has_all && group.master != Some(id)
-    })
+type Candidate<'a> = (i64, &'a Sign);
+
+/// Why a group that needs a master cannot get one.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Obstacle {
+    /// No member of this SyncStateSet is alive and eligible.
+    NoCandidate(BTreeSet<i64>),
+    /// The controllers have no record of the group, and these brokers, which may have its newest messages, are down.
+    Forgotten(BTreeSet<i64>),
+    /// The candidate may have lost messages, and cannot be compared with the absent members.
+    Uncompared {
+        /// The best candidate.
+        id: i64,
+        /// Members of the SyncStateSet that are down.
+        absent: BTreeSet<i64>,
+    },
+    /// The best candidate's log is shorter than what was acknowledged.
+    Behind(i64),
+    /// The best candidate ran beside another copy of its store, which may be newer.
+    Duplicate(i64),
 }
 
-/// Of the members that live and may be master the one with the longest log.
-fn longest_log(
+impl Obstacle {
+    /// The cause and the commands that resolve it.
+    #[must_use]
+    pub fn explain(&self, name: &str, cluster: &str, controller: &str) -> String {
+        let elect = |id: &str| format!("mqadmin electMaster -a {controller} -c {cluster} -bn {name} -b {id}");
+        let other = format!(
+            "mqadmin cleanBrokerMetadata -a {controller} -bn {name} -l, then {}",
+            elect("ID")
+        );
+        match self {
+            Obstacle::NoCandidate(ids) => format!(
+                "only brokers {ids:?} have all acknowledged messages, and each is down, a learner or unable to write; fix: start one \
+                 of them; or, if their stores are gone, accept the loss with {other}"
+            ),
+            Obstacle::Forgotten(ids) => format!(
+                "the controllers have no record of this group, and brokers {ids:?}, which may have its newest messages, are down; \
+                 fix: start them; or give up the messages that only they have with {}",
+                elect("ID")
+            ),
+            Obstacle::Uncompared { id, absent } => format!(
+                "broker {id} lost power or runs on a copied store, so it may lack acknowledged messages that brokers {absent:?} have; \
+                 fix: start them; or give up the messages that only they have with {}",
+                elect(&id.to_string())
+            ),
+            Obstacle::Behind(id) => format!(
+                "the log of broker {id} ends before messages that were acknowledged; fix: start it on its current store; or \
+                 accept the loss with {}; or continue from another broker with {other}",
+                elect(&id.to_string())
+            ),
+            Obstacle::Duplicate(id) => format!(
+                "broker {id} was started on a copy of a store that was still in use, and may lack later messages; fix: start the \
+                 original; or continue from the copy with {}",
+                elect(&id.to_string())
+            ),
+        }
+    }
+}
+
+/// The broker to elect now; `None` if the group keeps its master or it is too early to decide.
+///
+/// # Errors
+/// The group has no master, and no broker can be elected safely.
+pub fn choose(
     name: &str,
     group: &Group,
     liveness: &Liveness,
     now: Instant,
-    may: impl Fn(i64, &Sign) -> bool,
-) -> Option<i64> {
-    liveness
-        .all_alive(name, now)
-        .filter(|(id, sign)| group.members.contains_key(id) && !sign.hands_over && may(*id, sign))
-        .min_by_key(|(id, sign)| (Reverse(sign.max_offset), sign.priority, *id))
-        .map(|(id, _sign)| id)
+    leads_since: Instant,
+) -> Result<Option<i64>, Obstacle> {
+    let settled = now - leads_since >= SETTLE;
+    let alive = members(name, group, liveness, now);
+    let master = alive
+        .iter()
+        .find(|(id, sign)| liveness.holds_epoch(name, group, *id, sign));
+    match master {
+        Some((_id, sign)) if !sign.hands_over => return Ok(None),
+        None if group.master.is_some() && !settled => return Ok(None),
+        _ => {}
+    }
+    if group.in_sync.is_empty() {
+        let mut absent = last_in_sync(name, liveness, now);
+        absent.retain(|id| liveness.alive(name, *id, now).is_none());
+        return match absent.is_empty() {
+            true => Ok(first(name, group, liveness, now)),
+            false => Err(Obstacle::Forgotten(absent)),
+        };
+    }
+    let in_sync = electable(group, &alive);
+    let mut candidates = alive.clone();
+    candidates.retain(|(id, sign)| {
+        (in_sync.contains(id) || planted::is(Bug::ElectsLongestLog)) && !sign.reports(|report| report.ineligible)
+    });
+    if master.is_some() || candidates.iter().any(|(_id, sign)| !sign.hands_over) {
+        candidates.retain(|(_id, sign)| !sign.hands_over);
+    } else {
+        // A master that restarts with a full disk must still serve its consumers.
+        candidates.retain(|(id, _sign)| group.master == Some(*id));
+    }
+    // A master that hands over is still acknowledging, so its position runs ahead of its slaves' heartbeats.
+    let acknowledged = liveness
+        .acknowledged(name, group.master_epoch)
+        .filter(|_offset| master.is_none());
+    // Another broker goes before a new incarnation of the master: an old one that still runs cannot acknowledge without it.
+    let verified = candidates.iter().copied().filter(|(id, sign)| {
+        let has_all = Some(sign.max_offset) >= acknowledged || planted::is(Bug::ElectsLongestLog);
+        sign.is_verified() && group.master != Some(*id) && has_all
+    });
+    if let Some((id, _sign)) = longest_log(verified) {
+        return Ok(Some(id));
+    }
+    if !settled {
+        return Ok(None);
+    }
+    let comparison = Comparison {
+        in_sync,
+        alive: &alive,
+        candidates,
+        acknowledged,
+    };
+    let waited = |id| {
+        liveness
+            .admitted_at(name, id)
+            .is_some_and(|at| now - at >= COMPARISON_WAIT)
+    };
+    match comparison.winner(waited) {
+        Err(_obstacle) if master.is_some() => Ok(None),
+        decision => decision,
+    }
+}
+
+/// The logs of a group none of whose candidates has replicated since its start.
+struct Comparison<'a> {
+    in_sync: BTreeSet<i64>,
+    alive: &'a [Candidate<'a>],
+    candidates: Vec<Candidate<'a>>,
+    /// What the last master reported.
+    acknowledged: Option<i64>,
+}
+
+impl Comparison<'_> {
+    fn winner(self, waited: impl Fn(i64) -> bool) -> Result<Option<i64>, Obstacle> {
+        let log_epoch = |sign: &Sign| sign.report.as_ref().map_or(sign.epoch, |report| report.log_epoch);
+        let newest = self.candidates.iter().map(|(_id, sign)| log_epoch(sign)).max();
+        let of_newest = self
+            .candidates
+            .iter()
+            .filter(|(_id, sign)| Some(log_epoch(sign)) == newest);
+        let Some((id, best)) = longest_log(of_newest.copied()) else {
+            return Err(Obstacle::NoCandidate(self.in_sync));
+        };
+        let is_suspect = |sign: &Sign| sign.reports(|report| report.lost_tail || report.restored || report.duplicate);
+        let trusted = self.candidates.iter().any(|(_id, sign)| !is_suspect(sign));
+        let mut absent = self.in_sync.clone();
+        absent.retain(|id| self.alive.iter().all(|(alive, _sign)| alive != id));
+        if !absent.is_empty() && !trusted {
+            return Err(Obstacle::Uncompared { id, absent });
+        }
+        if !absent.is_empty() && !waited(id) {
+            return Ok(None);
+        }
+        let reports = self.alive.iter().filter_map(|(_id, sign)| sign.report.as_ref());
+        let known = reports.map(|report| report.acknowledged).max().max(self.acknowledged);
+        // Asynchronous flush allows a power cut to take the tail from the whole SyncStateSet.
+        let power_cut = !trusted && best.reports(|report| report.lost_tail && !report.restored && !report.duplicate);
+        if Some(best.max_offset) < known && !power_cut {
+            return Err(Obstacle::Behind(id));
+        }
+        if best.reports(|report| report.duplicate) && !trusted && self.acknowledged.is_none() {
+            return Err(Obstacle::Duplicate(id));
+        }
+        Ok(Some(id))
+    }
+}
+
+/// The SyncStateSet. If a broker has seen a later epoch, the controllers' state was rolled back, and its set counts too.
+fn electable(group: &Group, alive: &[Candidate<'_>]) -> BTreeSet<i64> {
+    let later = alive.iter().map(|(_id, sign)| *sign).filter(|sign| {
+        sign.last_epochs.0 > group.master_epoch && sign.reports(|report| report.history == group.history)
+    });
+    match later.max_by_key(|sign| sign.last_epochs) {
+        Some(sign) => &group.in_sync & &sign.last_in_sync,
+        None => group.in_sync.clone(),
+    }
+}
+
+fn members<'a>(name: &'a str, group: &Group, liveness: &'a Liveness, now: Instant) -> Vec<Candidate<'a>> {
+    let alive = liveness.all_alive(name, now);
+    alive.filter(|(id, _sign)| group.members.contains_key(id)).collect()
+}
+
+/// The others truncate their logs to the master's, so the longest one wins.
+fn longest_log<'a>(candidates: impl IntoIterator<Item = Candidate<'a>>) -> Option<Candidate<'a>> {
+    let candidates = candidates.into_iter();
+    candidates.min_by_key(|(id, sign)| (Reverse(sign.max_offset), sign.priority, *id))
 }
 
 /// The first master of a group. One that had masters before is known by what its brokers have kept: controllers have lost what they knew, or an
@@ -57,10 +224,13 @@ fn first(name: &str, group: &Group, liveness: &Liveness, now: Instant) -> Option
     for id in &last {
         longest = longest.max(liveness.alive(name, *id, now)?.max_offset);
     }
-    longest_log(name, group, liveness, now, |id, sign| match last.is_empty() {
+    let mut candidates = members(name, group, liveness, now);
+    candidates.retain(|(id, sign)| match last.is_empty() {
+        _ if sign.hands_over => false,
         true => sign.may_be_first,
-        false => last.contains(&id) && sign.max_offset == longest,
-    })
+        false => last.contains(id) && sign.max_offset == longest,
+    });
+    longest_log(candidates).map(|(id, _sign)| id)
 }
 
 /// Who had all that was acknowledged, as the broker knows that heard of it last.
@@ -73,74 +243,5 @@ fn last_in_sync(name: &str, liveness: &Liveness, now: Instant) -> BTreeSet<i64> 
     newest.map_or_else(BTreeSet::new, |(_id, sign)| sign.last_in_sync.clone())
 }
 
-/// Brokers without which a group that controllers know nothing of gets no master.
-#[must_use]
-pub fn awaited(name: &str, group: &Group, liveness: &Liveness, now: Instant) -> BTreeSet<i64> {
-    let mut awaited = BTreeSet::new();
-    if group.in_sync.is_empty() {
-        awaited = last_in_sync(name, liveness, now);
-        awaited.retain(|id| liveness.alive(name, *id, now).is_none());
-    }
-    awaited
-}
-
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::groups::Member;
-
-    fn sign(last_epochs: (i32, i32), last_in_sync: &[i64], max_offset: i64) -> Sign {
-        Sign {
-            connection: remoting::ConnectionId::default(),
-            heard: Instant::now(),
-            silence_max: Duration::from_secs(1),
-            epoch: last_epochs.0,
-            last_in_sync: last_in_sync.iter().copied().collect(),
-            last_epochs,
-            max_offset,
-            priority: 0,
-            may_be_first: true,
-            hands_over: false,
-            broken: None,
-        }
-    }
-
-    /// Who is elected of brokers that controllers without any memory hear, and for whom they wait.
-    fn elected(signs: &[(i64, Sign)]) -> (Option<i64>, Vec<i64>) {
-        let (mut group, mut liveness, now) = (Group::default(), Liveness::default(), Instant::now());
-        for (id, sign) in signs {
-            group.members.insert(*id, Member::default());
-            liveness.note("a", *id, sign.clone());
-        }
-        let awaited = awaited("a", &group, &liveness, now).into_iter().collect();
-        (choose("a", &group, &liveness, now, now), awaited)
-    }
-
-    #[test]
-    fn controllers_that_have_lost_their_memory_wait_for_all_that_may_have_the_newest_messages() {
-        // 1 was master, and 2 after it.
-        let old = (1, sign((4, 7), &[1, 2], 900));
-        assert_eq!(elected(std::slice::from_ref(&old)), (None, vec![2]));
-        assert_eq!(elected(&[old.clone(), (2, sign((5, 1), &[2], 100))]), (Some(2), vec![]));
-        assert_eq!(
-            elected(&[old.clone(), (2, sign((5, 2), &[2, 3], 100))]),
-            (None, vec![3])
-        );
-        // 2 has not heard that it was left behind.
-        assert_eq!(
-            elected(&[(1, sign((4, 8), &[1], 900)), (2, sign((4, 7), &[1, 2], 950))]),
-            (Some(1), vec![])
-        );
-        // 2 was about to come into the set, and the disk of 1 is full.
-        let full = Sign {
-            hands_over: true,
-            ..old.1
-        };
-        assert_eq!(elected(&[(1, full), (2, sign((4, 6), &[1], 800))]), (None, vec![]));
-        // A group that never had a master.
-        assert_eq!(
-            elected(&[(1, sign((0, 0), &[], 0)), (2, sign((0, 0), &[], 10))]),
-            (Some(2), vec![])
-        );
-    }
-}
+mod tests;

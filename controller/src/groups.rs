@@ -166,7 +166,7 @@ impl Groups {
                 None => return Outcome::Refused(unknown(broker_name)),
             },
         };
-        let applied = group.apply(command);
+        let applied = group.apply_checked(command);
         if group.members.is_empty() && matches!(command, Command::Forget { .. }) {
             self.0.remove(broker_name);
         }
@@ -186,6 +186,55 @@ pub(crate) fn unknown(broker_name: &str) -> Refused {
 }
 
 impl Group {
+    /// Applies a command unless its result would break an invariant. Every controller applies the same log, so a panic here
+    /// would stop them all, and again at every restart.
+    fn apply_checked(&mut self, command: &Command) -> Result<(), Refused> {
+        let mut next = self.clone();
+        next.apply(command)?;
+        if let Some(invariant) = next
+            .broken_invariant(self)
+            .filter(|_invariant| !planted::is(Bug::OldMasterChangesSet))
+        {
+            tracing::error!(
+                ?command,
+                invariant,
+                "rejected a command that would break an invariant of the group"
+            );
+            return Err(Refused::new(ResponseCode::CONTROLLER_INVALID_REQUEST, invariant));
+        }
+        *self = next;
+        Ok(())
+    }
+
+    fn broken_invariant(&self, before: &Group) -> Option<&'static str> {
+        let elected = self.master.is_some() && self.master != before.master;
+        let broken = [
+            (
+                self.master_epoch < before.master_epoch || self.in_sync_epoch < before.in_sync_epoch,
+                "epochs never decrease",
+            ),
+            (
+                elected && self.master_epoch == before.master_epoch,
+                "a new master needs a new master epoch",
+            ),
+            (
+                self.in_sync != before.in_sync && self.in_sync_epoch == before.in_sync_epoch,
+                "a new SyncStateSet needs a new SyncStateSet epoch",
+            ),
+            (
+                self.master.is_some_and(|master| !self.in_sync.contains(&master)),
+                "the master is in the SyncStateSet",
+            ),
+            (
+                self.in_sync.is_empty() && !before.in_sync.is_empty(),
+                "the SyncStateSet never becomes empty",
+            ),
+        ];
+        broken
+            .into_iter()
+            .find_map(|(broken, invariant)| broken.then_some(invariant))
+    }
+
     fn apply(&mut self, command: &Command) -> Result<(), Refused> {
         match command {
             Command::TakeId { id, check_code, .. } => self.take_id(*id, check_code),
@@ -279,7 +328,7 @@ impl Group {
 
     fn set_in_sync(&mut self, in_sync: BTreeSet<i64>) {
         self.in_sync = in_sync;
-        self.in_sync_epoch += 1;
+        self.in_sync_epoch = self.in_sync_epoch.saturating_add(1);
     }
 
     fn elect(&mut self, id: i64, master_epoch: i32, last_epoch: i32) -> Result<(), Refused> {
@@ -304,7 +353,7 @@ impl Group {
             ));
         }
         self.master = Some(id);
-        self.master_epoch = self.master_epoch.max(last_epoch).saturating_add(1);
+        self.master_epoch = next_epoch(master_epoch, last_epoch);
         self.set_in_sync(BTreeSet::from([id]));
         Ok(())
     }
@@ -365,6 +414,11 @@ impl Group {
             sync_state_set_epoch: self.in_sync_epoch,
         }
     }
+}
+
+/// The epoch that [`Command::Elect`] begins.
+pub(crate) fn next_epoch(master_epoch: i32, last_epoch: i32) -> i32 {
+    master_epoch.max(last_epoch).saturating_add(1)
 }
 
 /// A broker has no id here.
@@ -527,6 +581,16 @@ mod tests {
         done(&mut groups, elect);
         let group = groups.get("a").unwrap();
         assert_eq!((group.master_epoch, &*group.history), (8, "since x"));
+    }
+
+    #[test]
+    fn a_command_that_would_give_an_epoch_two_masters_is_rejected() {
+        let mut groups = three();
+        groups.0.get_mut("a").unwrap().master_epoch = i32::MAX;
+        assert_eq!(
+            refused(&mut groups, elect(2, i32::MAX)),
+            ResponseCode::CONTROLLER_INVALID_REQUEST
+        );
     }
 
     #[test]

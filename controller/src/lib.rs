@@ -6,7 +6,10 @@
 
 pub mod election;
 pub mod groups;
+mod heartbeats;
+pub mod incarnation;
 pub mod liveness;
+mod masters;
 mod members;
 mod newcomer;
 pub mod peers;

@@ -1,7 +1,6 @@
 //! What brokers, mqadmin and other controllers ask: 904, 1001 to 1006 and 1009 to 1013, and the messages of Raft.
 
-use crate::groups::{Command, Group, Refused, not_registered, unknown};
-use crate::liveness::Sign;
+use crate::groups::{Command, Group, Refused, unknown};
 use crate::raft::{self, Rpc};
 use crate::reconfigure;
 use crate::server::{Controller, Options};
@@ -13,10 +12,8 @@ use protocol::body::{from_slice, to_java_json};
 use protocol::frame::Frame;
 use protocol::header::controller::{
     AlterSyncStateSetRequest, AlterSyncStateSetResponse, ApplyBrokerIdRequest, ApplyBrokerIdResponse,
-    CleanBrokerDataRequest, ControllerHeartbeat, ControllerMetadataResponse, ElectMasterRequest, GroupRequest,
-    NextBrokerIdResponse, RegisterBrokerToControllerRequest,
+    CleanBrokerDataRequest, ControllerMetadataResponse, ElectMasterRequest, GroupRequest, NextBrokerIdResponse,
 };
-use protocol::header::name_server::BrokerHeartbeatRequest;
 use protocol::header::{Header, HeaderError};
 use protocol::header_writer::HeaderWriter;
 use protocol::request_code::RequestCode;
@@ -26,13 +23,6 @@ use remoting::{Connection, UpdateError, properties_file};
 use runtime::Instant;
 use std::collections::BTreeSet;
 use std::rc::Rc;
-use std::time::Duration;
-
-/// After such a silence a broker counts as dead, if it does not say otherwise: RocketMQ's.
-const SILENCE_MAX_MS: i64 = 10_000;
-
-/// No broker has seen so many elections: one that says so is not believed.
-const EPOCH_MAX: i32 = 1 << 30;
 
 type WriteFields = Box<dyn FnOnce(&mut HeaderWriter<'_>)>;
 
@@ -202,7 +192,7 @@ async fn update_config(options: &Options, text: &str) -> Result<(), Refused> {
     Ok(())
 }
 
-fn with_group<T>(
+pub(crate) fn with_group<T>(
     controller: &Controller,
     name: &str,
     work: impl FnOnce(&Group) -> Result<T, Refused>,
@@ -223,63 +213,6 @@ fn metadata(controller: &Controller) -> Answer {
     })
 }
 
-async fn heartbeat(controller: &Controller, connection: &Connection, request: &Frame) -> Result<Answer, Refused> {
-    let header = BrokerHeartbeatRequest::decode(request.ext())?;
-    let more = ControllerHeartbeat::decode(request.ext())?;
-    let (name, id) = (&header.broker_name, header.broker_id.unwrap_or(-1));
-    let lacks = with_group(controller, name, |group| {
-        if !group.members.contains_key(&id) {
-            return Err(not_registered(id));
-        }
-        Ok(more.lost_messages && group.in_sync.contains(&id) && group.in_sync.len() > 1)
-    })?;
-    let silence = header
-        .heartbeat_timeout_mills
-        .unwrap_or(SILENCE_MAX_MS)
-        .clamp(100, 600_000);
-    let sign = Sign {
-        connection: connection.id(),
-        heard: Instant::now(),
-        silence_max: Duration::from_millis(u64::try_from(silence).unwrap_or_default()),
-        epoch: header.epoch.unwrap_or(0).clamp(0, EPOCH_MAX),
-        last_in_sync: more.last_in_sync.split(';').filter_map(|id| id.parse().ok()).collect(),
-        last_epochs: (more.last_master_epoch, more.last_in_sync_epoch),
-        max_offset: header.max_offset.unwrap_or(0),
-        priority: header.election_priority.unwrap_or(i32::MAX),
-        may_be_first: more.may_be_first,
-        hands_over: more.hands_over,
-        broken: None,
-    };
-    if lacks {
-        controller.change(name, Command::LostMessages { id }).await?;
-    }
-    controller.liveness.borrow_mut().note(name, id, sign);
-    let waits = with_group(controller, name, |group| Ok(group.master.is_none() || more.hands_over))?;
-    if waits {
-        controller.news.notify_one();
-    }
-    with_group(controller, name, |group| Ok(Answer::group(group)))
-}
-
-async fn register(controller: &Controller, request: &Frame) -> Result<Answer, Refused> {
-    let header = RegisterBrokerToControllerRequest::decode(request.ext())?;
-    let (name, id) = (&header.broker_name, header.broker_id);
-    let known = with_group(controller, name, |group| {
-        let member = group.members.get(&id).ok_or_else(|| not_registered(id))?;
-        let ha_address = header.ha_address.as_ref();
-        Ok(member.address == header.broker_address && ha_address.is_none_or(|ha| ha == &member.ha_address))
-    })?;
-    if !known {
-        let command = Command::Register {
-            id,
-            address: header.broker_address.clone(),
-            ha_address: header.ha_address.clone(),
-        };
-        controller.change(name, command).await?;
-    }
-    with_group(controller, name, |group| Ok(Answer::group(group)))
-}
-
 fn next_id(controller: &Controller, request: &Frame) -> Result<Answer, Refused> {
     let header = GroupRequest::decode(request.ext())?;
     let last = controller
@@ -294,8 +227,28 @@ fn next_id(controller: &Controller, request: &Frame) -> Result<Answer, Refused> 
     }))
 }
 
+async fn heartbeat(controller: &Controller, connection: &Connection, request: &Frame) -> Result<Answer, Refused> {
+    let (name, id, sign) = controller.take_heartbeat(connection, request).await?;
+    with_group(controller, &name, |group| {
+        let (header, ruling) = (group.header(), controller.ruling(&name, group, id, &sign));
+        Ok(Answer {
+            fields: Some(Box::new(move |writer| {
+                header.encode(writer);
+                ruling.encode(writer);
+            })),
+            body: to_java_json(&group.sync_state_set()),
+        })
+    })
+}
+
+async fn register(controller: &Controller, request: &Frame) -> Result<Answer, Refused> {
+    let name = controller.take_registration(request).await?;
+    with_group(controller, &name, |group| Ok(Answer::group(group)))
+}
+
 async fn apply_id(controller: &Controller, request: &Frame) -> Result<Answer, Refused> {
     let header = ApplyBrokerIdRequest::decode(request.ext())?;
+    let _permit = controller.check_dledger_group(request, &header.broker_name).await?;
     let command = Command::TakeId {
         cluster: header.cluster_name.clone(),
         id: header.applied_broker_id,
@@ -369,18 +322,7 @@ fn replicas(controller: &Controller, request: &Frame) -> Result<Answer, Refused>
 async fn elect(controller: &Controller, request: &Frame) -> Result<Answer, Refused> {
     let header = ElectMasterRequest::decode(request.ext())?;
     let (name, id) = (&header.broker_name, header.broker_id);
-    let epoch = with_group(controller, name, |group| {
-        if group.master == Some(id) {
-            return Ok(None);
-        }
-        if controller.liveness.borrow().alive(name, id, Instant::now()).is_none() {
-            return Err(Refused::new(
-                ResponseCode::CONTROLLER_BROKER_NOT_ALIVE,
-                format!("broker {id} of {name} is not heard; fix: start it, or name another one"),
-            ));
-        }
-        Ok(Some(group.master_epoch))
-    })?;
+    let epoch = with_group(controller, name, |group| controller.epoch_to_end(name, group, id))?;
     if let Some(master_epoch) = epoch {
         controller.elect(name, id, master_epoch).await?;
     }

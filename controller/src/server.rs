@@ -1,7 +1,6 @@
 //! A running controller: its port, its Raft, and the watch over the masters.
 
-use crate::election;
-use crate::groups::{Command, Group, Outcome, Refused};
+use crate::groups::{Command, Outcome, Refused};
 use crate::liveness::Liveness;
 use crate::members::{self, Identity};
 use crate::newcomer::{self, Joined, Newcomer};
@@ -9,19 +8,14 @@ use crate::peers::{Peer, Peers};
 use crate::raft::{self, Change, LogStore, Machine, Membership, Network, Raft, StateMachine};
 use crate::survey::{self, Stage, Status};
 use crate::{reconfigure, requests};
-use bytes::Bytes;
 use openraft::error::Fatal;
 use openraft::{LogId, ServerState, SnapshotPolicy, StorageHelper};
-use protocol::body::to_java_json;
 use protocol::frame::Frame;
-use protocol::header::Header;
-use protocol::request_code::RequestCode;
 use protocol::response_code::ResponseCode;
 use remoting::{CloseReason, Connection, Connections, Handler, KeptSettings, Limits, NoRequests, RpcClient, serve};
 use runtime::sync::{Either, Notify, Semaphore, race};
 use runtime::{Instant, JoinHandle, TcpListener, file};
 use std::cell::{Cell, Ref, RefCell};
-use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -35,8 +29,6 @@ const HEARTBEAT_MS: u64 = 100;
 const ELECTION_MS: std::ops::Range<u64> = 300..600;
 /// A leader that no majority has answered for so long does not speak for it.
 const QUORUM_SILENCE_MS: u64 = 1000;
-/// How often the masters are looked at, if nothing happens.
-const WATCH_INTERVAL: Duration = Duration::from_millis(100);
 /// Entries between snapshots, and entries that are kept for controllers that were away.
 const SNAPSHOT_ENTRIES: u64 = 200;
 const KEPT_ENTRIES: u64 = 50;
@@ -113,12 +105,14 @@ pub struct Controller {
     ended: RefCell<Option<Ended>>,
     has_ended: Notify,
     log: LogStore,
-    states: StateMachine,
+    pub(crate) states: StateMachine,
     pub(crate) liveness: RefCell<Liveness>,
     /// Rung when a broker is lost or wants to hand over.
     pub(crate) news: Notify,
-    connections: Connections,
-    leads_since: Cell<Option<Instant>>,
+    pub(crate) connections: Connections,
+    pub(crate) leads_since: Cell<Option<Instant>>,
+    /// Serializes the ids given to brokers of a DLedger group.
+    pub(crate) dledger_ids: Semaphore,
     tasks: RefCell<Vec<JoinHandle<()>>>,
     _lock: file::DirectoryLock,
 }
@@ -208,6 +202,7 @@ impl Controller {
             news: Notify::new(),
             connections: connections.clone(),
             leads_since: Cell::new(None),
+            dledger_ids: Semaphore::new(1),
             tasks: RefCell::default(),
             _lock: lock,
         });
@@ -351,20 +346,6 @@ impl Controller {
         }
     }
 
-    /// Makes a broker master, unless the epoch that is to end has ended already. The next one lies behind those of all logs that are heard of.
-    ///
-    /// # Errors
-    /// As [`Controller::change`].
-    pub(crate) async fn elect(&self, broker_name: &str, id: i64, master_epoch: i32) -> Result<(), Refused> {
-        let last_epoch = self.liveness.borrow().last_epoch(broker_name, Instant::now());
-        let command = Command::Elect {
-            id,
-            master_epoch,
-            last_epoch,
-        };
-        self.change(broker_name, command).await
-    }
-
     /// Joins the cluster if necessary, then follows its membership.
     async fn take_part(self: Rc<Self>) {
         let ended = match newcomer::join(&self).await {
@@ -377,78 +358,6 @@ impl Controller {
         };
         self.ended.replace(Some(ended));
         self.has_ended.notify_one();
-    }
-
-    /// Elects new masters while this controller leads, and tells brokers what has changed.
-    async fn watch(self: Rc<Self>) {
-        let (mut told, mut awaited) = (BTreeMap::new(), BTreeMap::new());
-        loop {
-            let news = race(self.news.notified(), self.states.changed.notified());
-            let _whichever = runtime::timeout(WATCH_INTERVAL, news).await;
-            if !self.leads() {
-                if self.leads_since.take().is_some() {
-                    self.liveness.borrow_mut().clear();
-                    told.clear();
-                }
-                continue;
-            }
-            let leads_since = self.leads_since.get().unwrap_or_else(|| {
-                let now = Instant::now();
-                self.leads_since.set(Some(now));
-                now
-            });
-            self.tell_awaited(&mut awaited);
-            for (name, id, master_epoch) in self.due(leads_since) {
-                match self.elect(&name, id, master_epoch).await {
-                    Ok(()) => {
-                        let epoch = self.machine().groups.get(&name).map(|group| group.master_epoch);
-                        tracing::warn!(broker_name = name, id, epoch, "a broker was elected master");
-                    }
-                    Err(refused) => tracing::info!(broker_name = name, id, %refused, "not elected"),
-                }
-            }
-            self.tell_changed(&mut told);
-        }
-    }
-
-    fn due(&self, leads_since: Instant) -> Vec<(String, i64, i32)> {
-        let (machine, liveness, now) = (self.machine(), self.liveness.borrow(), Instant::now());
-        let due = machine.groups.iter().filter_map(|(name, group)| {
-            let id = election::choose(name, group, &liveness, now, leads_since)?;
-            Some((name.clone(), id, group.master_epoch))
-        });
-        due.collect()
-    }
-
-    /// Says, once each, without whom a group gets no master that these controllers know nothing of.
-    fn tell_awaited(&self, told: &mut BTreeMap<String, BTreeSet<i64>>) {
-        for (name, group) in self.machine().groups.iter() {
-            let awaited = election::awaited(name, group, &self.liveness.borrow(), Instant::now());
-            let before = told.insert(name.clone(), awaited.clone());
-            if !awaited.is_empty() && before.as_ref() != Some(&awaited) {
-                tracing::error!(
-                    broker_name = name,
-                    ?awaited,
-                    "these controllers have lost what they knew of this group, and brokers that may have its newest messages are away: it gets no \
-                     master before they are there; fix: start them, or give up what only they have with mqadmin electMaster and the id of another one"
-                );
-            }
-        }
-    }
-
-    /// Tells the brokers of each group that has changed. Who misses it learns it by the answer to its next heartbeat.
-    fn tell_changed(&self, told: &mut BTreeMap<String, (i32, i32)>) {
-        for (name, group) in self.machine().groups.iter() {
-            let epochs = (group.master_epoch, group.in_sync_epoch);
-            if told.insert(name.clone(), epochs) == Some(epochs) {
-                continue;
-            }
-            for connection in self.liveness.borrow().connections(name) {
-                if let Some(connection) = self.connections.get(connection) {
-                    tell(&connection, group);
-                }
-            }
-        }
     }
 }
 
@@ -482,14 +391,6 @@ async fn stored_peers(
     let peers =
         newest.and_then(|status| members::reconcile(options.peers_key, &configured, &status.membership, identity).ok());
     peers.ok_or(StartError::Membership(problem))
-}
-
-fn tell(connection: &Rc<Connection>, group: &Group) {
-    let (header, body) = (group.header(), Bytes::from(to_java_json(&group.sync_state_set())));
-    let told = connection.notify(RequestCode::NOTIFY_BROKER_ROLE_CHANGED, |out| header.encode(out), body);
-    if let Err(error) = told {
-        tracing::debug!(peer = %connection.peer(), %error, "a broker was not told");
-    }
 }
 
 /// Takes the requests of all connections.

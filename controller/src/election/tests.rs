@@ -1,0 +1,248 @@
+//! Elections, decided from heartbeats alone.
+
+use super::*;
+use crate::groups::Member;
+use crate::incarnation::Report;
+
+fn sign(last_epochs: (i32, i32), last_in_sync: &[i64], max_offset: i64) -> Sign {
+    Sign {
+        connection: remoting::ConnectionId::default(),
+        heard: Instant::now(),
+        silence_max: Duration::from_secs(1),
+        epoch: last_epochs.0,
+        last_in_sync: last_in_sync.iter().copied().collect(),
+        last_epochs,
+        max_offset,
+        priority: 0,
+        may_be_first: true,
+        hands_over: false,
+        broken: None,
+        address: "host:1".to_owned(),
+        report: None,
+    }
+}
+
+/// Who is elected of brokers that controllers without any memory hear, and for whom they wait.
+fn elected(signs: &[(i64, Sign)]) -> (Option<i64>, Vec<i64>) {
+    let (mut group, mut liveness, now) = (Group::default(), Liveness::default(), Instant::now());
+    for (id, sign) in signs {
+        group.members.insert(*id, Member::default());
+        liveness.admit("a", &group, *id, sign.clone()).unwrap();
+    }
+    match choose("a", &group, &liveness, now, now) {
+        Err(Obstacle::Forgotten(awaited)) => (None, awaited.into_iter().collect()),
+        decision => (decision.unwrap(), Vec::new()),
+    }
+}
+
+#[test]
+fn controllers_that_have_lost_their_memory_wait_for_all_that_may_have_the_newest_messages() {
+    // 1 was master, and 2 after it.
+    let old = (1, sign((4, 7), &[1, 2], 900));
+    assert_eq!(elected(std::slice::from_ref(&old)), (None, vec![2]));
+    assert_eq!(elected(&[old.clone(), (2, sign((5, 1), &[2], 100))]), (Some(2), vec![]));
+    assert_eq!(
+        elected(&[old.clone(), (2, sign((5, 2), &[2, 3], 100))]),
+        (None, vec![3])
+    );
+    // 2 has not heard that it was left behind.
+    assert_eq!(
+        elected(&[(1, sign((4, 8), &[1], 900)), (2, sign((4, 7), &[1, 2], 950))]),
+        (Some(1), vec![])
+    );
+    // 2 was about to come into the set, and the disk of 1 is full.
+    let full = Sign {
+        hands_over: true,
+        ..old.1
+    };
+    assert_eq!(elected(&[(1, full), (2, sign((4, 6), &[1], 800))]), (None, vec![]));
+    // A group that never had a master.
+    assert_eq!(
+        elected(&[(1, sign((0, 0), &[], 0)), (2, sign((0, 0), &[], 10))]),
+        (Some(2), vec![])
+    );
+}
+
+/// A group in epoch 4 whose master is broker 1, as a controller that has led for a while sees it.
+struct Watched {
+    group: Group,
+    liveness: Liveness,
+    start: Instant,
+    now: Instant,
+}
+
+impl Watched {
+    fn new(in_sync: &[i64]) -> Watched {
+        let group = Group {
+            members: (1..=3).map(|id| (id, Member::default())).collect(),
+            master: Some(1),
+            master_epoch: 4,
+            in_sync: in_sync.iter().copied().collect(),
+            ..Group::default()
+        };
+        let start = Instant::now();
+        Watched {
+            group,
+            liveness: Liveness::default(),
+            start,
+            now: start + SETTLE,
+        }
+    }
+
+    fn hear(&mut self, id: i64, max_offset: i64, report: &Report) -> Result<(), crate::liveness::Conflict> {
+        let sign = Sign {
+            heard: self.now,
+            hands_over: report.ineligible,
+            report: Some(report.clone()),
+            ..sign((4, 2), &[1, 2], max_offset)
+        };
+        self.liveness.admit("a", &self.group, id, sign)
+    }
+
+    fn pass(&mut self, millis: u64) {
+        self.now = self.now + Duration::from_millis(millis);
+    }
+
+    fn choose(&self) -> Result<Option<i64>, Obstacle> {
+        choose("a", &self.group, &self.liveness, self.now, self.start)
+    }
+}
+
+fn started(incarnation: i64) -> Report {
+    Report {
+        incarnation,
+        ..Report::default()
+    }
+}
+
+fn verified(incarnation: i64) -> Report {
+    Report {
+        verified: true,
+        ..started(incarnation)
+    }
+}
+
+fn master(acknowledged: i64) -> Report {
+    Report {
+        held_epoch: 4,
+        acknowledged,
+        ..verified(100)
+    }
+}
+
+#[test]
+fn a_restarted_master_is_elected_again_and_yields_to_a_slave_that_kept_running() {
+    let mut sole = Watched::new(&[1]);
+    sole.hear(1, 900, &started(7)).unwrap();
+    assert_eq!(sole.choose(), Ok(Some(1)));
+    sole.liveness.grant("a", 1, 5);
+    sole.group.master_epoch = 5;
+    assert_eq!(sole.choose(), Ok(None));
+
+    let mut pair = Watched::new(&[1, 2]);
+    pair.hear(1, 900, &started(7)).unwrap();
+    pair.hear(2, 800, &verified(8)).unwrap();
+    assert_eq!(pair.choose(), Ok(Some(2)));
+}
+
+#[test]
+fn restarted_brokers_are_compared_and_an_absent_one_is_awaited_for_a_while() {
+    let mut pair = Watched::new(&[1, 2]);
+    pair.hear(1, 500, &started(7)).unwrap();
+    assert_eq!(pair.choose(), Ok(None));
+    pair.hear(2, 900, &started(8)).unwrap();
+    assert_eq!(pair.choose(), Ok(Some(2)));
+    pair.pass(5_000);
+    pair.hear(1, 500, &started(7)).unwrap();
+    assert_eq!(pair.choose(), Ok(Some(1)));
+}
+
+#[test]
+fn a_restored_store_is_not_elected_without_a_comparison_unless_it_is_the_only_one() {
+    let restored = Report {
+        restored: true,
+        ..started(7)
+    };
+    let mut pair = Watched::new(&[1, 2]);
+    pair.hear(1, 500, &restored).unwrap();
+    pair.pass(60_000);
+    pair.hear(1, 500, &restored).unwrap();
+    let absent = BTreeSet::from([2]);
+    assert_eq!(pair.choose(), Err(Obstacle::Uncompared { id: 1, absent }));
+
+    let mut sole = Watched::new(&[1]);
+    sole.hear(1, 500, &restored).unwrap();
+    assert_eq!(sole.choose(), Ok(Some(1)));
+}
+
+#[test]
+fn a_log_shorter_than_what_was_acknowledged_is_elected_only_after_a_power_cut() {
+    let mut sole = Watched::new(&[1]);
+    sole.hear(1, 900, &master(900)).unwrap();
+    sole.pass(2_000);
+    sole.hear(1, 500, &started(7)).unwrap();
+    assert_eq!(sole.choose(), Err(Obstacle::Behind(1)));
+    let power_cut = Report {
+        lost_tail: true,
+        ..started(7)
+    };
+    sole.hear(1, 500, &power_cut).unwrap();
+    assert_eq!(sole.choose(), Ok(Some(1)));
+
+    let mut witnessed = Watched::new(&[1]);
+    witnessed.hear(1, 500, &started(7)).unwrap();
+    let witness = Report {
+        acknowledged: 700,
+        ..started(8)
+    };
+    witnessed.hear(2, 700, &witness).unwrap();
+    assert_eq!(witnessed.choose(), Err(Obstacle::Behind(1)));
+}
+
+#[test]
+fn a_second_incarnation_is_refused_while_the_first_lives_and_never_displaces_the_master() {
+    let mut sole = Watched::new(&[1]);
+    sole.hear(1, 500, &started(7)).unwrap();
+    sole.hear(1, 900, &master(900)).unwrap();
+    assert!(!sole.hear(1, 500, &started(7)).unwrap_err().proven);
+    sole.pass(600);
+    sole.hear(1, 900, &master(900)).unwrap();
+    assert!(sole.hear(1, 500, &started(7)).unwrap_err().newly_proven);
+    let again = sole.hear(1, 500, &started(7)).unwrap_err();
+    assert!(again.proven && !again.newly_proven);
+    assert_eq!(sole.choose(), Ok(None));
+
+    let mut new_leader = Watched::new(&[1]);
+    let duplicate = Report {
+        duplicate: true,
+        ..started(7)
+    };
+    new_leader.hear(1, 500, &duplicate).unwrap();
+    assert_eq!(new_leader.choose(), Err(Obstacle::Duplicate(1)));
+    new_leader.hear(1, 900, &started(9)).unwrap();
+    assert_eq!(new_leader.choose(), Ok(Some(1)));
+}
+
+#[test]
+fn a_learner_is_not_elected_even_from_the_sync_state_set() {
+    let mut pair = Watched::new(&[1, 2]);
+    let learner = Report {
+        ineligible: true,
+        ..verified(8)
+    };
+    pair.hear(2, 900, &learner).unwrap();
+    assert_eq!(pair.choose(), Err(Obstacle::NoCandidate([1, 2].into())));
+}
+
+#[test]
+fn controllers_that_were_rolled_back_do_not_elect_from_their_outdated_set() {
+    let mut pair = Watched::new(&[1, 2]);
+    pair.hear(1, 500, &verified(7)).unwrap();
+    let later = Sign {
+        heard: pair.now,
+        report: Some(started(8)),
+        ..sign((6, 9), &[2], 400)
+    };
+    pair.liveness.admit("a", &pair.group, 2, later).unwrap();
+    assert_eq!(pair.choose(), Ok(Some(2)));
+}

@@ -1,0 +1,207 @@
+//! Admits brokers to their groups: registrations and heartbeats.
+
+use crate::election::SETTLE;
+use crate::groups::{Command, Group, Refused, not_registered};
+use crate::incarnation::{DLEDGER_GROUP, DUPLICATE, INCARNATION, NOT_ADMITTED, Report, Ruling};
+use crate::liveness::{Conflict, Sign};
+use crate::requests::with_group;
+use crate::server::Controller;
+use protocol::frame::Frame;
+use protocol::header::Header;
+use protocol::header::controller::{ControllerHeartbeat, RegisterBrokerToControllerRequest};
+use protocol::header::name_server::BrokerHeartbeatRequest;
+use protocol::response_code::ResponseCode;
+use remoting::Connection;
+use runtime::Instant;
+use std::time::Duration;
+
+/// The heartbeat timeout of a broker that names none: RocketMQ's default.
+const SILENCE_MAX_MS: i64 = 10_000;
+/// No broker has seen this many elections, so a greater epoch is not believed.
+const EPOCH_MAX: i32 = 1 << 30;
+
+impl Controller {
+    /// Records a heartbeat, and returns its brokerName, broker id and content.
+    pub(crate) async fn take_heartbeat(
+        &self,
+        connection: &Connection,
+        request: &Frame,
+    ) -> Result<(String, i64, Sign), Refused> {
+        let header = BrokerHeartbeatRequest::decode(request.ext())?;
+        let more = ControllerHeartbeat::decode(request.ext())?;
+        let sign = sign(connection, request, &header, &more)?;
+        let (name, id) = (header.broker_name, header.broker_id.unwrap_or(-1));
+        // Before the broker is admitted, so that it is never elected with an outdated address or a lost tail.
+        let changes = with_group(self, &name, |group| {
+            self.changes_for(&name, group, id, &sign, more.lost_messages)
+        })?;
+        for command in changes {
+            self.change(&name, command).await?;
+        }
+        with_group(self, &name, |group| {
+            let mut liveness = self.liveness.borrow_mut();
+            let admitted = liveness.admit(&name, group, id, sign.clone());
+            admitted.map_err(|conflict| refusal(&name, id, &sign, &conflict))?;
+            let vacant =
+                group.master.is_none_or(|master| master == id) && !liveness.holds_epoch(&name, group, id, &sign);
+            if vacant || group.master == Some(id) && sign.hands_over {
+                self.news.notify_one();
+            }
+            Ok(())
+        })?;
+        Ok((name, id, sign))
+    }
+
+    /// What must be agreed on before a heartbeat is admitted.
+    fn changes_for(
+        &self,
+        name: &str,
+        group: &Group,
+        id: i64,
+        sign: &Sign,
+        lost: bool,
+    ) -> Result<Vec<Command>, Refused> {
+        let member = group.members.get(&id).ok_or_else(|| not_registered(id))?;
+        let liveness = self.liveness.borrow();
+        let mut changes = Vec::new();
+        if !liveness.would_admit(name, group, id, sign) {
+            return Ok(changes);
+        }
+        // Where every member has lost its tail, they all stay in the set and the election takes the longest log.
+        let other_is_intact = liveness.all_alive(name, sign.heard).any(|(other, sign)| {
+            other != id && group.in_sync.contains(&other) && !sign.reports(|report| report.lost_tail || report.restored)
+        });
+        let leaves = other_is_intact || !sign.reports(|report| report.lost_tail);
+        if lost && leaves && group.in_sync.contains(&id) && group.in_sync.len() > 1 {
+            changes.push(Command::LostMessages { id });
+        }
+        if let Some(report) = &sign.report
+            && (member.address != report.address || member.ha_address != report.ha_address)
+        {
+            changes.push(Command::Register {
+                id,
+                address: report.address.clone(),
+                ha_address: Some(report.ha_address.clone()),
+            });
+        }
+        let settled = self.leads_since.get().is_some_and(|since| since.elapsed() >= SETTLE);
+        let may_be_clone = group.master == Some(id) && !liveness.holds_epoch(name, group, id, sign);
+        if may_be_clone && !settled && !changes.is_empty() {
+            let remark = format!(
+                "the controller is still checking whether the master at {} is alive",
+                member.address
+            );
+            return Err(Refused::new(NOT_ADMITTED, remark));
+        }
+        Ok(changes)
+    }
+
+    /// What a broker is told beside the state of its group.
+    pub(crate) fn ruling(&self, name: &str, group: &Group, id: i64, sign: &Sign) -> Ruling {
+        let liveness = self.liveness.borrow();
+        Ruling {
+            awaits_election: group.master == Some(id) && !liveness.holds_epoch(name, group, id, sign),
+            obstacle: liveness.obstacle(name).map(str::to_owned),
+        }
+    }
+
+    /// Checks that a broker is a member, records the addresses of one of an earlier release, and returns the brokerName.
+    pub(crate) async fn take_registration(&self, request: &Frame) -> Result<String, Refused> {
+        let header = RegisterBrokerToControllerRequest::decode(request.ext())?;
+        let (name, id) = (header.broker_name, header.broker_id);
+        let unchanged = with_group(self, &name, |group| {
+            let member = group.members.get(&id).ok_or_else(|| not_registered(id))?;
+            let ha_address = header.ha_address.as_ref();
+            Ok(member.address == header.broker_address && ha_address.is_none_or(|ha| ha == &member.ha_address))
+        })?;
+        if unchanged || request.ext().get(INCARNATION).is_some() {
+            return Ok(name);
+        }
+        if let Some(admitted) = self.liveness.borrow().alive(&name, id, Instant::now()) {
+            let remark = format!("broker {id} of {name} is still alive at {}", admitted.address);
+            return Err(Refused::new(NOT_ADMITTED, remark));
+        }
+        let command = Command::Register {
+            id,
+            address: header.broker_address,
+            ha_address: header.ha_address,
+        };
+        self.change(&name, command).await?;
+        Ok(name)
+    }
+
+    /// Refuses a second brokerName in a DLedger group: each name would get a master of its own, without replicas. The permit
+    /// must be held until the id is committed.
+    pub(crate) async fn check_dledger_group<'a>(
+        &'a self,
+        request: &Frame,
+        name: &str,
+    ) -> Result<Option<impl Sized + use<'a>>, Refused> {
+        let Some(dledger_group) = request.ext().get(DLEDGER_GROUP).map(|text| text.to_cow().into_owned()) else {
+            return Ok(None);
+        };
+        let permit = self.dledger_ids.acquire().await;
+        let current = self.raft.ensure_linearizable().await;
+        current.map_err(|error| Refused::new(ResponseCode::CONTROLLER_NOT_LEADER, error.to_string()))?;
+        let machine = self.machine();
+        match machine.groups.iter().find(|(_name, group)| !group.members.is_empty()) {
+            Some((other, _group)) if machine.groups.get(name).is_none() => Err(Refused::new(
+                ResponseCode::CONTROLLER_INVALID_REQUEST,
+                format!(
+                    "brokerName={name} differs from brokerName={other} of another broker in dLegerGroup={dledger_group}, and a \
+                     DLedger group replicates one log; fix: set brokerName={other} on all brokers of dLegerPeers"
+                ),
+            )),
+            _ => Ok(Some(permit)),
+        }
+    }
+}
+
+fn sign(
+    connection: &Connection,
+    request: &Frame,
+    header: &BrokerHeartbeatRequest,
+    more: &ControllerHeartbeat,
+) -> Result<Sign, Refused> {
+    let report = Report::decode(request).map_err(|field| {
+        let remark = format!("the heartbeat's field {field} is missing or invalid");
+        Refused::new(ResponseCode::CONTROLLER_INVALID_REQUEST, remark)
+    })?;
+    let silence = header
+        .heartbeat_timeout_mills
+        .unwrap_or(SILENCE_MAX_MS)
+        .clamp(100, 600_000);
+    Ok(Sign {
+        connection: connection.id(),
+        heard: Instant::now(),
+        silence_max: Duration::from_millis(silence.unsigned_abs()),
+        address: header.broker_addr.clone(),
+        epoch: header.epoch.unwrap_or(0).clamp(0, EPOCH_MAX),
+        last_in_sync: more.last_in_sync.split(';').filter_map(|id| id.parse().ok()).collect(),
+        last_epochs: (more.last_master_epoch, more.last_in_sync_epoch),
+        max_offset: header.max_offset.unwrap_or(0),
+        priority: header.election_priority.unwrap_or(i32::MAX),
+        may_be_first: more.may_be_first,
+        hands_over: more.hands_over,
+        broken: None,
+        report,
+    })
+}
+
+fn refusal(name: &str, id: i64, sign: &Sign, conflict: &Conflict) -> Refused {
+    let (admitted, fenced) = (&conflict.admitted, &sign.address);
+    if !conflict.proven {
+        let remark =
+            format!("waiting for the previous incarnation of broker {id} of {name}, at {admitted}, to time out");
+        return Refused::new(NOT_ADMITTED, remark);
+    }
+    let remark = format!(
+        "two live brokers have the identity of broker {id} of {name}, because a store was copied: the one at {admitted} \
+         continues and the one at {fenced} is fenced; fix: stop the fenced one; to run it as another replica, delete \
+         brokerIdentity.json from its storePathRootDir and start it again"
+    );
+    if conflict.newly_proven {
+        tracing::error!(broker_name = name, id, "{remark}");
+    }
+    Refused::new(DUPLICATE, remark)
+}

@@ -1,0 +1,123 @@
+//! Heartbeat fields that identify one start of a broker (an incarnation) and say how far its log can be trusted.
+//!
+//! None of this enters the Raft log, so controllers of different releases keep identical state machines. A peer that omits
+//! the fields is of an earlier release and is treated as that release treated it.
+
+use protocol::frame::Frame;
+use protocol::header_writer::HeaderWriter;
+use protocol::response_code::ResponseCode;
+
+/// Refuses a heartbeat because another incarnation of the broker may still be alive.
+pub const NOT_ADMITTED: ResponseCode = ResponseCode::CONTROLLER_BROKER_LIVE_INFO_NOT_EXISTS;
+/// Refuses a heartbeat because another incarnation of the broker is known to be alive.
+pub const DUPLICATE: ResponseCode = ResponseCode::CONTROLLER_MASTER_STILL_EXIST;
+/// Request field with the incarnation. A registration that has it leaves the addresses to the heartbeat.
+pub const INCARNATION: &str = "incarnation";
+/// Request field by which a broker that applies for an id names its DLedger group.
+pub const DLEDGER_GROUP: &str = "dLegerGroup";
+
+/// What a broker reports about its incarnation with every heartbeat.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[expect(clippy::struct_excessive_bools, reason = "independent fields of the wire format")]
+pub struct Report {
+    /// Random and positive; new at every start.
+    pub incarnation: i64,
+    /// Address for clients.
+    pub address: String,
+    /// Address for slaves.
+    pub ha_address: String,
+    /// The epoch in which this incarnation is master; 0 if it is not.
+    pub held_epoch: i32,
+    /// The epoch of the newest batch in its log.
+    pub log_epoch: i32,
+    /// The group history to which its persisted SyncStateSet belongs.
+    pub history: String,
+    /// How much of its log is known to be acknowledged, summed over the shards.
+    pub acknowledged: i64,
+    /// Since its start it has been master or has caught up with one.
+    pub verified: bool,
+    /// A power cut or a truncation may have removed acknowledged data, and the broker has recorded that durably.
+    pub lost_tail: bool,
+    /// Its store was copied or restored, and may be out of date.
+    pub restored: bool,
+    /// It was refused as a duplicate, so another store may have moved on without it.
+    pub duplicate: bool,
+    /// It must never be elected: it is a learner, has no store, or is stopping.
+    pub ineligible: bool,
+}
+
+impl Report {
+    /// Adds the fields to a heartbeat.
+    pub fn encode(&self, out: &mut HeaderWriter<'_>) {
+        out.put_i64(INCARNATION, self.incarnation);
+        out.put("clientAddress", &self.address);
+        out.put("haAddress", &self.ha_address);
+        out.put_i64("heldEpoch", self.held_epoch.into());
+        out.put_i64("logEpoch", self.log_epoch.into());
+        out.put("lastHistory", &self.history);
+        out.put_i64("acknowledgedOffset", self.acknowledged);
+        out.put_bool("verified", self.verified);
+        out.put_bool("lostTail", self.lost_tail);
+        out.put_bool("restored", self.restored);
+        out.put_bool("duplicate", self.duplicate);
+        out.put_bool("ineligible", self.ineligible);
+    }
+
+    /// The report in a heartbeat; `None` if the broker is of an earlier release.
+    ///
+    /// # Errors
+    /// The name of a field that is missing or invalid.
+    pub fn decode(frame: &Frame) -> Result<Option<Report>, &'static str> {
+        if frame.ext().get(INCARNATION).is_none() {
+            return Ok(None);
+        }
+        Ok(Some(Report {
+            incarnation: field(frame, INCARNATION)?,
+            address: field(frame, "clientAddress")?,
+            ha_address: field(frame, "haAddress")?,
+            held_epoch: field(frame, "heldEpoch")?,
+            log_epoch: field(frame, "logEpoch")?,
+            history: field(frame, "lastHistory").unwrap_or_default(),
+            acknowledged: field(frame, "acknowledgedOffset")?,
+            verified: field(frame, "verified")?,
+            lost_tail: field(frame, "lostTail")?,
+            restored: field(frame, "restored")?,
+            duplicate: field(frame, "duplicate")?,
+            ineligible: field(frame, "ineligible")?,
+        }))
+    }
+}
+
+/// What a controller adds to its response to a heartbeat.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Ruling {
+    /// The master epoch belongs to an earlier incarnation of this broker, which must wait for an election.
+    pub awaits_election: bool,
+    /// Why the group cannot get a master, and how an operator resolves that.
+    pub obstacle: Option<String>,
+}
+
+impl Ruling {
+    /// Adds the fields to a response.
+    pub fn encode(&self, out: &mut HeaderWriter<'_>) {
+        out.put_bool("awaitsElection", self.awaits_election);
+        if let Some(obstacle) = &self.obstacle {
+            out.put("electionObstacle", obstacle);
+        }
+    }
+
+    /// The ruling in a response. Controllers of earlier releases do not distinguish incarnations and send none.
+    #[must_use]
+    pub fn decode(frame: &Frame) -> Ruling {
+        let awaits_election = frame.ext().get("awaitsElection");
+        Ruling {
+            awaits_election: awaits_election.is_some_and(|text| text.to_cow() != "false"),
+            obstacle: field(frame, "electionObstacle").ok(),
+        }
+    }
+}
+
+fn field<T: std::str::FromStr>(frame: &Frame, name: &'static str) -> Result<T, &'static str> {
+    let text = frame.ext().get(name).ok_or(name)?;
+    text.to_cow().parse().map_err(|_invalid| name)
+}

@@ -1,0 +1,173 @@
+//! The leading controller's watch over the masters: holds elections and notifies brokers of the results.
+
+use crate::election::{self, Obstacle};
+use crate::groups::{Command, Group, Refused, next_epoch};
+use crate::server::Controller;
+use bytes::Bytes;
+use protocol::body::to_java_json;
+use protocol::header::Header;
+use protocol::request_code::RequestCode;
+use protocol::response_code::ResponseCode;
+use remoting::Connection;
+use runtime::Instant;
+use runtime::sync::race;
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::time::Duration;
+
+/// How often the masters are checked when nothing happens.
+const WATCH_INTERVAL: Duration = Duration::from_millis(100);
+/// An obstacle is reported once it has lasted this long; shorter ones are part of an ordinary restart.
+const REPORT_AFTER: Duration = Duration::from_secs(2);
+
+/// The obstacle of each group that has one, and since when.
+type Obstacles = BTreeMap<String, (Obstacle, Instant)>;
+
+impl Controller {
+    /// Makes a broker master, unless `master_epoch` has already ended. The new epoch exceeds that of every live broker.
+    ///
+    /// # Errors
+    /// As [`Controller::change`].
+    pub(crate) async fn elect(&self, name: &str, id: i64, master_epoch: i32) -> Result<(), Refused> {
+        let last_epoch = self.liveness.borrow().last_epoch(name, Instant::now());
+        let epoch = next_epoch(master_epoch, last_epoch);
+        self.liveness.borrow_mut().grant(name, id, epoch);
+        let command = Command::Elect {
+            id,
+            master_epoch,
+            last_epoch,
+        };
+        let elected = self.change(name, command).await;
+        if elected.is_err() {
+            self.liveness.borrow_mut().revoke(name, epoch);
+        }
+        elected
+    }
+
+    /// The epoch that an operator's election of broker `id` ends; `None` if it is master already.
+    ///
+    /// # Errors
+    /// The broker is down or must not be elected.
+    pub(crate) fn epoch_to_end(&self, name: &str, group: &Group, id: i64) -> Result<Option<i32>, Refused> {
+        let liveness = self.liveness.borrow();
+        match liveness.alive(name, id, Instant::now()) {
+            None => Err(Refused::new(
+                ResponseCode::CONTROLLER_BROKER_NOT_ALIVE,
+                format!("broker {id} of {name} sends no heartbeats; fix: start it, or name another one"),
+            )),
+            Some(sign) if liveness.holds_epoch(name, group, id, sign) => Ok(None),
+            Some(sign) if sign.reports(|report| report.ineligible) => Err(Refused::new(
+                ResponseCode::CONTROLLER_ELECT_MASTER_FAILED,
+                format!(
+                    "broker {id} of {name} has asyncLearner=true, has lost its store or is stopping; fix: name another one, or \
+                     restart it without asyncLearner"
+                ),
+            )),
+            Some(_sign) => Ok(Some(group.master_epoch)),
+        }
+    }
+
+    /// Elects masters while this controller leads, and notifies brokers of changes.
+    pub(crate) async fn watch(self: Rc<Self>) {
+        let (mut notified, mut obstacles) = (BTreeMap::new(), Obstacles::new());
+        loop {
+            let news = race(self.news.notified(), self.states.changed.notified());
+            let _whichever = runtime::timeout(WATCH_INTERVAL, news).await;
+            if !self.leads() {
+                if self.leads_since.take().is_some() {
+                    self.liveness.borrow_mut().clear();
+                    notified.clear();
+                    obstacles.clear();
+                }
+                continue;
+            }
+            let leads_since = self.leads_since.get().unwrap_or_else(Instant::now);
+            self.leads_since.set(Some(leads_since));
+            let exists = |name: &str| self.machine().groups.get(name).is_some();
+            self.liveness.borrow_mut().retain(exists);
+            notified.retain(|name: &String, _epochs| exists(name));
+            obstacles.retain(|name, _obstacle| exists(name));
+            let names: Vec<String> = self
+                .machine()
+                .groups
+                .iter()
+                .map(|(name, _group)| name.clone())
+                .collect();
+            for name in names {
+                // Decided right before it is proposed: another incarnation may be admitted during an earlier election.
+                let Some((id, master_epoch)) = self.decide(&name, leads_since, &mut obstacles) else {
+                    continue;
+                };
+                match self.elect(&name, id, master_epoch).await {
+                    Ok(()) => {
+                        let epoch = self.machine().groups.get(&name).map(|group| group.master_epoch);
+                        tracing::warn!(broker_name = name, id, epoch, "a broker was elected master");
+                    }
+                    Err(refused) => tracing::info!(broker_name = name, id, %refused, "election failed; will retry"),
+                }
+            }
+            self.notify_changed(&mut notified);
+        }
+    }
+
+    /// The broker to elect and the epoch to end, if any. Reports what prevents an election.
+    fn decide(&self, name: &str, leads_since: Instant, obstacles: &mut Obstacles) -> Option<(i64, i32)> {
+        let (machine, mut liveness, now) = (self.machine(), self.liveness.borrow_mut(), Instant::now());
+        let group = machine.groups.get(name)?;
+        let obstacle = match election::choose(name, group, &liveness, now, leads_since) {
+            Ok(chosen) => {
+                obstacles.remove(name);
+                liveness.set_obstacle(name, None);
+                let id = chosen?;
+                let end = liveness.alive(name, id, now)?.max_offset;
+                let acknowledged = liveness.acknowledged(name, group.master_epoch);
+                if group.in_sync.len() == 1 && Some(end) < acknowledged {
+                    tracing::error!(
+                        broker_name = name,
+                        id,
+                        end,
+                        acknowledged,
+                        "acknowledged messages were lost: a power cut took them from the only replica in the SyncStateSet"
+                    );
+                }
+                return Some((id, group.master_epoch));
+            }
+            Err(obstacle) => obstacle,
+        };
+        match obstacles.get(name) {
+            Some((known, since)) if *known == obstacle => {
+                let peers = self.options.peers.borrow();
+                let own = peers.get(peers.own_id()).map_or("CONTROLLER", |peer| &peer.address);
+                let text = obstacle.explain(name, &group.cluster, own);
+                if now - *since >= REPORT_AFTER && liveness.set_obstacle(name, Some(text.clone())) {
+                    tracing::error!(broker_name = name, "cannot elect a master: {text}");
+                }
+            }
+            _ => drop(obstacles.insert(name.to_owned(), (obstacle, now))),
+        }
+        None
+    }
+
+    /// Notifies the brokers of each group that has changed. One that misses this learns it from its next heartbeat.
+    fn notify_changed(&self, notified: &mut BTreeMap<String, (i32, i32)>) {
+        for (name, group) in self.machine().groups.iter() {
+            let epochs = (group.master_epoch, group.in_sync_epoch);
+            if notified.insert(name.clone(), epochs) == Some(epochs) {
+                continue;
+            }
+            for connection in self.liveness.borrow().connections(name) {
+                if let Some(connection) = self.connections.get(connection) {
+                    notify(&connection, group);
+                }
+            }
+        }
+    }
+}
+
+fn notify(connection: &Rc<Connection>, group: &Group) {
+    let (header, body) = (group.header(), Bytes::from(to_java_json(&group.sync_state_set())));
+    let sent = connection.notify(RequestCode::NOTIFY_BROKER_ROLE_CHANGED, |out| header.encode(out), body);
+    if let Err(error) = sent {
+        tracing::debug!(peer = %connection.peer(), %error, "failed to notify a broker");
+    }
+}
