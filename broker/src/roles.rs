@@ -13,10 +13,13 @@ pub mod dledger;
 pub mod duty;
 pub mod epochs;
 pub(crate) mod forwarding;
+pub(crate) mod heartbeat;
 mod identity;
 mod in_sync;
 mod known_controllers;
 pub mod last_word;
+pub mod replica_state;
+pub(crate) mod state_files;
 
 pub use identity::enlist;
 
@@ -52,6 +55,8 @@ pub struct Standing {
     in_sync: RefCell<Option<Rc<[u32]>>>,
     /// It is to lead, so nothing more is copied.
     leads_soon: Cell<bool>,
+    /// The controllers have admitted another incarnation with this broker's id.
+    fenced: Cell<bool>,
     /// Rung when there is another master to copy, or none.
     pub master_moved: Notify,
     /// On core 0: rung when a slave comes or goes.
@@ -74,6 +79,7 @@ impl Standing {
             }),
             in_sync: RefCell::default(),
             leads_soon: Cell::new(false),
+            fenced: Cell::new(false),
             master_moved: Notify::new(),
             slaves_changed: Notify::new(),
             group: RefCell::default(),
@@ -93,6 +99,12 @@ impl Standing {
         self.role.get() == Role::Slave && !self.leads_soon.get()
     }
 
+    /// Whether another broker has this one's identity. A fenced broker neither replicates nor registers with name servers.
+    #[must_use]
+    pub fn is_fenced(&self) -> bool {
+        self.fenced.get()
+    }
+
     /// With a controller: who beside this master must have a message.
     #[must_use]
     pub fn in_sync(&self) -> Option<Rc<[u32]>> {
@@ -102,6 +114,11 @@ impl Standing {
 
 /// Who must have a message from now on, beside this master. Answers that waited for others only are given.
 pub(crate) fn set_in_sync(core: &Rc<Core>, others: &[u32]) {
+    let own_id = core.settings().broker_id();
+    assert!(
+        others.iter().all(|id| i64::from(*id) != own_id),
+        "broker {own_id} would count itself as a replica"
+    );
     *core.standing.in_sync.borrow_mut() = Some(others.into());
     for shard in core.own_shards() {
         shard.followers.look_again();
@@ -112,6 +129,10 @@ pub(crate) fn set_in_sync(core: &Rc<Core>, others: &[u32]) {
 /// Makes the logs of this core take messages, behind all that was copied; `others` must have what is acknowledged.
 pub(crate) async fn lead(core: &Rc<Core>, epoch: i32, others: &[u32]) {
     let standing = &core.standing;
+    assert!(
+        standing.role() == Role::Slave && !standing.is_fenced(),
+        "only a slave that is not fenced becomes master"
+    );
     standing.leads_soon.set(true);
     standing.master_moved.notify_waiters();
     for shard in core.own_shards() {
@@ -142,5 +163,16 @@ async fn lead_later(shard: Rc<CoreShard>, epoch: u32) {
 
 /// It stays master in another epoch.
 pub(crate) fn note_epoch(core: &Core, epoch: i32) {
-    core.standing.role.set(Role::Master { epoch });
+    let before = core.standing.role.replace(Role::Master { epoch });
+    assert!(
+        matches!(before, Role::Master { epoch: before } if before < epoch),
+        "epoch {epoch} does not follow {before:?}"
+    );
+}
+
+/// Fences this core or lifts the fence. The master may have counted another incarnation's progress meanwhile.
+pub(crate) fn set_fenced(core: &Core, fenced: bool) {
+    core.standing.fenced.set(fenced);
+    core.own_shards().for_each(|shard| shard.copying.caught_up.set(false));
+    core.standing.master_moved.notify_waiters();
 }

@@ -16,6 +16,7 @@ pub mod descriptors;
 mod direct_file;
 mod dual_stack;
 pub mod file;
+pub mod file_identity;
 mod flusher;
 pub mod kernel;
 pub mod machine;

@@ -15,8 +15,6 @@ pub(super) const TRANSACTIONS: &str =
     "Open transactions are known from the commitlog; there is no batch, no thread and no RocksDB to set.";
 pub(super) const CONTROLLER: &str =
     "Brokers and controllers tell each other all changes at once, and what they keep lies beside the store.";
-pub(super) const IN_SYNC: &str =
-    "With enableControllerMode every send waits for the whole set in sync, whatever this key says.";
 pub(super) const REPLICATION: &str = "Slaves copy the log as it grows; nothing of it needs to be set.";
 pub(super) const DLEDGER: &str = "Brokers of a DLedger group copy each other's log as slaves do; the broker with the lowest brokerElectionPriority is preferred.";
 pub(super) const CUMULATIVE: &str = "Counters count from the start of the broker on, as Prometheus wants them.";

@@ -99,13 +99,18 @@ impl Findings<'_> {
                 "set brokerRole=SYNC_MASTER for a master whose answers are to wait for slaves",
             );
         }
-        if config.min_in_sync_replicas > 1
-            && !(waits && config.enable_slave_acting_master && config.enable_auto_in_sync_replicas)
-        {
+        if config.min_in_sync_replicas > 1 && !waits {
             self.warn(
                 "minInSyncReplicas",
-                "changes nothing without brokerRole=SYNC_MASTER, enableSlaveActingMaster=true and enableAutoInSyncReplicas=true",
-                "set all of them, or inSyncReplicas alone",
+                &format!("changes nothing with brokerRole={}", config.broker_role),
+                "set brokerRole=SYNC_MASTER or enableControllerMode=true",
+            );
+        }
+        if config.async_learner {
+            self.warn(
+                "asyncLearner",
+                "changes nothing without controllers",
+                "set enableControllerMode=true, or remove the line",
             );
         }
         let copies = if config.in_sync_replicas == 0 {

@@ -1,8 +1,8 @@
 //! Keys of RocketMQ's MessageStoreConfig that change nothing here, or must keep their default.
 
 use super::instead::{
-    COLD_READS, COMMITS, COMPACTION, CONTROLLER, DLEDGER, IN_SYNC, KEY_INDEX, MAPPED_FILES, POOL_QUEUES, POOLS,
-    QUEUE_FILES, RECOVERY, REPLICATION, RETENTION, ROCKSDB, SQL_FILTERS, TIMERS, TRANSACTIONS,
+    COLD_READS, COMMITS, COMPACTION, CONTROLLER, DLEDGER, KEY_INDEX, MAPPED_FILES, POOL_QUEUES, POOLS, QUEUE_FILES,
+    RECOVERY, REPLICATION, RETENTION, ROCKSDB, SQL_FILTERS, TIMERS, TRANSACTIONS,
 };
 use remoting::config_table::{Key, Kind};
 
@@ -320,7 +320,6 @@ pub(super) const ACCEPTED: &[Key] = &[
     ),
     Key::accepted("haFlowControlEnable", Kind::Bool, "false", REPLICATION),
     Key::accepted("maxHaTransferByteInSecond", Kind::LONG, "104857600", REPLICATION),
-    Key::accepted("allAckInSyncStateSet", Kind::Bool, "false", IN_SYNC),
     Key::accepted("haMaxTimeSlaveNotCatchup", Kind::LONG, "15000", CONTROLLER),
     Key::accepted("syncMasterFlushOffsetWhenStartup", Kind::Bool, "false", REPLICATION),
     Key::accepted(
@@ -343,7 +342,6 @@ pub(super) const ACCEPTED: &[Key] = &[
     ),
     Key::accepted("maxSlaveResendLength", Kind::LONG, "268435456", REPLICATION),
     Key::accepted("syncFromLastFile", Kind::Bool, "false", REPLICATION),
-    Key::accepted("asyncLearner", Kind::Bool, "false", CONTROLLER),
     Key::accepted(
         "maxConsumeQueueScan",
         I32,

@@ -253,9 +253,9 @@ used_keys! {
     ha_master_address: Option<String> = "haMasterAddress", Kind::Text, "";
     /// Live migration from an Apache master: the losses to accept, separated by commas, as the refusal names them (such as in-flight-pops).
     migration_accept_loss: Option<String> = "migrationAcceptLoss", Kind::Text, "";
-    /// With SYNC_MASTER: copies that a message must have before its send is answered SEND_OK, this broker's own included. 0 stands for 2: it waits for one slave. RocketMQ's default, 1, waits for none, whatever the role says; write 1 for that.
+    /// Copies that a message must have before SEND_OK, this broker's own included. With SYNC_MASTER, 0 stands for 2; RocketMQ's default, 1, waits for no slave whatever the role. With controllers it is a minimum like minInSyncReplicas, unless allAckInSyncStateSet is true.
     in_sync_replicas: usize = "inSyncReplicas", Kind::Int { min: 0, max: 64 }, "0", important, updatable;
-    /// With SYNC_MASTER and enableSlaveActingMaster and enableAutoInSyncReplicas: copies that do while slaves are behind; a send is refused when there are fewer.
+    /// With controllers or SYNC_MASTER: nothing is acknowledged with fewer copies than this, the master's included. With controllers, sends are refused while the SyncStateSet is smaller; a DLedger group needs at least a majority of dLegerPeers.
     min_in_sync_replicas: usize = "minInSyncReplicas", Kind::Int { min: 1, max: 64 }, "1", updatable;
     /// With SYNC_MASTER and enableSlaveActingMaster: fewer copies than inSyncReplicas do while slaves are behind, but minInSyncReplicas.
     enable_auto_in_sync_replicas: bool = "enableAutoInSyncReplicas", Kind::Bool, "false", updatable;
@@ -263,6 +263,10 @@ used_keys! {
     ha_max_gap_not_in_sync: u64 = "haMaxGapNotInSync", POSITIVE, "268435456", updatable;
     /// With SYNC_MASTER: a message that too few slaves have after five sixths of this is answered FLUSH_SLAVE_TIMEOUT, so that a client with the same time-out hears it; SLAVE_NOT_AVAILABLE at once if no slave is connected. It stays stored, and slaves get it.
     slave_timeout_ms: u64 = "slaveTimeout", POSITIVE, "3000", updatable;
+    /// With controllers: a send always waits for the whole SyncStateSet. If true, inSyncReplicas is ignored.
+    all_ack_in_sync_state_set: bool = "allAckInSyncStateSet", Kind::Bool, "false", updatable;
+    /// With controllers: this broker replicates, but never joins the SyncStateSet, is never waited for and is never elected.
+    async_learner: bool = "asyncLearner", Kind::Bool, "false";
     /// Controllers say who is master of this brokerName, and elect another one when it dies. A send is answered SEND_OK when all brokers have it that may be elected. See docs/operating/deployment.md.
     enable_controller_mode: bool = "enableControllerMode", Kind::Bool, "false", important;
     /// The controllers, all of them: host:port as controllerDLegerPeers names them.

@@ -34,6 +34,8 @@ struct Figures {
     /// On a slave, of its master.
     master_end: u64,
     connected: bool,
+    /// A shard has refused to truncate its log.
+    conflicts: bool,
     last_read_ms: i64,
     last_write_ms: i64,
     bytes_per_second: u64,
@@ -63,6 +65,7 @@ impl Figures {
             }
             let copying = &shard.copying;
             figures.master_end += copying.master_end.get().max(end);
+            figures.conflicts |= copying.conflicts.get();
             figures.connected &= copying.connected.get();
             figures.last_read_ms = figures.last_read_ms.max(copying.last_read_ms.get());
             figures.last_write_ms = figures.last_write_ms.max(copying.last_write_ms.get());
@@ -74,6 +77,7 @@ impl Figures {
     fn add(&mut self, other: Figures) {
         self.end += other.end;
         self.master_end += other.master_end;
+        self.conflicts |= other.conflicts;
         self.connected &= other.connected;
         self.last_read_ms = self.last_read_ms.max(other.last_read_ms);
         self.last_write_ms = self.last_write_ms.max(other.last_write_ms);
@@ -168,6 +172,9 @@ pub(crate) async fn put_figures(core: &Core, table: &mut BTreeMap<String, String
     }
     let figures = gather(core).await;
     if core.is_slave() {
+        table.insert("fenced".to_owned(), core.standing.is_fenced().to_string());
+        table.insert("truncationRefused".to_owned(), figures.conflicts.to_string());
+        table.insert("asyncLearner".to_owned(), core.settings().is_learner().to_string());
         let behind = figures.master_end.saturating_sub(figures.end);
         table.insert("slaveCopies".to_owned(), figures.connected.to_string());
         table.insert("slaveBehindBytes".to_owned(), behind.to_string());

@@ -1,15 +1,17 @@
 //! How a slave's log and its master's come to be the same again, when they have gone separate ways.
 //!
-//! A master that lost power may come back without the end of its log that its disk did not have, which its slave has. The slave then
-//! looks for the last place where both logs are the same, by comparing the chains of seals, and cuts its own end there: but only if no
-//! seal in that end says that the master had already made durable what would go. Otherwise the master has lost more than a power cut
-//! takes (another disk, an old copy), and people have to say which of the two logs is to be kept.
+//! The slave finds the last position at which both logs agree, by comparing the chains of seals, and truncates its own log
+//! there. It refuses, and keeps all data, if that would remove anything known to be acknowledged. Without controllers it
+//! also refuses if a seal shows that the master once had the part on disk: then the master has lost more than a power cut
+//! takes. With controllers it also refuses for a master whose election it cannot trust.
 //!
 //! The cut is made while the shard is closed: at a start, before anything of it is used. A slave that finds out while it runs starts again.
 
 use crate::replication::join;
 use crate::replication::wire::{Hello, Purpose, Verdict};
-use auth::Credentials;
+use crate::roles::controllers::GroupState;
+use crate::roles::last_word::LastWord;
+use crate::serving::settings::Settings;
 use engine::{LogPosition, Shard, StoreIdentity};
 use std::io;
 
@@ -21,25 +23,37 @@ pub struct Comparison<'a> {
     /// Of both stores.
     pub store_id: u64,
     /// The slave's.
-    pub broker_id: u32,
-    /// Who the slave is to a closed master.
-    pub credentials: Option<&'a Credentials>,
-    /// Controllers have elected the master: it has all that was acknowledged, and what it lacks was not; or why that may not be so.
-    pub elected: Option<Result<(), String>>,
+    pub settings: &'a Settings,
+    /// With controllers: the group, as they last described it.
+    pub group: Option<&'a GroupState>,
+    /// The slave's log below this position is known to be acknowledged.
+    pub acknowledged: u64,
+}
+
+/// Why a log that differs from the master's is left as it is.
+#[derive(Debug, thiserror::Error)]
+pub enum NotTruncated {
+    /// The comparison failed, and may succeed when it is retried.
+    #[error("failed to compare the log with the master's: {0}")]
+    Unavailable(#[from] io::Error),
+    /// An operator must choose between the two logs.
+    #[error("refusing to truncate the log: {0}")]
+    Conflict(String),
 }
 
 impl Comparison<'_> {
     /// Whether the master's log is the same before this place.
     async fn same_at(&self, shard: &Shard, place: LogPosition) -> io::Result<bool> {
-        let mut line = join::connect(self.master, self.credentials).await?;
+        let mut line = join::connect(self.master, self.settings.credentials.as_ref()).await?;
         let hello = Hello {
             store_format: StoreIdentity::FORMAT,
             purpose: Purpose::Compare,
             shard: shard.id().get(),
             store_id: self.store_id,
             end: place,
-            broker_id: self.broker_id,
+            broker_id: u32::try_from(self.settings.broker_id()).unwrap_or(u32::MAX),
             ha_port: 0,
+            learner: false,
         };
         let answer = join::greet(&mut line, &hello).await?;
         match answer.verdict {
@@ -69,7 +83,7 @@ impl Comparison<'_> {
     ///
     /// # Errors
     /// A master that cannot be asked; or why it must not be cut.
-    pub async fn where_to_cut(&self, shard: &Shard) -> io::Result<Option<LogPosition>> {
+    pub async fn where_to_cut(&self, shard: &Shard) -> Result<Option<LogPosition>, NotTruncated> {
         let end = LogPosition {
             position: shard.committed_position(),
             chain: shard.log_end().chain,
@@ -84,9 +98,7 @@ impl Comparison<'_> {
             }
         }
         let Some(near) = self.last_same(shard, &coarse).await? else {
-            return Err(io::Error::other(
-                "the two logs have nothing in common; fix: look which of the two is to be kept, and move the other one's store away",
-            ));
+            return Err(self.conflict("it has nothing in common with the master's"));
         };
         let next = coarse.iter().find(|place| place.position > near.position);
         let next = next.map_or(end.position, |place| place.position);
@@ -95,18 +107,68 @@ impl Comparison<'_> {
             .await
             .map_err(io::Error::other)?;
         let at = self.last_same(shard, &fine).await?.unwrap_or(near);
-        if let Some(elected) = &self.elected {
-            let may_cut = elected.clone().map_err(io::Error::other);
-            return may_cut.map(|()| Some(at));
-        }
-        let synced = shard.called_synced_from(at.position).await.map_err(io::Error::other)?;
-        if synced > at.position {
-            return Err(io::Error::other(format!(
-                "the two logs differ from {} on, and the part of this one that the master lacks was durable there once, up to {synced}: the \
-                 master has lost more than a power cut takes; fix: look which of the two logs is to be kept, and move the other one's store away",
-                at.position
+        self.check_truncation(shard, at.position).await?;
+        assert!(
+            (self.acknowledged..=end.position).contains(&at.position),
+            "truncation point {} lies outside the unacknowledged tail {}..{}",
+            at.position,
+            self.acknowledged,
+            end.position
+        );
+        Ok(Some(at))
+    }
+
+    async fn check_truncation(&self, shard: &Shard, at: u64) -> Result<(), NotTruncated> {
+        if at < self.acknowledged {
+            return Err(self.conflict(&format!(
+                "the master lacks this log from position {at} on, and messages up to {} were acknowledged",
+                self.acknowledged
             )));
         }
-        Ok(Some(at))
+        if self.settings.enlisted.is_none() {
+            let synced = shard.called_synced_from(at).await.map_err(io::Error::other)?;
+            if synced > at {
+                return Err(self.conflict(&format!(
+                    "the master lacks this log from position {at} on, though it once had it on disk up to {synced}"
+                )));
+            }
+            return Ok(());
+        }
+        let group = self
+            .group
+            .filter(|group| group.master_ha_address == self.master && group.master.is_some());
+        let group = group.ok_or_else(|| io::Error::other("the controllers do not name that broker as master"))?;
+        let persisted = LastWord::read(self.settings).await.map_err(io::Error::other)?;
+        let log_epoch = i32::try_from(shard.epoch()).unwrap_or(i32::MAX);
+        let trusted = persisted.check_truncation(group, log_epoch);
+        trusted.map_err(|cause| self.conflict(&cause))
+    }
+
+    /// The cause, and how to keep either log.
+    fn conflict(&self, cause: &str) -> NotTruncated {
+        let config = &self.settings.config;
+        let (name, id) = (&config.broker_name, self.settings.broker_id());
+        let keep_own = if self.settings.enlisted.is_some() {
+            let controller = config.controllers().split(';').next().unwrap_or_default();
+            format!(
+                "run mqadmin cleanBrokerMetadata -a {controller} -bn {name} -l, then mqadmin electMaster -a {controller} -c {} -bn \
+                 {name} -b {id}",
+                config.broker_cluster_name
+            )
+        } else {
+            "restart this broker with brokerId=0 and the master's brokerRole".to_owned()
+        };
+        let root = &config.store_path_root_dir;
+        let commitlog = config.commitlog_directory().filter(|path| !path.starts_with(root));
+        let moves = std::iter::once(root).chain(&commitlog);
+        let moves: Vec<String> = moves
+            .map(|path| format!("mv {0} {0}.diverged", path.display()))
+            .collect();
+        NotTruncated::Conflict(format!(
+            "{cause}; all data is kept and replication has stopped; fix: to keep this broker's log, stop the master at {}, move its \
+             store aside and {keep_own}; to keep the master's, stop this broker, run {} and start it again",
+            self.master,
+            moves.join(" && ")
+        ))
     }
 }

@@ -1,10 +1,9 @@
 //! A slave's side: one task a shard, which connects, takes batches, and begins again when the connection breaks.
 
-use crate::replication::agree::Comparison;
+use crate::replication::agree::{Comparison, NotTruncated};
 use crate::replication::followers::Speed;
 use crate::replication::leader::{ALIVE_INTERVAL, SILENCE_MAX};
 use crate::replication::wire::{Hello, Part, Progress, Purpose, Receiver, Sender, Verdict, Word};
-use crate::roles::last_word;
 use crate::serving::broker::Broker;
 use crate::serving::core::{CONTROL_CORE, Core};
 use crate::serving::shard::CoreShard;
@@ -40,6 +39,12 @@ pub struct Copying {
     pub last_write_ms: Cell<i64>,
     /// What comes.
     pub speed: RefCell<Speed>,
+    /// The log below this position is known to be acknowledged: see [`CoreShard::acknowledged_position`].
+    pub acknowledged: Cell<u64>,
+    /// The log has reached the master's end since the start.
+    pub caught_up: Cell<bool>,
+    /// The log has acknowledged messages that the master lacks, and only an operator can choose between them.
+    pub conflicts: Cell<bool>,
     /// Tasks that may write what they copied.
     writers: Cell<u32>,
     ended: Notify,
@@ -74,6 +79,7 @@ pub async fn follow(core: Rc<Core>, shard: Rc<CoreShard>, store_id: u64, broker:
     while !shard.engine.is_stopping() && core.standing.copies() {
         let moved = core.standing.master_moved.notified();
         let ended = match core.master_ha_address() {
+            _ if core.standing.is_fenced() => Err(io::Error::other("another broker has this broker's identity")),
             None if core.settings().enlisted.is_some() => Err(io::Error::other(
                 "the controllers name no master of this brokerName yet",
             )),
@@ -124,6 +130,7 @@ async fn copy(core: &Rc<Core>, shard: &Rc<CoreShard>, store_id: u64, address: &s
         end,
         broker_id,
         ha_port: core.settings().config.ha_listen_port,
+        learner: core.settings().is_learner(),
     };
     let answer = super::join::greet(&mut line, &hello).await?;
     match answer.verdict {
@@ -142,11 +149,18 @@ async fn copy(core: &Rc<Core>, shard: &Rc<CoreShard>, store_id: u64, address: &s
             let comparison = Comparison {
                 master: address,
                 store_id,
-                broker_id,
-                credentials: settings.credentials.as_ref(),
-                elected: last_word::may_cut(&settings, group.as_ref()).await,
+                settings: &settings,
+                group: group.as_ref(),
+                acknowledged: shard.acknowledged_position(core),
             };
-            if let Some(at) = comparison.where_to_cut(&shard.engine).await? {
+            let compared = comparison.where_to_cut(&shard.engine).await;
+            if let Err(refusal @ NotTruncated::Conflict(_)) = &compared
+                && !shard.copying.conflicts.replace(true)
+            {
+                runtime::mark!("truncation refused");
+                tracing::error!(shard = shard.id.get(), "{refusal}");
+            }
+            if let Some(at) = compared.map_err(io::Error::other)? {
                 tracing::warn!(
                     shard = shard.id.get(),
                     remark = answer.remark,
@@ -162,6 +176,7 @@ async fn copy(core: &Rc<Core>, shard: &Rc<CoreShard>, store_id: u64, address: &s
         shard.engine.want_metadata().await.map_err(io::Error::other)?;
         shard.engine.begin_at(answer.begin).map_err(io::Error::other)?;
     }
+    shard.copying.conflicts.set(false);
     shard.show_all(core);
     let metadata_comes = metadata_wanted || answer.begin != end;
     tracing::info!(
@@ -225,11 +240,12 @@ async fn take_all(
 ) -> io::Result<()> {
     loop {
         let part = runtime::timeout(SILENCE_MAX, receiver.part()).await;
-        let (part, confirmed) = part.map_err(|_silent| io::Error::from(io::ErrorKind::TimedOut))??;
+        let (part, marks) = part.map_err(|_silent| io::Error::from(io::ErrorKind::TimedOut))??;
         let copying = &shard.copying;
-        copying.master_end.set(confirmed);
+        copying.master_end.set(marks.committed);
         copying.last_read_ms.set(runtime::wall_clock_ms());
         begin.note(&part);
+        let is_metadata = matches!(part, Part::Metadata { .. });
         match part {
             Part::Alive => {}
             Part::Hole(to) => {
@@ -261,6 +277,13 @@ async fn take_all(
                 };
                 crate::tables::shard_metadata::take_copied(core, shard, &record);
             }
+        }
+        let end = shard.engine.log_end().position;
+        copying
+            .acknowledged
+            .update(|known| known.max(marks.acknowledged.min(end)));
+        if end >= marks.committed && !is_metadata {
+            copying.caught_up.set(true);
         }
     }
 }

@@ -23,6 +23,8 @@ pub struct Follower {
     pub sent: u64,
     /// How far it says that it is.
     pub progress: Progress,
+    /// It must stay out of the SyncStateSet.
+    pub learner: bool,
     speed: Speed,
 }
 
@@ -35,8 +37,15 @@ impl Follower {
             peer,
             sent: begin,
             progress: Progress::default(),
+            learner: false,
             speed: Speed::default(),
         }
+    }
+
+    /// The same, as a learner or not.
+    #[must_use]
+    pub fn with_learner(self, learner: bool) -> Follower {
+        Follower { learner, ..self }
     }
 
     /// Bytes that were sent to it in the last second.
@@ -167,10 +176,11 @@ impl Followers {
     /// Up to here each of these has the log.
     #[must_use]
     pub fn acknowledged_by(&self, ids: &[u32]) -> u64 {
-        let all = self.list();
-        let of = |id: &u32| {
-            let slave = all.iter().find(|slave| slave.broker_id == *id);
-            slave.map_or(0, |slave| slave.progress.committed)
+        let all = self.all.borrow();
+        let of = |id: &u32| match all.values().rfind(|slave| slave.broker_id == *id) {
+            Some(newest) if planted::is(Bug::SentIsCopied) => newest.sent,
+            Some(newest) => newest.progress.committed,
+            None => 0,
         };
         ids.iter().map(of).min().unwrap_or(u64::MAX)
     }

@@ -4,7 +4,7 @@ use crate::config::BrokerConfig;
 use crate::replication::apache;
 use crate::replication::wire::{Answer, Hello, Line, Purpose, Verdict};
 use crate::roles::controllers::{Controllers, GroupState};
-use crate::roles::duty;
+use crate::roles::heartbeat;
 use crate::serving::registration;
 use crate::serving::settings::Settings;
 use auth::Credentials;
@@ -76,8 +76,8 @@ async fn original(settings: &Settings, rpc: &RpcClient) -> Result<Original, Stri
 /// What the master is that controllers have elected, if it is not this broker.
 async fn elected(settings: &Settings, rpc: &RpcClient) -> Result<Original, String> {
     let controllers = Controllers::of(&settings.config, rpc.clone()).await;
-    let group = duty::ask_without_store(settings, &controllers).await;
-    let group = group.map_err(|error| error.to_string())?;
+    let group = heartbeat::ask_without_store(settings, &controllers).await;
+    let group = group?;
     match group.master {
         Some(id) if id == settings.broker_id() => Ok(Original::Nothing),
         Some(_other) => {
@@ -154,9 +154,10 @@ pub async fn find(settings: &Settings, rpc: &RpcClient) -> Result<Found, String>
     }
 }
 
-/// haMasterAddress, if it is set.
+/// haMasterAddress, if it is set. With controllers only they name the master.
 pub fn configured(config: &BrokerConfig) -> Option<String> {
-    config.ha_master_address.clone().filter(|address| !address.is_empty())
+    let address = config.ha_master_address.clone();
+    address.filter(|address| !address.is_empty() && !config.enable_controller_mode)
 }
 
 async fn describe(address: &str, own: Option<&Credentials>) -> io::Result<StoreIdentity> {
@@ -169,6 +170,7 @@ async fn describe(address: &str, own: Option<&Credentials>) -> io::Result<StoreI
         end: LogPosition::default(),
         broker_id: 0,
         ha_port: 0,
+        learner: false,
     };
     let answer = greet(&mut line, &hello).await?;
     match answer.verdict {

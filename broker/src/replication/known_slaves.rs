@@ -1,6 +1,7 @@
 //! The slaves of a master, and where each serves its log: kept in `slaves.json` of the store, since a master that lost power must find
 //! them before anybody else tells it of them.
 
+use crate::roles::state_files;
 use runtime::file;
 use runtime::sync::Semaphore;
 use std::cell::RefCell;
@@ -42,7 +43,7 @@ impl KnownSlaves {
         let read = self.kept.borrow().clone();
         let mut all = match read {
             Some(all) => all,
-            None => read_file(&self.path).await,
+            None => read_file(&self.path).await?,
         };
         if all.insert(broker_id, address) == Some(address) {
             *self.kept.borrow_mut() = Some(all);
@@ -60,25 +61,20 @@ fn path(store: &Path) -> PathBuf {
 }
 
 /// The slaves of the master whose store is in this directory.
-pub(super) async fn of_store(store: &Path) -> (Addresses, PathBuf) {
+pub(super) async fn of_store(store: &Path) -> (io::Result<Addresses>, PathBuf) {
     let path = path(store);
     (read_file(&path).await, path)
 }
 
-/// None, if the file is not there or damaged: the slaves are noted again when they connect.
-async fn read_file(path: &Path) -> Addresses {
-    let bytes = match file::read(path).await {
-        Ok(bytes) => bytes,
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Addresses::new(),
-        Err(error) => {
-            tracing::warn!(path = %path.display(), %error, "cannot be read");
-            return Addresses::new();
+/// Empty if the file is missing or corrupt: slaves are recorded again when they connect.
+async fn read_file(path: &Path) -> io::Result<Addresses> {
+    match state_files::read(path).await {
+        Err(error) if error.kind() == io::ErrorKind::InvalidData => {
+            tracing::warn!(path = %path.display(), %error, "the list of slaves is corrupt; ignoring it");
+            Ok(Addresses::new())
         }
-    };
-    serde_json::from_slice(&bytes).unwrap_or_else(|error| {
-        tracing::warn!(path = %path.display(), %error, "is damaged and not used");
-        Addresses::new()
-    })
+        read => read.map(Option::unwrap_or_default),
+    }
 }
 
 #[cfg(test)]
@@ -105,17 +101,17 @@ mod tests {
             known.note(2, address("10.0.0.3:10912")).await.unwrap();
             known.note(1, address("10.0.0.4:20912")).await.unwrap();
             let kept = Addresses::from([(1, address("10.0.0.4:20912")), (2, address("10.0.0.3:10912"))]);
-            assert_eq!(of_store(store).await.0, kept);
+            assert_eq!(of_store(store).await.0.unwrap(), kept);
             let again = KnownSlaves::new(store);
             again.note(3, address("[::1]:9")).await.unwrap();
-            assert_eq!(of_store(store).await.0.len(), 3);
+            assert_eq!(of_store(store).await.0.unwrap().len(), 3);
             file::replace(&path(store), b"{\"1\":".to_vec()).await.unwrap();
-            assert!(of_store(store).await.0.is_empty());
+            assert!(of_store(store).await.0.unwrap().is_empty());
             KnownSlaves::new(store)
                 .note(2, address("10.0.0.3:10912"))
                 .await
                 .unwrap();
-            assert_eq!(of_store(store).await.0.len(), 1);
+            assert_eq!(of_store(store).await.0.unwrap().len(), 1);
         };
         simulation.block_on(node, work, Duration::from_secs(60)).unwrap();
     }

@@ -2,7 +2,7 @@
 //! way, to a master that comes back without the end of its own (`reclaim`).
 
 use crate::replication::followers::Follower;
-use crate::replication::wire::{Answer, Hello, Line, Part, Purpose, Verdict, Word};
+use crate::replication::wire::{Answer, Hello, Line, Marks, Part, Purpose, Verdict, Word};
 use crate::serving::core::{CONTROL_CORE, Core};
 use crate::serving::shard::CoreShard;
 use crate::tables::shard_metadata;
@@ -26,6 +26,10 @@ const PART_BYTES: usize = 256 << 10;
 pub(super) const ALIVE_INTERVAL: Duration = Duration::from_secs(5);
 /// A line on which nothing has come for so long is dead. RocketMQ's haHousekeepingInterval.
 pub(super) const SILENCE_MAX: Duration = Duration::from_secs(20);
+/// How soon an idle connection repeats the acknowledged position while that trails what was sent.
+const ACKNOWLEDGED_INTERVAL: Duration = Duration::from_millis(200);
+/// How long a slave is kept waiting by a broker whose election has not reached it yet.
+const ELECTION_LIMIT: Duration = Duration::from_secs(1);
 /// Pause after an accept that failed, as for want of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
@@ -122,7 +126,15 @@ async fn serve_shard(
     let mut line = Line::new(detached.attach()?);
     let shard = ShardId::new(hello.shard).and_then(|id| core.shard(id)).cloned();
     let shard = shard.ok_or_else(|| io::Error::other("its shard is not on this core"))?;
-    let (verdict, begin, remark) = match begin(&shard, hello).await {
+    let begun = async {
+        check_elected(core, hello).await?;
+        let begin = begin(&shard, hello).await?;
+        if hello.purpose != Purpose::Compare {
+            note_slave(core, hello, peer).await?;
+        }
+        Ok(begin)
+    };
+    let (verdict, begin, remark) = match begun.await {
         Ok(begin) => (Verdict::Welcome, begin, String::new()),
         Err((verdict, remark)) => (verdict, LogPosition::default(), remark),
     };
@@ -132,10 +144,6 @@ async fn serve_shard(
         begin,
         remark,
     };
-    // A slave that is let in counts from now on.
-    if verdict == Verdict::Welcome && hello.purpose != Purpose::Compare {
-        note_slave(core, hello, peer).await;
-    }
     line.answer(&answer).await?;
     if hello.purpose == Purpose::Compare {
         return Ok(());
@@ -159,7 +167,7 @@ async fn serve_shard(
     }
     let name = shard
         .followers
-        .add(Follower::new(hello.broker_id, peer, begin.position));
+        .add(Follower::new(hello.broker_id, peer, begin.position).with_learner(hello.learner));
     tell_of_slaves(core);
     let start = Start {
         position: begin.position,
@@ -172,6 +180,18 @@ async fn serve_shard(
     ended
 }
 
+/// With controllers, only an elected master's log is authoritative: a slave would truncate its own to match any other.
+async fn check_elected(core: &Core, hello: &Hello) -> Result<(), (Verdict, String)> {
+    let deadline = runtime::Instant::now() + ELECTION_LIMIT;
+    while core.settings().enlisted.is_some() && core.is_slave() {
+        if hello.purpose == Purpose::Compare || runtime::Instant::now() >= deadline {
+            return Err((Verdict::Refused, "this broker has not been elected master".to_owned()));
+        }
+        runtime::sleep(Duration::from_millis(10)).await;
+    }
+    Ok(())
+}
+
 /// Who is in sync may have changed.
 fn tell_of_slaves(core: &Core) {
     if core.standing.in_sync().is_some() {
@@ -180,10 +200,10 @@ fn tell_of_slaves(core: &Core) {
 }
 
 /// Keeps where the slave serves its log, before anything is answered because the slave has it.
-async fn note_slave(core: &Rc<Core>, hello: &Hello, peer: SocketAddr) {
+async fn note_slave(core: &Rc<Core>, hello: &Hello, peer: SocketAddr) -> Result<(), (Verdict, String)> {
     let (broker_id, address) = (hello.broker_id, SocketAddr::new(peer.ip(), hello.ha_port));
-    if hello.ha_port == 0 {
-        return;
+    if hello.ha_port == 0 || core.settings().enlisted.is_some() {
+        return Ok(());
     }
     let noted = core.ask(CONTROL_CORE, move |core| async move {
         let control = core.control().cloned();
@@ -192,8 +212,17 @@ async fn note_slave(core: &Rc<Core>, hello: &Hello, peer: SocketAddr) {
             None => Ok(()),
         }
     });
-    if let Some(Err(error)) = noted.await {
-        tracing::warn!(broker_id, %address, %error, "where this slave is could not be kept: after a power cut it is not asked");
+    match noted.await {
+        // A master whose disk is full acknowledges nothing new, and its slave must still get what it has.
+        Some(Err(error)) if error.kind() == io::ErrorKind::StorageFull => {
+            tracing::warn!(broker_id, %address, %error, "failed to record the slave; it is not consulted after a power cut");
+            Ok(())
+        }
+        Some(Err(error)) => Err((
+            Verdict::Refused,
+            format!("failed to record the slave's address: {error}"),
+        )),
+        Some(Ok(())) | None => Ok(()),
     }
 }
 
@@ -275,19 +304,31 @@ struct Start {
 async fn stream(core: &Rc<Core>, shard: &CoreShard, line: &mut Line, start: Start, name: u64) -> io::Result<()> {
     let (mut receiver, sender) = line.split();
     let offsets = OffsetsTaken::default();
+    let marks = || Marks {
+        acknowledged: shard.acknowledged_position(core),
+        committed: shard.engine.committed_position(),
+    };
     let send = async {
         // Says at once how far this log is.
-        sender.part(&Part::Alive, shard.engine.committed_position()).await?;
+        sender.part(&Part::Alive, marks()).await?;
         for record in start.metadata {
             let part = Part::Metadata {
                 kind: record.kind,
                 payload: Bytes::from(record.payload),
             };
-            sender.part(&part, start.position).await?;
+            sender
+                .part(
+                    &part,
+                    Marks {
+                        committed: start.position,
+                        acknowledged: 0,
+                    },
+                )
+                .await?;
         }
         // The slave knows by it that this was all, and keeps it, before it says how far it is.
-        sender.part(&Part::Alive, shard.engine.committed_position()).await?;
-        let mut position = start.position;
+        sender.part(&Part::Alive, marks()).await?;
+        let (mut position, mut announced) = (start.position, 0);
         loop {
             let batches = match shard.engine.batches_from(position, PART_BYTES).await {
                 Ok(batches) => batches,
@@ -301,15 +342,13 @@ async fn stream(core: &Rc<Core>, shard: &CoreShard, line: &mut Line, start: Star
                         "a slave does not get what is damaged here"
                     );
                     shard.followers.note_sent(name, behind.position);
-                    sender
-                        .part(&Part::Hole(behind), shard.engine.committed_position())
-                        .await?;
+                    sender.part(&Part::Hole(behind), marks()).await?;
                     position = behind.position;
                     continue;
                 }
                 Err(error) => return Err(io::Error::other(error)),
             };
-            let confirmed = shard.engine.committed_position();
+            let now = marks();
             for (part, next) in batches {
                 // Said before it goes: a slave may tell that it has it before this task goes on.
                 shard.followers.note_sent(name, next);
@@ -317,7 +356,8 @@ async fn stream(core: &Rc<Core>, shard: &CoreShard, line: &mut Line, start: Star
                     Some(renumbering) => renumbering.apply(&part),
                     None => part,
                 };
-                sender.part(&Part::Batches(part), confirmed).await?;
+                sender.part(&Part::Batches(part), now).await?;
+                announced = now.acknowledged;
                 position = next;
             }
             if position < shard.engine.committed_position() {
@@ -327,14 +367,19 @@ async fn stream(core: &Rc<Core>, shard: &CoreShard, line: &mut Line, start: Star
                 return Ok(());
             }
             if let Some(number) = offsets.untold() {
-                sender
-                    .part(&Part::OffsetsTaken(number), shard.engine.committed_position())
-                    .await?;
+                sender.part(&Part::OffsetsTaken(number), marks()).await?;
                 continue;
             }
             let news = race(shard.engine.grown_beyond(position), offsets.news.notified());
-            if runtime::timeout(ALIVE_INTERVAL, news).await.is_err() {
-                sender.part(&Part::Alive, shard.engine.committed_position()).await?;
+            let interval = if announced < position {
+                ACKNOWLEDGED_INTERVAL
+            } else {
+                ALIVE_INTERVAL
+            };
+            if runtime::timeout(interval, news).await.is_err() {
+                let now = marks();
+                sender.part(&Part::Alive, now).await?;
+                announced = now.acknowledged;
             }
         }
     };

@@ -4,7 +4,8 @@
 //! slave serves its log on its HA port as a master does: one whose log goes on where this one ends gives the rest, and each batch is
 //! checked as a slave checks it. One whose log ends earlier or is another one gives nothing.
 //!
-//! Each slave is asked once. Only where something may be gone that was answered (SYNC_MASTER, ASYNC_FLUSH, a power cut) are they waited for.
+//! Each slave is asked once. Only where something may be gone that was answered (SYNC_MASTER, ASYNC_FLUSH, a power cut), or the
+//! store was restored from a copy, are they waited for.
 
 use crate::config::{BrokerConfig, BrokerRole, FlushDiskType};
 use crate::replication::leader::SILENCE_MAX;
@@ -32,15 +33,17 @@ const PAUSE: Duration = Duration::from_millis(500);
 pub struct EndedBadly {
     shard: Rc<CoreShard>,
     lost_power: bool,
+    restored: bool,
 }
 
 impl EndedBadly {
-    /// The shard, if it did not end in good order.
+    /// The shard, if it did not end in good order or its store was restored from a copy.
     #[must_use]
-    pub fn if_so(shard: &Rc<CoreShard>, recovered: &Recovered) -> Option<EndedBadly> {
-        (!recovered.clean).then(|| EndedBadly {
+    pub fn if_so(shard: &Rc<CoreShard>, recovered: &Recovered, restored: bool) -> Option<EndedBadly> {
+        (!recovered.clean || restored).then(|| EndedBadly {
+            restored,
             shard: Rc::clone(shard),
-            lost_power: !recovered.same_boot,
+            lost_power: !recovered.clean && !recovered.same_boot,
         })
     }
 }
@@ -54,21 +57,27 @@ fn answers_before_its_disk(config: &BrokerConfig) -> bool {
 ///
 /// # Errors
 /// When slaves may have what was answered SEND_OK, and this broker's disk cannot take it now: served without it, it would be lost.
-pub async fn reclaim(settings: &Settings, store_id: u64, ended_badly: &[EndedBadly]) -> Result<(), engine::Error> {
+pub async fn reclaim(settings: &Settings, store_id: u64, ended_badly: &[EndedBadly]) -> Result<(), String> {
     if ended_badly.is_empty() {
         return Ok(());
     }
     let (slaves, path) = known_slaves::of_store(&settings.config.store_path_root_dir).await;
+    let slaves = slaves.map_err(|error| format!("failed to read {}: {error}", path.display()))?;
     if slaves.is_empty() {
         return Ok(());
     }
     let deadline = Instant::now() + SLAVES_LIMIT;
-    for EndedBadly { shard, lost_power } in ended_badly {
-        let waits = *lost_power && answers_before_its_disk(&settings.config);
+    for EndedBadly {
+        shard,
+        lost_power,
+        restored,
+    } in ended_badly
+    {
+        let waits = *restored || *lost_power && answers_before_its_disk(&settings.config);
         let until = if waits { deadline } else { Instant::now() };
         let asked = match shard.engine.follow().await {
             Ok(()) => Some(&slaves),
-            Err(error) if answers_before_its_disk(&settings.config) => return Err(error),
+            Err(error) if waits || answers_before_its_disk(&settings.config) => return Err(error.to_string()),
             Err(error) => {
                 tracing::error!(shard = shard.id.get(), %error, "slaves are not asked for the end of the log");
                 None
@@ -83,7 +92,7 @@ pub async fn reclaim(settings: &Settings, store_id: u64, ended_badly: &[EndedBad
                 runtime::mark!("served without what a slave may have");
                 tracing::error!(
                     shard, broker_id, slave = %address, %error,
-                    "this master lost power and goes on without asking this slave, which may have messages that were answered SEND_OK; \
+                    "this master lost power or was restored, and continues without this slave, which may have messages that were answered SEND_OK; \
                      if it is gone for good, remove it from {}",
                     path.display()
                 );
@@ -139,6 +148,7 @@ async fn take(shard: &CoreShard, store_id: u64, slave: SocketAddr, own: Option<&
         end: shard.engine.log_end(),
         broker_id: 0,
         ha_port: 0,
+        learner: false,
     };
     let greet = async {
         let mut line = join::connect(&slave.to_string(), own).await?;
@@ -156,7 +166,7 @@ async fn take(shard: &CoreShard, store_id: u64, slave: SocketAddr, own: Option<&
     let (mut receiver, sender) = line.split();
     loop {
         let part = runtime::timeout(SILENCE_MAX, receiver.part()).await;
-        let (part, confirmed) = part.map_err(|_silent| io::Error::from(io::ErrorKind::TimedOut))??;
+        let (part, marks) = part.map_err(|_silent| io::Error::from(io::ErrorKind::TimedOut))??;
         match part {
             Part::Batches(batches) => follower::take(shard, answer.store, batches)
                 .await
@@ -171,7 +181,7 @@ async fn take(shard: &CoreShard, store_id: u64, slave: SocketAddr, own: Option<&
             Part::Alive | Part::OffsetsTaken(_) | Part::Metadata { .. } => {}
         }
         let end = shard.engine.log_end().position;
-        if end >= confirmed {
+        if end >= marks.committed {
             return Ok(());
         }
         // Says that this master is alive; nobody at a slave waits for how far it is.

@@ -16,6 +16,8 @@ use std::time::Duration;
 pub struct SlaveRule {
     /// Copies that are to be there, this broker's included.
     pub copies: usize,
+    /// Nothing is acknowledged with fewer copies than this, whatever happens to the slaves while it waits.
+    pub required: usize,
     /// slaveTimeout.
     pub timeout: Duration,
     /// With enableSlaveActingMaster: sends are refused while fewer slaves keep up than are needed.
@@ -93,6 +95,7 @@ mod tests {
     fn the_rule_is_apaches() {
         let plain = SlaveRule {
             copies: 3,
+            required: 1,
             timeout: Duration::from_secs(3),
             refuses: false,
             copies_min: None,

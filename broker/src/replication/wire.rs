@@ -36,8 +36,10 @@ const CONTENT_MAX: usize = 128 << 20;
 const PROOF_MAX: usize = 512;
 /// Longest remark in bytes.
 const REMARK_MAX: usize = 4096;
-/// Room made for reading at once.
-const READ_SIZE: usize = 256 << 10;
+/// Size of the buffer into which heads and small parts are read.
+const READ_SIZE: usize = 64 << 10;
+/// In the flags of a hello: the slave has asyncLearner set.
+const LEARNER: u16 = 1;
 
 /// Slave to master.
 #[derive(FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned)]
@@ -55,7 +57,8 @@ struct HelloLayout {
     chain: U32,
     broker_id: U32,
     ha_port: U16,
-    zero: U16,
+    /// Earlier releases send zero and ignore it.
+    flags: U16,
 }
 
 /// Master to slave, before the remark.
@@ -86,7 +89,9 @@ struct PartLayout {
     zero: [u8; 3],
     content_size: U32,
     confirm_offset: U64,
-    also_zero: U32,
+    /// One more than the bytes by which the acknowledged position trails the confirm offset. Zero if unknown, which earlier
+    /// releases always send.
+    unacknowledged: U32,
 }
 
 /// Slave to master, before the content.
@@ -131,6 +136,8 @@ pub(super) struct Hello {
     pub(super) ha_port: u16,
     /// The latest format of stores that it can have.
     pub(super) store_format: u32,
+    /// It must stay out of the SyncStateSet.
+    pub(super) learner: bool,
 }
 
 /// What the master makes of a [`Hello`].
@@ -169,6 +176,15 @@ pub(super) enum Part {
     OffsetsTaken(u64),
     /// The log goes on there: the master has lost what is before.
     Hole(LogPosition),
+}
+
+/// The master's positions, sent with every part.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct Marks {
+    /// Its log is committed up to here.
+    pub(super) committed: u64,
+    /// Everything below is known to be acknowledged; 0 if nothing is known.
+    pub(super) acknowledged: u64,
 }
 
 /// What a slave sends.
@@ -287,7 +303,7 @@ impl Line {
             chain: U32::new(hello.end.chain),
             broker_id: U32::new(hello.broker_id),
             ha_port: U16::new(hello.ha_port),
-            zero: U16::ZERO,
+            flags: U16::new(if hello.learner { LEARNER } else { 0 }),
         };
         put(&mut out, &layout);
         write_all(&self.stream, &[&out]).await?;
@@ -348,6 +364,7 @@ impl Line {
             broker_id: hello.broker_id.get(),
             ha_port: hello.ha_port.get(),
             store_format: format_of(hello.store_format),
+            learner: hello.flags.get() & LEARNER != 0,
         })
     }
 
@@ -434,16 +451,18 @@ pub(super) struct Sender<'a> {
 }
 
 impl Receiver<'_> {
-    /// The next part of the log, and the master's confirm offset.
-    pub(super) async fn part(&mut self) -> io::Result<(Part, u64)> {
+    /// The next part of the log, and the master's positions.
+    pub(super) async fn part(&mut self) -> io::Result<(Part, Marks)> {
         let bytes = take(self.stream, self.arrived, PART_SIZE).await?;
         let head: &PartLayout = read(&bytes, "the head of a part")?;
-        let (kind, confirmed) = (head.kind, head.confirm_offset.get());
+        let (kind, committed) = (head.kind, head.confirm_offset.get());
+        let unacknowledged = head.unacknowledged.get().checked_sub(1);
+        let acknowledged = unacknowledged.map_or(0, |bytes| committed.saturating_sub(bytes.into()));
         let length = usize::try_from(head.content_size.get()).unwrap_or(usize::MAX);
         if length > CONTENT_MAX {
             return Err(broken("the head of a part"));
         }
-        let mut body = take(self.stream, self.arrived, length).await?;
+        let mut body = take_owned(self.stream, self.arrived, length).await?;
         let part = match kind {
             0 if length == 0 => Part::Alive,
             1 => Part::Batches(body.freeze()),
@@ -458,7 +477,13 @@ impl Receiver<'_> {
             }),
             _ => return Err(broken("the head of a part")),
         };
-        Ok((part, confirmed))
+        Ok((
+            part,
+            Marks {
+                committed,
+                acknowledged,
+            },
+        ))
     }
 
     /// The next word of a slave.
@@ -486,7 +511,7 @@ impl Receiver<'_> {
 }
 
 impl Sender<'_> {
-    pub(super) async fn part(&self, part: &Part, confirmed: u64) -> io::Result<()> {
+    pub(super) async fn part(&self, part: &Part, marks: Marks) -> io::Result<()> {
         let number;
         let chain;
         let (kind, head, body): (u8, &[u8], &[u8]) = match part {
@@ -504,13 +529,14 @@ impl Sender<'_> {
             }
         };
         let length = u32::try_from(head.len() + body.len()).map_err(|_too_long| broken("a part of more than 4 GiB"))?;
+        let unacknowledged = marks.committed.saturating_sub(marks.acknowledged).saturating_add(1);
         let mut out = BytesMut::with_capacity(PART_SIZE);
         let layout = PartLayout {
             kind,
             zero: [0; 3],
             content_size: U32::new(length),
-            confirm_offset: U64::new(confirmed),
-            also_zero: U32::ZERO,
+            confirm_offset: U64::new(marks.committed),
+            unacknowledged: U32::new(u32::try_from(unacknowledged).unwrap_or(0)),
         };
         put(&mut out, &layout);
         write_all(self.stream, &[&out, head, body]).await
@@ -542,13 +568,31 @@ impl Sender<'_> {
 
 async fn take(stream: &TcpStream, arrived: &mut BytesMut, size: usize) -> io::Result<BytesMut> {
     while arrived.len() < size {
-        // A batch is read into memory of its own size: it is written to the disk, and kept for readers, as it came.
         arrived.reserve((size - arrived.len()).max(READ_SIZE));
         if stream.read(arrived).await? == 0 {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
     }
     Ok(arrived.split_to(size))
+}
+
+/// As [`take`], into an allocation of exactly `size` bytes. The tail cache keeps batches and counts their length, so a slice
+/// of the read buffer would pin far more than is counted.
+async fn take_owned(stream: &TcpStream, arrived: &mut BytesMut, size: usize) -> io::Result<BytesMut> {
+    let mut content = BytesMut::with_capacity(size);
+    content.extend_from_slice(&arrived.split_to(size.min(arrived.len())));
+    while content.len() < size {
+        if stream.read(&mut content).await? == 0 {
+            return Err(io::ErrorKind::UnexpectedEof.into());
+        }
+    }
+    if content.len() > size {
+        // A TLS session hands over all that it has decrypted, and grows the buffer for it.
+        let (own, next) = content.split_at(size);
+        arrived.extend_from_slice(next);
+        return Ok(BytesMut::from(own));
+    }
+    Ok(content)
 }
 
 pub(super) async fn write_all(stream: &TcpStream, parts: &[&[u8]]) -> io::Result<()> {
@@ -579,6 +623,11 @@ mod tests {
         segment_size: 1 << 30,
     };
 
+    const MARKS: Marks = Marks {
+        committed: 99,
+        acknowledged: 40,
+    };
+
     fn run<T>(test: impl Future<Output = T>) -> T {
         runtime::core::run_here(&IoPath::Blocking(Refusal::Configured), test).unwrap()
     }
@@ -602,6 +651,7 @@ mod tests {
             broker_id: 1,
             ha_port: 10_912,
             store_format: 1,
+            learner: true,
         }
     }
 
@@ -644,13 +694,13 @@ mod tests {
             ];
             let send = async {
                 for part in &parts {
-                    to_slave.part(part, 99).await.unwrap();
+                    to_slave.part(part, MARKS).await.unwrap();
                 }
                 std::future::pending::<()>().await;
             };
             let hear = async {
                 for part in &parts {
-                    assert_eq!(from_master.part().await.unwrap(), (part.clone(), 99));
+                    assert_eq!(from_master.part().await.unwrap(), (part.clone(), MARKS));
                 }
             };
             runtime::sync::race(send, hear).await;
@@ -667,6 +717,23 @@ mod tests {
             for word in &words {
                 to_master.word(word).await.unwrap();
                 assert_eq!(from_slave.word().await.unwrap(), *word);
+            }
+        });
+    }
+
+    #[test]
+    fn a_small_batch_owns_an_allocation_of_its_own_size() {
+        run(async {
+            let (mut slave, mut master) = lines().await;
+            for _batch in 0..3 {
+                let part = Part::Batches(Bytes::from(vec![7; 200]));
+                master.split().1.part(&part, MARKS).await.unwrap();
+            }
+            for _batch in 0..3 {
+                let (Part::Batches(batches), _marks) = slave.split().0.part().await.unwrap() else {
+                    panic!("batches were sent");
+                };
+                assert_eq!(batches.try_into_mut().map(|owned| owned.capacity()), Ok(200));
             }
         });
     }

@@ -4,19 +4,18 @@
 //! notice that gets lost delays a change by one heartbeat.
 
 use crate::roles::controllers::{Controllers, Failure, GroupState};
+use crate::roles::heartbeat::{self, Heartbeat};
 use crate::roles::last_word::LastWord;
+use crate::roles::replica_state::{self, ReplicaState};
 use crate::roles::{self, Role};
 use crate::serving::broker::Broker;
 use crate::serving::core::Core;
 use crate::serving::settings::{Enlisted, Settings};
 use crate::tables::control::Control;
-use bytes::Bytes;
+use controller::incarnation::{DUPLICATE, NOT_ADMITTED, Report};
 use protocol::frame::Frame;
-use protocol::header::Header;
-use protocol::header::controller::{ApplyBrokerIdRequest, ControllerHeartbeat, RegisterBrokerToControllerRequest};
-use protocol::header::name_server::BrokerHeartbeatRequest;
+use protocol::header::controller::ControllerHeartbeat;
 use protocol::request_code::RequestCode;
-use protocol::response_code::ResponseCode;
 use remoting::{CloseReason, Connection, Connections, Handler, Limits, NoRequests, RpcClient};
 use runtime::Instant;
 use runtime::planted::{self, Bug};
@@ -77,19 +76,24 @@ pub struct Duty {
     /// Rung for a heartbeat at once.
     pub(super) news: Rc<Notify>,
     first_word: Notify,
-    lost_messages: Cell<bool>,
+    replica: Rc<ReplicaState>,
+    /// The store has missed an epoch in which this broker is in the SyncStateSet; unknown until the first response.
+    outdated: Cell<Option<bool>>,
+    /// The controllers have seen this incarnation alive beside another.
+    duplicate: Cell<bool>,
+    /// Why the group has no master, as last logged.
+    obstacle: RefCell<Option<String>>,
     stops: Cell<bool>,
     /// No controller answered last.
     unheard: Cell<bool>,
 }
 
-/// Begins to serve controllers, if there are any, and waits a moment for what they say. `lost_messages`: the last end of this machine took
-/// messages that were acknowledged.
+/// Begins to serve controllers, if there are any, and waits a moment for what they say.
 pub async fn begin(
     core: &Rc<Core>,
     control: &Rc<Control>,
     broker: &Arc<Broker>,
-    lost_messages: bool,
+    replica: &Rc<ReplicaState>,
 ) -> Option<Rc<Duty>> {
     let settings = core.settings();
     let enlisted = settings.enlisted.clone()?;
@@ -113,7 +117,10 @@ pub async fn begin(
         writing: Semaphore::new(1),
         news,
         first_word: Notify::new(),
-        lost_messages: Cell::new(lost_messages),
+        replica: Rc::clone(replica),
+        outdated: Cell::new(None),
+        duplicate: Cell::new(false),
+        obstacle: RefCell::default(),
         stops: Cell::new(false),
         unheard: Cell::new(false),
     });
@@ -121,26 +128,6 @@ pub async fn begin(
     runtime::spawn(Rc::clone(&duty).keep_in_sync());
     let _late = runtime::timeout(FIRST_WORD_LIMIT, duty.first_word.notified()).await;
     Some(duty)
-}
-
-/// Asks with a heartbeat who is master of a group in which this broker has no store yet.
-///
-/// # Errors
-/// [`Failure`]
-pub async fn ask_without_store(settings: &Settings, controllers: &Controllers) -> Result<GroupState, Failure> {
-    let Some(enlisted) = &settings.enlisted else {
-        return Err(Failure::Nobody("enableControllerMode is not set".to_owned()));
-    };
-    register(settings, enlisted, controllers).await?;
-    let more = ControllerHeartbeat {
-        may_be_first: enlisted.first_with_new_store,
-        hands_over: false,
-        lost_messages: false,
-        last_in_sync: String::new(),
-        last_master_epoch: 0,
-        last_in_sync_epoch: 0,
-    };
-    beat(settings, controllers, (0, 0), &more).await
 }
 
 impl Duty {
@@ -167,11 +154,15 @@ impl Duty {
 
     async fn run(self: Rc<Self>) {
         self.read_last_word().await;
+        if self.replica.has_lost_tail() {
+            // Until it is recorded, the controllers can only remember it by shrinking the SyncStateSet.
+            let _late = runtime::timeout(STUCK, self.replica.save(&self.core)).await;
+        }
         let (mut registered, mut said) = (false, String::new());
         loop {
             let told = async {
                 if !registered {
-                    register(&self.settings, &self.enlisted, &self.controllers).await?;
+                    heartbeat::register(&self.settings, &self.enlisted, &self.controllers).await?;
                     registered = true;
                 }
                 self.beat().await
@@ -181,17 +172,32 @@ impl Duty {
             registered &= !matches!(told, Err(Failure::Refused { .. }));
             self.unheard.set(told.is_err());
             let pause = match told {
-                Ok(state) => {
+                Ok((state, awaits_election)) => {
                     said.clear();
+                    self.set_fenced(false).await;
                     self.take(state).await;
-                    self.first_word.notify_one();
+                    if !awaits_election {
+                        self.first_word.notify_one();
+                    }
+                    BEAT
+                }
+                Err(Failure::Refused { code, remark }) if code == DUPLICATE || code == NOT_ADMITTED => {
+                    self.duplicate.update(|before| before || code == DUPLICATE);
+                    match said != remark {
+                        true if code == DUPLICATE => tracing::error!("this broker is fenced: {remark}"),
+                        true => tracing::info!("{remark}"),
+                        false => {}
+                    }
+                    said = remark;
+                    self.set_fenced(true).await;
+                    self.step_down("another incarnation has this broker's identity");
                     BEAT
                 }
                 Err(failure) => {
                     let problem = failure.to_string();
                     // Told once, not at every try.
                     if problem != said {
-                        tracing::warn!(problem, "no word from the controllers; this broker stays what it is");
+                        tracing::warn!(problem, "controller heartbeat failed; keeping the current role");
                         said = problem;
                     }
                     RETRY
@@ -210,26 +216,93 @@ impl Duty {
         self.stops.get() || health.iter().any(|logs| logs.stuck)
     }
 
-    async fn beat(&self) -> Result<GroupState, Failure> {
-        let shards = self.health().await;
-        let last_word = self.last_word.borrow().clone();
-        let ids: Vec<String> = last_word.in_sync.iter().map(ToString::to_string).collect();
-        let more = ControllerHeartbeat {
-            may_be_first: self.enlisted.first_with_messages,
-            hands_over: self.hands_over(&shards),
-            lost_messages: self.lost_messages.get(),
-            last_in_sync: ids.join(";"),
-            last_master_epoch: last_word.master_epoch,
-            last_in_sync_epoch: last_word.in_sync_epoch,
-        };
-        let end = shards.iter().map(|shard| shard.end).sum();
-        let epochs = shards.iter().map(|shard| shard.epoch);
-        let epoch = epochs.fold(last_word.master_epoch, i32::max);
-        let state = beat(&self.settings, &self.controllers, (epoch, end), &more).await?;
-        if more.lost_messages && (!state.in_sync.contains(&self.own_id()) || state.in_sync.len() == 1) {
-            self.lost_messages.set(false);
+    /// Sends a heartbeat. Returns the group, and whether its master is an earlier incarnation of this broker.
+    async fn beat(&self) -> Result<(GroupState, bool), Failure> {
+        let heartbeat = self.heartbeat(&self.health().await);
+        let (state, ruling) = heartbeat.send(&self.settings, &self.controllers).await?;
+        let in_sync = state.in_sync.contains(&self.own_id());
+        // A member stays suspect until it is elected: that tells a power cut from a restored store.
+        if !in_sync {
+            self.replica.set_lost_tail(false);
         }
-        Ok(state)
+        if self.outdated.get().is_none() {
+            let word = self.last_word.borrow();
+            let missed_epoch = word.history == state.history && word.master_epoch < state.master_epoch;
+            self.outdated.set(Some(in_sync && missed_epoch));
+        }
+        if self.obstacle.replace(ruling.obstacle.clone()) != ruling.obstacle
+            && let Some(obstacle) = &ruling.obstacle
+        {
+            tracing::error!("the controllers cannot elect a master: {obstacle}");
+        }
+        // The epoch of another incarnation is not this one's to use.
+        let master = state.master.filter(|_own| !ruling.awaits_election);
+        Ok((GroupState { master, ..state }, ruling.awaits_election))
+    }
+
+    fn heartbeat(&self, cores: &[Health]) -> Heartbeat {
+        let last_word = self.last_word.borrow();
+        let ids: Vec<String> = last_word.in_sync.iter().map(ToString::to_string).collect();
+        let log_epoch = cores.iter().map(|logs| logs.epoch).max().unwrap_or(0);
+        let verified = cores.iter().all(|logs| logs.current);
+        let learner = self.settings.is_learner();
+        let acknowledged: u64 = cores.iter().map(|logs| logs.acknowledged).sum();
+        let conflicts = cores.iter().any(|logs| logs.conflicts);
+        Heartbeat {
+            epoch: log_epoch.max(last_word.master_epoch),
+            end: cores.iter().map(|logs| logs.end).sum(),
+            more: ControllerHeartbeat {
+                may_be_first: self.enlisted.first_with_messages && !learner,
+                // Controllers of earlier releases know no learners, and never choose a broker that hands over.
+                hands_over: learner || self.hands_over(cores),
+                lost_messages: self.replica.has_lost_tail(),
+                last_in_sync: ids.join(";"),
+                last_master_epoch: last_word.master_epoch,
+                last_in_sync_epoch: last_word.in_sync_epoch,
+            },
+            report: Report {
+                held_epoch: match self.core.standing.role() {
+                    Role::Master { epoch } => epoch,
+                    Role::Slave => 0,
+                },
+                log_epoch,
+                history: last_word.history.clone(),
+                // Positions in a log that has diverged say nothing about the other logs.
+                acknowledged: if conflicts {
+                    0
+                } else {
+                    i64::try_from(acknowledged).unwrap_or(i64::MAX)
+                },
+                verified,
+                lost_tail: self.replica.has_recorded_lost_tail(),
+                restored: !verified && (self.replica.is_restored() || self.outdated.get() == Some(true)),
+                duplicate: !verified && self.duplicate.get(),
+                ineligible: learner || self.stops.get(),
+                ..heartbeat::report(&self.settings, &self.enlisted)
+            },
+        }
+    }
+
+    async fn set_fenced(&self, fenced: bool) {
+        if self.core.standing.is_fenced() != fenced {
+            let set = move |core: Rc<Core>| async move { roles::set_fenced(&core, fenced) };
+            self.core.ask_all(set).await;
+            self.control.news.add();
+        }
+    }
+
+    /// Restarts a master as a slave, since its log may have to be truncated.
+    fn step_down(&self, reason: &str) {
+        if let Role::Master { epoch } = self.core.standing.role()
+            && !self.stops.replace(true)
+        {
+            tracing::warn!(
+                epoch,
+                reason,
+                "this broker is not master any more: it starts again as a slave"
+            );
+            self.broker.start_again();
+        }
     }
 
     /// Becomes what the controllers say.
@@ -252,27 +325,39 @@ impl Duty {
                         .ask_all(|core| async move { roles::set_in_sync(&core, &[]) })
                         .await;
                 }
-                Role::Master { epoch } if !self.stops.get() => {
-                    tracing::warn!(
-                        epoch,
-                        master = state.master_address,
-                        "this broker is not master any more: it starts again as a slave"
-                    );
-                    self.stops.set(true);
-                    self.broker.start_again();
+                Role::Master { .. } => self.step_down("the controllers have ended its epoch"),
+                Role::Slave if state.master.is_some() => {
+                    let place =
+                        |state: &GroupState| (state.master, state.master_epoch, state.master_ha_address.clone());
+                    if place(&state) != place(&before) {
+                        self.follow(&state);
+                    }
                 }
-                Role::Slave if state.master.is_some() && state.master_ha_address != before.master_ha_address => {
-                    self.follow(&state);
-                }
-                Role::Master { .. } | Role::Slave => {}
+                Role::Slave => {}
             }
             return;
         }
         let epoch = state.master_epoch;
         match role {
             Role::Slave if self.stops.get() => return,
+            Role::Slave if self.settings.is_learner() => {
+                if before != state {
+                    tracing::error!(
+                        epoch,
+                        "a learner was elected and refuses to be master; fix: restart it without asyncLearner"
+                    );
+                }
+                return;
+            }
             Role::Slave => {
                 tracing::warn!(epoch, "this broker is master now");
+                if self.replica.is_restored() && before.in_sync.len() < 2 {
+                    tracing::warn!(
+                        "this store is a copy and no other replica could be compared with it: messages acknowledged after the copy \
+                         was made, if any, are lost"
+                    );
+                }
+                self.replica.set_lost_tail(false);
                 let others = self.others_in_sync();
                 let lead = move |core: Rc<Core>| {
                     let others = others.clone();
@@ -312,7 +397,7 @@ impl Duty {
 
     /// Every core waits from now on for the set in sync, and for the one that is proposed.
     pub(super) async fn spread_in_sync(&self) {
-        if self.known.borrow().master != Some(self.own_id()) {
+        if self.known.borrow().master != Some(self.own_id()) || self.settings.is_learner() {
             // Another one's set: this broker acknowledges nothing by it.
             return;
         }
@@ -415,13 +500,24 @@ pub(super) struct Health {
     epoch: i32,
     /// One of them takes nothing any more.
     stuck: bool,
+    /// How much of them is known to be acknowledged, in sum.
+    acknowledged: u64,
+    /// See [`replica_state::is_current`].
+    current: bool,
+    /// One of them has refused to be truncated.
+    conflicts: bool,
 }
 
 fn health(core: &Core) -> Health {
-    let mut health = Health::default();
+    let mut health = Health {
+        current: replica_state::is_current(core),
+        ..Health::default()
+    };
     for shard in core.own_shards() {
         let end = shard.engine.log_end().position;
         health.end += end;
+        health.acknowledged += shard.acknowledged_position(core);
+        health.conflicts |= shard.copying.conflicts.get();
         if end > 0 {
             health.epoch = health
                 .epoch
@@ -433,64 +529,4 @@ fn health(core: &Core) -> Health {
         health.stuck |= cannot_lead || shard.engine.is_stopping() || waits_long || shard.engine.is_disk_full();
     }
     health
-}
-
-/// Says where this broker is; one that the controllers have forgotten takes its id again.
-async fn register(settings: &Settings, enlisted: &Enlisted, controllers: &Controllers) -> Result<(), Failure> {
-    let config = &settings.config;
-    let header = RegisterBrokerToControllerRequest {
-        cluster_name: config.broker_cluster_name.clone(),
-        broker_name: config.broker_name.clone(),
-        broker_id: enlisted.broker_id,
-        broker_address: settings.broker_address.clone(),
-        ha_address: Some(settings.ha_address.clone()),
-    };
-    let code = RequestCode::CONTROLLER_REGISTER_BROKER;
-    let known = controllers.ask(code, |out| header.encode(out), Bytes::new()).await;
-    let forgotten = [
-        ResponseCode::CONTROLLER_BROKER_NEED_TO_BE_REGISTERED,
-        ResponseCode::CONTROLLER_BROKER_METADATA_NOT_EXIST,
-    ];
-    match known {
-        Err(Failure::Refused { code, .. }) if forgotten.contains(&code) => {}
-        known => return known.map(|_state| ()),
-    }
-    let id = ApplyBrokerIdRequest {
-        cluster_name: config.broker_cluster_name.clone(),
-        broker_name: config.broker_name.clone(),
-        applied_broker_id: enlisted.broker_id,
-        register_check_code: enlisted.check_code.clone(),
-    };
-    let apply = RequestCode::CONTROLLER_APPLY_BROKER_ID;
-    let _taken = controllers.ask(apply, |out| id.encode(out), Bytes::new()).await?;
-    let _state = controllers.ask(code, |out| header.encode(out), Bytes::new()).await?;
-    Ok(())
-}
-
-async fn beat(
-    settings: &Settings,
-    controllers: &Controllers,
-    (epoch, end): (i32, u64),
-    more: &ControllerHeartbeat,
-) -> Result<GroupState, Failure> {
-    let config = &settings.config;
-    let header = BrokerHeartbeatRequest {
-        cluster_name: config.broker_cluster_name.clone(),
-        broker_addr: settings.store_host.to_string(),
-        broker_name: config.broker_name.clone(),
-        broker_id: Some(settings.broker_id()),
-        heartbeat_timeout_mills: i64::try_from(config.controller_heartbeat_timeout_ms).ok(),
-        epoch: Some(epoch),
-        max_offset: i64::try_from(end).ok(),
-        confirm_offset: None,
-        election_priority: Some(config.broker_election_priority),
-    };
-    let fill = |out: &mut protocol::header_writer::HeaderWriter<'_>| {
-        header.encode(out);
-        more.encode(out);
-    };
-    let answer = controllers
-        .ask(RequestCode::BROKER_HEARTBEAT, fill, Bytes::new())
-        .await?;
-    GroupState::read(&answer)
 }

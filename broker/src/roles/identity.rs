@@ -2,11 +2,14 @@
 
 use crate::config::BrokerRole;
 use crate::roles::controllers::{Controllers, Failure};
+use crate::roles::state_files;
 use crate::serving::settings::{Enlisted, Settings};
 use bytes::Bytes;
 use protocol::header::Header;
 use protocol::header::controller::{ApplyBrokerIdRequest, GroupRequest, NextBrokerIdResponse};
+use protocol::header_writer::HeaderWriter;
 use protocol::request_code::RequestCode;
+use protocol::response_code::ResponseCode;
 use remoting::{Connections, Limits, NoRequests, RpcClient};
 use runtime::file;
 use serde::{Deserialize, Serialize};
@@ -29,7 +32,7 @@ struct Identity {
 /// Waits for the controllers when it has no id yet.
 ///
 /// # Errors
-/// A folder that cannot be used.
+/// A folder that cannot be used; controllers that refuse the configuration.
 pub async fn enlist(settings: &mut Settings) -> Result<(), String> {
     if !settings.config.enable_controller_mode {
         return Ok(());
@@ -37,24 +40,25 @@ pub async fn enlist(settings: &mut Settings) -> Result<(), String> {
     let root = settings.config.store_path_root_dir.clone();
     let path = root.join("brokerIdentity.json");
     let cannot = |error: io::Error| format!("{}: {error}", path.display());
-    let kept: Option<Identity> = match file::read(&path).await {
-        Ok(bytes) => Some(serde_json::from_slice(&bytes).map_err(|error| cannot(io::Error::other(error)))?),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => None,
-        Err(error) => return Err(cannot(error)),
-    };
+    let kept: Option<Identity> = state_files::read(&path).await.map_err(cannot)?;
     let identity = match kept {
         Some(identity) if identity.broker_name == settings.config.broker_name => identity,
         _ => {
-            file::create_directory(&root).await.map_err(cannot)?;
-            let identity = ask(settings).await;
+            state_files::retry(|| file::create_directory(&root))
+                .await
+                .map_err(cannot)?;
+            let identity = ask(settings).await?;
             let text = serde_json::to_vec(&identity).map_err(|error| cannot(io::Error::other(error)))?;
-            file::replace(&path, text).await.map_err(cannot)?;
+            state_files::retry(|| file::replace(&path, text.clone()))
+                .await
+                .map_err(cannot)?;
             identity
         }
     };
     let configured_as_master = settings.config.broker_role != BrokerRole::Slave;
     settings.enlisted = Some(Enlisted {
         broker_id: identity.broker_id,
+        incarnation: (runtime::rng::random_u64() >> 1).cast_signed().max(1),
         check_code: identity.register_check_code,
         first_with_new_store: configured_as_master || settings.config.broker_id == -1,
         // Of several stores with messages nobody but the configuration says which one counts.
@@ -63,7 +67,7 @@ pub async fn enlist(settings: &mut Settings) -> Result<(), String> {
     Ok(())
 }
 
-async fn ask(settings: &Settings) -> Identity {
+async fn ask(settings: &Settings) -> Result<Identity, String> {
     let rpc = RpcClient::new(Connections::new(Limits::default()), Rc::new(NoRequests));
     let controllers = Controllers::of(&settings.config, rpc).await;
     let register_check_code = format!(
@@ -75,11 +79,14 @@ async fn ask(settings: &Settings) -> Identity {
     loop {
         match take_next(settings, &controllers, &register_check_code).await {
             Ok(broker_id) => {
-                return Identity {
+                return Ok(Identity {
                     broker_name: settings.config.broker_name.clone(),
                     broker_id,
                     register_check_code,
-                };
+                });
+            }
+            Err(Failure::Refused { code, remark }) if code == ResponseCode::CONTROLLER_INVALID_REQUEST => {
+                return Err(remark);
             }
             Err(failure) => {
                 let problem = failure.to_string();
@@ -95,24 +102,37 @@ async fn ask(settings: &Settings) -> Identity {
 }
 
 async fn take_next(settings: &Settings, controllers: &Controllers, check_code: &str) -> Result<i64, Failure> {
-    let (cluster_name, broker_name) = (
-        settings.config.broker_cluster_name.clone(),
-        settings.config.broker_name.clone(),
-    );
     let header = GroupRequest {
-        cluster_name: cluster_name.clone(),
-        broker_name: broker_name.clone(),
+        cluster_name: settings.config.broker_cluster_name.clone(),
+        broker_name: settings.config.broker_name.clone(),
     };
     let code = RequestCode::CONTROLLER_GET_NEXT_BROKER_ID;
     let next = controllers.ask(code, |out| header.encode(out), Bytes::new()).await?;
     let next = NextBrokerIdResponse::decode(next.ext()).map_err(|error| Failure::Nobody(error.to_string()))?;
+    apply_for(settings, controllers, next.next_broker_id, check_code).await?;
+    Ok(next.next_broker_id)
+}
+
+/// Asks the controllers for an id.
+pub(super) async fn apply_for(
+    settings: &Settings,
+    controllers: &Controllers,
+    id: i64,
+    check_code: &str,
+) -> Result<(), Failure> {
+    let config = &settings.config;
     let header = ApplyBrokerIdRequest {
-        cluster_name,
-        broker_name,
-        applied_broker_id: next.next_broker_id,
+        cluster_name: config.broker_cluster_name.clone(),
+        broker_name: config.broker_name.clone(),
+        applied_broker_id: id,
         register_check_code: check_code.to_owned(),
     };
+    let fill = |out: &mut HeaderWriter<'_>| {
+        header.encode(out);
+        if config.enable_dledger_commit_log {
+            out.put(controller::incarnation::DLEDGER_GROUP, &config.dledger_group);
+        }
+    };
     let code = RequestCode::CONTROLLER_APPLY_BROKER_ID;
-    let _taken = controllers.ask(code, |out| header.encode(out), Bytes::new()).await?;
-    Ok(next.next_broker_id)
+    controllers.ask(code, fill, Bytes::new()).await.map(drop)
 }

@@ -48,6 +48,7 @@ fn reach(core: &Core) -> Vec<Reach> {
             .followers
             .list()
             .iter()
+            .filter(|slave| !slave.learner)
             .map(|slave| (i64::from(slave.broker_id), slave.progress.committed))
             .collect(),
     };
@@ -164,6 +165,10 @@ impl Duty {
 
     /// Has the controllers agree on another set. Until they have said yes or no both sets count.
     async fn propose(&self, in_sync: BTreeSet<i64>) {
+        assert!(
+            self.core.standing.role() != Role::Slave,
+            "only a master changes the SyncStateSet"
+        );
         *self.proposed.borrow_mut() = Some(in_sync.clone());
         // Who may be master next must be known here before it may be.
         if !in_sync.is_subset(&self.known.borrow().in_sync) && !self.keep_last_word().await {

@@ -6,6 +6,7 @@
 //! newest file names, and take one of them: `controller::election`.
 
 use crate::roles::controllers::GroupState;
+use crate::roles::state_files;
 use crate::serving::settings::Settings;
 use runtime::file;
 use serde::{Deserialize, Serialize};
@@ -27,16 +28,6 @@ pub struct LastWord {
     pub in_sync_epoch: i32,
 }
 
-/// Whether the end of this broker's log may be cut where the master that controllers have elected lacks it; `None` without controllers.
-pub async fn may_cut(settings: &Settings, group: Option<&GroupState>) -> Option<Result<(), String>> {
-    settings.enlisted.as_ref()?;
-    let Some(group) = group else {
-        return Some(Err("the controllers have not said yet who is master".to_owned()));
-    };
-    let word = LastWord::read(settings).await;
-    Some(word.and_then(|word| word.may_cut_for(group, &settings.config.broker_name)))
-}
-
 fn path(settings: &Settings) -> PathBuf {
     settings.config.store_path_root_dir.join("controllerGroup.json")
 }
@@ -48,10 +39,7 @@ impl LastWord {
     /// A file that is there and cannot be read. Taken for an empty one, it would let this broker be the first master of its group.
     pub async fn read(settings: &Settings) -> Result<LastWord, String> {
         let path = path(settings);
-        let read = match file::read(&path).await {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(LastWord::default()),
-            read => read.and_then(|bytes| Ok(serde_json::from_slice(&bytes)?)),
-        };
+        let read = state_files::read(&path).await.map(Option::unwrap_or_default);
         read.map_err(|error| {
             format!(
                 "{} cannot be read: {error}; fix: mend the disk, or delete the file if mqadmin getSyncStateSet shows who is in sync",
@@ -69,8 +57,13 @@ impl LastWord {
     /// What is to be kept once the controllers say this. Controllers that have begun anew count from when this broker has all that their master has:
     /// until then the old word says what its log may have alone. A proposal stands until their set has changed.
     fn after(&self, state: &GroupState, own_id: i64) -> LastWord {
-        let begun_anew = !self.in_sync.is_empty() && self.history != state.history;
-        if state.in_sync.is_empty() || self.is_ahead_of(state) || begun_anew && !state.in_sync.contains(&own_id) {
+        let begun_anew = !self.in_sync.is_empty() && self.history != state.history || self.has_other_master(state);
+        let rolled_back = self.history == state.history && self.master_epoch > state.master_epoch;
+        if state.in_sync.is_empty()
+            || rolled_back
+            || self.is_ahead_of(state)
+            || begun_anew && !state.in_sync.contains(&own_id)
+        {
             return self.clone();
         }
         LastWord {
@@ -102,22 +95,39 @@ impl LastWord {
             && self.in_sync_epoch > state.in_sync_epoch
     }
 
-    /// Whether the master that the controllers name has all that was acknowledged while this broker was there, so that what only this one has may
-    /// be cut; otherwise what is to be done.
+    /// Whether the controllers give this epoch to a broker that cannot have been its master.
+    fn has_other_master(&self, state: &GroupState) -> bool {
+        self.history == state.history
+            && self.master_epoch == state.master_epoch
+            && !self.in_sync.is_empty()
+            && state.master.is_some_and(|master| !self.in_sync.contains(&master))
+    }
+
+    /// Checks that the master was elected in knowledge of everything that this broker has seen, so that the part of the log
+    /// which it lacks was never acknowledged.
     ///
     /// # Errors
-    /// That.
-    pub fn may_cut_for(&self, state: &GroupState, broker_name: &str) -> Result<(), String> {
+    /// Why the election cannot be trusted.
+    pub fn check_truncation(&self, state: &GroupState, log_epoch: i32) -> Result<(), String> {
+        let same_history = self.history == state.history;
+        let seen = log_epoch.max(if same_history { self.master_epoch } else { 0 });
+        let epoch = state.master_epoch;
+        if epoch < seen {
+            return Err(format!(
+                "the master has epoch {epoch}, and this broker has seen epoch {seen}"
+            ));
+        }
+        if self.has_other_master(state) {
+            return Err(format!("epoch {epoch} had another master before"));
+        }
         let has_all = state.master.is_some_and(|master| self.in_sync.contains(&master));
-        if state.history.is_empty() || self.in_sync.is_empty() || self.history == state.history || has_all {
+        if state.history.is_empty() || self.in_sync.is_empty() || same_history || has_all {
             return Ok(());
         }
-        Err(format!(
-            "the controllers had lost what they knew when they elected the master {}, and the end of this broker's log, which that one lacks, may have been \
-             acknowledged: it is not cut; fix: to give it up, move this broker's store away and start it again; to go on with it instead, stop the \
-             master, have the controllers forget the group (mqadmin cleanBrokerMetadata -bn {broker_name}), and start this broker first",
-            state.master_address
-        ))
+        Err(
+            "the controllers had lost their state when they elected the master, which may lack acknowledged messages"
+                .to_owned(),
+        )
     }
 }
 
@@ -153,20 +163,41 @@ mod tests {
     }
 
     #[test]
+    fn nothing_is_truncated_for_a_lower_epoch_or_a_second_master_of_one_epoch() {
+        let word = LastWord::default().after(&state("h", 2, &[2]), 2);
+        let in_epoch = |master_epoch| GroupState {
+            master_epoch,
+            ..state("h", 1, &[1])
+        };
+        for epoch in [8, 9] {
+            assert!(word.check_truncation(&in_epoch(epoch), 1).is_err());
+            assert_eq!(word.after(&in_epoch(epoch), 2), word, "the evidence is kept");
+        }
+        assert_eq!(word.check_truncation(&in_epoch(10), 9), Ok(()));
+        assert!(LastWord::default().check_truncation(&in_epoch(8), 9).is_err());
+    }
+
+    #[test]
     fn what_was_acknowledged_is_not_cut_for_a_master_of_controllers_that_have_lost_their_memory() {
         let word = LastWord::default().after(&state("old", 2, &[2, 3]), 2);
         assert_eq!(
-            word.may_cut_for(&state("old", 1, &[1]), "a"),
+            word.check_truncation(
+                &GroupState {
+                    master_epoch: 10,
+                    ..state("old", 1, &[1])
+                },
+                9
+            ),
             Ok(()),
             "they know what was agreed on"
         );
         assert_eq!(
-            word.may_cut_for(&state("new", 3, &[3]), "a"),
+            word.check_truncation(&state("new", 3, &[3]), 9),
             Ok(()),
             "it had everything"
         );
-        let refused = word.may_cut_for(&state("new", 1, &[1]), "a").unwrap_err();
-        assert!(refused.contains("fix: "), "{refused}");
+        let refused = word.check_truncation(&state("new", 1, &[1]), 9).unwrap_err();
+        assert!(refused.contains("lost their state"), "{refused}");
         assert_eq!(
             word.after(&state("new", 1, &[1]), 2),
             word,

@@ -11,7 +11,8 @@ use crate::metrics::Questions;
 use crate::replication::agree::Comparison;
 use crate::replication::reclaim::{EndedBadly, reclaim};
 use crate::replication::{self, apache, follower, leader};
-use crate::roles::{duty, last_word};
+use crate::roles::duty;
+use crate::roles::replica_state::ReplicaState;
 use crate::serving::core::{CONTROL_CORE, Core, CoreMessage, ShardMap};
 use crate::serving::dispatch::Service;
 use crate::serving::settings::Settings;
@@ -66,7 +67,7 @@ pub enum StartError {
     #[error(
         "slaves may have messages that this broker lost with its power, and it cannot take them back: {0}; fix: mend the disk and start it again"
     )]
-    Reclaim(#[source] engine::Error),
+    Reclaim(String),
     /// Files of another broker that were to be taken into an empty store.
     #[error("{0}")]
     Import(#[from] import::ImportError),
@@ -205,9 +206,10 @@ impl Broker {
         );
         runtime::spawn(run_post(Rc::clone(&core)));
         runtime::spawn(Rc::clone(&core).run_inbox());
-        let (shards, ended_badly) = self.open_shards(&core).await?;
+        let replica = Rc::new(ReplicaState::read(&self.settings).await.map_err(StartError::Config)?);
+        let (shards, ended_badly) = self.open_shards(&core, &replica).await?;
         core.set_shards(shards);
-        if let Err(error) = Arc::clone(&self).serve(&core, control, ended_badly).await {
+        if let Err(error) = Arc::clone(&self).serve(&core, control, ended_badly, &replica).await {
             if matches!(error, StartError::Reclaim(_)) {
                 // Closed in good order it would not ask them at the next start.
                 return Err(error);
@@ -229,6 +231,7 @@ impl Broker {
         core: &Rc<Core>,
         control: Option<Rc<Control>>,
         ended_badly: Vec<EndedBadly>,
+        replica: &Rc<ReplicaState>,
     ) -> Result<(), StartError> {
         if self.origin == Origin::Clients {
             reclaim(&self.settings, self.layout.identity().store_id, &ended_badly)
@@ -266,7 +269,7 @@ impl Broker {
         if let Some(control) = control {
             let files = TableFiles::new(core, &control);
             runtime::spawn(Rc::clone(&files).keep());
-            self.run_control(core, &control).await;
+            self.run_control(core, &control, replica).await;
             files.write_changed().await;
         }
         Ok(())
@@ -320,8 +323,11 @@ impl Broker {
         Ok(())
     }
 
-    async fn run_control(self: &Arc<Self>, core: &Rc<Core>, control: &Rc<Control>) {
-        let duty = duty::begin(core, control, self, self.lost_messages.load(Ordering::Acquire)).await;
+    async fn run_control(self: &Arc<Self>, core: &Rc<Core>, control: &Rc<Control>, replica: &Rc<ReplicaState>) {
+        let lost_tail = replica.has_lost_tail() || self.lost_messages.load(Ordering::Acquire);
+        replica.set_lost_tail(lost_tail && self.settings.enlisted.is_some());
+        replica.start(core, self.origin == Origin::Master);
+        let duty = duty::begin(core, control, self, replica).await;
         let registration = registration::start(core, control);
         control.start_upkeep(core);
         if let Some(questions) = self.questions.get() {
@@ -334,17 +340,20 @@ impl Broker {
             duty.hand_over().await;
         }
         registration.leave().await;
+        replica.save_before_exit(core).await;
     }
 
     /// Opens the shards of a core and takes back what their metadata says.
-    async fn open_shards(&self, core: &Rc<Core>) -> Result<OpenedShards, StartError> {
+    async fn open_shards(&self, core: &Rc<Core>, replica: &ReplicaState) -> Result<OpenedShards, StartError> {
         let mut ended_badly = Vec::new();
         let mut shards: Vec<Option<Rc<CoreShard>>> = self.map.shards().shards().map(|_shard| None).collect();
         for id in self.map.shards_of(core.index) {
             let opened: Rc<OnceCell<Weak<CoreShard>>> = Rc::default();
             let hooks = || hooks(&Rc::downgrade(core), &opened, &self.settings);
-            let (engine, recovered, is_compared) = self.open_shard(id, hooks).await?;
+            let (engine, recovered, is_compared) = self.open_shard(id, hooks, replica.acknowledged(id)).await?;
             let shard = CoreShard::new(id, engine, self.layout.options().in_memory_distance);
+            let acknowledged = replica.acknowledged(id).min(shard.engine.committed_position());
+            shard.copying.acknowledged.set(acknowledged);
             shard_metadata::take_back(core, &shard, &recovered.metadata)
                 .map_err(|cause| StartError::Metadata { shard: id, cause })?;
             if recovered.end > 0 || !recovered.metadata.is_empty() {
@@ -378,7 +387,7 @@ impl Broker {
             }
             let first = opened.set(Rc::downgrade(&shard));
             assert!(first.is_ok(), "shard {id} was opened twice");
-            ended_badly.extend(EndedBadly::if_so(&shard, &recovered));
+            ended_badly.extend(EndedBadly::if_so(&shard, &recovered, replica.is_restored()));
             if let Some(place) = shards.get_mut(id.index()) {
                 *place = Some(shard);
             }
@@ -387,14 +396,19 @@ impl Broker {
     }
 
     /// Opens a shard; that of a slave with an end that its master has lost is cut first. Says whether its log was compared with the master's.
-    async fn open_shard(&self, id: ShardId, hooks: impl Fn() -> Hooks) -> Result<(Shard, Recovered, bool), StartError> {
-        let (shard, recovered) =
+    async fn open_shard(
+        &self,
+        id: ShardId,
+        hooks: impl Fn() -> Hooks,
+        acknowledged: u64,
+    ) -> Result<(Shard, Recovered, bool), StartError> {
+        let (shard, recovered) = 
             Shard::open_with_holders(&self.layout, id, hooks(), &Holder::ALL.map(Holder::name)).await?;
         if self.settings.enlisted.is_some() {
             // Before anything is awaited: a checkpoint would say that readers have seen all of the log, and the next start would show it.
             shard.hide_from(Some(recovered.shown));
         }
-        let at = match self.compare(&shard).await {
+        let at = match self.compare(&shard, acknowledged).await {
             Some(Some(at)) => at,
             compared => return Ok((shard, recovered, compared.is_some())),
         };
@@ -414,7 +428,7 @@ impl Broker {
     }
 
     /// Where the log of a slave must be cut, if it must be; `None` if its master cannot be asked now.
-    async fn compare(&self, shard: &Shard) -> Option<Option<LogPosition>> {
+    async fn compare(&self, shard: &Shard, acknowledged: u64) -> Option<Option<LogPosition>> {
         let away = self.master_away.load(Ordering::Acquire);
         if self.origin != Origin::Master || away || shard.log_end() == LogPosition::default() {
             return None;
@@ -429,9 +443,9 @@ impl Broker {
             let comparison = Comparison {
                 master: &master.ha,
                 store_id: self.layout.identity().store_id,
-                broker_id: u32::try_from(self.settings.broker_id()).unwrap_or(u32::MAX),
-                credentials: self.settings.credentials.as_ref(),
-                elected: last_word::may_cut(&self.settings, master.group.as_ref()).await,
+                settings: &self.settings,
+                group: master.group.as_ref(),
+                acknowledged: acknowledged.min(shard.committed_position()),
             };
             let found = comparison.where_to_cut(shard).await;
             found.map_err(|error| error.to_string())

@@ -181,6 +181,10 @@ impl Registration {
     }
 
     async fn register(&self, address: String, body: Bytes) {
+        if self.core.standing.is_fenced() {
+            // It would take the place of the broker whose identity it shares.
+            return;
+        }
         let settings = self.core.settings();
         let outcome = register_once(&settings, self.core.shown_id(), &self.rpc, &address, body).await;
         let before = self.registered.borrow_mut().insert(address.clone(), outcome.is_ok());

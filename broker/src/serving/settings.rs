@@ -59,6 +59,8 @@ pub struct Settings {
 pub struct Enlisted {
     /// The id that the controllers assigned; unrelated to the `brokerId` key.
     pub broker_id: i64,
+    /// Distinguishes this start from every other start on this store or a copy of it.
+    pub incarnation: i64,
     /// By which its id is known to be its own.
     pub check_code: String,
     /// Without a store, it can be the first master of its group.
@@ -124,6 +126,12 @@ impl Settings {
             .map_or(self.config.broker_id, |enlisted| enlisted.broker_id)
     }
 
+    /// Whether this broker replicates without ever joining the SyncStateSet.
+    #[must_use]
+    pub fn is_learner(&self) -> bool {
+        self.config.enable_controller_mode && self.config.async_learner
+    }
+
     /// Whether this broker starts as a slave, as every broker with controllers does. Its cores know its current role.
     #[must_use]
     pub fn starts_as_slave(&self) -> bool {
@@ -144,11 +152,12 @@ impl Settings {
 }
 
 /// inSyncReplicas and its kin. RocketMQ's own default waits for no slave, whatever the role is called; here SYNC_MASTER waits for one.
-/// With a controller the set in sync is waited for, and this only says how long.
+/// With controllers the whole SyncStateSet is waited for, and the keys say how small it may be.
 fn slave_rule(config: &BrokerConfig) -> Option<SlaveRule> {
     if config.enable_controller_mode {
         return Some(SlaveRule {
             copies: 1,
+            required: sync_state_set_min(config),
             timeout: Duration::from_millis(config.slave_timeout_ms),
             refuses: false,
             copies_min: None,
@@ -164,6 +173,7 @@ fn slave_rule(config: &BrokerConfig) -> Option<SlaveRule> {
     };
     Some(SlaveRule {
         copies,
+        required: config.min_in_sync_replicas,
         timeout: Duration::from_millis(config.slave_timeout_ms),
         refuses: config.enable_slave_acting_master,
         copies_min: config
@@ -171,4 +181,20 @@ fn slave_rule(config: &BrokerConfig) -> Option<SlaveRule> {
             .then_some(config.min_in_sync_replicas),
         gap: config.ha_max_gap_not_in_sync,
     })
+}
+
+/// The smallest SyncStateSet that may acknowledge. As in RocketMQ, allAckInSyncStateSet overrides inSyncReplicas.
+fn sync_state_set_min(config: &BrokerConfig) -> usize {
+    let peers = config.dledger_peers.split(';').filter(|peer| !peer.trim().is_empty());
+    let majority = if config.enable_dledger_commit_log {
+        peers.count() / 2 + 1
+    } else {
+        1
+    };
+    let copies = if config.all_ack_in_sync_state_set {
+        1
+    } else {
+        config.in_sync_replicas
+    };
+    config.min_in_sync_replicas.max(majority).max(copies)
 }

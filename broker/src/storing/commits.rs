@@ -82,14 +82,19 @@ impl CoreShard {
         queue.map_err(|error| Error::store("opening the queue", &error))
     }
 
-    /// With enableSlaveActingMaster a SYNC_MASTER refuses what too few slaves would have.
+    /// Refuses a message that too few replicas would have: with controllers, or with enableSlaveActingMaster.
     pub(super) fn check_slaves(&self, core: &Core, wait: bool) -> Result<(), Error> {
-        match core.settings().slave_rule {
-            Some(rule) if wait && rule.slaves(self.slaves_in_sync(&rule)).is_none() => {
-                Err(Error::System("in-sync replicas not enough".to_owned()))
-            }
-            _ => Ok(()),
+        let Some(rule) = core.settings().slave_rule.filter(|_rule| wait) else {
+            return Ok(());
+        };
+        let too_few = match core.standing.in_sync() {
+            Some(others) => others.len() + 1 < rule.required,
+            None => rule.refuses && rule.slaves(self.slaves_in_sync(&rule)).is_none(),
+        };
+        if too_few {
+            return Err(Error::System("in-sync replicas not enough".to_owned()));
         }
+        Ok(())
     }
 
     /// Has somebody told what has become of messages that were appended one behind the other, for one request.
@@ -187,7 +192,7 @@ impl CoreShard {
     fn slaves_to_wait_for(&self, core: &Core) -> Option<(SlaveRule, Wanted)> {
         let rule = core.settings().slave_rule?;
         if let Some(others) = core.standing.in_sync() {
-            return (!others.is_empty()).then_some((rule, Wanted::InSync));
+            return (!others.is_empty() || rule.required > 1).then_some((rule, Wanted::InSync));
         }
         let slaves = rule
             .slaves(self.slaves_in_sync(&rule))
@@ -195,14 +200,39 @@ impl CoreShard {
         (slaves > 0).then_some((rule, Wanted::Slaves(slaves)))
     }
 
-    /// Up to here all have the log who must.
+    /// Up to here enough slaves have the log. The minimum is checked now, since the SyncStateSet or the configuration may have
+    /// changed while a send was waiting.
     fn acknowledged(&self, core: &Core, wanted: Wanted) -> u64 {
+        let slaves_min = core
+            .settings()
+            .slave_rule
+            .map_or(0, |rule| rule.required.saturating_sub(1));
         match wanted {
-            Wanted::Slaves(count) => self.followers.acknowledged(count),
-            Wanted::InSync => self
-                .followers
-                .acknowledged_by(&core.standing.in_sync().unwrap_or_default()),
+            Wanted::Slaves(count) => self.followers.acknowledged(count.max(slaves_min)),
+            Wanted::InSync => match core.standing.in_sync() {
+                Some(others) if others.len() >= slaves_min => self.followers.acknowledged_by(&others),
+                _ => 0,
+            },
         }
+    }
+
+    /// The position below which this log is never truncated automatically. With controllers it is what the SyncStateSet has;
+    /// without, what the master has synced or the slaves of a SYNC_MASTER have. A slave learns it from its master.
+    #[must_use]
+    pub fn acknowledged_position(&self, core: &Core) -> u64 {
+        let committed = self.engine.committed_position();
+        if !self.engine.follows() {
+            let now = match core.standing.in_sync() {
+                Some(others) => self.followers.acknowledged_by(&others),
+                None => {
+                    let wanted = self.slaves_to_wait_for(core);
+                    let replicated = wanted.map_or(0, |(_rule, wanted)| self.acknowledged(core, wanted));
+                    replicated.max(self.engine.synced_position())
+                }
+            };
+            self.copying.acknowledged.update(|known| known.max(now.min(committed)));
+        }
+        self.copying.acknowledged.get().min(committed)
     }
 
     /// Since when the oldest message waits for the disk.
@@ -248,13 +278,37 @@ impl CoreShard {
         }
     }
 
-    /// Waits until as many slaves have the log up to `end` as SYNC_MASTER asks for, if there are so many. Says whether they had it in time.
+    /// Waits until everything appended so far is replicated as a message would be, for a request that is then acknowledged.
+    ///
+    /// # Errors
+    /// When slaves are late and a failover could undo the request, or minInSyncReplicas is not met.
+    pub async fn replicated(&self, core: &Core) -> Result<(), Error> {
+        let in_time = self.on_slaves(core, self.engine.log_end().position).await;
+        let required = core.settings().slave_rule.is_some_and(|rule| rule.required > 1);
+        if !in_time && (required || core.standing.in_sync().is_some()) {
+            return Err(Error::System(
+                "in-sync replicas not enough: the request was not replicated in time; fix: send it again".to_owned(),
+            ));
+        }
+        Ok(())
+    }
+
+    /// Waits until enough slaves have the log up to `end`, and returns whether they had it in time. A SYNC_MASTER continues
+    /// without its slaves unless minInSyncReplicas forbids that.
     pub async fn on_slaves(&self, core: &Core, end: u64) -> bool {
         let Some((rule, wanted)) = self.slaves_to_wait_for(core) else {
             return true;
         };
+        if self.check_slaves(core, true).is_err() && rule.required > 1 {
+            return false;
+        }
         if self.nobody_is_there(wanted) {
-            return true;
+            if rule.required <= 1 {
+                return true;
+            }
+            if self.followers.list().len() + 1 < rule.required {
+                return false;
+            }
         }
         let there = self.followers.until(|| self.acknowledged(core, wanted) >= end);
         runtime::timeout(rule.patience(), there).await.is_ok()

@@ -12,6 +12,7 @@ mod clock_steps;
 mod damage;
 mod deletion;
 mod disk_full;
+mod elected;
 mod filters;
 mod imported_transactions;
 mod kinds_of_topics;

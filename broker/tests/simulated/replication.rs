@@ -402,6 +402,34 @@ fn a_slave_cuts_nothing_that_its_master_had_made_durable() {
 }
 
 #[test]
+fn a_slave_keeps_the_last_acknowledged_message_of_a_master_that_was_restored() {
+    for lines in [
+        "flushDiskType=SYNC_FLUSH\n",
+        "brokerRole=SYNC_MASTER\nflushIntervalCommitLog=1000000\n",
+    ] {
+        let world = World::with_slave(lines, "");
+        await_slave(&world);
+        send_until_ok(&world, "T");
+        world.stop();
+        let backup = world.simulation.backup(world.broker);
+        world.restart();
+        await_slave(&world);
+        // No later seal says that this one is durable.
+        send_until_ok(&world, "T");
+        world.run_for(2);
+        world.simulation.kill(world.broker);
+        world.simulation.set_disk(world.broker, backup);
+        world.restart();
+        world.ask_slave();
+        world.await_that("the slave refuses to truncate", |world| {
+            let info = world.ask(RequestCode::GET_BROKER_RUNTIME_INFO, &[], b"");
+            String::from_utf8_lossy(info.0.body()).contains("\"truncationRefused\":\"true\"")
+        });
+        assert_eq!(bodies(&world.pull("g", "T", 0, 0)), 2, "{lines}");
+    }
+}
+
+#[test]
 fn a_slave_that_stands_still_or_crawls_costs_the_masters_clients_nothing_and_catches_up() {
     // Little is kept in memory, so that the slave must be served from the disk.
     let world = World::with_slave("tailCacheBytes=1048576\n", "");

@@ -185,7 +185,7 @@ async fn prepare(cores: usize, conf: &str, files: &[(&str, &str)]) -> Result<Arc
 }
 
 /// `RINGMQ_TEST_SEED` plays the same tests with other delays and in another order of events.
-fn seed() -> u64 {
+pub(crate) fn seed() -> u64 {
     std::env::var("RINGMQ_TEST_SEED").map_or(1, |seed| seed.parse().expect("RINGMQ_TEST_SEED is a number"))
 }
 

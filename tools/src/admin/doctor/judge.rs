@@ -87,6 +87,15 @@ fn of_broker(broker: &Broker, limits: &Limits) -> Vec<Finding> {
         let fix = "its disk failed a write or a sync: mend the disk, look at its log, start it again";
         findings.push(error(&about, format!("{name}: {reason}; it takes no messages"), fix));
     }
+    if text("truncationRefused") == "true" {
+        let what = "it has acknowledged messages that its master lacks, and has stopped replicating";
+        let fix = "choose which log to keep: its log line `refusing to truncate the log` has the commands";
+        findings.push(error(&about, what, fix));
+    }
+    if text("fenced") == "true" {
+        let fix = "stop it if it runs on a copy of another broker's store; its log names that broker";
+        findings.push(error(&about, "another live broker has its identity", fix));
+    }
     if text("brokerActive") == "false" {
         findings.push(error(
             &about,

@@ -1,0 +1,49 @@
+//! Reads the small JSON files in which a broker keeps its identity and what it knows of its group.
+
+use runtime::file;
+use serde::de::DeserializeOwned;
+use std::io;
+use std::path::Path;
+use std::time::Duration;
+
+const FIRST_PAUSE: Duration = Duration::from_millis(20);
+/// The pauses double up to this one, about 10 s in all.
+const LAST_PAUSE: Duration = Duration::from_secs(6);
+
+/// The content of a file; `None` only if the file does not exist.
+///
+/// # Errors
+/// `InvalidData` if it is corrupt; a system error that has outlasted the retries.
+pub(crate) async fn read<T: DeserializeOwned>(path: &Path) -> io::Result<Option<T>> {
+    match retry(|| file::read(path)).await {
+        Ok(bytes) => match serde_json::from_slice(&bytes) {
+            Ok(content) => Ok(Some(content)),
+            Err(error) => Err(io::Error::new(io::ErrorKind::InvalidData, error)),
+        },
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        Err(error) => Err(error),
+    }
+}
+
+/// Repeats a file operation with backoff while its error may be transient.
+///
+/// # Errors
+/// The last error.
+pub(crate) async fn retry<T, F: Future<Output = io::Result<T>>>(operation: impl Fn() -> F) -> io::Result<T> {
+    use io::ErrorKind::{IsADirectory, NotADirectory, NotFound, PermissionDenied, ReadOnlyFilesystem};
+    let permanent = [
+        NotFound,
+        PermissionDenied,
+        NotADirectory,
+        IsADirectory,
+        ReadOnlyFilesystem,
+    ];
+    let mut pause = FIRST_PAUSE;
+    loop {
+        match operation().await {
+            Err(error) if pause <= LAST_PAUSE && !permanent.contains(&error.kind()) => runtime::sleep(pause).await,
+            outcome => return outcome,
+        }
+        pause *= 2;
+    }
+}

@@ -1,0 +1,443 @@
+//! A group of brokers with a controller, and what operators do to it: reconfigure, clone, move and restore.
+
+use crate::world::{Answer, LIMIT};
+use broker::config::{BrokerConfig, Machine, Sources};
+use broker::serving::broker::Broker;
+use broker::serving::settings::Settings;
+use broker::serving::{plan, start};
+use bytes::Bytes;
+use protocol::body::controller::SyncStateSet;
+use protocol::header_writer::HeaderWriter;
+use protocol::message::record::Records;
+use protocol::request_code::RequestCode;
+use protocol::response_code::ResponseCode;
+use remoting::{Connections, Limits, NoRequests, RpcClient};
+use runtime::file;
+use runtime::sim::{DiskImage, MILLION, NodeId, Options, Simulation, Transient};
+use std::cell::RefCell;
+use std::net::IpAddr;
+use std::path::{Path, PathBuf};
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+const CONTROLLER: &str = "10.0.1.1:9878";
+const NAME_SERVER: &str = "kvConfigPath=/data/kv.json\nconfigStorePath=/data/n.properties\nenableControllerInNamesrv=true\n\
+                           controllerDLegerGroup=g\ncontrollerDLegerPeers=n0-10.0.1.1:9878\ncontrollerDLegerSelfId=n0\n\
+                           controllerStorePath=/data/controller\n";
+
+#[derive(Clone, Copy)]
+struct Member {
+    node: NodeId,
+    host: u8,
+}
+
+impl Member {
+    fn address(self) -> String {
+        format!("10.0.0.{}:10911", self.host)
+    }
+}
+
+/// The group as its controller describes it.
+#[derive(Debug, Default, PartialEq)]
+struct State {
+    master: Option<String>,
+    epoch: i64,
+    in_sync: usize,
+}
+
+struct Group {
+    simulation: Simulation,
+    controller: NodeId,
+    client: NodeId,
+    /// Brokers that have exited in order to be restarted.
+    restarts: Rc<RefCell<Vec<NodeId>>>,
+}
+
+async fn run_broker(conf: String) -> Result<bool, String> {
+    let machine = Machine {
+        cpus: 1,
+        host_name: "host".to_owned(),
+        home: PathBuf::from("/home/mq"),
+        address: None,
+        namesrv_addr: None,
+        rocketmq_home: None,
+    };
+    let path = Path::new("/broker.conf");
+    if let Ok(false) = file::try_exists(path).await {
+        file::replace(path, conf.clone().into_bytes()).await.unwrap();
+    }
+    let sources = Sources {
+        file: Some((path, conf.as_bytes())),
+        options: &[],
+        machine: &machine,
+    };
+    let (config, _findings) = BrokerConfig::load(&sources).unwrap();
+    let mut store = plan::store_options(&config, 1);
+    let mut settings = Settings::new(config)?;
+    broker::roles::enlist(&mut settings).await?;
+    let (layout, origin) = start::open_store(&settings, &mut store).await?;
+    let broker = Broker::with_origin(settings, layout, 1, origin);
+    let ended = Arc::clone(&broker).run_core(0).await;
+    ended.map_err(|error| error.to_string())?;
+    Ok(broker.starts_again())
+}
+
+impl Group {
+    fn new() -> Group {
+        let simulation = Simulation::new(crate::world::seed(), Options::default());
+        let controller = simulation.node("controller", IpAddr::from([10, 0, 1, 1]));
+        simulation.start(controller, || async {
+            let mut settings = namesrv::config::TABLE.defaults();
+            settings.read_file("namesrv.conf", NAME_SERVER).unwrap();
+            let _server = namesrv::NameServer::start(settings, None, |_name| None).await.unwrap();
+            std::future::pending::<()>().await;
+        });
+        let client = simulation.node("client", IpAddr::from([10, 0, 2, 1]));
+        simulation.start(client, runtime::signal::terminated);
+        Group {
+            simulation,
+            controller,
+            client,
+            restarts: Rc::default(),
+        }
+    }
+
+    /// A master with `lines` in its configuration and a slave in its SyncStateSet.
+    fn pair(lines: &str) -> (Group, Member, Member) {
+        let group = Group::new();
+        let master = group.add(1, lines, None);
+        group.await_master(master);
+        let slave = group.add(2, lines, None);
+        group.await_that("the slave is in sync", || group.state().in_sync == 2);
+        (group, master, slave)
+    }
+
+    fn add(&self, host: u8, lines: &str, disk: Option<DiskImage>) -> Member {
+        let node = self
+            .simulation
+            .node(&format!("broker-{host}"), IpAddr::from([10, 0, 0, host]));
+        if let Some(disk) = disk {
+            self.simulation.set_disk(node, disk);
+        }
+        let conf = format!(
+            "brokerIP1=10.0.0.{host}\nbrokerName=a\nshards=2\nstorePathRootDir=/store\nmappedFileSizeCommitLog=8388608\n\
+             flushDiskType=SYNC_FLUSH\nenableControllerMode=true\ncontrollerAddr={CONTROLLER}\nbrokerId=-1\nbrokerRole=SLAVE\n{lines}"
+        );
+        let restarts = Rc::clone(&self.restarts);
+        self.simulation.start(node, move || {
+            let (conf, restarts) = (conf.clone(), Rc::clone(&restarts));
+            async move {
+                if run_broker(conf).await.unwrap() {
+                    restarts.borrow_mut().push(node);
+                }
+            }
+        });
+        Member { node, host }
+    }
+
+    fn run_for(&self, seconds: u64) {
+        (0..seconds * 10).for_each(|_step| self.step());
+    }
+
+    fn step(&self) {
+        self.simulation.run_for(Duration::from_millis(100));
+        for node in self.restarts.take() {
+            self.simulation.restart(node);
+        }
+    }
+
+    #[track_caller]
+    fn await_that(&self, what: &str, holds: impl Fn() -> bool) {
+        for _step in 0..300 {
+            if holds() {
+                return;
+            }
+            self.step();
+        }
+        panic!("not within 30 s: {what}; {:?}", self.state());
+    }
+
+    #[track_caller]
+    fn await_master(&self, member: Member) {
+        self.await_that("the broker is master", || {
+            let status = self.ask(&member.address(), RequestCode::GET_BROKER_HA_STATUS, &[], b"");
+            status.is_some_and(|status| String::from_utf8_lossy(status.0.body()).contains("\"master\":true"))
+        });
+    }
+
+    fn ask(&self, address: &str, code: RequestCode, fields: &[(&'static str, &str)], body: &[u8]) -> Option<Answer> {
+        let fields: Vec<_> = fields.iter().map(|(key, value)| (*key, (*value).to_owned())).collect();
+        let (address, body) = (address.to_owned(), Bytes::copy_from_slice(body));
+        let request = async move {
+            let rpc = RpcClient::new(Connections::new(Limits::default()), Rc::new(NoRequests));
+            let fill = |out: &mut HeaderWriter<'_>| fields.iter().for_each(|(key, value)| out.put(key, value));
+            let response = rpc.invoke(&address, code, fill, body, Duration::from_secs(10)).await;
+            rpc.disconnect(&address);
+            response.ok().map(Answer)
+        };
+        self.simulation.block_on(self.client, request, LIMIT).unwrap()
+    }
+
+    /// The response code of the controller to a request about this group.
+    fn command(&self, code: RequestCode, field: (&'static str, &str)) -> ResponseCode {
+        self.ask(CONTROLLER, code, &[("brokerName", "a"), field], b"")
+            .unwrap()
+            .code()
+    }
+
+    fn state(&self) -> State {
+        let response = self.ask(
+            CONTROLLER,
+            RequestCode::CONTROLLER_GET_REPLICA_INFO,
+            &[("brokerName", "a")],
+            b"",
+        );
+        let Some(response) = response.filter(|response| response.code() == ResponseCode::SUCCESS) else {
+            return State::default();
+        };
+        let set: SyncStateSet = protocol::body::from_slice(response.0.body()).unwrap();
+        State {
+            master: response
+                .0
+                .ext()
+                .get("masterAddress")
+                .map(|text| text.to_cow().into_owned()),
+            epoch: response.number("masterEpoch"),
+            in_sync: set.sync_state_set.len(),
+        }
+    }
+
+    fn send(&self, to: Member) -> Option<ResponseCode> {
+        let fields = [
+            ("producerGroup", "p"),
+            ("topic", "T"),
+            ("defaultTopic", "TBW102"),
+            ("defaultTopicQueueNums", "1"),
+            ("queueId", "0"),
+            ("sysFlag", "0"),
+            ("bornTimestamp", "1"),
+            ("flag", "0"),
+            ("properties", "WAIT\u{1}true\u{2}"),
+        ];
+        let response = self.ask(&to.address(), RequestCode::SEND_MESSAGE, &fields, b"body");
+        response.map(|response| response.code())
+    }
+
+    #[track_caller]
+    fn send_ok(&self, to: Member, count: usize) {
+        for _message in 0..count {
+            assert_eq!(self.send(to), Some(ResponseCode::SUCCESS));
+        }
+    }
+
+    fn messages(&self, at: Member) -> usize {
+        let fields = [
+            ("consumerGroup", "g"),
+            ("topic", "T"),
+            ("queueId", "0"),
+            ("queueOffset", "0"),
+            ("maxMsgNums", "32"),
+            ("sysFlag", "4"),
+            ("commitOffset", "0"),
+            ("suspendTimeoutMillis", "0"),
+            ("subscription", "*"),
+            ("subVersion", "0"),
+            ("expressionType", "TAG"),
+        ];
+        let response = self.ask(&at.address(), RequestCode::PULL_MESSAGE, &fields, b"");
+        response.map_or(0, |response| Records::new(response.0.body()).count())
+    }
+
+    fn has_truncated(&self, member: Member) -> bool {
+        let files = self.simulation.disk(member.node).files();
+        files
+            .iter()
+            .any(|(path, _length)| path.to_string_lossy().contains("/cut-"))
+    }
+
+    /// Sends 5 messages, backs the master up, sends 5 more, kills everything at once and restores the backup.
+    fn with_restored_master() -> (Group, Member, Member) {
+        let (group, master, slave) = Group::pair("");
+        group.send_ok(master, 5);
+        let backup = group.simulation.backup(master.node);
+        group.send_ok(master, 5);
+        group.run_for(2);
+        for node in [group.controller, master.node, slave.node] {
+            group.simulation.kill(node);
+        }
+        group.simulation.set_disk(master.node, backup);
+        group.simulation.restart(group.controller);
+        group.simulation.restart(master.node);
+        (group, master, slave)
+    }
+}
+
+#[test]
+fn a_configuration_change_leaves_a_slave_its_id_and_its_forwarding() {
+    let (group, master, slave) = Group::pair("");
+    let update = group.ask(
+        &slave.address(),
+        RequestCode::UPDATE_BROKER_CONFIG,
+        &[],
+        b"maxMessageSize=4096",
+    );
+    assert_eq!(update.unwrap().code(), ResponseCode::SUCCESS);
+    group.simulation.reset_connections(master.node, slave.node);
+    group.run_for(5);
+    assert_eq!(group.state().in_sync, 2);
+    group.send_ok(slave, 1);
+    assert_eq!(group.messages(master), 1);
+}
+
+#[test]
+fn min_in_sync_replicas_holds_for_waiting_and_later_sends() {
+    for lines in [
+        "minInSyncReplicas=2\nslaveTimeout=6000",
+        "inSyncReplicas=2\nslaveTimeout=6000",
+    ] {
+        let (group, master, slave) = Group::pair(lines);
+        group.send_ok(master, 1);
+        group.simulation.pause(slave.node);
+        assert_eq!(group.send(master), Some(ResponseCode::FLUSH_SLAVE_TIMEOUT));
+        assert_eq!(group.state().in_sync, 1, "the set shrank while the send waited");
+        assert_eq!(group.send(master), Some(ResponseCode::SYSTEM_ERROR));
+        group.simulation.resume(slave.node);
+        group.await_that("the slave is back in sync", || group.state().in_sync == 2);
+        group.send_ok(master, 1);
+        assert_eq!(group.messages(master), 3, "the refused message was not stored");
+    }
+}
+
+#[test]
+fn a_learner_replicates_and_is_neither_in_sync_nor_elected() {
+    let group = Group::new();
+    let learner = group.add(2, "asyncLearner=true", None);
+    group.run_for(5);
+    let master = group.add(1, "", None);
+    group.await_master(master);
+    group.send_ok(master, 3);
+    group.await_that("the learner replicates", || group.messages(learner) == 3);
+    group.run_for(5);
+    assert_eq!(group.state().in_sync, 1);
+    group.simulation.kill(master.node);
+    let forget = group.command(RequestCode::CLEAN_BROKER_DATA, ("isCleanLivingBroker", "true"));
+    assert_eq!(forget, ResponseCode::SUCCESS);
+    group.run_for(10);
+    let elect = group.command(RequestCode::CONTROLLER_ELECT_MASTER, ("brokerId", "1"));
+    assert_eq!(elect, ResponseCode::CONTROLLER_ELECT_MASTER_FAILED);
+    assert_eq!(group.state().master, None);
+}
+
+#[test]
+fn a_clone_is_fenced_and_does_not_replace_the_original_that_has_moved_on() {
+    let group = Group::new();
+    let original = group.add(1, "", None);
+    group.await_master(original);
+    group.send_ok(original, 2);
+    let before = group.state();
+    let clone = group.add(2, "", Some(group.simulation.backup(original.node)));
+    group.run_for(5);
+    assert_ne!(group.send(clone), Some(ResponseCode::SUCCESS));
+    group.send_ok(original, 2);
+    assert_eq!(group.state(), before);
+    group.run_for(1);
+    group.simulation.kill(original.node);
+    group.run_for(10);
+    assert_ne!(group.send(clone), Some(ResponseCode::SUCCESS));
+    group.simulation.restart(original.node);
+    group.await_master(original);
+    assert_eq!(group.messages(original), 4);
+    assert_eq!(group.state().master, Some(original.address()));
+}
+
+#[test]
+fn a_store_that_moves_to_another_address_is_master_in_a_new_epoch() {
+    let group = Group::new();
+    let old = group.add(1, "", None);
+    group.await_master(old);
+    group.send_ok(old, 2);
+    let epoch = group.state().epoch;
+    group.simulation.crash(old.node);
+    let moved = group.add(2, "", Some(group.simulation.disk(old.node)));
+    group.await_master(moved);
+    group.send_ok(moved, 1);
+    assert_eq!(group.messages(moved), 3);
+    let state = group.state();
+    assert!(
+        state.epoch > epoch && state.master == Some(moved.address()),
+        "{state:?}"
+    );
+}
+
+#[test]
+fn a_restored_master_loses_the_election_and_catches_up() {
+    let (group, restored, slave) = Group::with_restored_master();
+    group.run_for(2);
+    group.simulation.restart(slave.node);
+    group.await_master(slave);
+    group.await_that("both have everything", || {
+        group.messages(restored) == 10 && group.messages(slave) == 10
+    });
+}
+
+#[test]
+fn a_slave_keeps_acknowledged_messages_that_its_master_lacks_and_the_printed_commands_elect_it() {
+    let (group, restored, slave) = Group::with_restored_master();
+    group.await_master(restored);
+    group.simulation.restart(slave.node);
+    group.run_for(20);
+    assert!(!group.has_truncated(slave));
+    assert_eq!(group.state().in_sync, 1);
+    group.simulation.kill(restored.node);
+    let forget = group.command(RequestCode::CLEAN_BROKER_DATA, ("isCleanLivingBroker", "true"));
+    assert_eq!(forget, ResponseCode::SUCCESS);
+    group.await_that("the slave can be elected", || {
+        group.command(RequestCode::CONTROLLER_ELECT_MASTER, ("brokerId", "2")) == ResponseCode::SUCCESS
+    });
+    group.await_master(slave);
+    group.send_ok(slave, 1);
+    assert_eq!(group.messages(slave), 11);
+}
+
+#[test]
+fn a_restored_sole_replica_waits_for_the_operator() {
+    let group = Group::new();
+    let sole = group.add(1, "", None);
+    group.await_master(sole);
+    group.send_ok(sole, 2);
+    let backup = group.simulation.backup(sole.node);
+    group.send_ok(sole, 2);
+    group.run_for(1);
+    group.simulation.kill(sole.node);
+    group.simulation.set_disk(sole.node, backup);
+    group.simulation.restart(sole.node);
+    group.run_for(20);
+    assert_ne!(group.send(sole), Some(ResponseCode::SUCCESS));
+    let elect = group.command(RequestCode::CONTROLLER_ELECT_MASTER, ("brokerId", "1"));
+    assert_eq!(elect, ResponseCode::SUCCESS);
+    group.await_master(sole);
+    group.send_ok(sole, 1);
+}
+
+#[test]
+fn a_start_outlasts_system_errors_and_keeps_its_identity() {
+    let (group, master, slave) = Group::pair("");
+    group.send_ok(master, 1);
+    let identity = || {
+        group
+            .simulation
+            .file(slave.node, Path::new("/store/brokerIdentity.json"))
+    };
+    let before = identity();
+    for error in [Transient::Descriptors, Transient::ReadError] {
+        group.simulation.kill(slave.node);
+        group.await_that("the slave has left the set", || group.state().in_sync == 1);
+        group
+            .simulation
+            .inject(slave.node, error, MILLION, Duration::from_secs(2));
+        group.simulation.restart(slave.node);
+        group.await_that("the slave is back in sync", || group.state().in_sync == 2);
+        assert_eq!(identity(), before);
+    }
+}
