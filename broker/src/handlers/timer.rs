@@ -105,8 +105,10 @@ async fn recall_here(core: &Rc<Core>, shard: &Rc<CoreShard>, handle: Handle, pee
         return Ok(false);
     }
     let batch = shard.append_together(core, &[message], &[])?;
+    let end = shard.engine.log_end().position;
     let committed = shard.engine.committed(batch).await;
     committed.map_err(|error| not_appended(&error))?;
+    shard.replicated(core, end).await?;
     Ok(true)
 }
 

@@ -67,13 +67,18 @@ pub async fn end(core: Rc<Core>, call: Call<EndTransactionRequest>) -> Outcome {
         let remark = "the transaction's own time is over: its producer is asked, and that answer counts";
         return Ok(Answer::done().with_code(ResponseCode::ILLEGAL_OPERATION, remark));
     }
-    match shard.end_transaction(&core, &half, commit).await? {
-        Some(batch) if !call.request.frame.is_oneway() => {
+    let batch = shard.end_transaction(&core, &half, commit).await?;
+    if batch.is_none() {
+        tracing::debug!(%place, commit, "a transaction that has ended was ended again");
+    }
+    if !call.request.frame.is_oneway() {
+        // A repeated request waits too: the first one may have failed for lack of replicas.
+        let end = shard.engine.log_end().position;
+        if let Some(batch) = batch {
             let committed = shard.engine.committed(batch).await;
             committed.map_err(|error| not_appended(&error))?;
         }
-        Some(_batch) => {}
-        None => tracing::debug!(%place, commit, "a transaction that has ended was ended again"),
+        shard.replicated(&core, end).await?;
     }
     Ok(Answer::done())
 }

@@ -402,7 +402,7 @@ impl Broker {
         hooks: impl Fn() -> Hooks,
         acknowledged: u64,
     ) -> Result<(Shard, Recovered, bool), StartError> {
-        let (shard, recovered) = 
+        let (shard, recovered) =
             Shard::open_with_holders(&self.layout, id, hooks(), &Holder::ALL.map(Holder::name)).await?;
         if self.settings.enlisted.is_some() {
             // Before anything is awaited: a checkpoint would say that readers have seen all of the log, and the next start would show it.

@@ -278,12 +278,12 @@ impl CoreShard {
         }
     }
 
-    /// Waits until everything appended so far is replicated as a message would be, for a request that is then acknowledged.
+    /// Waits until the log up to `end` is replicated as a message would be, for a request that is then acknowledged.
     ///
     /// # Errors
     /// When slaves are late and a failover could undo the request, or minInSyncReplicas is not met.
-    pub async fn replicated(&self, core: &Core) -> Result<(), Error> {
-        let in_time = self.on_slaves(core, self.engine.log_end().position).await;
+    pub async fn replicated(&self, core: &Core, end: u64) -> Result<(), Error> {
+        let in_time = self.on_slaves(core, end).await;
         let required = core.settings().slave_rule.is_some_and(|rule| rule.required > 1);
         if !in_time && (required || core.standing.in_sync().is_some()) {
             return Err(Error::System(

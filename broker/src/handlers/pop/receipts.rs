@@ -292,14 +292,7 @@ impl<'a> Place<'a> {
         if planted::is(Bug::PopsAlone) {
             return Ok(());
         }
-        let elects = self.core.standing.in_sync().is_some();
-        if !self.shard.on_slaves(self.core, end).await && elects {
-            // Another master may know nothing of it.
-            return Err(Error::System(
-                "the brokers in sync do not have it in time; fix: say it again".to_owned(),
-            ));
-        }
-        Ok(())
+        self.shard.replicated(self.core, end).await
     }
 
     /// What a receipt is worth. A message stored after the pop is not the one that the receipt is for: the topic was recreated, or a
