@@ -83,7 +83,9 @@ impl Cleaner<'_> {
         let device = Volume::of(inner.log.directory()).map_err(failed())?.device;
         self.publish(device).await;
         let physical = inner.log.disk_space().await.map_err(failed())?;
-        let unused = inner.layout.shared_disk().unused_bytes(device);
+        // One file cannot grow into another's unused space, so the allowance shrinks to nothing as the disk really fills up.
+        let allowance = physical.available.saturating_mul(2);
+        let unused = inner.layout.shared_disk().unused_bytes(device).min(allowance);
         let space = DiskSpace {
             available: physical.available.saturating_add(unused).min(physical.total),
             ..physical

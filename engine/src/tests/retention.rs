@@ -123,6 +123,26 @@ fn forced_cleaning_deletes_the_oldest_segments_of_all_shards_and_no_more_than_ne
 }
 
 #[test]
+fn a_disk_that_fills_up_is_cleaned_although_much_of_it_is_allocated_and_unused() {
+    Machine::new().run(async |machine| {
+        // The unused part of the first index file is more than the 15% above the force ratio.
+        machine.world.set_disk_capacity(machine.node, 80 << 20);
+        let options = StoreOptions {
+            segment_size: 1 << 20,
+            checkpoint_bytes: 1 << 20,
+            retention: Retention::default(),
+            ..store()
+        };
+        let (shard, _) = open(&options).await;
+        for _ in 0..150 {
+            send(&shard, "t", 0, &vec![7; 340_000]).await;
+            runtime::sleep(Duration::from_secs(1)).await;
+        }
+        assert!(first_offset(&shard) > 0);
+    });
+}
+
+#[test]
 fn a_clock_jump_deletes_nothing_and_later_messages_expire_on_time_across_restarts() {
     let options = || {
         let mut options = store();
