@@ -17,6 +17,7 @@ pub mod followers;
 mod join;
 pub mod known_slaves;
 pub mod leader;
+mod queue_floors;
 pub mod reclaim;
 pub mod slave_waits;
 mod wire;

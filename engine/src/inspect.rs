@@ -12,6 +12,7 @@ pub use crate::key_index::inspect::{
     key_page_is_sound, key_run_pages, key_runs,
 };
 use crate::log::control_record as control;
+pub use crate::queue_floors::salvage::FloorSalvage;
 use crate::{MetaRecord, StoreIdentity, checkpoint, store};
 use protocol::message::record::RecordView;
 use protocol::model::{OffsetForm, PhysicalOffset, ShardCount, ShardId};

@@ -10,6 +10,8 @@
 //! ```
 //! A floor is void if its queue was deleted at or after the log start. Earlier releases ignore the file.
 
+pub(crate) mod salvage;
+
 use crate::error::Error;
 use crate::index_file::{Reader, seal, unseal};
 use crate::inner::Inner;

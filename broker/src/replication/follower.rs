@@ -270,6 +270,9 @@ async fn take_all(
                 copying.speed.borrow_mut().add(batches.len() as u64, Instant::now());
                 take(shard, master, batches).await.map_err(io::Error::other)?;
             }
+            Part::Metadata { kind, payload } if kind == super::queue_floors::KIND => {
+                shard.engine.raise_queue_floors(&payload).map_err(io::Error::other)?;
+            }
             Part::Metadata { kind, payload } => {
                 let record = MetaRecord {
                     kind,

@@ -159,6 +159,7 @@ async fn serve_shard(
     } else {
         shard_metadata::snapshot(core, &shard)
     };
+    metadata.extend(super::queue_floors::records(&shard.engine).await);
     let mut renumbering = None;
     if hello.store_format < StoreIdentity::FORMAT {
         // Release 6702b96: it can do without these, and has no numbers but its own.

@@ -55,6 +55,31 @@ fn offsets_of_expired_queues_survive_the_loss_of_index_checkpoints_or_floors() {
 }
 
 #[test]
+fn floors_salvaged_from_index_pages_replace_a_missing_file() {
+    let directory = tempfile::tempdir().unwrap();
+    let mut options = options(directory.path());
+    expire_at_once(&mut options);
+    let mut salvage = run(async {
+        let (shard, _) = open(&options).await;
+        expire_quiet_queue(&shard).await;
+        inspect::FloorSalvage::new(shard.store().store_id, ShardId::ZERO, shard.log_bounds().0)
+    });
+    let shard_dir = directory.path().join("shard-00");
+    let pages = fs::read(shard_dir.join("consumequeue/00000000000000000000")).unwrap();
+    for (number, page) in (0..).zip(pages.chunks(inspect::PAGE_SIZE)) {
+        if let Ok(page) = inspect::Page::check(page, number, 0) {
+            salvage.add(page);
+        }
+    }
+    let path = shard_dir.join(inspect::FloorSalvage::FILE_NAME);
+    let written_by_retention = fs::read(&path).unwrap();
+    assert!(salvage.is_current(&written_by_retention) && !salvage.is_current(b"corrupt"));
+    fs::write(path, salvage.finish()).unwrap();
+    lose(directory.path(), &["consumequeue"]);
+    assert_eq!(run(async { quiet_bounds(&open(&options).await.0) }), (20, 20));
+}
+
+#[test]
 fn a_floor_does_not_bring_a_deleted_queue_back() {
     let directory = tempfile::tempdir().unwrap();
     let mut options = options(directory.path());

@@ -9,6 +9,8 @@
 //!    nothing of it, verify no longer counts it. Bytes of the log before its end are never changed: the chain of seals, and every
 //!    replica's agreement with it, stay as they are.
 
+mod floors;
+
 use super::files::{Error, StoreFiles, read_if_there};
 use super::findings::{Finding, Part};
 use super::quarantine::{self, LostRange, Quarantine, crc_of_range, visit_range};
@@ -236,7 +238,10 @@ pub fn apply(files: &StoreFiles, plan: &Plan, _held: &Lock, name: &str) -> Resul
     };
     for action in &plan.actions {
         match action {
-            Action::MoveAway { shard, path, .. } => {
+            Action::MoveAway { shard, part, path } => {
+                if *part == Part::ConsumeQueue {
+                    floors::save(files, shard_id(files, *shard)?, path)?;
+                }
                 let directory = shard_directory(&kept_in, *shard)?;
                 let to = directory.join(path.file_name().unwrap_or_default());
                 fs::rename(path, &to).map_err(Error::io("move", path))?;

@@ -1,0 +1,77 @@
+//! Recovering queue floors from index pages, for a store that has no usable file of floors and whose index is about to be discarded.
+
+use super::{FILE_NAME, Floor, QueueFloors};
+use crate::consume_queue::inspect::{Page, RunContent};
+use protocol::model::ShardId;
+use std::collections::BTreeMap;
+
+/// Collects the offsets of expired messages from the sound pages of a shard's consume queues.
+#[derive(Debug)]
+pub struct FloorSalvage {
+    store_id: u64,
+    shard: ShardId,
+    log_start: u64,
+    floors: BTreeMap<String, BTreeMap<u32, i64>>,
+}
+
+impl FloorSalvage {
+    /// The name of the file of floors in a shard's directory.
+    pub const FILE_NAME: &'static str = FILE_NAME;
+
+    /// For a shard whose log begins at `log_start`.
+    #[must_use]
+    pub fn new(store_id: u64, shard: ShardId, log_start: u64) -> FloorSalvage {
+        FloorSalvage {
+            store_id,
+            shard,
+            log_start,
+            floors: BTreeMap::new(),
+        }
+    }
+
+    /// Whether `file` already holds the floors of this log, so that there is nothing to salvage.
+    #[must_use]
+    pub fn is_current(&self, file: &[u8]) -> bool {
+        QueueFloors::decode(file, self.store_id, self.shard.get()).is_ok_and(|found| found.log_start >= self.log_start)
+    }
+
+    /// Adds a page. Pages must come in ascending order.
+    pub fn add(&mut self, page: Page<'_>) {
+        for run in page.runs() {
+            let queues = self.floors.entry(run.topic.to_owned()).or_default();
+            let expired = match run.content {
+                RunContent::Floor { .. } => 0,
+                RunContent::Entries(entries) => {
+                    match entries.partition_point(|entry| entry.position < self.log_start) {
+                        0 => continue,
+                        expired => i64::try_from(expired).expect("a run is shorter than a page"),
+                    }
+                }
+                RunContent::Deleted { queue_alone, .. } => {
+                    queues.retain(|queue_id, _| queue_alone && *queue_id != run.queue_id);
+                    continue;
+                }
+            };
+            let floor = queues.entry(run.queue_id).or_default();
+            *floor = run.queue_offset.saturating_add(expired).max(*floor);
+        }
+    }
+
+    /// The contents of the file of floors.
+    #[must_use]
+    pub fn finish(self) -> Vec<u8> {
+        let mut encoded = Vec::new();
+        for (topic, queues) in &self.floors {
+            for (&queue_id, &queue_offset) in queues.iter().filter(|(_, queue_offset)| **queue_offset > 0) {
+                let floor = Floor {
+                    topic,
+                    queue_id,
+                    queue_offset,
+                };
+                floor.encode(&mut encoded);
+            }
+        }
+        let log_start = self.log_start;
+        QueueFloors { log_start, encoded }.encode(self.store_id, self.shard.get())
+    }
+}
