@@ -114,6 +114,8 @@ struct CoreFigures {
     /// Messages that readers have met and could not read.
     lost: u64,
     expired_pops: u64,
+    /// Shards that currently meet a system error, with that error.
+    unavailable: Vec<(u8, String)>,
     earliest_ms: Option<i64>,
     connections: usize,
 }
@@ -129,7 +131,11 @@ async fn put_store_figures(core: &Rc<Core>, table: &mut BTreeMap<String, String>
                 }
                 shards.push((shard.id.get(), shard.stats()));
             }
+            let unavailable = core
+                .own_shards()
+                .filter_map(|shard| Some((shard.id.get(), shard.engine.unavailable()?)));
             CoreFigures {
+                unavailable: unavailable.collect(),
                 lost: core.own_shards().map(|shard| shard.lost.count()).sum(),
                 expired_pops: core.own_shards().map(|shard| shard.lost.expired_pops()).sum(),
                 shards,
@@ -181,6 +187,9 @@ async fn put_store_figures(core: &Rc<Core>, table: &mut BTreeMap<String, String>
         if let Some(reason) = &stats.fenced {
             put(table, &format!("shard{shard}Fenced"), reason);
         }
+    }
+    for (shard, error) in figures.iter().flat_map(|core| &core.unavailable) {
+        put(table, &format!("shard{shard}Unavailable"), error);
     }
     put_disk_figures(core, table).await;
 }
