@@ -34,11 +34,11 @@ pub(crate) fn run(options: &Options) -> Result<(), Failure> {
         });
     }
     start::handle_signals();
+    start::log_to_standard_error();
     let started = runtime::Instant::now();
     let operator = options.secure.then(|| secure::operator(&options.data)).transpose()?;
     let (credentials, setting) = operator.unzip();
     let config = broker_config(options, setting.as_deref())?;
-    start::log_to_standard_error();
     let name_server = name_server(options, setting.as_deref())?;
     let proxy = proxy(options, &config, credentials.clone());
     let questions = Questions::default();

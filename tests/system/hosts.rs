@@ -258,7 +258,10 @@ fn as_process_1_a_tool_stops_on_sigterm() {
 #[test]
 fn a_broker_stores_and_recovers_on_an_old_kernel_without_ipv6() {
     skip::unless_installed("python3");
-    for mode in ["ASYNC_FLUSH", "SYNC_FLUSH"] {
+    for (mode, fallback_of_mode) in [
+        ("ASYNC_FLUSH", "RWF_NOWAIT is not available"),
+        ("SYNC_FLUSH", "statx does not report"),
+    ] {
         let host = Host::new(&format!("flushDiskType={mode}"));
         let name_server = host.ports.namesrv_address();
         let start = |server| {
@@ -280,7 +283,7 @@ fn a_broker_stores_and_recovers_on_an_old_kernel_without_ipv6() {
         let verdict = check(&history, None, &read_back(&name_server, &history.topic).unwrap());
         assert!(verdict.is_ok(), "{mode}: {verdict}");
         let log = broker.stop(LIMIT).1.join("\n");
-        for fallback in ["blocking threads", "RWF_NOWAIT is not available"] {
+        for fallback in ["blocking threads", "listening on IPv4 only", fallback_of_mode] {
             assert!(log.contains(fallback), "{fallback}: {log}");
         }
     }

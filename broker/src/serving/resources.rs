@@ -36,7 +36,9 @@ const SEGMENTS_PER_SHARD: u64 = 16;
 /// The same for an explicit segment size, where only the shard count can adapt.
 const EXPLICIT_SEGMENTS_PER_SHARD: u64 = 4;
 /// At most this fraction of the volume is preallocated.
-const PREALLOCATED_FRACTION: u64 = 8;
+const PREALLOCATED_FRACTION: u64 = 20;
+/// The engine allocates no less at a time.
+const ALLOCATION_STEP_MIN: u64 = 8 * MIB;
 
 /// Event loop, ring and listeners of one core.
 const CORE_DESCRIPTORS: u64 = 12;
@@ -146,9 +148,9 @@ impl StoreShape {
     }
 
     fn choose(config: &BrokerConfig, host: &Host, cores: usize) -> StoreShape {
-        // A volume that other data has nearly filled counts as a smaller one.
+        // A volume that other data has nearly filled counts as a smaller one, so that two segments per shard still fit.
         let volume = host.volume.map_or(u64::MAX, |space| {
-            space.total.min(space.available.saturating_mul(PREALLOCATED_FRACTION))
+            space.total.min(space.available.saturating_mul(SEGMENTS_PER_SHARD / 2))
         });
         let explicit_size = explicit_segment_size(config);
         let shards = match u64::from(config.shards) {
@@ -182,10 +184,16 @@ impl ResourcePlan {
         let share = (1..=FULL_SHARE).rev().find(fits).unwrap_or(1);
         let (mut store, mut limits) = buffers(config, shape.shards, host.memory, share);
         store.segment_size = shape.segment_size;
-        limits.preallocation_bytes = host.volume.and_then(|volume| {
-            // A shard allocates up to two steps ahead.
-            let step = volume.total / PREALLOCATED_FRACTION / shards / 2;
-            (step < shape.segment_size).then(|| power_of_two_below(step).max(MIB))
+        // A shard allocates up to two steps ahead.
+        let step = host
+            .volume
+            .map_or(u64::MAX, |volume| volume.total / PREALLOCATED_FRACTION / shards / 2);
+        limits.preallocation_bytes = Some(if step < shape.segment_size {
+            power_of_two_below(step)
+                .max(ALLOCATION_STEP_MIN)
+                .min(shape.segment_size)
+        } else {
+            shape.segment_size
         });
         let fixed_descriptors = SHARD_WRITE_DESCRIPTORS + SHARD_CLUSTER_DESCRIPTORS;
         let open_files = (host.shard_descriptors() / shards).saturating_sub(fixed_descriptors) / READ_CACHES;

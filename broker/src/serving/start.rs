@@ -34,7 +34,12 @@ pub type Http = fn(&BrokerConfig, Questions) -> Option<Beside>;
 
 /// The program `mqbroker`, from its arguments (the first is its name) to its exit code.
 pub fn main(arguments: impl IntoIterator<Item = OsString>, http: Http) -> ExitCode {
-    match program::task(arguments, &Machine::here(), handle_signals) {
+    // Before the preflight check, which may wait, and which logs the fallbacks that it meets.
+    let starting = || {
+        handle_signals();
+        log_to_standard_error();
+    };
+    match program::task(arguments, &Machine::here(), starting) {
         Task::End(ending) => {
             say(&ending.output);
             complain(&ending.errors);
@@ -51,7 +56,6 @@ pub fn main(arguments: impl IntoIterator<Item = OsString>, http: Http) -> ExitCo
 }
 
 fn serve(config: BrokerConfig, findings: &[Finding], proxy: Option<proxy::Options>, http: Http) -> Result<(), String> {
-    log_to_standard_error();
     program::log(findings);
     activate_overrides(&config)?;
     let boot_line = program::boot_line(&config);

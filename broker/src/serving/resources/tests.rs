@@ -36,7 +36,7 @@ fn defaults_fit_every_host() {
                     let step = plan.limits.preallocation_bytes.unwrap_or(segment);
                     assert_eq!(plan.findings(&config), [], "{plan:?}");
                     assert!(shards * memory_of(&plan.store, &plan.limits) <= memory / 2, "{plan:?}");
-                    assert!(2 * shards * step <= volume / 8, "{plan:?}");
+                    assert!(2 * shards * step <= volume / 20, "{plan:?}");
                     assert!(
                         plan.reserve.internal + plan.reserve.cluster <= open_files / 2,
                         "{plan:?}"
@@ -51,7 +51,9 @@ fn defaults_fit_every_host() {
 fn a_large_host_gets_a_shard_per_cpu_with_full_buffers() {
     let (plan, _) = planned("", host(16, 64 * GIB, 1024 * GIB, 655_350), None);
     assert_eq!((plan.cores, plan.store.shards, plan.store.segment_size), (16, 16, GIB));
-    assert_eq!(plan.limits, ResourceLimits::default());
+    let mut full = ResourceLimits::default();
+    full.preallocation_bytes = Some(GIB);
+    assert_eq!(plan.limits, full);
     assert_eq!(plan.store.tail_cache_bytes, CACHE_BYTES);
 }
 
@@ -71,7 +73,7 @@ fn an_explicit_segment_size_is_kept_and_preallocated_in_steps() {
     let text = "cores=8\nmappedFileSizeCommitLog=1073741824";
     let (plan, _) = planned(text, host(8, 16 * GIB, 20 * GIB, 655_350), None);
     assert_eq!((plan.store.shards, plan.store.segment_size), (5, GIB));
-    assert_eq!(plan.limits.preallocation_bytes, Some(256 * MIB));
+    assert_eq!(plan.limits.preallocation_bytes, Some(64 * MIB));
 }
 
 #[test]
