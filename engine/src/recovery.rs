@@ -134,6 +134,11 @@ pub(crate) async fn open_shard(
     crash_memory::settle(&directory, owner, &log, &boot_id, &mut found).await?;
 
     let floors = QueueFloors::read(&directory, layout.log_identity(id), &mut found.reports).await?;
+    if floors.as_ref().is_some_and(|floors| Some(floors.log_start) > log.min()) {
+        // The indexes are about to forget what lies below, and a killed process may not have made the file's name durable.
+        let synced = file::sync_directory(&directory).await;
+        synced.map_err(Error::io("sync the directory", &directory))?;
+    }
     let mut walk = LogWalk::new(&log, layout.log_identity(id));
     if let Some(checkpoint) = &mut checkpoint {
         prepare_walk(&log, &mut walk, checkpoint, floors.as_ref()).await;
@@ -190,8 +195,8 @@ pub(crate) async fn open_shard(
     checkpoint.shown = Some(found.shown);
     let newest_ms = end.newest_ms.unwrap_or_else(runtime::wall_clock_ms);
     let mut ages = Ages::new(newest_ms, std::mem::take(&mut checkpoint.clock_gaps));
-    checkpoint.newest_ms = ages.now_ms();
-    checkpoint.clock_gaps = ages.gaps().to_vec();
+    checkpoint.newest_ms = ages.start_ms();
+    checkpoint.clock_gaps = ages.gaps_to_keep(false);
     checkpoint.unsynced_max = layout.unsynced_reach();
     checkpoint.write(&directory).await?;
     let physical = |position| layout.log_identity(id).physical(position);
@@ -204,6 +209,7 @@ pub(crate) async fn open_shard(
     let log_writer = LogWriter::open(&log, layout.is_direct(), end.end).await;
     let log_writer = log_writer.map_err(Error::io("read the last block of the log in", log.directory()))?;
     let inner = make_inner(layout, id, hooks, (log, log_writer), indexes, checkpoint, &end);
+    inner.ages.replace(ages);
     inner.checkpoint.floors_dirty.set(!floors_are_current);
     inner.source_position.set(source_position);
     inner.imported_to.set(source_position);

@@ -2,7 +2,7 @@
 //!
 //! A segment expires by age ([`ages`]) or, above the force ratio, because it is the oldest on its file system ([`shared_disk`]).
 //! Either way it is deleted ([`deletion`]) only once no holder of live records needs it ([`watermarks`]). Space that is allocated
-//! but holds no data does not count as used.
+//! but holds no data does not count as used, beyond a small working space.
 
 pub(crate) mod ages;
 mod deletion;
@@ -31,6 +31,8 @@ const CARRY_MARGIN: f64 = 0.05;
 const BLOCKED_GRACE: Duration = Duration::from_secs(30);
 /// How long an explicit cleaning waits for holders to carry their records forward.
 const CARRY_WAIT: Duration = Duration::from_secs(2);
+/// Bytes that a shard needs ahead of its data however small its segments are: one index file and the least preallocation.
+const WORKING_SPACE: u64 = 40 << 20;
 /// Unreadable segments that are passed over in search of a timestamp.
 const UNREADABLE_SEGMENTS_MAX: usize = 2;
 
@@ -83,13 +85,11 @@ impl Cleaner<'_> {
         let device = Volume::of(inner.log.directory()).map_err(failed())?.device;
         self.publish(device).await;
         let physical = inner.log.disk_space().await.map_err(failed())?;
-        // One file cannot grow into another's unused space, so the allowance shrinks to nothing as the disk really fills up.
-        let allowance = physical.available.saturating_mul(2);
-        let unused = inner.layout.shared_disk().unused_bytes(device).min(allowance);
-        let space = DiskSpace {
-            available: physical.available.saturating_add(unused).min(physical.total),
-            ..physical
-        };
+        let space = without_preallocation(
+            physical,
+            inner.layout.shared_disk().unused_bytes(device),
+            inner.layout.shards().get(),
+        );
         let tight = retention
             .force_ratio
             .map_or(retention.stop_ratio, |force| force.min(retention.stop_ratio));
@@ -318,6 +318,21 @@ impl Inner {
     }
 }
 
+/// The space of a disk as the ratios see it, when `unused` bytes on it are allocated and hold no data.
+///
+/// The shards' working space counts as used, so that the ratios agree with `df` wherever preallocation is small.
+fn without_preallocation(physical: DiskSpace, unused: u64, shards: u8) -> DiskSpace {
+    let working_space = (WORKING_SPACE * u64::from(shards)).min(physical.total / 5);
+    // One file cannot grow into another's unused space, so the allowance shrinks to nothing as the disk really fills up.
+    let allowance = unused
+        .saturating_sub(working_space)
+        .min(physical.available.saturating_mul(2));
+    DiskSpace {
+        available: physical.available.saturating_add(allowance).min(physical.total),
+        ..physical
+    }
+}
+
 /// How many segments must be deleted to bring the used share of a disk below `ratio`.
 #[expect(
     clippy::cast_possible_truncation,
@@ -363,6 +378,20 @@ mod tests {
         };
         assert_eq!((hour(0) + 8) % 24, hour(8 * 60));
         assert_eq!(hour(-24 * 60), hour(24 * 60));
+    }
+
+    #[test]
+    fn preallocation_beyond_the_working_space_is_not_pressure_until_the_disk_is_full() {
+        let used = |total: u64, available: u64, unused: u64, shards| {
+            let physical = DiskSpace {
+                total: total << 20,
+                available: available << 20,
+            };
+            percent(without_preallocation(physical, unused << 20, shards).used_ratio())
+        };
+        assert_eq!(used(400, 50, 68, 2), 87);
+        assert_eq!(used(20_480, 2_560, 16_384, 8), 62);
+        assert_eq!(used(20_480, 0, 16_384, 8), 100);
     }
 
     #[test]

@@ -237,7 +237,7 @@ impl Inner {
         next.end = position;
         next.shown = self.hidden.borrow().from.map(|hidden| hidden.min(position));
         next.newest_ms = self.ages.borrow_mut().now_ms();
-        next.clock_gaps = self.ages.borrow().gaps().to_vec();
+        next.clock_gaps = self.ages.borrow().gaps_to_keep(self.checkpoint.used.get());
         let min = self.positions.min.get();
         next.damage.retain(|range| range.to > min);
         next.unsynced_max = self.layout.unsynced_reach();

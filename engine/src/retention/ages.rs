@@ -1,13 +1,16 @@
 //! The age of stored data: the time since its own timestamp, less the periods that no monotonic clock has confirmed.
 //!
 //! A wall clock that jumps ahead cannot be told from a broker that was stopped. Both leave a gap, which does not count towards
-//! the age of anything stored before it. Data stored after a gap ages normally. Checkpoints keep the gaps.
+//! the age of anything stored before it. Data stored after a gap ages normally. Checkpoints keep the gaps, with one exception: a gap
+//! of plausible length before a start is accepted as downtime by the next start, if the shard has stored something in between.
 
 use runtime::Instant;
 use std::ops::Range;
 
 /// Differences between the wall clock and the monotonic clock up to this are believed.
 const TOLERANCE_MS: i64 = 3_600_000;
+/// A longer gap before a start is more likely a wrong clock than downtime.
+const DOWNTIME_MAX_MS: i64 = 31 * 24 * 3_600_000;
 /// Beyond this number the oldest gaps are merged, which can only make data younger.
 const GAPS_MAX: usize = 256;
 
@@ -18,6 +21,8 @@ pub(crate) struct Ages {
     anchor: Instant,
     /// In ascending order, without overlaps.
     gaps: Vec<Range<i64>>,
+    /// The gap before this start, if it is plausible as downtime.
+    downtime: Option<Range<i64>>,
 }
 
 impl Ages {
@@ -27,11 +32,22 @@ impl Ages {
             anchor_ms: checkpoint_ms,
             anchor: Instant::now(),
             gaps,
+            downtime: None,
         }
     }
 
-    pub(crate) fn gaps(&self) -> &[Range<i64>] {
-        &self.gaps
+    /// As [`Ages::now_ms`], for the first reading after a start.
+    pub(crate) fn start_ms(&mut self) -> i64 {
+        let now_ms = self.now_ms();
+        let is_downtime = |gap: &&Range<i64>| gap.end == now_ms && gap.end.saturating_sub(gap.start) <= DOWNTIME_MAX_MS;
+        self.downtime = self.gaps.last().filter(is_downtime).cloned();
+        now_ms
+    }
+
+    /// The gaps for a checkpoint. `has_stored` is whether the shard has stored anything since the start.
+    pub(crate) fn gaps_to_keep(&self, has_stored: bool) -> Vec<Range<i64>> {
+        let accepted = self.downtime.as_ref().filter(|_| has_stored);
+        self.gaps.iter().filter(|gap| Some(*gap) != accepted).cloned().collect()
     }
 
     /// Reads the wall clock and records a jump, if there was one.

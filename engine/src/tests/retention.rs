@@ -101,11 +101,14 @@ fn forced_cleaning_deletes_the_oldest_segments_of_all_shards_and_no_more_than_ne
                 .await
                 .unwrap();
             send_large(&shard, "t", 120).await;
+            for _ in 0..3 {
+                shard.checkpoint().await.unwrap();
+            }
             runtime::sleep(MINUTE).await;
             shards.insert(0, shard);
         }
         let mut space = runtime::file::disk_space(Path::new("/store")).await.unwrap();
-        space.available += layout.shared_disk().unused_bytes(0) + 10 * (64 << 10);
+        space.available += 10 * (64 << 10);
         for shard in &shards {
             shard.set_retention(Retention {
                 force_ratio: Some(space.used_ratio()),
@@ -123,26 +126,6 @@ fn forced_cleaning_deletes_the_oldest_segments_of_all_shards_and_no_more_than_ne
 }
 
 #[test]
-fn a_disk_that_fills_up_is_cleaned_although_much_of_it_is_allocated_and_unused() {
-    Machine::new().run(async |machine| {
-        // The unused part of the first index file is more than the 15% above the force ratio.
-        machine.world.set_disk_capacity(machine.node, 80 << 20);
-        let options = StoreOptions {
-            segment_size: 1 << 20,
-            checkpoint_bytes: 1 << 20,
-            retention: Retention::default(),
-            ..store()
-        };
-        let (shard, _) = open(&options).await;
-        for _ in 0..150 {
-            send(&shard, "t", 0, &vec![7; 340_000]).await;
-            runtime::sleep(Duration::from_secs(1)).await;
-        }
-        assert!(first_offset(&shard) > 0);
-    });
-}
-
-#[test]
 fn a_clock_jump_deletes_nothing_and_later_messages_expire_on_time_across_restarts() {
     let options = || {
         let mut options = store();
@@ -152,7 +135,7 @@ fn a_clock_jump_deletes_nothing_and_later_messages_expire_on_time_across_restart
     };
     let machine = Machine::new();
     machine.run(async move |_| send_large(&open(&options()).await.0, "t", 12).await);
-    machine.world.shift_wall_clock(machine.node, 7 * 24 * 3_600_000);
+    machine.world.shift_wall_clock(machine.node, 365 * 24 * 3_600_000);
     machine.run(async move |_| {
         let (shard, _) = open(&options()).await;
         send_large(&shard, "t", 12).await;
@@ -167,6 +150,25 @@ fn a_clock_jump_deletes_nothing_and_later_messages_expire_on_time_across_restart
         runtime::sleep(HOUR).await;
         assert_eq!(first_offset(&shard), 21);
     });
+}
+
+#[test]
+fn downtime_counts_once_the_clock_has_survived_a_send_and_a_restart() {
+    let machine = Machine::new();
+    let session = |messages| {
+        machine.run(async move |_| {
+            let mut options = store();
+            options.retention.delete_hours = (0..24).collect();
+            let (shard, _) = open(&options).await;
+            send_large(&shard, "t", messages).await;
+            runtime::sleep(MINUTE).await;
+            shard.close().await.unwrap();
+            first_offset(&shard)
+        })
+    };
+    session(12);
+    machine.world.shift_wall_clock(machine.node, 7 * 24 * 3_600_000);
+    assert_eq!([session(1), session(0)], [0, 9]);
 }
 
 #[test]
@@ -215,9 +217,9 @@ fn preallocation_is_bounded_and_does_not_count_as_disk_pressure() {
                 write_path,
                 ..store()
             };
-            // Reserve and data take 25%; whole segments and the index would add another 30%.
-            options.retention.force_ratio = Some(0.4);
-            options.retention.stop_ratio = 0.4;
+            // Reserve, data and working space take 46%; with whole segments 56% is allocated.
+            options.retention.force_ratio = Some(0.5);
+            options.retention.stop_ratio = 0.5;
             let limits = ResourceLimits {
                 preallocation_bytes,
                 ..ResourceLimits::default()
