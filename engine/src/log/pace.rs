@@ -63,6 +63,8 @@ impl Pace {
 pub(crate) async fn run_pacer(inner: Rc<Inner>) {
     while !inner.stopping() {
         if !inner.is_disk_behind() {
+            // A sync may have caught up since the writer began to wait, and no part is left whose completion would wake it.
+            inner.pace.taken.notify_waiters();
             race(inner.pace.behind.notified(), inner.stopped()).await;
             continue;
         }
