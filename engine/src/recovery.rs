@@ -191,11 +191,12 @@ pub(crate) async fn open_shard(
     checkpoint.start = end.start;
     checkpoint.start_crc = end.start_crc;
     checkpoint.synced = end.end;
+    let has_grown = end.end > checkpoint.end;
     checkpoint.end = end.end;
     checkpoint.shown = Some(found.shown);
     let newest_ms = end.newest_ms.unwrap_or_else(runtime::wall_clock_ms);
     let mut ages = Ages::new(newest_ms, std::mem::take(&mut checkpoint.clock_gaps));
-    checkpoint.newest_ms = ages.start_ms();
+    checkpoint.newest_ms = ages.start_ms(has_grown);
     checkpoint.clock_gaps = ages.gaps_to_keep(false);
     checkpoint.unsynced_max = layout.unsynced_reach();
     checkpoint.write(&directory).await?;

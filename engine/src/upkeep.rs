@@ -160,7 +160,9 @@ impl Inner {
         let taken = self.make_checkpoint(&mut next, end, target.min(position), clean).await;
         self.note_outcome(Activity::Checkpoint, &taken);
         if taken.is_err() {
+            // The caller may not retry, and an idle shard would report the failure for ever.
             self.checkpoint.dirty.set(true);
+            self.wakes.upkeep.notify_one();
             return taken;
         }
         self.checkpoint

@@ -36,12 +36,20 @@ impl Ages {
         }
     }
 
-    /// As [`Ages::now_ms`], for the first reading after a start.
-    pub(crate) fn start_ms(&mut self) -> i64 {
+    /// As [`Ages::now_ms`], for the first reading after a start. `has_grown` is whether the log extends past the checkpoint.
+    pub(crate) fn start_ms(&mut self, has_grown: bool) -> i64 {
+        // The last process stored something, and was killed before its second checkpoint.
+        if has_grown && self.downtime_until(self.anchor_ms).is_some() {
+            self.gaps.pop();
+        }
         let now_ms = self.now_ms();
-        let is_downtime = |gap: &&Range<i64>| gap.end == now_ms && gap.end.saturating_sub(gap.start) <= DOWNTIME_MAX_MS;
-        self.downtime = self.gaps.last().filter(is_downtime).cloned();
+        self.downtime = self.downtime_until(now_ms);
         now_ms
+    }
+
+    fn downtime_until(&self, start_ms: i64) -> Option<Range<i64>> {
+        let gap = self.gaps.last()?;
+        (gap.end == start_ms && gap.end.saturating_sub(gap.start) <= DOWNTIME_MAX_MS).then(|| gap.clone())
     }
 
     /// The gaps for a checkpoint. `has_stored` is whether the shard has stored anything since the start.

@@ -154,21 +154,25 @@ fn a_clock_jump_deletes_nothing_and_later_messages_expire_on_time_across_restart
 
 #[test]
 fn downtime_counts_once_the_clock_has_survived_a_send_and_a_restart() {
-    let machine = Machine::new();
-    let session = |messages| {
-        machine.run(async move |_| {
-            let mut options = store();
-            options.retention.delete_hours = (0..24).collect();
-            let (shard, _) = open(&options).await;
-            send_large(&shard, "t", messages).await;
-            runtime::sleep(MINUTE).await;
-            shard.close().await.unwrap();
-            first_offset(&shard)
-        })
-    };
-    session(12);
-    machine.world.shift_wall_clock(machine.node, 7 * 24 * 3_600_000);
-    assert_eq!([session(1), session(0)], [0, 9]);
+    for is_killed in [false, true] {
+        let machine = Machine::new();
+        let session = |messages, is_killed: bool| {
+            machine.run(async move |_| {
+                let mut options = store();
+                options.retention.delete_hours = (0..24).collect();
+                let (shard, _) = open(&options).await;
+                send_large(&shard, "t", messages).await;
+                if !is_killed {
+                    runtime::sleep(MINUTE).await;
+                    shard.close().await.unwrap();
+                }
+                first_offset(&shard)
+            })
+        };
+        session(12, false);
+        machine.world.shift_wall_clock(machine.node, 7 * 24 * 3_600_000);
+        assert_eq!([session(1, is_killed), session(0, false)], [0, 9]);
+    }
 }
 
 #[test]

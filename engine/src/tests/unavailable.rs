@@ -122,6 +122,19 @@ fn sends_work_again_without_a_restart_when_the_fault_ends() {
 }
 
 #[test]
+fn an_idle_shard_retries_a_checkpoint_that_failed_for_another_caller() {
+    Machine::new().run(async |machine| {
+        let (shard, _) = open(&store()).await;
+        runtime::sleep(Duration::from_secs(60)).await;
+        machine.inject(Transient::Descriptors);
+        shard.checkpoint().await.unwrap_err();
+        machine.heal();
+        assert!(shard.unavailable().is_some());
+        until(|| shard.unavailable().is_none()).await;
+    });
+}
+
+#[test]
 fn ranges_that_are_marked_as_corrupt_are_served_again_if_they_verify() {
     let segment = Path::new("/store/shard-00/commitlog/00000000000000065536");
     let machine = Machine::new();
