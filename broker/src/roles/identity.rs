@@ -19,6 +19,8 @@ use std::time::Duration;
 
 /// Pause before the next try.
 const PAUSE: Duration = Duration::from_millis(300);
+/// How long a refused broker keeps running. In a DLedger group the others need its vote to get their own verdicts.
+const REFUSED_LINGER: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -86,6 +88,8 @@ async fn ask(settings: &Settings) -> Result<Identity, String> {
                 });
             }
             Err(Failure::Refused { code, remark }) if code == ResponseCode::CONTROLLER_INVALID_REQUEST => {
+                tracing::error!("the controllers refuse this broker, which exits shortly: {remark}");
+                runtime::sleep(REFUSED_LINGER).await;
                 return Err(remark);
             }
             Err(failure) => {

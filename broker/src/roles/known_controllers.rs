@@ -2,6 +2,7 @@
 //! configuration names one controller goes on without it, and starts without it too.
 
 use crate::config::BrokerConfig;
+use crate::roles::state_files;
 use remoting::address::split_addresses;
 use runtime::file;
 use serde::{Deserialize, Serialize};
@@ -30,9 +31,11 @@ impl KnownControllers {
     /// Those of a configuration, and what an earlier start has learned.
     pub(super) async fn read(config: &BrokerConfig) -> KnownControllers {
         let path = config.store_path_root_dir.join("controllers.json");
-        let kept = file::read(&path).await.ok();
-        // Without the file, or with a damaged one, the controllers name their peers again.
-        let kept = kept.and_then(|bytes| serde_json::from_slice(&bytes).ok());
+        // Only a cache: without it the configured controllers name their peers again.
+        let kept = state_files::read(&path).await.unwrap_or_else(|error| {
+            tracing::warn!(path = %path.display(), %error, "failed to read the known controllers; using controllerAddr");
+            None
+        });
         let kept = kept.filter(|kept: &Kept| kept.controller_addr == config.controllers());
         KnownControllers {
             configured: split_addresses(config.controllers()),

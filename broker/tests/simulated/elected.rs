@@ -52,6 +52,8 @@ struct Group {
     client: NodeId,
     /// Brokers that have exited in order to be restarted.
     restarts: Rc<RefCell<Vec<NodeId>>>,
+    /// Why brokers have failed to start.
+    failures: Rc<RefCell<Vec<String>>>,
 }
 
 async fn run_broker(conf: String) -> Result<bool, String> {
@@ -100,6 +102,7 @@ impl Group {
             controller,
             client,
             restarts: Rc::default(),
+            failures: Rc::default(),
         }
     }
 
@@ -124,12 +127,14 @@ impl Group {
             "brokerIP1=10.0.0.{host}\nbrokerName=a\nshards=2\nstorePathRootDir=/store\nmappedFileSizeCommitLog=8388608\n\
              flushDiskType=SYNC_FLUSH\nenableControllerMode=true\ncontrollerAddr={CONTROLLER}\nbrokerId=-1\nbrokerRole=SLAVE\n{lines}"
         );
-        let restarts = Rc::clone(&self.restarts);
+        let (restarts, failures) = (Rc::clone(&self.restarts), Rc::clone(&self.failures));
         self.simulation.start(node, move || {
-            let (conf, restarts) = (conf.clone(), Rc::clone(&restarts));
+            let (conf, restarts, failures) = (conf.clone(), Rc::clone(&restarts), Rc::clone(&failures));
             async move {
-                if run_broker(conf).await.unwrap() {
-                    restarts.borrow_mut().push(node);
+                match run_broker(conf).await {
+                    Ok(true) => restarts.borrow_mut().push(node),
+                    Ok(false) => {}
+                    Err(failure) => failures.borrow_mut().push(failure),
                 }
             }
         });
@@ -155,7 +160,7 @@ impl Group {
             }
             self.step();
         }
-        panic!("not within 30 s: {what}; {:?}", self.state());
+        panic!("not within 30 s: {what}; {:?}; {:?}", self.state(), self.failures);
     }
 
     #[track_caller]
@@ -307,6 +312,22 @@ fn min_in_sync_replicas_holds_for_waiting_and_later_sends() {
         group.send_ok(master, 1);
         assert_eq!(group.messages(master), 3, "the refused message was not stored");
     }
+}
+
+#[test]
+fn a_dledger_group_needs_a_majority_and_one_broker_name() {
+    let dledger = "enableDLegerCommitLog=true\ndLegerGroup=g\ndLegerSelfId=n0\n\
+                   dLegerPeers=n0-10.0.1.1:9878;n1-10.0.1.2:9878;n2-10.0.1.3:9878\n";
+    let group = Group::new();
+    let master = group.add(1, dledger, None);
+    group.await_master(master);
+    assert_eq!(group.send(master), Some(ResponseCode::SYSTEM_ERROR));
+    group.add(2, &format!("{dledger}brokerName=b"), None);
+    group.await_that("the other name is refused", || !group.failures.borrow().is_empty());
+    assert!(group.failures.borrow()[0].contains("fix: set brokerName=a"));
+    group.add(3, dledger, None);
+    group.await_that("two of three are in sync", || group.state().in_sync == 2);
+    group.send_ok(master, 1);
 }
 
 #[test]
