@@ -67,10 +67,10 @@ impl Controller {
         if !liveness.would_admit(name, group, id, sign) {
             return Ok(changes);
         }
-        // Where every member has lost its tail, they all stay in the set and the election takes the longest log.
-        let other_is_intact = liveness.all_alive(name, sign.heard).any(|(other, sign)| {
-            other != id && group.in_sync.contains(&other) && !sign.reports(|report| report.lost_tail || report.restored)
-        });
+        // Any other member that has restarted may be worse off, so both stay in the set and the election compares them.
+        let other_is_intact = liveness
+            .all_alive(name, sign.heard)
+            .any(|(other, sign)| other != id && group.in_sync.contains(&other) && sign.is_verified());
         let leaves = other_is_intact || !sign.reports(|report| report.lost_tail);
         if lost && leaves && group.in_sync.contains(&id) && group.in_sync.len() > 1 {
             changes.push(Command::LostMessages { id });

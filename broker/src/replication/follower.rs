@@ -161,6 +161,14 @@ async fn copy(core: &Rc<Core>, shard: &Rc<CoreShard>, store_id: u64, address: &s
                 tracing::error!(shard = shard.id.get(), "{refusal}");
             }
             if let Some(at) = compared.map_err(io::Error::other)? {
+                shard.copying.conflicts.set(false);
+                let conflicts =
+                    |core: Rc<Core>| async move { core.own_shards().any(|shard| shard.copying.conflicts.get()) };
+                if core.ask_all(conflicts).await.contains(&true) {
+                    return Err(io::Error::other(
+                        "not truncating this shard while another refuses to be truncated",
+                    ));
+                }
                 tracing::warn!(
                     shard = shard.id.get(),
                     remark = answer.remark,

@@ -8,7 +8,7 @@
 use crate::config::FlushDiskType;
 use crate::handlers::{pop, pull};
 use crate::metrics::Questions;
-use crate::replication::agree::Comparison;
+use crate::replication::agree::{Comparison, NotTruncated};
 use crate::replication::reclaim::{EndedBadly, reclaim};
 use crate::replication::{self, apache, follower, leader};
 use crate::roles::duty;
@@ -95,6 +95,10 @@ pub struct Broker {
     opened: Steps,
     listening: Steps,
     stopped: Steps,
+    /// Cores that have compared their shards with the master's.
+    compared: Steps,
+    /// A shard has acknowledged messages that the master lacks, so no shard is truncated.
+    conflicts: AtomicBool,
     stop: Notify,
     /// A start could not ask the master, and does not try again for each shard.
     master_away: AtomicBool,
@@ -112,6 +116,19 @@ pub struct Broker {
 
 /// A core's shards, each at its number, and those of them that did not end in good order.
 type OpenedShards = (Vec<Option<Rc<CoreShard>>>, Vec<EndedBadly>);
+
+/// What the comparison of a slave's shard with its master's found.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Compared {
+    /// There was nothing to compare, or the master could not be asked.
+    Unknown,
+    /// The log is a prefix of the master's.
+    Prefix,
+    /// The log differs from here on, and nothing there is known to be acknowledged.
+    Diverged(LogPosition),
+    /// The log differs and must be kept.
+    Conflict,
+}
 
 /// Where a broker's messages come from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -148,6 +165,8 @@ impl Broker {
             opened: Steps::default(),
             listening: Steps::default(),
             stopped: Steps::default(),
+            compared: Steps::default(),
+            conflicts: AtomicBool::new(false),
             stop: Notify::new(),
             master_away: AtomicBool::new(false),
             again: AtomicBool::new(false),
@@ -347,11 +366,30 @@ impl Broker {
     async fn open_shards(&self, core: &Rc<Core>, replica: &ReplicaState) -> Result<OpenedShards, StartError> {
         let mut ended_badly = Vec::new();
         let mut shards: Vec<Option<Rc<CoreShard>>> = self.map.shards().shards().map(|_shard| None).collect();
+        let mut engines = Vec::new();
         for id in self.map.shards_of(core.index) {
             let opened: Rc<OnceCell<Weak<CoreShard>>> = Rc::default();
-            let hooks = || hooks(&Rc::downgrade(core), &opened, &self.settings);
-            let (engine, recovered, is_compared) = self.open_shard(id, hooks, replica.acknowledged(id)).await?;
+            let hooks = hooks(&Rc::downgrade(core), &opened, &self.settings);
+            let (engine, recovered) = self.open_shard(id, hooks).await?;
+            let compared = self.compare(&engine, replica.acknowledged(id)).await;
+            engines.push((id, opened, engine, recovered, compared));
+        }
+        if self.origin == Origin::Master {
+            // One shard's conflict shows that the master is outdated, and the others' tails may be acknowledged too.
+            self.compared.done(core, self.map.cores()).await;
+        }
+        for (id, opened, engine, recovered, compared) in engines {
+            let (engine, recovered, is_compared) = match compared {
+                Compared::Diverged(at) if !self.conflicts.load(Ordering::Acquire) => {
+                    self.truncate(engine, at).await?;
+                    let hooks = hooks(&Rc::downgrade(core), &opened, &self.settings);
+                    let (engine, recovered) = self.open_shard(id, hooks).await?;
+                    (engine, recovered, true)
+                }
+                _ => (engine, recovered, compared == Compared::Prefix),
+            };
             let shard = CoreShard::new(id, engine, self.layout.options().in_memory_distance);
+            shard.copying.conflicts.set(compared == Compared::Conflict);
             let acknowledged = replica.acknowledged(id).min(shard.engine.committed_position());
             shard.copying.acknowledged.set(acknowledged);
             shard_metadata::take_back(core, &shard, &recovered.metadata)
@@ -395,23 +433,19 @@ impl Broker {
         Ok((shards, ended_badly))
     }
 
-    /// Opens a shard; that of a slave with an end that its master has lost is cut first. Says whether its log was compared with the master's.
-    async fn open_shard(
-        &self,
-        id: ShardId,
-        hooks: impl Fn() -> Hooks,
-        acknowledged: u64,
-    ) -> Result<(Shard, Recovered, bool), StartError> {
-        let (shard, recovered) =
-            Shard::open_with_holders(&self.layout, id, hooks(), &Holder::ALL.map(Holder::name)).await?;
+    async fn open_shard(&self, id: ShardId, hooks: Hooks) -> Result<(Shard, Recovered), StartError> {
+        let holders = Holder::ALL.map(Holder::name);
+        let (shard, recovered) = Shard::open_with_holders(&self.layout, id, hooks, &holders).await?;
         if self.settings.enlisted.is_some() {
             // Before anything is awaited: a checkpoint would say that readers have seen all of the log, and the next start would show it.
             shard.hide_from(Some(recovered.shown));
         }
-        let at = match self.compare(&shard, acknowledged).await {
-            Some(Some(at)) => at,
-            compared => return Ok((shard, recovered, compared.is_some())),
-        };
+        Ok((shard, recovered))
+    }
+
+    /// Closes a shard and truncates its log.
+    async fn truncate(&self, shard: Shard, at: LogPosition) -> Result<(), StartError> {
+        let id = shard.id();
         shard.close().await?;
         drop(shard);
         let cut = engine::cut_log(&self.layout, id, at).await?;
@@ -422,16 +456,14 @@ impl Broker {
             kept_in = %cut.kept_in.display(),
             "the end of the log was cut: the master has lost it and gone on; messages in it are in that file alone"
         );
-        let (shard, recovered) =
-            Shard::open_with_holders(&self.layout, id, hooks(), &Holder::ALL.map(Holder::name)).await?;
-        Ok((shard, recovered, true))
+        Ok(())
     }
 
-    /// Where the log of a slave must be cut, if it must be; `None` if its master cannot be asked now.
-    async fn compare(&self, shard: &Shard, acknowledged: u64) -> Option<Option<LogPosition>> {
+    /// Compares the log of a slave with its master's.
+    async fn compare(&self, shard: &Shard, acknowledged: u64) -> Compared {
         let away = self.master_away.load(Ordering::Acquire);
         if self.origin != Origin::Master || away || shard.log_end() == LogPosition::default() {
-            return None;
+            return Compared::Unknown;
         }
         let ask = async {
             let rpc = RpcClient::new(
@@ -439,7 +471,8 @@ impl Broker {
                 Rc::new(NoRequests),
             );
             let found = replication::find(&self.settings, &rpc).await;
-            let master = found.inspect_err(|_unknown| self.master_away.store(true, Ordering::Release))?;
+            let master = found.inspect_err(|_unknown| self.master_away.store(true, Ordering::Release));
+            let master = master.map_err(std::io::Error::other)?;
             let comparison = Comparison {
                 master: &master.ha,
                 store_id: self.layout.identity().store_id,
@@ -447,19 +480,23 @@ impl Broker {
                 group: master.group.as_ref(),
                 acknowledged: acknowledged.min(shard.committed_position()),
             };
-            let found = comparison.where_to_cut(shard).await;
-            found.map_err(|error| error.to_string())
+            comparison.where_to_cut(shard).await
         };
         match runtime::timeout(COMPARE_LIMIT, ask).await {
-            Ok(Ok(at)) => Some(at),
-            // What is wrong is told when the copying begins.
-            Ok(Err(problem)) => {
-                tracing::info!(shard = shard.id().get(), problem, "not compared with the master yet");
-                None
+            Ok(Ok(at)) => at.map_or(Compared::Prefix, Compared::Diverged),
+            Ok(Err(refusal @ NotTruncated::Conflict(_))) => {
+                runtime::mark!("truncation refused");
+                tracing::error!(shard = shard.id().get(), "{refusal}");
+                self.conflicts.store(true, Ordering::Release);
+                Compared::Conflict
+            }
+            Ok(Err(NotTruncated::Unavailable(problem))) => {
+                tracing::info!(shard = shard.id().get(), %problem, "not compared with the master yet");
+                Compared::Unknown
             }
             Err(_late) => {
                 self.master_away.store(true, Ordering::Release);
-                None
+                Compared::Unknown
             }
         }
     }

@@ -422,6 +422,26 @@ fn a_slave_keeps_acknowledged_messages_that_its_master_lacks_and_the_printed_com
 }
 
 #[test]
+fn a_slave_that_lost_power_is_compared_with_a_restored_master_and_not_dropped_for_it() {
+    let (group, master, slave) = Group::pair("flushDiskType=ASYNC_FLUSH");
+    group.send_ok(master, 5);
+    group.run_for(2);
+    let backup = group.simulation.backup(master.node);
+    group.send_ok(master, 5);
+    group.run_for(2);
+    group.simulation.kill(group.controller);
+    group.simulation.kill(master.node);
+    group.simulation.crash(slave.node);
+    group.simulation.set_disk(master.node, backup);
+    group.simulation.restart(group.controller);
+    group.simulation.restart(master.node);
+    group.run_for(2);
+    group.simulation.restart(slave.node);
+    group.await_master(slave);
+    assert_eq!(group.messages(slave), 10);
+}
+
+#[test]
 fn a_restored_sole_replica_waits_for_the_operator() {
     let group = Group::new();
     let sole = group.add(1, "", None);
