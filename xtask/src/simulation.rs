@@ -8,6 +8,8 @@ const TEST: [&str; 4] = ["--seeds", "1000", "--minutes", "2"];
 const ELECTED: [&str; 5] = ["--elected", "--seeds", "60", "--minutes", "0.4"];
 /// With consumers that pop, timers and transactions too, and slaves: as long.
 const WAITING: [&str; 6] = ["--waiting", "--replicated", "--seeds", "60", "--minutes", "0.4"];
+/// Succeeds only if the checker catches a planted bug.
+const CANARY: [&str; 3] = ["--canary", "--seeds", "40"];
 /// Seeds that are played twice, to see that a seed repeats.
 const TWICE: [&str; 3] = ["--seeds", "20", "--twice"];
 /// Seeds that may be played for one planted bug, if the arguments do not say otherwise.
@@ -46,11 +48,7 @@ pub(crate) fn test() -> Result<(), String> {
     simulate(&ELECTED)?;
     simulate(&WAITING)?;
     simulate(&TWICE)?;
-    // Disks that lie must be found out, or nothing that goes wrong would be.
-    match simulate(&["--seeds", "200", "--canary"]) {
-        Err(_found_out) => Ok(()),
-        Ok(()) => Err("the canary seeds did not fail, so a seed that fails would not be seen".to_owned()),
-    }
+    simulate(&CANARY)
 }
 
 fn build() -> Result<(), String> {

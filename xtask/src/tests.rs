@@ -89,6 +89,8 @@ fn long_suites() -> Vec<Result<(), String>> {
         storage::check("bit-flips", &words("--flips 20000")),
         storage::museum(&[]),
         simulation::run(&words("--seeds 10000")),
+        simulation::run(&words("--operator --seeds 10000")),
+        simulation::run(&words("--transient --seeds 5000")),
         simulation::museum(&[]),
         fuzz::run(&crate::options("")),
         faults::run(&crate::options("--minutes 1")),

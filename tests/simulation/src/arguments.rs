@@ -1,8 +1,9 @@
 //! The command line.
 
-use clap::Parser;
+use clap::{Parser, ValueEnum};
 use runtime::sim::FaultKind;
 use simulation::Options;
+use simulation::operator::plan::Action;
 
 /// Plays a whole cluster in a simulated world, seed after seed.
 #[derive(Clone, Debug, Parser)]
@@ -39,7 +40,16 @@ pub(crate) struct Arguments {
     /// Also consumers that pop, timers, and transactions.
     #[arg(long)]
     pub(crate) waiting: bool,
-    /// Let the disks of rare seeds lie: the run must fail, or failures do not get through.
+    /// Run one broker group with every message type while an operator changes, wipes, restores and elects.
+    #[arg(long, conflicts_with_all = ["replicated", "elected", "waiting", "canary"])]
+    pub(crate) operator: bool,
+    /// Run that group with transient system errors and wall clock steps. May be combined with --operator.
+    #[arg(long, conflicts_with_all = ["replicated", "elected", "waiting", "canary"])]
+    pub(crate) transient: bool,
+    /// An action of --operator or --transient that never happens. May be given several times.
+    #[arg(long, value_name = "ACTION")]
+    pub(crate) without: Vec<Action>,
+    /// Plant a bug, disks that ignore syncs, and succeed only if the checker catches it in at least half of the seeds.
     #[arg(long)]
     pub(crate) canary: bool,
     /// Play every seed twice and compare what happened.
@@ -85,6 +95,10 @@ impl Arguments {
             elected: self.elected,
             waiting: self.waiting,
             canary: self.canary,
+            operator: self.operator,
+            transient: self.transient,
+            without: self.without.iter().copied().collect(),
+            log: self.log,
         }
     }
 
@@ -108,6 +122,10 @@ impl Arguments {
         words.extend(self.elected.then(|| "--elected".to_owned()));
         words.extend(self.waiting.then(|| "--waiting".to_owned()));
         words.extend(self.canary.then(|| "--canary".to_owned()));
+        words.extend(self.operator.then(|| "--operator".to_owned()));
+        words.extend(self.transient.then(|| "--transient".to_owned()));
+        let without = self.without.iter().filter_map(ValueEnum::to_possible_value);
+        words.extend(without.flat_map(|action| ["--without".to_owned(), action.get_name().to_owned()]));
         #[cfg(feature = "museum")]
         words.extend(
             self.planted

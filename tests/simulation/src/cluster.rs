@@ -2,6 +2,7 @@
 
 use crate::plan::{BrokerPlan, Plan, SlavePlan};
 use broker::config::{BrokerConfig, Machine, Sources};
+use broker::metrics::Questions;
 use broker::serving::broker::Broker;
 use broker::serving::settings::Settings;
 use engine::{Retention, StoreOptions};
@@ -19,6 +20,8 @@ use std::time::Duration;
 pub const NAME_SERVERS: &str = "10.0.0.1:9876;10.0.0.2:9876";
 /// The controllers, where there are any: in the name servers and a third one, which only they use.
 pub(crate) const CONTROLLERS: &str = "10.0.0.1:9878;10.0.0.2:9878;10.0.0.3:9878";
+/// The file from which brokers are told that their configuration came.
+pub(crate) const CONFIG_FILE: &str = "simulated.conf";
 /// The cluster's name.
 pub const CLUSTER: &str = "simulated";
 
@@ -79,6 +82,18 @@ pub struct ProcessState {
     pub ready: Cell<bool>,
     /// Why the last start failed.
     pub failure: RefCell<Option<String>>,
+    /// Its health check and metrics, if they are served.
+    pub questions: Option<Questions>,
+}
+
+impl ProcessState {
+    /// The state of a process that serves its health check and metrics.
+    pub(crate) fn observed() -> ProcessState {
+        ProcessState {
+            questions: Some(Questions::default()),
+            ..ProcessState::default()
+        }
+    }
 }
 
 fn ip(network: u8, last: u8) -> IpAddr {
@@ -100,7 +115,9 @@ impl Cluster {
         let name_servers: Vec<NodeId> = (1..=if elected { 3 } else { 2 })
             .map(|number| {
                 let node = simulation.node(&format!("name-server-{number}"), ip(0, number));
-                simulation.start(node, move || name_server(elected.then_some(number)));
+                simulation.start(node, move || {
+                    name_server(elected.then_some(number), CONTROLLERS.to_owned())
+                });
                 node
             })
             .collect();
@@ -154,18 +171,23 @@ impl Cluster {
     }
 }
 
-/// `controller` is the number of the one in it, if it has one.
-async fn name_server(controller: Option<u8>) {
+/// `controllerDLegerPeers` for controllers at these addresses.
+pub(crate) fn peer_list(controllers: &str) -> String {
+    let peers = (1..).zip(controllers.split(';'));
+    let peers: Vec<String> = peers.map(|(id, address)| format!("n{id}-{address}")).collect();
+    peers.join(";")
+}
+
+/// `controller` is the number of the one in it, if it has one; `controllers` are the addresses of all.
+pub(crate) async fn name_server(controller: Option<u8>, controllers: String) {
     let mut settings = namesrv::config::TABLE.defaults();
     let mut text =
         "kvConfigPath=/data/kv.json\nconfigStorePath=/data/n.properties\nscanNotActiveBrokerInterval=1000\n".to_owned();
     if let Some(number) = controller {
-        let peers = (1..).zip(CONTROLLERS.split(';'));
-        let peers: Vec<String> = peers.map(|(id, address)| format!("n{id}-{address}")).collect();
         text = format!(
             "{text}enableControllerInNamesrv=true\ncontrollerDLegerGroup=g\ncontrollerDLegerPeers={}\ncontrollerDLegerSelfId=n{number}\n\
              controllerStorePath=/data/controller\n",
-            peers.join(";")
+            peer_list(&controllers)
         );
     }
     settings
@@ -183,6 +205,8 @@ struct Life {
     broker: OnceCell<Arc<Broker>>,
     prepared: Notify,
     failed: Notify,
+    /// For cores that start after the failure.
+    has_failed: Cell<bool>,
 }
 
 impl BrokerNode {
@@ -263,7 +287,7 @@ impl SlaveNode {
     }
 }
 
-fn start_process(
+pub(crate) fn start_process(
     simulation: &Simulation,
     node: NodeId,
     state: &Rc<ProcessState>,
@@ -289,6 +313,9 @@ fn start_process(
 
 /// One core of a broker. As in a real process, a core that fails ends them all.
 async fn run_core(core: usize, life: Rc<Life>, state: Rc<ProcessState>, config: BrokerConfig, mut store: StoreOptions) {
+    if life.has_failed.get() {
+        return;
+    }
     let failed = life.failed.notified();
     let prepared = life.prepared.notified();
     let work = async {
@@ -298,6 +325,9 @@ async fn run_core(core: usize, life: Rc<Life>, state: Rc<ProcessState>, config: 
             broker::roles::enlist(&mut settings).await?;
             let (layout, origin) = broker::serving::start::open_store(&settings, &mut store).await?;
             let broker = Broker::with_origin(settings, layout, cores, origin);
+            if let Some(questions) = &state.questions {
+                broker.answer(questions.clone());
+            }
             assert!(life.broker.set(broker).is_ok(), "core 0 prepares the store once");
             life.prepared.notify_waiters();
         } else {
@@ -314,7 +344,9 @@ async fn run_core(core: usize, life: Rc<Life>, state: Rc<ProcessState>, config: 
     let outcome: Either<Result<(), String>, ()> = race(work, failed).await;
     state.ready.set(false);
     if let Either::First(Err(error)) = outcome {
+        tracing::error!(error, "the broker exits");
         *state.failure.borrow_mut() = Some(error);
+        life.has_failed.set(true);
         life.failed.notify_waiters();
     }
 }
@@ -378,6 +410,11 @@ fn load(
          registerNameServerPeriod=10000\nautoCreateTopicEnable=false\nflushConsumerOffsetInterval=1000\n{more}",
         flush_interval.as_millis()
     );
+    parse(name, address, cores, &text)
+}
+
+/// Loads the text of a configuration file on a machine with this name, address and number of CPUs.
+pub(crate) fn parse(name: &str, address: IpAddr, cores: usize, text: &str) -> BrokerConfig {
     let machine = Machine {
         cpus: cores,
         host_name: name.to_owned(),
@@ -387,7 +424,7 @@ fn load(
         rocketmq_home: None,
     };
     let sources = Sources {
-        file: Some((Path::new("simulated.conf"), text.as_bytes())),
+        file: Some((Path::new(CONFIG_FILE), text.as_bytes())),
         options: &[],
         machine: &machine,
     };

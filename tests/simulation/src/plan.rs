@@ -1,5 +1,6 @@
 //! What a seed is about: drawn from it, apart from what the command line switches off.
 
+use crate::operator::plan::Action;
 use engine::FlushMode;
 use runtime::sim::{FaultKind, Faults, MILLION};
 use std::collections::BTreeSet;
@@ -18,9 +19,16 @@ pub struct Options {
     pub elected: bool,
     /// Also consumers that pop, timers, and transactions. Clocks do not jump then: what waits would wait for hours.
     pub waiting: bool,
-    /// Lets the disks of rare seeds lie about their syncs without the checker being told: such a seed must fail, or
-    /// failures do not get through.
+    /// Plants a bug: disks ignore syncs without the checker being told, so that seeds must fail.
     pub canary: bool,
+    /// Runs the scenario of [`crate::operator`] with operator actions.
+    pub operator: bool,
+    /// Runs that scenario with transient system errors and clock steps.
+    pub transient: bool,
+    /// Actions of that scenario that never happen.
+    pub without: BTreeSet<Action>,
+    /// That scenario writes the servers' log to standard error.
+    pub log: bool,
 }
 
 impl Default for Options {
@@ -32,6 +40,10 @@ impl Default for Options {
             elected: false,
             waiting: false,
             canary: false,
+            operator: false,
+            transient: false,
+            without: BTreeSet::new(),
+            log: false,
         }
     }
 }
@@ -46,9 +58,6 @@ const FORGETFUL: [FaultKind; 7] = [
     FaultKind::SyncError,
     FaultKind::PowerCut,
 ];
-
-/// One seed in so many is a canary when there are canaries.
-pub const CANARY_EVERY: u64 = 50;
 
 /// Kinds that any machine of the cluster may meet.
 const ANYWHERE: [FaultKind; 11] = [
@@ -196,7 +205,7 @@ impl Plan {
     #[must_use]
     pub fn new(seed: u64, options: &Options) -> Plan {
         let mut rng = fastrand_of(seed);
-        let canary = options.canary && seed % CANARY_EVERY == CANARY_EVERY - 1;
+        let canary = options.canary;
         let without = |mut faults: Faults| {
             for kind in &options.off {
                 faults.set(*kind, 0);
@@ -226,7 +235,7 @@ impl Plan {
                 faults = faults
                     .with(FaultKind::LyingSync, MILLION)
                     .with(FaultKind::DroppedWrite, MILLION)
-                    .with(FaultKind::PowerCut, MILLION / 4);
+                    .with(FaultKind::PowerCut, MILLION / 2);
             }
             // A log that makes durable what it writes meets such an error too often to get on.
             let sync_errors = faults.get(FaultKind::SyncError) / 4;
@@ -303,15 +312,15 @@ impl Plan {
 }
 
 /// Numbers from a seed, apart from those of the simulation.
-struct Draws(u64);
+pub(crate) struct Draws(u64);
 
-fn fastrand_of(seed: u64) -> Draws {
+pub(crate) fn fastrand_of(seed: u64) -> Draws {
     Draws(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) ^ 0x706c_616e)
 }
 
 impl Draws {
     /// splitmix64.
-    fn below(&mut self, bound: u64) -> u64 {
+    pub(crate) fn below(&mut self, bound: u64) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut mixed = self.0;
         mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -319,7 +328,7 @@ impl Draws {
         (mixed ^ (mixed >> 31)) % bound
     }
 
-    fn below_usize(&mut self, bound: u64) -> usize {
+    pub(crate) fn below_usize(&mut self, bound: u64) -> usize {
         usize::try_from(self.below(bound)).unwrap_or(0)
     }
 }
@@ -341,16 +350,5 @@ mod tests {
             (all.brokers[0].flush, all.brokers[1].segment_size, all.outage),
             (none.brokers[0].flush, none.brokers[1].segment_size, none.outage)
         );
-    }
-
-    #[test]
-    fn only_some_seeds_are_canaries_and_only_when_asked() {
-        let options = Options {
-            canary: true,
-            ..Options::default()
-        };
-        let count = (0..500).filter(|seed| Plan::new(*seed, &options).canary).count();
-        assert_eq!(count, 10);
-        assert!(!Plan::new(CANARY_EVERY - 1, &Options::default()).canary);
     }
 }

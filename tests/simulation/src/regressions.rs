@@ -1,5 +1,17 @@
 //! Seeds that once failed, with what they found. They are played whenever tests run.
 
+/// Seeds of `--operator`, by what each found.
+pub const OPERATOR_SEEDS: [(u64, &str); 2] = [
+    (
+        19,
+        "a new slave lacked the end offsets of queues that forced cleaning had emptied, and reused them as master",
+    ),
+    (
+        177,
+        "a replaced slave lacked the progress of a delay level whose queue had expired",
+    ),
+];
+
 /// Seeds by what each found.
 pub const SEEDS: [(u64, &str); 14] = [
     (

@@ -37,6 +37,9 @@ pub struct Outcome {
 /// When code of the cluster does: that is a failure too.
 #[must_use]
 pub fn run(seed: u64, options: &Options) -> Outcome {
+    if options.operator || options.transient {
+        return crate::operator::run(seed, options);
+    }
     let plan = Plan::new(seed, options);
     let recorder = Rc::<Recorder>::default();
     let cluster = Cluster::new(&plan);

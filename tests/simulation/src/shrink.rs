@@ -1,6 +1,8 @@
 //! Makes a failing seed smaller: kinds of faults that it does not need are switched off, and it is made shorter.
 
 use crate::arguments::Arguments;
+use clap::ValueEnum;
+use simulation::operator::plan::Action;
 use std::process::{Command, Stdio};
 
 /// Prints the smallest options with which the seed still fails.
@@ -13,6 +15,15 @@ pub(crate) fn shrink(arguments: &Arguments, seed: u64) -> Result<(), String> {
         return Err(format!(
             "seed {seed} does not fail with these options, so it cannot be shrunk"
         ));
+    }
+    let has_actions = arguments.operator || arguments.transient;
+    for action in Action::value_variants().iter().filter(|_action| has_actions) {
+        let mut smaller = smallest.clone();
+        smaller.without.push(*action);
+        if !smallest.without.contains(action) && fails(&smaller, seed)? {
+            println!("{action:?} is not needed");
+            smallest = smaller;
+        }
     }
     for kind in simulation::plan::kinds() {
         if smallest.off.contains(&kind) {

@@ -40,6 +40,9 @@ pub(crate) fn play(arguments: &Arguments) -> Result<(), String> {
         totals.add_line(&work.totals.to_line());
         failures.extend(work.failures);
     }
+    if arguments.canary {
+        return canary_verdict(&totals);
+    }
     failures.sort_unstable();
     let seconds = start.elapsed().as_secs_f64();
     println!("{totals}");
@@ -62,6 +65,18 @@ pub(crate) fn play(arguments: &Arguments) -> Result<(), String> {
 pub(crate) fn first_failure(arguments: &Arguments) -> Result<Option<(u64, String)>, String> {
     let work = keep_working(arguments, 0, 1, Instant::now())?;
     Ok(work.failures.into_iter().next())
+}
+
+/// Only the checker's report of lost messages counts: a seed that panics or hangs says nothing about the checker.
+fn canary_verdict(totals: &Totals) -> Result<(), String> {
+    let (caught, seeds) = (totals.get("seeds-with-loss"), totals.get("seeds"));
+    if caught == 0 || caught * 2 < seeds {
+        return Err(format!(
+            "the planted bug (disks that ignore syncs) was caught in only {caught} of {seeds} seeds, so real losses may go unnoticed"
+        ));
+    }
+    println!("the planted bug (disks that ignore syncs) was caught in {caught} of {seeds} seeds");
+    Ok(())
 }
 
 fn verdict(arguments: &Arguments, totals: &Totals, failures: usize) -> Result<(), String> {
@@ -142,6 +157,8 @@ fn worker(arguments: &Arguments, from: u64, end: u64, jobs: u64, minutes: Option
     if let Some(minutes) = minutes {
         command.args(["--minutes", &minutes.to_string()]);
     }
+    // The next seed needs the same memory again; returning it to the kernel in between costs a sixth of the time.
+    command.env("MIMALLOC_PURGE_DELAY", "-1");
     command.args(arguments.twice.then_some("--twice"));
     command.args(arguments.first.then_some("--first"));
     command.args(arguments.log.then_some("--log"));

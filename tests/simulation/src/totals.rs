@@ -36,6 +36,7 @@ impl Totals {
             ("popped", outcome.popped),
             ("waited", outcome.waited),
             ("lost", lost),
+            ("seeds-with-loss", u64::from(lost > 0)),
             ("cut-off", messages.cut_off),
             ("expired", messages.expired),
             ("deleted", messages.deleted),

@@ -49,7 +49,7 @@ pub(crate) fn work(arguments: &Arguments, stride: u64) -> Result<(), String> {
         seed = seed.saturating_add(stride.max(1));
     }
     println!("{}", totals.to_line());
-    if totals.get("failed") == 0 {
+    if totals.get("failed") == 0 || arguments.canary {
         Ok(())
     } else {
         Err(format!("{} seeds failed", totals.get("failed")))

@@ -1,6 +1,6 @@
 //! A few seeds of the whole cluster, wherever tests run; `cargo xtask sim` plays many.
 
-use checker::Cause;
+use checker::{Cause, Class};
 use runtime::sim::FaultKind;
 use simulation::{Options, plan, regressions, run};
 
@@ -133,10 +133,7 @@ fn a_disk_that_lies_about_its_syncs_is_found_out() {
         canary: true,
         ..Options::default()
     };
-    let found_out = |place: &u64| {
-        let outcome = run(plan::CANARY_EVERY * (place + 1) - 1, &options);
-        outcome.failure.is_some()
-    };
+    let found_out = |seed: &u64| run(*seed, &options).messages.count(Class::Lost) > 0;
     let count = (0..8).filter(found_out).count();
     assert!(count >= 4, "found out in {count} of 8 seeds");
 }

@@ -1,0 +1,87 @@
+//! Operator mode: one broker group under a mixed workload while an operator works on it and machines fail.
+//!
+//! A seed draws a topology, topics and a subset of actions ([`plan`]). [`site`] runs the machines, [`producers`] and [`consumers`]
+//! record what they observe in the [`ledger`], and [`actions`] does what an operator or bad luck does. In the end [`verify`] checks:
+//!
+//! - Every acknowledged message is delivered to each subscribed group, unless retention or an explicit command removed it. Retention
+//!   may not remove pending timers, retries, half messages, in-flight messages or the newest value of a compacted key.
+//! - Queue offsets never go back, one broker acknowledges per epoch, and ordered consumers see FIFO order.
+//! - An acknowledged message is on `minInSyncReplicas` disks.
+//! - Master, slaves, restarted brokers and brokers with rebuilt indexes have the same [`digest`].
+//! - Deleting everything returns tables and metric series to their initial size.
+//! - The loss of every copy is reported, and a failed sync fences the shard.
+//!
+//! A broker that refuses to continue is correct if it keeps all data and logs how to resolve the situation ([`recovery`]).
+
+mod actions;
+mod configuration;
+mod consumers;
+mod digest;
+mod endings;
+mod faults;
+mod ledger;
+mod link;
+mod logs;
+mod machines;
+pub mod plan;
+mod producers;
+mod recovery;
+mod site;
+mod topics;
+mod verify;
+
+use crate::plan::Options;
+use crate::run::Outcome;
+use logs::Logs;
+use plan::Plan;
+use site::{Site, Stop};
+
+/// Runs one seed.
+pub(crate) fn run(seed: u64, options: &Options) -> Outcome {
+    let logs = Logs::new(options.log);
+    tracing::subscriber::with_default(logs.clone(), || {
+        let mut site = Site::new(Plan::new(seed, options), logs);
+        let verdict = match site.operate() {
+            Err(Stop::Refused) => site.verify_data_is_kept(),
+            verdict => verdict,
+        };
+        let ledger = site.ledger.borrow();
+        let mut failures: Vec<String> = ledger.violations.iter().take(5).cloned().collect();
+        if let Err(Stop::Failed(failure)) = verdict {
+            failures.push(failure);
+        }
+        Outcome {
+            world: site.simulation.report(),
+            trace_hash: site.simulation.trace_hash(),
+            popped: ledger.popped,
+            waited: ledger.deferred(),
+            messages: ledger.report(),
+            failure: (!failures.is_empty()).then(|| format!("{}\n  {}", failures.join("\n"), site.history())),
+        }
+    })
+}
+
+impl Site {
+    fn operate(&mut self) -> Result<(), Stop> {
+        self.await_healthy()?;
+        let initial = self.footprint()?;
+        self.create_topics_and_groups()?;
+        self.simulation.on(self.client_node, || {
+            producers::start(&self.link, &self.plan);
+            consumers::start(&self.link, &self.plan);
+        });
+        for _step in 0..self.plan.steps {
+            self.enable_background_faults();
+            self.wait(self.draw_ms(self.plan.pause_ms));
+            let Some(action) = self.pick(&self.plan.actions) else {
+                continue;
+            };
+            self.perform(action)?;
+            self.verify_copies()?;
+        }
+        self.wait(self.draw_ms(self.plan.pause_ms));
+        self.verify_delivery()?;
+        self.verify_equal_state()?;
+        self.verify_ending(&initial)
+    }
+}

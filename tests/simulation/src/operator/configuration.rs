@@ -1,0 +1,114 @@
+//! Configuration changes of running brokers.
+
+use super::site::{HOUR, Site, Stop};
+use remoting::config_table::{Key, Kind, Status};
+use std::collections::BTreeMap;
+
+/// Changing these removes messages by design.
+const DESTRUCTIVE: [&str; 3] = ["transactionCheckMax", "fileReservedTime", "timerMaxDelaySec"];
+
+impl Site {
+    /// Returns whether the broker has confirmed the change.
+    pub(super) fn update_config(&self, index: usize, key: &'static str, value: &str) -> bool {
+        let (link, address, value) = (
+            self.link.clone(),
+            self.machines[index].address.clone(),
+            value.to_owned(),
+        );
+        self.call(async move {
+            let updated = link.admin().update_broker_config(&address, &[(key, &value)]).await;
+            link.accept(&address, updated).is_some()
+        })
+    }
+
+    /// A broker's configuration and its id in the group.
+    fn settings_of(&self, index: usize) -> Option<BTreeMap<String, String>> {
+        let (link, address) = (self.link.clone(), self.machines[index].address.clone());
+        self.call(async move {
+            let mut settings = link.accept(&address, link.admin().broker_config(&address).await)?;
+            let epochs = link.admin().epochs(&address).await.ok();
+            settings.extend(epochs.map(|epochs| ("id in the group".to_owned(), epochs.broker_id.to_string())));
+            Some(settings)
+        })
+    }
+
+    fn other_value(&self, key: &Key, current: &str) -> Option<String> {
+        match key.kind {
+            Kind::Bool => Some((current != "true").to_string()),
+            Kind::Choice(words) => self.pick(words).map(str::to_owned),
+            Kind::Int { min, max } => {
+                let current: i64 = current.parse().ok()?;
+                let value = self.pick(&[current / 2, current.saturating_add(1), current.saturating_mul(2)])?;
+                Some(value.clamp(min, max).to_string())
+            }
+            _ => Some(current.to_owned()),
+        }
+    }
+
+    /// Changes any key for a while, and checks that nothing else changes with it.
+    pub(super) fn configure(&mut self) -> Result<(), Stop> {
+        let index = self.pick(&self.members()).unwrap_or(0);
+        let keys = broker::config::table().keys.iter();
+        let keys =
+            keys.filter(|key| key.updatable && matches!(key.status, Status::Used) && !DESTRUCTIVE.contains(&key.name));
+        let key = self.pick(&keys.collect::<Vec<_>>()).expect("some keys are updatable");
+        let Some(mut before) = self.settings_of(index) else {
+            return Ok(());
+        };
+        let Some(current) = before.remove(key.name) else {
+            return Ok(());
+        };
+        let Some(value) = self.other_value(key, &current) else {
+            return Ok(());
+        };
+        self.note(format!("{} {}={value}", self.machines[index].name, key.name));
+        let started = self.machines[index].started;
+        self.update_config(index, key.name, &value);
+        let after = self.settings_of(index).unwrap_or_default();
+        let changed = before
+            .iter()
+            .find(|(name, value)| after.get(*name).is_some_and(|after| after != *value));
+        if let Some((name, old)) = changed.filter(|_change| started == self.machines[index].started) {
+            let (key, new) = (key.name, &after[name]);
+            return Err(Stop::Failed(format!(
+                "side effect: updating {key} changed {name} from {old} to {new}"
+            )));
+        }
+        self.wait(self.draw_ms(1_500));
+        self.restore_config(index, key.name, &current);
+        Ok(())
+    }
+
+    /// A broker that cannot be reached gets the value from its file when it is restarted.
+    fn restore_config(&mut self, index: usize, key: &'static str, value: &str) {
+        if !self.update_config(index, key, value) {
+            self.kill(index);
+        }
+    }
+
+    /// Sets `fileReservedTime` on all machines, at run time or by a restart.
+    pub(super) fn set_retention(&mut self, hours: u32) {
+        let shortest = self.ledger.borrow().retention.shortest;
+        self.ledger.borrow_mut().retention.shortest = shortest.min(hours * HOUR);
+        for machine in &mut self.machines {
+            machine.overrides.insert("fileReservedTime", hours.to_string());
+        }
+        let live = self.draw(2) == 0;
+        self.note(if live { "(live)" } else { "(by restart)" });
+        for index in self.members() {
+            if live {
+                self.restore_config(index, "fileReservedTime", &hours.to_string());
+            } else {
+                self.stop(index);
+            }
+        }
+    }
+
+    pub(super) fn drain_broker(&mut self) {
+        let index = self.pick(&self.members()).unwrap_or(0);
+        self.note(self.machines[index].name.clone());
+        self.update_config(index, "brokerPermission", "4");
+        self.wait(self.draw_ms(2_000));
+        self.restore_config(index, "brokerPermission", "6");
+    }
+}

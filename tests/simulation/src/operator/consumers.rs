@@ -1,0 +1,322 @@
+//! One consumer per group. Consumers pause for long periods, restart from their committed offsets, send messages back, leave
+//! popped messages unacknowledged and repeat old acknowledgements.
+
+use super::ledger::{Id, Kind, Sent};
+use super::link::Link;
+use super::machines::BROKER_NAME;
+use super::plan::Plan;
+use super::producers::{pause, random_level};
+use super::topics::{GROUPS, Group, RETRIES};
+use bytes::Bytes;
+use client::{Error, ReceivedMessage};
+use protocol::header::Header;
+use protocol::header::offset::{QueryConsumerOffsetRequest, QueryConsumerOffsetResponse, UpdateConsumerOffsetRequest};
+use protocol::header::pop::{AckMessageRequest, ChangeInvisibleTimeRequest, PopMessageRequest, PopMessageResponse};
+use protocol::header::send::SendBackRequest;
+use protocol::message::receipt::{PopTexts, ReceiptHandle};
+use protocol::message::record::Records;
+use protocol::request_code::RequestCode;
+use protocol::response_code::ResponseCode;
+use runtime::Instant;
+use runtime::rng::random_below;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// A bound for the requests that drain one queue, in case a broker keeps returning messages.
+const DRAIN_REQUESTS_MAX: usize = 200;
+
+pub(super) fn start(link: &Link, plan: &Plan) {
+    for group in GROUPS.into_iter().filter(|group| *group != Group::Audit) {
+        let consumer = Consumer::new(link, group);
+        if !consumer.streams().is_empty() {
+            runtime::spawn(consumer.run(plan.pause_ms));
+        }
+    }
+}
+
+pub(super) struct Consumer {
+    link: Link,
+    group: Group,
+    /// By stream and queue: the next offset to pull.
+    positions: BTreeMap<(usize, i32), i64>,
+    /// The acknowledgements of everything that it has consumed by pop.
+    receipts: Vec<AckMessageRequest>,
+    /// It consumes every message at once.
+    draining: bool,
+}
+
+impl Consumer {
+    pub(super) fn new(link: &Link, group: Group) -> Consumer {
+        Consumer {
+            link: link.clone(),
+            group,
+            positions: BTreeMap::new(),
+            receipts: Vec::new(),
+            draining: false,
+        }
+    }
+
+    fn streams(&self) -> Vec<usize> {
+        let ledger = self.link.ledger.borrow();
+        let mut streams = ledger.live_streams();
+        streams.retain(|stream| ledger.streams[*stream].subscriptions.contains_key(&self.group));
+        streams
+    }
+
+    /// The queues to request; -1 stands for any.
+    fn queues(&self, stream: usize) -> std::ops::Range<i32> {
+        match self.group {
+            Group::Pop | Group::Newest => -1..0,
+            _ => 0..self.link.ledger.borrow().streams[stream].queues,
+        }
+    }
+
+    /// The name of a stream's topic, unless it is being deleted.
+    fn topic(&self, stream: usize) -> Option<&'static str> {
+        let stream = &self.link.ledger.borrow().streams[stream];
+        stream.live.then_some(stream.topic.name)
+    }
+
+    async fn run(mut self, pause_ms: u64) {
+        let pause_ms = pause_ms << (2 * random_below(4));
+        loop {
+            pause(pause_ms).await;
+            for stream in self.streams() {
+                for queue in self.queues(stream) {
+                    if self.link.shared.stopping.get() {
+                        return;
+                    }
+                    self.poll(stream, queue).await;
+                }
+            }
+            if random_below(3) == 0 {
+                self.positions.clear();
+            }
+        }
+    }
+
+    /// Consumes everything that is available now.
+    pub(super) async fn drain(mut self) {
+        self.draining = true;
+        for stream in self.streams() {
+            for queue in self.queues(stream) {
+                for _request in 0..DRAIN_REQUESTS_MAX {
+                    if self.poll(stream, queue).await != Some(true) {
+                        break;
+                    }
+                }
+            }
+        }
+    }
+
+    /// Returns whether it made progress, or `None` after a failure.
+    async fn poll(&mut self, stream: usize, queue: i32) -> Option<bool> {
+        let master = self.link.master().await?;
+        match self.group {
+            Group::Pull | Group::Audit => self.pull(&master, stream, queue).await,
+            Group::Pop | Group::Newest | Group::Fifo => self.pop(&master, stream, queue).await,
+        }
+    }
+
+    async fn request(&self, master: &str, code: RequestCode, header: &dyn Header) -> Option<()> {
+        let response = self.link.client.ask(master, code, header, Bytes::new()).await;
+        self.link.accept(master, response).map(drop)
+    }
+
+    async fn committed_offset(&self, master: &str, stream: usize, queue_id: i32) -> Option<i64> {
+        let header = QueryConsumerOffsetRequest {
+            consumer_group: self.group.name().to_owned(),
+            topic: self.topic(stream)?.to_owned(),
+            queue_id,
+            set_zero_if_not_found: Some(false),
+        };
+        let code = RequestCode::QUERY_CONSUMER_OFFSET;
+        let response: Result<QueryConsumerOffsetResponse, Error> =
+            self.link.client.ask_for_fields(master, code, &header).await;
+        match response {
+            Err(error) if error.code() == Some(ResponseCode::QUERY_NOT_FOUND) => Some(0),
+            response => Some(self.link.accept(master, response)?.offset),
+        }
+    }
+
+    async fn pull(&mut self, master: &str, stream: usize, queue_id: i32) -> Option<bool> {
+        let offset = match self.positions.get(&(stream, queue_id)) {
+            Some(offset) => *offset,
+            None => self.committed_offset(master, stream, queue_id).await?,
+        };
+        let names = (self.group.name(), self.topic(stream)?);
+        let pulled = self
+            .link
+            .pull(master, names, (queue_id, offset), Duration::ZERO)
+            .await?;
+        self.link.ledger.borrow_mut().streams[stream].raise_start(queue_id, pulled.min_offset);
+        for message in pulled.messages().ok()? {
+            let id = self.link.receive(stream, &message)?;
+            if !self.draining && message.reconsume_times == 0 && random_below(6) == 0 {
+                self.send_back(master, id, &message).await;
+            }
+            self.link.ledger.borrow_mut().streams[stream].consume(self.group, id);
+        }
+        self.positions.insert((stream, queue_id), pulled.next_begin_offset);
+        if pulled.next_begin_offset == offset {
+            return Some(false);
+        }
+        let commit = UpdateConsumerOffsetRequest {
+            consumer_group: self.group.name().to_owned(),
+            topic: self.topic(stream)?.to_owned(),
+            queue_id,
+            commit_offset: pulled.next_begin_offset,
+        };
+        self.request(master, RequestCode::UPDATE_CONSUMER_OFFSET, &commit)
+            .await?;
+        Some(true)
+    }
+
+    /// If the broker accepts the message, it owes a delivery from the retry topic.
+    async fn send_back(&self, master: &str, id: Id, message: &ReceivedMessage) -> Option<()> {
+        let retries = self.link.ledger.borrow().stream_of(RETRIES)?;
+        let ((level, delay), began) = (random_level(), Instant::now());
+        let header = SendBackRequest {
+            offset: message.physical_offset,
+            group: self.group.name().to_owned(),
+            delay_level: i32::from(level),
+            origin_msg_id: message.unique_id().map(str::to_owned),
+            origin_topic: Some(message.topic.clone()),
+            unit_mode: false,
+            max_reconsume_times: None,
+        };
+        self.request(master, RequestCode::CONSUMER_SEND_MSG_BACK, &header)
+            .await?;
+        let retry = Sent {
+            kind: Kind::Retry(delay),
+            queue: 0,
+            began,
+            acknowledged: true,
+        };
+        self.link.ledger.borrow_mut().streams[retries]
+            .messages
+            .entry(id)
+            .or_insert(retry);
+        Some(())
+    }
+
+    async fn pop(&mut self, master: &str, stream: usize, queue_id: i32) -> Option<bool> {
+        let began = Instant::now();
+        let popped = self.pop_request(master, stream, queue_id).await?;
+        let progress = !popped.is_empty();
+        for (message, receipt) in popped {
+            let id = self.link.receive(stream, &message)?;
+            self.link.ledger.borrow_mut().popped += 1;
+            if !self.draining && random_below(4) == 0 {
+                if self.group == Group::Fifo {
+                    break;
+                }
+                self.postpone(master, (stream, id), &receipt, began).await;
+                continue;
+            }
+            self.link.ledger.borrow_mut().streams[stream].consume(self.group, id);
+            let acknowledgement = AckMessageRequest {
+                consumer_group: self.group.name().to_owned(),
+                topic: message.topic,
+                queue_id: receipt.queue_id,
+                extra_info: receipt.to_string(),
+                offset: receipt.queue_offset,
+                lite_topic: None,
+            };
+            self.request(master, RequestCode::ACK_MESSAGE, &acknowledgement).await;
+            self.receipts.push(acknowledgement);
+        }
+        if progress && !self.draining {
+            for old in self.receipts.iter().take(12).filter(|_old| random_below(3) == 0) {
+                // The broker may refuse an old receipt, but must not apply it to another message.
+                let _refused = self
+                    .link
+                    .client
+                    .ask(master, RequestCode::ACK_MESSAGE, old, Bytes::new())
+                    .await;
+            }
+        }
+        Some(progress)
+    }
+
+    /// A pop is not durable when it is answered, but a change of its invisible time is: from then on the broker must redeliver.
+    async fn postpone(
+        &self,
+        master: &str,
+        (stream, id): (usize, Id),
+        receipt: &ReceiptHandle,
+        popped: Instant,
+    ) -> Option<()> {
+        let header = ChangeInvisibleTimeRequest {
+            consumer_group: self.group.name().to_owned(),
+            topic: self.topic(stream).filter(|_topic| random_below(4) > 0)?.to_owned(),
+            queue_id: receipt.queue_id,
+            extra_info: receipt.to_string(),
+            offset: receipt.queue_offset,
+            invisible_time: 500 << random_below(4),
+            lite_topic: None,
+            suspend: false,
+        };
+        self.request(master, RequestCode::CHANGE_MESSAGE_INVISIBLETIME, &header)
+            .await?;
+        let mut ledger = self.link.ledger.borrow_mut();
+        let subscription = ledger.streams[stream].subscriptions.get_mut(&self.group)?;
+        subscription.in_flight.insert(id, (receipt.queue_id, popped));
+        Some(())
+    }
+
+    async fn pop_request(
+        &self,
+        master: &str,
+        stream: usize,
+        queue_id: i32,
+    ) -> Option<Vec<(ReceivedMessage, ReceiptHandle)>> {
+        let header = PopMessageRequest {
+            consumer_group: self.group.name().to_owned(),
+            topic: self.topic(stream)?.to_owned(),
+            queue_id,
+            max_msg_nums: if self.draining { 32 } else { 2 << random_below(4) },
+            invisible_time: 500 << random_below(3),
+            poll_time: 0,
+            born_time: runtime::wall_clock_ms(),
+            init_mode: i32::from(self.group == Group::Newest),
+            expression_type: None,
+            expression: None,
+            order: self.group == Group::Fifo,
+            attempt_id: (self.group == Group::Fifo).then(|| runtime::rng::random_u64().to_string()),
+        };
+        let response = match self
+            .link
+            .client
+            .ask(master, RequestCode::POP_MESSAGE, &header, Bytes::new())
+            .await
+        {
+            Err(error) if error.code() == Some(ResponseCode::POLLING_TIMEOUT) => return Some(Vec::new()),
+            response => self.link.accept(master, response)?,
+        };
+        let fields = PopMessageResponse::decode(response.ext()).ok()?;
+        let texts = PopTexts {
+            start_offsets: fields.start_offset_info.unwrap_or_default(),
+            offsets: fields.msg_offset_info.unwrap_or_default(),
+            order_counts: fields.order_count_info.unwrap_or_default(),
+        };
+        let (queues, body) = (texts.read().ok()?, response.into_body());
+        let popped = Records::new(&body).map(|record| {
+            let message = ReceivedMessage::new(&record.ok()?, &body);
+            let queue = queues.iter().find(|queue| queue.queue_id == message.queue_id)?;
+            let receipt = ReceiptHandle {
+                start_offset: queue.start_offset,
+                pop_time: fields.pop_time,
+                invisible_time: fields.invisible_time,
+                revive_queue_id: fields.revive_queue_id,
+                topic: queue.topic,
+                broker_name: BROKER_NAME.to_owned(),
+                queue_id: message.queue_id,
+                queue_offset: message.queue_offset,
+                physical_offset: None,
+            };
+            Some((message, receipt))
+        });
+        popped.collect()
+    }
+}

@@ -1,0 +1,201 @@
+//! A broker's logical state as admin requests and pulls show it, and the check that all ways of building a replica yield the same.
+
+use super::ledger::{Id, Place};
+use super::link::Link;
+use super::site::{Site, Stop};
+use super::topics::{Group, Topic, belongs_to_workload};
+use bytes::Bytes;
+use client::NoFields;
+use protocol::body::offset::ConsumerOffsetSerializeWrapper;
+use protocol::request_code::RequestCode;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+/// How long replicas may take to agree once the workload has ended.
+const CONVERGENCE_LIMIT: Duration = Duration::from_secs(12);
+
+/// Names and values of everything that must be equal.
+type Digest = BTreeMap<String, String>;
+
+/// The topics, groups and consumer offsets of a broker.
+pub(super) async fn tables(link: &Link, address: &str) -> Option<Digest> {
+    let (admin, mut digest) = (link.admin(), Digest::new());
+    for (name, topic) in link
+        .accept(address, admin.all_topic_config(address).await)?
+        .topic_config_table
+    {
+        digest.insert(format!("topic {name}"), topic.to_text());
+    }
+    for (name, group) in link
+        .accept(address, admin.all_group_config(address).await)?
+        .subscription_group_table
+    {
+        digest.insert(format!("group {name}"), format!("{group:?}"));
+    }
+    let offsets = link
+        .client
+        .ask_for_body(address, RequestCode::GET_ALL_CONSUMER_OFFSET, &NoFields)
+        .await;
+    let offsets: ConsumerOffsetSerializeWrapper = link.accept(address, offsets)?;
+    for (name, queues) in offsets.offset_table {
+        digest.extend(
+            queues
+                .iter()
+                .map(|(queue, offset)| (format!("offset {name} {queue}"), offset.to_string())),
+        );
+    }
+    Some(digest)
+}
+
+/// The progress of the delay levels, without the table's version and the levels that have delivered nothing.
+async fn delay_progress(link: &Link, address: &str) -> Option<String> {
+    let response = link
+        .client
+        .ask(address, RequestCode::GET_ALL_DELAY_OFFSET, &NoFields, Bytes::new())
+        .await;
+    let text = String::from_utf8_lossy(link.accept(address, response)?.body()).into_owned();
+    let table = text.split_once("offsetTable")?.1.split(['{', '}']).nth(1)?;
+    let levels: Vec<&str> = table
+        .split(',')
+        .map(str::trim)
+        .filter(|level| !level.ends_with(":0"))
+        .collect();
+    Some(levels.join(","))
+}
+
+impl Site {
+    /// Reads all queues of a stream from one broker.
+    pub(super) fn read_stream(&self, index: usize, stream: usize) -> Option<BTreeMap<Place, Id>> {
+        let (link, address) = (self.link.clone(), self.machines[index].address.clone());
+        let topic = self.ledger.borrow().streams[stream].topic;
+        self.call(async move {
+            let mut messages = BTreeMap::new();
+            for queue in 0..topic.queues_max() {
+                let mut offset = link.min_offset(&address, topic.name, queue).await?;
+                link.ledger.borrow_mut().streams[stream].raise_start(queue, offset);
+                loop {
+                    let names = (Group::Audit.name(), topic.name);
+                    let pulled = link.pull(&address, names, (queue, offset), Duration::ZERO).await?;
+                    for message in pulled.messages().ok()? {
+                        messages.insert((queue, message.queue_offset), link.receive(stream, &message)?);
+                    }
+                    let previous = std::mem::replace(&mut offset, pulled.next_begin_offset);
+                    if offset >= pulled.max_offset || offset == previous && pulled.records.is_empty() {
+                        break;
+                    }
+                }
+            }
+            Some(messages)
+        })
+    }
+
+    fn digest(&self, index: usize) -> Result<Digest, String> {
+        let (link, address) = (self.link.clone(), self.machines[index].address.clone());
+        let unreadable = || format!("failed to read the state of {}", self.machines[index].name);
+        let streams = self.ledger.borrow().live_streams();
+        let topics: Vec<_> = streams
+            .iter()
+            .map(|stream| self.ledger.borrow().streams[*stream].topic)
+            .collect();
+        let read = self.call(async move {
+            let mut digest = tables(&link, &address).await?;
+            digest.insert("delay progress".to_owned(), delay_progress(&link, &address).await?);
+            for topic in topics {
+                for queue in 0..topic.queues_max() {
+                    let end = link.accept(&address, link.admin().end_of_queue(&address, topic.name, queue).await)?;
+                    digest.insert(format!("end of {} {queue}", topic.name), end.to_string());
+                }
+            }
+            Some(digest)
+        });
+        let mut digest = read.ok_or_else(unreadable)?;
+        for index_of_stream in streams {
+            let messages = self.read_stream(index, index_of_stream).ok_or_else(unreadable)?;
+            let stream = &self.ledger.borrow().streams[index_of_stream];
+            // Replicas delete expired segments independently, and readers of a compacted topic skip copies by the local queue start.
+            let common = messages
+                .into_iter()
+                .filter(|((queue, offset), _id)| *offset >= stream.start(*queue) && !stream.topic.is_compacted());
+            digest.extend(common.map(|(place, id)| (message_name(stream.topic, place), id.to_string())));
+        }
+        Ok(digest)
+    }
+
+    /// Waits until all members have the same digest, and returns it.
+    pub(super) fn verify_replicas_agree(&mut self) -> Result<Digest, Stop> {
+        let agreed = self.eventually(CONVERGENCE_LIMIT, |site| {
+            let expected = site.digest(site.master)?;
+            for index in site.members().into_iter().filter(|index| *index != site.master) {
+                let name = &site.machines[index].name;
+                compare(&expected, &site.digest(index)?)
+                    .map_err(|difference| format!("replicas differ: master and {name}: {difference}"))?;
+            }
+            Ok(expected)
+        });
+        agreed.map_err(Stop::Failed)
+    }
+
+    /// Restarts one member or rebuilds its indexes; neither may change the state.
+    pub(super) fn verify_equal_state(&mut self) -> Result<(), Stop> {
+        // Consumer offsets reach the log within 50 ms.
+        self.wait(Duration::from_millis(200));
+        let before = self.verify_replicas_agree()?;
+        let index = self.pick(&self.members()).unwrap_or(0);
+        let step = self.pick(&["kill", "restart", "rebuild"]).unwrap_or_default();
+        self.note(format!("| {step} {}", self.machines[index].name));
+        match step {
+            "kill" => self.kill(index),
+            "restart" => self.stop(index),
+            _ => self.rebuild_indexes(index),
+        }
+        self.settle()?;
+        let after = self.verify_replicas_agree()?;
+        let ledger = self.ledger.borrow();
+        let expired = ledger.streams.iter().filter(|stream| stream.live).flat_map(|stream| {
+            let places = stream
+                .places
+                .keys()
+                .filter(|(queue, offset)| *offset < stream.start(*queue));
+            places.map(|place| message_name(stream.topic, *place))
+        });
+        let expired: BTreeSet<String> = expired.filter(|_name| self.retention_may_have_run()).collect();
+        // Health probes, rollbacks and deferred messages that were never acknowledged may have advanced some offsets meanwhile.
+        let is_kept = |name: &String, old: &String| match after.get(name) {
+            Some(new) if name.starts_with("end of") || name.starts_with("offset RMQ_SYS") => {
+                new.parse::<i64>().ok() >= old.parse().ok()
+            }
+            Some(new) => new == old || name == "delay progress",
+            None => expired.contains(name),
+        };
+        let changed = before
+            .iter()
+            .find(|(name, old)| !is_kept(name, old))
+            .map(|(name, _old)| name);
+        let added = after
+            .keys()
+            .find(|name| !before.contains_key(*name) && !name.starts_with("message") && belongs_to_workload(name));
+        match changed.or(added) {
+            Some(name) => Err(Stop::Failed(format!(
+                "state changed by a {step}: {name} was {:?} and is {:?}",
+                before.get(name),
+                after.get(name)
+            ))),
+            None => Ok(()),
+        }
+    }
+}
+
+fn message_name(topic: &Topic, place: Place) -> String {
+    format!("message at {} {place:?}", topic.name)
+}
+
+fn compare(one: &Digest, other: &Digest) -> Result<(), String> {
+    match one
+        .keys()
+        .chain(other.keys())
+        .find(|name| one.get(*name) != other.get(*name))
+    {
+        Some(name) => Err(format!("{name} is {:?} and {:?}", one.get(name), other.get(name))),
+        None => Ok(()),
+    }
+}

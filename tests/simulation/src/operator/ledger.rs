@@ -1,0 +1,462 @@
+//! What clients have observed, and which deliveries the cluster still owes them.
+//!
+//! A deferred message (timer, delay level, retry, transaction) gets its queue offset only when it is released, and retention may
+//! remove it from then on. If nobody has seen it by then, it has left an offset below the queue's start at which no known message
+//! lies. A missing deferred message is excused only by such an offset, so one that was destroyed while pending is detected.
+
+use super::topics::{Group, Topic};
+use bytes::Bytes;
+use runtime::Instant;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+/// Identifies a message; it is part of the body.
+pub(super) type Id = usize;
+/// A queue id and a queue offset.
+pub(super) type Place = (i32, i64);
+
+/// How a message was sent.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Kind {
+    Plain,
+    Keyed(u64),
+    Level(Duration),
+    Timer(Duration),
+    Retry(Duration),
+    /// The producer of an undecided transaction responds to checks with "unknown" until the end.
+    Transaction {
+        commits: bool,
+        undecided: bool,
+    },
+}
+
+impl Kind {
+    fn delay(self) -> Duration {
+        match self {
+            Kind::Level(delay) | Kind::Timer(delay) | Kind::Retry(delay) => delay,
+            Kind::Transaction { undecided: true, .. } => Duration::MAX,
+            Kind::Plain | Kind::Keyed(_) | Kind::Transaction { .. } => Duration::ZERO,
+        }
+    }
+}
+
+/// One message.
+#[derive(Clone, Debug)]
+pub(super) struct Sent {
+    pub(super) kind: Kind,
+    pub(super) queue: i32,
+    pub(super) began: Instant,
+    pub(super) acknowledged: bool,
+}
+
+/// One life of a topic, from its creation to its deletion.
+#[derive(Debug)]
+pub(super) struct Stream {
+    pub(super) topic: &'static Topic,
+    /// False from the moment its deletion begins.
+    pub(super) live: bool,
+    pub(super) queues: i32,
+    pub(super) messages: BTreeMap<Id, Sent>,
+    pub(super) places: BTreeMap<Place, Id>,
+    /// By queue: the highest minimum offset that any replica has reported.
+    starts: BTreeMap<i32, i64>,
+    pub(super) subscriptions: BTreeMap<Group, Subscription>,
+}
+
+/// A group's progress in a stream.
+#[derive(Debug, Default)]
+pub(super) struct Subscription {
+    /// Each message with the rank of its first consumption.
+    pub(super) consumed: BTreeMap<Id, usize>,
+    /// Messages that a broker has confirmed as in flight, with their queue and the time of their delivery.
+    pub(super) in_flight: BTreeMap<Id, (i32, Instant)>,
+    /// By queue: the highest offset to which the operator has moved the group.
+    pub(super) resets: BTreeMap<i32, i64>,
+    /// The operator has deleted the group, and its in-flight messages with it.
+    pub(super) recreated: bool,
+}
+
+/// What retention was entitled to remove.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Retention {
+    /// The lowest `fileReservedTime` that was ever requested.
+    pub(super) shortest: Duration,
+    /// When it was raised so that nothing expires any more.
+    pub(super) ended: Option<Instant>,
+    /// Until when a disk was full enough for forced cleaning.
+    pub(super) pressure_until: Option<Instant>,
+    /// By how much the ages of messages may appear too high because wall clocks were stepped.
+    pub(super) clock_error: Duration,
+}
+
+impl Retention {
+    fn is_too_old(&self, since: Instant, now: Instant) -> bool {
+        let until = self.ended.unwrap_or(now);
+        since <= until && (until - since) + self.clock_error >= self.shortest
+    }
+
+    pub(super) fn may_remove(&self, began: Instant, now: Instant) -> bool {
+        self.is_too_old(began, now) || self.pressure_until.is_some_and(|until| began <= until)
+    }
+}
+
+/// Everything that clients have observed in one seed.
+#[derive(Debug)]
+pub(super) struct Ledger {
+    pub(super) streams: Vec<Stream>,
+    /// By id: the stream to which the message was sent.
+    pub(super) origins: Vec<usize>,
+    pub(super) retention: Retention,
+    /// Transactions that stayed open for longer than `fileReservedTime` are moved to a system topic; this is its length.
+    pub(super) given_up: i64,
+    /// By epoch: the broker that has acknowledged a send in it.
+    masters: BTreeMap<String, String>,
+    pub(super) violations: Vec<String>,
+    pub(super) popped: u64,
+    reads: u64,
+}
+
+impl Ledger {
+    pub(super) fn new(retention: Duration) -> Ledger {
+        Ledger {
+            streams: Vec::new(),
+            origins: Vec::new(),
+            retention: Retention {
+                shortest: retention,
+                ended: None,
+                pressure_until: None,
+                clock_error: Duration::ZERO,
+            },
+            given_up: 0,
+            masters: BTreeMap::new(),
+            violations: Vec::new(),
+            popped: 0,
+            reads: 0,
+        }
+    }
+
+    pub(super) fn add_stream(&mut self, topic: &'static Topic, queues: i32, groups: impl Iterator<Item = Group>) {
+        self.streams.push(Stream {
+            topic,
+            live: true,
+            queues,
+            messages: BTreeMap::new(),
+            places: BTreeMap::new(),
+            starts: BTreeMap::new(),
+            subscriptions: groups.map(|group| (group, Subscription::default())).collect(),
+        });
+    }
+
+    pub(super) fn live_streams(&self) -> Vec<usize> {
+        (0..self.streams.len())
+            .filter(|stream| self.streams[*stream].live)
+            .collect()
+    }
+
+    pub(super) fn stream_of(&self, topic: &Topic) -> Option<usize> {
+        self.streams
+            .iter()
+            .position(|stream| stream.live && stream.topic.name == topic.name)
+    }
+
+    /// Records a send before it is made.
+    pub(super) fn begin(&mut self, stream: usize, queue: i32, kind: Kind, began: Instant) -> Id {
+        let id = self.origins.len();
+        self.origins.push(stream);
+        let sent = Sent {
+            kind,
+            queue,
+            began,
+            acknowledged: false,
+        };
+        self.streams[stream].messages.insert(id, sent);
+        id
+    }
+
+    pub(super) fn acknowledge(&mut self, stream: usize, id: Id) {
+        if let Some(sent) = self.streams[stream].messages.get_mut(&id) {
+            sent.acknowledged = true;
+        }
+    }
+
+    /// Records where a message lies, as told by a send response or a delivery.
+    pub(super) fn locate(&mut self, stream: usize, id: Id, place: Place) {
+        let stream = &mut self.streams[stream];
+        if stream.live
+            && let Some(other) = stream.places.insert(place, id).filter(|other| *other != id)
+        {
+            let topic = stream.topic.name;
+            self.violations.push(format!(
+                "offset reused: {topic} {place:?} held message {other}, and now {id}"
+            ));
+        }
+    }
+
+    /// Records that a message was delivered, whatever the consumer does with it.
+    pub(super) fn deliver(&mut self, stream: usize, id: Id, place: Place, now: Instant) {
+        self.reads += 1;
+        self.locate(stream, id, place);
+        let origin = self.origins[id];
+        let (sent, target) = (&self.streams[origin].messages[&id], &self.streams[stream]);
+        let problem = match sent.kind {
+            Kind::Transaction { commits: false, .. } => "rolled back message delivered",
+            Kind::Level(delay) | Kind::Timer(delay)
+                if (now - sent.began) + self.retention.clock_error + Duration::from_millis(1) < delay =>
+            {
+                "delivered early"
+            }
+            Kind::Plain if origin < stream && target.live && sent.acknowledged && !target.topic.is_retry() => {
+                "message of a deleted topic delivered"
+            }
+            _ => return,
+        };
+        self.violations.push(format!(
+            "{problem}: {} {place:?} message {id} {sent:?}",
+            target.topic.name
+        ));
+    }
+
+    pub(super) fn note_master(&mut self, epoch: &str, address: &str) {
+        let first = self
+            .masters
+            .entry(epoch.to_owned())
+            .or_insert_with(|| address.to_owned());
+        if first != address {
+            self.violations.push(format!(
+                "two masters: {first} and {address} acknowledge in epoch {epoch}"
+            ));
+        }
+    }
+
+    /// The messages that `group` has yet to consume from a stream.
+    pub(super) fn owed(&self, stream: usize, group: Group, now: Instant) -> Vec<Id> {
+        let stream = &self.streams[stream];
+        let Some(subscription) = stream.subscriptions.get(&group) else {
+            return Vec::new();
+        };
+        let reset = |queue| subscription.resets.get(&queue).copied().unwrap_or(0);
+        let mut anonymous: BTreeMap<i32, i64> = BTreeMap::new();
+        let mut owed = Vec::new();
+        let mut given_up = self.given_up;
+        // The shortest delays were released first, so they have the first claim to expired offsets.
+        let mut messages: Vec<_> = stream.messages.iter().collect();
+        messages.sort_by_key(|(_id, sent)| sent.kind.delay());
+        for (&id, sent) in messages {
+            let rolled_back = matches!(sent.kind, Kind::Transaction { commits: false, .. });
+            if !sent.acknowledged || rolled_back || subscription.consumed.contains_key(&id) {
+                continue;
+            }
+            let expirable = self.retention.may_remove(sent.began, now);
+            let removed_below = |queue| reset(queue).max(if expirable { stream.start(queue) } else { 0 });
+            let mut places = stream.places.iter().filter(|(_place, there)| **there == id).peekable();
+            let excused = if self.is_in_flight(subscription, id, now) {
+                false
+            } else if places.peek().is_some() {
+                places.all(|(&(queue, offset), _id)| offset < removed_below(queue))
+            } else {
+                let (queue, below) = (sent.queue, removed_below(sent.queue));
+                let known = stream.places.range((queue, 0)..(queue, below)).count();
+                let used = anonymous.entry(queue).or_default();
+                let fits = *used + i64::try_from(known).unwrap_or(i64::MAX) < below;
+                *used += i64::from(fits);
+                fits
+            };
+            let may_be_given_up =
+                matches!(sent.kind, Kind::Transaction { .. }) && self.retention.is_too_old(sent.began, now);
+            if !excused && may_be_given_up && given_up > 0 {
+                given_up -= 1;
+            } else if !excused {
+                owed.push(id);
+            }
+        }
+        owed
+    }
+
+    /// An unacknowledged pop is kept for one retention period, even if its queue is cleaned or the topic shrinks.
+    pub(super) fn is_in_flight(&self, subscription: &Subscription, id: Id, now: Instant) -> bool {
+        subscription.in_flight.get(&id).is_some_and(|(queue, since)| {
+            !subscription.recreated
+                && !subscription.resets.contains_key(queue)
+                && !self.retention.is_too_old(*since, now)
+        })
+    }
+
+    /// Two messages of one queue that `group` consumed in the wrong order.
+    pub(super) fn reordered(&self, stream: usize, group: Group, now: Instant) -> Option<(Id, Id)> {
+        let stream = &self.streams[stream];
+        let subscription = stream.subscriptions.get(&group)?;
+        // By queue: the lowest rank among the messages sent later, and its message.
+        let mut later: BTreeMap<i32, (usize, Id)> = BTreeMap::new();
+        for (&id, sent) in stream.messages.iter().rev() {
+            let Some(&rank) = subscription.consumed.get(&id) else {
+                continue;
+            };
+            if !sent.acknowledged || subscription.resets.contains_key(&sent.queue) {
+                continue;
+            }
+            let lowest = later.entry(sent.queue).or_insert((rank, id));
+            // One replica may still have a message that was skipped because it had expired on another.
+            if lowest.0 < rank && !self.retention.may_remove(sent.began, now) {
+                return Some((id, lowest.1));
+            }
+            *lowest = (*lowest).min((rank, id));
+        }
+        None
+    }
+
+    fn messages(&self) -> impl Iterator<Item = &Sent> {
+        self.streams.iter().flat_map(|stream| stream.messages.values())
+    }
+
+    pub(super) fn deferred(&self) -> u64 {
+        self.messages()
+            .filter(|sent| !matches!(sent.kind, Kind::Plain | Kind::Keyed(_)))
+            .count() as u64
+    }
+
+    pub(super) fn report(&self) -> checker::Report {
+        let sent = self.messages().count() as u64;
+        let acknowledged = self.messages().filter(|sent| sent.acknowledged).count() as u64;
+        checker::Report {
+            sent,
+            acknowledged,
+            unknown: sent - acknowledged,
+            reads: self.reads,
+            ..checker::Report::default()
+        }
+    }
+}
+
+impl Stream {
+    pub(super) fn start(&self, queue: i32) -> i64 {
+        self.starts.get(&queue).copied().unwrap_or(0)
+    }
+
+    pub(super) fn raise_start(&mut self, queue: i32, min_offset: i64) {
+        self.starts.insert(queue, self.start(queue).max(min_offset));
+    }
+
+    /// The offset after the last one that clients know to be taken.
+    pub(super) fn end(&self, queue: i32) -> i64 {
+        let last = self.places.range((queue, 0)..=(queue, i64::MAX)).next_back();
+        last.map_or(0, |((_queue, offset), _id)| offset + 1)
+    }
+
+    pub(super) fn consume(&mut self, group: Group, id: Id) {
+        if let Some(subscription) = self.subscriptions.get_mut(&group) {
+            let rank = subscription.consumed.len();
+            subscription.consumed.entry(id).or_insert(rank);
+        }
+    }
+
+    /// For each key with an acknowledged value, the values that may be its newest: the last acknowledged one, and those whose
+    /// send has an unknown outcome.
+    pub(super) fn newest_values(&self) -> BTreeMap<(i32, u64), BTreeSet<Id>> {
+        let keyed = self.messages.iter().filter_map(|(id, sent)| match sent.kind {
+            Kind::Keyed(key) => Some(((sent.queue, key), *id, sent.acknowledged)),
+            _ => None,
+        });
+        let (acknowledged, unknown): (Vec<_>, Vec<_>) = keyed.partition(|(.., acknowledged)| *acknowledged);
+        let mut values = BTreeMap::new();
+        for (key, id, _) in acknowledged {
+            values.insert(key, BTreeSet::from([id]));
+        }
+        for (key, id, _) in unknown {
+            values.entry(key).and_modify(|ids| ids.extend([id]));
+        }
+        values
+    }
+}
+
+/// The start of a message's body, by which it can also be found in a commitlog file.
+pub(super) const MARKER: &str = "<message ";
+
+pub(super) fn body(id: Id, size: usize) -> Bytes {
+    let mut body = format!("{MARKER}{id:06} {size:06}>").into_bytes();
+    body.resize(size.max(body.len()), id.to_le_bytes()[0]);
+    body.into()
+}
+
+/// The id at the start of these bytes, and the size of the body.
+pub(super) fn parse_header(bytes: &[u8]) -> Option<(Id, usize)> {
+    let fields = std::str::from_utf8(bytes.strip_prefix(MARKER.as_bytes())?.get(..13)?).ok()?;
+    let (id, size) = fields.split_once(' ')?;
+    Some((id.parse().ok()?, size.parse().ok()?))
+}
+
+/// The id of an intact body.
+pub(super) fn id_of(bytes: &[u8]) -> Option<Id> {
+    parse_header(bytes)
+        .filter(|(id, size)| body(*id, *size) == bytes)
+        .map(|(id, _size)| id)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::operator::topics::BULK;
+
+    const HOUR: Duration = Duration::from_secs(3600);
+    const NOTHING: [Id; 0] = [];
+
+    fn ledger_with(kinds: &[Kind], began: Instant) -> Ledger {
+        let mut ledger = Ledger::new(HOUR);
+        ledger.add_stream(BULK, 1, [Group::Pop].into_iter());
+        for kind in kinds {
+            let id = ledger.begin(0, 0, *kind, began);
+            ledger.acknowledge(0, id);
+        }
+        ledger
+    }
+
+    #[test]
+    fn retention_excuses_only_old_messages_below_the_start_of_their_queue() {
+        let now = Instant::now();
+        let mut ledger = ledger_with(&[Kind::Plain; 2], now);
+        ledger.locate(0, 0, (0, 0));
+        ledger.locate(0, 1, (0, 1));
+        ledger.streams[0].raise_start(0, 1);
+        assert_eq!(ledger.owed(0, Group::Pop, now), [0, 1]);
+        assert_eq!(ledger.owed(0, Group::Pop, now + HOUR), [1]);
+    }
+
+    #[test]
+    fn a_missing_timer_needs_an_expired_offset_of_its_own() {
+        let now = Instant::now();
+        let mut ledger = ledger_with(&[Kind::Plain, Kind::Timer(HOUR), Kind::Timer(HOUR)], now);
+        ledger.locate(0, 0, (0, 0));
+        ledger.streams[0].raise_start(0, 2);
+        assert_eq!(ledger.owed(0, Group::Pop, now + HOUR), [2]);
+    }
+
+    #[test]
+    fn forced_cleaning_does_not_excuse_an_in_flight_message() {
+        let now = Instant::now();
+        let mut ledger = ledger_with(&[Kind::Plain], now);
+        ledger.locate(0, 0, (0, 0));
+        ledger.streams[0].raise_start(0, 1);
+        ledger.retention.pressure_until = Some(now);
+        assert_eq!(ledger.owed(0, Group::Pop, now), NOTHING);
+        let subscription = ledger.streams[0].subscriptions.get_mut(&Group::Pop).unwrap();
+        subscription.in_flight.insert(0, (0, now));
+        assert_eq!(ledger.owed(0, Group::Pop, now), [0]);
+        assert_eq!(ledger.owed(0, Group::Pop, now + HOUR), NOTHING);
+    }
+
+    #[test]
+    fn reordering_a_reused_offset_and_a_second_master_are_detected() {
+        let now = Instant::now();
+        let mut ledger = ledger_with(&[Kind::Plain; 3], now);
+        for id in [0, 2, 1] {
+            ledger.streams[0].consume(Group::Pop, id);
+        }
+        assert_eq!(ledger.reordered(0, Group::Pop, now), Some((1, 2)));
+        ledger.locate(0, 0, (0, 0));
+        ledger.note_master("1", "a");
+        ledger.note_master("2", "b");
+        assert!(ledger.violations.is_empty());
+        ledger.locate(0, 1, (0, 0));
+        ledger.note_master("2", "a");
+        assert_eq!(ledger.violations.len(), 2);
+    }
+}

@@ -1,0 +1,289 @@
+//! The workload's topics and consumer groups, and the operator's actions on them.
+
+use super::site::{Site, Stop};
+use bytes::Bytes;
+use client::ResetTarget;
+use protocol::body::group::SubscriptionGroupConfig;
+use protocol::body::topic::TopicConfig;
+use protocol::header::topic::DeleteTopicRequest;
+use protocol::request_code::RequestCode;
+use std::time::Duration;
+
+/// No topic has more queues.
+pub(super) const QUEUES_MAX: i32 = 3;
+/// Longer than a client's packet can be under way.
+const REQUESTS_ARRIVE: Duration = Duration::from_millis(500);
+
+/// A consumer group; each consumes in its own way.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Group {
+    /// Pulls, commits offsets and sends some messages back.
+    Pull,
+    /// Pops from any queue and leaves some messages unacknowledged.
+    Pop,
+    /// Pops, beginning at the end of a queue.
+    Newest,
+    /// Pops in order.
+    Fifo,
+    /// Pulls everything once at the end.
+    Audit,
+}
+
+pub(super) const GROUPS: [Group; 5] = [Group::Pull, Group::Pop, Group::Newest, Group::Fifo, Group::Audit];
+
+impl Group {
+    pub(super) fn name(self) -> &'static str {
+        match self {
+            Group::Pull => "group-pull",
+            Group::Pop => "group-pop",
+            Group::Newest => "group-newest",
+            Group::Fifo => "group-fifo",
+            Group::Audit => "group-audit",
+        }
+    }
+}
+
+/// What is sent to a topic.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Traffic {
+    Plain,
+    Levels,
+    Timers,
+    Transactions,
+    Keyed,
+    /// Health probes and bursts.
+    Bulk,
+    Retries,
+}
+
+#[derive(Debug)]
+pub(super) struct Topic {
+    pub(super) name: &'static str,
+    pub(super) traffic: Traffic,
+    groups: &'static [Group],
+}
+
+const fn topic(name: &'static str, traffic: Traffic, groups: &'static [Group]) -> Topic {
+    Topic { name, traffic, groups }
+}
+
+pub(super) static TOPICS: [Topic; 8] = [
+    topic("topic-bulk", Traffic::Bulk, &[Group::Audit]),
+    topic("%RETRY%group-pull", Traffic::Retries, &[Group::Pull]),
+    topic(
+        "topic-plain",
+        Traffic::Plain,
+        &[Group::Pull, Group::Pop, Group::Newest, Group::Audit],
+    ),
+    topic("topic-ordered", Traffic::Plain, &[Group::Pull, Group::Fifo]),
+    topic("topic-levels", Traffic::Levels, &[Group::Pull, Group::Audit]),
+    topic("topic-timers", Traffic::Timers, &[Group::Pop, Group::Audit]),
+    topic(
+        "topic-transactions",
+        Traffic::Transactions,
+        &[Group::Pull, Group::Audit],
+    ),
+    topic("topic-compacted", Traffic::Keyed, &[]),
+];
+pub(super) static BULK: &Topic = &TOPICS[0];
+pub(super) static RETRIES: &Topic = &TOPICS[1];
+
+/// Whether a text names one of the topics or groups above. The broker creates its own system topics and groups on first use.
+pub(super) fn belongs_to_workload(text: &str) -> bool {
+    text.contains("topic-") || text.contains("group-")
+}
+
+impl Topic {
+    /// Every seed has it, and the operator leaves it alone.
+    pub(super) fn is_required(&self) -> bool {
+        matches!(self.traffic, Traffic::Bulk | Traffic::Retries)
+    }
+
+    pub(super) fn is_retry(&self) -> bool {
+        self.traffic == Traffic::Retries
+    }
+
+    pub(super) fn is_compacted(&self) -> bool {
+        self.traffic == Traffic::Keyed
+    }
+
+    pub(super) fn queues_max(&self) -> i32 {
+        if self.is_retry() { 1 } else { QUEUES_MAX }
+    }
+}
+
+impl Site {
+    pub(super) fn create_topics_and_groups(&mut self) -> Result<(), Stop> {
+        for group in GROUPS {
+            self.create_group(group)?;
+        }
+        for topic in self.plan.topics.clone() {
+            let queues = self.draw_queues(topic);
+            self.write_topic(topic, queues)?;
+            self.ledger
+                .borrow_mut()
+                .add_stream(topic, queues, topic.groups.iter().copied());
+        }
+        // A group that begins at the end of a queue is owed what is sent after its first poll.
+        let link = self.link.clone();
+        self.call(async move { super::consumers::Consumer::new(&link, Group::Newest).drain().await });
+        self.wait(Duration::from_millis(200));
+        Ok(())
+    }
+
+    fn draw_queues(&self, topic: &Topic) -> i32 {
+        let fewer = if topic.is_required() {
+            None
+        } else {
+            self.pick(&[0, 1, 2])
+        };
+        topic.queues_max() - fewer.unwrap_or(0)
+    }
+
+    pub(super) fn write_topic(&mut self, topic: &'static Topic, queues: i32) -> Result<(), Stop> {
+        let config = TopicConfig {
+            topic_name: topic.name.to_owned(),
+            read_queue_nums: queues,
+            write_queue_nums: queues,
+            ..TopicConfig::default()
+        };
+
+        self.insist("create or update a topic", async move |link, master| {
+            let mut config = config.clone();
+            // The policy can be given only when the topic is created.
+            if topic.is_compacted() && link.admin().topic_config(&master, topic.name).await.is_err() {
+                config
+                    .attributes
+                    .insert("+cleanup.policy".to_owned(), "COMPACTION".to_owned());
+            }
+            link.admin().create_topic(&master, &config).await
+        })
+    }
+
+    pub(super) fn delete_topic(&mut self, topic: &'static Topic) -> Result<(), Stop> {
+        self.insist("delete a topic", async move |link, master| {
+            let header = DeleteTopicRequest {
+                topic: topic.name.to_owned(),
+            };
+            let code = RequestCode::DELETE_TOPIC_IN_BROKER;
+            link.client.ask(&master, code, &header, Bytes::new()).await.map(drop)
+        })
+    }
+
+    pub(super) fn create_group(&mut self, group: Group) -> Result<(), Stop> {
+        self.insist("create a group", async move |link, master| {
+            let config = SubscriptionGroupConfig {
+                group_name: group.name().to_owned(),
+                ..SubscriptionGroupConfig::default()
+            };
+            link.admin().create_group(&master, &config).await
+        })
+    }
+
+    pub(super) fn delete_group(&mut self, group: Group) -> Result<(), Stop> {
+        self.insist("delete a group", async move |link, master| {
+            link.admin().delete_group(&master, group.name(), true).await
+        })
+    }
+
+    fn pick_topic(&self) -> Option<&'static Topic> {
+        let optional: Vec<_> = self
+            .plan
+            .topics
+            .iter()
+            .copied()
+            .filter(|topic| !topic.is_required())
+            .collect();
+        self.pick(&optional)
+    }
+
+    fn pick_stream(&self) -> Option<(usize, &'static Topic)> {
+        let topic = self.pick_topic()?;
+        Some((self.ledger.borrow().stream_of(topic)?, topic))
+    }
+
+    pub(super) fn resize_topic(&mut self) -> Result<(), Stop> {
+        let Some((stream, topic)) = self.pick_stream() else {
+            return Ok(());
+        };
+        let queues = self.draw_queues(topic);
+        self.note(format!("{} to {queues} queues", topic.name));
+        self.write_topic(topic, queues)?;
+        self.ledger.borrow_mut().streams[stream].queues = queues;
+        Ok(())
+    }
+
+    pub(super) fn recreate_topic(&mut self) -> Result<(), Stop> {
+        let Some(topic) = self.pick_topic() else {
+            return Ok(());
+        };
+        self.note(topic.name);
+        if self.retire(topic)? && self.draw(4) == 0 {
+            return Ok(());
+        }
+        self.revive(topic)
+    }
+
+    /// Deletes a topic if it exists. The cluster is healthy meanwhile, so that the ledger knows to which life of the topic a request belongs.
+    fn retire(&mut self, topic: &'static Topic) -> Result<bool, Stop> {
+        let stream = self.ledger.borrow().stream_of(topic);
+        let Some(stream) = stream else { return Ok(false) };
+        self.settle()?;
+        self.ledger.borrow_mut().streams[stream].live = false;
+        self.wait(REQUESTS_ARRIVE);
+        self.delete_topic(topic)?;
+        Ok(true)
+    }
+
+    fn revive(&mut self, topic: &'static Topic) -> Result<(), Stop> {
+        let queues = self.draw_queues(topic);
+        self.settle()?;
+        self.write_topic(topic, queues)?;
+        let groups = topic.groups.iter().copied().filter(|group| *group != Group::Newest);
+        self.ledger.borrow_mut().add_stream(topic, queues, groups);
+        Ok(())
+    }
+
+    pub(super) fn recreate_group(&mut self) -> Result<(), Stop> {
+        let group = self.pick(&GROUPS).unwrap_or(Group::Pull);
+        self.note(group.name());
+        for stream in &mut self.ledger.borrow_mut().streams {
+            if group == Group::Newest {
+                stream.subscriptions.remove(&group);
+            } else if let Some(subscription) = stream.subscriptions.get_mut(&group) {
+                subscription.recreated = true;
+            }
+        }
+        // As mqadmin does, the retry topic is deleted with its group.
+        let had_retries = group == Group::Pull && self.retire(RETRIES)?;
+        self.delete_group(group)?;
+        self.wait(self.draw_ms(500));
+        self.create_group(group)?;
+        if had_retries { self.revive(RETRIES) } else { Ok(()) }
+    }
+
+    /// The outcome may remain unknown, so the ledger is told first.
+    pub(super) fn reset_offset(&mut self) {
+        let Some((stream, topic)) = self.pick_stream() else {
+            return;
+        };
+        let Some(group) = self.pick(topic.groups) else { return };
+        let queue_id = self.pick(&[0, 1, 2]).unwrap_or(0) % self.ledger.borrow().streams[stream].queues;
+        let end = self.ledger.borrow().streams[stream].end(queue_id);
+        let offset = self.draw(end.unsigned_abs() + 1).cast_signed();
+        if let Some(subscription) = self.ledger.borrow_mut().streams[stream].subscriptions.get_mut(&group) {
+            let highest = subscription.resets.entry(queue_id).or_default();
+            *highest = offset.max(*highest);
+        }
+        self.note(format!("{} {} ({queue_id}, {offset})", group.name(), topic.name));
+        let link = self.link.clone();
+        self.call(async move {
+            let target = ResetTarget::Offset { queue_id, offset };
+            let master = link.master().await?;
+            link.admin()
+                .reset_offset(&master, group.name(), topic.name, target)
+                .await
+                .ok()
+        });
+    }
+}

@@ -1,0 +1,45 @@
+//! A few seeds with operator actions and with transient errors; `cargo xtask sim --operator` and `--transient` run many.
+
+use runtime::sim::Transient;
+use simulation::{Options, Outcome, regressions, run};
+
+fn options(operator: bool, transient: bool) -> Options {
+    Options {
+        operator,
+        transient,
+        ..Options::default()
+    }
+}
+
+fn run_passing(seed: u64, options: &Options) -> Outcome {
+    let outcome = run(seed, options);
+    let flag = if options.operator { "--operator" } else { "--transient" };
+    assert_eq!(outcome.failure, None, "cargo xtask sim {flag} --from {seed} --seeds 1");
+    assert!(outcome.messages.acknowledged > 0, "seed {seed} has sent nothing");
+    outcome
+}
+
+#[test]
+fn acknowledged_messages_are_delivered_whatever_the_operator_does() {
+    let regressions = regressions::OPERATOR_SEEDS.map(|(seed, _found)| seed);
+    for seed in (0..4).chain(regressions) {
+        run_passing(seed, &options(true, false));
+    }
+}
+
+#[test]
+fn transient_errors_leave_no_trace() {
+    let outcomes = [0, 1, 2, 3].map(|seed| run_passing(seed, &options(false, true)));
+    let was_hit = |outcome: &Outcome| {
+        Transient::ALL
+            .iter()
+            .any(|kind| outcome.world.marks.contains_key(kind.mark()))
+    };
+    assert!(outcomes.iter().any(was_hit), "no error was injected");
+}
+
+#[test]
+fn a_seed_repeats() {
+    let hash = |seed| run(seed, &options(true, true)).trace_hash;
+    assert_eq!(hash(5), hash(5));
+}
