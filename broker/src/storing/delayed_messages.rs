@@ -31,7 +31,7 @@ use protocol::model::{QueueId, names as topics};
 use runtime::Instant;
 use runtime::sync::{Notify, Semaphore};
 use std::cell::RefCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -43,6 +43,8 @@ const DELIVERED_AT_ONCE: usize = 64;
 pub struct DelayedMessages {
     /// Next queue offset to deliver, by level.
     progress: RefCell<BTreeMap<i32, i64>>,
+    /// Levels whose progress the log has refused.
+    unsaved: RefCell<BTreeSet<i32>>,
     /// The levels that are being delivered, by the engine's handle of their queue.
     levels: RefCell<BTreeMap<usize, Rc<Level>>>,
 }
@@ -236,6 +238,9 @@ async fn deliver_due(
     let delay = core.settings().delay_levels.delay(level.number);
     due_times.observe(shard.engine.committed_bounds(level.queue).1.0, delay, Instant::now());
     let next = shard.delayed.next_offset(level.number);
+    if shard.delayed.unsaved.borrow().contains(&level.number) {
+        save(core, shard, level.number, next)?;
+    }
     let (first, mut entries) = shard.entries_from(level.queue, next, DELIVERED_AT_ONCE).await?;
     let Some(head_due_ms) = entries.first().map(|entry| entry.tag_hash) else {
         return Ok(None);
@@ -302,7 +307,7 @@ async fn read(shard: &CoreShard, position: u64) -> Result<Option<OwnedMessage>, 
     Ok(Some(message))
 }
 
-/// Moves a level's progress. If the log refuses the record, the next delivery or checkpoint saves it; a crash before that redelivers.
+/// Moves a level's progress. If the log refuses the record, the level's task retries it; a crash before that redelivers.
 fn save(core: &Core, shard: &CoreShard, level: i32, next: i64) -> Result<(), Error> {
     let progress = DelayProgress {
         delay_level: level,
@@ -313,7 +318,10 @@ fn save(core: &Core, shard: &CoreShard, level: i32, next: i64) -> Result<(), Err
     assert!(next <= end, "delay level {level} moves to {next}, beyond its end {end}");
     shard.delayed.apply(&[progress]);
     let appended = shard.append_carried(core, &[], &[Meta::DelayProgress(vec![progress])]);
-    appended.map(drop)
+    shard.delayed.unsaved.borrow_mut().insert(level);
+    appended?;
+    shard.delayed.unsaved.borrow_mut().remove(&level);
+    Ok(())
 }
 
 /// The position of the oldest message that is not delivered yet.

@@ -27,10 +27,15 @@ use protocol::body::group::SubscriptionGroupConfig;
 use protocol::body::topic::TopicConfigAndMappingSerializeWrapper;
 use protocol::model::ShardId;
 use runtime::Instant;
+use runtime::sync::Notify;
 use std::cell::RefCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
 use std::sync::Arc;
+use std::time::Duration;
+
+/// Pause between attempts to log refused changes.
+const LOG_RETRY: Duration = Duration::from_millis(200);
 
 /// The control tables. They exist once, on core 0.
 #[derive(Debug)]
@@ -61,6 +66,10 @@ pub struct Control {
     pub started_ms: i64,
     /// Where the slaves of this master are.
     pub known_slaves: KnownSlaves,
+    /// Changes that the tables have but the log refused, oldest first. A repeated request finds nothing to change, so it would
+    /// never log them.
+    unlogged: RefCell<VecDeque<engine::MetaRecord>>,
+    refused: Notify,
 }
 
 impl Control {
@@ -83,6 +92,8 @@ impl Control {
             stats: RefCell::new(BrokerStats::new(cluster, now_ms, utc_offset_ms)),
             news: News::default(),
             started_ms: now_ms,
+            unlogged: RefCell::default(),
+            refused: Notify::new(),
             known_slaves: KnownSlaves::new(&settings.config.store_path_root_dir),
         })
     }
@@ -228,7 +239,7 @@ impl Control {
     /// the change holds in memory alone, until the master's log says what counts: clients that come to a slave make nothing there.
     ///
     /// # Errors
-    /// When the log takes no records now. The change holds until the next restart then, and the caller says so.
+    /// When the log takes no records now. The change is then in effect, and is logged as soon as the log accepts it.
     pub fn record(&self, core: &Core, change: &Meta) -> Result<Option<BatchId>, Error> {
         self.spread(core, change);
         let shard = core.shard(ShardId::ZERO).ok_or_else(Error::stopping)?;
@@ -236,8 +247,39 @@ impl Control {
             return Ok(None);
         }
         let record = change.to_record();
-        let appended = shard.engine.append_metadata(record.kind, &record.payload);
+        let appended = self
+            .append_unlogged(&shard.engine)
+            .and_then(|()| shard.engine.append_metadata(record.kind, &record.payload));
+        // Clients renew locks themselves, and a late record would extend one.
+        let is_lock = matches!(change, Meta::QueuesLocked(_) | Meta::QueuesUnlocked(_));
+        if appended.is_err() && !is_lock {
+            self.unlogged.borrow_mut().push_back(record);
+            self.refused.notify_one();
+        }
         appended.map(Some).map_err(not_lasting)
+    }
+
+    fn append_unlogged(&self, log: &engine::Shard) -> Result<(), AppendError> {
+        let mut unlogged = self.unlogged.borrow_mut();
+        while let Some(record) = unlogged.front() {
+            match log.append_metadata(record.kind, &record.payload) {
+                // A record that can never fit was reported to its requester, and must not block the others.
+                Ok(_) | Err(AppendError::TooLarge { .. } | AppendError::Unfit(_)) => drop(unlogged.pop_front()),
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(())
+    }
+
+    /// Logs refused changes once the log accepts records again, for ever.
+    async fn log_refused_changes(self: Rc<Self>, core: Rc<Core>) {
+        let Some(shard) = core.shard(ShardId::ZERO) else { return };
+        loop {
+            self.refused.notified().await;
+            while self.append_unlogged(&shard.engine).is_err() {
+                runtime::sleep(LOG_RETRY).await;
+            }
+        }
     }
 
     /// As [`Control::record`], and waits until the change lasts.
@@ -278,6 +320,7 @@ impl Control {
 
     /// Starts what goes on beside the requests: clients that fall silent are forgotten, statistics are sampled.
     pub fn start_upkeep(self: &Rc<Self>, core: &Rc<Core>) {
+        runtime::spawn(Rc::clone(self).log_refused_changes(Rc::clone(core)));
         runtime::spawn(crate::handlers::clients::expire(Rc::clone(core), Rc::clone(self)));
         runtime::spawn(crate::handlers::admin::sample_stats(Rc::clone(core), Rc::clone(self)));
     }

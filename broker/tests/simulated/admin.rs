@@ -120,3 +120,22 @@ fn topics_of_pending_messages_cannot_be_deleted_even_without_validation() {
     world.run_for(6);
     assert_eq!(bodies(&world, "T", 0), ["body"]);
 }
+
+#[test]
+fn a_change_that_the_log_refused_reaches_the_slave_once_there_is_space() {
+    let world = World::with_slave("", "");
+    create_topic(&world, "T", 1, "");
+    world.simulation.fill_disk(world.broker, 0);
+    world.await_that("the disk is full", |world| {
+        world.send("T", 0, b"m").code() != ResponseCode::SUCCESS
+    });
+    world.run_for(11);
+    let code = RequestCode::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP;
+    let refused = world.ask(code, &[], br#"{"groupName":"billing"}"#);
+    assert_eq!(refused.code(), ResponseCode::SERVICE_NOT_AVAILABLE);
+    world.simulation.fill_disk(world.broker, u64::MAX);
+    world.ask_slave();
+    world.await_that("the slave has the group", |world| {
+        lists(world, RequestCode::GET_ALL_SUBSCRIPTIONGROUP_CONFIG, "billing")
+    });
+}
