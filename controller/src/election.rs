@@ -196,7 +196,8 @@ impl Comparison<'_> {
 /// The SyncStateSet. If a broker has seen a later epoch, the controllers' state was rolled back, and its set counts too.
 fn electable(group: &Group, alive: &[Candidate<'_>]) -> BTreeSet<i64> {
     let later = alive.iter().map(|(_id, sign)| *sign).filter(|sign| {
-        sign.last_epochs.0 > group.master_epoch && sign.reports(|report| report.history == group.history)
+        sign.last_epochs > (group.master_epoch, group.in_sync_epoch)
+            && sign.reports(|report| report.history == group.history)
     });
     match later.max_by_key(|sign| sign.last_epochs) {
         Some(sign) => &group.in_sync & &sign.last_in_sync,

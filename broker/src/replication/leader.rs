@@ -67,7 +67,8 @@ async fn let_in(core: &Rc<Core>, mut line: Line, peer: SocketAddr, store: StoreI
         Some((Verdict::Welcome, String::new()))
     } else if hello.store_id != store.store_id {
         let remark = format!(
-            "this master's store is {:016x}, the slave's is {:016x}",
+            "this master's store is {:016x}, the slave's is {:016x}: they are different logs; fix: stop the broker whose log is to be \
+             given up, move its store aside and start it again",
             store.store_id, hello.store_id
         );
         Some((Verdict::Refused, remark))

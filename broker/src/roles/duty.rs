@@ -291,6 +291,39 @@ impl Duty {
         }
     }
 
+    /// An outdated response usually comes from a deposed controller. If a linearizable read is outdated too, the controllers were
+    /// wiped or restored. The master then steps down if they would reject its SyncStateSet changes for the rest of the epoch, or
+    /// have elected another master.
+    async fn check_for_rollback(&self, outdated: &GroupState) {
+        let known = self.known.borrow().clone();
+        let same_epoch =
+            |state: &GroupState| state.history == known.history && state.master_epoch == known.master_epoch;
+        let other_master = |state: &GroupState| state.master.is_some_and(|master| master != self.own_id());
+        if self.core.is_slave() || self.stops.get() || !same_epoch(outdated) && !other_master(outdated) {
+            return;
+        }
+        let Some(current) = self
+            .ask_group()
+            .await
+            .filter(|current| current.epochs() < known.epochs())
+        else {
+            return;
+        };
+        if other_master(&current) {
+            let config = &self.settings.config;
+            tracing::error!(
+                "the controllers have lost their state and elected {} without hearing from this master; fix: to continue from this \
+                 broker's log, stop that one, move its store aside and run mqadmin cleanBrokerMetadata -a {} -bn {} -l",
+                current.master_address,
+                config.controllers().split(';').next().unwrap_or_default(),
+                config.broker_name
+            );
+        }
+        if same_epoch(&current) || other_master(&current) {
+            self.step_down("the controllers have lost their state");
+        }
+    }
+
     /// Restarts a master as a slave, since its log may have to be truncated.
     fn step_down(&self, reason: &str) {
         if let Role::Master { epoch } = self.core.standing.role()
@@ -308,7 +341,7 @@ impl Duty {
     /// Becomes what the controllers say.
     async fn take(self: &Rc<Self>, state: GroupState) {
         if state.epochs() < self.known.borrow().epochs() {
-            return;
+            return self.check_for_rollback(&state).await;
         }
         *self.core.standing.group.borrow_mut() = Some(state.clone());
         let before = self.known.replace(state.clone());

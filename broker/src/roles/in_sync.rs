@@ -217,7 +217,7 @@ impl Duty {
         self.spread_in_sync().await;
     }
 
-    async fn ask_group(&self) -> Option<GroupState> {
+    pub(super) async fn ask_group(&self) -> Option<GroupState> {
         let settings = self.core.settings();
         let config = &settings.config;
         let state = self.controllers.group(&config.broker_cluster_name, &config.broker_name);

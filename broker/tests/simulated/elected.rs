@@ -442,6 +442,23 @@ fn a_slave_that_lost_power_is_compared_with_a_restored_master_and_not_dropped_fo
 }
 
 #[test]
+fn a_slave_rejoins_after_the_controller_was_restored_to_an_earlier_sync_state_set() {
+    let group = Group::new();
+    let master = group.add(1, "", None);
+    group.await_master(master);
+    let backup = group.simulation.backup(group.controller);
+    let slave = group.add(2, "", None);
+    group.await_that("the slave is in sync", || group.state().in_sync == 2);
+    group.send_ok(master, 3);
+    group.simulation.kill(group.controller);
+    group.simulation.set_disk(group.controller, backup);
+    group.simulation.restart(group.controller);
+    group.await_that("the slave is in sync again", || group.state().in_sync == 2);
+    group.send_ok(master, 1);
+    group.await_that("both have everything", || group.messages(slave) == 4);
+}
+
+#[test]
 fn a_restored_sole_replica_waits_for_the_operator() {
     let group = Group::new();
     let sole = group.add(1, "", None);
