@@ -269,15 +269,16 @@ pub(crate) async fn keep_settings(
 }
 
 async fn load_kv(path: &Path) -> Result<KvConfig, Error> {
-    if !file::exists(path).await {
-        return Ok(KvConfig::default());
-    }
     let shown = || path.display().to_string();
-    let bytes = file::read(path).await.map_err(|error| Error::File {
+    let unreadable = |error| Error::File {
         what: "cannot read",
         path: shown(),
         error,
-    })?;
+    };
+    if !remoting::config_file::is_present(path).await.map_err(unreadable)? {
+        return Ok(KvConfig::default());
+    }
+    let bytes = file::read(path).await.map_err(unreadable)?;
     KvConfig::from_bytes(&bytes).map_err(|error| Error::KvConfig { path: shown(), error })
 }
 

@@ -43,6 +43,24 @@ pub struct Overrides {
     superseded: Vec<String>,
 }
 
+/// Whether an optional file exists. A default path often lies in a directory that the service's user cannot enter, which counts as absent.
+///
+/// # Errors
+/// Any other system error, because the file may exist.
+pub async fn is_present(path: &Path) -> io::Result<bool> {
+    match file::try_exists(path).await {
+        Err(error)
+            if matches!(
+                error.kind(),
+                io::ErrorKind::PermissionDenied | io::ErrorKind::NotADirectory
+            ) =>
+        {
+            Ok(false)
+        }
+        other => other,
+    }
+}
+
 impl ConfigFile {
     /// Makes `changes` durable, all or none. Callers serialize their calls.
     ///
@@ -94,19 +112,9 @@ impl ConfigFile {
             path: self.overrides.clone(),
             ..Overrides::default()
         };
-        match file::try_exists(&self.overrides).await {
-            Ok(true) => {}
-            Ok(false) => return Ok(overrides),
-            // This user cannot have saved anything in a directory that it cannot enter.
-            Err(error)
-                if matches!(
-                    error.kind(),
-                    io::ErrorKind::PermissionDenied | io::ErrorKind::NotADirectory
-                ) =>
-            {
-                return Ok(overrides);
-            }
-            Err(error) => return Err(overrides.failed("read", &error)),
+        let present = is_present(&self.overrides).await;
+        if !present.map_err(|error| overrides.failed("read", &error))? {
+            return Ok(overrides);
         }
         let saved = file::read(&self.overrides).await.and_then(|bytes| values(&bytes));
         let saved = saved.map_err(|error| overrides.failed("read", &error))?;

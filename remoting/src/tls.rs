@@ -54,7 +54,8 @@ pub async fn apply(options: &TlsOptions) -> Result<(), String> {
 
 /// Applies the files again whenever they change, for ever. Where there is none at the start, nothing is looked for: an idle process sleeps.
 pub async fn watch(options: TlsOptions) {
-    if options.properties.is_empty() && !runtime::file::exists(&options.config_file).await {
+    if options.properties.is_empty() && matches!(crate::config_file::is_present(&options.config_file).await, Ok(false))
+    {
         return;
     }
     let mut known = read(&options).await.ok();
@@ -91,7 +92,8 @@ async fn read(options: &TlsOptions) -> Result<Files, String> {
         ..Files::default()
     };
     let cannot = |path: &str, error: std::io::Error| format!("{path} cannot be read: {error}");
-    if runtime::file::exists(path).await {
+    let present = crate::config_file::is_present(path).await;
+    if present.map_err(|error| cannot(&path.display().to_string(), error))? {
         let text = runtime::file::read(path)
             .await
             .map_err(|error| cannot(&path.display().to_string(), error))?;
