@@ -87,6 +87,10 @@ fn of_broker(broker: &Broker, limits: &Limits) -> Vec<Finding> {
         let fix = "its disk failed a write or a sync: mend the disk, look at its log, start it again";
         findings.push(error(&about, format!("{name}: {reason}; it takes no messages"), fix));
     }
+    for (name, reason) in said.figures.iter().filter(|(name, _)| name.ends_with("Unavailable")) {
+        let fix = "check the broker's disk space, open file limit and memory; it retries and needs no restart";
+        findings.push(error(&about, format!("{name}: {reason}"), fix));
+    }
     if text("truncationRefused") == "true" {
         let what = "it has acknowledged messages that its master lacks, and has stopped replicating";
         let fix = "choose which log to keep: its log line `refusing to truncate the log` has the commands";

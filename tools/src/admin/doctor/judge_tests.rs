@@ -82,6 +82,11 @@ fn each_trouble_of_a_broker_is_found() {
         "a master",
         "takes no messages",
     );
+    only(
+        vec![broker("a", 0, &[("shard0Unavailable", "too many open files")])],
+        "a master",
+        "too many open files",
+    );
     only(vec![broker("a", 0, &[("lostMessages", "3")])], "a master", "3 messages");
     only(vec![broker("a", 1, &[])], "broker group a", "no master");
     let mut readable = broker("a", 0, &[]);
