@@ -309,7 +309,11 @@ fn an_import_that_is_killed_anywhere_is_not_opened_and_goes_on_when_it_is_run_ag
         killed += 1;
         let export_to = directory.path().join("no").to_str().unwrap().to_owned();
         if Path::new(&to).join("store.json").exists() {
-            let refused = mqstore(&["export", &to, &export_to]).output().unwrap();
+            let refused = mqstore(&["export", &to, &export_to, "-o", "json"]).output().unwrap();
+            if refused.status.success() {
+                // The kill came between the end of the import and the exit, so the export must be complete.
+                break refused;
+            }
             assert!(
                 text_of(&refused).contains("has not come to its end"),
                 "{}",
