@@ -128,12 +128,14 @@ impl Drill {
     }
 
     fn move_leader_to_master(&mut self) {
-        for _try in 0..40 {
+        for attempt in 1..=40 {
             let ((master, _epoch), leader) = (self.cluster.await_in_sync(), self.cluster.await_leader());
             if leader == master {
                 return;
             }
-            self.cluster.kill(Service::NameServer(leader));
+            // Raft draws its election timeout once per start, so a controller that drew a long one loses every election.
+            let restarted = if attempt % 4 == 0 { master } else { leader };
+            self.cluster.kill(Service::NameServer(restarted));
             self.cluster.await_leader();
             self.cluster.start();
         }
