@@ -16,12 +16,10 @@ A key that is not listed here stops the start, and so does a value that is not o
 line and the nearest known key. A key that changes nothing is accepted with a line that says what holds instead, so a file
 written for RocketMQ loads. A key that would promise what is not built yet is accepted at its default only.
 
-Memory is bounded. Each shard holds at most tailCacheBytes + coldCacheBytes (with 0 each 32 MiB, and a part of what is free) + 16 MiB of queue pages, 64 MiB of messages that wait
-for their group commit and 64 MiB of index pages that wait for the disk; beyond that sends are answered SYSTEM_BUSY with the name
-of what is used up. A client may have 1024 requests under way and 8 MiB of answers that it has not taken; then nothing more is read
-from it until it has. One that takes nothing for two minutes is closed, and one for which 512 MiB wait. Requests above 64 KiB that are not whole yet take 64 MiB a core; who holds room for more than ten seconds while
-others wait for it is closed. A core holds 65,536 pulls. The broker says the sum in one line when it starts. Tables grow with topics, queues
-and groups; the kernel's page cache is not counted.
+Memory is bounded. The broker logs its resource plan at start, and `--check` prints it; [Sizing](../operating/sizing.md) explains the limits.
+When a shard's write buffers are full, sends get SYSTEM_BUSY with the name of the exhausted buffer. The broker stops reading from a client that has
+1024 requests in flight or 8 MiB of unread responses. It closes a connection that reads nothing for two minutes, and one that holds buffer space for an
+incomplete request above 64 KiB for ten seconds while others wait for it. A core holds at most 65,536 pulls. Tables grow with topics, queues and groups.
 
 This page is made by `mqbroker --config-reference`.
 ";

@@ -65,7 +65,7 @@ used_keys! {
     listen_port: u16 = "listenPort", PORT, "10911", important;
     /// The port by which slaves copy this broker; 0 stands for listenPort + 1.
     ha_listen_port: u16 = "haListenPort", PORT_OR_ZERO, "0";
-    /// The address that listenPort and the port two below are opened on.
+    /// The address that the broker listens on. 0.0.0.0 and :: accept IPv4 and IPv6.
     bind_address: String = "bindAddress", Kind::Text, "0.0.0.0";
     /// The address that routes and message ids name: clients must be able to reach this broker by it.
     broker_ip1: String = "brokerIP1", Kind::Text, "", important;
