@@ -1,7 +1,16 @@
 //! Seeds that once failed, with what they found. They are played whenever tests run.
 
 /// Seeds of `--operator`, by what each found.
-pub const OPERATOR_SEEDS: [(u64, &str); 2] = [
+pub const OPERATOR_SEEDS: [(u64, &str); 5] = [
+    (
+        78,
+        "after a site outage, a restored master was elected although the member with the newer log was alive",
+    ),
+    (765, "a restored controller rejected every SyncStateSet change for ever"),
+    (
+        478,
+        "controllers that had lost their state elected an empty broker beside the old master",
+    ),
     (
         19,
         "a new slave lacked the end offsets of queues that forced cleaning had emptied, and reused them as master",
@@ -10,6 +19,16 @@ pub const OPERATOR_SEEDS: [(u64, &str); 2] = [
         177,
         "a replaced slave lacked the progress of a delay level whose queue had expired",
     ),
+];
+
+/// Seeds of `--transient`, by what each found.
+pub const TRANSIENT_SEEDS: [(u64, &str); 3] = [
+    (72, "a checkpoint that had failed on a slave was never retried"),
+    (
+        98,
+        "a topic whose log record was refused stayed in the master's table and never reached the slave",
+    ),
+    (154, "delay progress that the log had refused was never saved"),
 ];
 
 /// Seeds by what each found.

@@ -29,7 +29,8 @@ fn acknowledged_messages_are_delivered_whatever_the_operator_does() {
 
 #[test]
 fn transient_errors_leave_no_trace() {
-    let outcomes = [0, 1, 2, 3].map(|seed| run_passing(seed, &options(false, true)));
+    let seeds = (0..4).chain(regressions::TRANSIENT_SEEDS.map(|(seed, _found)| seed));
+    let outcomes: Vec<Outcome> = seeds.map(|seed| run_passing(seed, &options(false, true))).collect();
     let was_hit = |outcome: &Outcome| {
         Transient::ALL
             .iter()
@@ -38,6 +39,7 @@ fn transient_errors_leave_no_trace() {
     assert!(outcomes.iter().any(was_hit), "no error was injected");
 }
 
+/// The seed has no controllers: with them the trace varies, probably because openraft's `select!` draws from tokio's unseeded generator.
 #[test]
 fn a_seed_repeats() {
     let hash = |seed| run(seed, &options(true, true)).trace_hash;
