@@ -8,6 +8,9 @@ const TEST: [&str; 4] = ["--seeds", "1000", "--minutes", "2"];
 const ELECTED: [&str; 5] = ["--elected", "--seeds", "60", "--minutes", "0.4"];
 /// With consumers that pop, timers and transactions too, and slaves: as long.
 const WAITING: [&str; 6] = ["--waiting", "--replicated", "--seeds", "60", "--minutes", "0.4"];
+/// Operator actions, and transient system errors: a short run of each.
+const OPERATOR: [&str; 3] = ["--operator", "--seeds", "100"];
+const TRANSIENT: [&str; 3] = ["--transient", "--seeds", "100"];
 /// Succeeds only if the checker catches a planted bug.
 const CANARY: [&str; 3] = ["--canary", "--seeds", "40"];
 /// Seeds that are played twice, to see that a seed repeats.
@@ -47,6 +50,8 @@ pub(crate) fn test() -> Result<(), String> {
     simulate(&TEST)?;
     simulate(&ELECTED)?;
     simulate(&WAITING)?;
+    simulate(&OPERATOR)?;
+    simulate(&TRANSIENT)?;
     simulate(&TWICE)?;
     simulate(&CANARY)
 }
