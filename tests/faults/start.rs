@@ -9,7 +9,7 @@ use protocol::request_code::RequestCode;
 use protocol::response_code::ResponseCode;
 use std::process::Command;
 use std::time::{Duration, Instant};
-use tests::harness::{FlushMode, PortBlock, Process, Separate, binary, resident_bytes};
+use tests::harness::{FlushMode, PortBlock, Process, Separate, anonymous_bytes, binary, resident_bytes};
 use tests::load::{Load, Options, check, on_a_loop, read_back};
 
 const START_LIMIT: Duration = Duration::from_secs(60);
@@ -25,11 +25,6 @@ pub(crate) fn cold(plan: &Plan) {
     let mut broker: Vec<(Duration, u64)> = (0..rounds).map(|_| restart_broker(&mut servers)).collect();
     broker.sort_unstable();
     println!("  mqbroker: first accepted message after {}", spread(&broker));
-    assert!(
-        namesrv[0].1 < 16 * MIB,
-        "an idle name server takes {} bytes",
-        namesrv[0].1
-    );
     assert!(broker[0].1 < 64 * MIB, "an idle broker takes {} bytes", broker[0].1);
     if plan.minutes.is_some() {
         println!(
@@ -49,6 +44,11 @@ fn start_name_server() -> (Duration, u64) {
     let begin = Instant::now();
     let process = Process::start("mqnamesrv", command.arg("-c").arg(conf));
     let asked = first_answer(&ports.namesrv_address(), Ask::Cluster);
+    let allocated = anonymous_bytes(process.pid());
+    assert!(
+        allocated < 8 * MIB,
+        "an idle name server has allocated {allocated} bytes"
+    );
     (asked - begin, resident_bytes(process.pid()))
 }
 

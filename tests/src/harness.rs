@@ -19,7 +19,7 @@ pub use clients::{Client, Report, build_maven};
 pub use java_load::{JavaLoad, assert_nothing_lost};
 pub use places::{binary, clients_dir, workspace};
 pub use ports::PortBlock;
-pub use process::{Process, figure, resident_bytes};
+pub use process::{Process, anonymous_bytes, figure, resident_bytes};
 pub use releases::Release;
 pub use servers::{Cluster, FlushMode, Proxy, Separate, Setup, Up, boot, write};
 pub use waits::{Waits, seed, setting};

@@ -172,12 +172,21 @@ impl Drop for Process {
 
 /// Resident memory of a process in bytes, page cache not counted; of any process, whoever started it.
 pub fn resident_bytes(pid: u32) -> u64 {
+    status_bytes(pid, "VmRSS:")
+}
+
+/// Resident memory without the program's code, whose size depends on the build profile.
+pub fn anonymous_bytes(pid: u32) -> u64 {
+    status_bytes(pid, "RssAnon:")
+}
+
+fn status_bytes(pid: u32, field: &str) -> u64 {
     let path = format!("/proc/{pid}/status");
     let status = std::fs::read_to_string(&path).unwrap_or_else(|e| panic!("cannot read {path}: {e}"));
-    let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"));
+    let line = status.lines().find_map(|line| line.strip_prefix(field));
     let kib: u64 = line
         .and_then(|line| line.trim().strip_suffix(" kB")?.parse().ok())
-        .unwrap_or_else(|| panic!("{path} has no VmRSS"));
+        .unwrap_or_else(|| panic!("{path} has no {field}"));
     kib * 1024
 }
 
