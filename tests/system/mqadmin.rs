@@ -236,7 +236,6 @@ fn every_command_that_works_is_in_a_row(table: &Path) {
     let run: BTreeSet<&str> = text
         .lines()
         .filter_map(|line| line.strip_prefix("ours ").unwrap_or(line).trim().strip_prefix("run "))
-        .map(|line| line.split_whitespace().next().unwrap_or_default())
         .collect();
     let output = Command::new(binary("mqadmin"))
         .args(["commands", "-o", "json"])
@@ -248,7 +247,11 @@ fn every_command_that_works_is_in_a_row(table: &Path) {
         Some("") | None => command["modern"].as_str().unwrap_or_default(),
         Some(apache) => apache,
     });
-    let untried: Vec<_> = names.filter(|name| !run.contains(name)).collect();
+    let is_run = |name: &str| {
+        run.iter()
+            .any(|line| format!("{line} ").starts_with(&format!("{name} ")))
+    };
+    let untried: Vec<_> = names.filter(|name| !is_run(name)).collect();
     assert!(untried.is_empty(), "no row of the table runs {untried:?}");
 }
 
