@@ -16,7 +16,7 @@ pub(crate) mod forwarding;
 pub(crate) mod heartbeat;
 mod identity;
 mod in_sync;
-mod known_controllers;
+pub(crate) mod known_controllers;
 pub mod last_word;
 pub mod replica_state;
 pub(crate) mod state_files;

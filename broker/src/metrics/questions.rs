@@ -128,7 +128,16 @@ async fn health(core: &Rc<Core>) -> Health {
 
 fn troubles_of(core: &Core) -> Vec<String> {
     let mut troubles = Vec::new();
+    if core.index == 0 && core.standing.is_fenced() {
+        troubles.push("this broker is fenced: another live broker has its identity".to_owned());
+    }
     for shard in core.own_shards() {
+        if shard.copying.conflicts.get() {
+            troubles.push(format!(
+                "shard {} has stopped replicating: it refuses to truncate its log",
+                shard.id.get()
+            ));
+        }
         let stalls = shard.stalls.report().into_iter();
         troubles.extend(stalls.map(|stall| format!("shard {}: {stall}", shard.id.get())));
         let stats = shard.stats();

@@ -98,7 +98,7 @@ impl Comparison<'_> {
             }
         }
         let Some(near) = self.last_same(shard, &coarse).await? else {
-            return Err(self.conflict("it has nothing in common with the master's"));
+            return Err(self.conflict("it has nothing in common with the master's").await);
         };
         let next = coarse.iter().find(|place| place.position > near.position);
         let next = next.map_or(end.position, |place| place.position);
@@ -120,17 +120,19 @@ impl Comparison<'_> {
 
     async fn check_truncation(&self, shard: &Shard, at: u64) -> Result<(), NotTruncated> {
         if at < self.acknowledged {
-            return Err(self.conflict(&format!(
+            let cause = format!(
                 "the master lacks this log from position {at} on, and messages up to {} were acknowledged",
                 self.acknowledged
-            )));
+            );
+            return Err(self.conflict(&cause).await);
         }
         if self.settings.enlisted.is_none() {
             let synced = shard.called_synced_from(at).await.map_err(io::Error::other)?;
             if synced > at {
-                return Err(self.conflict(&format!(
+                let cause = format!(
                     "the master lacks this log from position {at} on, though it once had it on disk up to {synced}"
-                )));
+                );
+                return Err(self.conflict(&cause).await);
             }
             return Ok(());
         }
@@ -141,18 +143,21 @@ impl Comparison<'_> {
         let persisted = LastWord::read(self.settings).await.map_err(io::Error::other)?;
         let log_epoch = i32::try_from(shard.epoch()).unwrap_or(i32::MAX);
         let trusted = persisted.check_truncation(group, log_epoch);
-        trusted.map_err(|cause| self.conflict(&cause))
+        match trusted {
+            Ok(()) => Ok(()),
+            Err(cause) => Err(self.conflict(&cause).await),
+        }
     }
 
     /// The cause, and how to keep either log.
-    fn conflict(&self, cause: &str) -> NotTruncated {
+    async fn conflict(&self, cause: &str) -> NotTruncated {
         let config = &self.settings.config;
         let (name, id) = (&config.broker_name, self.settings.broker_id());
         let keep_own = if self.settings.enlisted.is_some() {
-            let controller = config.controllers().split(';').next().unwrap_or_default();
+            let controller = crate::roles::known_controllers::current_controller(config).await;
             format!(
-                "run mqadmin cleanBrokerMetadata -a {controller} -bn {name} -l, then mqadmin electMaster -a {controller} -c {} -bn \
-                 {name} -b {id}",
+                "run mqadmin cleanBrokerMetadata -a {controller} -bn {name} -l, wait until this broker has registered again, then \
+                 mqadmin electMaster -a {controller} -c {} -bn {name} -b {id}",
                 config.broker_cluster_name
             )
         } else {

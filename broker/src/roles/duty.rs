@@ -311,11 +311,12 @@ impl Duty {
         };
         if other_master(&current) {
             let config = &self.settings.config;
+            let controller = super::known_controllers::current_controller(config).await;
             tracing::error!(
                 "the controllers have lost their state and elected {} without hearing from this master; fix: to continue from this \
                  broker's log, stop that one, move its store aside and run mqadmin cleanBrokerMetadata -a {} -bn {} -l",
                 current.master_address,
-                config.controllers().split(';').next().unwrap_or_default(),
+                controller,
                 config.broker_name
             );
         }

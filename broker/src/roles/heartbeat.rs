@@ -94,11 +94,12 @@ pub(crate) async fn ask_without_store(settings: &Settings, controllers: &Control
     };
     let (state, ruling) = exchange.await.map_err(|failure| failure.to_string())?;
     if had_store && state.master == Some(enlisted.broker_id) {
+        let controller = super::known_controllers::current_controller(&settings.config).await;
         return Err(format!(
             "the log in {} is gone and no other replica has it; fix: restore the store; or accept the loss by emptying the \
              directory and running mqadmin cleanBrokerMetadata -a {} -bn {} -l",
             settings.config.store_path_root_dir.display(),
-            settings.config.controllers().split(';').next().unwrap_or_default(),
+            controller,
             settings.config.broker_name
         ));
     }

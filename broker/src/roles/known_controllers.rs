@@ -27,6 +27,13 @@ pub(super) struct KnownControllers {
     path: PathBuf,
 }
 
+/// The address to print in a command for the operator. The configured list may still name controllers that were removed.
+pub(crate) async fn current_controller(config: &BrokerConfig) -> String {
+    let known = KnownControllers::read(config).await;
+    let members = known.kept.into_inner().peers.into_iter();
+    members.chain(known.configured).next().unwrap_or_default()
+}
+
 impl KnownControllers {
     /// Those of a configuration, and what an earlier start has learned.
     pub(super) async fn read(config: &BrokerConfig) -> KnownControllers {
