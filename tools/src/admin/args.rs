@@ -11,7 +11,7 @@ pub(super) struct OfBrokers {
     /// The broker at this address
     #[arg(short, long = "brokerAddr", alias = "broker", value_name = "HOST:PORT")]
     broker_addr: Option<String>,
-    /// All brokers of this cluster
+    /// The masters of this cluster, and its slaves if the command covers them
     #[arg(short, long = "clusterName", alias = "cluster", value_name = "NAME")]
     cluster_name: Option<String>,
 }

@@ -194,13 +194,26 @@ fn broker_groups(seen: &Seen, limits: &Limits) -> Vec<Finding> {
     let mut findings = Vec::new();
     for (name, members) in groups {
         let Some(master) = members.iter().find(|broker| broker.id == 0) else {
-            let fix = "start its master (brokerId=0): until then nobody sends to it, and no slave takes over by itself";
+            let fix = "start its master; with controllers, the log line `cannot elect a master` of its brokers has the cause and the commands";
             findings.push(error(format!("broker group {name}"), "it has no master", fix));
             continue;
         };
         let Ok(of_master) = &master.said else { continue };
         for slave in members.iter().filter(|broker| broker.id != 0) {
             let Ok(of_slave) = &slave.said else { continue };
+            for key in ["minInSyncReplicas", "inSyncReplicas"] {
+                let elects = of_master.figures.contains_key("electedAs");
+                if let (Some(now), Some(after)) = (of_master.config.get(key), of_slave.config.get(key))
+                    && elects
+                    && now != after
+                {
+                    let cause = format!(
+                        "it has {key}={after} and its master has {now}, so a failover would change the number of copies"
+                    );
+                    let fix = format!("mqadmin updateBrokerConfig -b {} -k {key} -v {now}", slave.address);
+                    findings.push(error(name_of(slave), cause, &fix));
+                }
+            }
             let behind = bytes_behind(&of_master.figures, &of_slave.figures);
             if behind > limits.slave_lag {
                 let fix = "look at the slave's log: it says why it does not copy, or its disk or network is too slow";

@@ -71,6 +71,22 @@ fn a_healthy_cluster_has_no_findings() {
 }
 
 #[test]
+fn a_slave_that_would_require_fewer_copies_after_a_failover_is_found() {
+    let member = |id, role, minimum: &str| {
+        let mut member = broker("a", id, &[("electedAs", role)]);
+        let config = &mut said(&mut member).config;
+        config.insert("minInSyncReplicas".to_owned(), minimum.to_owned());
+        member
+    };
+    assert_eq!(found(vec![member(0, "master", "2"), member(2, "slave", "2")]), []);
+    only(
+        vec![member(0, "master", "2"), member(2, "slave", "1")],
+        "a:2",
+        "minInSyncReplicas=1",
+    );
+}
+
+#[test]
 fn each_trouble_of_a_broker_is_found() {
     only(
         vec![broker("a", 0, &[("commitLogDiskRatio", "0.81")])],
