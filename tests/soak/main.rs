@@ -19,6 +19,8 @@ const SAMPLES: u32 = 30;
 /// Sessions that run at the same time in one round.
 const SESSIONS: u64 = 4;
 const DISK_SIZE: usize = 256 << 20;
+/// Enough to fill the disks, so that a long run samples the steady state however fast the machine is.
+const WARM_UP_ROUNDS: u64 = 300;
 const MIB: u64 = 1 << 20;
 
 struct Broker {
@@ -63,7 +65,12 @@ fn resource_use_levels_off_under_churn() {
     };
     let samples = on_a_loop(async {
         cluster.await_slave().await;
-        let (begin, mut rounds, mut samples) = (Instant::now(), 0, Vec::new());
+        let mut rounds = 0;
+        while !length.is_zero() && rounds < WARM_UP_ROUNDS {
+            cluster.round(rounds * SESSIONS..(rounds + 1) * SESSIONS).await;
+            rounds += 1;
+        }
+        let (begin, mut samples) = (Instant::now(), Vec::new());
         for sample in 1..=SAMPLES {
             while rounds < u64::from(sample) || begin.elapsed() < length * sample / SAMPLES {
                 cluster.round(rounds * SESSIONS..(rounds + 1) * SESSIONS).await;
@@ -93,7 +100,7 @@ fn assert_levels_off(samples: &[[Usage; 2]], long: bool) {
         check("topics", |usage| usage.topics, |before| before);
         check("groups", |usage| usage.groups, |before| before);
         check("metric series", |usage| usage.series, |before| before + before / 20);
-        // The disks and caches need a few minutes to fill.
+        // Only a long run fills the disks and caches.
         if long {
             check("descriptors", |usage| usage.descriptors, |before| before + 16);
             check("files", |usage| usage.files, |before| before + before / 4);
