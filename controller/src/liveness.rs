@@ -267,7 +267,8 @@ impl Admitted {
         };
         let mut rivals = self.rivals.iter_mut();
         if let Some((first, reported)) = rivals.find(|(first, _reported)| first.is_same_incarnation(&sign)) {
-            conflict.proven = self.sign.heard > first.heard + OVERLAP_MAX;
+            // A partition can delay the heartbeats of an exited process for any time, and its successor has the same address.
+            conflict.proven = self.sign.address != sign.address && self.sign.heard > first.heard + OVERLAP_MAX;
             conflict.newly_proven = conflict.proven && !*reported;
             *reported = conflict.proven;
         } else {

@@ -93,6 +93,7 @@ impl Watched {
         let sign = Sign {
             heard: self.now,
             hands_over: report.ineligible,
+            address: report.address.clone(),
             report: Some(report.clone()),
             ..sign((4, 2), &[1, 2], max_offset)
         };
@@ -200,15 +201,29 @@ fn a_log_shorter_than_what_was_acknowledged_is_elected_only_after_a_power_cut() 
 }
 
 #[test]
-fn a_second_incarnation_is_refused_while_the_first_lives_and_never_displaces_the_master() {
+fn delayed_heartbeats_of_an_exited_process_do_not_make_its_successor_a_duplicate() {
     let mut sole = Watched::new(&[1]);
-    sole.hear(1, 500, &started(7)).unwrap();
     sole.hear(1, 900, &master(900)).unwrap();
-    assert!(!sole.hear(1, 500, &started(7)).unwrap_err().proven);
+    assert!(!sole.hear(1, 900, &started(7)).unwrap_err().proven);
     sole.pass(600);
     sole.hear(1, 900, &master(900)).unwrap();
-    assert!(sole.hear(1, 500, &started(7)).unwrap_err().newly_proven);
-    let again = sole.hear(1, 500, &started(7)).unwrap_err();
+    assert!(!sole.hear(1, 900, &started(7)).unwrap_err().proven);
+}
+
+#[test]
+fn a_second_incarnation_is_refused_while_the_first_lives_and_never_displaces_the_master() {
+    let clone = Report {
+        address: "other:1".to_owned(),
+        ..started(7)
+    };
+    let mut sole = Watched::new(&[1]);
+    sole.hear(1, 500, &clone).unwrap();
+    sole.hear(1, 900, &master(900)).unwrap();
+    assert!(!sole.hear(1, 500, &clone).unwrap_err().proven);
+    sole.pass(600);
+    sole.hear(1, 900, &master(900)).unwrap();
+    assert!(sole.hear(1, 500, &clone).unwrap_err().newly_proven);
+    let again = sole.hear(1, 500, &clone).unwrap_err();
     assert!(again.proven && !again.newly_proven);
     assert_eq!(sole.choose(), Ok(None));
 
