@@ -116,7 +116,8 @@ impl Inner {
         self.make_room_as(size, Admission::Ordinary)
     }
 
-    fn make_room_as(&self, size: usize, admission: Admission) -> Result<(), AppendError> {
+    /// The refusals that apply to a record of any size.
+    pub(crate) fn check_admission(&self, admission: Admission) -> Result<(), AppendError> {
         if self.closing.get() {
             return Err(AppendError::Closing);
         }
@@ -132,6 +133,11 @@ impl Inner {
         if let Some(refusal) = &*self.write_refusal.borrow() {
             return Err(refusal.clone());
         }
+        Ok(())
+    }
+
+    fn make_room_as(&self, size: usize, admission: Admission) -> Result<(), AppendError> {
+        self.check_admission(admission)?;
         let marks = self.marks();
         let mut staging = self.staging.borrow_mut();
         let size_max = staging.size_max();

@@ -9,7 +9,8 @@
 //! metadata: count u32, each kind u16, length u32, bytes | epochs: count u32, each epoch u32, begin u64 | metadata of the kinds that
 //! release 6702b96 does not know: as before | shown u64 | clock gaps: count u32, each from ms i64, to ms i64
 //! ```
-//! Release 6702b96 ends before the epochs, and does not look at what follows.
+//! Release 6702b96 ends before the epochs, and does not look at what follows. The second metadata list holds every record from the
+//! first one of a later kind on, so that their order survives; those of the old kinds are also at the end of the first list.
 //! Numbers are big-endian. `start` is where a walk over the log begins: below it nothing is missing in any index, and all
 //! metadata is in the snapshot. `snapshot position`: metadata records from there on are not all in the snapshot. `end` is where
 //! the log ends, and counts only when the shard was closed in good order. Below `shown` readers may have seen
@@ -131,8 +132,8 @@ impl Checkpoint {
             out.put_u64(range.to);
             put_short(&mut out, range.reason.as_bytes());
         }
-        let is_later = |record: &&MetaRecord| record.kind >= LATER_META_KINDS;
-        let (later, first): (Vec<_>, Vec<_>) = self.metadata.iter().partition(is_later);
+        let first: Vec<_> = self.metadata.iter().filter(|record| !is_later(record)).collect();
+        let later: Vec<_> = self.metadata.iter().skip_while(|record| !is_later(record)).collect();
         put_metadata(&mut out, &first);
         out.put_u32(crate::index_file::count_u32(self.epochs.0.len()));
         for start in &self.epochs.0 {
@@ -200,7 +201,15 @@ impl Checkpoint {
             });
         }
         match reader.u32() {
-            Some(later) => take_metadata(reader, later, &mut checkpoint.metadata)?,
+            Some(count) => {
+                let mut later = Vec::new();
+                take_metadata(reader, count, &mut later)?;
+                let repeated = later.iter().filter(|record| !is_later(record)).count();
+                checkpoint
+                    .metadata
+                    .truncate(checkpoint.metadata.len().checked_sub(repeated)?);
+                checkpoint.metadata.append(&mut later);
+            }
             None => checkpoint.lacks_later_metadata = true,
         }
         checkpoint.shown = reader.u64();
@@ -317,6 +326,11 @@ fn put_short(out: &mut Vec<u8>, bytes: &[u8]) {
     out.put_slice(bytes);
 }
 
+/// Whether release 6702b96 does not know the record's kind.
+pub(crate) fn is_later(record: &MetaRecord) -> bool {
+    record.kind >= LATER_META_KINDS
+}
+
 fn put_metadata(out: &mut Vec<u8>, records: &[&MetaRecord]) {
     out.put_u32(crate::index_file::count_u32(records.len()));
     for record in records {
@@ -375,6 +389,24 @@ mod tests {
             clock_gaps: vec![1..2, 5..9],
             lacks_later_metadata: false,
         }
+    }
+
+    /// Recovery saves the replayed records, in which a removal of an old kind can follow what it removes.
+    #[test]
+    fn metadata_of_old_and_later_kinds_keeps_its_order() {
+        let kinds = [6, LATER_META_KINDS + 16, 7, LATER_META_KINDS + 16, 6];
+        let record = |(kind, number)| MetaRecord {
+            kind,
+            payload: vec![number],
+        };
+        let written = Checkpoint {
+            metadata: kinds.into_iter().zip(0..).map(record).collect(),
+            ..checkpoint()
+        };
+        assert_eq!(
+            Checkpoint::decode(&written.encode()).unwrap().metadata,
+            written.metadata
+        );
     }
 
     #[test]

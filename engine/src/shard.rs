@@ -196,6 +196,14 @@ impl Shard {
         self.0.append_meta(kind, payload)
     }
 
+    /// Checks that the log accepts appends now, for callers that must change their own state before they append.
+    ///
+    /// # Errors
+    /// The shard is closing, fenced or a replica, or its disk is full.
+    pub fn check_writable(&self) -> Result<(), AppendError> {
+        self.0.check_admission(Admission::Ordinary)
+    }
+
     /// Waits for the end of a group commit, for callers that do not follow [`Hooks::on_commit`].
     ///
     /// # Errors

@@ -4,7 +4,7 @@
 //! P, indexes made durable, then the file. Tails of queues that were in no page at the checkpoint before are written now, so a
 //! restart walks over two intervals at most.
 
-use crate::checkpoint::Checkpoint;
+use crate::checkpoint::{Checkpoint, is_later};
 use crate::error::{AppendError, Error, FenceReason, ReadError};
 use crate::health::Activity;
 use crate::imported;
@@ -146,6 +146,8 @@ impl Inner {
             next.metadata = (self.hooks.snapshot)();
             next.metadata
                 .extend(self.source_position.get().map(imported::position_record));
+            // In this order the file holds no record twice.
+            next.metadata.sort_by_key(is_later);
             // It may say what is appended and not committed: a crash must not leave that without the rest of its batch.
             let said = self.end();
             self.committed_to(said).await?;
