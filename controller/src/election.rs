@@ -102,6 +102,8 @@ pub fn choose(
         let mut absent = last_in_sync(name, liveness, now);
         absent.retain(|id| liveness.alive(name, *id, now).is_none());
         return match absent.is_empty() {
+            // A new, empty broker must not win before a broker with the group's messages could be heard.
+            true if !settled && last_in_sync(name, liveness, now).is_empty() => Ok(None),
             true => Ok(first(name, group, liveness, now)),
             false => Err(Obstacle::Forgotten(absent)),
         };
@@ -176,7 +178,9 @@ impl Comparison<'_> {
         if !absent.is_empty() && !trusted {
             return Err(Obstacle::Uncompared { id, absent });
         }
-        if !absent.is_empty() && !waited(id) {
+        // The original of a copied store may only be reconnecting, and displaces the copy when it is back.
+        let may_be_clone = !trusted && best.reports(|report| report.restored);
+        if (!absent.is_empty() || may_be_clone) && !waited(id) {
             return Ok(None);
         }
         let reports = self.alive.iter().filter_map(|(_id, sign)| sign.report.as_ref());

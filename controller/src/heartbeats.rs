@@ -141,8 +141,7 @@ impl Controller {
             return Ok(None);
         };
         let permit = self.dledger_ids.acquire().await;
-        let current = self.raft.ensure_linearizable().await;
-        current.map_err(|error| Refused::new(ResponseCode::CONTROLLER_NOT_LEADER, error.to_string()))?;
+        self.await_current_state().await?;
         let machine = self.machine();
         match machine.groups.iter().find(|(_name, group)| !group.members.is_empty()) {
             Some((other, _group)) if machine.groups.get(name).is_none() => Err(Refused::new(

@@ -106,21 +106,18 @@ async fn check_candidate(controller: &Controller, current: &Peers, peer: &Peer) 
     Ok(())
 }
 
-/// Keeps the peer list, which brokers learn, and the configuration file in step with the membership. Returns when Raft has ended.
-///
-/// # Errors
-/// The store has failed.
-pub(crate) async fn follow(controller: &Controller) -> io::Result<()> {
-    let mut metrics = controller.raft.metrics();
+/// Keeps the peer list, which brokers learn, and the configuration file in step with the membership. Returns when the store has failed.
+pub(crate) async fn follow(controller: &Controller) -> io::Error {
     let mut followed = None;
     loop {
-        let stored = metrics.borrow_and_update().membership_config.clone();
-        if followed.as_ref() != Some(&stored) {
-            adopt(controller, stored.membership()).await?;
+        let changed = controller.metrics_changed.notified();
+        let stored = controller.raft.metrics().borrow().membership_config.clone();
+        if followed.as_ref() == Some(&stored) {
+            changed.await;
+        } else if let Err(error) = adopt(controller, stored.membership()).await {
+            return error;
+        } else {
             followed = Some(stored);
-        }
-        if metrics.changed().await.is_err() {
-            return Ok(());
         }
     }
 }

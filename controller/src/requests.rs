@@ -163,8 +163,7 @@ async fn handle(controller: &Controller, connection: &Connection, request: &Fram
         RequestCode::CONTROLLER_GET_REPLICA_INFO => {
             let header = GroupRequest::decode(request.ext())?;
             // A master decides by this what it may acknowledge: nothing that was agreed on may be missing.
-            let leads = controller.raft.ensure_linearizable().await;
-            leads.map_err(|error| Refused::new(ResponseCode::CONTROLLER_NOT_LEADER, error.to_string()))?;
+            controller.await_current_state().await?;
             with_group(controller, &header.broker_name, |group| Ok(Answer::group(group)))
         }
         RequestCode::CONTROLLER_GET_SYNC_STATE_DATA => replicas(controller, request),

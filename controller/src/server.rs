@@ -13,7 +13,7 @@ use openraft::{LogId, ServerState, SnapshotPolicy, StorageHelper};
 use protocol::frame::Frame;
 use protocol::response_code::ResponseCode;
 use remoting::{CloseReason, Connection, Connections, Handler, KeptSettings, Limits, NoRequests, RpcClient, serve};
-use runtime::sync::{Either, Notify, Semaphore, race};
+use runtime::sync::{Notify, Semaphore};
 use runtime::{Instant, JoinHandle, TcpListener, file};
 use std::cell::{Cell, Ref, RefCell};
 use std::fmt;
@@ -104,6 +104,8 @@ pub struct Controller {
     pub(crate) rpc: RpcClient,
     ended: RefCell<Option<Ended>>,
     has_ended: Notify,
+    /// Relays each change of Raft's metrics. Its channel wakes several waiters in random order, so a simulation would not repeat.
+    pub(crate) metrics_changed: Notify,
     log: LogStore,
     pub(crate) states: StateMachine,
     pub(crate) liveness: RefCell<Liveness>,
@@ -196,6 +198,7 @@ impl Controller {
             rpc,
             ended: RefCell::default(),
             has_ended: Notify::new(),
+            metrics_changed: Notify::new(),
             log,
             states,
             liveness: RefCell::default(),
@@ -211,6 +214,7 @@ impl Controller {
             runtime::spawn(async move {
                 serving.await;
             }),
+            runtime::spawn(Rc::clone(&controller).relay_metrics()),
             runtime::spawn(Rc::clone(&controller).take_part()),
             runtime::spawn(Rc::clone(&controller).watch()),
         ]);
@@ -237,22 +241,48 @@ impl Controller {
 
     /// Waits until the controller has to restart.
     pub(crate) async fn ended(&self) -> Ended {
-        match race(self.raft_failure(), self.has_ended.notified()).await {
-            Either::First(failure) => Ended::Failed(failure),
-            Either::Second(()) => self.ended.take().expect("the reason is set before the notification"),
-        }
+        self.has_ended.notified().await;
+        self.ended.take().expect("the reason is set before the notification")
     }
 
-    async fn raft_failure(&self) -> String {
+    fn end(&self, reason: Ended) {
+        self.ended.borrow_mut().get_or_insert(reason);
+        self.has_ended.notify_one();
+    }
+
+    async fn relay_metrics(self: Rc<Self>) {
         let mut metrics = self.raft.metrics();
-        loop {
+        let failure = loop {
             if let Err(fatal) = &metrics.borrow_and_update().running_state {
-                return fatal.to_string();
+                break fatal.to_string();
             }
+            self.metrics_changed.notify_waiters();
             if metrics.changed().await.is_err() {
-                return "its Raft has ended".to_owned();
+                break "its Raft has ended".to_owned();
             }
-        }
+        };
+        self.end(Ended::Failed(failure));
+    }
+
+    /// Waits until the state machine has everything that was committed before this call.
+    ///
+    /// # Errors
+    /// This controller is not the leader.
+    pub(crate) async fn await_current_state(&self) -> Result<(), Refused> {
+        let not_leader =
+            |error: &dyn fmt::Display| Refused::new(ResponseCode::CONTROLLER_NOT_LEADER, error.to_string());
+        let (committed, _applied) = self.raft.get_read_log_id().await.map_err(|error| not_leader(&error))?;
+        let applied = async {
+            loop {
+                let changed = self.metrics_changed.notified();
+                if self.raft.metrics().borrow().last_applied >= committed {
+                    return;
+                }
+                changed.await;
+            }
+        };
+        let in_time = runtime::timeout(raft::RPC_TIMEOUT, applied).await;
+        in_time.map_err(|error| not_leader(&error))
     }
 
     /// The membership in effect, committed or not.
@@ -350,14 +380,10 @@ impl Controller {
     async fn take_part(self: Rc<Self>) {
         let ended = match newcomer::join(&self).await {
             Ok(Joined::Renumbered) => Ended::Renumbered,
-            Ok(Joined::Voting) => match reconfigure::follow(&self).await {
-                Ok(()) => return,
-                Err(error) => Ended::Failed(error.to_string()),
-            },
+            Ok(Joined::Voting) => Ended::Failed(reconfigure::follow(&self).await.to_string()),
             Err(error) => Ended::Failed(error.to_string()),
         };
-        self.ended.replace(Some(ended));
-        self.has_ended.notify_one();
+        self.end(ended);
     }
 }
 

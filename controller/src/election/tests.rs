@@ -29,7 +29,7 @@ fn elected(signs: &[(i64, Sign)]) -> (Option<i64>, Vec<i64>) {
         group.members.insert(*id, Member::default());
         liveness.admit("a", &group, *id, sign.clone()).unwrap();
     }
-    match choose("a", &group, &liveness, now, now) {
+    match choose("a", &group, &liveness, now + SETTLE, now) {
         Err(Obstacle::Forgotten(awaited)) => (None, awaited.into_iter().collect()),
         decision => (decision.unwrap(), Vec::new()),
     }
@@ -61,6 +61,15 @@ fn controllers_that_have_lost_their_memory_wait_for_all_that_may_have_the_newest
         elected(&[(1, sign((0, 0), &[], 0)), (2, sign((0, 0), &[], 10))]),
         (Some(2), vec![])
     );
+}
+
+#[test]
+fn an_empty_broker_is_not_the_first_master_before_the_others_could_be_heard() {
+    let (mut group, mut liveness, now) = (Group::default(), Liveness::default(), Instant::now());
+    group.members.insert(1, Member::default());
+    liveness.admit("a", &group, 1, sign((0, 0), &[], 0)).unwrap();
+    assert_eq!(choose("a", &group, &liveness, now, now), Ok(None));
+    assert_eq!(choose("a", &group, &liveness, now + SETTLE, now), Ok(Some(1)));
 }
 
 /// A group in epoch 4 whose master is broker 1, as a controller that has led for a while sees it.

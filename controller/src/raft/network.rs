@@ -9,7 +9,7 @@ use bytes::Bytes;
 use openraft::error::{
     Fatal, NetworkError, RPCError, RaftError, RemoteError, ReplicationClosed, StreamingError, Unreachable,
 };
-use openraft::network::{Backoff, RPCOption};
+use openraft::network::RPCOption;
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, VoteRequest, VoteResponse};
 use openraft::{RaftNetwork, RaftNetworkFactory, Snapshot, SnapshotMeta, Vote};
 use protocol::frame::Frame;
@@ -23,12 +23,11 @@ use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::future::Future;
 use std::io;
-use std::iter::repeat;
 use std::rc::Rc;
 use std::time::Duration;
 
 /// Pause before a controller that cannot be reached is tried again.
-const PAUSE: Duration = Duration::from_millis(200);
+const PAUSE: Duration = Duration::from_millis(100);
 
 /// The header field with the sender's [`Identity::founders`]. Version 0.1 does not send it.
 const FOUNDERS: &str = "founders";
@@ -127,6 +126,19 @@ impl PeerLine {
         }
         serde_json::from_slice(answer.body()).map_err(io::Error::other)
     }
+
+    /// Pauses after a failure. openraft's own backoff draws from tokio's unseeded generator, so a simulation would not repeat.
+    async fn replicate<A: DeserializeOwned>(
+        &self,
+        code: RequestCode,
+        request: &impl Serialize,
+    ) -> Result<A, NetworkError> {
+        let response = self.ask(code, request).await;
+        if response.is_err() {
+            runtime::sleep(PAUSE).await;
+        }
+        response.map_err(|error| NetworkError::new(&error))
+    }
 }
 
 type Failed = RPCError<u64, Node, RaftError<u64>>;
@@ -137,8 +149,7 @@ impl RaftNetwork<Types> for PeerLine {
         request: AppendEntriesRequest<Types>,
         _option: RPCOption,
     ) -> Result<AppendEntriesResponse<u64>, Failed> {
-        let answer = self.ask::<Result<_, RaftError<u64>>>(Rpc::APPEND, &request);
-        let answer = answer.await.map_err(|error| Unreachable::new(&error))?;
+        let answer: Result<_, RaftError<u64>> = self.replicate(Rpc::APPEND, &request).await?;
         answer.map_err(|error| RemoteError::new(self.id, error).into())
     }
 
@@ -161,13 +172,8 @@ impl RaftNetwork<Types> for PeerLine {
             meta: snapshot.meta,
             text,
         };
-        let answer = self.ask::<Result<_, Fatal<u64>>>(Rpc::SNAPSHOT, &request);
-        let answer = answer.await.map_err(|error| Unreachable::new(&error))?;
+        let answer: Result<_, Fatal<u64>> = self.replicate(Rpc::SNAPSHOT, &request).await?;
         answer.map_err(|error| StreamingError::RemoteError(RemoteError::new(self.id, error)))
-    }
-
-    fn backoff(&self) -> Backoff {
-        Backoff::new(repeat(PAUSE))
     }
 }
 

@@ -12,7 +12,7 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::io;
-use std::ops::RangeBounds;
+use std::ops::{Bound, RangeBounds};
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
@@ -51,6 +51,11 @@ pub(crate) async fn open(directory: &Path) -> io::Result<(LogStore, StateMachine
         return Err(corrupt(directory, "log.json is missing"));
     }
     log.snapshot = Some(Rc::clone(&states.saved));
+    // With a committed vote, a former leader resumes its term without an election. If its store was restored from a backup, it would
+    // write new entries over those that the others have committed.
+    if let Some(vote) = &mut log.kept.borrow_mut().vote {
+        vote.committed = false;
+    }
     Ok((log, states))
 }
 
@@ -111,6 +116,12 @@ impl RaftLogReader<Types> for LogStore {
         range: R,
     ) -> Result<Vec<Entry<Types>>, StorageError> {
         let kept = self.kept.borrow();
+        if let (Bound::Included(start), Bound::Excluded(end)) = (range.start_bound(), range.end_bound())
+            && start > end
+        {
+            let error = corrupt(&self.path, "the leader's commit index precedes committed entries");
+            return Err(StorageIOError::read_logs(&error).into());
+        }
         Ok(kept.entries.range(range).map(|(_index, entry)| entry.clone()).collect())
     }
 }
