@@ -1,5 +1,6 @@
 //! What consumers have: how far their groups are, which queues they have locked, the requests that wait for messages.
 
+pub mod added_queues;
 pub mod carried_pops;
 pub mod cold_reads;
 pub mod consumer_offsets;

@@ -1,6 +1,6 @@
 //! Topics: making, changing, deleting, listing. On core 0.
 
-use crate::consuming::{carried_pops, deletion};
+use crate::consuming::{added_queues, carried_pops, deletion};
 use crate::handlers::{Answer, Outcome};
 use crate::requests::error::Error;
 use crate::requests::{Call, Json};
@@ -20,7 +20,7 @@ use protocol::header::topic::{
 use protocol::message::receipt::PopTopic;
 use protocol::message::waiting;
 use protocol::model::names;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::rc::Rc;
 
 /// UPDATE_AND_CREATE_TOPIC.
@@ -28,6 +28,8 @@ pub async fn update(core: Rc<Core>, control: Rc<Control>, call: Call<CreateTopic
     let header = call.parameters;
     let attributes = crate::tables::attributes::parse_edits(header.attributes.as_deref().unwrap_or_default())?;
     let wanted = wanted(&header, attributes);
+    added_queues::prepare(&core, &wanted).await?;
+    control.check_writable(&core)?;
     let change = control.topics.borrow_mut().update(wanted, runtime::wall_clock_ms())?;
     if let Some(change) = change {
         control.record_and_tell(&core, &Meta::Topic(change)).await?;
@@ -52,6 +54,10 @@ fn wanted(header: &CreateTopicRequest, attributes: BTreeMap<String, String>) -> 
 /// UPDATE_AND_CREATE_TOPIC_LIST.
 pub async fn update_all(core: Rc<Core>, control: Rc<Control>, call: Call<Json<CreateTopicListRequestBody>>) -> Outcome {
     let Json(body) = call.parameters;
+    for wanted in &body.topic_config_list {
+        added_queues::prepare(&core, wanted).await?;
+    }
+    control.check_writable(&core)?;
     let changes = control
         .topics
         .borrow_mut()
@@ -106,15 +112,7 @@ pub async fn delete(core: Rc<Core>, control: Rc<Control>, call: Call<DeleteTopic
 
 /// The pop retry topics that an Apache broker created for `topic`. Pops read them, so they would feed a recreated topic.
 async fn pop_retry_topics(core: &Core, control: &Control, topic: &str) -> Vec<String> {
-    let name = topic.to_owned();
-    let groups = core.ask_all(move |core| {
-        let mut groups = Vec::new();
-        for shard in core.own_shards() {
-            groups.extend(shard.consumer_offsets.borrow().groups_of(&name).map(str::to_owned));
-        }
-        std::future::ready(groups)
-    });
-    let groups: BTreeSet<String> = groups.await.into_iter().flatten().collect();
+    let groups = core.groups_with_offsets(topic).await;
     let candidates = groups
         .iter()
         .flat_map(|group| [PopTopic::RetryV1, PopTopic::RetryV2].map(|kind| kind.name(topic, group)));

@@ -578,7 +578,10 @@ fn hooks(core: &Weak<Core>, opened: &Rc<OnceCell<Weak<CoreShard>>>, settings: &A
             }
         }),
         snapshot: Box::new(move || match (snapshot_core.upgrade(), upgraded(&snapshot_shard)) {
-            (Some(core), Some(shard)) => shard_metadata::snapshot(&core, &shard),
+            (Some(core), Some(shard)) => {
+                shard.log_consumer_offsets();
+                shard_metadata::snapshot(&core, &shard)
+            }
             _ => Vec::new(),
         }),
         tag_hash: Box::new(move |record| delayed_messages::tag_hash_of(&settings, record)),
@@ -609,6 +612,7 @@ async fn close(core: &Rc<Core>) -> Result<(), StartError> {
     }
     core.connections.close_all("the broker stops", DRAIN_LIMIT).await;
     for shard in core.own_shards() {
+        shard.log_consumer_offsets();
         shard.engine.close().await?;
     }
     Ok(())

@@ -154,6 +154,19 @@ impl Core {
         shard.offsets_changed.notify_one();
     }
 
+    /// The groups that have an offset in a topic, on any core.
+    pub async fn groups_with_offsets(&self, topic: &str) -> std::collections::BTreeSet<String> {
+        let topic = topic.to_owned();
+        let groups = self.ask_all(move |core| {
+            let mut groups = Vec::new();
+            for shard in core.own_shards() {
+                groups.extend(shard.consumer_offsets.borrow().groups_of(&topic).map(str::to_owned));
+            }
+            std::future::ready(groups)
+        });
+        groups.await.into_iter().flatten().collect()
+    }
+
     /// Appends a new unique id: for a message whose producer gave none.
     pub fn make_unique_id(&self, out: &mut String) {
         self.unique_ids.borrow_mut().make(runtime::wall_clock_ms()).push_to(out);

@@ -8,6 +8,7 @@ use crate::handlers::{
 use crate::requests::{Call, Parameters, Request};
 use crate::roles::epochs;
 use crate::serving::core::Core;
+use crate::tables::control::Control;
 use protocol::access::Access::{self, Cluster, Group, GroupIfNamed, Groups, InBody, Topic, TopicAndGroup, Topics};
 use protocol::access::Action::{Create, Delete, Get, List, Pub, Sub, SubOrGet, SubOrUpdate, Update};
 use protocol::request_code::RequestCode as Code;
@@ -83,12 +84,24 @@ macro_rules! task {
 
 /// A handler that may wait and works with the control tables.
 macro_rules! control {
-    ($handler:path) => {
+    ($handler:expr) => {
         |core, request| {
             let control = core.control().expect("Home::Control is the core with the tables");
             let control = Rc::clone(control);
-            run(core, request, |core, call| $handler(core, control, call))
+            run(core, request, |core, call| ($handler)(core, control, call))
         }
+    };
+}
+
+/// A handler that changes the control tables.
+macro_rules! change {
+    ($handler:path) => {
+        control!(|core: Rc<Core>, control: Rc<Control>, call| async move {
+            control.check_writable(&core)?;
+            let answer = $handler(Rc::clone(&core), Rc::clone(&control), call).await?;
+            control.await_committed(&core).await?;
+            Ok(answer)
+        })
     };
 }
 
@@ -104,8 +117,8 @@ pub const REQUESTS: &[Row] = &[
     row(Code::QUERY_MESSAGE, Topic(SubOrGet, "topic"), CONTROL, task!(query::query)),
     row(Code::QUERY_CONSUMER_OFFSET, TopicAndGroup(SubOrGet, "topic", "consumerGroup"), QUEUE, task!(offset::query)),
     row(Code::UPDATE_CONSUMER_OFFSET, TopicAndGroup(SubOrUpdate, "topic", "consumerGroup"), QUEUE, task!(offset::update)),
-    row(Code::UPDATE_AND_CREATE_TOPIC, Topic(Create, "topic"), CONTROL, control!(topic::update)).masters_only(),
-    row(Code::UPDATE_AND_CREATE_TOPIC_LIST, InBody(Create), CONTROL, control!(topic::update_all)).masters_only(),
+    row(Code::UPDATE_AND_CREATE_TOPIC, Topic(Create, "topic"), CONTROL, change!(topic::update)).masters_only(),
+    row(Code::UPDATE_AND_CREATE_TOPIC_LIST, InBody(Create), CONTROL, change!(topic::update_all)).masters_only(),
     row(Code::GET_ALL_TOPIC_CONFIG, Topics(List), CONTROL, control!(topic::get_all)),
     row(Code::UPDATE_BROKER_CONFIG, Cluster(Update), CONTROL, task!(admin::update_config)),
     row(Code::GET_BROKER_CONFIG, Cluster(Get), CONTROL, control!(admin::get_config)),
@@ -127,17 +140,17 @@ pub const REQUESTS: &[Row] = &[
     row(Code::CHECK_CLIENT_CONFIG, InBody(Sub), CONTROL, task!(clients::check)),
     row(Code::GET_TIMER_CHECK_POINT, Cluster(Get), CONTROL, task!(timer::checkpoint)),
     row(Code::GET_TIMER_METRICS, Cluster(Get), CONTROL, task!(timer::metrics)),
-    row(Code::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP, InBody(Create), CONTROL, control!(group::update)).masters_only(),
+    row(Code::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP, InBody(Create), CONTROL, change!(group::update)).masters_only(),
     row(Code::GET_ALL_SUBSCRIPTIONGROUP_CONFIG, Groups(List), CONTROL, control!(group::get_all)),
     row(Code::GET_TOPIC_STATS_INFO, Topic(Get, "topic"), CONTROL, control!(progress::topic_stats)),
     row(Code::GET_CONSUMER_CONNECTION_LIST, Group(Get, "consumerGroup"), CONTROL, control!(connections::consumers)),
     row(Code::GET_PRODUCER_CONNECTION_LIST, Cluster(Get), CONTROL, control!(connections::producers)),
-    row(Code::DELETE_SUBSCRIPTIONGROUP, Group(Delete, "groupName"), CONTROL, control!(group::delete)).masters_only(),
+    row(Code::DELETE_SUBSCRIPTIONGROUP, Group(Delete, "groupName"), CONTROL, change!(group::delete)).masters_only(),
     row(Code::GET_CONSUME_STATS, Group(Get, "consumerGroup"), CONTROL, task!(progress::consume_stats)),
-    row(Code::DELETE_TOPIC_IN_BROKER, Topic(Delete, "topic"), CONTROL, control!(topic::delete)).masters_only(),
+    row(Code::DELETE_TOPIC_IN_BROKER, Topic(Delete, "topic"), CONTROL, change!(topic::delete)).masters_only(),
     row(Code::INVOKE_BROKER_TO_RESET_OFFSET, TopicAndGroup(Update, "topic", "group"), CONTROL, control!(reset::reset)).masters_only(),
     row(Code::INVOKE_BROKER_TO_GET_CONSUMER_STATUS, TopicAndGroup(Get, "topic", "group"), CONTROL, control!(connections::consumer_status)),
-    row(Code::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP_LIST, InBody(Create), CONTROL, control!(group::update_all)).masters_only(),
+    row(Code::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP_LIST, InBody(Create), CONTROL, change!(group::update_all)).masters_only(),
     row(Code::QUERY_TOPIC_CONSUME_BY_WHO, Topic(Get, "topic"), CONTROL, control!(progress::groups_of_topic)),
     row(Code::QUERY_CONSUME_TIME_SPAN, TopicAndGroup(Get, "topic", "group"), CONTROL, control!(progress::time_span)),
     row(Code::GET_SYSTEM_TOPIC_LIST_FROM_BROKER, Topics(List), CONTROL, control!(admin::system_topics)),
@@ -161,28 +174,28 @@ pub const REQUESTS: &[Row] = &[
     row(Code::QUERY_SUBSCRIPTION_BY_CONSUMER, Group(Get, "group"), CONTROL, control!(connections::subscription)),
     row(Code::GET_TOPIC_CONFIG, Topic(Get, "topic"), CONTROL, control!(topic::get)),
     row(Code::GET_SUBSCRIPTIONGROUP_CONFIG, Group(Get, "group"), CONTROL, control!(group::get)),
-    row(Code::UPDATE_AND_GET_GROUP_FORBIDDEN, TopicAndGroup(Update, "topic", "group"), CONTROL, control!(group::forbid)).masters_only(),
+    row(Code::UPDATE_AND_GET_GROUP_FORBIDDEN, TopicAndGroup(Update, "topic", "group"), CONTROL, change!(group::forbid)).masters_only(),
     row(Code::LITE_PULL_MESSAGE, TopicAndGroup(Sub, "topic", "consumerGroup"), QUEUE, pull::pull).held(),
     row(Code::RECALL_MESSAGE, Topic(Pub, "topic"), CONTROL, task!(timer::recall)),
     row(Code::QUERY_ASSIGNMENT, InBody(Sub), CONTROL, control!(assignment::query)),
-    row(Code::SET_MESSAGE_REQUEST_MODE, InBody(Update), CONTROL, control!(assignment::set_mode)).masters_only(),
+    row(Code::SET_MESSAGE_REQUEST_MODE, InBody(Update), CONTROL, change!(assignment::set_mode)).masters_only(),
     row(Code::GET_ALL_MESSAGE_REQUEST_MODE, Cluster(Get), CONTROL, control!(assignment::all_modes)),
-    row(Code::UPDATE_AND_CREATE_STATIC_TOPIC, Topic(Create, "topic"), CONTROL, control!(topic::update_static)).masters_only(),
+    row(Code::UPDATE_AND_CREATE_STATIC_TOPIC, Topic(Create, "topic"), CONTROL, change!(topic::update_static)).masters_only(),
     row(Code::NOTIFY_MIN_BROKER_ID_CHANGE, Cluster(Update), CONTROL, control!(ha::group_changed)),
     row(Code::GET_BROKER_HA_STATUS, Cluster(Get), CONTROL, task!(ha::status)),
     row(Code::GET_BROKER_EPOCH_CACHE, Cluster(Get), CONTROL, task!(epochs::list)),
-    row(Code::UPDATE_COLD_DATA_FLOW_CTR_CONFIG, Cluster(Update), CONTROL, control!(cold_reads::limit)).masters_only(),
-    row(Code::REMOVE_COLD_DATA_FLOW_CTR_CONFIG, Cluster(Update), CONTROL, control!(cold_reads::lift)).masters_only(),
+    row(Code::UPDATE_COLD_DATA_FLOW_CTR_CONFIG, Cluster(Update), CONTROL, change!(cold_reads::limit)).masters_only(),
+    row(Code::REMOVE_COLD_DATA_FLOW_CTR_CONFIG, Cluster(Update), CONTROL, change!(cold_reads::lift)).masters_only(),
     row(Code::GET_COLD_DATA_FLOW_CTR_INFO, Cluster(Get), CONTROL, control!(cold_reads::info)),
     row(Code::SET_COMMITLOG_READ_MODE, Cluster(Update), CONTROL, task!(cold_reads::read_mode)),
-    row(Code::AUTH_CREATE_USER, Cluster(Update), CONTROL, control!(access::create_user)),
-    row(Code::AUTH_UPDATE_USER, Cluster(Update), CONTROL, control!(access::update_user)),
-    row(Code::AUTH_DELETE_USER, Cluster(Update), CONTROL, control!(access::delete_user)),
+    row(Code::AUTH_CREATE_USER, Cluster(Update), CONTROL, change!(access::create_user)),
+    row(Code::AUTH_UPDATE_USER, Cluster(Update), CONTROL, change!(access::update_user)),
+    row(Code::AUTH_DELETE_USER, Cluster(Update), CONTROL, change!(access::delete_user)),
     row(Code::AUTH_GET_USER, Cluster(Get), CONTROL, control!(access::get_user)),
     row(Code::AUTH_LIST_USER, Cluster(Get), CONTROL, control!(access::list_users)),
-    row(Code::AUTH_CREATE_ACL, Cluster(Update), CONTROL, control!(access::update_acl)),
-    row(Code::AUTH_UPDATE_ACL, Cluster(Update), CONTROL, control!(access::update_acl)),
-    row(Code::AUTH_DELETE_ACL, Cluster(Update), CONTROL, control!(access::delete_acl)),
+    row(Code::AUTH_CREATE_ACL, Cluster(Update), CONTROL, change!(access::update_acl)),
+    row(Code::AUTH_UPDATE_ACL, Cluster(Update), CONTROL, change!(access::update_acl)),
+    row(Code::AUTH_DELETE_ACL, Cluster(Update), CONTROL, change!(access::delete_acl)),
     row(Code::AUTH_GET_ACL, Cluster(Get), CONTROL, control!(access::get_acl)),
     row(Code::AUTH_LIST_ACL, Cluster(Get), CONTROL, control!(access::list_acls)),
     row(Code::SWITCH_TIMER_ENGINE, Cluster(Update), CONTROL, task!(timer::switch_engine)),

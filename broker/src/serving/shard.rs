@@ -151,6 +151,16 @@ impl CoreShard {
         Ok(())
     }
 
+    /// Appends the changed consumer offsets ahead of a checkpoint. After a restart they would no longer count as changed, and the
+    /// slaves would never get them.
+    pub fn log_consumer_offsets(&self) {
+        if !self.engine.follows()
+            && let Err(error) = self.append_consumer_offsets()
+        {
+            tracing::debug!(shard = self.id.get(), %error, "the checkpoint holds consumer offsets that are not logged");
+        }
+    }
+
     fn append_consumer_offsets(&self) -> Result<Option<BatchId>, AppendError> {
         let changes = self.consumer_offsets.borrow_mut().take_changes();
         let mut last = None;

@@ -28,7 +28,7 @@ use protocol::body::topic::TopicConfigAndMappingSerializeWrapper;
 use protocol::model::ShardId;
 use runtime::Instant;
 use runtime::sync::Notify;
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
 use std::sync::Arc;
@@ -70,6 +70,8 @@ pub struct Control {
     /// never log them.
     unlogged: RefCell<VecDeque<engine::MetaRecord>>,
     refused: Notify,
+    /// The group commit of the newest logged change.
+    last_batch: Cell<BatchId>,
 }
 
 impl Control {
@@ -94,6 +96,7 @@ impl Control {
             started_ms: now_ms,
             unlogged: RefCell::default(),
             refused: Notify::new(),
+            last_batch: Cell::default(),
             known_slaves: KnownSlaves::new(&settings.config.store_path_root_dir),
         })
     }
@@ -256,17 +259,44 @@ impl Control {
             self.unlogged.borrow_mut().push_back(record);
             self.refused.notify_one();
         }
-        appended.map(Some).map_err(not_lasting)
+        let batch = appended.map_err(not_lasting)?;
+        self.last_batch.set(batch);
+        Ok(Some(batch))
+    }
+
+    /// Refuses an operator's change before it reaches the tables. Otherwise a checkpoint could preserve a change that the log, and
+    /// so the slaves, never get.
+    ///
+    /// # Errors
+    /// When the log takes no records now.
+    pub fn check_writable(&self, core: &Core) -> Result<(), Error> {
+        let log = &core.shard(ShardId::ZERO).ok_or_else(Error::stopping)?.engine;
+        if log.follows() {
+            return Ok(());
+        }
+        let writable = self.append_unlogged(log).and_then(|()| log.check_writable());
+        writable.map_err(not_lasting)
+    }
+
+    /// Waits until every change so far is committed. A repeated request changes nothing, but confirms the earlier change.
+    ///
+    /// # Errors
+    /// When the group commit fails.
+    pub async fn await_committed(&self, core: &Core) -> Result<(), Error> {
+        let log = &core.shard(ShardId::ZERO).ok_or_else(Error::stopping)?.engine;
+        log.committed(self.last_batch.get()).await.map_err(not_lasting)
     }
 
     fn append_unlogged(&self, log: &engine::Shard) -> Result<(), AppendError> {
         let mut unlogged = self.unlogged.borrow_mut();
         while let Some(record) = unlogged.front() {
             match log.append_metadata(record.kind, &record.payload) {
+                Ok(batch) => self.last_batch.set(batch),
                 // A record that can never fit was reported to its requester, and must not block the others.
-                Ok(_) | Err(AppendError::TooLarge { .. } | AppendError::Unfit(_)) => drop(unlogged.pop_front()),
+                Err(AppendError::TooLarge { .. } | AppendError::Unfit(_)) => {}
                 Err(error) => return Err(error),
             }
+            unlogged.pop_front();
         }
         Ok(())
     }

@@ -1,6 +1,7 @@
 //! A disk without a free byte.
 
 use crate::world::{LIMIT, STORE, World};
+use protocol::request_code::RequestCode;
 use protocol::response_code::ResponseCode;
 use runtime::file::{self, File, OpenOptions};
 use runtime::sim::Options;
@@ -45,4 +46,24 @@ fn a_broker_starts_and_stops_on_a_disk_without_a_free_byte() {
     world.simulation.block_on(world.broker, freed, LIMIT).unwrap().unwrap();
     world.run_for(2);
     assert_eq!(world.send("T", 0, b"again").code(), ResponseCode::SUCCESS);
+}
+
+#[test]
+fn a_change_that_the_log_refuses_is_not_applied_and_not_confirmed_when_repeated() {
+    let options = Options {
+        disk_capacity: 1 << 30,
+        ..Options::default()
+    };
+    let world = World::with_options("", &[], options);
+    world.simulation.block_on(world.broker, fill_disk(), LIMIT).unwrap();
+    world.await_that("sends are refused", |world| {
+        world.send("T", 0, b"m").code() != ResponseCode::SUCCESS
+    });
+    for _attempt in 0..2 {
+        let code = RequestCode::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP;
+        let refused = world.ask(code, &[], br#"{"groupName":"refused"}"#);
+        assert_eq!(refused.code(), ResponseCode::SERVICE_NOT_AVAILABLE);
+    }
+    let groups = world.ask(RequestCode::GET_ALL_SUBSCRIPTIONGROUP_CONFIG, &[], b"");
+    assert!(!String::from_utf8_lossy(groups.0.body()).contains("refused"));
 }

@@ -21,6 +21,33 @@ fn a_group_that_polled_an_empty_queue_gets_everything_sent_afterwards() {
 }
 
 #[test]
+fn a_group_has_an_offset_in_queues_that_are_added_to_its_topic() {
+    let world = World::on_cores(2, "", &[]);
+    create_topic(&world, "T", 1, "");
+    assert!(pop(&world, &[FROM_NEWEST]).1.is_empty());
+    create_topic(&world, "T", 3, "");
+    world.simulation.kill(world.broker);
+    world.restart();
+    let offsets = ok(world.ask(protocol::request_code::RequestCode::GET_ALL_CONSUMER_OFFSET, &[], b""));
+    let offsets = String::from_utf8_lossy(offsets.0.body()).into_owned();
+    assert!(offsets.contains(r#""T@g":{0:0,1:0,2:0}"#), "{offsets}");
+}
+
+#[test]
+fn a_deleted_topic_leaves_no_pop_state_after_two_crashes() {
+    let world = World::new("", &[]);
+    ok(world.send("T", 0, b"old"));
+    assert_eq!(pop(&world, &[]).1.len(), 1);
+    delete_topic(&world, "T");
+    ok(world.send("T", 0, b"new"));
+    for _crash in 0..2 {
+        world.simulation.kill(world.broker);
+        world.restart();
+    }
+    assert_eq!(bodies(&pop(&world, &[]).1), ["new"]);
+}
+
+#[test]
 fn a_full_first_pop_still_fixes_the_start_in_every_queue() {
     let world = World::on_cores(2, "", &[]);
     create_topic(&world, "T", 2, "");
