@@ -39,9 +39,10 @@ fn transient_errors_leave_no_trace() {
     assert!(outcomes.iter().any(was_hit), "no error was injected");
 }
 
-/// The seed has no controllers: with them the trace varies, probably because openraft's `select!` draws from tokio's unseeded generator.
 #[test]
 fn a_seed_repeats() {
-    let hash = |seed| run(seed, &options(true, true)).trace_hash;
-    assert_eq!(hash(5), hash(5));
+    for seed in 0..6 {
+        let hash = || run(seed, &options(true, true)).trace_hash;
+        assert_eq!(hash(), hash(), "seed {seed}");
+    }
 }

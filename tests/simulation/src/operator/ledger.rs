@@ -238,9 +238,11 @@ impl Ledger {
         let mut anonymous: BTreeMap<i32, i64> = BTreeMap::new();
         let mut owed = Vec::new();
         let mut given_up = self.given_up;
-        // The shortest delays were released first, so they have the first claim to expired offsets.
+        let may_be_given_up =
+            |sent: &Sent| matches!(sent.kind, Kind::Transaction { .. }) && self.retention.is_too_old(sent.began, now);
+        // The first claim to expired offsets goes to messages without another excuse, then to the shortest delays.
         let mut messages: Vec<_> = stream.messages.iter().collect();
-        messages.sort_by_key(|(_id, sent)| sent.kind.delay());
+        messages.sort_by_key(|(_id, sent)| (may_be_given_up(sent), sent.kind.delay()));
         for (&id, sent) in messages {
             let rolled_back = matches!(sent.kind, Kind::Transaction { commits: false, .. });
             if !sent.acknowledged || rolled_back || subscription.consumed.contains_key(&id) {
@@ -261,9 +263,7 @@ impl Ledger {
                 *used += i64::from(fits);
                 fits
             };
-            let may_be_given_up =
-                matches!(sent.kind, Kind::Transaction { .. }) && self.retention.is_too_old(sent.began, now);
-            if !excused && may_be_given_up && given_up > 0 {
+            if !excused && may_be_given_up(sent) && given_up > 0 {
                 given_up -= 1;
             } else if !excused {
                 owed.push(id);

@@ -1,6 +1,6 @@
 //! Returning to a healthy cluster once the faults have ended, with only the help that an operator is told to give.
 
-use super::ledger::{self, Id, Kind, MARKER};
+use super::ledger::{self, Id, Kind, MARKER, Sent};
 use super::logs::Line;
 use super::machines::BROKER_MACHINES;
 use super::producers::probe;
@@ -168,7 +168,10 @@ impl Site {
         }
         for index in self.servers() {
             let fenced = match index {
-                ..BROKER_MACHINES => self.is_ready(index) && !self.troubles(index).is_empty(),
+                ..BROKER_MACHINES => {
+                    let is_refusal = |trouble: &String| trouble.contains("refuses to truncate");
+                    self.is_ready(index) && !self.troubles(index).iter().all(is_refusal)
+                }
                 _ => round == 1 && self.plan.controllers > 0,
             };
             if fenced {
@@ -197,7 +200,9 @@ impl Site {
             return;
         }
         for (index, replica) in replicas {
-            if replica.is_none_or(|replica| !replica.is_master && !replica.in_sync) && self.prints_remedy(index) {
+            let is_refused = replica.is_none_or(|replica| !replica.is_master && !replica.in_sync);
+            // The remedy leaves it to the operator which log to give up, and they keep the one with the messages.
+            if is_refused && self.prints_remedy(index) && self.first_lost(Some(index)).is_none() {
                 self.note(format!("(empty refused {})", self.machines[index].name));
                 self.mark("refused slave emptied");
                 self.note_queue_starts();
@@ -248,24 +253,22 @@ impl Site {
 
     /// After a refusal, every acknowledged message that retention may not remove must still be on some disk.
     pub(super) fn verify_data_is_kept(&self) -> Result<(), Stop> {
-        let stored: BTreeSet<Id> = self
-            .members()
-            .into_iter()
-            .flat_map(|index| self.stored_messages(index))
-            .collect();
-        let ledger = self.ledger.borrow();
-        let mut messages = ledger
-            .streams
-            .iter()
-            .filter(|stream| stream.live)
-            .flat_map(|stream| &stream.messages);
-        let lost = messages.find(|(id, sent)| {
-            let expirable = ledger.retention.may_remove(sent.began, self.now());
-            sent.acknowledged && !expirable && !matches!(sent.kind, Kind::Retry(_)) && !stored.contains(id)
-        });
-        match lost {
+        match self.first_lost(None) {
             Some((id, sent)) => Err(Stop::Failed(format!("refused, but no disk has message {id}: {sent:?}"))),
             None => Ok(()),
         }
+    }
+
+    /// A message that must be kept and is on no member's disk, not counting that of `without`.
+    fn first_lost(&self, without: Option<usize>) -> Option<(Id, Sent)> {
+        let members = self.members().into_iter().filter(|index| Some(*index) != without);
+        let stored: BTreeSet<Id> = members.flat_map(|index| self.stored_messages(index)).collect();
+        let ledger = self.ledger.borrow();
+        let live = ledger.streams.iter().filter(|stream| stream.live);
+        let lost = live.flat_map(|stream| &stream.messages).find(|(id, sent)| {
+            let expirable = ledger.retention.may_remove(sent.began, self.now());
+            sent.acknowledged && !expirable && !matches!(sent.kind, Kind::Retry(_)) && !stored.contains(id)
+        });
+        lost.map(|(id, sent)| (*id, sent.clone()))
     }
 }

@@ -171,7 +171,10 @@ impl Site {
         let steady_clock = ledger.retention.clock_error.is_zero();
         let pops = !matches!(group, Group::Pull | Group::Audit);
         let is_due = |sent: &Sent| match sent.kind {
-            Kind::Level(delay) | Kind::Retry(delay) => delay <= SHORT,
+            // Retention turns a pending message of a delay level into a timer.
+            Kind::Level(delay) | Kind::Retry(delay) => {
+                delay <= SHORT && (steady_clock || !ledger.retention.may_remove(sent.began, now))
+            }
             Kind::Timer(delay) => steady_clock && delay <= SHORT,
             Kind::Transaction { .. } => steady_clock,
             Kind::Plain | Kind::Keyed(_) => true,
