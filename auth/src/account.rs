@@ -24,6 +24,9 @@ pub struct Account {
     pub username: String,
     /// Clients call it the secret key. HMAC needs it as it is.
     pub password: String,
+    /// A second valid password, during a rotation.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub old_password: Option<String>,
     /// No rule holds it up.
     pub is_super: bool,
     /// Its requests are served.
@@ -54,6 +57,7 @@ impl Account {
         Account {
             username,
             password,
+            old_password: None,
             is_super: true,
             enabled: true,
             policies: Vec::new(),
@@ -297,6 +301,16 @@ impl Resource {
             kind: Some(kind),
             names,
         })
+    }
+
+    /// A name that this resource covers, if it covers topics, and whether it is the only one.
+    pub(crate) fn topic_name(&self) -> Option<(&str, bool)> {
+        let name = match &self.names {
+            Names::One(name) => (name.as_str(), true),
+            Names::Prefix(prefix) => (prefix.as_str(), false),
+            Names::All => ("", false),
+        };
+        self.kind.is_none_or(|kind| kind == ResourceKind::Topic).then_some(name)
     }
 
     /// Whether a rule for this one speaks of that; `None` is all of a kind, as lists need it.

@@ -6,9 +6,10 @@
 //! MQv2-HMAC-SHA1 Credential=NAME/..., SignedHeaders=x-mq-date-time, Signature=0123...
 //! ```
 
-use crate::guard::{Admitted, Guard, Judge, Refusal};
-use crate::rights::{Known, Rights};
-use protocol::access::Action;
+use crate::authorization::Need;
+use crate::guard::{Guard, Refusal};
+use crate::principal::{Identity, Peer, Principal};
+use crate::rights::Rights;
 use std::net::IpAddr;
 
 /// Who sent a call, as its headers say.
@@ -20,15 +21,6 @@ pub struct Caller<'a> {
     pub date_time: Option<&'a str>,
     /// Where it comes from.
     pub peer: IpAddr,
-}
-
-/// What a call does to a topic or group.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Need<'a> {
-    /// To a topic.
-    Topic(Action, &'a str),
-    /// To a group.
-    Group(Action, &'a str),
 }
 
 impl<'a> Caller<'a> {
@@ -52,52 +44,39 @@ impl Guard {
     ///
     /// # Errors
     /// When it is not to be served.
-    pub fn admit_call<'r>(
-        &self,
-        rights: &'r Rights,
-        caller: Caller<'_>,
-        needs: &[Need<'_>],
-    ) -> Result<Admitted<'r>, Refusal> {
-        if !self.authentication || rights.trusted.contain(caller.peer) {
-            return Ok(Admitted { user: None });
-        }
-        let user = identify(rights, caller)?;
-        let judge = Judge {
-            user,
-            peer: caller.peer,
+    pub fn admit_call(&self, rights: &Rights, caller: Caller<'_>, needs: &[Need<'_>]) -> Result<Principal, Refusal> {
+        let peer = Peer::from(caller.peer);
+        let identity = if !self.authentication || peer.is_in(&rights.trusted) {
+            Identity::Trusted
+        } else {
+            identify(rights, caller)?
         };
-        if self.authorization && !judge.may_everything() {
-            for need in needs {
-                match *need {
-                    Need::Topic(action, topic) => judge.topic(action, topic)?,
-                    Need::Group(action, group) => judge.group(action, group)?,
-                }
-            }
-        }
-        Ok(Admitted { user: Some(user) })
+        let principal = Principal {
+            identity,
+            peer,
+            waived: false,
+        };
+        self.require(rights, &principal, needs)?;
+        Ok(principal)
     }
 }
 
-fn identify<'r>(rights: &'r Rights, caller: Caller<'_>) -> Result<&'r Known, Refusal> {
+fn identify(rights: &Rights, caller: Caller<'_>) -> Result<Identity, Refusal> {
     let name = caller.username().ok_or(Refusal::Unsigned)?;
-    let known = rights.get(name).filter(|known| known.enabled);
-    if let Some(trusted) = known.filter(|known| known.trusted.contain(caller.peer)) {
-        return Ok(trusted);
+    if let Some(listed) = rights.listed(name, caller.peer.into()) {
+        return Ok(listed);
     }
     let (Some(signature), Some(date_time)) = (caller.part("Signature"), caller.date_time) else {
         return Err(Refusal::Unsigned);
     };
-    let key = known.map_or(&rights.nobody, |known| &known.key);
-    let is_signed = key.is_hexadecimal(signature, date_time.as_bytes());
-    known
-        .filter(|_known| is_signed)
-        .ok_or_else(|| Refusal::wrong_signature(name))
+    rights.identify(name, |key| key.is_hexadecimal(signature, date_time.as_bytes()))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::{Account, Credentials};
+    use protocol::access::Action;
     use protocol::body::access::{PolicyEntryInfo, PolicyInfo, UserInfo};
 
     const TIME: &str = "20261221T035300Z";
@@ -140,7 +119,7 @@ mod tests {
         };
         let rights = rights();
         let admitted = guard.admit_call(&rights, caller, needs)?;
-        Ok(admitted.name().map(str::to_owned))
+        Ok(admitted.user().map(str::to_owned))
     }
 
     #[test]

@@ -1,10 +1,12 @@
 //! The name and password with which tools and servers sign what they send.
 
 use crate::account::Account;
+use crate::principal::{FROM_SERVER, RELAY_PROOF, RELAYED_ADDRESS};
 use crate::signature::{ACCESS_KEY, Key, SIGNATURE};
 use protocol::ext::ExtFields;
 use serde::Deserialize;
 use std::fmt;
+use std::net::IpAddr;
 
 /// An access key and its secret key.
 #[derive(Clone)]
@@ -12,6 +14,9 @@ pub struct Credentials {
     access_key: String,
     secret_key: String,
     key: Key,
+    /// Another secret that a server accepts during a rotation.
+    accepted: Option<(String, Key)>,
+    extra_fields: Vec<(&'static str, String)>,
 }
 
 /// Never the secret.
@@ -30,6 +35,33 @@ struct Written {
     access_key: String,
     #[serde(rename = "secretKey", alias = "password")]
     secret_key: String,
+    #[serde(rename = "acceptedSecretKey", alias = "acceptedPassword")]
+    accepted: Option<String>,
+}
+
+/// The fields of the request with which a relay announces the client of a connection.
+#[must_use]
+pub fn relay_announcement(client: IpAddr, relay: Option<&Credentials>) -> Vec<(&'static str, String)> {
+    relay_fields(client, "", relay)
+}
+
+fn relay_fields(client: IpAddr, access_key: &str, relay: Option<&Credentials>) -> Vec<(&'static str, String)> {
+    let words = relay_words(client, access_key);
+    let proof = relay.map(|relay| {
+        (
+            RELAY_PROOF,
+            format!("{} {}", relay.access_key, relay.proof(words.as_bytes())),
+        )
+    });
+    [(RELAYED_ADDRESS, client.to_string())]
+        .into_iter()
+        .chain(proof)
+        .collect()
+}
+
+/// What a relay signs to vouch for a client's address.
+pub(crate) fn relay_words(client: IpAddr, access_key: &str) -> String {
+    format!("relay {client} {access_key}")
 }
 
 impl Credentials {
@@ -40,7 +72,37 @@ impl Credentials {
             access_key: access_key.to_owned(),
             secret_key: secret_key.to_owned(),
             key: Key::new(secret_key),
+            accepted: None,
+            extra_fields: Vec::new(),
         }
+    }
+
+    /// The same credentials, for the requests of a server: see [`crate::Guard::server`].
+    #[must_use]
+    pub fn for_server(self) -> Credentials {
+        Credentials {
+            extra_fields: vec![(FROM_SERVER, "true".to_owned())],
+            ..self
+        }
+    }
+
+    /// The same credentials, for requests that `relay` makes for their owner, who is at `client`.
+    #[must_use]
+    pub fn relayed_from(&self, client: IpAddr, relay: Option<&Credentials>) -> Credentials {
+        Credentials {
+            extra_fields: relay_fields(client, &self.access_key, relay),
+            ..self.clone()
+        }
+    }
+
+    /// Fields to add to a request before it is signed.
+    #[must_use]
+    pub fn extra_fields(&self) -> &[(&'static str, String)] {
+        &self.extra_fields
+    }
+
+    pub(crate) fn keys(&self) -> impl Iterator<Item = &Key> {
+        std::iter::once(&self.key).chain(self.accepted.as_ref().map(|(_secret, key)| key))
     }
 
     /// Reads `{"accessKey":"…","secretKey":"…"}` or `{"username":"…","password":"…"}`; the error does not repeat the text.
@@ -69,7 +131,11 @@ impl Credentials {
         if written.access_key.trim().is_empty() || written.secret_key.trim().is_empty() {
             return Err("name or password is empty".to_owned());
         }
-        Ok(Credentials::new(&written.access_key, &written.secret_key))
+        let accepted = written.accepted.as_ref().filter(|secret| !secret.trim().is_empty());
+        Ok(Credentials {
+            accepted: accepted.map(|secret| (secret.clone(), Key::new(secret))),
+            ..Credentials::new(&written.access_key, &written.secret_key)
+        })
     }
 
     /// As `initAuthenticationUser` has them: only for a configuration.
@@ -87,7 +153,10 @@ impl Credentials {
     /// The account that they belong to, where they come from a server's own configuration.
     #[must_use]
     pub fn operator(&self) -> Account {
-        Account::of_operator(self.access_key.clone(), self.secret_key.clone())
+        Account {
+            old_password: self.accepted.as_ref().map(|(secret, _key)| secret.clone()),
+            ..Account::of_operator(self.access_key.clone(), self.secret_key.clone())
+        }
     }
 
     /// The two fields that a request needs beside those that it has.
@@ -136,9 +205,14 @@ mod tests {
         let mut rights = crate::Rights::default();
         rights.set(&own.operator()).unwrap();
         let proof = own.proof(b"words");
-        assert!(rights.is_operator("a", &proof, b"words"));
-        assert!(!rights.is_operator("a", &proof, b"other"));
-        assert!(!rights.is_operator("b", &proof, b"words"));
-        assert!(!rights.is_operator("a", &Credentials::new("a", "Secret").proof(b"words"), b"words"));
+        assert!(crate::Guard::default().is_member(&rights, "a", &proof, b"words"));
+        assert!(!crate::Guard::default().is_member(&rights, "a", &proof, b"other"));
+        assert!(!crate::Guard::default().is_member(&rights, "b", &proof, b"words"));
+        assert!(!crate::Guard::default().is_member(
+            &rights,
+            "a",
+            &Credentials::new("a", "Secret").proof(b"words"),
+            b"words"
+        ));
     }
 }

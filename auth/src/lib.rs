@@ -1,21 +1,25 @@
-//! Who may do what: users, their rights and the signatures of their requests, as RocketMQ's clients, tools and files have them.
+//! Users, permissions and request signatures, compatible with RocketMQ's clients, tools and files.
 //!
-//! Everything here is a pure decision. [`Rights`] are all accounts, one copy a core; [`Guard`] is what the configuration says;
-//! [`Guard::admit`] puts both and a request together. [`plain`] reads the files of RocketMQ 4 (ACL 1.0) into accounts of the same kind.
-//! [`Credentials`] sign the requests of tools and servers.
+//! Everything here is a pure decision. [`Rights`] holds all accounts, and [`Guard`] the configuration. The guard authenticates a request
+//! as a [`Principal`], authorizes its decoded resources, and issues a [`Permit`] for access to messages. [`plain`] reads the files of
+//! ACL 1.0 into the same kind of account. [`Credentials`] sign the requests of tools and servers.
 
 mod account;
 mod addresses;
+mod authorization;
 mod call;
 mod credentials;
 mod guard;
 pub mod plain;
+mod principal;
 mod rights;
 mod signature;
 
 pub use account::{Account, Invalid, Resource, ResourceKind};
 pub use addresses::Addresses;
-pub use call::{Caller, Need};
-pub use credentials::Credentials;
-pub use guard::{Admitted, Guard, Named, Question, Refusal};
+pub use authorization::{Need, Permit, Resources};
+pub use call::Caller;
+pub use credentials::{Credentials, relay_announcement};
+pub use guard::{Guard, PROVIDER_KEYS, Question, Refusal, check_provider};
+pub use principal::{IDENTITY_FIELDS, Peer, Principal};
 pub use rights::{Known, Rights};

@@ -90,6 +90,13 @@ impl PlainAcl {
         Ok(())
     }
 
+    /// The credentials of the first administrator.
+    #[must_use]
+    pub fn administrator(&self) -> Option<crate::Credentials> {
+        let account = self.accounts.iter().find(|account| account.is_super)?;
+        Some(crate::Credentials::new(&account.username, &account.password))
+    }
+
     /// The rights that follow.
     ///
     /// # Errors
@@ -164,7 +171,12 @@ impl PlainAccount {
             let (resource, perm) = perm
                 .split_once('=')
                 .ok_or_else(|| of(Invalid(format!("{perm:?} is no NAME=PERMISSION"))))?;
-            for (decision, actions) in Perm::parse(perm).map_err(of)?.actions() {
+            let perm = Perm::parse(perm).map_err(of)?;
+            // ACL 1.0 has no wildcards, so such an entry grants nothing. One that only denies is kept.
+            if resource.contains('*') && (perm.publish || perm.subscribe) {
+                continue;
+            }
+            for (decision, actions) in perm.actions() {
                 custom.push(entry(format!("{kind}:{}", resource.trim()), decision, actions));
             }
         }
@@ -197,6 +209,21 @@ mod tests {
     use super::*;
     use crate::account::ResourceKind::{Cluster, Group, Topic};
     use protocol::access::Action::{Get, Pub, Sub, Update};
+
+    #[test]
+    fn a_star_in_a_name_grants_nothing() {
+        let mut acl = PlainAcl::default();
+        let file = "accounts:\n- accessKey: a\n  secretKey: b\n  defaultTopicPerm: SUB\n  topicPerms: ['*=PUB']";
+        acl.read(file).unwrap();
+        let rights = acl.rights().unwrap();
+        let may = |action| {
+            rights
+                .get("a")
+                .unwrap()
+                .may(action, Topic, Some("T"), [1, 1, 1, 1].into())
+        };
+        assert!(!may(Pub) && may(Sub));
+    }
 
     const FILE: &str = "\
 globalWhiteRemoteAddresses:

@@ -2,28 +2,31 @@
 
 use crate::account::{Account, Invalid, PolicyType, ResourceKind, Rule};
 use crate::addresses::Addresses;
-use crate::credentials::Credentials;
-use crate::signature::Key;
+use crate::guard::Refusal;
+use crate::principal::{Identity, Peer};
+use crate::signature::{Key, KeyId};
 use protocol::access::Action;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::net::IpAddr;
+use std::sync::Arc;
 
 /// Every account.
 #[derive(Clone)]
 pub struct Rights {
-    accounts: BTreeMap<Box<str>, Known>,
+    accounts: BTreeMap<Arc<str>, Known>,
     /// `globalWhiteRemoteAddresses` of ACL 1.0: who comes from there may do everything.
     pub(crate) trusted: Addresses,
     /// Checks the signatures of users who are not there, so that they take as long as others.
-    pub(crate) nobody: Key,
+    nobody: Key,
 }
 
 /// One account, read.
 #[derive(Clone)]
 pub struct Known {
-    pub(crate) name: Box<str>,
+    pub(crate) name: Arc<str>,
     pub(crate) key: Key,
+    old_key: Option<Key>,
     pub(crate) is_super: bool,
     pub(crate) enabled: bool,
     pub(crate) trusted: Addresses,
@@ -67,32 +70,41 @@ impl Rights {
         self.accounts.remove(username);
     }
 
-    /// Whether a proof of these words ([`crate::Credentials::proof`]) was made by a super user of that name.
+    /// Whether the address is on the global allow list.
     #[must_use]
-    pub fn is_operator(&self, username: &str, proof: &str, words: &[u8]) -> bool {
-        let known = self.get(username).filter(|known| known.enabled && known.is_super);
-        let key = known.map_or(&self.nobody, |known| &known.key);
-        key.is_proof(proof, username, words) && known.is_some()
+    pub fn trusts(&self, address: IpAddr) -> bool {
+        self.trusted.contain(address)
     }
 
-    /// Lets a server ask others in the name of whoever has these credentials, from its own addresses.
-    ///
-    /// # Errors
-    /// There is no such user; or requests from there pass whatever their sender may do, and this user may not do everything.
-    pub fn speak_for(&self, credentials: &Credentials, own: &[IpAddr]) -> Result<(), String> {
-        const WORDS: &[u8] = b"speak for me";
-        let name = credentials.access_key();
-        let known = self.get(name).filter(|known| known.enabled);
-        let key = known.map_or(&self.nobody, |known| &known.key);
-        let is_proof = key.is_proof(&credentials.proof(WORDS), name, WORDS);
-        let Some(known) = known.filter(|_known| is_proof) else {
-            return Err("there is no enabled user with this name and password".to_owned());
+    pub(crate) fn enabled(&self, username: &str) -> Option<&Known> {
+        self.get(username).filter(|known| known.enabled)
+    }
+
+    /// The user, if it still has that password.
+    pub(crate) fn holder_of(&self, username: &str, id: KeyId) -> Option<&Known> {
+        self.enabled(username)
+            .filter(|known| known.keys().any(|key| key.id() == id))
+    }
+
+    /// The user, if one of its keys `verifies` the request.
+    pub(crate) fn identify(&self, username: &str, verifies: impl Fn(&Key) -> bool) -> Result<Identity, Refusal> {
+        let identity = match self.enabled(username) {
+            Some(known) => known
+                .keys()
+                .find(|key| verifies(key))
+                .map(|key| known.identity(key.id())),
+            None => {
+                std::hint::black_box(verifies(&self.nobody));
+                None
+            }
         };
-        let passes = |own: &IpAddr| self.trusted.contain(*own) || known.trusted.contain(*own);
-        if !known.is_super && own.iter().any(passes) {
-            return Err("requests from this server's own address are on a white list and pass unasked, so it speaks for super users alone".to_owned());
-        }
-        Ok(())
+        identity.ok_or_else(|| Refusal::wrong_signature(username))
+    }
+
+    /// The user, if it needs no signature from this peer.
+    pub(crate) fn listed(&self, username: &str, peer: Peer) -> Option<Identity> {
+        let known = self.enabled(username).filter(|known| peer.is_in(&known.trusted))?;
+        Some(known.identity(known.key.id()))
     }
 
     /// The account of a name.
@@ -107,6 +119,7 @@ impl Known {
         let mut known = Known {
             name: account.username.as_str().into(),
             key: Key::new(&account.password),
+            old_key: account.old_password.as_deref().map(Key::new),
             is_super: account.is_super,
             enabled: account.enabled,
             trusted: Addresses::default(),
@@ -119,6 +132,26 @@ impl Known {
             known.default.clear();
         }
         (known, read)
+    }
+
+    pub(crate) fn keys(&self) -> impl Iterator<Item = &Key> {
+        std::iter::once(&self.key).chain(&self.old_key)
+    }
+
+    pub(crate) fn identity(&self, key: KeyId) -> Identity {
+        Identity::User(Arc::clone(&self.name), key)
+    }
+
+    /// One topic name for each of its rules.
+    pub(crate) fn topic_names(&self) -> impl Iterator<Item = &str> {
+        let rules = self.custom.iter().chain(&self.default);
+        rules.filter_map(|rule| Some(rule.resource.topic_name()?.0))
+    }
+
+    /// Whether a rule names exactly this topic.
+    pub(crate) fn has_rule_for(&self, topic: &str) -> bool {
+        let mut rules = self.custom.iter().chain(&self.default);
+        rules.any(|rule| rule.resource.topic_name() == Some((topic, true)))
     }
 
     fn read_rules(&mut self, account: &Account) -> Result<(), Invalid> {

@@ -19,11 +19,28 @@ const UNIQUE_KEY_QUERY: &str = "_UNIQUE_KEY_QUERY";
 
 /// A password, made ready for signatures.
 #[derive(Clone)]
-pub(crate) struct Key(Hmac<Sha1>);
+pub(crate) struct Key(Hmac<Sha1>, KeyId);
+
+/// Tells the passwords of one user apart without holding them.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) struct KeyId(u64);
+
+impl std::fmt::Debug for KeyId {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("KeyId")
+    }
+}
 
 impl Key {
     pub(crate) fn new(password: &str) -> Key {
-        Key(Hmac::new_from_slice(password.as_bytes()).expect("HMAC takes keys of any length"))
+        let mac = Hmac::<Sha1>::new_from_slice(password.as_bytes()).expect("HMAC takes keys of any length");
+        let digest = mac.clone().finalize().into_bytes();
+        let id = digest.iter().take(8).fold(0, |id, byte| id << 8 | u64::from(*byte));
+        Key(mac, KeyId(id))
+    }
+
+    pub(crate) fn id(&self) -> KeyId {
+        self.1
     }
 
     /// Whether `signature` is that of this password.

@@ -116,7 +116,7 @@ fn users_may_do_what_apache_lets_them_do() {
                 access,
                 peer: text("address").parse().unwrap(),
             };
-            let answer = guard.admit(&rights, question, |_code, _body| Ok(Vec::new()));
+            let answer = guard.admit(&rights, question);
             assert!(!matches!(answer, Err(Refusal::Signature { .. } | Refusal::Unsigned)));
             count += 1;
             let allowed = answer.is_ok();

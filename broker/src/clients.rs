@@ -5,6 +5,7 @@ pub mod consumer_groups;
 pub mod producer_groups;
 pub mod routes;
 
+use auth::Principal;
 use protocol::body::group::Connection;
 use protocol::language::Language;
 use protocol::version::Version;
@@ -38,6 +39,8 @@ pub struct Client<C = Channel> {
     pub channel: C,
     /// Its id, mostly `ip@pid#nanos`. Two connections may claim the same: a client that has just reconnected.
     pub client_id: Arc<str>,
+    /// Who registered it. What is pushed to it needs this principal's permission.
+    pub principal: Principal,
     /// Where it comes from.
     pub address: SocketAddr,
     /// What it is written in.
@@ -63,6 +66,7 @@ impl<C> Client<C> {
 #[derive(Clone, Debug)]
 pub(crate) struct Member<C> {
     pub(crate) client: Client<C>,
+    pub(crate) since: Instant,
     pub(crate) last_seen: Instant,
 }
 

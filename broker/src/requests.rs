@@ -1,5 +1,6 @@
 //! A request on its way through the cores, and the way back of its answer.
 
+mod bodies;
 mod call;
 pub mod error;
 
@@ -7,6 +8,7 @@ pub use call::{Call, Json, Nothing, Parameters};
 
 use crate::serving::static_topics::LogicalPart;
 use crate::stats::answers::AnswerKind;
+use auth::Principal;
 use protocol::frame::{Frame, Serialize};
 use protocol::model::QueueId;
 use protocol::request_code::RequestCode;
@@ -28,8 +30,8 @@ pub struct Request {
     pub chosen_queue: Option<QueueId>,
     /// The queue of a static topic that the client named.
     pub logical: Option<LogicalPart>,
-    /// Its sender has shown to be a super user.
-    pub by_operator: bool,
+    /// Its authenticated sender.
+    pub principal: Principal,
     /// It was held until there was something to answer.
     pub was_held: bool,
 }

@@ -2,6 +2,7 @@
 
 pub mod admission;
 pub mod broker;
+pub mod checked_engine;
 pub mod core;
 pub mod dispatch;
 mod lookups;

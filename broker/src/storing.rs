@@ -20,13 +20,14 @@ pub mod timers;
 pub mod transactions;
 pub mod watermarks;
 
-use crate::requests::ReplyTo;
 use crate::requests::error::Error;
+use crate::requests::{ReplyTo, Request};
 use crate::serving::core::Core;
 use crate::serving::shard::CoreShard;
 use crate::storing::commits::Receipt;
 use crate::storing::replies::{Notice, Told};
 use crate::tables::meta::Meta;
+use auth::Permit;
 use bytes::Bytes;
 use engine::{AppendError, Appended, BatchId, MetaRecord, NewMessage, NewMetadata, QueueSlot};
 use protocol::message::properties::{self, names};
@@ -64,6 +65,27 @@ pub struct OwnedMessage {
     pub properties: String,
     /// What tag filters compare. What waits has a number of its own there, which says until when.
     pub tag_hash: i64,
+}
+
+/// A client that may send a message, and waits for the response.
+#[derive(Clone, Copy, Debug)]
+pub struct Sender {
+    to: ReplyTo,
+    arrived: Instant,
+    /// The queue as the client knows it.
+    queue_id: QueueId,
+}
+
+impl Sender {
+    /// The permit is demanded so that no client's message is stored without one.
+    #[must_use]
+    pub fn new(_permit: &Permit<&str>, request: &Request, queue_id: QueueId) -> Sender {
+        Sender {
+            to: request.reply_to(),
+            arrived: request.arrived,
+            queue_id,
+        }
+    }
 }
 
 impl OwnedMessage {
@@ -152,9 +174,25 @@ impl CoreShard {
     ///
     /// # Errors
     /// When it is refused; no offset is used up then.
-    pub fn append(&self, core: &Core, message: &NewMessage<'_>, wait: bool) -> Result<Appended, Error> {
+    pub fn append(
+        &self,
+        core: &Core,
+        permit: &Permit<&str>,
+        message: &NewMessage<'_>,
+        wait: bool,
+    ) -> Result<Appended, Error> {
         self.check_slaves(core, wait)?;
-        let appended = self.engine.append(message).map_err(|error| not_appended(&error))?;
+        self.count_appended(core, message, self.engine.append(permit, message))
+    }
+
+    #[inline]
+    fn count_appended(
+        &self,
+        core: &Core,
+        message: &NewMessage<'_>,
+        appended: Result<Appended, AppendError>,
+    ) -> Result<Appended, Error> {
+        let appended = appended.map_err(|error| not_appended(&error))?;
         self.compaction.note(message);
         core.stats.put_accepted(message.topic, appended.size);
         Ok(appended)
@@ -164,9 +202,17 @@ impl CoreShard {
     ///
     /// # Errors
     /// As [`CoreShard::append`], for all of them together.
-    pub fn append_all(&self, core: &Core, messages: &[NewMessage<'_>]) -> Result<Vec<Appended>, Error> {
+    pub fn append_all(
+        &self,
+        core: &Core,
+        permit: &Permit<&str>,
+        messages: &[NewMessage<'_>],
+    ) -> Result<Vec<Appended>, Error> {
         self.check_slaves(core, true)?;
-        let appended = self.engine.append_all(messages).map_err(|error| not_appended(&error))?;
+        let appended = self
+            .engine
+            .append_all(permit, messages)
+            .map_err(|error| not_appended(&error))?;
         for (message, one) in messages.iter().zip(&appended) {
             self.compaction.note(message);
             core.stats.put_accepted(message.topic, one.size);
@@ -265,11 +311,8 @@ impl CoreShard {
 impl Core {
     /// Stores a client's message in its home shard, wherever that is, and has the client answered as for any send, with the queue that it
     /// sent to.
-    pub fn store_and_answer(
-        self: &Rc<Self>,
-        message: OwnedMessage,
-        (to, arrived, queue_id): (ReplyTo, Instant, QueueId),
-    ) {
+    pub fn store_and_answer(self: &Rc<Self>, message: OwnedMessage, sender: Sender) {
+        let Sender { to, arrived, queue_id } = sender;
         let home = self.home_of(&message);
         let work = move |core: &Rc<Core>| {
             let told = (Told::Client(to), arrived, queue_id);
@@ -389,7 +432,8 @@ impl Core {
         let keys = message.keys();
         let queue = shard.queue(&message.topic, message.queue_id)?;
         let new = message.as_new(queue, self.settings().store_host, &keys);
-        let appended = shard.append(self, &new, true)?;
+        shard.check_slaves(self, true)?;
+        let appended = shard.count_appended(self, &new, shard.engine.unchecked().append(&new))?;
         shard.note_waiting(self, message, &appended);
         let notice = Notice {
             told,

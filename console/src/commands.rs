@@ -2,10 +2,12 @@
 //! this machine, or goes on for ever, is not among them.
 
 use crate::query;
-use serde_json::{Map, Value};
+use serde::de::{self, Deserialize, Deserializer, MapAccess, Visitor};
+use std::fmt;
 
 /// Bytes of an option's value.
 const VALUE_MAX: usize = 1 << 20;
+const OPTIONS_MAX: usize = 32;
 
 /// A command of mqadmin.
 #[derive(Debug)]
@@ -92,14 +94,51 @@ pub(crate) fn of_look(name: &str, query: &str) -> Result<Vec<String>, String> {
 /// The arguments of a change, from a JSON object of texts, numbers and booleans; or what is wrong.
 pub(crate) fn of_change(name: &str, body: &[u8]) -> Result<Vec<String>, String> {
     let command = find(name, true)?;
-    let fields: Map<String, Value> =
-        serde_json::from_slice(body).map_err(|error| format!("the request is no JSON object: {error}"))?;
-    let pairs = fields.into_iter().map(|(name, value)| match value {
-        Value::String(text) => Ok((name, text)),
-        Value::Number(_) | Value::Bool(_) => Ok((name, value.to_string())),
-        _ => Err(format!("{name} is neither text nor number nor true or false")),
-    });
-    arguments(command, pairs.collect::<Result<_, _>>()?)
+    let Fields(fields) =
+        serde_json::from_slice(body).map_err(|error| format!("the request is no JSON object of options: {error}"))?;
+    let pairs = fields.into_iter().map(|(name, Scalar(value))| (name, value));
+    arguments(command, pairs.collect())
+}
+
+/// The options of a change. They are decoded by hand so that nested values and long lists are rejected before they take memory.
+struct Fields(Vec<(String, Scalar)>);
+
+/// A text, number or boolean, as mqadmin takes it.
+struct Scalar(String);
+
+impl<'de> Deserialize<'de> for Scalar {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Scalar, D::Error> {
+        let raw = <&serde_json::value::RawValue>::deserialize(deserializer)?.get();
+        match raw.bytes().next() {
+            Some(b'"') => serde_json::from_str(raw).map(Scalar).map_err(de::Error::custom),
+            Some(b'{' | b'[' | b'n') => Err(de::Error::custom("a value is not a text, number or boolean")),
+            _ => Ok(Scalar(raw.to_owned())),
+        }
+    }
+}
+
+impl<'de> Deserialize<'de> for Fields {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Fields, D::Error> {
+        deserializer.deserialize_map(Fields(Vec::new()))
+    }
+}
+
+impl<'de> Visitor<'de> for Fields {
+    type Value = Fields;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("an object")
+    }
+
+    fn visit_map<A: MapAccess<'de>>(mut self, mut map: A) -> Result<Fields, A::Error> {
+        while let Some(field) = map.next_entry()? {
+            if self.0.len() == OPTIONS_MAX {
+                return Err(de::Error::custom(format!("it has more than {OPTIONS_MAX} options")));
+            }
+            self.0.push(field);
+        }
+        Ok(self)
+    }
 }
 
 fn find(name: &str, changes: bool) -> Result<&'static Command, String> {

@@ -135,6 +135,7 @@ mod tests {
         Rules {
             access,
             signs_in,
+            guards_metrics: false,
             names: vec!["mq1.example.com".to_owned()],
         }
     }

@@ -5,6 +5,8 @@
 //! them. All that is known of the broker and its cluster comes through [`Source`].
 
 mod commands;
+#[doc(hidden)]
+pub mod decoders;
 mod guard;
 mod page;
 mod query;
@@ -16,6 +18,7 @@ pub use server::{Options, beside};
 
 use auth::Credentials;
 use std::future::Future;
+use std::net::IpAddr;
 use std::pin::Pin;
 
 /// What a [`Source`] answers later.
@@ -33,10 +36,18 @@ pub trait Source {
     fn health(&self) -> Later<'_, Health>;
 
     /// Whether somebody with this name and password may use the console; or why not.
-    fn sign_in(&self, credentials: Credentials) -> Later<'_, Result<(), String>>;
+    fn sign_in(&self, credentials: Credentials, peer: IpAddr) -> Later<'_, Result<(), String>>;
+
+    /// Whether a user at this address may read the metrics.
+    fn may_read_metrics(&self, credentials: Credentials, peer: IpAddr) -> Later<'_, Result<(), String>>;
 
     /// What mqadmin prints for these arguments, with its name before them, when somebody with these credentials asks.
-    fn ask(&self, arguments: Vec<String>, credentials: Option<Credentials>) -> Later<'_, Result<Vec<u8>, Trouble>>;
+    fn ask(
+        &self,
+        arguments: Vec<String>,
+        credentials: Option<Credentials>,
+        peer: IpAddr,
+    ) -> Later<'_, Result<Vec<u8>, Trouble>>;
 }
 
 /// How a broker is.
@@ -66,6 +77,8 @@ pub struct Rules {
     pub access: Access,
     /// Whether people sign in.
     pub signs_in: bool,
+    /// Whether `/metrics` needs a user.
+    pub guards_metrics: bool,
     /// Names that browsers may reach it by, beside addresses and `localhost`.
     pub names: Vec<String>,
 }

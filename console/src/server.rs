@@ -19,7 +19,7 @@ const CONNECTIONS_MAX: usize = 512;
 /// Who neither asks nor takes an answer for so long is let go.
 const IDLE_MAX: Duration = Duration::from_secs(60);
 /// Bytes of a request before its body.
-const HEADER_MAX: usize = 64 * 1024;
+pub(crate) const HEADER_MAX: usize = 64 * 1024;
 /// Pause after the system has given no connection, for want of file descriptors.
 const ACCEPT_RETRY: Duration = Duration::from_millis(100);
 /// How often a port is tried again that somebody else has.

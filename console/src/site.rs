@@ -5,8 +5,10 @@ use crate::page::{JSON, Page, TEXT, file, respond};
 use crate::sessions::Sessions;
 use crate::{Health, Source, Trouble, commands, query};
 use auth::Credentials;
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use bytes::BytesMut;
-use http::header::SET_COOKIE;
+use http::header::{AUTHORIZATION, SET_COOKIE, WWW_AUTHENTICATE};
 use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode};
 use http_body::Body;
 use hyper::body::Incoming;
@@ -18,6 +20,7 @@ use std::time::Duration;
 
 /// Bytes that a request may have behind its header.
 const BODY_MAX: usize = 2 << 20;
+const SIGN_IN_MAX: usize = 16 << 10;
 /// Who needs longer to send them is not waited for.
 const BODY_PATIENCE: Duration = Duration::from_secs(10);
 /// What a wrong password costs whoever tries many.
@@ -46,7 +49,7 @@ impl Site {
         let (path, query) = (head.uri.path(), head.uri.query().unwrap_or_default());
         let is_look = head.method == Method::GET || head.method == Method::HEAD;
         match (is_look, path) {
-            (true, "/metrics") => return self.metrics(query).await,
+            (true, "/metrics") => return self.metrics(query, visitor, &head.headers).await,
             (true, "/healthz") => return self.healthz().await,
             (true, "/readyz") => return self.readyz().await,
             _ => {}
@@ -57,7 +60,7 @@ impl Site {
         if is_look {
             if let Some(name) = path.strip_prefix("/api/ask/") {
                 return match commands::of_look(name, query) {
-                    Ok(arguments) => self.ask(arguments, &head.headers).await,
+                    Ok(arguments) => self.ask(arguments, visitor, &head.headers).await,
                     Err(problem) => bad(&problem),
                 };
             }
@@ -73,7 +76,9 @@ impl Site {
         if let Err(refusal) = admit_change(&head.headers) {
             return refused(&refusal);
         }
-        let body = match read(body).await {
+        // Only a signed-in user may send more than a name and a password.
+        let is_anonymous = self.source.rules().signs_in && self.sessions.whose(&head.headers).is_none();
+        let body = match read(body, if is_anonymous { SIGN_IN_MAX } else { BODY_MAX }).await {
             Ok(body) => body,
             Err(problem) => return bad(&problem),
         };
@@ -82,7 +87,7 @@ impl Site {
             "/api/sign-out" => with_cookie(respond(StatusCode::OK, JSON, "{}"), &self.sessions.end(&head.headers)),
             path => match path.strip_prefix("/api/do/") {
                 Some(name) => match commands::of_change(name, &body) {
-                    Ok(arguments) => self.ask(arguments, &head.headers).await,
+                    Ok(arguments) => self.ask(arguments, visitor, &head.headers).await,
                     Err(problem) => bad(&problem),
                 },
                 None => missing(path),
@@ -90,7 +95,18 @@ impl Site {
         }
     }
 
-    async fn metrics(&self, query: &str) -> Answer {
+    async fn metrics(&self, query: &str, visitor: Visitor, headers: &HeaderMap) -> Answer {
+        if self.source.rules().guards_metrics {
+            let Some(credentials) = basic_credentials(headers) else {
+                return unauthorized("metricsAuthenticationEnabled=true needs a user and password (HTTP Basic)");
+            };
+            let user = credentials.access_key().to_owned();
+            if let Err(cause) = self.source.may_read_metrics(credentials, visitor.peer).await {
+                tracing::warn!(target: "audit", user = %user.escape_debug(), peer = %visitor.peer, request = "/metrics", "refused");
+                runtime::sleep(WRONG_PASSWORD).await;
+                return unauthorized(&cause);
+            }
+        }
         let names = query::pairs(query).into_iter().filter(|(name, _)| name == "name[]");
         match self.source.metrics(names.map(|(_, value)| value).collect()).await {
             Ok(text) => respond(StatusCode::OK, PROMETHEUS, text),
@@ -133,7 +149,7 @@ impl Site {
             return bad("the request is no object with accessKey and secretKey");
         };
         let credentials = Credentials::new(&access_key, &secret_key);
-        if let Err(cause) = self.source.sign_in(credentials.clone()).await {
+        if let Err(cause) = self.source.sign_in(credentials.clone(), visitor.peer).await {
             tracing::warn!(target: "audit", user = %access_key.escape_debug(), peer = %visitor.peer, "the console has refused to sign somebody in");
             runtime::sleep(WRONG_PASSWORD).await;
             return troubled(StatusCode::FORBIDDEN, &cause, "");
@@ -144,26 +160,26 @@ impl Site {
         }
     }
 
-    async fn ask(&self, arguments: Vec<String>, headers: &HeaderMap) -> Answer {
+    async fn ask(&self, arguments: Vec<String>, visitor: Visitor, headers: &HeaderMap) -> Answer {
         let credentials = self.sessions.whose(headers);
         if self.source.rules().signs_in && credentials.is_none() {
             return troubled(StatusCode::UNAUTHORIZED, "nobody has signed in", "sign in");
         }
-        match self.source.ask(arguments, credentials).await {
+        match self.source.ask(arguments, credentials, visitor.peer).await {
             Ok(document) => respond(StatusCode::OK, JSON, document),
             Err(Trouble { cause, fix }) => troubled(StatusCode::BAD_GATEWAY, &cause, &fix),
         }
     }
 }
 
-async fn read(mut body: Incoming) -> Result<BytesMut, String> {
+async fn read(mut body: Incoming, max: usize) -> Result<BytesMut, String> {
     let reading = async {
         let mut read = BytesMut::new();
         while let Some(frame) = poll_fn(|cx| Pin::new(&mut body).poll_frame(cx)).await {
             let frame = frame.map_err(|error| format!("the request has broken off: {error}"))?;
             if let Ok(data) = frame.into_data() {
-                if read.len() + data.len() > BODY_MAX {
-                    return Err(format!("the request is too long; {BODY_MAX} bytes are the most"));
+                if read.len() + data.len() > max {
+                    return Err(format!("the request is too long; {max} bytes are the most"));
                 }
                 read.extend_from_slice(&data);
             }
@@ -173,6 +189,22 @@ async fn read(mut body: Incoming) -> Result<BytesMut, String> {
     let read = runtime::timeout(BODY_PATIENCE, reading).await;
     read.map_err(|_late| format!("the request has not come within {} s", BODY_PATIENCE.as_secs()))
         .flatten()
+}
+
+pub(crate) fn basic_credentials(headers: &HeaderMap) -> Option<Credentials> {
+    let (scheme, encoded) = headers.get(AUTHORIZATION)?.to_str().ok()?.split_once(' ')?;
+    let decoded = String::from_utf8(STANDARD.decode(encoded.trim()).ok()?).ok()?;
+    let (name, password) = decoded
+        .split_once(':')
+        .filter(|_pair| scheme.eq_ignore_ascii_case("basic"))?;
+    Some(Credentials::new(name, password))
+}
+
+fn unauthorized(cause: &str) -> Answer {
+    let mut answer = respond(StatusCode::UNAUTHORIZED, TEXT, format!("{cause}\n"));
+    let challenge = HeaderValue::from_static("Basic realm=\"RingMQ\"");
+    answer.headers_mut().insert(WWW_AUTHENTICATE, challenge);
+    answer
 }
 
 fn with_cookie(mut answer: Answer, cookie: &str) -> Answer {

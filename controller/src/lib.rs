@@ -4,6 +4,7 @@
 //! another master when one is silent. Brokers and mqadmin ask on the port where controllers talk to each other, as with Apache's DLedger
 //! controller. Where it runs is up to the program: in a name server, or alone.
 
+mod access;
 pub mod election;
 pub mod groups;
 mod heartbeats;
@@ -20,6 +21,7 @@ mod server;
 mod service;
 mod survey;
 
+pub use access::PeerAuthentication;
 pub use peers::Peers;
 pub use server::{Controller, Options, StartError};
 pub use service::Service;

@@ -86,6 +86,8 @@ impl Cluster {
                 bind_address: IpAddr::from([0, 0, 0, 0]),
                 directory: "/controller".into(),
                 settings: Rc::new(KeptSettings::new(settings, "/settings".into())),
+                gate: Rc::default(),
+                peer_authentication: crate::PeerAuthentication::Auto,
             };
             let errors = Rc::clone(&errors);
             async move {

@@ -2,13 +2,14 @@
 
 use crate::groups::{Command, Group, Refused, unknown};
 use crate::raft::{self, Rpc};
-use crate::reconfigure;
 use crate::server::{Controller, Options};
+use crate::{access, reconfigure};
 use bytes::{Bytes, BytesMut};
 use protocol::body::controller::{
     BrokerReplicasInfo, ElectMasterResponseBody, MemberGroup, ReplicaIdentity, ReplicasInfo, SyncStateSet,
 };
-use protocol::body::{from_slice, to_java_json};
+use protocol::body::lenient::from_request;
+use protocol::body::to_java_json;
 use protocol::frame::Frame;
 use protocol::header::controller::{
     AlterSyncStateSetRequest, AlterSyncStateSetResponse, ApplyBrokerIdRequest, ApplyBrokerIdResponse,
@@ -115,6 +116,7 @@ fn answer(connection: &Rc<Connection>, request: &Frame, done: Result<Answer, Ref
 }
 
 async fn handle(controller: &Controller, connection: &Connection, request: &Frame) -> Result<Answer, Refused> {
+    access::admit(controller, connection, request).await?;
     let code = request.request_code();
     match code {
         Rpc::APPEND | Rpc::VOTE | Rpc::SNAPSHOT | Rpc::HAS_BEGUN | Rpc::STATUS => {
@@ -169,10 +171,7 @@ async fn handle(controller: &Controller, connection: &Connection, request: &Fram
         RequestCode::CONTROLLER_GET_SYNC_STATE_DATA => replicas(controller, request),
         RequestCode::CONTROLLER_ELECT_MASTER => elect(controller, request).await,
         RequestCode::CLEAN_BROKER_DATA => forget(controller, request).await,
-        other => Err(Refused::new(
-            ResponseCode::REQUEST_CODE_NOT_SUPPORTED,
-            format!("a controller does not serve request code {}", other.0),
-        )),
+        other => Err(access::not_supported(other)),
     }
 }
 
@@ -280,7 +279,7 @@ async fn change_in_sync(controller: &Controller, request: &Frame) -> Result<Answ
 }
 
 fn read<T: serde::de::DeserializeOwned>(request: &Frame) -> Result<T, Refused> {
-    from_slice(request.body())
+    from_request(request.body())
         .map_err(|error| Refused::new(ResponseCode::CONTROLLER_INVALID_REQUEST, error.to_string()))
 }
 

@@ -1,5 +1,6 @@
 //! A running controller: its port, its Raft, and the watch over the masters.
 
+use crate::access::PeerAuthentication;
 use crate::groups::{Command, Outcome, Refused};
 use crate::liveness::Liveness;
 use crate::members::{self, Identity};
@@ -12,6 +13,7 @@ use openraft::error::Fatal;
 use openraft::{LogId, ServerState, SnapshotPolicy, StorageHelper};
 use protocol::frame::Frame;
 use protocol::response_code::ResponseCode;
+use remoting::access::Gate;
 use remoting::{CloseReason, Connection, Connections, Handler, KeptSettings, Limits, NoRequests, RpcClient, serve};
 use runtime::sync::{Notify, Semaphore};
 use runtime::{Instant, JoinHandle, TcpListener, file};
@@ -50,6 +52,10 @@ pub struct Options {
     pub directory: PathBuf,
     /// The configuration, which mqadmin shows and changes.
     pub settings: Rc<KeptSettings>,
+    /// Admits requests, and has the credentials for its own.
+    pub gate: Rc<Gate>,
+    /// Whether the gate applies to brokers and other controllers.
+    pub peer_authentication: PeerAuthentication,
 }
 
 /// Why a controller does not start.
@@ -90,6 +96,7 @@ pub(crate) enum Ended {
 /// A running controller. It lives on one core.
 pub struct Controller {
     pub(crate) options: Options,
+    pub(crate) peers_must_sign: bool,
     pub(crate) raft: Raft,
     /// Says whether Raft has reported since this was last called, which it does at each tick.
     has_reported: RefCell<Box<dyn FnMut() -> bool>>,
@@ -133,9 +140,13 @@ impl Controller {
         file::create_directory(&directory).await.map_err(unusable)?;
         let lock = file::lock(&directory.join("lock")).await.map_err(unusable)?;
         let (mut log, mut states) = raft::open(&directory).await.map_err(unusable)?;
+        let peers_must_sign = options
+            .peer_authentication
+            .is_required(&directory, log.is_empty(), &options.gate);
+        let peers_must_sign = peers_must_sign.await.map_err(unusable)?;
         let newcomer = Newcomer::read(&directory, log.is_empty()).await.map_err(unusable)?;
         let saved = Identity::read(&directory).await.map_err(unusable)?;
-        let connections = Connections::new(Limits::default());
+        let connections = Connections::new(Limits::default()).signing(options.gate.credentials());
         let rpc = RpcClient::new(connections.clone(), Rc::new(NoRequests));
         let failed = |error: &dyn fmt::Display| StartError::Raft(error.to_string());
         let configured = options.peers.borrow().clone();
@@ -188,6 +199,7 @@ impl Controller {
         let mut reports = raft.metrics();
         let controller = Rc::new(Controller {
             options,
+            peers_must_sign,
             raft,
             has_reported: RefCell::new(Box::new(move || reports.borrow_and_update().has_changed())),
             reported_at: Cell::new(Instant::now()),

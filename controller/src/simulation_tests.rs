@@ -54,6 +54,8 @@ async fn controller(number: usize, leads: Rc<Cell<bool>>) {
         bind_address: IpAddr::from([0, 0, 0, 0]),
         directory: "/controller".into(),
         settings: Rc::new(KeptSettings::new(KEYS.defaults(), "/settings".into())),
+        gate: Rc::default(),
+        peer_authentication: crate::PeerAuthentication::Auto,
     };
     let controller = Controller::start(options).await.unwrap();
     loop {

@@ -1,82 +1,65 @@
-//! Who is let in. A name server has no users: closed, it serves those that its configuration names, which are the brokers and the operators of
-//! the cluster, and gives routes to everybody.
+//! Access control. A name server stores no users: it admits the accounts in its configuration, and looks others up at the brokers.
 
 use crate::error::Error;
+use crate::name_server::NameServer;
 use crate::request_table::Row;
-use auth::{Credentials, Guard, Question, Refusal, Rights};
+use auth::{Credentials, Principal};
 use protocol::access::{Access, Action};
-use protocol::frame::Frame;
 use protocol::request_code::RequestCode;
-use remoting::Connection;
+use remoting::RpcClient;
+use remoting::access::{Gate, UserSource};
 use remoting::config_table::Settings;
 
-/// Who is let in.
-#[derive(Debug)]
-pub(crate) struct Door {
-    guard: Guard,
-    rights: Rights,
-    /// Who this name server is to brokers.
-    pub(crate) credentials: Option<Credentials>,
+/// The gate that the configuration describes.
+pub(crate) fn gate(settings: &Settings) -> Result<Gate, Error> {
+    let mut accounts = Vec::new();
+    for key in ["innerClientAuthenticationCredentials", "initAuthenticationUser"] {
+        let text = settings.text(key);
+        if !text.is_empty() {
+            let account = Credentials::from_json(text);
+            accounts.push(account.map_err(|problem| Error::Access(format!("{key} cannot be used: {problem}")))?);
+        }
+    }
+    let authentication = settings.bool("authenticationEnabled");
+    if authentication && accounts.is_empty() {
+        let text = "authenticationEnabled=true lets nobody in; fix: set innerClientAuthenticationCredentials to those of the brokers";
+        return Err(Error::Access(text.to_owned()));
+    }
+    Ok(Gate::new(authentication, &accounts))
 }
 
-impl Door {
-    /// The door that the configuration describes.
-    pub(crate) fn new(settings: &Settings) -> Result<Door, Error> {
-        let mut rights = Rights::default();
-        let mut credentials = None;
-        for key in ["initAuthenticationUser", "innerClientAuthenticationCredentials"] {
-            let text = settings.text(key);
-            if text.is_empty() {
-                continue;
-            }
-            let member = Credentials::from_json(text)
-                .map_err(|problem| Error::Access(format!("{key} cannot be used: {problem}")))?;
-            rights
-                .set(&member.operator())
-                .map_err(|problem| Error::Access(format!("{key}: {problem}")))?;
-            credentials = Some(member);
-        }
-        let authentication = settings.bool("authenticationEnabled");
-        if authentication && credentials.is_none() {
-            let text = "authenticationEnabled=true lets nobody in; fix: set innerClientAuthenticationCredentials to those of the brokers";
-            return Err(Error::Access(text.to_owned()));
-        }
-        let guard = Guard {
-            authentication,
-            ..Guard::default()
-        };
-        Ok(Door {
-            guard,
-            rights,
-            credentials,
-        })
+impl UserSource for NameServer {
+    fn rpc(&self) -> &RpcClient {
+        &self.brokers
     }
 
-    /// Lets a request pass.
-    pub(crate) fn admit(&self, row: &Row, connection: &Connection, frame: &Frame) -> Result<(), Refusal> {
-        let question = Question {
-            frame,
-            access: row.access,
-            peer: connection.peer().ip(),
-        };
-        let admitted = self
-            .guard
-            .admit(&self.rights, question, |_code, _body| Ok(Vec::new()))?;
-        if row.access == Access::Cluster(Action::Update) && !is_of_brokers(row.code) {
-            let user = admitted.name().unwrap_or("unknown");
-            tracing::info!(target: "audit", user, peer = %connection.peer(), request = %row.code, "allowed");
+    async fn brokers(&self) -> Result<Vec<(String, String)>, String> {
+        let groups = self.routes().borrow().cluster_info().broker_addr_table;
+        let mut brokers = Vec::new();
+        for group in groups.into_values() {
+            let members = group.broker_addrs.into_iter();
+            brokers.extend(members.map(|(id, address)| (id, (group.cluster.clone(), address))));
         }
-        Ok(())
+        // Masters first: a slave may lag.
+        brokers.sort_by_key(|(id, _broker)| *id);
+        Ok(brokers.into_iter().map(|(_id, broker)| broker).collect())
     }
 }
 
-/// Brokers send these all the time: nobody wants to read of them.
-fn is_of_brokers(code: RequestCode) -> bool {
-    matches!(
-        code,
+/// Logs who changes something. Brokers' own requests are left out: they come all the time.
+pub(crate) fn audit(row: &Row, principal: &Principal) {
+    let is_routine = matches!(
+        row.code,
         RequestCode::REGISTER_BROKER
             | RequestCode::UNREGISTER_BROKER
             | RequestCode::BROKER_HEARTBEAT
             | RequestCode::REGISTER_TOPIC_IN_NAMESRV
-    )
+    );
+    let is_change = matches!(
+        row.access,
+        Access::Cluster(Action::Update) | Access::Topic(Action::Delete, _)
+    );
+    if is_change && !is_routine {
+        tracing::info!(target: "audit", user = principal.name(), peer = %principal.address(), request = %row.code, "allowed");
+    }
 }

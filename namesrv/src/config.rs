@@ -140,9 +140,15 @@ const KEYS: &[Key] = &[
         "authenticationEnabled",
         Kind::Bool,
         "false",
-        "Whether requests other than for routes must be signed by a broker or operator of the cluster.",
+        "Whether requests other than for routes must be signed, also on the controller's port. Users are those of the brokers.",
     )
     .important(),
+    Key::used(
+        "controllerPeerAuthentication",
+        Kind::Choice(controller::PeerAuthentication::NAMES),
+        "auto",
+        "Whether brokers and controllers must sign their requests to the controller when authenticationEnabled=true. With auto they must, unless an older release created its store.",
+    ),
     Key::used(
         "initAuthenticationUser",
         Kind::Text,

@@ -2,7 +2,7 @@
 
 use crate::error::Error;
 use crate::name_server::{bind_address, path};
-use controller::{Options, Peers, Service};
+use controller::{Options, PeerAuthentication, Peers, Service};
 use remoting::KeptSettings;
 use std::rc::Rc;
 
@@ -26,6 +26,8 @@ pub async fn start_controller(
             bind_address: bind_address(&settings_now)?,
             directory: path(&settings_now, "controllerStorePath", variable)?.join(own),
             settings: Rc::clone(settings),
+            gate: Rc::new(crate::access::gate(&settings_now)?),
+            peer_authentication: PeerAuthentication::named(settings_now.text("controllerPeerAuthentication")),
         }
     };
     let started = Service::start(options).await;

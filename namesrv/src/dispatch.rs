@@ -1,8 +1,10 @@
 //! A request to its handler, and the answer back. What is not in the table is answered as RocketMQ does, with code 3.
 
+use crate::access;
 use crate::error::Refusal;
 use crate::name_server::NameServer;
-use crate::request_table::{self, Serve};
+use crate::request_table::{self, Row, Serve};
+use auth::Principal;
 use bytes::Bytes;
 use protocol::frame::Frame;
 use protocol::header::Header;
@@ -51,10 +53,27 @@ pub(crate) fn dispatch(server: &Rc<NameServer>, connection: &Rc<Connection>, req
         let refusal = Refusal::rule(ResponseCode::REQUEST_CODE_NOT_SUPPORTED, remark);
         return answer(connection, &request, Err(refusal));
     };
-    if let Err(refusal) = server.door.admit(row, connection, &request) {
-        let refusal = Refusal::rule(ResponseCode::NO_PERMISSION, refusal.to_string());
-        return answer(connection, &request, Err(refusal));
+    let peer = connection.peer().ip();
+    if let Ok(principal) = server.gate.admit_configured(row.question(&request, peer)) {
+        return serve(server, connection, row, &principal, request);
     }
+    let (server, connection) = (Rc::clone(server), Rc::clone(connection));
+    runtime::spawn(async move {
+        let admitted = server
+            .gate
+            .admit(&*server, row.question(&request, peer), row.is_for_any_user());
+        match admitted.await {
+            Ok(principal) => serve(&server, &connection, row, &principal, request),
+            Err(denied) => {
+                let refusal = Refusal::rule(denied.response_code(), denied.to_string());
+                answer(&connection, &request, Err(refusal));
+            }
+        }
+    });
+}
+
+fn serve(server: &Rc<NameServer>, connection: &Rc<Connection>, row: &Row, principal: &Principal, request: Frame) {
+    access::audit(row, principal);
     match row.serve {
         Serve::Now(serve) => answer(connection, &request, serve(server, connection, &request)),
         Serve::Saving(serve) => {

@@ -1,6 +1,6 @@
 //! What one name server is made of, its start and its stop.
 
-use crate::access::Door;
+use crate::access;
 use crate::config::{duration, rules};
 use crate::controlling::start_controller;
 use crate::dispatch::dispatch;
@@ -13,6 +13,7 @@ use controller::Service;
 use protocol::frame::Frame;
 use protocol::header::Header;
 use protocol::request_code::RequestCode;
+use remoting::access::Gate;
 use remoting::config_file::{ConfigFile, OVERRIDES_FILE};
 use remoting::config_table::Settings;
 use remoting::{CloseReason, Connection, Connections, Handler, KeptSettings, Limits, NoRequests, RpcClient, serve};
@@ -40,10 +41,10 @@ pub struct NameServer {
     routes: RefCell<RouteTable>,
     brokers_changed: Notify,
     pub(crate) connections: Connections,
-    brokers: RpcClient,
+    pub(crate) brokers: RpcClient,
     address: SocketAddr,
     started: Instant,
-    pub(crate) door: Door,
+    pub(crate) gate: Gate,
     /// A route was found since the start, so brokers have registered.
     route_found: Cell<bool>,
     tasks: RefCell<Vec<JoinHandle<()>>>,
@@ -80,7 +81,7 @@ impl NameServer {
         // Several name servers may share a home directory.
         let overrides = kv_file.with_file_name(format!("{}-{OVERRIDES_FILE}", settings.text("listenPort")));
         let settings = keep_settings(settings, config_file, overrides, &variable).await?;
-        let door = Door::new(&settings.get())?;
+        let gate = access::gate(&settings.get())?;
         let kv = load_kv(&kv_file).await?;
         let controller = if settings.get().bool("enableControllerInNamesrv") {
             Some(start_controller(&settings, &variable).await?)
@@ -106,7 +107,7 @@ impl NameServer {
             idle,
             ..Limits::default()
         });
-        let connections = connections.signing(door.credentials.clone());
+        let connections = connections.signing(gate.credentials());
         let server = Rc::new(NameServer {
             settings,
             kv_file,
@@ -118,7 +119,7 @@ impl NameServer {
             connections,
             address,
             started: Instant::now(),
-            door,
+            gate,
             route_found: Cell::new(false),
             tasks: RefCell::default(),
             controller,
@@ -259,6 +260,9 @@ pub(crate) async fn keep_settings(
         let file = path(&settings, "configStorePath", variable)?;
         return Ok(Rc::new(KeptSettings::new(settings, file)));
     };
+    if access::gate(&settings)?.credentials().is_some() {
+        runtime::file::deny_others(&file).await;
+    }
     let shown = file.display().to_string();
     let opened = KeptSettings::open(settings, ConfigFile { path: file, overrides }).await;
     opened.map(Rc::new).map_err(|error| Error::File {

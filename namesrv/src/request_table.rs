@@ -5,12 +5,14 @@ use crate::dispatch::Answer;
 use crate::error::Refusal;
 use crate::handlers::{admin, broker, kv, route};
 use crate::name_server::NameServer;
-use protocol::access::Access::{self, Cluster, Open, Topics};
-use protocol::access::Action::{Get, List, Update};
+use auth::Question;
+use protocol::access::Access::{self, Cluster, Open, Topic, Topics};
+use protocol::access::Action::{Delete, Get, List, Update};
 use protocol::frame::Frame;
 use protocol::request_code::RequestCode as Code;
 use remoting::Connection;
 use std::fmt::Write as _;
+use std::net::IpAddr;
 use std::pin::Pin;
 use std::rc::Rc;
 
@@ -27,6 +29,18 @@ pub(crate) struct Row {
     pub(crate) access: Access,
     /// Who handles it.
     pub(crate) serve: Serve,
+}
+
+impl Row {
+    pub(crate) fn question<'a>(&self, frame: &'a Frame, peer: IpAddr) -> Question<'a> {
+        let access = self.access;
+        Question { frame, access, peer }
+    }
+
+    /// Most commands of mqadmin begin by listing the brokers, whose addresses are in every route anyway.
+    pub(crate) fn is_for_any_user(&self) -> bool {
+        self.code == Code::GET_BROKER_CLUSTER_INFO
+    }
 }
 
 /// How a request is handled.
@@ -66,7 +80,7 @@ pub(crate) const REQUESTS: &[Row] = &[
     row(Code::GET_BROKER_CLUSTER_INFO, Cluster(Get), |server, _, _| Ok(admin::cluster_info(server))),
     row(Code::WIPE_WRITE_PERM_OF_BROKER, Cluster(Update), |server, connection, request| admin::wipe_write_perm(server, connection, request)),
     row(Code::GET_ALL_TOPIC_LIST_FROM_NAMESERVER, Topics(List), |server, _, _| admin::all_topics(server)),
-    row(Code::DELETE_TOPIC_IN_NAMESRV, Cluster(Update), |server, connection, request| admin::delete_topic(server, connection, request)),
+    row(Code::DELETE_TOPIC_IN_NAMESRV, Topic(Delete, "topic"), |server, connection, request| admin::delete_topic(server, connection, request)),
     row(Code::REGISTER_TOPIC_IN_NAMESRV, Cluster(Update), |server, _, request| broker::register_topic(server, request)),
     row(Code::GET_KVLIST_BY_NAMESPACE, Cluster(Get), |server, _, request| kv::list(server, request)),
     row(Code::GET_TOPICS_BY_CLUSTER, Topics(List), |server, _, request| admin::topics_by_cluster(server, request)),
@@ -91,8 +105,8 @@ pub(crate) fn row_of(code: Code) -> Option<&'static Row> {
 const HEAD: &str = "\
 # Requests that the name server serves
 
-A code that is not here is answered REQUEST_CODE_NOT_SUPPORTED (3). \"Right\" is what its sender must be allowed to do where the name server
-is closed.
+A code that is not here is answered REQUEST_CODE_NOT_SUPPORTED (3). \"Right\" is what its sender must be allowed to do when authentication
+is enabled.
 
 This page is made by `mqnamesrv --requests-reference`.
 
@@ -105,8 +119,13 @@ pub(crate) fn reference() -> String {
     let mut page = HEAD.to_owned();
     for row in REQUESTS {
         let name = row.code.name().unwrap_or_default();
+        let access = if row.is_for_any_user() {
+            "any user".to_owned()
+        } else {
+            row.access.to_string()
+        };
         // Writing to a string cannot fail.
-        let _written = writeln!(page, "| {} | {name} | {} |", row.code.0, row.access);
+        let _written = writeln!(page, "| {} | {name} | {access} |", row.code.0);
     }
     page
 }

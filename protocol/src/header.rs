@@ -64,6 +64,15 @@ pub(crate) trait Field: Sized {
     fn parse(field: &'static str, value: RawText<'_>) -> Result<Self, HeaderError>;
     fn absent(field: &'static str) -> Result<Self, HeaderError>;
     fn put(&self, field: &'static str, writer: &mut HeaderWriter<'_>);
+    fn text(&self) -> Option<&str> {
+        None
+    }
+}
+
+/// A decoded header whose text fields can be looked up by their names on the wire.
+pub trait TextFields {
+    /// `None` if the header has no such text field, or the request omitted it.
+    fn text(&self, name: &str) -> Option<&str>;
 }
 
 impl Field for String {
@@ -75,6 +84,9 @@ impl Field for String {
     }
     fn put(&self, field: &'static str, writer: &mut HeaderWriter<'_>) {
         writer.put(field, self);
+    }
+    fn text(&self) -> Option<&str> {
+        Some(self)
     }
 }
 
@@ -125,6 +137,9 @@ impl<T: Field> Field for Option<T> {
         if let Some(value) = self {
             value.put(field, writer);
         }
+    }
+    fn text(&self) -> Option<&str> {
+        self.as_ref()?.text()
     }
 }
 
@@ -190,6 +205,15 @@ macro_rules! headers {
         impl $name {
             /// Names of its fields on the wire, in order.
             pub const FIELDS: &'static [&'static str] = &[$($wire),*];
+        }
+
+        impl $crate::header::TextFields for $name {
+            fn text(&self, name: &str) -> Option<&str> {
+                match name {
+                    $($wire => $crate::header::Field::text(&self.$field),)*
+                    _ => None,
+                }
+            }
         }
 
         impl $crate::header::Header for $name {

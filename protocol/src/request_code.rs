@@ -188,4 +188,6 @@ codes! {
 impl RequestCode {
     /// Changes the controllers' membership to the peer list in the body.
     pub const CONTROLLER_SET_PEERS: RequestCode = RequestCode(19_206);
+    /// RingMQ's own: a proxy announces the address of the client whose requests follow on this connection.
+    pub const RELAY_CLIENT: RequestCode = RequestCode(19_207);
 }

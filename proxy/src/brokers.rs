@@ -2,6 +2,7 @@
 
 use crate::refusal::{Outcome, Refusal};
 use crate::wire::{Code, Resource};
+use auth::Credentials;
 use bytes::Bytes;
 use client::{Admin, Client, Route};
 use protocol::body::group::SubscriptionGroupConfig;
@@ -15,6 +16,8 @@ use protocol::model::{check_new_group, check_new_topic};
 use protocol::request_code::RequestCode;
 use protocol::response_code::ResponseCode;
 use remoting::Handler;
+use remoting::RpcClient;
+use remoting::access::UserSource;
 use runtime::Instant;
 use runtime::collections::{HashMap, hash_map};
 use std::cell::RefCell;
@@ -36,15 +39,27 @@ type Aging<T> = RefCell<HashMap<String, (Instant, Rc<T>)>>;
 type Masters = BTreeMap<String, String>;
 
 pub(crate) struct Brokers {
+    /// For the requests of clients.
     client: Client,
+    /// For the proxy's own requests: the list of brokers, and accounts.
+    own: Client,
     topics: Aging<TopicConfig>,
     groups: Aging<SubscriptionGroupConfig>,
     masters: RefCell<Option<(Instant, Rc<Masters>)>>,
 }
 
 impl Brokers {
-    pub(crate) fn new(name_servers: &str, handler: Rc<dyn Handler>) -> Result<Brokers, client::Error> {
+    pub(crate) fn new(
+        name_servers: &str,
+        credentials: Option<Credentials>,
+        handler: Rc<dyn Handler>,
+    ) -> Result<Brokers, client::Error> {
+        let own = Client::new(name_servers)?;
+        if let Some(credentials) = credentials {
+            own.sign_as(credentials);
+        }
         Ok(Brokers {
+            own,
             client: Client::with_handler(name_servers, handler)?,
             topics: RefCell::new(hash_map()),
             groups: RefCell::new(hash_map()),
@@ -164,7 +179,7 @@ impl Brokers {
         {
             return Ok(Rc::clone(masters));
         }
-        let info = Admin::new(&self.client).cluster_info().await?;
+        let info = Admin::new(&self.own).cluster_info().await?;
         let masters = info.broker_addr_table.into_iter();
         let masters = masters.filter_map(|(name, group)| Some((name, group.broker_addrs.get(&0)?.clone())));
         let masters = Rc::new(masters.collect::<BTreeMap<String, String>>());
@@ -182,17 +197,8 @@ impl Brokers {
         })
     }
 
-    /// The master of any broker group.
-    pub(crate) async fn any(&self) -> Outcome<String> {
-        let master = self.masters().await?.values().next().cloned();
-        master.ok_or_else(|| {
-            self.forget_any();
-            Refusal::new(Code::InternalServerError, "no broker has a master now")
-        })
-    }
-
     /// Has [`Brokers::any`] choose again.
-    pub(crate) fn forget_any(&self) {
+    fn forget_any(&self) {
         *self.masters.borrow_mut() = None;
     }
 
@@ -203,6 +209,26 @@ impl Brokers {
             let text = format!("no broker that has topic {topic} has a master now");
             Refusal::new(Code::InternalServerError, text)
         })
+    }
+}
+
+impl UserSource for Brokers {
+    fn rpc(&self) -> &RpcClient {
+        self.own.rpc()
+    }
+
+    async fn brokers(&self) -> Result<Vec<(String, String)>, String> {
+        let masters = self.masters().await.map_err(|refusal| refusal.text)?;
+        let is_reachable = |address: &String| self.own.rpc().open_connection(address).is_some();
+        if !masters.values().any(is_reachable) {
+            // The masters may have changed.
+            self.forget_any();
+        }
+        // A proxy serves one cluster.
+        Ok(masters
+            .values()
+            .map(|address| (String::new(), address.clone()))
+            .collect())
     }
 }
 

@@ -124,6 +124,14 @@ impl Clients {
             .collect()
     }
 
+    /// Stops sending transaction checks to a client until it sends its settings again.
+    pub(crate) fn forget_published_topics(&mut self, id: &str) {
+        let client = self.table().get_mut(id);
+        if let Some(PubSub::Publishing(publishing)) = client.and_then(|client| client.settings.pub_sub.as_mut()) {
+            publishing.topics.clear();
+        }
+    }
+
     /// Topics that producers here send to.
     pub(crate) fn published_topics(&mut self) -> BTreeSet<String> {
         let settings = self.table().values().map(|client| &client.settings);

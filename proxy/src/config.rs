@@ -18,7 +18,7 @@ pub const DEFAULT_MESSAGE_SIZE: usize = 4 * 1024 * 1024;
 const BLOCKING: IoPath = IoPath::Blocking(Refusal::Configured);
 
 /// Keys that do something; others of RocketMQ's are accepted, and named once.
-const KEYS: [&str; 17] = [
+const KEYS: [&str; 20] = [
     "proxyMode",
     "namesrvAddr",
     "rocketMQClusterName",
@@ -30,6 +30,9 @@ const KEYS: [&str; 17] = [
     "authenticationEnabled",
     "authorizationEnabled",
     "innerClientAuthenticationCredentials",
+    "enableACL",
+    "enableAclRpcHookForClusterMode",
+    "allowAnonymousClients",
     "tlsTestModeEnable",
     "tlsCertPath",
     "tlsKeyPath",
@@ -37,6 +40,8 @@ const KEYS: [&str; 17] = [
     "tls.config.file",
     "useTLS",
 ];
+
+const OWN: &str = "innerClientAuthenticationCredentials";
 
 /// What a file says.
 struct File(Map<String, Value>);
@@ -47,6 +52,44 @@ impl Options {
     /// # Errors
     /// A file that cannot be read, a value that cannot hold, no name server.
     pub fn read(path: Option<&Path>, name_servers: Option<String>) -> Result<Options, String> {
+        let options = Options::read_unchecked(path, name_servers)?;
+        if options.guard.authentication && options.credentials.is_none() {
+            return Err(format!(
+                "authenticationEnabled=true and enableACL=true need {OWN}, with which the proxy reads the brokers' users; fix: set it as in \
+                 the file of the brokers"
+            ));
+        }
+        Ok(options)
+    }
+
+    /// As [`Options::read`], for a proxy inside a broker, whose access configuration is `guard` and whose own account is `credentials`.
+    ///
+    /// # Errors
+    /// Also when the file demands authentication and the broker does not.
+    pub fn read_for_broker(
+        path: Option<&Path>,
+        name_servers: String,
+        guard: Guard,
+        credentials: Option<Credentials>,
+    ) -> Result<Options, String> {
+        let options = Options::read_unchecked(path, Some(name_servers))?;
+        if options.guard.authentication && guard.is_open() {
+            let text = "the proxy's file enables authentication and the broker's does not, so clients could bypass the proxy; \
+                        fix: set authenticationEnabled=true or aclEnable=true in the broker's file too";
+            return Err(text.to_owned());
+        }
+        Ok(Options {
+            allow_anonymous: guard.is_open(),
+            credentials: guard.server.clone().or(options.credentials).or(credentials),
+            guard: Guard {
+                authorization: guard.authorization || options.guard.authorization,
+                ..guard
+            },
+            ..options
+        })
+    }
+
+    fn read_unchecked(path: Option<&Path>, name_servers: Option<String>) -> Result<Options, String> {
         let file = File(path.map(read).transpose()?.unwrap_or_default());
         let given = |addresses: &String| !addresses.trim().is_empty();
         let name_servers = name_servers.filter(given).or_else(|| file.text("namesrvAddr"));
@@ -68,6 +111,7 @@ impl Options {
             max_message_size: file.number("maxMessageSize", DEFAULT_MESSAGE_SIZE)?,
             guard,
             credentials,
+            allow_anonymous: file.flag("allowAnonymousClients", false)?,
             tls: file.tls()?,
         })
     }
@@ -80,6 +124,10 @@ fn read(path: &Path) -> Result<Map<String, Value>, String> {
     let text = bytes.strip_prefix(b"\xEF\xBB\xBF").unwrap_or(&bytes);
     let file: Map<String, Value> =
         serde_json::from_slice(text).map_err(|error| format!("{shown} is no JSON object: {error}"))?;
+    if file.contains_key(OWN) {
+        let protected = runtime::core::run_here(&BLOCKING, runtime::file::deny_others(path));
+        protected.map_err(|error| format!("cannot make an event loop: {error}"))?;
+    }
     let idle: Vec<&str> = file
         .keys()
         .map(String::as_str)
@@ -89,6 +137,19 @@ fn read(path: &Path) -> Result<Map<String, Value>, String> {
         tracing::info!(keys = idle.join(", "), file = %shown, "these keys change nothing here");
     }
     Ok(file)
+}
+
+/// The account in `conf/tools.yml`, which RocketMQ's proxy signs with under ACL 1.0.
+fn tools_account() -> Result<Credentials, String> {
+    let home = std::env::var_os("ROCKETMQ_HOME").unwrap_or_default();
+    let path = Path::new(&home).join("conf/tools.yml");
+    let bytes = runtime::core::run_here(&BLOCKING, runtime::file::read(&path)).flatten();
+    let account = bytes.map_err(|error| error.to_string());
+    let account = account.and_then(|bytes| Credentials::from_yaml(&String::from_utf8_lossy(&bytes)));
+    account.map_err(|problem| {
+        let path = path.display();
+        format!("enableAclRpcHookForClusterMode=true needs {path}: {problem}; fix: set ROCKETMQ_HOME, or {OWN}")
+    })
 }
 
 impl File {
@@ -122,14 +183,19 @@ impl File {
 
     /// Who is let in, and who the proxy is to the cluster.
     fn access(&self) -> Result<(Guard, Option<Credentials>), String> {
-        const OWN: &str = "innerClientAuthenticationCredentials";
         let own = self.text(OWN).map(|text| Credentials::from_json(&text));
         let credentials = own
             .transpose()
             .map_err(|problem| format!("{OWN} cannot be used: {problem}"))?;
+        let credentials = match credentials {
+            None if self.flag("enableAclRpcHookForClusterMode", false)? => Some(tools_account()?),
+            credentials => credentials,
+        };
+        let is_plain = self.flag("enableACL", false)?;
         let guard = Guard {
-            authentication: self.flag("authenticationEnabled", false)?,
-            authorization: self.flag("authorizationEnabled", false)?,
+            authentication: self.flag("authenticationEnabled", false)? || is_plain,
+            authorization: self.flag("authorizationEnabled", false)? || is_plain,
+            is_plain,
             cluster: self
                 .text("rocketMQClusterName")
                 .unwrap_or_else(|| "DefaultCluster".to_owned()),
@@ -140,14 +206,11 @@ impl File {
                         fix: set authenticationEnabled=true";
             return Err(text.to_owned());
         }
-        if guard.authentication && credentials.is_none() {
-            let text = format!(
-                "authenticationEnabled=true needs {OWN}: the brokers tell a super user alone who their users are; fix: set it as in the file \
-                 of the brokers"
-            );
-            return Err(text);
+        for key in auth::PROVIDER_KEYS.into_iter().filter(|_key| guard.authentication) {
+            let class = self.text(key).unwrap_or_default();
+            auth::check_provider(&class).map_err(|what| format!("{key}={class} {what}; fix: remove the key"))?;
         }
-        Ok((guard, credentials))
+        Ok((guard, credentials.map(Credentials::for_server)))
     }
 
     /// As RocketMQ's proxy, it makes a certificate for itself unless `tlsTestModeEnable` is false.

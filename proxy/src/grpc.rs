@@ -3,6 +3,7 @@
 //! The connections belong to one core and their handlers need not be `Send`, which tonic asks for; so the messages are framed here, on
 //! hyper's HTTP/2.
 
+use crate::request_limits::{self, Reservation};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use http::{HeaderMap, HeaderValue, Request, Response};
 use http_body::{Body, Frame};
@@ -47,15 +48,18 @@ pub(crate) struct Messages {
     body: Incoming,
     read: BytesMut,
     size_max: usize,
+    /// Covers the message that is being read or was returned last.
+    memory: Reservation,
 }
 
 impl Messages {
     /// Those of a body. A message larger than `size_max` is refused before it is read.
-    pub(crate) fn new(body: Incoming, size_max: usize) -> Messages {
+    pub(crate) fn new(body: Incoming, size_max: usize, memory: Reservation) -> Messages {
         Messages {
             body,
             read: BytesMut::new(),
             size_max,
+            memory,
         }
     }
 
@@ -66,11 +70,9 @@ impl Messages {
     pub(crate) async fn next<M: prost::Message + Default>(&mut self) -> Result<Option<M>, Broken> {
         loop {
             if let Some(message) = self.take()? {
-                let decoded = M::decode(message);
-                return decoded.map(Some).map_err(|error| {
-                    let text = format!("the request is no message of its kind: {error}");
-                    Broken::new(GrpcStatus::Internal, text)
-                });
+                let (decoded, memory) = request_limits::decode(message)?;
+                self.memory.resize(memory)?;
+                return Ok(Some(decoded));
             }
             let frame = poll_fn(|cx| Pin::new(&mut self.body).poll_frame(cx)).await;
             match frame {
@@ -100,6 +102,8 @@ impl Messages {
             return Err(Broken::new(GrpcStatus::ResourceExhausted, text));
         }
         if rest.len() < size {
+            self.memory.resize(size)?;
+            self.read.reserve(PREFIX + size - self.read.len());
             return Ok(None);
         }
         self.read.advance(PREFIX);
@@ -236,6 +240,7 @@ where
         async move { Ok::<_, Infallible>(answered.await.into_response()) }
     });
     let served = hyper::server::conn::http2::Builder::new(Tasks)
+        .max_header_list_size(HEADERS_MAX)
         .max_concurrent_streams(STREAMS_MAX)
         .initial_stream_window_size(WINDOW)
         .initial_connection_window_size(CONNECTION_WINDOW)
@@ -246,6 +251,7 @@ where
     }
 }
 
+const HEADERS_MAX: u32 = 16 << 10;
 /// Calls that one connection may have under way.
 const STREAMS_MAX: u32 = 1024;
 /// Bytes that a client may send before they are read: for one call, and for all of a connection.

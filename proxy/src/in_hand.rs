@@ -28,6 +28,13 @@ pub(crate) struct Held {
     pub(crate) handle: String,
 }
 
+/// The group, the topic, and the handle that the client was given. Handles of different groups can be equal.
+pub(crate) type Key = (Rc<str>, Rc<str>, String);
+
+fn key(source: &Source, given: &str) -> Key {
+    (Rc::clone(&source.group), Rc::clone(&source.topic), given.to_owned())
+}
+
 struct Entry {
     held: Held,
     since: Instant,
@@ -35,10 +42,10 @@ struct Entry {
 }
 
 #[derive(Default)]
-pub(crate) struct InHand(Option<HashMap<String, Entry>>);
+pub(crate) struct InHand(Option<HashMap<Key, Entry>>);
 
 impl InHand {
-    fn table(&mut self) -> &mut HashMap<String, Entry> {
+    fn table(&mut self) -> &mut HashMap<Key, Entry> {
         self.0.get_or_insert_with(hash_map)
     }
 
@@ -47,18 +54,18 @@ impl InHand {
         let table = self.table();
         if table.len() < HELD_MAX {
             let until = now + SPAN;
-            let (given, since) = (held.handle.clone(), now);
+            let (given, since) = (key(&held.source, &held.handle), now);
             table.insert(given, Entry { held, since, until });
         }
     }
 
     /// A client is done with a message. Gives the handle that holds now.
-    pub(crate) fn take(&mut self, given: &str) -> Option<String> {
-        self.table().remove(given).map(|entry| entry.held.handle)
+    pub(crate) fn take(&mut self, source: &Source, given: &str) -> Option<String> {
+        self.table().remove(&key(source, given)).map(|entry| entry.held.handle)
     }
 
     /// Those whose time ends soon, by the handle that was given.
-    pub(crate) fn ending(&mut self, now: Instant) -> Vec<(String, Held)> {
+    pub(crate) fn ending(&mut self, now: Instant) -> Vec<(Key, Held)> {
         let table = self.table();
         table.retain(|_given, entry| entry.since + LONGEST > now);
         table
@@ -69,7 +76,7 @@ impl InHand {
     }
 
     /// A message has been given more time. `None`: it is somebody else's now.
-    pub(crate) fn renewed(&mut self, given: &str, handle: Option<String>, now: Instant) {
+    pub(crate) fn renewed(&mut self, given: &Key, handle: Option<String>, now: Instant) {
         let Some(handle) = handle else {
             self.table().remove(given);
             return;
@@ -83,7 +90,7 @@ impl InHand {
     /// A client has gone. Gives what it had.
     pub(crate) fn release(&mut self, client_id: &str) -> Vec<Held> {
         let table = self.table();
-        let theirs: Vec<String> = table
+        let theirs: Vec<Key> = table
             .iter()
             .filter(|(_given, entry)| *entry.held.client_id == *client_id)
             .map(|(given, _entry)| given.clone())
@@ -97,14 +104,18 @@ impl InHand {
 mod tests {
     use super::*;
 
+    fn source() -> Source {
+        Source {
+            group: "g".into(),
+            topic: "t".into(),
+            lite_topic: None,
+        }
+    }
+
     fn held(client_id: &str, handle: &str) -> Held {
         Held {
             client_id: client_id.into(),
-            source: Source {
-                group: "g".into(),
-                topic: "t".into(),
-                lite_topic: None,
-            },
+            source: source(),
             handle: handle.to_owned(),
         }
     }
@@ -115,11 +126,16 @@ mod tests {
         in_hand.add(held("a", "1"), start);
         assert!(in_hand.ending(start).is_empty());
         let late = start + (SPAN - AHEAD);
-        assert_eq!(in_hand.ending(late), [("1".to_owned(), held("a", "1"))]);
-        in_hand.renewed("1", Some("2".to_owned()), late);
+        assert_eq!(in_hand.ending(late), [(key(&source(), "1"), held("a", "1"))]);
+        in_hand.renewed(&key(&source(), "1"), Some("2".to_owned()), late);
         assert!(in_hand.ending(late).is_empty());
-        assert_eq!(in_hand.take("1").as_deref(), Some("2"));
-        assert_eq!(in_hand.take("1"), None);
+        let other_group = Source {
+            group: "other".into(),
+            ..source()
+        };
+        assert_eq!(in_hand.take(&other_group, "1"), None);
+        assert_eq!(in_hand.take(&source(), "1").as_deref(), Some("2"));
+        assert_eq!(in_hand.take(&source(), "1"), None);
     }
 
     #[test]
@@ -127,7 +143,7 @@ mod tests {
         let (mut in_hand, start) = (InHand::default(), Instant::now());
         in_hand.add(held("a", "1"), start);
         assert!(in_hand.ending(start + LONGEST).is_empty());
-        assert_eq!(in_hand.take("1"), None);
+        assert_eq!(in_hand.take(&source(), "1"), None);
     }
 
     #[test]
@@ -136,6 +152,6 @@ mod tests {
         in_hand.add(held("a", "1"), now);
         in_hand.add(held("b", "2"), now);
         assert_eq!(in_hand.release("a"), [held("a", "1")]);
-        assert_eq!(in_hand.take("2").as_deref(), Some("2"));
+        assert_eq!(in_hand.take(&source(), "2").as_deref(), Some("2"));
     }
 }

@@ -8,6 +8,8 @@ mod access;
 mod brokers;
 mod clients;
 pub mod config;
+#[doc(hidden)]
+pub mod decoders;
 mod grpc;
 mod in_hand;
 mod lite;
@@ -20,6 +22,7 @@ mod receipts;
 mod receiving;
 mod refusal;
 mod remoting_port;
+mod request_limits;
 mod routes;
 mod sending;
 mod service;

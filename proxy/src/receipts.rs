@@ -92,11 +92,11 @@ pub(crate) async fn acknowledge(
     request: AckMessageRequest,
 ) -> Outcome<AckMessageResponse> {
     let (topic, group) = (request.topic.as_ref(), request.group.as_ref());
-    Source::of(topic, group, None)?;
+    let parent = Source::of(topic, group, None)?;
     let mut entries = Vec::with_capacity(request.entries.len());
     let (mut first, mut mixed) = (None, false);
     for entry in &request.entries {
-        let newest = proxy.in_hand.borrow_mut().take(&entry.receipt_handle);
+        let newest = proxy.in_hand.borrow_mut().take(&parent, &entry.receipt_handle);
         let handle = newest.as_deref().unwrap_or(&entry.receipt_handle);
         let done = match Source::of(topic, group, entry.lite_topic.as_deref()) {
             Ok(source) => acknowledge_one(&proxy, &source, handle).await,
@@ -165,7 +165,7 @@ pub(crate) async fn change_invisible_duration(
     )?;
     let asked = request.invisible_duration.map_or(0, |duration| duration.millis());
     let invisible_ms = checked_time(asked, &INVISIBLE_MS)?;
-    let newest = proxy.in_hand.borrow_mut().take(&request.receipt_handle);
+    let newest = proxy.in_hand.borrow_mut().take(&source, &request.receipt_handle);
     let handle = newest.as_deref().unwrap_or(&request.receipt_handle);
     let suspend = request.suspend.unwrap_or(false);
     let receipt_handle = change(&proxy, &source, handle, (invisible_ms, suspend)).await?;
@@ -227,7 +227,7 @@ pub(crate) async fn forward_to_dead_letters(
         request.group.as_ref(),
         request.lite_topic.as_deref(),
     )?;
-    let newest = proxy.in_hand.borrow_mut().take(&request.receipt_handle);
+    let newest = proxy.in_hand.borrow_mut().take(&source, &request.receipt_handle);
     let handle = newest.as_deref().unwrap_or(&request.receipt_handle);
     let receipt = parsed(handle)?;
     let address = proxy.brokers.master(&source.topic, &receipt.broker_name).await?;

@@ -4,10 +4,11 @@
 //! came and the answers come back: so brokers know each client, its signatures hold, and what they ask of it finds it. What is held for it, who it is and
 //! what it may do is the brokers' business; the proxy only knows which broker a request is for ([`destination`]).
 
-mod destination;
+pub(crate) mod destination;
 
 use crate::brokers::Brokers;
 use crate::service::Proxy;
+use auth::{Credentials, relay_announcement};
 use bytes::Bytes;
 use destination::{Destination, Known};
 use protocol::body::from_slice;
@@ -38,6 +39,7 @@ pub(crate) struct RemotingPort {
     /// What the routes say that clients were told, by whichever connection.
     known: Rc<RefCell<Known>>,
     to_brokers: Connections,
+    credentials: Option<Credentials>,
 }
 
 impl RemotingPort {
@@ -47,6 +49,7 @@ impl RemotingPort {
             name,
             peers: RefCell::new(hash_map()),
             known: Rc::default(),
+            credentials: proxy.options.credentials.clone(),
             to_brokers: Connections::new(Limits {
                 output_max: WAITING_MAX,
                 ..Limits::default()
@@ -57,7 +60,7 @@ impl RemotingPort {
 
 impl Handler for RemotingPort {
     fn on_open(&self, client: &Rc<Connection>) {
-        let peer = Peer::new(client, &self.known, &self.to_brokers);
+        let peer = Peer::new(client, &self.known, &self.to_brokers, self.credentials.as_ref());
         self.peers.borrow_mut().insert(client.id(), peer);
     }
 
@@ -113,6 +116,8 @@ struct UnderWay {
 /// One client, and its connections to brokers.
 struct Peer {
     client: Rc<Connection>,
+    /// Tells a broker the client's address, so that the client cannot use the permissions of the proxy's.
+    announcement: Vec<(&'static str, String)>,
     brokers: RpcClient,
     known: Rc<RefCell<Known>>,
     /// Its last heartbeat: a broker that it comes to later is told at once.
@@ -124,9 +129,15 @@ struct Peer {
 }
 
 impl Peer {
-    fn new(client: &Rc<Connection>, known: &Rc<RefCell<Known>>, to_brokers: &Connections) -> Rc<Peer> {
+    fn new(
+        client: &Rc<Connection>,
+        known: &Rc<RefCell<Known>>,
+        to_brokers: &Connections,
+        relay: Option<&Credentials>,
+    ) -> Rc<Peer> {
         Rc::new_cyclic(|peer| Peer {
             client: Rc::clone(client),
+            announcement: relay_announcement(client.peer().ip(), relay),
             brokers: RpcClient::new(to_brokers.clone(), Rc::new(FromBroker(Weak::clone(peer)))),
             known: Rc::clone(known),
             heartbeat: RefCell::default(),
@@ -176,6 +187,10 @@ impl Peer {
         if self.client.is_closed() {
             line.close(CloseReason::Ours("its client has gone"));
         } else if !self.has_greeted(&line) {
+            let fields =
+                |out: &mut HeaderWriter<'_>| self.announcement.iter().for_each(|(name, value)| out.put(name, value));
+            let announced = line.notify(RequestCode::RELAY_CLIENT, fields, Bytes::new());
+            announced.map_err(|error| error.to_string())?;
             self.lines.borrow_mut().retain(|line| !line.is_closed());
             self.lines.borrow_mut().push(Rc::clone(&line));
             if let Some(heartbeat) = &*self.heartbeat.borrow() {

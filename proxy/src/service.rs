@@ -7,6 +7,7 @@ use crate::grpc::{Broken, GrpcStatus, Messages, OVERHEAD_MAX, Reply, framed, ser
 use crate::in_hand::InHand;
 use crate::refusal::{Outcome, Refusal};
 use crate::remoting_port::RemotingPort;
+use crate::request_limits::Budget;
 use crate::wire::{self, Code, Status};
 use crate::{lite, offsets, receipts, receiving, routes, sending, settings, transactions};
 use auth::{Credentials, Guard};
@@ -54,6 +55,8 @@ pub struct Options {
     pub guard: Guard,
     /// Who the proxy is to the cluster: a super user, if clients must sign in.
     pub credentials: Option<Credentials>,
+    /// `allowAnonymousClients`: clients get the permissions of `credentials` although `guard` does not authenticate them.
+    pub allow_anonymous: bool,
     /// For a process that is nothing but a proxy.
     pub tls: TlsOptions,
 }
@@ -62,6 +65,7 @@ pub struct Options {
 pub struct Proxy {
     pub(crate) brokers: Brokers,
     access: Access,
+    budget: Budget,
     pub(crate) clients: RefCell<Clients>,
     pub(crate) in_hand: RefCell<InHand>,
     pub(crate) options: Options,
@@ -106,14 +110,24 @@ impl Proxy {
         let listener = bind("grpcServerPort", options.listen)?.speaking("h2");
         let remoting = options.remoting.map(|address| bind("remotingListenPort", address));
         let handler = Rc::new(FromBrokers::default());
-        let brokers = Brokers::new(&options.name_servers, Rc::clone(&handler) as Rc<dyn Handler>)
-            .map_err(|error| error.to_string())?;
-        if let Some(credentials) = &options.credentials {
-            brokers.client().sign_as(credentials.clone());
+        let brokers = Brokers::new(
+            &options.name_servers,
+            options.credentials.clone(),
+            Rc::clone(&handler) as Rc<dyn Handler>,
+        )
+        .map_err(|error| error.to_string())?;
+        match &options.credentials {
+            Some(_own) if options.guard.is_open() && !options.allow_anonymous => tracing::warn!(
+                "the proxy does not authenticate gRPC clients, so it does not sign their requests and secured brokers will deny them; \
+                 fix: set authenticationEnabled=true in its file"
+            ),
+            Some(own) => brokers.client().sign_as(own.clone()),
+            None => {}
         }
         let proxy = Rc::new(Proxy {
             brokers,
             access: Access::new(options.guard.clone()),
+            budget: Budget::default(),
             clients: RefCell::default(),
             in_hand: RefCell::default(),
             options,
@@ -178,9 +192,11 @@ impl Proxy {
 async fn serve(proxy: Rc<Proxy>, stream: TcpStream, peer: SocketAddr) {
     let has_called = Rc::new(Cell::new(false));
     let called = Rc::clone(&has_called);
+    let budget = proxy.budget.for_connection();
     let mut served = pin!(serve_connection(stream, move |request| {
         called.set(true);
-        answer(Rc::clone(&proxy), peer, request)
+        let budget = budget.clone();
+        answer(Rc::clone(&proxy), Origin { peer, budget }, request)
     }));
     let ended = race(served.as_mut(), runtime::sleep(INTRODUCTION)).await;
     if matches!(ended, Either::Second(())) && has_called.get() {
@@ -203,6 +219,12 @@ pub fn beside(options: Options) -> Result<Beside, String> {
         proxy.serve(life.started()).await;
         Ok(())
     })
+}
+
+/// The connection of a call.
+struct Origin {
+    peer: SocketAddr,
+    budget: Budget,
 }
 
 /// Who calls, and until when the answer is of use.
@@ -277,7 +299,7 @@ pub(crate) fn timeout_of(text: &str) -> Option<Duration> {
 /// Answers with one message, which a refusal is too.
 async fn unary<Q, A, F>(
     proxy: Rc<Proxy>,
-    peer: SocketAddr,
+    origin: Origin,
     request: Request<Incoming>,
     handler: impl FnOnce(Rc<Proxy>, Caller, Q) -> F,
 ) -> Result<Reply, Broken>
@@ -286,7 +308,7 @@ where
     A: prost::Message + From<Status>,
     F: Future<Output = Outcome<A>>,
 {
-    let answer = call(proxy, peer, request, handler).await?;
+    let answer = call(proxy, origin, request, handler).await?;
     Ok(Reply::of([framed(
         &answer.unwrap_or_else(|refusal| A::from(refusal.into())),
     )]))
@@ -295,23 +317,28 @@ where
 /// Answers with several messages.
 async fn several<Q, A, F>(
     proxy: Rc<Proxy>,
-    peer: SocketAddr,
+    origin: Origin,
     request: Request<Incoming>,
     handler: impl FnOnce(Rc<Proxy>, Caller, Q) -> F,
 ) -> Result<Reply, Broken>
 where
-    Q: prost::Message + Default + Needs,
+    Q: prost::Message + Default + Needs + Clone,
     A: prost::Message + From<Status>,
     F: Future<Output = Outcome<Vec<A>>>,
 {
-    let answer = call(proxy, peer, request, handler).await?;
+    let long_poll = |proxy: Rc<Proxy>, caller: Caller, message: Q| async move {
+        let answer = handler(Rc::clone(&proxy), caller.clone(), message.clone()).await?;
+        // The user may have lost the permission while the request was held.
+        proxy.admit(&caller, &message).await.map(|()| answer)
+    };
+    let answer = call(proxy, origin, request, long_poll).await?;
     let answer = answer.unwrap_or_else(|refusal| vec![A::from(refusal.into())]);
     Ok(Reply::of(answer.iter().map(framed)))
 }
 
 async fn call<Q, A, F>(
     proxy: Rc<Proxy>,
-    peer: SocketAddr,
+    origin: Origin,
     request: Request<Incoming>,
     handler: impl FnOnce(Rc<Proxy>, Caller, Q) -> F,
 ) -> Result<Outcome<A>, Broken>
@@ -320,7 +347,7 @@ where
     F: Future<Output = Outcome<A>>,
 {
     let (parts, body) = request.into_parts();
-    let caller = match Caller::of(&parts.headers, peer) {
+    let caller = match Caller::of(&parts.headers, origin.peer) {
         Ok(caller) => caller,
         Err(refusal) => return Ok(Err(refusal)),
     };
@@ -329,7 +356,11 @@ where
         return Ok(Err(refusal));
     }
     // A batch may hold as much as one message may.
-    let mut messages = Messages::new(body, proxy.options.max_message_size + OVERHEAD_MAX);
+    let mut messages = Messages::new(
+        body,
+        proxy.options.max_message_size + OVERHEAD_MAX,
+        origin.budget.reservation(),
+    );
     let message = messages.next().await?;
     let message = message.ok_or_else(|| Broken::new(GrpcStatus::InvalidArgument, "the request has no message"))?;
     if let Err(refusal) = proxy.admit(&caller, &message).await {
@@ -339,26 +370,26 @@ where
 }
 
 /// The table of calls.
-async fn answer(proxy: Rc<Proxy>, peer: SocketAddr, request: Request<Incoming>) -> Reply {
+async fn answer(proxy: Rc<Proxy>, origin: Origin, request: Request<Incoming>) -> Reply {
     let path = request.uri().path().to_owned();
     let answered = match path.strip_prefix(SERVICE).unwrap_or_default() {
-        "QueryRoute" => unary(proxy, peer, request, routes::query_route).await,
-        "Heartbeat" => unary(proxy, peer, request, settings::heartbeat).await,
-        "SendMessage" => unary(proxy, peer, request, sending::send).await,
-        "QueryAssignment" => unary(proxy, peer, request, routes::query_assignment).await,
-        "ReceiveMessage" => several(proxy, peer, request, receiving::receive).await,
-        "AckMessage" => unary(proxy, peer, request, receipts::acknowledge).await,
-        "ForwardMessageToDeadLetterQueue" => unary(proxy, peer, request, receipts::forward_to_dead_letters).await,
-        "PullMessage" => several(proxy, peer, request, offsets::pull).await,
-        "UpdateOffset" => unary(proxy, peer, request, offsets::update).await,
-        "GetOffset" => unary(proxy, peer, request, offsets::get).await,
-        "QueryOffset" => unary(proxy, peer, request, offsets::query).await,
-        "SyncLiteSubscription" => unary(proxy, peer, request, lite::synchronize).await,
-        "RecallMessage" => unary(proxy, peer, request, sending::recall).await,
-        "EndTransaction" => unary(proxy, peer, request, transactions::end).await,
-        "Telemetry" => telemetry(proxy, peer, request),
-        "NotifyClientTermination" => unary(proxy, peer, request, settings::terminate).await,
-        "ChangeInvisibleDuration" => unary(proxy, peer, request, receipts::change_invisible_duration).await,
+        "QueryRoute" => unary(proxy, origin, request, routes::query_route).await,
+        "Heartbeat" => unary(proxy, origin, request, settings::heartbeat).await,
+        "SendMessage" => unary(proxy, origin, request, sending::send).await,
+        "QueryAssignment" => unary(proxy, origin, request, routes::query_assignment).await,
+        "ReceiveMessage" => several(proxy, origin, request, receiving::receive).await,
+        "AckMessage" => unary(proxy, origin, request, receipts::acknowledge).await,
+        "ForwardMessageToDeadLetterQueue" => unary(proxy, origin, request, receipts::forward_to_dead_letters).await,
+        "PullMessage" => several(proxy, origin, request, offsets::pull).await,
+        "UpdateOffset" => unary(proxy, origin, request, offsets::update).await,
+        "GetOffset" => unary(proxy, origin, request, offsets::get).await,
+        "QueryOffset" => unary(proxy, origin, request, offsets::query).await,
+        "SyncLiteSubscription" => unary(proxy, origin, request, lite::synchronize).await,
+        "RecallMessage" => unary(proxy, origin, request, sending::recall).await,
+        "EndTransaction" => unary(proxy, origin, request, transactions::end).await,
+        "Telemetry" => telemetry(proxy, origin, request).await,
+        "NotifyClientTermination" => unary(proxy, origin, request, settings::terminate).await,
+        "ChangeInvisibleDuration" => unary(proxy, origin, request, receipts::change_invisible_duration).await,
         _ => {
             let text = format!("{path} is not served here");
             Err(Broken::new(GrpcStatus::Unimplemented, text))
@@ -367,11 +398,16 @@ async fn answer(proxy: Rc<Proxy>, peer: SocketAddr, request: Request<Incoming>) 
     answered.unwrap_or_else(|broken| Reply::broken(&broken))
 }
 
-fn telemetry(proxy: Rc<Proxy>, peer: SocketAddr, request: Request<Incoming>) -> Result<Reply, Broken> {
+async fn telemetry(proxy: Rc<Proxy>, origin: Origin, request: Request<Incoming>) -> Result<Reply, Broken> {
     let (parts, body) = request.into_parts();
-    let caller =
-        Caller::of(&parts.headers, peer).map_err(|refusal| Broken::new(GrpcStatus::InvalidArgument, refusal.text))?;
-    Ok(settings::telemetry(proxy, caller, Messages::new(body, OVERHEAD_MAX)))
+    let caller = Caller::of(&parts.headers, origin.peer)
+        .map_err(|refusal| Broken::new(GrpcStatus::InvalidArgument, refusal.text))?;
+    if let Err(refusal) = proxy.admit(&caller, &Nothing).await {
+        let (status, command) = (Some(refusal.into()), None);
+        return Ok(Reply::of([framed(&wire::TelemetryCommand { status, command })]));
+    }
+    let commands = Messages::new(body, OVERHEAD_MAX, origin.budget.reservation());
+    Ok(settings::telemetry(proxy, caller, commands))
 }
 
 /// Answers that are a status and nothing else when a call is refused.

@@ -202,10 +202,16 @@ pub(crate) async fn heartbeat(
     caller: Caller,
     _request: HeartbeatRequest,
 ) -> Outcome<HeartbeatResponse> {
-    match proxy.clients.borrow_mut().heard(&caller.client_id) {
-        Some(_settings) => Ok(HeartbeatResponse { status: ok() }),
-        None => Err(unknown_client()),
+    let settings = proxy.clients.borrow_mut().heard(&caller.client_id);
+    let admitted = proxy.admit(&caller, &settings.ok_or_else(unknown_client)?).await;
+    // A producer is sent the half messages of its topics for as long as it is registered.
+    if admitted
+        .as_ref()
+        .is_err_and(|refusal| refusal.code == Code::Unauthorized)
+    {
+        proxy.clients.borrow_mut().forget_published_topics(&caller.client_id);
     }
+    Ok(HeartbeatResponse { status: ok() })
 }
 
 /// NotifyClientTermination: what the client had in hand is free for others at once.

@@ -4,6 +4,7 @@
 //! and passes the question on to one of its clients.
 
 use crate::brokers::topic_of;
+use crate::brokers::{ANSWER_LIMIT, agreed};
 use crate::messages::{Delivery, of_record};
 use crate::refusal::{Outcome, Refusal, ok};
 use crate::service::{Caller, Proxy};
@@ -11,9 +12,12 @@ use crate::wire::{
     Code, Command, EndTransactionRequest, EndTransactionResponse, RecoverOrphanedTransactionCommand,
     SOURCE_SERVER_CHECK, TelemetryCommand, TransactionResolution,
 };
+use bytes::Bytes;
 use protocol::frame::Frame;
 use protocol::header::Header;
+use protocol::header::transaction::ONLY_TOPIC;
 use protocol::header::transaction::{CheckTransactionStateRequest, EndTransactionRequest as EndHeader};
+use protocol::header_writer::HeaderWriter;
 use protocol::message::id::OffsetMessageId;
 use protocol::message::properties::names;
 use protocol::message::record::RecordView;
@@ -96,10 +100,18 @@ pub(crate) async fn end(
         msg_id: id.unique_id.clone(),
         transaction_id: Some(id.unique_id),
     };
-    proxy
-        .brokers
-        .do_at(&address, RequestCode::END_TRANSACTION, &header)
-        .await?;
+    let fields = |out: &mut HeaderWriter<'_>| {
+        header.encode(out);
+        out.put(ONLY_TOPIC, topic);
+    };
+    let ended = proxy.brokers.ask_with(
+        &address,
+        RequestCode::END_TRANSACTION,
+        fields,
+        Bytes::new(),
+        ANSWER_LIMIT,
+    );
+    agreed(ended.await?)?;
     Ok(EndTransactionResponse { status: ok() })
 }
 
@@ -120,7 +132,13 @@ async fn pass_on(proxy: &Rc<Proxy>, broker: SocketAddr, request: &Frame) -> Outc
     let broken = |text: String| Refusal::new(Code::InternalServerError, text);
     let header = CheckTransactionStateRequest::decode(request.ext()).map_err(|error| broken(error.to_string()))?;
     let record = RecordView::decode(request.body()).map_err(|error| broken(error.to_string()))?;
-    let topic = record.property(names::PGROUP).unwrap_or(record.topic).to_owned();
+    let topic = record.topic.to_owned();
+    // Clients here are authorized for topics, and a remoting producer may call its group after any topic.
+    if record.property(names::PGROUP).is_some_and(|group| group != topic) {
+        return Err(broken(format!(
+            "the half message in {topic} is not from a gRPC producer"
+        )));
+    }
     let unique_id = record.property(names::UNIQ_KEY).unwrap_or_default();
     let id = TransactionId {
         broker_name: proxy.brokers.name_of(&topic, &broker.to_string()).await?,

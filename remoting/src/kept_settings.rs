@@ -104,6 +104,7 @@ impl KeptSettings {
         })?;
         for (key, value) in changes {
             self.settings.borrow_mut().set(key, value, Origin::Update)?;
+            let value = self.get().shown(key, value);
             tracing::info!(key, value, "configuration changed");
         }
         Ok(())

@@ -4,6 +4,7 @@
 //! [`serve`] takes new ones in, a [`Handler`] gets their requests, [`Connection`] takes the answers,
 //! and [`RpcClient`] keeps connections to other servers.
 
+pub mod access;
 pub mod address;
 pub mod config_file;
 pub mod config_table;

@@ -36,6 +36,8 @@ struct Inner {
     connections: Connections,
     handler: Rc<dyn Handler>,
     servers: RefCell<HashMap<String, Rc<Server>>>,
+    /// The only addresses that it may connect to.
+    members: RefCell<Option<Vec<String>>>,
 }
 
 struct Server {
@@ -67,7 +69,30 @@ impl RpcClient {
             connections,
             handler,
             servers: RefCell::new(hash_map()),
+            members: RefCell::new(None),
         }))
+    }
+
+    /// Refuses connections to all other addresses from now on, for a client whose targets come from untrusted input.
+    pub fn restrict_to(&self, members: Vec<String>) {
+        self.0.members.replace(Some(members));
+    }
+
+    /// The address to connect to. An address that is not a member's is never looked up.
+    async fn resolve_member(&self, address: &str) -> std::io::Result<std::net::SocketAddr> {
+        let members = self.0.members.borrow().clone();
+        let Some(members) = members.filter(|members| !members.iter().any(|member| member == address)) else {
+            return resolve(address).await;
+        };
+        // A message id holds the IP address of a broker that may be registered by its name.
+        if let Ok(wanted) = address.parse() {
+            for member in &members {
+                if resolve(member).await.is_ok_and(|resolved| resolved == wanted) {
+                    return Ok(wanted);
+                }
+            }
+        }
+        Err(std::io::Error::other("it is not a member of the cluster"))
     }
 
     /// The connection to a server, made if there is none.
@@ -194,7 +219,7 @@ impl RpcClient {
             cause,
         };
         let work = async {
-            let peer = resolve(address).await?;
+            let peer = self.resolve_member(address).await?;
             self.0.connections.connect(peer, Rc::clone(&self.0.handler)).await
         };
         match runtime::timeout(CONNECT_LIMIT, work).await {

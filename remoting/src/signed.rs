@@ -27,6 +27,9 @@ pub(crate) fn write(
     let mut unsigned = BytesMut::new();
     let mut writer = HeaderWriter::request(&mut unsigned, Serialize::Json, head.code, head.opaque, head.flag);
     fill(&mut writer);
+    for (name, value) in credentials.extra_fields() {
+        writer.put(name, value);
+    }
     writer.finish(0)?;
     let frame = split_frame(&mut unsigned)?.expect("a frame that is finished is whole");
     let mut writer = HeaderWriter::request(out, Serialize::Json, head.code, head.opaque, head.flag);

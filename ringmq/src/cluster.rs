@@ -5,7 +5,7 @@
 
 use crate::layout::{self, Kind, Layout, Place, Planned};
 use crate::services::{self, Cluster, Service};
-use crate::{Failure, check, first_message, status};
+use crate::{Failure, check, first_message, secure, status};
 use broker::config::{BrokerConfig, BrokerRole, Severity};
 use broker::serving::program::{self, BAD_CONFIGURATION, Look};
 use broker::serving::start::{complain, say};
@@ -13,6 +13,7 @@ use runtime::probe::{IoPath, Refusal};
 use runtime::sync::{Either, mpsc, race};
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read as _, Seek as _, SeekFrom};
+use std::os::unix::fs::OpenOptionsExt as _;
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
@@ -39,7 +40,7 @@ pub(crate) fn up(layout: Layout, place: &Place, detach: bool) -> Result<(), Fail
     }
     let begun = Instant::now();
     let planned = layout::plan(layout, place)?;
-    write_configurations(&planned)?;
+    write_configurations(&planned, place)?;
     let known = Cluster::load(&place.data)?.unwrap_or_default();
     let mut cluster = Cluster {
         name_servers: String::new(),
@@ -49,7 +50,7 @@ pub(crate) fn up(layout: Layout, place: &Place, detach: bool) -> Result<(), Fail
     cluster.name_servers = to_start.name_servers.join(";");
     let mut children = Vec::new();
     let started = start(&to_start, place, &mut cluster, &mut children)
-        .and_then(|()| first_messages(&to_start, &cluster.name_servers));
+        .and_then(|()| first_messages(&to_start, &cluster.name_servers, &place.data));
     if let Err(problem) = started {
         services::stop(&own(&cluster, &children));
         return Err(problem.into());
@@ -57,7 +58,14 @@ pub(crate) fn up(layout: Layout, place: &Place, detach: bool) -> Result<(), Fail
     let console = to_start
         .console
         .map_or_else(String::new, |url| format!("Console: {url}\n"));
-    say(&(ready(&cluster, &place.data, begun.elapsed(), detach) + &console));
+    let operator = secure::server(&place.data).map_or_else(String::new, |_server| {
+        let (file, data) = (secure::file(&place.data), place.data.display());
+        format!(
+            "Authentication is enabled. The operator is in {}; mqadmin finds it with ROCKETMQ_HOME={data}.\n",
+            file.display()
+        )
+    });
+    say(&(ready(&cluster, &place.data, begun.elapsed(), detach) + &console + &operator));
     if detach {
         return Ok(());
     }
@@ -89,19 +97,38 @@ pub(crate) fn down(options: &DownOptions) -> Result<(), Failure> {
 /// What would keep a service from starting.
 pub(crate) fn prepare(layout: Layout, place: &Place) -> Result<Vec<Planned>, Failure> {
     let planned = layout::plan(layout, place)?;
-    write_configurations(&planned)?;
+    write_configurations(&planned, place)?;
     // Whatever runs here now may be the very services that are to be kept in another way.
     configured(&planned, &Cluster::default(), false)?;
     Ok(planned)
 }
 
-fn write_configurations(planned: &[Planned]) -> Result<(), String> {
+fn write_configurations(planned: &[Planned], place: &Place) -> Result<(), Failure> {
+    let is_open = |text: String| !text.contains("authenticationEnabled=true") && !text.contains("aclEnable=true");
+    let mut files = planned.iter().map(Planned::configuration_file);
+    let open = files.find(|file| fs::read_to_string(file).is_ok_and(is_open));
+    if let Some(file) = open.as_ref().filter(|_file| place.secure) {
+        return Err(format!(
+            "--secure: {} exists and does not enable authentication; fix: stop the cluster and move its *.conf files away, \
+             so that they are written again",
+            file.display()
+        )
+        .into());
+    }
+    let accounts = secure::Accounts::of(&place.data, place.secure)?;
     for service in planned {
         let file = service.configuration_file();
+        let keys = accounts.iter().flat_map(|accounts| match service.kind {
+            Kind::NameServer => accounts.name_server_keys(),
+            Kind::Master | Kind::Slave => accounts.broker_keys(),
+        });
+        let lines = keys.map(|(key, value)| format!("{key}={}\n", value.replace('\\', "\\\\")));
+        let text = lines.fold(service.configuration.clone(), |text, line| text + &line);
+        let mode = if accounts.is_some() { 0o600 } else { 0o666 };
         let write = || {
             fs::create_dir_all(&service.folder)?;
-            let mut made = OpenOptions::new().write(true).create_new(true).open(&file)?;
-            io::Write::write_all(&mut made, service.configuration.as_bytes())
+            let mut made = OpenOptions::new().write(true).create_new(true).mode(mode).open(&file)?;
+            io::Write::write_all(&mut made, text.as_bytes())
         };
         match write() {
             // What people have made of it stays.
@@ -295,10 +322,10 @@ fn last_lines(text: &str) -> String {
         .join("\n")
 }
 
-fn first_messages(what: &Configured, name_servers: &str) -> Result<(), String> {
+fn first_messages(what: &Configured, name_servers: &str, data: &Path) -> Result<(), String> {
     let work = async {
         for name in &what.groups {
-            let sent = first_message::send(name_servers, name, None).await;
+            let sent = first_message::send(name_servers, name, secure::server(data)).await;
             sent.map_err(|problem| format!("the first message did not come through {name}: {problem}"))?;
         }
         Ok(())
@@ -329,7 +356,7 @@ fn ready(cluster: &Cluster, data: &Path, took: Duration, detach: bool) -> String
         "ready in {:.3} s: a message went through each of {masters} masters (name servers {name_servers})\n\n{}\n\
          {end}. Configurations, logs and data are in {}.\n",
         took.as_secs_f64(),
-        status::table(&cluster.services),
+        status::table(&cluster.services, data),
         data.display()
     )
 }

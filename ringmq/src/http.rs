@@ -1,7 +1,7 @@
 //! What the HTTP port beside a broker knows: the broker's own figures, and the cluster as mqadmin sees it.
 
 use auth::Credentials;
-use broker::config::{BrokerConfig, ConsoleAccess, ExporterType};
+use broker::config::{BrokerConfig, ConsoleAccess, ExporterType, access};
 use broker::metrics::{self, Questions, Wanted};
 use console::{Access, Health, Later, Options, Rules, Source, Trouble};
 use runtime::beside::Beside;
@@ -35,6 +35,7 @@ pub fn serve(config: &BrokerConfig, questions: Questions, patient: bool) -> Resu
     names.extend([machine::host_name(), config.broker_ip1.clone()]);
     let known = Known {
         questions,
+        server: access::guard(config)?.server,
         name_servers: config.name_servers().join(";"),
         rules: Rules {
             access: match config.console_access {
@@ -43,6 +44,7 @@ pub fn serve(config: &BrokerConfig, questions: Questions, patient: bool) -> Resu
                 ConsoleAccess::Off => Access::Off,
             },
             signs_in: config.authentication_enabled || config.acl_enable,
+            guards_metrics: config.metrics_authentication_enabled,
             names,
         },
     };
@@ -101,6 +103,8 @@ pub fn url(config: &BrokerConfig) -> Option<String> {
 
 struct Known {
     questions: Questions,
+    /// Vouches for the addresses of users.
+    server: Option<Credentials>,
     name_servers: String,
     rules: Rules,
 }
@@ -130,11 +134,22 @@ impl Source for Known {
         })
     }
 
-    fn sign_in(&self, credentials: Credentials) -> Later<'_, Result<(), String>> {
-        Box::pin(self.questions.sign_in(credentials))
+    fn sign_in(&self, credentials: Credentials, peer: IpAddr) -> Later<'_, Result<(), String>> {
+        Box::pin(self.questions.sign_in(credentials, peer, None))
     }
 
-    fn ask(&self, mut arguments: Vec<String>, credentials: Option<Credentials>) -> Later<'_, Result<Vec<u8>, Trouble>> {
+    fn may_read_metrics(&self, credentials: Credentials, peer: IpAddr) -> Later<'_, Result<(), String>> {
+        let access = protocol::access::Access::Cluster(protocol::access::Action::Get);
+        Box::pin(self.questions.sign_in(credentials, peer, Some(access)))
+    }
+
+    fn ask(
+        &self,
+        mut arguments: Vec<String>,
+        credentials: Option<Credentials>,
+        peer: IpAddr,
+    ) -> Later<'_, Result<Vec<u8>, Trouble>> {
+        let credentials = credentials.map(|user| user.relayed_from(peer, self.server.as_ref()));
         arguments.push(format!("--namesrvAddr={}", self.name_servers));
         Box::pin(async move {
             let asked = tools::admin::ask(arguments, credentials).await;

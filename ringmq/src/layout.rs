@@ -62,6 +62,8 @@ pub(crate) struct Place {
     /// For browsers and Prometheus, of the first broker; the next ones follow.
     pub(crate) http_port: u16,
     pub(crate) name_servers: u16,
+    /// `--secure` was given.
+    pub(crate) secure: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
@@ -260,6 +262,7 @@ mod tests {
             port: 10911,
             http_port: 5557,
             name_servers: 2,
+            secure: false,
         }
     }
 

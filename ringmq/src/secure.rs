@@ -1,5 +1,7 @@
-//! `ringmq up --secure`: the operator of a closed cluster, made at the first start and kept in `conf/tools.yml` of the data folder, where mqadmin
-//! looks for it.
+//! The accounts of `ringmq up --secure`, created at the first start in the `conf` directory of the data.
+//!
+//! The operator is in `tools.yml`, where mqadmin looks for it. The servers have their own account in `server.yml`, so that changing
+//! the operator's password does not separate them.
 
 use crate::Failure;
 use client::Credentials;
@@ -8,38 +10,81 @@ use std::io::Write as _;
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
-const NAME: &str = "operator";
+const SERVER_FILE: &str = "conf/server.yml";
 
-/// Where the operator's name and password are.
-pub(crate) fn file(data: &Path) -> PathBuf {
-    data.join("conf").join("tools.yml")
+/// The accounts of a secured cluster.
+#[derive(Clone, Debug)]
+pub(crate) struct Accounts {
+    operator: Credentials,
+    server: Credentials,
 }
 
-/// The operator, and the same as the value of `initAuthenticationUser`.
-///
-/// # Errors
-/// A file that cannot be read or written.
-pub(crate) fn operator(data: &Path) -> Result<(Credentials, String), Failure> {
-    let path = file(data);
-    let failed = |what: &str, error: &dyn std::fmt::Display| {
-        Failure::from(format!(
-            "{} cannot be {what}: {error}; fix: give --data a folder of yours",
-            path.display()
-        ))
-    };
-    if !path.exists() {
-        let secret = runtime::rng::unguessable().map_err(|error| failed("made", &error))?;
-        std::fs::create_dir_all(data.join("conf")).map_err(|error| failed("written", &error))?;
-        // Only its owner may read it.
-        let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&path);
-        let text = format!("accessKey: {NAME}\nsecretKey: \"{secret}\"\n");
-        let written = file.and_then(|mut file| file.write_all(text.as_bytes()));
-        written.map_err(|error| failed("written", &error))?;
+/// The file with the operator's name and first password.
+pub(crate) fn file(data: &Path) -> PathBuf {
+    data.join("conf/tools.yml")
+}
+
+/// The servers' credentials, if the data has any.
+pub(crate) fn server(data: &Path) -> Option<Credentials> {
+    read(&data.join(SERVER_FILE)).ok().map(Credentials::for_server)
+}
+
+impl Accounts {
+    /// The accounts, if they are `wanted` or the data has been secured before: omitting a flag must not expose it.
+    ///
+    /// # Errors
+    /// A file cannot be read or written.
+    pub(crate) fn of(data: &Path, wanted: bool) -> Result<Option<Accounts>, Failure> {
+        let (operator, server) = (file(data), data.join(SERVER_FILE));
+        let exists = |path: &Path| path.try_exists().map_err(|error| failed(path, &error));
+        if !wanted && !exists(&operator)? && !exists(&server)? {
+            return Ok(None);
+        }
+        let account = |path: &Path, name: &str| {
+            if !exists(path)? {
+                create(path, name).map_err(|error| failed(path, &error))?;
+            }
+            read(path)
+        };
+        Ok(Some(Accounts {
+            operator: account(&operator, "operator")?,
+            server: account(&server, "ringmq-server")?,
+        }))
     }
-    let text = std::fs::read_to_string(&path).map_err(|error| failed("read", &error))?;
-    let credentials = Credentials::from_yaml(&text).map_err(|error| failed("used", &error))?;
-    let setting = credentials.setting();
-    Ok((credentials, setting))
+
+    /// The configuration of a name server. It looks the operator up at the brokers, so that an old password ends everywhere.
+    pub(crate) fn name_server_keys(&self) -> Vec<(&'static str, String)> {
+        vec![
+            ("authenticationEnabled", "true".to_owned()),
+            ("innerClientAuthenticationCredentials", self.server.setting()),
+        ]
+    }
+
+    /// The configuration of a broker.
+    pub(crate) fn broker_keys(&self) -> Vec<(&'static str, String)> {
+        let mut keys = self.name_server_keys();
+        keys.push(("authorizationEnabled", "true".to_owned()));
+        keys.push(("initAuthenticationUser", self.operator.setting()));
+        keys
+    }
+}
+
+fn create(path: &Path, name: &str) -> std::io::Result<()> {
+    let secret = runtime::rng::unguessable()?;
+    std::fs::create_dir_all(path.parent().unwrap_or(path))?;
+    let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(path)?;
+    file.write_all(format!("accessKey: {name}\nsecretKey: \"{secret}\"\n").as_bytes())?;
+    file.sync_all()
+}
+
+fn read(path: &Path) -> Result<Credentials, Failure> {
+    let text = std::fs::read_to_string(path).map_err(|error| failed(path, &error))?;
+    Credentials::from_yaml(&text).map_err(|error| failed(path, &error))
+}
+
+fn failed(path: &Path, error: &dyn std::fmt::Display) -> Failure {
+    let path = path.display();
+    format!("{path} cannot be used: {error}; fix: repair the file, or give --data a directory of yours").into()
 }
 
 #[cfg(test)]
@@ -47,13 +92,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_operator_is_the_same_at_the_next_start_and_nobody_else_can_read_it() {
+    fn secured_data_keeps_its_accounts_without_the_flag_and_others_cannot_read_them() {
         use std::os::unix::fs::PermissionsExt as _;
         let data = tempfile::tempdir().unwrap();
-        let first = operator(data.path()).ok().unwrap().1;
-        assert_eq!(operator(data.path()).ok().unwrap().1, first);
-        assert!(first.contains(r#""username":"operator""#));
-        let mode = std::fs::metadata(file(data.path())).unwrap().permissions().mode();
-        assert_eq!(mode & 0o077, 0);
+        let keys = |wanted| {
+            Accounts::of(data.path(), wanted)
+                .ok()
+                .unwrap()
+                .map(|accounts| accounts.broker_keys())
+        };
+        assert_eq!(keys(false), None);
+        let first = keys(true);
+        assert!(first.is_some() && keys(false) == first);
+        for path in [file(data.path()), data.path().join(SERVER_FILE)] {
+            assert_eq!(std::fs::metadata(path).unwrap().permissions().mode() & 0o077, 0);
+        }
     }
 }

@@ -6,6 +6,7 @@
 //! Both listen on the loopback alone unless `--host` names another address: nothing here asks who a client is.
 
 use crate::layout::{self, SEGMENT_SIZE, listen_on};
+use crate::secure::Accounts;
 use crate::services::Cluster;
 use crate::up::Options;
 use crate::{Failure, first_message, secure};
@@ -13,7 +14,6 @@ use broker::config::{BrokerConfig, Machine, access};
 use broker::metrics::Questions;
 use broker::serving::program::{self, BAD_ARGUMENTS, BAD_CONFIGURATION, Look, START_FAILED};
 use broker::serving::start::{self, complain, say};
-use client::Credentials;
 use proxy::config::DEFAULT_MESSAGE_SIZE;
 use remoting::config_table::{ConfigError, Origin, Settings};
 use runtime::beside::Beside;
@@ -36,11 +36,11 @@ pub(crate) fn run(options: &Options) -> Result<(), Failure> {
     start::handle_signals();
     start::log_to_standard_error();
     let started = runtime::Instant::now();
-    let operator = options.secure.then(|| secure::operator(&options.data)).transpose()?;
-    let (credentials, setting) = operator.unzip();
-    let config = broker_config(options, setting.as_deref())?;
-    let name_server = name_server(options, setting.as_deref())?;
-    let proxy = proxy(options, &config, credentials.clone());
+    let accounts = Accounts::of(&options.data, options.secure)?;
+    let credentials = secure::server(&options.data);
+    let config = broker_config(options, accounts.as_ref())?;
+    let name_server = name_server(options, accounts.as_ref())?;
+    let proxy = proxy(options, &config);
     let questions = Questions::default();
     let console = console(&config, questions.clone());
     let words = Words::new(options, &config, (proxy.is_some(), console.is_some()));
@@ -96,7 +96,7 @@ fn give_up(problem: &str) -> ! {
     std::process::exit(START_FAILED.into());
 }
 
-fn broker_config(options: &Options, operator: Option<&str>) -> Result<BrokerConfig, Failure> {
+fn broker_config(options: &Options, accounts: Option<&Accounts>) -> Result<BrokerConfig, Failure> {
     let (host, port, http_port) = (
         options.host.to_string(),
         options.port.to_string(),
@@ -104,13 +104,11 @@ fn broker_config(options: &Options, operator: Option<&str>) -> Result<BrokerConf
     );
     let store = options.data.join("broker").to_string_lossy().into_owned();
     let name_server = SocketAddr::new(options.host, options.namesrv_port).to_string();
-    let is_closed = if operator.is_some() { "true" } else { "false" };
-    let settings = [
-        ("--secure", "authenticationEnabled", is_closed),
-        ("--secure", "authorizationEnabled", is_closed),
-        ("--secure", "initAuthenticationUser", operator.unwrap_or_default()),
+    let access = accounts.map(Accounts::broker_keys).unwrap_or_default();
+    let listen = listen_on(options.host);
+    let mut settings = vec![
         ("--host", "brokerIP1", host.as_str()),
-        ("--host", "bindAddress", &listen_on(options.host)),
+        ("--host", "bindAddress", &listen),
         ("--port", "listenPort", &port),
         ("--data", "storePathRootDir", &store),
         ("--namesrv-port", "namesrvAddr", &name_server),
@@ -119,6 +117,7 @@ fn broker_config(options: &Options, operator: Option<&str>) -> Result<BrokerConf
         ("up", "brokerName", BROKER_NAME),
         ("up", "mappedFileSizeCommitLog", SEGMENT_SIZE),
     ];
+    settings.extend(access.iter().map(|(key, value)| ("--secure", *key, value.as_str())));
     match program::configure(None, &settings, &Machine::here(), Look::Patiently) {
         // That a loopback address is for this machine alone is known to who asked for a first look.
         Ok((config, _findings)) => Ok(config),
@@ -129,7 +128,7 @@ fn broker_config(options: &Options, operator: Option<&str>) -> Result<BrokerConf
     }
 }
 
-fn name_server_settings(options: &Options, operator: Option<&str>) -> Result<Settings, ConfigError> {
+fn name_server_settings(options: &Options, accounts: Option<&Accounts>) -> Result<Settings, ConfigError> {
     let mut settings = namesrv::config::TABLE.defaults();
     let folder = options.data.join("namesrv");
     let path = |name| folder.join(name).to_string_lossy().into_owned();
@@ -138,24 +137,21 @@ fn name_server_settings(options: &Options, operator: Option<&str>) -> Result<Set
         ("--host", "bindAddress", listen_on(options.host)),
         ("--data", "kvConfigPath", path("kvConfig.json")),
         ("--data", "configStorePath", path("namesrv.properties")),
-        ("--secure", "authenticationEnabled", operator.is_some().to_string()),
-        (
-            "--secure",
-            "initAuthenticationUser",
-            operator.unwrap_or_default().to_owned(),
-        ),
     ] {
         settings.set(key, &value, Origin::Argument(option))?;
+    }
+    for (key, value) in accounts.into_iter().flat_map(Accounts::name_server_keys) {
+        settings.set(key, &value, Origin::Argument("--secure"))?;
     }
     Ok(settings)
 }
 
-fn name_server(options: &Options, operator: Option<&str>) -> Result<Beside, String> {
-    namesrv::beside(name_server_settings(options, operator).map_err(|error| error.to_string())?)
+fn name_server(options: &Options, accounts: Option<&Accounts>) -> Result<Beside, String> {
+    namesrv::beside(name_server_settings(options, accounts).map_err(|error| error.to_string())?)
 }
 
 /// The gRPC service, unless its port is in use: most clients of a first look do without.
-fn proxy(options: &Options, config: &BrokerConfig, operator: Option<Credentials>) -> Option<Beside> {
+fn proxy(options: &Options, config: &BrokerConfig) -> Option<Beside> {
     let started = access::guard(config).and_then(|guard| {
         proxy::beside(proxy::Options {
             name_servers: SocketAddr::new(options.host, options.namesrv_port).to_string(),
@@ -163,8 +159,9 @@ fn proxy(options: &Options, config: &BrokerConfig, operator: Option<Credentials>
             remoting: None,
             remoting_name: None,
             max_message_size: usize::try_from(config.max_message_size).unwrap_or(DEFAULT_MESSAGE_SIZE),
+            credentials: guard.server.clone(),
+            allow_anonymous: false,
             guard,
-            credentials: operator,
             tls: config.tls(),
         })
     });
@@ -216,8 +213,8 @@ impl Words {
             broker: config.broker_address(),
             data: options.data.display().to_string(),
             cluster: config.broker_cluster_name.clone(),
-            operator: options
-                .secure
+            operator: config
+                .authentication_enabled
                 .then(|| secure::file(&options.data).display().to_string()),
         }
     }

@@ -8,7 +8,7 @@ use client::{Admin, Client};
 use runtime::probe::{IoPath, Refusal};
 use serde_json::json;
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -35,7 +35,7 @@ struct Elected {
 }
 
 /// The brokers that run and have controllers, by address.
-fn elected(services: &[Service]) -> BTreeMap<String, Elected> {
+fn elected(services: &[Service], data: &Path) -> BTreeMap<String, Elected> {
     let brokers = services
         .iter()
         .filter(|service| service.kind.is_broker() && service.is_running());
@@ -46,6 +46,9 @@ fn elected(services: &[Service]) -> BTreeMap<String, Elected> {
             // A broker is asked directly: any name server will do.
             let Ok(client) = Client::new(&address) else { continue };
             client.set_request_limit(ASK_LIMIT);
+            if let Some(server) = crate::secure::server(data) {
+                client.sign_as(server);
+            }
             let admin = Admin::new(&client);
             asked.push(runtime::spawn(async move {
                 let mut figures = admin.runtime_info(&address).await.ok()?;
@@ -78,9 +81,9 @@ pub(crate) fn run(options: &Options) -> Result<ExitCode, Failure> {
         .into());
     };
     say(&if options.json {
-        format!("{:#}\n", as_json(&cluster))
+        format!("{:#}\n", as_json(&cluster, &data))
     } else {
-        table(&cluster.services)
+        table(&cluster.services, &data)
     });
     let all_run = cluster.services.iter().all(Service::is_running);
     Ok(if all_run { ExitCode::SUCCESS } else { ExitCode::FAILURE })
@@ -94,8 +97,8 @@ fn kind(kind: Kind) -> &'static str {
     }
 }
 
-fn as_json(cluster: &Cluster) -> serde_json::Value {
-    let elected = elected(&cluster.services);
+fn as_json(cluster: &Cluster, data: &Path) -> serde_json::Value {
+    let elected = elected(&cluster.services, data);
     let services: Vec<serde_json::Value> = cluster
         .services
         .iter()
@@ -114,8 +117,8 @@ fn as_json(cluster: &Cluster) -> serde_json::Value {
 }
 
 /// The services as lines for people.
-pub(crate) fn table(services: &[Service]) -> String {
-    let elected = elected(services);
+pub(crate) fn table(services: &[Service], data: &Path) -> String {
+    let elected = elected(services, data);
     let more = if elected.is_empty() {
         ["", ""]
     } else {

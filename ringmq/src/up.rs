@@ -28,8 +28,8 @@ pub(crate) struct Options {
     /// Address that clients reach this machine by; any but a loopback address opens the ports to everybody who can reach it
     #[arg(long, value_name = "ADDRESS", default_value = "127.0.0.1", value_parser = host)]
     pub(crate) host: IpAddr,
-    /// Serve only who signs in: an operator is made, and kept in conf/tools.yml of --data
-    #[arg(long, conflicts_with = "layout")]
+    /// Require authentication and create an admin user, kept in conf/tools.yml of --data; the data then stays secured
+    #[arg(long)]
     pub(crate) secure: bool,
     /// Name servers of a cluster
     #[arg(long, value_name = "N", default_value_t = 1, requires = "layout", value_parser = clap::value_parser!(u16).range(1..=9))]
@@ -71,6 +71,7 @@ pub(crate) fn run(options: &Options) -> Result<(), Failure> {
         port: options.port,
         http_port: options.http_port,
         name_servers: options.name_servers,
+        secure: options.secure,
     };
     if let Some(directory) = &options.systemd {
         return deploy::systemd(layout, &place, &layout::absolute(directory)?);

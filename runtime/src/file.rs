@@ -15,6 +15,7 @@ use bytes::Bytes;
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::ops::Range;
+use std::os::unix::fs::{DirBuilderExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Condvar, Mutex, PoisonError};
@@ -427,13 +428,45 @@ pub async fn create_directory(path: &Path) -> io::Result<()> {
     let path = path.to_owned();
     crate::task::blocking(move || {
         let missing: Vec<&Path> = path.ancestors().take_while(|directory| !is_there(directory)).collect();
-        std::fs::create_dir_all(&path)?;
+        std::fs::DirBuilder::new()
+            .recursive(true)
+            .mode(DIRECTORY_MODE)
+            .create(&path)?;
         for made in missing {
             std::fs::File::open(parent(made))?.sync_all()?;
         }
         Ok(())
     })
     .await
+}
+
+/// Stores hold messages and passwords, so other users get no access. The group may read, for backups.
+pub(crate) const FILE_MODE: u32 = 0o640;
+const DIRECTORY_MODE: u32 = 0o750;
+
+/// Removes other users' access to an existing file or directory that holds secrets. A failure is only logged: the file may be on a
+/// read-only mount.
+pub async fn deny_others(path: &Path) {
+    if is_simulated() {
+        return;
+    }
+    let owned = path.to_owned();
+    let changed = crate::task::blocking(move || {
+        let mode = std::fs::metadata(&owned)?.permissions().mode() & 0o7777;
+        let is_exposed = mode & 0o007 != 0;
+        if is_exposed {
+            std::fs::set_permissions(&owned, std::fs::Permissions::from_mode(mode & !0o007))?;
+        }
+        Ok::<_, io::Error>(is_exposed)
+    });
+    let path = path.display();
+    match changed.await {
+        Ok(true) => tracing::info!(%path, "removed other users' access, because it holds passwords"),
+        Err(error) if error.kind() != io::ErrorKind::NotFound => {
+            tracing::warn!(%path, %error, "other users can read the passwords in it; fix: chmod o-rwx");
+        }
+        Ok(false) | Err(_) => {}
+    }
 }
 
 fn is_there(directory: &Path) -> bool {

@@ -14,6 +14,7 @@ use std::io::{self, IoSlice};
 use std::num::NonZero;
 use std::ops::Range;
 use std::os::fd::AsRawFd;
+use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::Path;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -47,6 +48,7 @@ impl RealFile {
                 .create(options.create)
                 .create_new(options.create_new)
                 .truncate(false)
+                .mode(crate::file::FILE_MODE)
                 .open(path)
         })
         .await?;

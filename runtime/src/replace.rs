@@ -58,7 +58,7 @@ fn create(path: &Path, access: Access, model: Option<&Metadata>) -> io::Result<F
     options
         .write(true)
         .create_new(true)
-        .mode(if restricted { 0o600 } else { 0o666 });
+        .mode(if restricted { 0o600 } else { crate::file::FILE_MODE });
     let file = match options.open(path) {
         // Left by a crash, possibly with a wider mode.
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {

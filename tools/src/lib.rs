@@ -4,3 +4,4 @@ pub mod admin;
 pub mod apache_store;
 pub mod output;
 pub mod store;
+mod terminal;

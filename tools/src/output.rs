@@ -57,6 +57,6 @@ pub fn failure(error: &(dyn std::error::Error + 'static)) -> ExitCode {
         }
         source = found.source();
     }
-    let _nobody_listens = writeln!(io::stderr().lock(), "error: {error}");
+    let _nobody_listens = writeln!(crate::terminal::guarded(io::stderr().lock()), "error: {error}");
     ExitCode::from(FAILED)
 }

@@ -385,6 +385,7 @@ impl<C: ChannelName> Group<C> {
             }
             None => self.members.push(Member {
                 client: client.clone(),
+                since: now,
                 last_seen: now,
             }),
         }

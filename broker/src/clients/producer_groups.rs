@@ -53,6 +53,7 @@ impl<C: ChannelName> ProducerGroups<C> {
             .insert(Arc::clone(&name));
         self.groups.entry(name).or_default().push(Member {
             client: client.clone(),
+            since: now,
             last_seen: now,
         });
         true
@@ -138,9 +139,16 @@ impl<C: ChannelName> ProducerGroups<C> {
     #[must_use]
     pub fn client(&self, client_id: &str) -> Option<&Client<C>> {
         let members = self.groups.values().flatten();
-        let newest = members
-            .filter(|member| *member.client.client_id == *client_id)
-            .max_by_key(|member| member.last_seen);
+        let members = members.filter(|member| *member.client.client_id == *client_id);
+        // A responder learns the ids of its requesters, so an id belongs to the user who registered it first.
+        let owner = members
+            .clone()
+            .min_by_key(|member| member.since)?
+            .client
+            .principal
+            .user();
+        let of_owner = members.filter(|member| member.client.principal.user() == owner);
+        let newest = of_owner.max_by_key(|member| member.last_seen);
         newest.map(|member| &member.client)
     }
 
@@ -203,6 +211,7 @@ mod tests {
         Client {
             channel,
             client_id: Arc::from(client_id),
+            principal: auth::Principal::anonymous([10, 0, 0, 1].into()),
             address: "127.0.0.1:4000".parse().unwrap(),
             language: Language::Java,
             version: Version(513),

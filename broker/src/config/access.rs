@@ -28,6 +28,24 @@ pub fn operators(config: &BrokerConfig) -> Result<Vec<Credentials>, String> {
     Ok(found)
 }
 
+/// Removes other users' access to the files with passwords, which older releases left to the umask.
+pub async fn protect_secrets(config: &BrokerConfig) {
+    let names_accounts = operators(config).is_ok_and(|accounts| !accounts.is_empty());
+    if let Some(file) = config.broker_config_path.as_deref().filter(|_file| names_accounts) {
+        runtime::file::deny_others(file).await;
+    }
+    if names_accounts || config.authentication_enabled {
+        runtime::file::deny_others(&config.store_path_root_dir).await;
+        let commitlog = config
+            .store_path_commit_log
+            .as_deref()
+            .map(std::path::Path::to_string_lossy);
+        for directory in commitlog.iter().flat_map(|directories| directories.split(',')) {
+            runtime::file::deny_others(directory.trim().as_ref()).await;
+        }
+    }
+}
+
 /// A port that is open to others without asking who they are.
 #[must_use]
 pub fn exposure(config: &BrokerConfig) -> Option<Finding> {
@@ -59,6 +77,7 @@ pub fn guard(config: &BrokerConfig) -> Result<Guard, String> {
         free_codes: codes("authorizationWhitelist", &config.authorization_whitelist)?,
         cluster: config.broker_cluster_name.clone(),
         is_plain: config.acl_enable,
+        server: operators(config)?.into_iter().next().map(Credentials::for_server),
     })
 }
 

@@ -20,7 +20,7 @@ pub(super) const DLEDGER: &str = "Brokers of a DLedger group copy each other's l
 pub(super) const CUMULATIVE: &str = "Counters count from the start of the broker on, as Prometheus wants them.";
 pub(super) const STATS: &str = "The statistics of topics and consumer groups are always kept.";
 pub(super) const AUTH: &str =
-    "Every core has all users and rights in memory; there is no provider, strategy or cache to choose.";
+    "Every core has all users and permissions in memory. A class that is not RocketMQ's own stops the start.";
 pub(super) const COMPACTION: &str =
     "The newest messages of a compacted topic lie in the commitlog like others, and are stored again before it is cut.";
 pub(super) const COLD_READS: &str = "Reads of old messages go through a bounded cache and never hold up a core; coldDataFlowControlEnable bounds them by group.";

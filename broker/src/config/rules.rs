@@ -311,11 +311,27 @@ impl Findings<'_> {
             );
         }
         // Their texts have passwords, so the values are not shown.
-        for problem in [access::operators(config).err(), access::guard(config).err()]
-            .into_iter()
-            .flatten()
-        {
+        if let Err(problem) = access::guard(config) {
             self.found.push(Finding::new(Severity::Stop, problem));
+        }
+        for key in auth::PROVIDER_KEYS
+            .into_iter()
+            .filter(|_key| config.authentication_enabled)
+        {
+            if let Err(what) = auth::check_provider(config.settings.text(key)) {
+                self.stop(
+                    key,
+                    what,
+                    "remove the key, and create its users and rules with mqadmin createUser and createAcl",
+                );
+            }
+        }
+        if config.metrics_authentication_enabled && !config.authentication_enabled && !config.acl_enable {
+            self.stop(
+                "metricsAuthenticationEnabled",
+                "needs users, and authentication is disabled",
+                "set authenticationEnabled=true too",
+            );
         }
     }
 

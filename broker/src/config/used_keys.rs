@@ -279,6 +279,8 @@ used_keys! {
     dledger_peers: String = "dLegerPeers", Kind::Text, "", important;
     /// With enableDLegerCommitLog: which of them this one is: n0, for one.
     dledger_self_id: String = "dLegerSelfId", Kind::Text, "", important;
+    /// Whether the brokers must sign their requests to the port of dLegerPeers when authentication is enabled. With auto they must, unless an older release created the store.
+    controller_peer_authentication: String = "controllerPeerAuthentication", Kind::Choice(controller::PeerAuthentication::NAMES), "auto";
     /// With enableControllerMode: after such a silence another master is elected. One whose process ends is missed at once.
     controller_heartbeat_timeout_ms: u64 = "controllerHeartBeatTimeoutMills", Kind::Int { min: 1_000, max: 600_000 }, "1000";
     /// With enableControllerMode: of brokers whose logs are equally long the one with the lowest number is elected.
@@ -320,6 +322,8 @@ used_keys! {
     metrics_prom_exporter_port: u16 = "metricsPromExporterPort", PORT, "5557";
     /// The address that it is opened on; not set, that is brokerIP1, or bindAddress if brokerIP1 is no address of this machine.
     metrics_prom_exporter_host: Option<String> = "metricsPromExporterHost", Kind::Text, "";
+    /// /metrics needs the name and password (HTTP Basic) of a user with Get on the cluster.
+    metrics_authentication_enabled: bool = "metricsAuthenticationEnabled", Kind::Bool, "false";
     /// Labels that every metric gets: name:value, several parted by commas.
     metrics_label: String = "metricsLabel", Kind::Text, "";
     /// Series that one metric may have; what comes beyond them is added up in one with the label otel_metric_overflow.

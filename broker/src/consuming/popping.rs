@@ -15,6 +15,7 @@ use crate::tables::control::publish;
 use crate::tables::copies::TableUpdate;
 use crate::tables::meta::Meta;
 use crate::tables::meta::pop::{PopChange, PopEvent};
+use auth::Permit;
 use bytes::{Bytes, BytesMut};
 use engine::{BatchId, QueueSlot, ReadRequest, ReadStatus};
 use filter::Filter;
@@ -37,8 +38,8 @@ const IN_HAND_MAX: usize = 4_000_000;
 /// What a pop wants of the queues of one core.
 #[derive(Clone, Debug)]
 pub struct Look {
-    /// The topic that was asked for.
-    pub topic: Arc<str>,
+    /// The topic, which the client may consume.
+    pub topic: Permit<Arc<str>>,
     /// The consumer group.
     pub consumer_group: Arc<str>,
     /// The queues, in the order in which they are looked at.
@@ -376,7 +377,7 @@ impl Place<'_> {
     /// Where a group begins that is new to the queue, by Apache's rule: one that wants the newest gets the last message, or all of a young
     /// queue.
     async fn first_offset(&self, (min, max): (i64, i64)) -> Result<i64, Error> {
-        if !self.look.from_newest || self.topic != &*self.look.topic {
+        if !self.look.from_newest || self.topic != self.look.topic.topic() {
             return Ok(min);
         }
         let zero = QueueOffset(0);
@@ -558,7 +559,8 @@ impl Place<'_> {
             max_bytes: Some(max_bytes),
             filter,
         };
-        let engine = &self.shard.engine;
+        // The queue was found by the permit in `look`.
+        let engine = self.shard.engine.unchecked();
         let result = match engine.read_hot(&request) {
             Some(result) => result,
             None => match engine.read(&request).await {

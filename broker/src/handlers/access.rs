@@ -3,28 +3,24 @@
 use crate::handlers::{Answer, Outcome};
 use crate::requests::error::Error;
 use crate::requests::{Call, Request};
+use crate::serving::admission::is_operator;
 use crate::serving::core::Core;
 use crate::tables::control::Control;
 use crate::tables::meta::Meta;
 use auth::{Account, Invalid};
 use protocol::body::access::{AclInfo, UserInfo};
-use protocol::body::{from_slice, to_java_json};
-use protocol::header::access::{AclRequest, DeleteAclRequest, ListAclsRequest, ListUsersRequest, UserRequest};
-use protocol::header_writer::HeaderWriter;
-use remoting::{Connections, Limits, NoRequests, RpcClient};
+use protocol::body::lenient::from_request;
+use protocol::body::to_java_json;
+use protocol::header::access::{
+    AclRequest, DeleteAclRequest, ListAclsRequest, ListUsersRequest, RotatePasswordRequest, UserRequest,
+};
+use remoting::access::OLD_PASSWORD;
 use serde::de::DeserializeOwned;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::time::Duration;
-
-/// How long a slave waits for its master.
-const MASTER_LIMIT: Duration = Duration::from_secs(2);
 
 /// AUTH_CREATE_USER.
 pub async fn create_user(core: Rc<Core>, control: Rc<Control>, call: Call<UserRequest>) -> Outcome {
-    if let Some(answer) = by_master(&core, &call.request).await {
-        return answer;
-    }
     let info: UserInfo = body(&call.request)?;
     let username = call.parameters.username.or_else(|| info.username.clone());
     let account = Account::create(&username.unwrap_or_default(), &info).map_err(invalid)?;
@@ -42,24 +38,25 @@ pub async fn create_user(core: Rc<Core>, control: Rc<Control>, call: Call<UserRe
 }
 
 /// AUTH_UPDATE_USER.
-pub async fn update_user(core: Rc<Core>, control: Rc<Control>, call: Call<UserRequest>) -> Outcome {
-    if let Some(answer) = by_master(&core, &call.request).await {
-        return answer;
-    }
+pub async fn update_user(core: Rc<Core>, control: Rc<Control>, call: Call<RotatePasswordRequest>) -> Outcome {
     let info: UserInfo = body(&call.request)?;
     let username = call.parameters.username.or_else(|| info.username.clone());
     let mut account = Account::clone(control.accounts.borrow().get(&username.unwrap_or_default())?);
     needs_operator(&core, &call.request, &account)?;
+    let previous = account.password.clone();
     account.update(&info).map_err(invalid)?;
+    // A request is repeated for each broker of a group, so an unchanged password must not replace the old one.
+    match (account.password != previous, call.parameters.keep_old_password) {
+        (true, Some(true)) => account.old_password = Some(previous),
+        (true, _) | (false, Some(false)) => account.old_password = None,
+        (false, _) => {}
+    }
     needs_operator(&core, &call.request, &account)?;
     keep(&core, &control, account).await
 }
 
 /// AUTH_DELETE_USER, and its rights.
 pub async fn delete_user(core: Rc<Core>, control: Rc<Control>, call: Call<UserRequest>) -> Outcome {
-    if let Some(answer) = by_master(&core, &call.request).await {
-        return answer;
-    }
     let username = call.parameters.username.unwrap_or_default();
     let known = control.accounts.borrow().get(&username).cloned();
     let Ok(account) = known else {
@@ -73,28 +70,30 @@ pub async fn delete_user(core: Rc<Core>, control: Rc<Control>, call: Call<UserRe
 }
 
 /// AUTH_GET_USER. Whom there is not is told by no body: copyUser asks so.
-pub async fn get_user(_core: Rc<Core>, control: Rc<Control>, call: Call<UserRequest>) -> Outcome {
+pub async fn get_user(core: Rc<Core>, control: Rc<Control>, call: Call<UserRequest>) -> Outcome {
     let username = call.parameters.username.unwrap_or_default();
     let accounts = control.accounts.borrow();
-    let known = accounts.that_holds(&username);
-    let told = known.map(|account| Answer::body(to_java_json(&account.info(call.request.by_operator))));
-    Ok(told.unwrap_or_else(Answer::done))
+    let Some(account) = accounts.that_holds(&username) else {
+        return Ok(Answer::done());
+    };
+    let with_passwords = is_operator(&core, &call.request);
+    let old_password = account.old_password.clone().filter(|_old| with_passwords);
+    let answer = Answer::body(to_java_json(&account.info(with_passwords)));
+    Ok(answer.with_fields(move |header| old_password.iter().for_each(|old| header.put(OLD_PASSWORD, old))))
 }
 
 /// AUTH_LIST_USER.
-pub async fn list_users(_core: Rc<Core>, control: Rc<Control>, call: Call<ListUsersRequest>) -> Outcome {
+pub async fn list_users(core: Rc<Core>, control: Rc<Control>, call: Call<ListUsersRequest>) -> Outcome {
     let filter = call.parameters.filter.unwrap_or_default();
     let accounts = control.accounts.borrow();
     let listed = accounts.all().filter(|account| account.username.contains(&filter));
-    let users: Vec<UserInfo> = listed.map(|account| account.info(call.request.by_operator)).collect();
+    let with_passwords = is_operator(&core, &call.request);
+    let users: Vec<UserInfo> = listed.map(|account| account.info(with_passwords)).collect();
     Ok(Answer::body(to_java_json(&users)))
 }
 
 /// AUTH_CREATE_ACL and AUTH_UPDATE_ACL: rules replace those for the same resources.
 pub async fn update_acl(core: Rc<Core>, control: Rc<Control>, call: Call<AclRequest>) -> Outcome {
-    if let Some(answer) = by_master(&core, &call.request).await {
-        return answer;
-    }
     let info: AclInfo = body(&call.request)?;
     let subject = call.parameters.subject.or_else(|| info.subject.clone());
     let mut account = account_of(&control, subject.as_deref())?;
@@ -104,9 +103,6 @@ pub async fn update_acl(core: Rc<Core>, control: Rc<Control>, call: Call<AclRequ
 
 /// AUTH_DELETE_ACL: one rule, or all.
 pub async fn delete_acl(core: Rc<Core>, control: Rc<Control>, call: Call<DeleteAclRequest>) -> Outcome {
-    if let Some(answer) = by_master(&core, &call.request).await {
-        return answer;
-    }
     let header = call.parameters;
     let mut account = account_of(&control, header.subject.as_deref())?;
     if account.acl("").is_none() {
@@ -141,35 +137,6 @@ pub async fn list_acls(_core: Rc<Core>, control: Rc<Control>, call: Call<ListAcl
     Ok(Answer::body(to_java_json(&acls)))
 }
 
-/// The published mqadmin sends each change to masters and slaves. A slave has its master make it, in the words and with the signature of who
-/// asked; nothing on a master.
-async fn by_master(core: &Core, request: &Request) -> Option<Outcome> {
-    if !core.is_slave() {
-        return None;
-    }
-    let Some(master) = core.master_broker_address() else {
-        let text = "this slave does not know where its master is, and users are changed there; ask the master";
-        return Some(Err(Error::NotAvailable(text.to_owned())));
-    };
-    let rpc = RpcClient::new(Connections::new(Limits::default()), Rc::new(NoRequests));
-    let fields = |out: &mut HeaderWriter<'_>| {
-        for (name, value) in request.frame.ext().raw() {
-            out.put(&name.text().into_cow(), &value.text().into_cow());
-        }
-    };
-    let body = request.frame.body().clone();
-    let asked = rpc.invoke(&master, request.code(), fields, body, MASTER_LIMIT).await;
-    Some(match asked {
-        Ok(answer) => {
-            let remark = answer.remark().unwrap_or_default().into_owned();
-            Ok(Answer::done().with_code(answer.response_code(), remark))
-        }
-        Err(error) => Err(Error::NotAvailable(format!(
-            "the master {master} was asked to change users: {error}"
-        ))),
-    })
-}
-
 async fn keep(core: &Core, control: &Control, account: Account) -> Outcome {
     control.accounts.borrow().check_change()?;
     let account = Arc::new(account);
@@ -180,7 +147,7 @@ async fn keep(core: &Core, control: &Control, account: Account) -> Outcome {
 
 /// Only who may do everything makes and changes others who may.
 fn needs_operator(core: &Core, request: &Request, account: &Account) -> Result<(), Error> {
-    if account.is_super && !request.by_operator && !core.settings().guard.is_open() {
+    if account.is_super && !is_operator(core, request) && !core.settings().guard.is_open() {
         let text = format!(
             "{} is a super user: only super users make, change and delete such",
             account.username
@@ -205,7 +172,7 @@ fn account_of(control: &Control, subject: Option<&str>) -> Result<Account, Error
 
 fn body<T: DeserializeOwned>(request: &Request) -> Result<T, Error> {
     // The parser's words may repeat a password.
-    from_slice(request.frame.body())
+    from_request(request.frame.body())
         .map_err(|_error| Error::body(request.code(), "it is no JSON of a user or its rights"))
 }
 

@@ -327,6 +327,7 @@ pub async fn update_config(core: Rc<Core>, call: Call<Nothing>) -> Outcome {
     let saved = updated.save().await;
     saved.map_err(|error| Error::store("changing the configuration file", &error))?;
     for (key, value) in &updated.changes {
+        let value = updated.config.settings.shown(key, value);
         tracing::info!(key, value, peer = %call.request.origin.peer, "the configuration was changed");
     }
     core.ask_all(move |core| {

@@ -35,6 +35,7 @@ pub async fn heartbeat(core: Rc<Core>, control: Rc<Control>, call: Call<Json<Hea
             connection: call.request.origin.connection,
         },
         client_id: Arc::from(beat.client_id.as_str()),
+        principal: call.request.principal.without_waiver(),
         address: call.request.origin.peer,
         language: call.request.frame.language(),
         version: call.request.frame.version(),

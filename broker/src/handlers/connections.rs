@@ -4,9 +4,12 @@ use crate::clients::{Channel, Client};
 use crate::handlers::{Answer, Outcome};
 use crate::requests::error::Error;
 use crate::requests::{Call, Nothing};
+use crate::serving::admission;
 use crate::serving::core::Core;
 use crate::tables::control::Control;
+use auth::Need;
 use bytes::Bytes;
+use protocol::access::Action;
 use protocol::body::group::QuerySubscriptionResponseBody;
 use protocol::body::json::to_java_json;
 use protocol::body::lenient;
@@ -147,7 +150,7 @@ async fn status_of(
     if answer.response_code() != ResponseCode::SUCCESS {
         return Err(Error::System(answer.remark().unwrap_or_default().into_owned()));
     }
-    let body: GetConsumerStatusBody = lenient::from_slice(answer.body()).map_err(|error| Error::body(code, error))?;
+    let body: GetConsumerStatusBody = lenient::from_request(answer.body()).map_err(|error| Error::body(code, error))?;
     Ok(body.message_queue_table)
 }
 
@@ -168,15 +171,18 @@ pub async fn consume_directly(core: Rc<Core>, call: Call<ConsumeMessageDirectlyR
             if shard.engine.is_hidden(place) {
                 return Ok(None);
             }
-            shard
-                .engine
-                .record_at(place)
-                .await
-                .map_err(|error| Error::store("reading the message", &error))
+            shard.engine.record_at(place).await
         })
         .await
         .ok_or_else(Error::stopping)??;
     let record = record.ok_or_else(missing)?;
+    let may_receive = admission::allows(&core, &client.principal, Need::Topic(Action::Sub, record.topic()));
+    let record = record.unlock(&core, &call.request, Action::Sub)?;
+    if !may_receive {
+        return Err(Error::NoPermission(format!(
+            "the user of consumer <{client_id}> has no Sub permission on the topic of this message"
+        )));
+    }
     let fields = header.clone();
     let fill = move |out: &mut HeaderWriter<'_>| fields.encode(out);
     ask_client(&core, &client, RequestCode::CONSUME_MESSAGE_DIRECTLY, fill, record).await

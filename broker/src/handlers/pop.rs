@@ -16,17 +16,19 @@ use crate::handlers::pull::filters::allowed;
 use crate::handlers::{Answer, Outcome};
 use crate::requests::error::Error;
 use crate::requests::{Call, Nothing, Request};
+use crate::serving::admission;
 use crate::serving::core::Core;
 use crate::tables::copies::Topic;
+use auth::{Need, Permit};
 use filter::Filter;
-use protocol::header::Header;
+use protocol::access::Action;
 use protocol::header::pop::{
     NotificationRequest, NotificationResponse, PeekMessageRequest, PollingInfoRequest, PollingInfoResponse,
     PopMessageRequest, PopMessageResponse,
 };
 use protocol::lite_topic;
 use protocol::message::receipt::{ORDER_REVIVE_QUEUE, PopTexts, PopTopic};
-use protocol::model::QueueId;
+use protocol::model::{QueueId, names};
 use protocol::response_code::ResponseCode;
 use runtime::Instant;
 use std::rc::Rc;
@@ -72,7 +74,8 @@ fn begin(core: &Rc<Core>, request: Request, accept: fn(&Rc<Core>, Request) -> Re
 }
 
 fn accept_pop(core: &Rc<Core>, request: Request) -> Result<Pop, Error> {
-    let header = PopMessageRequest::decode(request.frame.ext())?;
+    let header: PopMessageRequest = admission::decode(core, &request)?;
+    let permit = permit(core, &request, &header.topic)?;
     if !(1..=MESSAGES_MAX).contains(&header.max_msg_nums) {
         return Err(Error::InvalidParameter(format!(
             "the broker[{}] pop message's num is {}: it must be 1 to {MESSAGES_MAX}",
@@ -101,7 +104,7 @@ fn accept_pop(core: &Rc<Core>, request: Request) -> Result<Pop, Error> {
         attempt: attempt.map(Arc::from),
         from_newest: header.init_mode == FROM_NEWEST,
         filter,
-        ..look_for(core, &topic, &header.consumer_group)
+        ..look_for(core, permit, &header.consumer_group)
     };
     Ok(held_for(
         request,
@@ -113,12 +116,13 @@ fn accept_pop(core: &Rc<Core>, request: Request) -> Result<Pop, Error> {
 }
 
 fn accept_notification(core: &Rc<Core>, request: Request) -> Result<Pop, Error> {
-    let header = NotificationRequest::decode(request.frame.ext())?;
+    let header: NotificationRequest = admission::decode(core, &request)?;
+    let permit = permit(core, &request, &header.topic)?;
     let topic = readable(core, &header.topic, &header.consumer_group, header.queue_id)?;
     let attempt = header.order.then(|| header.attempt_id.as_deref().unwrap_or_default());
     let look = Look {
         attempt: attempt.map(Arc::from),
-        ..look_for(core, &topic, &header.consumer_group)
+        ..look_for(core, permit, &header.consumer_group)
     };
     Ok(held_for(
         request,
@@ -129,12 +133,16 @@ fn accept_notification(core: &Rc<Core>, request: Request) -> Result<Pop, Error> 
     ))
 }
 
+fn permit(core: &Core, request: &Request, topic: &str) -> Result<Permit<Arc<str>>, Error> {
+    admission::permit(core, request, Action::Sub, topic.into())
+}
+
 /// One message of a topic, not to be taken.
-fn look_for(core: &Core, topic: &Topic, consumer_group: &str) -> Look {
+fn look_for(core: &Core, topic: Permit<Arc<str>>, consumer_group: &str) -> Look {
     let config = &core.settings().config;
     let in_hand_max = usize::try_from(config.pop_inflight_message_threshold).unwrap_or(usize::MAX);
     Look {
-        topic: Arc::clone(&topic.name),
+        topic,
         consumer_group: consumer_group.into(),
         queues: Vec::new(),
         messages_max: 1,
@@ -234,6 +242,7 @@ async fn revalidate(core: &Rc<Core>, pop: &mut Pop) -> Result<(), Error> {
         let created = core.with_control(|core, control| async move { control.group_of_use(&core, &group).await });
         return created.await.map(drop);
     }
+    admission::permit_consumer(core, &pop.request, &pop.look.topic, &group)?;
     if !core.is_group(&group).await {
         return Err(Error::SubscriptionGroupNotExist(group.to_string()));
     }
@@ -366,7 +375,10 @@ fn by_core(core: &Core, pop: &Pop) -> Vec<(usize, Vec<(PopTopic, QueueId)>)> {
         let tables = core.tables.borrow();
         for kind in [PopTopic::RetryV1, PopTopic::RetryV2] {
             let name = kind.name(&pop.look.topic, &pop.look.consumer_group);
-            sources.extend(tables.topic(&name).map(|topic| (kind, topic.read_queues)));
+            let topic = tables
+                .topic(&name)
+                .filter(|_topic| kind != PopTopic::RetryV1 || may_read_v1(core, pop, &name));
+            sources.extend(topic.map(|topic| (kind, topic.read_queues)));
         }
         let probability = u64::from(core.settings().config.pop_from_retry_probability);
         if sources.len() > 1 && runtime::rng::random_below(100) < probability {
@@ -410,6 +422,17 @@ fn by_core(core: &Core, pop: &Pop) -> Vec<(usize, Vec<(PopTopic, QueueId)>)> {
     }
     add_retired_queues(core, pop, &mut by_core);
     by_core
+}
+
+/// `%RETRY%group_topic` can also be the retry topic of another group, whose permission is then needed.
+fn may_read_v1(core: &Core, pop: &Pop, retry_topic: &str) -> bool {
+    let tables = core.tables.borrow();
+    let name = retry_topic.strip_prefix(names::RETRY_PREFIX).unwrap_or(retry_topic);
+    let splits = name.match_indices('_').map(|(at, _separator)| name.split_at(at));
+    let splits = splits.filter(|(_group, rest)| rest.get(1..).is_some_and(|topic| tables.topic(topic).is_some()));
+    let groups = splits.map(|(group, _rest)| group).chain([name]);
+    let mut owners = groups.filter(|group| tables.group(group).is_some());
+    owners.all(|group| admission::allows(core, &pop.request.principal, Need::Group(Action::Sub, group)))
 }
 
 /// Adds the queues that the topic had before it shrank: their in-flight messages are still redelivered. They come first, since they
@@ -494,11 +517,12 @@ fn says_nothing(look: &Look, rest_num: i64) -> PopMessageResponse {
 /// PEEK_MESSAGE: what a pop would give.
 pub async fn peek(core: Rc<Core>, call: Call<PeekMessageRequest>) -> Outcome {
     let header = call.parameters;
+    let permit = permit(&core, &call.request, &header.topic)?;
     let topic = readable(&core, &header.topic, &header.consumer_group, header.queue_id)?;
     let messages_max = usize::try_from(header.max_msg_nums.clamp(1, MESSAGES_MAX)).unwrap_or(1);
     let look = Look {
         messages_max,
-        ..look_for(&core, &topic, &header.consumer_group)
+        ..look_for(&core, permit, &header.consumer_group)
     };
     let mut pop = held_for(call.request, topic, look, (header.queue_id, 0), false);
     let found = look_everywhere(&core, &mut pop).await?;

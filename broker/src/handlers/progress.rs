@@ -3,9 +3,12 @@
 use crate::handlers::{Answer, Outcome};
 use crate::requests::error::Error;
 use crate::requests::{Call, Nothing};
+use crate::serving::admission;
 use crate::serving::core::Core;
 use crate::serving::shard::CoreShard;
 use crate::tables::control::Control;
+use auth::Need;
+use protocol::access::Action;
 use protocol::body::group::GroupList;
 use protocol::body::json::to_java_json;
 use protocol::body::offset::{
@@ -77,7 +80,11 @@ pub async fn consume_stats(core: Rc<Core>, call: Call<GetConsumeStatsRequest>) -
         .topic_list
         .map(|list| list.split(';').map(str::to_owned).collect::<Vec<_>>());
     let topics = match asked.or(listed) {
-        Some(topics) => topics,
+        Some(topics) => {
+            let needs: Vec<Need<'_>> = topics.iter().map(|topic| Need::Topic(Action::Use, topic)).collect();
+            admission::require(&core, &call.request, &needs)?;
+            topics
+        }
         None => topics_of_group(&core, &header.consumer_group).await,
     };
     let mut stats = ConsumeStats::default();
@@ -259,6 +266,7 @@ pub async fn all_offsets(core: Rc<Core>, _call: Call<Nothing>) -> Outcome {
 /// CLONE_GROUP_OFFSET: a group begins where another one is.
 pub async fn clone_group(core: Rc<Core>, call: Call<CloneGroupOffsetRequest>) -> Outcome {
     let header = call.parameters;
+    admission::require(&core, &call.request, &[Need::Group(Action::Get, &header.src_group)])?;
     let asked = header.topic.filter(|topic| !topic.is_empty());
     let topics = match asked {
         Some(topic) => vec![topic],

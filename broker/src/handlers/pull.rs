@@ -9,6 +9,8 @@ pub mod filters;
 use crate::consuming::held_pulls::QueueKey;
 use crate::requests::Request;
 use crate::requests::error::Error;
+use crate::serving::admission;
+use crate::serving::checked_engine::PermittedRead;
 use crate::serving::core::Core;
 use crate::serving::settings::Settings;
 use crate::serving::shard::CoreShard;
@@ -79,7 +81,7 @@ impl HeldPull {
 struct Accepted {
     request: Request,
     shard: Rc<CoreShard>,
-    read: ReadRequest,
+    read: PermittedRead,
     topic: Arc<Topic>,
     group: Arc<SubscriptionGroup>,
     filter: Arc<Filter>,
@@ -155,6 +157,19 @@ impl Accepted {
 /// Serves a pull that has just come.
 pub fn pull(core: &Rc<Core>, request: Request) {
     run(core, request, true);
+}
+
+/// Authorizes a pull without serving it.
+///
+/// # Errors
+/// It is malformed, or its sender may not consume the topic in that group.
+pub fn check(core: &Core, request: &Request) -> Result<(), Error> {
+    let header = decode(core, request)?;
+    admission::permit_consumer(core, request, &header.topic, &header.consumer_group).map(drop)
+}
+
+fn decode<'r>(core: &Core, request: &'r Request) -> Result<PullHeader<'r>, Error> {
+    PullHeader::decode(request.frame.ext()).map_err(|error| admission::malformed(core, request, error))
 }
 
 /// Serves a pull that was held: a message came.
@@ -277,7 +292,9 @@ impl<E: Into<Error>> From<E> for Refused {
 /// Checks a pull in the order in which Apache's broker does, so that clients see the same first reason.
 fn accept(core: &Rc<Core>, request: Request, first_time: bool) -> Result<Accepted, Refused> {
     let settings = core.settings();
-    let header = PullHeader::decode(request.frame.ext())?;
+    let header = decode(core, &request)?;
+    // A held pull comes here again, so it ends when its user loses the permission.
+    let permit = admission::permit_consumer(core, &request, &header.topic, &header.consumer_group)?;
     if !settings.readable() {
         let remark = format!("the broker[{}] pulling message is forbidden", settings.store_host.ip());
         return Err(Refused::Forbidden(Forbidden::Broker, remark));
@@ -356,6 +373,7 @@ fn accept(core: &Rc<Core>, request: Request, first_time: bool) -> Result<Accepte
             .filter(|&bytes| bytes > 0),
         filter: Some(Arc::clone(&filter)),
     };
+    let read = shard.engine.permit_read(&permit, queue_id, read);
     let reset = shard
         .consumer_offsets
         .borrow_mut()

@@ -5,11 +5,12 @@ use crate::handlers::pull::filters;
 use crate::handlers::{Answer, Outcome};
 use crate::requests::Call;
 use crate::requests::error::Error;
-use crate::serving::admission::admit_message;
+use crate::serving::admission;
 use crate::serving::core::Core;
 use crate::serving::shard::CoreShard;
+use auth::{Need, Permit};
 use bytes::Bytes;
-use engine::{KeyRequest, KeyResult};
+use engine::KeyResult;
 use filter::Filter;
 use protocol::access::Action;
 use protocol::body::stats::{ConsumeQueueData, QueryConsumeQueueResponseBody};
@@ -34,15 +35,8 @@ pub async fn view(core: Rc<Core>, call: Call<ViewMessageRequest>) -> Outcome {
     if shard.engine.is_hidden(place) {
         return Err(missing());
     }
-    let record = shard
-        .engine
-        .record_at(place)
-        .await
-        .map_err(|error| Error::store("reading the message", &error))?;
-    let record = record.ok_or_else(missing)?;
-    let view = RecordView::decode(&record).map_err(|error| Error::store("reading the message", &error))?;
-    admit_message(&core, &call.request, Action::Get, view.topic)?;
-    Ok(Answer::body(record))
+    let record = shard.engine.record_at(place).await?.ok_or_else(missing)?;
+    Ok(Answer::body(record.unlock(&core, &call.request, Action::Get)?))
 }
 
 /// QUERY_MESSAGE: messages of a topic with a key or unique key, stored in a span of time; newest first.
@@ -61,24 +55,14 @@ pub async fn query(core: Rc<Core>, call: Call<QueryMessageRequest>) -> Outcome {
     } else {
         asked.min(settings.query_max_by_key)
     };
-    let (topic, key): (Arc<str>, Arc<str>) = (header.topic.into(), header.key.into());
+    let topic = admission::permit(&core, &call.request, Action::SubOrGet, Arc::<str>::from(header.topic))?;
+    let key: Arc<str> = header.key.into();
     let store_time_ms = (header.begin_timestamp, header.end_timestamp);
     // A topic's queues are spread over all shards, and so are its keys.
     let found = core
         .ask_all(move |core| {
-            let (topic, key) = (Arc::clone(&topic), Arc::clone(&key));
-            async move {
-                query_core(
-                    &core,
-                    &KeyRequest {
-                        topic: &topic,
-                        key: &key,
-                        store_time_ms,
-                        max,
-                    },
-                )
-                .await
-            }
+            let (topic, key) = (topic.clone(), Arc::clone(&key));
+            async move { query_core(&core, &topic, &key, store_time_ms, max).await }
         })
         .await;
     let mut records: Vec<(i64, Bytes)> = Vec::new();
@@ -104,14 +88,16 @@ pub async fn query(core: Rc<Core>, call: Call<QueryMessageRequest>) -> Outcome {
     Ok(Answer::header(fields).with_parts(records.into_iter().map(|(_stored, record)| record).collect()))
 }
 
-async fn query_core(core: &Core, request: &KeyRequest<'_>) -> Result<KeyResult, Error> {
+async fn query_core(
+    core: &Core,
+    topic: &Permit<Arc<str>>,
+    key: &str,
+    store_time_ms: (i64, i64),
+    max: usize,
+) -> Result<KeyResult, Error> {
     let mut all = KeyResult::default();
     for shard in core.own_shards() {
-        let mut found = shard
-            .engine
-            .query(request)
-            .await
-            .map_err(|error| Error::store("searching by key", &error))?;
+        let mut found = shard.engine.query(topic, key, store_time_ms, max).await?;
         if found.index_last_timestamp > all.index_last_timestamp {
             all.index_last_timestamp = found.index_last_timestamp;
             all.index_last_offset = found.index_last_offset;
@@ -132,6 +118,8 @@ fn store_time(record: &Bytes) -> i64 {
 pub async fn consume_queue(core: Rc<Core>, call: Call<QueryConsumeQueueRequest>) -> Outcome {
     let header = call.parameters;
     let topic = header.topic.unwrap_or_default();
+    // A filter discloses the properties of the messages.
+    admission::permit(&core, &call.request, Action::Get, topic.as_str())?;
     let (shard, queue_id) = queue_of(&core, &topic, header.queue_id)?;
     let queue = shard.engine.find_queue(&topic, queue_id.get());
     let queue = queue.ok_or_else(|| Error::System(format!("{}@{topic} is not exist!", queue_id.get())))?;
@@ -148,6 +136,7 @@ pub async fn consume_queue(core: Rc<Core>, call: Call<QueryConsumeQueueRequest>)
     };
     let mut filter = Arc::new(Filter::All);
     if let Some(group) = header.consumer_group.filter(|group| !group.is_empty()) {
+        admission::require(&core, &call.request, &[Need::Group(Action::SubOrGet, &group)])?;
         body.subscription_data = subscription_of(&core, &group, &topic).await?;
         match body
             .subscription_data
@@ -188,6 +177,6 @@ async fn subscription_of(core: &Core, group: &str, topic: &str) -> Result<Option
 
 /// Whether a filter that reads properties wants a message; not one that cannot be read.
 async fn wants(shard: &CoreShard, filter: &Filter, place: PhysicalOffset) -> bool {
-    let record = shard.engine.record_at(place).await.ok().flatten();
+    let record = shard.engine.unchecked().record_at(place).await.ok().flatten();
     record.is_some_and(|record| RecordView::decode(&record).is_ok_and(|record| filter.wants(&record)))
 }

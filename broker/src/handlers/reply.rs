@@ -5,6 +5,7 @@
 use crate::handlers::{Answer, connections, send};
 use crate::requests::Request;
 use crate::requests::error::Error;
+use crate::serving::admission;
 use crate::serving::core::Core;
 use protocol::header::Header;
 use protocol::header::send::{ReplyMessageRequest, SendHeader};
@@ -15,6 +16,9 @@ use std::rc::Rc;
 
 /// SEND_REPLY_MESSAGE, in both forms: pushed to who asked and then, if storeReplyMessageEnable says so, stored as any message.
 pub fn serve(core: &Rc<Core>, request: Request) {
+    if let Err(error) = send::check(core, &request) {
+        return core.refuse(&request.reply_to(), &error);
+    }
     let core = Rc::clone(core);
     runtime::spawn(async move {
         let stores = core.settings().config.store_reply_message_enable;
@@ -76,6 +80,9 @@ async fn push(core: &Rc<Core>, request: &Request) -> Result<i32, Error> {
         .await?;
     let client =
         client.ok_or_else(|| Error::System(format!("push reply message fail, channel of <{client_id}> not found.")))?;
+    admission::decide(core, request, |guard, rights| {
+        guard.check_reply(rights, (&request.principal, &client.principal), &header.topic)
+    })?;
     let queue_id = header.queue_id;
     let fill = move |out: &mut HeaderWriter<'_>| header.encode(out);
     let code = RequestCode::PUSH_REPLY_MESSAGE_TO_CLIENT;

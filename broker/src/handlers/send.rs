@@ -5,28 +5,35 @@
 
 use crate::requests::Request;
 use crate::requests::error::Error;
+use crate::serving::admission;
 use crate::serving::core::Core;
 use crate::serving::settings::Settings;
 use crate::serving::shard::CoreShard;
 use crate::serving::static_topics;
-use crate::storing::OwnedMessage;
 use crate::storing::delayed_messages;
 use crate::storing::destination::{Destination, retry_or_give_up};
 use crate::storing::incoming::Incoming;
 use crate::storing::light_queues;
 use crate::storing::replies::{Notice, Told};
 use crate::storing::transactions;
+use crate::storing::{OwnedMessage, Sender};
 use crate::tables::copies::Topic;
+use auth::{Need, Permit};
 use engine::{NewMessage, QueueSlot};
+use protocol::access::Action;
 use protocol::header::send::SendHeader;
 use protocol::lite_topic;
 use protocol::message::batch::BatchItems;
 use protocol::message::properties::{self, names};
+use protocol::message::sys_flag;
 use protocol::model::{QueueId, names as topics};
 use protocol::request_code::RequestCode;
 use protocol::version::Version;
 use smallvec::SmallVec;
 use std::rc::Rc;
+
+/// The most messages of one batch. Each takes about 500 bytes of memory while it is stored, and 33 in the response.
+const BATCH_MESSAGES_MAX: usize = 50_000;
 
 /// What a client sends, and the queue that it goes to.
 struct Sent<'a> {
@@ -34,6 +41,7 @@ struct Sent<'a> {
     settings: &'a Settings,
     request: &'a Request,
     header: &'a SendHeader<'a>,
+    permit: Permit<&'a str>,
     queue_id: QueueId,
 }
 
@@ -61,12 +69,34 @@ pub fn serve(core: &Rc<Core>, mut request: Request) {
     }
 }
 
+/// Authorizes a send without serving it.
+///
+/// # Errors
+/// It is malformed, or its sender may not write to the topic.
+pub fn check(core: &Core, request: &Request) -> Result<(), Error> {
+    permit(core, request, &decode(core, request)?.topic).map(drop)
+}
+
+fn decode<'r>(core: &Core, request: &'r Request) -> Result<SendHeader<'r>, Error> {
+    SendHeader::decode(request.frame.ext()).map_err(|error| admission::malformed(core, request, error))
+}
+
+fn permit<'t>(core: &Core, request: &Request, topic: &'t str) -> Result<Permit<&'t str>, Error> {
+    if !is_reply(request.code()) {
+        return admission::permit(core, request, Action::Pub, topic);
+    }
+    admission::decide(core, request, |guard, rights| {
+        guard.permit_reply(rights, &request.principal, topic)
+    })
+}
+
 /// Stores one message or a batch of them; or says in which queue one belongs, and on which core that is.
 ///
 /// # Errors
 /// When the request is refused; nothing has been stored then.
 fn send(core: &Rc<Core>, request: &Request, incoming: &mut Incoming) -> Result<Option<(QueueId, usize)>, Error> {
-    let header = SendHeader::decode(request.frame.ext())?;
+    let header = decode(core, request)?;
+    let permit = permit(core, request, &header.topic)?;
     let settings = &*core.settings();
     let topic = core.tables.borrow().topic(&header.topic);
     let topic = topic.ok_or_else(|| Error::TopicNotExist(header.topic.to_string()))?;
@@ -83,6 +113,7 @@ fn send(core: &Rc<Core>, request: &Request, incoming: &mut Incoming) -> Result<O
         settings,
         request,
         header: &header,
+        permit,
         queue_id: queue_of(&header, &topic, request)?,
     };
     if header.batch || request.code() == RequestCode::SEND_BATCH_MESSAGE {
@@ -108,9 +139,18 @@ fn send(core: &Rc<Core>, request: &Request, incoming: &mut Incoming) -> Result<O
         )));
     }
     let destination = Destination::of(&header.topic, incoming, settings)?;
+    check_transaction_flag(&header, destination)?;
     let lite_queue = lite_queue_of(incoming, &topic)?;
     let light_queues = incoming.light_queues();
-    let light_queues = light_queues.filter(|_names| light_queues::are_served(settings, &header.topic));
+    let are_served = light_queues::are_served(settings, &header.topic);
+    // LMQs may be enabled by the time a pending message is delivered.
+    let is_pending = !matches!(destination, Destination::Queue | Destination::Retry(_));
+    if let Some(names) = light_queues.filter(|_names| (are_served || is_pending) && lite_queue.is_none()) {
+        let names = names.split(topics::LMQ_DISPATCH_SEPARATOR);
+        let needs: Vec<Need<'_>> = names.map(|name| Need::Topic(Action::Pub, name)).collect();
+        admission::require(core, request, &needs)?;
+    }
+    let light_queues = light_queues.filter(|_names| are_served);
     let light_queues = lite_queue.as_deref().or(light_queues);
     if let Some(light_queues) = light_queues {
         light_queues::check(light_queues, size)?;
@@ -125,7 +165,7 @@ fn send(core: &Rc<Core>, request: &Request, incoming: &mut Incoming) -> Result<O
     let shard = core.home_shard(&message.topic, message.queue_id)?;
     match destination {
         Destination::Queue => {
-            core.store_everywhere_and_answer(message, (request.reply_to(), request.arrived, sent.told_queue()));
+            core.store_everywhere_and_answer(message, sent.sender());
             return Ok(None);
         }
         Destination::DelayLevel(level) => delayed_messages::delay(settings, &mut message, level),
@@ -139,12 +179,30 @@ fn send(core: &Rc<Core>, request: &Request, incoming: &mut Incoming) -> Result<O
             transactions::prepare(core, &mut message);
         }
         Destination::Retry(group) => {
+            // A consumer may have copied the properties of a transactional message.
+            message.sys_flag = sys_flag::with_transaction(message.sys_flag, sys_flag::TRANSACTION_NONE);
             sent.give_back(group, message);
             return Ok(None);
         }
     }
-    core.store_and_answer(message, (request.reply_to(), request.arrived, sent.told_queue()));
+    core.store_and_answer(message, sent.sender());
     Ok(None)
+}
+
+/// The store gives a record that is flagged as prepared or rolled back no place in its queue, so it would never be delivered.
+fn check_transaction_flag(header: &SendHeader<'_>, destination: Destination<'_>) -> Result<(), Error> {
+    let is_hidden = matches!(
+        sys_flag::transaction(header.sys_flag),
+        sys_flag::TRANSACTION_PREPARED | sys_flag::TRANSACTION_ROLLBACK
+    );
+    if is_hidden && !matches!(destination, Destination::Half | Destination::Retry(_)) {
+        return Err(Error::MessageIllegal(format!(
+            "sysFlag={} marks a transaction, and the message has no property {}=true; nothing is stored",
+            header.sys_flag,
+            names::TRAN_MSG
+        )));
+    }
+    Ok(())
 }
 
 /// A topic that keeps the newest message of each key cannot keep one without.
@@ -173,7 +231,7 @@ fn queue_of_priority(message: &Incoming, topic: &Topic) -> Option<QueueId> {
 }
 
 /// A reply has been handed over when it comes here: it must not go another way, on which it is handed over again.
-fn is_reply(code: RequestCode) -> bool {
+pub(crate) fn is_reply(code: RequestCode) -> bool {
     matches!(
         code,
         RequestCode::SEND_REPLY_MESSAGE | RequestCode::SEND_REPLY_MESSAGE_V2
@@ -192,7 +250,7 @@ impl Sent<'_> {
             keys: &keys,
             ..self.message(shard.queue(&self.header.topic, self.queue_id)?)
         };
-        let appended = shard.append(self.core, &message, incoming.wait())?;
+        let appended = shard.append(self.core, &self.permit, &message, incoming.wait())?;
         let notice = self.notice(incoming.wait(), incoming.unique_id());
         shard.tell_when_stored(self.core, std::slice::from_ref(&appended), notice);
         Ok(())
@@ -205,9 +263,16 @@ impl Sent<'_> {
                 "a batch cannot be sent to a retry topic".to_owned(),
             ));
         }
+        check_transaction_flag(self.header, Destination::Queue)?;
         let items = BatchItems::new(self.request.frame.body())
-            .collect_all()
+            .take(BATCH_MESSAGES_MAX + 1)
+            .collect::<Result<Vec<_>, _>>()
             .map_err(|error| Error::MessageIllegal(error.to_string()))?;
+        if items.len() > BATCH_MESSAGES_MAX {
+            return Err(Error::MessageIllegal(format!(
+                "the batch has more than {BATCH_MESSAGES_MAX} messages; fix: split it"
+            )));
+        }
         if items.is_empty() {
             return Err(Error::MessageIllegal("the batch has no messages".to_owned()));
         }
@@ -252,7 +317,7 @@ impl Sent<'_> {
                 ..common
             })
             .collect();
-        let stored = shard.append_all(self.core, &messages)?;
+        let stored = shard.append_all(self.core, &self.permit, &messages)?;
         let sent = self.header.properties.as_ref().map(|sent| sent.to_cow());
         let unique_id = sent.as_deref().and_then(|sent| properties::get(sent, names::UNIQ_KEY));
         shard.tell_when_stored(self.core, &stored, self.notice(true, unique_id.unwrap_or_default()));
@@ -262,6 +327,10 @@ impl Sent<'_> {
     /// The queue as the client knows it.
     fn told_queue(&self) -> QueueId {
         self.request.logical.map_or(self.queue_id, |logical| logical.queue_id)
+    }
+
+    fn sender(&self) -> Sender {
+        Sender::new(&self.permit, self.request, self.told_queue())
     }
 
     /// What all messages of the request share.
@@ -300,7 +369,7 @@ impl Sent<'_> {
     /// The message, as one that may go to another core.
     fn owned(&self, incoming: &Incoming) -> OwnedMessage {
         OwnedMessage {
-            topic: self.header.topic.to_string(),
+            topic: self.permit.topic().to_owned(),
             queue_id: self.queue_id,
             flag: self.header.flag,
             sys_flag: self.header.sys_flag,
@@ -317,26 +386,26 @@ impl Sent<'_> {
     /// Stores a timer message after the wall clock has stepped back so far that no lane accepts its time.
     fn store_in_reopened_lane(&self, shard: &Rc<CoreShard>, mut message: OwnedMessage, due_ms: i64) {
         let (core, shard, to) = (Rc::clone(self.core), Rc::clone(shard), self.request.reply_to());
-        let (arrived, queue_id) = (self.request.arrived, self.told_queue());
+        let sender = self.sender();
         runtime::spawn(async move {
             if let Err(error) = crate::storing::timers::open_lane(&core, &shard, due_ms).await {
                 core.stats.put_refused();
                 return core.refuse(&to, &error);
             }
             shard.wait_until(&core, &mut message, due_ms);
-            core.store_and_answer(message, (to, arrived, queue_id));
+            core.store_and_answer(message, sender);
         });
     }
 
     /// A consumer sends a message to its retry topic itself.
     fn give_back(&self, group: &str, message: OwnedMessage) {
         let (core, group, to) = (Rc::clone(self.core), group.to_owned(), self.request.reply_to());
-        let (arrived, queue_id) = (self.request.arrived, self.told_queue());
+        let sender = self.sender();
         let max = self.header.max_reconsume_times;
         let max = max.filter(|_max| self.request.frame.version() >= Version::V3_4_9);
         runtime::spawn(async move {
             match retry_or_give_up(&core, &group, max, message).await {
-                Ok(message) => core.store_and_answer(message, (to, arrived, queue_id)),
+                Ok(message) => core.store_and_answer(message, sender),
                 Err(error) => core.refuse(&to, &error),
             }
         });

@@ -3,11 +3,9 @@
 //! The message is read at its physical offset, so this runs on the core of that shard; the retry goes through the delay
 //! level's queue to the group's retry topic, or, after the last try, to its dead letter queue.
 
-use crate::consuming::carried_pops;
 use crate::handlers::{Answer, Outcome};
-use crate::requests::Call;
 use crate::requests::error::Error;
-use crate::serving::admission::admit_message;
+use crate::requests::{Call, Request};
 use crate::serving::core::Core;
 use crate::storing::OwnedMessage;
 use crate::storing::delayed_messages;
@@ -40,8 +38,7 @@ pub async fn send_back(core: Rc<Core>, call: Call<SendBackRequest>) -> Outcome {
     if group.retry_queues == 0 {
         return Ok(Answer::done());
     }
-    let mut message = read_message(&core, &header).await?;
-    admit_message(&core, &call.request, Action::Sub, &message.topic)?;
+    let mut message = read_message(&core, &call.request, &header).await?;
     let retries = message.reconsume_times;
     let max_retries = match header.max_reconsume_times {
         Some(max) if call.request.frame.version() >= Version::V3_4_9 => max,
@@ -67,18 +64,14 @@ pub async fn send_back(core: Rc<Core>, call: Call<SendBackRequest>) -> Outcome {
     Ok(Answer::done())
 }
 
-async fn read_message(core: &Rc<Core>, header: &SendBackRequest) -> Result<OwnedMessage, Error> {
+async fn read_message(core: &Rc<Core>, request: &Request, header: &SendBackRequest) -> Result<OwnedMessage, Error> {
     let place = PhysicalOffset::from_wire(header.offset)
         .ok_or_else(|| Error::InvalidParameter(format!("offset {} is no place in the commitlog", header.offset)))?;
     let shard = core.shard_at(place);
     let shard = shard.ok_or_else(|| Error::System(format!("look message by offset failed, {}", header.offset)))?;
-    let record = shard
-        .engine
-        .record_at(place)
-        .await
-        .map_err(|error| Error::store("reading the message", &error))?;
+    let record = shard.engine.record_at(place).await?;
     let record = record.ok_or_else(|| Error::System(format!("look message by offset failed, {}", header.offset)))?;
-    let record = carried_pops::original_of(&decode(&record)?).unwrap_or(record);
+    let record = record.into_original()?.unlock(core, request, Action::Sub)?;
     let view = decode(&record)?;
     if !is_meant(header.origin_msg_id.as_deref(), &view, place) {
         return Err(Error::System(format!(

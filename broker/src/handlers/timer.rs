@@ -75,12 +75,15 @@ async fn recall_here(core: &Rc<Core>, shard: &Rc<CoreShard>, handle: Handle, pee
             store_time_ms: (0, i64::MAX),
             max: 8,
         };
-        let found = shard.engine.query(&request).await;
+        let found = shard.engine.unchecked().query(&request).await;
         let found = found.map_err(|error| Error::store("looking for the message", &error))?;
         let due_ms = handle.due_ms.to_string();
         let is_it = |record: &Bytes| {
             let view = RecordView::decode(record);
-            view.is_ok_and(|view| view.property(names::TIMER_OUT_MS) == Some(due_ms.as_str()))
+            let view = view
+                .ok()
+                .filter(|view| view.property(names::REAL_TOPIC) == Some(&handle.topic));
+            view.is_some_and(|view| view.property(names::TIMER_OUT_MS) == Some(due_ms.as_str()))
         };
         if !found.records.iter().any(is_it) {
             return Ok(false);
@@ -133,7 +136,7 @@ pub async fn metrics(core: Rc<Core>, _call: Call<Nothing>) -> Outcome {
         for shard in core.own_shards() {
             for position in shard.timers.next_positions(COUNTED) {
                 let place = shard.engine.physical_offset(position);
-                let record = shard.engine.record_at(place).await.ok().flatten();
+                let record = shard.engine.unchecked().record_at(place).await.ok().flatten();
                 let view = record.as_ref().and_then(|record| RecordView::decode(record).ok());
                 if let Some(topic) = view.and_then(|view| view.property(names::REAL_TOPIC)) {
                     *topics.entry(topic.to_owned()).or_default() += 1;

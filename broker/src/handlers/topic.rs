@@ -78,7 +78,7 @@ pub async fn update_all(core: Rc<Core>, control: Rc<Control>, call: Call<Json<Cr
 pub async fn update_static(core: Rc<Core>, control: Rc<Control>, call: Call<CreateTopicRequest>) -> Outcome {
     let header = call.parameters;
     let body = call.request.frame.body();
-    let mapping: QueueMapping = lenient::from_slice(body).map_err(|error| Error::body(call.request.code(), error))?;
+    let mapping: QueueMapping = lenient::from_request(body).map_err(|error| Error::body(call.request.code(), error))?;
     let wanted = wanted(&header, BTreeMap::new());
     let force = header.force == Some(true);
     let now_ms = runtime::wall_clock_ms();

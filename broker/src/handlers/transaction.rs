@@ -3,11 +3,11 @@
 use crate::handlers::{Answer, Outcome};
 use crate::requests::Call;
 use crate::requests::error::Error;
-use crate::serving::admission::admit_message;
+use crate::serving::checked_engine::LockedRecord;
 use crate::serving::core::Core;
 use crate::storing::{OwnedMessage, not_appended, transactions};
 use protocol::access::Action;
-use protocol::header::transaction::{EndTransactionRequest, ResumeCheckHalfMessageRequest};
+use protocol::header::transaction::{EndTransactionRequest, ONLY_TOPIC, ResumeCheckHalfMessageRequest};
 use protocol::message::id::OffsetMessageId;
 use protocol::message::properties::names;
 use protocol::message::record::RecordView;
@@ -44,22 +44,17 @@ pub async fn end(core: Rc<Core>, call: Call<EndTransactionRequest>) -> Outcome {
     } else {
         shard.engine.physical_offset(position)
     };
-    let record = shard.engine.record_at(place).await;
-    let record = record.map_err(|error| Error::store("reading the half message", &error))?;
-    let record = record.ok_or_else(not_found)?;
+    let record = shard.engine.record_at(place).await?.and_then(LockedRecord::into_half);
+    // A proxy sends this in its own name, and has authorized its client for one topic.
+    let only_topic = call.request.frame.ext().get(ONLY_TOPIC);
+    let record = record.filter(|half| only_topic.is_none_or(|topic| topic.to_cow() == half.topic()));
+    let record = record
+        .ok_or_else(not_found)?
+        .unlock(&core, &call.request, Action::Pub)?;
     let half = RecordView::decode(&record).map_err(|error| Error::store("reading the half message", &error))?;
-    if half.topic != topics::TRANS_HALF_TOPIC {
-        return Err(not_found());
-    }
     if half.property(names::PGROUP) != Some(header.producer_group.as_str()) {
         return Err(Error::System("The producer group wrong".to_owned()));
     }
-    admit_message(
-        &core,
-        &call.request,
-        Action::Pub,
-        half.property(names::REAL_TOPIC).unwrap_or_default(),
-    )?;
     if half.queue_offset.0 != queue_offset {
         return Err(Error::System("The transaction state table offset wrong".to_owned()));
     }
@@ -108,7 +103,7 @@ pub async fn resume_check(core: Rc<Core>, call: Call<ResumeCheckHalfMessageReque
         let Some(shard) = core.shard_at(place) else {
             return Ok(None);
         };
-        let record = shard.engine.record_at(place).await;
+        let record = shard.engine.unchecked().record_at(place).await;
         let record = record.map_err(|error| Error::store("reading the message", &error))?;
         let view = record.as_ref().and_then(|record| RecordView::decode(record).ok());
         let view = view.filter(|view| view.topic == topics::TRANS_CHECK_MAX_TIME_TOPIC);

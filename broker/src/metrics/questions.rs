@@ -6,6 +6,7 @@ use super::{Figures, Wanted, figures};
 use crate::serving::core::Core;
 use crate::tables::control::Control;
 use auth::Credentials;
+use protocol::access::Access;
 use runtime::sync::{Semaphore, mpsc, oneshot};
 use std::fmt;
 use std::net::IpAddr;
@@ -21,7 +22,7 @@ const STANDSTILL: Duration = Duration::from_secs(5);
 enum Question {
     Health(oneshot::Sender<Health>),
     Figures(Wanted, oneshot::Sender<Figures>),
-    SignIn(Credentials, oneshot::Sender<Result<(), String>>),
+    SignIn(Credentials, IpAddr, Option<Access>, oneshot::Sender<Result<(), String>>),
 }
 
 /// How a broker is.
@@ -60,12 +61,14 @@ impl Questions {
         self.ask(|answer| Question::Figures(wanted, answer)).await
     }
 
-    /// Whether somebody with this name and password may let this process ask for them.
+    /// Whether somebody with this name and password may sign in from that address, and has the permission.
     ///
     /// # Errors
     /// Why not.
-    pub async fn sign_in(&self, credentials: Credentials) -> Result<(), String> {
-        let said = self.ask(|answer| Question::SignIn(credentials, answer)).await;
+    pub async fn sign_in(&self, credentials: Credentials, peer: IpAddr, access: Option<Access>) -> Result<(), String> {
+        let said = self
+            .ask(|answer| Question::SignIn(credentials, peer, access, answer))
+            .await;
         said.unwrap_or_else(|| Err("the broker does not serve yet".to_owned()))
     }
 
@@ -89,7 +92,9 @@ impl Questions {
                 match question {
                     // Who asked may have gone away.
                     Question::Health(answer) => drop(answer.send(health(&core).await)),
-                    Question::SignIn(credentials, answer) => drop(answer.send(sign_in(&core, &credentials))),
+                    Question::SignIn(credentials, peer, access, answer) => {
+                        drop(answer.send(sign_in(&core, &credentials, peer, access)))
+                    }
                     Question::Figures(wanted, answer) => {
                         let _turn = turn.acquire().await;
                         if !answer.is_closed() {
@@ -152,8 +157,10 @@ fn troubles_of(core: &Core) -> Vec<String> {
     troubles
 }
 
-/// Requests of people at the console go out from this machine, in their name.
-fn sign_in(core: &Core, credentials: &Credentials) -> Result<(), String> {
-    let own = [core.settings().store_host.ip(), IpAddr::from([127, 0, 0, 1])];
-    core.tables.borrow().rights.speak_for(credentials, &own)
+fn sign_in(core: &Core, credentials: &Credentials, peer: IpAddr, access: Option<Access>) -> Result<(), String> {
+    let (guard, rights) = (&core.settings().guard, &core.tables.borrow().rights);
+    let principal = guard.sign_in(rights, credentials, peer);
+    let principal = principal.map_err(|_refusal| "there is no enabled user with this name and password")?;
+    let allowed = guard.authorize(rights, &principal, access.unwrap_or(Access::Open), &());
+    allowed.map_err(|refusal| refusal.to_string())
 }

@@ -56,7 +56,7 @@ pub async fn serve(core: Rc<Core>, listener: TcpListener, store: StoreIdentity) 
 async fn let_in(core: &Rc<Core>, mut line: Line, peer: SocketAddr, store: StoreIdentity) -> io::Result<()> {
     let hello = runtime::timeout(HELLO_LIMIT, line.hear_hello()).await;
     let hello = hello.map_err(|_late| io::Error::from(io::ErrorKind::TimedOut))??;
-    let known = runtime::timeout(HELLO_LIMIT, is_member(core, &mut line, store)).await;
+    let known = runtime::timeout(HELLO_LIMIT, is_member(core, &mut line, store, peer)).await;
     let known = known.map_err(|_late| io::Error::from(io::ErrorKind::TimedOut))??;
     let refusal = if !known {
         tracing::warn!(target: "audit", %peer, "refused on the HA port: no broker of this cluster");
@@ -103,18 +103,15 @@ async fn let_in(core: &Rc<Core>, mut line: Line, peer: SocketAddr, store: StoreI
     Ok(())
 }
 
-/// Whether who said hello may have the log: everybody, unless the cluster is closed; then who knows the password of a super user.
-async fn is_member(core: &Core, line: &mut Line, store: StoreIdentity) -> io::Result<bool> {
-    if core.settings().guard.is_open() {
+/// Whether a slave may replicate the log: it needs the servers' secret, a super user's, or an address on the global allow list.
+async fn is_member(core: &Core, line: &mut Line, store: StoreIdentity, peer: SocketAddr) -> io::Result<bool> {
+    let guard = &core.settings().guard;
+    if guard.is_open() || core.tables.borrow().rights.trusts(peer.ip()) {
         return Ok(true);
     }
     let question = runtime::rng::unguessable()?;
     let (name, proof) = line.ask_who(store, &question).await?;
-    Ok(core
-        .tables
-        .borrow()
-        .rights
-        .is_operator(&name, &proof, question.as_bytes()))
+    Ok(guard.is_member(&core.tables.borrow().rights, &name, &proof, question.as_bytes()))
 }
 
 async fn serve_shard(

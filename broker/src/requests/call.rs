@@ -1,9 +1,11 @@
 //! A request as its handler gets it: decoded once, by the row of the table that names the handler.
 
 use crate::requests::Request;
+use crate::requests::bodies::Body;
 use crate::requests::error::Error;
-use protocol::header::Header;
-use serde::de::DeserializeOwned;
+use auth::Need;
+use protocol::access::Action;
+use protocol::header::{Header, TextFields};
 
 /// What a handler is given.
 #[derive(Debug)]
@@ -21,11 +23,25 @@ pub trait Parameters: Sized {
     /// # Errors
     /// When they are not there or cannot be read.
     fn read(request: &Request) -> Result<Self, Error>;
+
+    /// A text field of a header, by its name on the wire.
+    fn field(&self, _name: &str) -> Option<&str> {
+        None
+    }
+
+    /// What `action` on the contents of a body needs.
+    fn in_body(&self, _action: Action) -> Option<Vec<Need<'_>>> {
+        None
+    }
 }
 
-impl<H: Header> Parameters for H {
+impl<H: Header + TextFields> Parameters for H {
     fn read(request: &Request) -> Result<H, Error> {
         Ok(H::decode(request.frame.ext())?)
+    }
+
+    fn field(&self, name: &str) -> Option<&str> {
+        self.text(name)
     }
 }
 
@@ -33,12 +49,16 @@ impl<H: Header> Parameters for H {
 #[derive(Debug)]
 pub struct Json<T>(pub T);
 
-impl<T: DeserializeOwned> Parameters for Json<T> {
+impl<T: Body> Parameters for Json<T> {
     fn read(request: &Request) -> Result<Json<T>, Error> {
-        match protocol::body::lenient::from_slice(request.frame.body()) {
+        match protocol::body::lenient::from_request(request.frame.body()) {
             Ok(body) => Ok(Json(body)),
             Err(error) => Err(Error::body(request.code(), error)),
         }
+    }
+
+    fn in_body(&self, action: Action) -> Option<Vec<Need<'_>>> {
+        Some(self.0.needs(action))
     }
 }
 

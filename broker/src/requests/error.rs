@@ -46,6 +46,14 @@ pub enum Error {
     /// Broker, topic or group do not allow this.
     #[error("{0}")]
     NoPermission(String),
+    /// The sender is not authenticated, or lacks a permission.
+    #[error("{text}")]
+    Denied {
+        /// ACL 1.0 and 2.0 have different response codes.
+        code: ResponseCode,
+        /// The reason.
+        text: String,
+    },
     /// The message cannot be stored as it is.
     #[error("{0}")]
     MessageIllegal(String),
@@ -108,6 +116,7 @@ impl Error {
             Error::SubscriptionNotLatest(_) => ResponseCode::SUBSCRIPTION_NOT_LATEST,
             Error::SubscriptionParse(_) => ResponseCode::SUBSCRIPTION_PARSE_FAILED,
             Error::NoPermission(_) => ResponseCode::NO_PERMISSION,
+            Error::Denied { code, .. } => *code,
             Error::MessageIllegal(_) => ResponseCode::MESSAGE_ILLEGAL,
             Error::NotAvailable(_) => ResponseCode::SERVICE_NOT_AVAILABLE,
             Error::Busy(_) => ResponseCode::SYSTEM_BUSY,

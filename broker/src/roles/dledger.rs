@@ -1,9 +1,10 @@
 //! The keys of Apache's DLedger groups: `enableDLegerCommitLog`, `dLegerGroup`, `dLegerPeers`, `dLegerSelfId`. The brokers of such a group are
 //! their own controllers, each on its port of dLegerPeers, and elect one of themselves without anything beside them.
 
-use crate::config::BrokerConfig;
-use controller::{Options, Peers, Service};
+use crate::config::{BrokerConfig, access};
+use controller::{Options, PeerAuthentication, Peers, Service};
 use remoting::KeptSettings;
+use remoting::access::Gate;
 use remoting::config_file::OVERRIDES_FILE;
 use remoting::config_table::{ConfigTable, Key, Kind, Origin, Settings};
 use runtime::beside::Beside;
@@ -49,6 +50,8 @@ pub fn controller_beside(config: &BrokerConfig) -> Result<Option<Beside>, String
             group: config.dledger_group.clone(),
             peers: Rc::new(peers.into()),
             peers_key: "dLegerPeers",
+            gate: Rc::new(gate(&config)?),
+            peer_authentication: PeerAuthentication::named(&config.controller_peer_authentication),
             bind_address: bind_address.map_err(|error| format!("bindAddress={}: {error}", config.bind_address))?,
             directory: config.store_path_root_dir.join("controller"),
             settings: Rc::new(
@@ -62,6 +65,15 @@ pub fn controller_beside(config: &BrokerConfig) -> Result<Option<Beside>, String
         Ok(())
     });
     started.map(Some)
+}
+
+fn gate(config: &BrokerConfig) -> Result<Gate, String> {
+    let accounts = access::operators(config)?;
+    let is_secured = !access::guard(config)?.is_open();
+    if is_secured && accounts.is_empty() {
+        tracing::warn!("the port of dLegerPeers is not authenticated; fix: set innerClientAuthenticationCredentials");
+    }
+    Ok(Gate::new(is_secured && !accounts.is_empty(), &accounts))
 }
 
 fn settings(config: &BrokerConfig) -> Result<Settings, remoting::config_table::ConfigError> {

@@ -99,7 +99,7 @@ pub async fn begin(
     let enlisted = settings.enlisted.clone()?;
     let news: Rc<Notify> = Rc::default();
     let rpc = RpcClient::new(
-        Connections::new(Limits::default()),
+        Connections::new(Limits::default()).signing(settings.credentials.clone()),
         Rc::new(ControllerEnd(Rc::clone(&news))),
     );
     let controllers = Controllers::of(&settings.config, rpc).await;

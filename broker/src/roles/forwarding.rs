@@ -20,8 +20,6 @@ const LIMIT: Duration = Duration::from_secs(3);
 const HELD_LIMIT: Duration = Duration::from_secs(60);
 /// A field that says that it was handed over once: no request goes in circles while roles change.
 const HANDED_OVER: &str = "handedOver";
-/// Fields by which the client proved who it is. The broker has looked at them, and signs for itself.
-const PROOFS: [&str; 3] = ["AccessKey", "Signature", "SecurityToken"];
 
 /// Where a request belongs that came to this broker, if that is another one.
 pub(crate) fn master_for(core: &Core, row: &Row, request: &Request) -> Option<String> {
@@ -51,14 +49,18 @@ pub(crate) fn master_of_tables(core: &Core, request: &Request) -> Option<String>
 }
 
 /// Has the master at that address answer.
-pub(crate) fn forward(core: &Rc<Core>, request: Request, held: bool, master: String) {
+pub(crate) fn forward(core: &Rc<Core>, row: &Row, request: Request, master: String) {
+    // A master of an older release takes the request for this broker's own.
+    if let Err(error) = (row.check)(core, &request) {
+        return core.refuse(&request.reply_to(), &error);
+    }
+    let limit = if row.held { HELD_LIMIT } else { LIMIT };
     let core = Rc::clone(core);
     runtime::spawn(async move {
         let to = request.reply_to();
         let (code, frame) = (request.code(), &request.frame);
-        let limit = if held { HELD_LIMIT } else { LIMIT };
         let ask = |header: &mut HeaderWriter<'_>| {
-            copy_fields(frame, header, &[]);
+            relay_fields(&request, header, &[]);
             header.put_bool(HANDED_OVER, true);
         };
         let way = core.standing.way_to_master.get_or_init(|| {
@@ -87,11 +89,19 @@ pub(crate) fn answer_with(core: &Core, to: &ReplyTo, answer: &Frame) {
     core.reply(to, answer.response_code(), fill, vec![answer.body().clone()]);
 }
 
-/// Copies the fields of a frame, but for proofs and those left out.
+/// Copies the fields of a request that is passed on, and names its sender, whose permissions then apply at the other broker.
+pub(crate) fn relay_fields(request: &Request, to: &mut HeaderWriter<'_>, left_out: &[&str]) {
+    copy_fields(&request.frame, to, left_out);
+    for (name, value) in request.principal.relay_fields() {
+        to.put(name, &value);
+    }
+}
+
+/// Copies the fields of a frame, except `left_out` and those that identify its sender.
 pub(crate) fn copy_fields(from: &Frame, to: &mut HeaderWriter<'_>, left_out: &[&str]) {
     for (key, value) in from.ext().raw() {
         let key = key.text().into_cow();
-        if !PROOFS.contains(&key.as_ref()) && !left_out.contains(&key.as_ref()) {
+        if !auth::IDENTITY_FIELDS.contains(&key.as_ref()) && !left_out.contains(&key.as_ref()) {
             to.put(&key, &value.text().into_cow());
         }
     }

@@ -70,7 +70,8 @@ pub async fn enlist(settings: &mut Settings) -> Result<(), String> {
 }
 
 async fn ask(settings: &Settings) -> Result<Identity, String> {
-    let rpc = RpcClient::new(Connections::new(Limits::default()), Rc::new(NoRequests));
+    let connections = Connections::new(Limits::default()).signing(settings.credentials.clone());
+    let rpc = RpcClient::new(connections, Rc::new(NoRequests));
     let controllers = Controllers::of(&settings.config, rpc).await;
     let register_check_code = format!(
         "{};{:016x}",

@@ -1,6 +1,6 @@
 //! A request from its connection to its home core, and there to its handler: what [`request_table`] says of its code.
 
-use crate::handlers;
+use crate::handlers::{self, Answer};
 use crate::requests::error::Error;
 use crate::requests::{Origin, Request};
 use crate::roles::forwarding;
@@ -8,11 +8,14 @@ use crate::serving::admission;
 use crate::serving::core::{CONTROL_CORE, Core};
 use crate::serving::request_table::{self, Home, Row};
 use crate::serving::static_topics;
-use protocol::access::Access;
+use auth::{Peer, Principal};
 use protocol::frame::Frame;
 use protocol::model::{PhysicalOffset, QueueId, ShardId};
-use remoting::{CloseReason, Connection, Handler};
+use protocol::request_code::RequestCode;
+use remoting::{CloseReason, Connection, ConnectionId, Handler};
 use runtime::Instant;
+use runtime::collections::{HashMap, hash_map};
+use std::cell::RefCell;
 use std::rc::Rc;
 
 /// Takes the requests of a core's connections.
@@ -20,13 +23,31 @@ use std::rc::Rc;
 pub struct Service {
     core: Rc<Core>,
     fast_port: bool,
+    /// The clients behind the connections that proxies have opened.
+    relayed: RefCell<HashMap<ConnectionId, Peer>>,
 }
 
 impl Service {
     /// The service of one port.
     #[must_use]
     pub fn new(core: Rc<Core>, fast_port: bool) -> Rc<Service> {
-        Rc::new(Service { core, fast_port })
+        Rc::new(Service {
+            core,
+            fast_port,
+            relayed: RefCell::new(hash_map()),
+        })
+    }
+
+    fn peer_of(&self, connection: &Connection) -> Peer {
+        let relayed = self.relayed.borrow().get(&connection.id()).copied();
+        relayed.unwrap_or_else(|| connection.peer().ip().into())
+    }
+
+    /// Only the first announcement counts: a later one would be the client's own.
+    fn note_relay(&self, connection: &Connection, announcement: &Frame) {
+        let (guard, rights) = (&self.core.settings().guard, &self.core.tables.borrow().rights);
+        let peer = guard.relayed_peer(rights, announcement, connection.peer().ip().into());
+        self.relayed.borrow_mut().entry(connection.id()).or_insert(peer);
     }
 }
 
@@ -45,36 +66,37 @@ impl Handler for Service {
             arrived: Instant::now(),
             chosen_queue: None,
             logical: None,
-            by_operator: false,
+            principal: Principal::anonymous(connection.peer().ip()),
             was_held: false,
         };
         if held {
             connection.finish_request();
         }
         if let Some(row) = row {
-            match admission::admit(&self.core, row, &request.frame, connection.peer()) {
-                Ok(by_operator) => {
-                    request.by_operator = by_operator;
-                    if row.access != Access::Open {
-                        connection.recognize();
-                    }
-                }
-                Err((code, error)) => return self.core.refuse_with(&request.reply_to(), code, &error.to_string()),
+            if let Err(error) = admission::admit(&self.core, row, &mut request, self.peer_of(connection)) {
+                return self.core.refuse(&request.reply_to(), &error);
             }
+            connection.recognize();
             if let Some(master) = forwarding::master_for(&self.core, row, &request) {
-                return forwarding::forward(&self.core, request, held, master);
+                return forwarding::forward(&self.core, row, request, master);
             }
+        } else if request.code() == RequestCode::RELAY_CLIENT {
+            self.note_relay(connection, &request.frame);
+            return Answer::done().send(&self.core, &request.reply_to());
         }
         match row {
             Some(row) if !(held && self.fast_port) => send_to(&self.core, row, request),
-            _ => self
-                .core
-                .refuse(&request.reply_to(), &Error::NotSupported(request.code())),
+            _ => {
+                let denied = row.and_then(|row| (row.check)(&self.core, &request).err());
+                let error = denied.unwrap_or(Error::NotSupported(request.code()));
+                self.core.refuse(&request.reply_to(), &error);
+            }
         }
     }
 
     fn on_close(&self, connection: &Rc<Connection>, _reason: &CloseReason) {
         let (core, id) = (self.core.index, connection.id());
+        self.relayed.borrow_mut().remove(&id);
         self.core.run_on(CONTROL_CORE, move |control| {
             handlers::clients::disconnected(control, core, id)
         });
@@ -91,7 +113,7 @@ pub fn send_home(core: &Rc<Core>, request: Request) {
 
 fn send_to(core: &Rc<Core>, row: &Row, mut request: Request) {
     if core.tables.borrow().has_static_topics() {
-        match static_topics::take(core, request) {
+        match static_topics::take(core, row, request) {
             Some(as_any_other) => request = as_any_other,
             None => return,
         }
@@ -175,7 +197,7 @@ fn serve(core: &Rc<Core>, row: &Row, request: Request) {
         if row.home == Home::Control
             && let Some(master) = forwarding::master_of_tables(core, &request)
         {
-            return forwarding::forward(core, request, false, master);
+            return forwarding::forward(core, row, request, master);
         }
         let error = Error::NotAvailable("this broker is a slave: its master's tables count; ask the master".to_owned());
         return core.refuse(&request.reply_to(), &error);

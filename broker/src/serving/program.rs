@@ -7,6 +7,7 @@
 use crate::config::{self, BrokerConfig, Finding, Machine, Severity, Sources, access};
 use crate::preflight;
 use crate::serving::resources::{Host, ResourcePlan, StoreShape};
+use crate::tables::plain_acl;
 use clap::{CommandFactory as _, Parser};
 use runtime::probe::{IoPath, Refusal};
 use std::ffi::OsString;
@@ -158,14 +159,20 @@ pub fn task(arguments: impl IntoIterator<Item = OsString>, machine: &Machine, st
     }
 }
 
-/// How the proxy in this process is set up: who is let in is for the broker's own file to say.
+/// The options of the proxy in this process.
 fn proxy_options(file: Option<&Path>, config: &BrokerConfig) -> Result<proxy::Options, String> {
-    let options = proxy::Options::read(file, Some(config.name_servers().join(";")))?;
-    Ok(proxy::Options {
-        guard: access::guard(config)?,
-        credentials: access::operators(config)?.into_iter().next(),
-        ..options
-    })
+    let guard = access::guard(config)?;
+    let mut administrator = None;
+    if config.acl_enable && guard.server.is_none() {
+        let acl = runtime::core::run_here(&IoPath::Blocking(Refusal::Configured), plain_acl::read(config));
+        administrator = acl.map_err(|error| error.to_string())??.administrator();
+    }
+    let options = proxy::Options::read_for_broker(file, config.name_servers().join(";"), guard, administrator)?;
+    if !options.guard.is_open() && options.credentials.is_none() {
+        let text = "the proxy needs an account to read the users with; fix: set innerClientAuthenticationCredentials";
+        return Err(text.to_owned());
+    }
+    Ok(options)
 }
 
 /// A configuration with the notices and warnings about it, or what keeps a broker from starting with it.

@@ -5,12 +5,16 @@ use crate::handlers::{
     Outcome, access, admin, assignment, clients, cold_reads, connections, group, ha, lite_info, lock, offset, pop,
     progress, pull, query, reply, reset, send, send_back, timer, topic, transaction,
 };
+use crate::requests::error::Error;
 use crate::requests::{Call, Parameters, Request};
 use crate::roles::epochs;
+use crate::serving::admission;
 use crate::serving::core::Core;
 use crate::tables::control::Control;
 use protocol::access::Access::{self, Cluster, Group, GroupIfNamed, Groups, InBody, Topic, TopicAndGroup, Topics};
-use protocol::access::Action::{Create, Delete, Get, List, Pub, Sub, SubOrGet, SubOrUpdate, Update};
+use protocol::access::Action::{self, Create, Delete, Get, List, Pub, Sub, SubOrGet, SubOrUpdate, Update};
+use protocol::header::lite::PopLiteMessageRequest;
+use protocol::header::pop::{NotificationRequest, PopMessageRequest};
 use protocol::request_code::RequestCode as Code;
 use std::fmt::Write as _;
 use std::future::Future;
@@ -47,11 +51,16 @@ pub struct Row {
     /// It may be held until there is something to answer. It does not count against its connection's bound of requests under way,
     /// and the fast port (listenPort - 2) does not serve it, as in RocketMQ.
     pub held: bool,
-    /// Has it handled, on its home core.
-    pub serve: fn(&Rc<Core>, Request),
+    /// Decodes, authorizes and handles it, on its home core.
+    pub serve: Serve,
+    /// Only decodes and authorizes it, before it is passed on in the broker's name.
+    pub check: Check,
 }
 
-const fn row(code: Code, access: Access, home: Home, serve: fn(&Rc<Core>, Request)) -> Row {
+type Serve = fn(&Rc<Core>, Request);
+type Check = fn(&Core, &Request) -> Result<(), Error>;
+
+const fn row(code: Code, access: Access, home: Home, (serve, check): (Serve, Check)) -> Row {
     Row {
         code,
         access,
@@ -59,10 +68,27 @@ const fn row(code: Code, access: Access, home: Home, serve: fn(&Rc<Core>, Reques
         masters_only: false,
         held: false,
         serve,
+        check,
     }
 }
 
 impl Row {
+    /// The action that its sender needs.
+    #[must_use]
+    pub fn action(&self) -> Option<Action> {
+        match self.access {
+            Access::Open => None,
+            Topic(action, _) | Group(action, _) | GroupIfNamed(action, _) | TopicAndGroup(action, _, _) => Some(action),
+            InBody(action) | Topics(action) | Groups(action) | Cluster(action) => Some(action),
+        }
+    }
+
+    /// Whether the permission is needed on the topic of the record at an offset. The header's topic is ignored: older clients omit it.
+    #[must_use]
+    pub fn is_authorized_by_record(&self) -> bool {
+        matches!((self.home, self.access), (Home::Record(_), Topic(..)))
+    }
+
     const fn masters_only(self) -> Row {
         Row {
             masters_only: true,
@@ -78,25 +104,34 @@ impl Row {
 /// A handler that may wait.
 macro_rules! task {
     ($handler:path) => {
-        |core, request| run(core, request, $handler)
+        (
+            |core, request| run(core, request, $handler),
+            |core, request| check_for(core, request, $handler),
+        )
     };
 }
 
 /// A handler that may wait and works with the control tables.
 macro_rules! control {
-    ($handler:expr) => {
-        |core, request| {
-            let control = core.control().expect("Home::Control is the core with the tables");
-            let control = Rc::clone(control);
-            run(core, request, |core, call| ($handler)(core, control, call))
-        }
+    ($handler:path) => {
+        control!($handler, $handler)
+    };
+    ($handler:path, $wrapped:expr) => {
+        (
+            |core, request| {
+                let control = core.control().expect("Home::Control is the core with the tables");
+                let control = Rc::clone(control);
+                run(core, request, |core, call| ($wrapped)(core, control, call))
+            },
+            |core, request| check_for_control(core, request, $handler),
+        )
     };
 }
 
 /// A handler that changes the control tables.
 macro_rules! change {
     ($handler:path) => {
-        control!(|core: Rc<Core>, control: Rc<Control>, call| async move {
+        control!($handler, |core: Rc<Core>, control: Rc<Control>, call| async move {
             control.check_writable(&core)?;
             let answer = $handler(Rc::clone(&core), Rc::clone(&control), call).await?;
             control.await_committed(&core).await?;
@@ -105,6 +140,13 @@ macro_rules! change {
     };
 }
 
+const SEND: (Serve, Check) = (send::serve, send::check);
+const REPLY: (Serve, Check) = (reply::serve, send::check);
+const PULL: (Serve, Check) = (pull::pull, pull::check);
+const POP: (Serve, Check) = (pop::pop, check::<PopMessageRequest>);
+const POP_LITE: (Serve, Check) = (pop::lite::pop, check::<PopLiteMessageRequest>);
+const NOTIFY: (Serve, Check) = (pop::notify, check::<NotificationRequest>);
+
 const QUEUE: Home = Home::Queue("topic", "queueId");
 const SHORT_QUEUE: Home = Home::Queue("b", "e");
 const CONTROL: Home = Home::Control;
@@ -112,8 +154,8 @@ const CONTROL: Home = Home::Control;
 /// The table, by code.
 #[rustfmt::skip]
 pub const REQUESTS: &[Row] = &[
-    row(Code::SEND_MESSAGE, Topic(Pub, "topic"), QUEUE, send::serve),
-    row(Code::PULL_MESSAGE, TopicAndGroup(Sub, "topic", "consumerGroup"), QUEUE, pull::pull).held(),
+    row(Code::SEND_MESSAGE, Topic(Pub, "topic"), QUEUE, SEND),
+    row(Code::PULL_MESSAGE, TopicAndGroup(Sub, "topic", "consumerGroup"), QUEUE, PULL).held(),
     row(Code::QUERY_MESSAGE, Topic(SubOrGet, "topic"), CONTROL, task!(query::query)),
     row(Code::QUERY_CONSUMER_OFFSET, TopicAndGroup(SubOrGet, "topic", "consumerGroup"), QUEUE, task!(offset::query)),
     row(Code::UPDATE_CONSUMER_OFFSET, TopicAndGroup(SubOrUpdate, "topic", "consumerGroup"), QUEUE, task!(offset::update)),
@@ -158,16 +200,16 @@ pub const REQUESTS: &[Row] = &[
     row(Code::GET_CONSUMER_RUNNING_INFO, Group(Get, "consumerGroup"), CONTROL, task!(connections::running_info)),
     row(Code::QUERY_CORRECTION_OFFSET, TopicAndGroup(Get, "topic", "compareGroup"), CONTROL, task!(progress::correction)),
     row(Code::CONSUME_MESSAGE_DIRECTLY, TopicAndGroup(Sub, "topic", "consumerGroup"), CONTROL, task!(connections::consume_directly)),
-    row(Code::SEND_MESSAGE_V2, Topic(Pub, "b"), SHORT_QUEUE, send::serve),
+    row(Code::SEND_MESSAGE_V2, Topic(Pub, "b"), SHORT_QUEUE, SEND),
     row(Code::CLONE_GROUP_OFFSET, TopicAndGroup(Update, "topic", "destGroup"), CONTROL, task!(progress::clone_group)).masters_only(),
     row(Code::VIEW_BROKER_STATS_DATA, Cluster(Get), CONTROL, control!(admin::stats_data)),
     row(Code::CLEAN_UNUSED_TOPIC, Cluster(Update), CONTROL, task!(admin::clean_unused_topics)).masters_only(),
     row(Code::GET_BROKER_CONSUME_STATS, Cluster(Get), CONTROL, control!(progress::all_consume_stats)),
-    row(Code::SEND_BATCH_MESSAGE, Topic(Pub, "b"), SHORT_QUEUE, send::serve),
+    row(Code::SEND_BATCH_MESSAGE, Topic(Pub, "b"), SHORT_QUEUE, SEND),
     row(Code::QUERY_CONSUME_QUEUE, Topic(Get, "topic"), QUEUE, task!(query::consume_queue)),
     row(Code::RESUME_CHECK_HALF_MESSAGE, Cluster(Update), CONTROL, task!(transaction::resume_check)).masters_only(),
-    row(Code::SEND_REPLY_MESSAGE, Topic(Pub, "topic"), QUEUE, reply::serve),
-    row(Code::SEND_REPLY_MESSAGE_V2, Topic(Pub, "b"), SHORT_QUEUE, reply::serve),
+    row(Code::SEND_REPLY_MESSAGE, Topic(Pub, "topic"), QUEUE, REPLY),
+    row(Code::SEND_REPLY_MESSAGE_V2, Topic(Pub, "b"), SHORT_QUEUE, REPLY),
     row(Code::GET_ALL_PRODUCER_INFO, Cluster(Get), CONTROL, control!(connections::all_producers)),
     row(Code::DELETE_EXPIRED_COMMITLOG, Cluster(Update), CONTROL, task!(admin::clean_expired)),
     row(Code::QUERY_TOPICS_BY_CONSUMER, Group(Get, "group"), CONTROL, task!(progress::topics_by_group)),
@@ -175,7 +217,7 @@ pub const REQUESTS: &[Row] = &[
     row(Code::GET_TOPIC_CONFIG, Topic(Get, "topic"), CONTROL, control!(topic::get)),
     row(Code::GET_SUBSCRIPTIONGROUP_CONFIG, Group(Get, "group"), CONTROL, control!(group::get)),
     row(Code::UPDATE_AND_GET_GROUP_FORBIDDEN, TopicAndGroup(Update, "topic", "group"), CONTROL, change!(group::forbid)).masters_only(),
-    row(Code::LITE_PULL_MESSAGE, TopicAndGroup(Sub, "topic", "consumerGroup"), QUEUE, pull::pull).held(),
+    row(Code::LITE_PULL_MESSAGE, TopicAndGroup(Sub, "topic", "consumerGroup"), QUEUE, PULL).held(),
     row(Code::RECALL_MESSAGE, Topic(Pub, "topic"), CONTROL, task!(timer::recall)),
     row(Code::QUERY_ASSIGNMENT, InBody(Sub), CONTROL, control!(assignment::query)),
     row(Code::SET_MESSAGE_REQUEST_MODE, InBody(Update), CONTROL, change!(assignment::set_mode)).masters_only(),
@@ -188,25 +230,25 @@ pub const REQUESTS: &[Row] = &[
     row(Code::REMOVE_COLD_DATA_FLOW_CTR_CONFIG, Cluster(Update), CONTROL, change!(cold_reads::lift)).masters_only(),
     row(Code::GET_COLD_DATA_FLOW_CTR_INFO, Cluster(Get), CONTROL, control!(cold_reads::info)),
     row(Code::SET_COMMITLOG_READ_MODE, Cluster(Update), CONTROL, task!(cold_reads::read_mode)),
-    row(Code::AUTH_CREATE_USER, Cluster(Update), CONTROL, change!(access::create_user)),
-    row(Code::AUTH_UPDATE_USER, Cluster(Update), CONTROL, change!(access::update_user)),
-    row(Code::AUTH_DELETE_USER, Cluster(Update), CONTROL, change!(access::delete_user)),
+    row(Code::AUTH_CREATE_USER, Cluster(Update), CONTROL, change!(access::create_user)).masters_only(),
+    row(Code::AUTH_UPDATE_USER, Cluster(Update), CONTROL, change!(access::update_user)).masters_only(),
+    row(Code::AUTH_DELETE_USER, Cluster(Update), CONTROL, change!(access::delete_user)).masters_only(),
     row(Code::AUTH_GET_USER, Cluster(Get), CONTROL, control!(access::get_user)),
     row(Code::AUTH_LIST_USER, Cluster(Get), CONTROL, control!(access::list_users)),
-    row(Code::AUTH_CREATE_ACL, Cluster(Update), CONTROL, change!(access::update_acl)),
-    row(Code::AUTH_UPDATE_ACL, Cluster(Update), CONTROL, change!(access::update_acl)),
-    row(Code::AUTH_DELETE_ACL, Cluster(Update), CONTROL, change!(access::delete_acl)),
+    row(Code::AUTH_CREATE_ACL, Cluster(Update), CONTROL, change!(access::update_acl)).masters_only(),
+    row(Code::AUTH_UPDATE_ACL, Cluster(Update), CONTROL, change!(access::update_acl)).masters_only(),
+    row(Code::AUTH_DELETE_ACL, Cluster(Update), CONTROL, change!(access::delete_acl)).masters_only(),
     row(Code::AUTH_GET_ACL, Cluster(Get), CONTROL, control!(access::get_acl)),
     row(Code::AUTH_LIST_ACL, Cluster(Get), CONTROL, control!(access::list_acls)),
     row(Code::SWITCH_TIMER_ENGINE, Cluster(Update), CONTROL, task!(timer::switch_engine)),
-    row(Code::POP_MESSAGE, TopicAndGroup(Sub, "topic", "consumerGroup"), Home::AnyQueue, pop::pop).masters_only().held(),
+    row(Code::POP_MESSAGE, TopicAndGroup(Sub, "topic", "consumerGroup"), Home::AnyQueue, POP).masters_only().held(),
     row(Code::ACK_MESSAGE, TopicAndGroup(Sub, "topic", "consumerGroup"), QUEUE, task!(pop::acknowledge)).masters_only(),
     row(Code::PEEK_MESSAGE, TopicAndGroup(Sub, "topic", "consumerGroup"), Home::AnyQueue, task!(pop::peek)).masters_only(),
     row(Code::CHANGE_MESSAGE_INVISIBLETIME, TopicAndGroup(Sub, "topic", "consumerGroup"), QUEUE, task!(pop::change_invisible_time)).masters_only(),
-    row(Code::NOTIFICATION, TopicAndGroup(Sub, "topic", "consumerGroup"), Home::AnyQueue, pop::notify).masters_only().held(),
+    row(Code::NOTIFICATION, TopicAndGroup(Sub, "topic", "consumerGroup"), Home::AnyQueue, NOTIFY).masters_only().held(),
     row(Code::POLLING_INFO, TopicAndGroup(Get, "topic", "consumerGroup"), Home::AnyQueue, task!(pop::polling_info)).masters_only(),
     row(Code::POP_ROLLBACK, Cluster(Update), CONTROL, task!(pop::roll_back)),
-    row(Code::POP_LITE_MESSAGE, TopicAndGroup(Sub, "topic", "consumerGroup"), Home::FirstQueue("topic"), pop::lite::pop).masters_only().held(),
+    row(Code::POP_LITE_MESSAGE, TopicAndGroup(Sub, "topic", "consumerGroup"), Home::FirstQueue("topic"), POP_LITE).masters_only().held(),
     row(Code::LITE_SUBSCRIPTION_CTL, InBody(Sub), Home::Here, task!(pop::lite::subscribe)).masters_only(),
     row(Code::GET_BROKER_LITE_INFO, Cluster(Get), CONTROL, control!(lite_info::broker)),
     row(Code::GET_PARENT_TOPIC_INFO, Topic(Get, "topic"), CONTROL, control!(lite_info::parent)),
@@ -256,10 +298,11 @@ where
     F: Future<Output = Outcome> + 'static,
 {
     let to = request.reply_to();
-    let parameters = match P::read(&request) {
+    let parameters = match admission::decode::<P>(core, &request) {
         Ok(parameters) => parameters,
         Err(error) => return core.refuse(&to, &error),
     };
+    admission::audit(&request, &parameters);
     let work = handler(Rc::clone(core), Call { request, parameters });
     let core = Rc::clone(core);
     runtime::spawn(async move {
@@ -268,6 +311,27 @@ where
             Err(error) => core.refuse(&to, &error),
         }
     });
+}
+
+fn check<P: Parameters>(core: &Core, request: &Request) -> Result<(), Error> {
+    admission::decode::<P>(core, request).map(drop)
+}
+
+/// The handler only selects the type of the parameters.
+fn check_for<P: Parameters, F>(
+    core: &Core,
+    request: &Request,
+    _handler: fn(Rc<Core>, Call<P>) -> F,
+) -> Result<(), Error> {
+    check::<P>(core, request)
+}
+
+fn check_for_control<P: Parameters, F>(
+    core: &Core,
+    request: &Request,
+    _handler: fn(Rc<Core>, Rc<Control>, Call<P>) -> F,
+) -> Result<(), Error> {
+    check::<P>(core, request)
 }
 
 const HEAD: &str = "\
@@ -292,8 +356,13 @@ pub fn reference() -> String {
         let name = row.code.name().unwrap_or_default();
         let slave = if row.masters_only { "the master's" } else { "served" };
         let held = if row.held { "yes" } else { "" };
+        let access = match row.action() {
+            Some(action) if row.is_authorized_by_record() => format!("{} on the topic of the message", action.name()),
+            _ if send::is_reply(row.code) => "see [Security](../operating/security.md#indirect-access)".to_owned(),
+            _ => row.access.to_string(),
+        };
         // Writing to a string cannot fail.
-        let _written = writeln!(page, "| {} | {name} | {} | {slave} | {held} |", row.code.0, row.access);
+        let _written = writeln!(page, "| {} | {name} | {access} | {slave} | {held} |", row.code.0);
     }
     page
 }

@@ -80,10 +80,11 @@ impl Settings {
         let ms = Duration::from_millis;
         let count = |number: u32| usize::try_from(number).unwrap_or(usize::MAX);
         let own = access::operators(&config)?;
+        let guard = access::guard(&config)?;
         Ok(Settings {
-            guard: access::guard(&config)?,
             operators: own.iter().map(Credentials::operator).collect(),
-            credentials: own.into_iter().next(),
+            credentials: guard.server.clone(),
+            guard,
             broker_address: config.broker_address(),
             ha_address: config.ha_server_address(),
             store_host: SocketAddr::new(ip, config.listen_port),

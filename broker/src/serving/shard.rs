@@ -10,6 +10,7 @@ use crate::handlers::{pop, pull};
 use crate::replication::follower::Copying;
 use crate::replication::followers::Followers;
 use crate::requests::error::Error;
+use crate::serving::checked_engine::CheckedEngine;
 use crate::serving::core::Core;
 use crate::stats::recent::RecentMax;
 use crate::storing::commits::Unanswered;
@@ -40,7 +41,7 @@ pub struct CoreShard {
     /// Its number.
     pub id: ShardId,
     /// Its storage.
-    pub engine: engine::Shard,
+    pub engine: CheckedEngine,
     /// Sends that wait for their group commit, or for slaves.
     pub unanswered: Unanswered,
     /// How far consumer groups are in the queues of this shard.
@@ -87,7 +88,7 @@ impl CoreShard {
     pub fn new(id: ShardId, engine: engine::Shard, in_memory_distance: u64) -> Rc<CoreShard> {
         Rc::new(CoreShard {
             id,
-            engine,
+            engine: engine.into(),
             unanswered: Unanswered::default(),
             consumer_offsets: RefCell::default(),
             pop_ledger: RefCell::default(),

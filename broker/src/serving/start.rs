@@ -193,6 +193,7 @@ pub fn prepare(config: BrokerConfig) -> Result<Prepared, String> {
     }
     let mut settings = Settings::new(config.clone())?;
     let open = async {
+        crate::config::access::protect_secrets(&settings.config).await;
         roles::enlist(&mut settings).await?;
         open_planned_store(&settings).await
     };

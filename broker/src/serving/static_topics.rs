@@ -13,9 +13,12 @@ use crate::handlers::pull;
 use crate::requests::Request;
 use crate::requests::error::Error;
 use crate::roles::forwarding::{self, copy_fields};
+use crate::serving::admission;
 use crate::serving::core::Core;
 use crate::serving::dispatch;
+use crate::serving::request_table::Row;
 use crate::tables::static_topics::StaticTopic;
+use auth::Need;
 use bytes::{Bytes, BytesMut};
 use offsets::Question;
 use protocol::body::route::LogicQueueItem;
@@ -158,7 +161,7 @@ impl Asked {
 
 /// Takes a request over if it names a queue of a static topic and cannot be served as any other. To be asked only where there are static
 /// topics.
-pub(crate) fn take(core: &Rc<Core>, request: Request) -> Option<Request> {
+pub(crate) fn take(core: &Rc<Core>, row: &Row, request: Request) -> Option<Request> {
     let code = request.code();
     let is_send = matches!(
         code,
@@ -181,7 +184,15 @@ pub(crate) fn take(core: &Rc<Core>, request: Request) -> Option<Request> {
         return Some(request);
     };
     let to = request.reply_to();
-    let taken = if is_send {
+    // The parts are accessed in the broker's name, so the request is authorized first.
+    let need = row
+        .action()
+        .map(|action| Need::Topic(action, &asked.topic.mapping.topic));
+    let need = need.filter(|_need| is_send || is_pull);
+    let allowed = (row.check)(core, &request).and_then(|()| admission::require(core, &request, need.as_slice()));
+    let taken = if let Err(error) = allowed {
+        Err(error)
+    } else if is_send {
         take_send(core, request, &asked)
     } else if !asked.logical {
         return Some(request);
@@ -274,7 +285,7 @@ fn hand_over(core: &Rc<Core>, request: Request, broker: String, queue: i32, limi
         };
         let topic = frame.ext().get(topic).map(|topic| topic.to_cow().into_owned());
         let fill = |header: &mut HeaderWriter<'_>| {
-            copy_fields(frame, header, &[queue_id, broker_name, "lo", HOPS]);
+            forwarding::relay_fields(&request, header, &[queue_id, broker_name, "lo", HOPS]);
             header.put_i64(queue_id, queue.into());
             header.put(broker_name, &broker);
             header.put_bool("lo", true);

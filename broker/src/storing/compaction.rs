@@ -248,6 +248,7 @@ impl Pass<'_> {
             let found = self
                 .shard
                 .engine
+                .unchecked()
                 .query(&request)
                 .await
                 .map_err(|error| failed(&error))?;

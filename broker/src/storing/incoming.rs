@@ -171,6 +171,12 @@ impl Incoming {
             names::CHECK_IMMUNITY_TIME_IN_SECONDS => drop(number::<i64>(name, value)?),
             names::PRIORITY => self.priority = Some(number(name, value)?),
             names::SHARDING_KEY => self.in_order = true,
+            // The authorized value must be the one that is read when the message is delivered.
+            names::INNER_MULTI_DISPATCH if self.light_queues.is_some() => {
+                return Err(Error::MessageIllegal(format!(
+                    "property {name} is given twice; nothing is stored"
+                )));
+            }
             _ => {}
         }
         self.stored.push_str(name);

@@ -6,15 +6,13 @@
 //!
 //! A lite topic ([`protocol::lite_topic`]) is the light queue that a message for it names by its property `__LITE_TOPIC`.
 
-use crate::requests::ReplyTo;
 use crate::requests::error::Error;
 use crate::serving::core::Core;
 use crate::serving::settings::Settings;
-use crate::storing::OwnedMessage;
+use crate::storing::{OwnedMessage, Sender};
 use protocol::lite_topic;
 use protocol::message::properties::{self, names};
 use protocol::model::{QueueId, check_topic, names as topics};
-use runtime::Instant;
 use std::rc::Rc;
 
 /// Bytes of all copies of a message together.
@@ -91,7 +89,7 @@ fn is_own_lite_topic(message: &OwnedMessage, light_queue: &str) -> bool {
 
 impl Core {
     /// Stores a client's message in its light queues and then in its own, and has the client answered as for any send.
-    pub fn store_everywhere_and_answer(self: &Rc<Self>, message: OwnedMessage, told: (ReplyTo, Instant, QueueId)) {
+    pub fn store_everywhere_and_answer(self: &Rc<Self>, message: OwnedMessage, sender: Sender) {
         let copies = copies_of(&self.settings(), &message);
         let core = Rc::clone(self);
         runtime::spawn(async move {
@@ -100,10 +98,10 @@ impl Core {
                 Err(error) => Err(error),
             };
             match stored {
-                Ok(()) => core.store_and_answer(message, told),
+                Ok(()) => core.store_and_answer(message, sender),
                 Err(error) => {
                     core.stats.put_refused();
-                    core.refuse(&told.0, &error);
+                    core.refuse(&sender.to, &error);
                 }
             }
         });

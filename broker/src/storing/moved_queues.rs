@@ -303,7 +303,7 @@ impl Moved {
                 max_bytes: None,
                 filter: None,
             };
-            let result = match engine.read(&request).await {
+            let result = match engine.unchecked().read(&request).await {
                 Ok(result) => result,
                 Err(error) => {
                     let resume_at = self.shard.behind_damage(queue, request.from, &error);

@@ -24,7 +24,7 @@ impl CoreShard {
             return Err(Error::Busy("the message is not committed yet".to_owned()));
         }
         let physical_offset = self.engine.physical_offset(position);
-        let cause = match self.engine.record_at(physical_offset).await {
+        let cause = match self.engine.unchecked().record_at(physical_offset).await {
             Ok(Some(record)) => return Ok(Some(record)),
             Ok(None) if position < self.engine.log_bounds().0 => "its segment was deleted".to_owned(),
             Ok(None) => "no valid record starts there".to_owned(),

@@ -371,7 +371,7 @@ impl Recalled {
     fn calls_back(&self, message: &OwnedMessage) -> bool {
         let id = message.property(names::UNIQ_KEY).unwrap_or_default();
         let topic = message.property(names::REAL_TOPIC).unwrap_or_default();
-        self.ids.contains(id) || self.ids.contains(&format!("{topic}+{id}"))
+        self.ids.contains(&format!("{topic} {id}")) || self.ids.contains(&format!("{topic} {topic}+{id}"))
     }
 
     /// Notes a recall, or gives the message as it is to be stored if it is not called back.
@@ -381,7 +381,9 @@ impl Recalled {
             self.ids.clear();
         }
         if let Some(id) = message.property(names::TIMER_DEL_UNIQKEY) {
-            self.ids.insert(id.to_owned());
+            // Its sender was authorized for one topic, so it recalls nothing in another.
+            let topic = message.property(names::REAL_TOPIC).unwrap_or_default();
+            self.ids.insert(format!("{topic} {id}"));
             return None;
         }
         if !self.ids.is_empty() && self.calls_back(&message) {

@@ -10,8 +10,10 @@ mod carry;
 
 pub use carry::{carry, low_watermark};
 
+use crate::clients::Client;
 use crate::consuming::progress_repair::rewound;
 use crate::requests::error::Error;
+use crate::serving::admission;
 use crate::serving::core::Core;
 use crate::serving::shard::CoreShard;
 use crate::storing::OwnedMessage;
@@ -19,9 +21,11 @@ use crate::storing::incoming::Timing;
 use crate::storing::pending::decode;
 use crate::storing::retry::Retry;
 use crate::storing::{light_queues, timers};
+use auth::Need;
 use bytes::{Bytes, BytesMut};
 use carry::{ORIGIN, Origin};
 use engine::{Appended, BatchId, Entry, QueueSlot};
+use protocol::access::Action;
 use protocol::header::Header;
 use protocol::header::transaction::CheckTransactionStateRequest;
 use protocol::header_writer::HeaderWriter;
@@ -644,7 +648,7 @@ async fn ask_producer(core: &Rc<Core>, half: &RecordView<'_>, place: PhysicalOff
     };
     let unique_id = half.property(names::UNIQ_KEY).map(str::to_owned);
     let question = CheckTransactionStateRequest {
-        topic: Some(topic),
+        topic: Some(topic.clone()),
         tran_state_table_offset: half.queue_offset.0,
         commit_log_offset: place.to_wire(),
         msg_id: unique_id.clone(),
@@ -658,11 +662,9 @@ async fn ask_producer(core: &Rc<Core>, half: &RecordView<'_>, place: PhysicalOff
         ),
     };
     let asked = core.with_control(move |core, control| async move {
-        let producer = control
-            .producer_groups
-            .borrow_mut()
-            .pick(&group, |_client| true)
-            .cloned();
+        // Anyone can join a producer group, and a check contains the message.
+        let may_send = |client: &Client| admission::allows(&core, &client.principal, Need::Topic(Action::Pub, &topic));
+        let producer = control.producer_groups.borrow_mut().pick(&group, may_send).cloned();
         let Some(producer) = producer else { return Ok(false) };
         core.run_on(producer.channel.core, move |core| {
             let Some(connection) = core.connections.get(producer.channel.connection) else {

@@ -31,9 +31,16 @@ fn folder(config: &BrokerConfig) -> PathBuf {
 /// # Errors
 /// No file, or one that is wrong, with its name and the reason.
 pub async fn read(config: &BrokerConfig) -> Result<PlainAcl, String> {
+    read_files(&files(config).await?).await
+}
+
+fn unreadable(path: &Path, error: io::Error) -> String {
+    format!("{} cannot be read: {error}", path.display())
+}
+
+async fn files(config: &BrokerConfig) -> Result<Vec<PathBuf>, String> {
     let folder = folder(config);
     // A passing error must not look like deleted files: the reload would drop their accounts.
-    let unreadable = |path: &Path, error: io::Error| format!("{} cannot be read: {error}", path.display());
     let directory = folder.join("acl");
     let mut files = match runtime::file::list(&directory).await {
         Ok(files) => files,
@@ -55,11 +62,15 @@ pub async fn read(config: &BrokerConfig) -> Result<PlainAcl, String> {
             chief.display()
         ));
     }
+    Ok(files)
+}
+
+async fn read_files(files: &[PathBuf]) -> Result<PlainAcl, String> {
     let mut acl = PlainAcl::default();
     for path in files {
-        let bytes = runtime::file::read(&path)
+        let bytes = runtime::file::read(path)
             .await
-            .map_err(|error| unreadable(&path, error))?;
+            .map_err(|error| unreadable(path, error))?;
         let text = String::from_utf8_lossy(&bytes);
         acl.read(&text)
             .map_err(|error| format!("{}: {error}", path.display()))?;
@@ -80,7 +91,11 @@ pub async fn start(core: &Rc<Core>, control: &Rc<Control>) -> Result<(), String>
     if !config.acl_enable {
         return Ok(());
     }
-    let acl = read(config).await?;
+    let files = files(config).await?;
+    for path in &files {
+        runtime::file::deny_others(path).await;
+    }
+    let acl = read_files(&files).await?;
     tell(core, control, &acl)?;
     runtime::spawn(watch(Rc::clone(core), Rc::clone(control), acl));
     Ok(())

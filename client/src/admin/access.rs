@@ -6,7 +6,9 @@ use bytes::Bytes;
 use protocol::body::access::{AclInfo, UserInfo};
 use protocol::body::to_java_json;
 use protocol::header::Header;
-use protocol::header::access::{AclRequest, DeleteAclRequest, ListAclsRequest, ListUsersRequest, UserRequest};
+use protocol::header::access::{
+    AclRequest, DeleteAclRequest, ListAclsRequest, ListUsersRequest, RotatePasswordRequest, UserRequest,
+};
 use protocol::request_code::RequestCode;
 use serde::de::DeserializeOwned;
 
@@ -25,6 +27,19 @@ impl Admin {
     /// As [`Client::ask`](crate::Client::ask).
     pub async fn update_user(&self, broker: &str, user: &UserInfo) -> Result<(), Error> {
         self.send_user(broker, RequestCode::AUTH_UPDATE_USER, user).await
+    }
+
+    /// As [`Admin::update_user`]. With `keep_old`, the previous password stays valid beside the new one until this is called without it.
+    ///
+    /// # Errors
+    /// As [`Client::ask`](crate::Client::ask).
+    pub async fn rotate_password(&self, broker: &str, user: &UserInfo, keep_old: bool) -> Result<(), Error> {
+        let header = RotatePasswordRequest {
+            username: user.username.clone(),
+            keep_old_password: Some(keep_old),
+        };
+        let (request, body) = (RequestCode::AUTH_UPDATE_USER, to_java_json(user).into());
+        self.0.ask(broker, request, &header, body).await.map(drop)
     }
 
     async fn send_user(&self, broker: &str, request: RequestCode, user: &UserInfo) -> Result<(), Error> {

@@ -12,6 +12,7 @@ use openraft::error::{
 use openraft::network::RPCOption;
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, VoteRequest, VoteResponse};
 use openraft::{RaftNetwork, RaftNetworkFactory, Snapshot, SnapshotMeta, Vote};
+use protocol::body::lenient::ElementLimits;
 use protocol::frame::Frame;
 use protocol::header_writer::HeaderWriter;
 use protocol::request_code::RequestCode;
@@ -187,6 +188,10 @@ pub(crate) async fn answer(controller: &Controller, request: &Frame) -> io::Resu
         && founders.to_cow() != controller.identity.borrow().founders
     {
         return Err(io::Error::other("this controller has not joined the sender's cluster"));
+    }
+    // A snapshot is one string, whose size grows with the cluster.
+    if request.request_code() != Rpc::SNAPSHOT {
+        ElementLimits::REQUEST.check(body).map_err(io::Error::other)?;
     }
     let not_caught_up = || {
         Err(io::Error::other(

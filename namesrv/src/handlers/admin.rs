@@ -91,6 +91,16 @@ fn list(topics: &TopicList) -> Answer {
 
 pub(crate) fn delete_topic(server: &NameServer, connection: &Connection, request: &Frame) -> Result<Answer, Refusal> {
     let header = DeleteTopicFromNamesrvRequest::decode(request.ext())?;
+    if request
+        .ext()
+        .get("topic")
+        .is_none_or(|authorized| authorized.to_cow() != header.topic)
+    {
+        return Err(Refusal::rule(
+            ResponseCode::NO_PERMISSION,
+            "the request names two topics",
+        ));
+    }
     let cluster = header.cluster_name.as_deref().filter(|cluster| !cluster.is_empty());
     server.routes().borrow_mut().delete_topic(&header.topic, cluster);
     tracing::info!(topic = header.topic, cluster, peer = %connection.peer(), "topic deleted");

@@ -5,6 +5,7 @@ use crate::error::Refusal;
 use crate::kv_config::ORDER_TOPIC_CONFIG;
 use crate::name_server::NameServer;
 use crate::route_table::{BrokerAddress, Registered, Registration, Source};
+use protocol::body::lenient::{ElementLimits, from_request};
 use protocol::body::register::{RegisterBrokerBody, body_crc32};
 use protocol::body::route::{GetBrokerMemberGroupResponseBody, TopicRouteData};
 use protocol::body::topic::DataVersion;
@@ -96,6 +97,7 @@ fn body_of(request: &Frame, compressed: bool) -> Result<RegisterBrokerBody, Refu
     }
     if request.version() < Version::V3_0_11 {
         // Brokers that old send the topics alone.
+        ElementLimits::REGISTRATION.check(request.body())?;
         let topic_config_serialize_wrapper = from_slice(request.body())?;
         return Ok(RegisterBrokerBody {
             topic_config_serialize_wrapper,
@@ -151,7 +153,7 @@ pub(crate) fn query_data_version(
     request: &Frame,
 ) -> Result<Answer, Refusal> {
     let header = QueryDataVersionRequest::decode(request.ext())?;
-    let asked: DataVersion = from_slice(request.body())?;
+    let asked: DataVersion = from_request(request.body())?;
     let broker = BrokerAddress {
         cluster: header.cluster_name,
         address: header.broker_addr,
@@ -181,7 +183,7 @@ pub(crate) fn member_group(server: &NameServer, request: &Frame) -> Result<Answe
 
 pub(crate) fn register_topic(server: &NameServer, request: &Frame) -> Result<Answer, Refusal> {
     let header = RegisterTopicRequest::decode(request.ext())?;
-    let route: TopicRouteData = from_slice(request.body())?;
+    let route: TopicRouteData = from_request(request.body())?;
     if !route.queue_datas.is_empty() {
         server
             .routes()

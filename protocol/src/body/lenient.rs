@@ -109,6 +109,58 @@ pub fn from_slice<T: DeserializeOwned>(body: &[u8]) -> Result<T, BodyError> {
     T::deserialize(Value::parse(body)?).map_err(shape)
 }
 
+/// How many elements a request body may have. A decoded element takes up to a hundred times its size in JSON.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ElementLimits {
+    /// Objects and arrays.
+    pub containers: usize,
+    /// Values of any type.
+    pub values: usize,
+}
+
+impl ElementLimits {
+    /// For every request but a broker's registration.
+    pub const REQUEST: ElementLimits = ElementLimits {
+        containers: 100_000,
+        values: 500_000,
+    };
+    /// For a broker's registration, which lists all its topics.
+    pub const REGISTRATION: ElementLimits = ElementLimits {
+        containers: 250_000,
+        values: 2_000_000,
+    };
+
+    /// Checks a body before it is decoded. Brackets and commas count inside strings too, so no dialect of JSON can hide one.
+    ///
+    /// # Errors
+    /// The body has too many elements.
+    pub fn check(self, body: &[u8]) -> Result<(), BodyError> {
+        if body.len() <= self.containers {
+            return Ok(());
+        }
+        let containers = memchr::memchr2_iter(b'{', b'[', body).take(self.containers + 1).count();
+        let values = memchr::memchr_iter(b',', body).take(self.values + 1).count();
+        let (what, limit) = match (containers > self.containers, values > self.values) {
+            (true, _) => ("objects and arrays", self.containers),
+            (_, true) => ("values", self.values),
+            _ => return Ok(()),
+        };
+        Err(BodyError::Shape {
+            expected: "a request",
+            problem: format!("it has more than {limit} {what}; fix: split it into several requests"),
+        })
+    }
+}
+
+/// As [`from_slice`], for a body that a client has sent.
+///
+/// # Errors
+/// Also when it exceeds [`ElementLimits::REQUEST`].
+pub fn from_request<T: DeserializeOwned>(body: &[u8]) -> Result<T, BodyError> {
+    ElementLimits::REQUEST.check(body)?;
+    from_slice(body)
+}
+
 struct Parser<'a> {
     text: &'a str,
     at: usize,

@@ -7,6 +7,7 @@
 
 use std::io::{Read, Write};
 
+use super::lenient::ElementLimits;
 use bytes::{Buf, BufMut};
 use flate2::Compression;
 use flate2::read::ZlibDecoder;
@@ -45,6 +46,17 @@ fn take_i32(bytes: &mut &[u8], field: &'static str) -> Result<i32, BodyError> {
     bytes.try_get_i32().map_err(|_| BodyError::Binary { field })
 }
 
+fn take_count(bytes: &mut &[u8], field: &'static str) -> Result<i32, BodyError> {
+    let (count, max) = (take_i32(bytes, field)?, ElementLimits::REGISTRATION.containers);
+    if usize::try_from(count).is_ok_and(|count| count > max) {
+        return Err(BodyError::Shape {
+            expected: "a registration",
+            problem: format!("its {field} is {count}, more than {max}"),
+        });
+    }
+    Ok(count)
+}
+
 fn take_block<'a>(bytes: &mut &'a [u8], field: &'static str) -> Result<&'a [u8], BodyError> {
     let length = usize::try_from(take_i32(bytes, field)?).ok();
     let (block, rest) = length
@@ -61,6 +73,7 @@ impl RegisterBrokerBody {
     /// Broken JSON or deflate, lengths that do not fit, or more than [`INFLATED_SIZE_MAX`] bytes.
     pub fn decode(body: &[u8], compressed: bool, version: Version) -> Result<Self, BodyError> {
         if !compressed {
+            ElementLimits::REGISTRATION.check(body)?;
             return lenient::from_slice(body);
         }
         let mut bytes = Vec::new();
@@ -70,6 +83,7 @@ impl RegisterBrokerBody {
         if inflated.is_err() || bytes.len() as u64 > INFLATED_SIZE_MAX {
             return Err(BodyError::Binary { field: "deflated data" });
         }
+        ElementLimits::REGISTRATION.check(&bytes)?;
         Self::decode_blocks(&bytes, version)
     }
 
@@ -78,7 +92,7 @@ impl RegisterBrokerBody {
         let mut body = Self::default();
         let wrapper = &mut body.topic_config_serialize_wrapper;
         wrapper.data_version = lenient::from_slice::<DataVersion>(take_block(bytes, "data version")?)?;
-        for _ in 0..take_i32(bytes, "number of topics")? {
+        for _ in 0..take_count(bytes, "number of topics")? {
             let line = core::str::from_utf8(take_block(bytes, "topic")?)
                 .ok()
                 .and_then(TopicConfig::from_text);
@@ -87,7 +101,7 @@ impl RegisterBrokerBody {
         }
         body.filter_server_list = lenient::from_slice(take_block(bytes, "filter servers")?)?;
         if version >= Version::V5_0_0 && !bytes.is_empty() {
-            for _ in 0..take_i32(bytes, "number of mappings")? {
+            for _ in 0..take_count(bytes, "number of mappings")? {
                 let mapping: QueueMapping = lenient::from_slice(take_block(bytes, "mapping")?)?;
                 wrapper
                     .topic_queue_mapping_info_map

@@ -38,7 +38,8 @@ impl<'a> RawText<'a> {
 
     /// The bytes of the text, unless it has escapes.
     #[inline]
-    pub(crate) fn plain(self) -> Option<&'a [u8]> {
+    #[must_use]
+    pub fn plain(self) -> Option<&'a [u8]> {
         match self.0 {
             Form::Json(text) => Some(text.as_bytes()),
             Form::JsonEscaped(_) => None,

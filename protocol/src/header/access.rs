@@ -8,6 +8,13 @@ headers! {
         username "username": Option<String>,
     }
 
+    /// 3002, with a field of RingMQ's own.
+    RotatePasswordRequest {
+        username "username": Option<String>,
+        /// `true` keeps the previous password valid beside a new one, and `false` ends that.
+        keep_old_password "keepOldPassword": Option<bool>,
+    }
+
     /// 3005: users whose names have this in them.
     ListUsersRequest {
         filter "filter": Option<String>,

@@ -2,6 +2,9 @@
 
 use crate::header::headers;
 
+/// RingMQ's own field of END_TRANSACTION: the request applies only to a half message of this topic.
+pub const ONLY_TOPIC: &str = "onlyTopic";
+
 headers! {
     /// 37: a producer decides a transaction.
     EndTransactionRequest {

@@ -3,12 +3,13 @@
 //! Clients of 5.x name it in each request. Where one does not, the routes say it that clients were told, and the heartbeats of groups.
 
 use protocol::body::assignment::QueryAssignmentRequestBody;
-use protocol::body::from_slice;
 use protocol::body::group::LockBatchRequestBody;
 use protocol::body::heartbeat::{CheckClientRequestBody, HeartbeatData};
+use protocol::body::lenient::from_request;
 use protocol::body::pop::BatchAckMessageRequestBody;
 use protocol::body::route::TopicRouteData;
 use protocol::frame::Frame;
+use protocol::model::{check_group, check_topic};
 use protocol::request_code::RequestCode as Code;
 use protocol::response_code::ResponseCode;
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,7 +23,7 @@ const KNOWN_MAX: usize = 20_000;
 
 /// Where a request goes.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Destination {
+pub(crate) enum Destination {
     /// It asks for a route.
     Route,
     /// To the broker of that name.
@@ -35,7 +36,7 @@ pub(super) enum Destination {
 
 /// What routes and heartbeats have said.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Known {
+pub(crate) struct Known {
     /// Addresses of masters by broker name.
     pub(super) masters: BTreeMap<String, String>,
     /// The broker names of each topic.
@@ -62,8 +63,8 @@ impl Known {
     }
 
     /// Takes in what a heartbeat says of the client's consumers, and gives their topics. One of the second version may leave them out.
-    pub(super) fn learn_groups(&mut self, body: &[u8]) -> BTreeSet<String> {
-        let data: HeartbeatData = from_slice(body).unwrap_or_default();
+    pub(crate) fn learn_groups(&mut self, body: &[u8]) -> BTreeSet<String> {
+        let data: HeartbeatData = from_request(body).unwrap_or_default();
         if self.groups.len() >= KNOWN_MAX {
             self.groups.clear();
         }
@@ -71,7 +72,9 @@ impl Known {
         for consumer in data.consumer_data_set.into_iter().take(KNOWN_MAX) {
             let topics = consumer.subscription_data_set.into_iter().map(|data| data.topic);
             let topics: BTreeSet<String> = topics.filter(|topic| !topic.starts_with("%RETRY%")).collect();
-            if let Some(first) = topics.first() {
+            // The sender is not authenticated yet, and what is learned here is shared by all clients.
+            let is_valid = |topic: &&String| check_group(&consumer.group_name).is_ok() && check_topic(topic).is_ok();
+            if let Some(first) = topics.first().filter(is_valid) {
                 self.groups.insert(consumer.group_name, first.clone());
             }
             all.extend(topics);
@@ -120,7 +123,7 @@ pub(super) fn is_held(code: Code) -> bool {
 }
 
 /// Decides about a request: what RocketMQ's proxy serves, and what pop consumers need beside it.
-pub(super) fn of(request: &Frame, known: &Known) -> Destination {
+pub(crate) fn of(request: &Frame, known: &Known) -> Destination {
     let field = |name: &str| {
         let value = request.ext().get(name).map(|value| value.into_cow().into_owned());
         value.filter(|value| !value.is_empty())
@@ -148,22 +151,22 @@ pub(super) fn of(request: &Frame, known: &Known) -> Destination {
         | Code::GET_MIN_OFFSET
         | Code::GET_EARLIEST_MSG_STORETIME => field(BROKER_NAME),
         Code::LOCK_BATCH_MQ | Code::UNLOCK_BATCH_MQ => {
-            let body: LockBatchRequestBody = from_slice(request.body()).unwrap_or_default();
+            let body: LockBatchRequestBody = from_request(request.body()).unwrap_or_default();
             body.mq_set.into_iter().next().map(|queue| queue.broker_name)
         }
         Code::BATCH_ACK_MESSAGE => {
-            let body: BatchAckMessageRequestBody = from_slice(request.body()).unwrap_or_default();
+            let body: BatchAckMessageRequestBody = from_request(request.body()).unwrap_or_default();
             Some(body.broker_name).filter(|name| !name.is_empty())
         }
         Code::GET_CONSUMER_LIST_BY_GROUP | Code::GET_CONSUMER_CONNECTION_LIST => field(BROKER_NAME)
             .or_else(|| known.of_group(&field("consumerGroup")?))
             .or_else(|| known.any()),
         Code::QUERY_ASSIGNMENT => {
-            let body: QueryAssignmentRequestBody = from_slice(request.body()).unwrap_or_default();
+            let body: QueryAssignmentRequestBody = from_request(request.body()).unwrap_or_default();
             known.of_topic(&body.topic).or_else(|| known.any())
         }
         Code::CHECK_CLIENT_CONFIG => {
-            let body: CheckClientRequestBody = from_slice(request.body()).unwrap_or_default();
+            let body: CheckClientRequestBody = from_request(request.body()).unwrap_or_default();
             let topic = body.subscription_data.map(|subscription| subscription.topic);
             topic.and_then(|topic| known.of_topic(&topic)).or_else(|| known.any())
         }

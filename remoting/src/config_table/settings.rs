@@ -16,6 +16,13 @@ pub struct Settings {
 }
 
 impl Settings {
+    /// A value of a key as logs may show it.
+    #[must_use]
+    pub fn shown<'v>(&self, key: &str, value: &'v str) -> &'v str {
+        let is_public = self.table.find(key).is_some_and(|known| !known.secret);
+        if is_public { value } else { HIDDEN }
+    }
+
     /// Takes in a configuration file, in whatever encoding it is. `${NAME}` in a value stands for another key, or for an
     /// environment variable; a key without a value keeps its default. All that is wrong is returned at once, so that it is mended
     /// at once; the notices say which keys have no effect, and what else is odd.

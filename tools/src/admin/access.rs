@@ -22,6 +22,7 @@ pub(super) const COMMANDS: &[Entry] = &[
         "Change the password, the type or the status of a user",
         &[
             "-c DefaultCluster -u shop -p PASSWORD",
+            "-c DefaultCluster -u shop -p PASSWORD --keep-old-password",
             "-c DefaultCluster -u shop -s disable",
         ],
     ),
@@ -143,7 +144,7 @@ impl Run for CreateUser {
 }
 
 #[derive(Debug, Args)]
-#[group(id = "change", required = true, multiple = true, args = ["password", "user_type", "user_status"])]
+#[group(id = "change", required = true, multiple = true, args = ["password", "user_type", "user_status", "drop_old_password"])]
 pub(super) struct UpdateUser {
     #[command(flatten)]
     of: OfBrokers,
@@ -159,6 +160,12 @@ pub(super) struct UpdateUser {
     /// enable or disable
     #[arg(short = 's', long = "userStatus", value_name = "STATUS")]
     user_status: Option<String>,
+    /// The previous password stays valid too, until --drop-old-password
+    #[arg(long, requires = "password")]
+    keep_old_password: bool,
+    /// End a rotation: only the current password is valid
+    #[arg(long, conflicts_with = "keep_old_password")]
+    drop_old_password: bool,
 }
 
 impl Run for UpdateUser {
@@ -169,7 +176,10 @@ impl Run for UpdateUser {
             user_type: self.user_type.clone(),
             user_status: self.user_status.clone(),
         };
-        let send = async |broker: String| context.admin.update_user(&broker, &user).await;
+        let send = async |broker: String| match (self.keep_old_password, self.drop_old_password) {
+            (false, false) => context.admin.update_user(&broker, &user).await,
+            (keep, _drop) => context.admin.rotate_password(&broker, &user, keep).await,
+        };
         everywhere(context, out, &self.of, "update user", send).await
     }
 }

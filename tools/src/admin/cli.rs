@@ -8,12 +8,13 @@ use super::format::Format;
 use super::registry::{self, Does, Entry, NOUNS, RunCommand};
 use super::spelling::normalize;
 use crate::output;
+use crate::terminal;
 use auth::Credentials;
 use clap::builder::{EnumValueParser, RangedU64ValueParser};
 use clap::{Arg, ArgAction, ArgMatches, Command};
 use runtime::probe::{IoPath, Refusal};
 use std::ffi::OsString;
-use std::io::{self, BufWriter, IsTerminal, Write};
+use std::io::{self, IsTerminal, Write};
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -137,7 +138,7 @@ pub fn run(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
     let Some((entry, matches)) = chosen(&matches) else {
         return ExitCode::from(output::USAGE);
     };
-    let mut out = BufWriter::new(io::stdout().lock());
+    let mut out = terminal::guarded(io::stdout().lock());
     let no_files = IoPath::Blocking(Refusal::Configured);
     let done = runtime::core::run_here(&no_files, perform(entry, matches, &mut out));
     // What was found before something failed is told too.
@@ -163,6 +164,9 @@ fn chosen(matches: &ArgMatches) -> Option<(&'static Entry, &ArgMatches)> {
     entry.map(|entry| (entry, matches))
 }
 
+/// A body is decompressed to this size when the command runs in a broker's process.
+const EMBEDDED_BODY_MAX: u64 = 256 << 10;
+
 /// Why a command has no result.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Unanswered {
@@ -186,9 +190,16 @@ pub async fn ask(arguments: Vec<String>, credentials: Option<Credentials>) -> Re
         let usage = |error| Error::Usage(Box::new(error));
         let matches = command.try_get_matches_from(arguments).map_err(usage)?;
         let (entry, matches) = chosen(&matches).ok_or_else(|| Error::other("there is no such command", ""))?;
-        let context = context_of(matches)?;
+        let context = Context {
+            body_max: EMBEDDED_BODY_MAX,
+            ..context_of(matches)?
+        };
         if let Some(credentials) = credentials {
             context.client.sign_as(credentials);
+        }
+        // The doctor takes no address from its caller, and also connects to controllers.
+        if entry.modern != "doctor" {
+            restrict_to_cluster(&context).await;
         }
         runner(entry)?(matches, &context, &mut out).await
     };
@@ -204,6 +215,15 @@ pub async fn ask(arguments: Vec<String>, credentials: Option<Credentials>) -> Re
             })
         }
     }
+}
+
+/// Arguments such as `brokerAddr` and message ids come from a browser, and must not make this server connect to any address.
+async fn restrict_to_cluster(context: &Context) {
+    let mut members = context.client.name_servers().to_vec();
+    // If this fails, so does the command, with the reason.
+    let groups = context.admin.cluster_info().await.unwrap_or_default().broker_addr_table;
+    members.extend(groups.into_values().flat_map(|group| group.broker_addrs.into_values()));
+    context.client.rpc().restrict_to(members);
 }
 
 /// What a program that asks holds in memory.
@@ -251,7 +271,7 @@ async fn perform(entry: &Entry, matches: &ArgMatches, out: &mut dyn Write) -> Re
         let done = run(matches, &context, &mut text).await;
         if io::stdout().is_terminal() {
             // The cursor goes home and what was there goes away.
-            write!(out, "\x1b[H\x1b[2J")?;
+            write!(io::stdout(), "\x1b[H\x1b[2J")?;
         }
         out.write_all(&text)?;
         out.flush()?;
@@ -259,7 +279,7 @@ async fn perform(entry: &Entry, matches: &ArgMatches, out: &mut dyn Write) -> Re
             Ok(()) | Err(Error::Told) => {}
             Err(error @ (Error::Output(_) | Error::Usage(_))) => return Err(error),
             // A broker that is away for a while does not end the watch.
-            Err(error) => writeln!(io::stderr().lock(), "error: {error}")?,
+            Err(error) => writeln!(terminal::guarded(io::stderr().lock()), "error: {error}")?,
         }
         runtime::sleep(Duration::from_secs(interval)).await;
     }

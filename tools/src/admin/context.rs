@@ -20,6 +20,8 @@ pub(super) struct Context {
     pub(super) format: Format,
     /// Whether tables begin with the names of their columns.
     pub(super) headers: bool,
+    /// A compressed body is shown up to this many bytes.
+    pub(super) body_max: u64,
 }
 
 /// The brokers that a command is for.
@@ -43,6 +45,7 @@ impl Context {
             admin,
             format,
             headers,
+            body_max: 64 << 20,
         })
     }
 

@@ -202,7 +202,13 @@ impl Run for QueryMsgByKey {
         };
         let messages = find(context, &query).await?;
         if context.wants_document() {
-            return context.document(out, &messages.iter().map(message_text::document).collect::<Vec<_>>());
+            return context.document(
+                out,
+                &messages
+                    .iter()
+                    .map(|message| message_text::document(message, context.body_max))
+                    .collect::<Vec<_>>(),
+            );
         }
         let more = if context.is_wide() {
             "  #Stored                  #Tags"
@@ -362,7 +368,7 @@ async fn show(
 ) -> Result<(), Error> {
     let tracks = tracks(context, message).await;
     if context.wants_document() {
-        let mut document = message_text::document(message);
+        let mut document = message_text::document(message, context.body_max);
         let tracks = tracks?.into_iter();
         let tracks: Vec<_> = tracks
             .map(|(group, track)| json!({"consumerGroup": group, "trackType": track}))
@@ -372,7 +378,7 @@ async fn show(
         }
         return context.document(out, &document);
     }
-    message_text::lines(out, message, more)?;
+    message_text::lines(out, message, more, context.body_max)?;
     let tracks = tracks?;
     if tracks.is_empty() {
         return Ok(writeln!(out, "\n\nWARN: No Consumer")?);

@@ -158,7 +158,7 @@ fn print(
 ) -> Result<(), Error> {
     for message in messages {
         if context.wants_document() {
-            let mut document = message_text::document(message);
+            let mut document = message_text::document(message, context.body_max);
             if let (false, Some(fields)) = (with_body, document.as_object_mut()) {
                 fields.remove("body");
             }
@@ -168,7 +168,7 @@ fn print(
         }
         let text = message_text::java_text(message, &queue.broker_name);
         let body = if with_body {
-            message_text::body(message)
+            message_text::body(message, context.body_max)
         } else {
             "NOT PRINT BODY".to_owned()
         };

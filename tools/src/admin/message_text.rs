@@ -10,9 +10,6 @@ use protocol::model::PhysicalOffset;
 use serde_json::{Value, json};
 use std::io::{self, Read, Write};
 
-/// A compressed body may become so long.
-const BODY_MAX: u64 = 64 << 20;
-
 /// The id by which its broker finds it.
 pub(super) fn offset_id(message: &ReceivedMessage) -> String {
     let place = PhysicalOffset::from_wire(message.physical_offset);
@@ -31,16 +28,20 @@ pub(super) fn id(message: &ReceivedMessage) -> String {
     message.unique_id().map_or_else(|| offset_id(message), str::to_owned)
 }
 
-/// The body as text: unpacked, and with marks where it is no UTF-8.
-pub(super) fn body(message: &ReceivedMessage) -> String {
+/// The body as text: decompressed up to `max` bytes, and with marks where it is no UTF-8.
+pub(super) fn body(message: &ReceivedMessage, max: u64) -> String {
     if message.sys_flag & sys_flag::COMPRESSED == 0 {
         return String::from_utf8_lossy(&message.body).into_owned();
     }
     let mut unpacked = Vec::new();
     let read = ZlibDecoder::new(&*message.body)
-        .take(BODY_MAX)
+        .take(max + 1)
         .read_to_end(&mut unpacked);
     match read {
+        Ok(length) if length as u64 > max => {
+            unpacked.pop();
+            format!("{} (truncated after {max} bytes)", String::from_utf8_lossy(&unpacked))
+        }
         Ok(_length) => String::from_utf8_lossy(&unpacked).into_owned(),
         Err(_error) => format!("({} bytes, compressed otherwise than by zlib)", message.body.len()),
     }
@@ -76,7 +77,7 @@ pub(super) fn java_text(message: &ReceivedMessage, broker_name: &str) -> String 
 }
 
 /// All of it, for programs.
-pub(super) fn document(message: &ReceivedMessage) -> Value {
+pub(super) fn document(message: &ReceivedMessage, body_max: u64) -> Value {
     let properties: serde_json::Map<_, _> = property_list(message)
         .into_iter()
         .map(|(name, value)| (name.to_owned(), Value::from(value)))
@@ -97,12 +98,17 @@ pub(super) fn document(message: &ReceivedMessage) -> Value {
         "storeHost": message.store_host.to_string(),
         "sysFlag": message.sys_flag,
         "properties": properties,
-        "body": body(message),
+        "body": body(message, body_max),
     })
 }
 
 /// All of it, a line a field; `more` are properties that it gets on its way.
-pub(super) fn lines(out: &mut dyn Write, message: &ReceivedMessage, more: &[(&str, String)]) -> io::Result<()> {
+pub(super) fn lines(
+    out: &mut dyn Write,
+    message: &ReceivedMessage,
+    more: &[(&str, String)],
+    body_max: u64,
+) -> io::Result<()> {
     let mut line = |name: &str, value: &str| writeln!(out, "{name:<20} {value}");
     let in_brackets = |text: Option<&str>| format!("[{}]", text.unwrap_or("null"));
     let own = property_list(message)
@@ -125,5 +131,5 @@ pub(super) fn lines(out: &mut dyn Write, message: &ReceivedMessage, more: &[(&st
     line("Store Host:", &message.store_host.to_string())?;
     line("System Flag:", &message.sys_flag.to_string())?;
     line("Properties:", &format!("{{{}}}", properties.join(", ")))?;
-    line("Message Body:", &body(message))
+    line("Message Body:", &body(message, body_max))
 }

@@ -118,7 +118,8 @@ fn line(step: &Step, out: &mut dyn Write) -> Result<(), Error> {
 /// What a trace message says of the message with that id.
 fn steps_of(id: &str, message: &ReceivedMessage) -> Vec<Step> {
     let host = message.born_host.ip().to_string();
-    let text = body(message);
+    // Clients send traces in batches of 128 KB.
+    let text = body(message, 1 << 20);
     let entries = text.split(PROPERTY_SEPARATOR);
     entries.filter_map(|entry| step_of(id, entry, &host)).collect()
 }

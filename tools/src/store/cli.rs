@@ -30,7 +30,7 @@ pub(super) use screen::progress_bar;
 use side_by_side::verify_all;
 use std::ffi::OsString;
 use std::fs::File;
-use std::io::{self, BufWriter, Write};
+use std::io::{self, Write};
 use std::process::ExitCode;
 
 /// The command line, for its man page.
@@ -45,7 +45,7 @@ pub fn run(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
         Ok(command_line) => command_line,
         Err(error) => return output::usage(&error),
     };
-    let mut out = BufWriter::new(io::stdout().lock());
+    let mut out = crate::terminal::guarded(io::stdout().lock());
     let sound = match &command_line.command {
         Command::Dump(arguments) => dump(arguments, &mut out),
         Command::Verify(arguments) => verify(arguments, &mut out),
@@ -163,7 +163,7 @@ fn extract_to(arguments: &ExtractArgs, out: &mut dyn Write) -> Result<bool, Stop
         source,
     };
     let file = File::create_new(&arguments.to).map_err(cannot)?;
-    let mut file = BufWriter::with_capacity(1 << 20, file);
+    let mut file = io::BufWriter::with_capacity(1 << 20, file);
     let bar = progress_bar(arguments.quiet);
     let (written, sound) = extract(
         &store,

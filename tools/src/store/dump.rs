@@ -18,6 +18,9 @@ use serde_json::{Map, Value, json};
 use std::io::{self, Write};
 use std::time::Duration;
 
+/// The kind of the broker's metadata records that hold passwords.
+const ACCOUNT_KIND: u16 = engine::LATER_META_KINDS + 32;
+
 /// How often a log that is followed is looked at.
 const FOLLOW_INTERVAL: Duration = Duration::from_millis(100);
 /// Bytes in a line of hexadecimal digits.
@@ -265,7 +268,9 @@ impl Dump<'_> {
             ("metadataKind", json!(metadata.kind)),
             ("payloadSize", json!(metadata.payload.len())),
         ];
-        if self.bodies {
+        if self.bodies && metadata.kind == ACCOUNT_KIND {
+            details.push(("payload", json!("(a user's account, with its password)")));
+        } else if self.bodies {
             details.push(("payload", body(metadata.payload)));
         }
         let (size, time) = (bytes.len(), metadata.wall_clock_ms);

@@ -18,6 +18,7 @@ fn client(channel: u32, client_id: &str) -> Client<u32> {
     Client {
         channel,
         client_id: Arc::from(client_id),
+        principal: auth::Principal::anonymous([10, 0, 0, 1].into()),
         address: "127.0.0.1:4000".parse().unwrap(),
         language: Language::Go,
         version: Version(317),

@@ -10,9 +10,12 @@ use crate::consuming::popping::{Found, Look};
 use crate::handlers::{Answer, Outcome};
 use crate::requests::error::Error;
 use crate::requests::{Call, Json, Origin, Request};
+use crate::serving::admission;
 use crate::serving::core::Core;
 use crate::tables::copies::LiteGroup;
+use auth::{Need, Principal};
 use bytes::{Bytes, BytesMut};
+use protocol::access::Action;
 use protocol::body::lite::{LiteAction, LiteSubscription, LiteSubscriptionCtlRequestBody, OffsetKind, OffsetOption};
 use protocol::header::Header;
 use protocol::header::lite::{NotifyUnsubscribeLiteRequest, PopLiteMessageRequest};
@@ -42,7 +45,8 @@ pub fn pop(core: &Rc<Core>, request: Request) {
 }
 
 fn accept(core: &Rc<Core>, request: Request) -> Result<Pop, Error> {
-    let header = PopLiteMessageRequest::decode(request.frame.ext())?;
+    let header: PopLiteMessageRequest = admission::decode(core, &request)?;
+    let permit = super::permit(core, &request, &header.topic)?;
     if !(1..=MESSAGES_MAX).contains(&header.max_msg_num) {
         let count = header.max_msg_num;
         return Err(Error::InvalidParameter(format!(
@@ -61,10 +65,11 @@ fn accept(core: &Rc<Core>, request: Request) -> Result<Pop, Error> {
         invisible_ms: Some(invisible_ms),
         attempt: Some(attempt.as_str().into()),
         from_newest: true,
-        ..look_for(core, &parent, &header.consumer_group)
+        ..look_for(core, permit, &header.consumer_group)
     };
     let client_id: Arc<str> = header.client_id.into();
     let key = (Arc::clone(&parent.name), Arc::clone(&client_id));
+    check_owner(core, &key, &request.principal)?;
     let mut pop = held_for(request, parent, look, (-1, header.poll_time), false);
     pop.wanted = taker(&key, &header.consumer_group, &group);
     pop.client_id = Some(client_id);
@@ -83,6 +88,19 @@ fn taker((parent, client_id): &ClientKey, consumer_group: &str, group: &LiteGrou
         asks_only: false,
         lite_client: Some(if group.all { "".into() } else { Arc::clone(client_id) }),
     }
+}
+
+/// Clients are known by their ids, which another group's consumer could claim.
+fn check_owner(core: &Core, key: &ClientKey, principal: &Principal) -> Result<(), Error> {
+    let lite_topics = core.lite_topics.borrow();
+    let group = lite_topics.client(key).map(|client| &client.taker.consumer_group);
+    if group.is_none_or(|group| admission::allows(core, principal, Need::Group(Action::Sub, group))) {
+        return Ok(());
+    }
+    Err(Error::NoPermission(format!(
+        "client id {} is in use in another consumer group; fix: give this client its own id",
+        key.1
+    )))
 }
 
 /// How a group consumes the lite topics of a parent.
@@ -117,8 +135,9 @@ pub(super) async fn look(core: &Rc<Core>, pop: &Pop) -> Result<Found, Error> {
     while found.count < pop.look.messages_max && found.size < pop.look.bytes_max {
         let next = core.lite_topics.borrow_mut().next(taker, Instant::now());
         let Some(light_queue) = next else { break };
+        let permit = pop.look.topic.with_name(Arc::clone(&light_queue));
         let look = Look {
-            topic: Arc::clone(&light_queue),
+            topic: permit.ok_or_else(|| Error::System(format!("{light_queue} is not a lite topic of this topic")))?,
             queues: vec![(PopTopic::Normal, QueueId::ZERO)],
             messages_max: pop.look.messages_max - found.count,
             bytes_max: pop.look.bytes_max - found.size,
@@ -241,11 +260,10 @@ pub async fn subscribe(core: Rc<Core>, call: Call<Json<LiteSubscriptionCtlReques
     }
     let origin = call.request.origin;
     for change in body.subscription_set {
-        let home = home_of(&core, &change.topic);
-        let asked = core.ask(
-            home,
-            move |core| async move { change_here(&core, change, origin).await },
-        );
+        let (home, principal) = (home_of(&core, &change.topic), call.request.principal.clone());
+        let asked = core.ask(home, move |core| async move {
+            change_here(&core, change, origin, &principal).await
+        });
         asked.await.unwrap_or_else(|| Err(Error::stopping()))?;
     }
     Ok(Answer::done())
@@ -256,11 +274,17 @@ pub fn home_of(core: &Core, topic: &str) -> usize {
     core.map.core_of(core.map.home(topic, QueueId::ZERO))
 }
 
-async fn change_here(core: &Rc<Core>, change: LiteSubscription, origin: Origin) -> Result<(), Error> {
+async fn change_here(
+    core: &Rc<Core>,
+    change: LiteSubscription,
+    origin: Origin,
+    principal: &Principal,
+) -> Result<(), Error> {
     if change.client_id.trim().is_empty() {
         return Err(Error::InvalidParameter("clientId is blank".to_owned()));
     }
     let key: ClientKey = (change.topic.as_str().into(), change.client_id.as_str().into());
+    check_owner(core, &key, principal)?;
     if change.action == LiteAction::CompleteRemove {
         let gone = core.lite_topics.borrow_mut().remove_client(&key);
         if let Some(client) = gone {

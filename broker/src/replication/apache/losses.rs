@@ -240,7 +240,7 @@ async fn read(core: &Core, queue: &PopQueue, from: i64) -> Result<(Vec<Bytes>, i
         max_bytes: None,
         filter: None,
     };
-    match shard.engine.read(&request).await {
+    match shard.engine.unchecked().read(&request).await {
         Ok(read) => Ok((read.records, read.next.0)),
         // A hole that the master's log had too.
         Err(ReadError::Lost { queue_offsets, .. }) => Ok((Vec::new(), queue_offsets.end)),

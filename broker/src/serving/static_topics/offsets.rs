@@ -6,6 +6,7 @@ use crate::requests::error::Error;
 use crate::requests::{Call, Origin, Parameters, Request};
 use crate::serving::core::Core;
 use crate::tables::static_topics::StaticTopic;
+use auth::Principal;
 use bytes::{Bytes, BytesMut};
 use protocol::body::route::LogicQueueItem;
 use protocol::ext::ExtFields;
@@ -30,6 +31,7 @@ use std::sync::Arc;
 pub(super) struct Question {
     core: Rc<Core>,
     origin: Origin,
+    principal: Principal,
     arrived: Instant,
     code: Code,
     topic: Arc<StaticTopic>,
@@ -41,6 +43,7 @@ impl Question {
         Question {
             core: Rc::clone(core),
             origin: request.origin,
+            principal: request.principal.clone(),
             arrived: request.arrived,
             code: request.code(),
             topic: Arc::clone(topic),
@@ -89,7 +92,7 @@ impl Question {
             arrived: self.arrived,
             chosen_queue: None,
             logical: None,
-            by_operator: false,
+            principal: self.principal.clone(),
             was_held: false,
         };
         let queue_id = QueueId::from_wire(part.queue_id).unwrap_or(QueueId::ZERO);

@@ -363,7 +363,7 @@ fn queues_view(frame: &mut Frame<'_>, area: Rect, model: &Model, state: &mut Sta
 fn tail_view(frame: &mut Frame<'_>, area: Rect, model: &Model, state: &mut State) {
     let rows = model.tail.iter().map(|(queue, message)| {
         // Letters that would move a terminal's cursor are shown as blanks.
-        let body: String = message_text::body(message)
+        let body: String = message_text::body(message, 4096)
             .chars()
             .take(200)
             .map(|letter| if letter.is_control() { ' ' } else { letter })

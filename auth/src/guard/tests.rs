@@ -1,0 +1,213 @@
+//! Decisions for each kind of sender, direct and relayed.
+
+use super::*;
+use crate::{Account, Addresses, Need};
+use bytes::BytesMut;
+use protocol::access::Action::{self, Get, Pub, Sub};
+use protocol::body::access::{PolicyEntryInfo, PolicyInfo, UserInfo};
+use protocol::frame::{Serialize, split_frame};
+use protocol::header_writer::HeaderWriter;
+use protocol::request_code::RequestCode;
+
+const PUBLISH: Access = Access::Topic(Action::Pub, "topic");
+const MINE: (&str, &str) = ("topic", "mine");
+const OTHER: (&str, &str) = ("topic", "other");
+const HERE: &str = "1.1.1.1";
+const LISTED: &str = "9.9.9.9";
+
+fn frame(fields: &[(&str, &str)], signer: Option<&Credentials>) -> Frame {
+    let write = |more: &[(&'static str, String)]| {
+        let mut out = BytesMut::new();
+        let mut writer = HeaderWriter::request(&mut out, Serialize::Json, RequestCode::SEND_MESSAGE, 1, 0);
+        fields.iter().for_each(|(name, value)| writer.put(name, value));
+        let all = signer.map_or(&[][..], Credentials::extra_fields).iter().chain(more);
+        all.for_each(|(name, value)| writer.put(name, value));
+        writer.finish(0).unwrap();
+        split_frame(&mut out).unwrap().unwrap()
+    };
+    match signer {
+        Some(signer) => write(&signer.fields(write(&[]).ext(), b"")),
+        None => write(&[]),
+    }
+}
+
+/// Each rule is a resource and its allowed actions.
+fn account(name: &str, rules: &[(&str, &str)]) -> Account {
+    let info = UserInfo {
+        password: Some("secret".to_owned()),
+        ..UserInfo::default()
+    };
+    let entry = |(resource, actions): &(&str, &str)| PolicyEntryInfo {
+        resource: Some((*resource).to_owned()),
+        actions: vec![(*actions).to_owned()],
+        source_ips: None,
+        decision: Some("Allow".to_owned()),
+    };
+    let policy = PolicyInfo {
+        policy_type: None,
+        entries: rules.iter().map(entry).collect(),
+    };
+    let mut account = Account::create(name, &info).unwrap();
+    account.set_rules(&[policy]).unwrap();
+    account
+}
+
+fn login(name: &str) -> Credentials {
+    Credentials::new(name, "secret")
+}
+
+fn rights() -> Rights {
+    let mut rights = Rights::trusting(Addresses::parse(LISTED).unwrap());
+    for account in [
+        account("user", &[("Topic:mine", "Pub")]),
+        account("worker", &[("Topic:mi*", "Sub")]),
+        account("stranger", &[("Topic:other", "Pub,Sub")]),
+        account("wildcard", &[("Topic:*", "All"), ("Topic:rmq_sys_wheel_timer", "Get")]),
+        login("root").operator(),
+    ] {
+        rights.set(&account).unwrap();
+    }
+    rights
+}
+
+fn guard() -> Guard {
+    Guard {
+        authentication: true,
+        authorization: true,
+        cluster: "c".to_owned(),
+        server: Some(Credentials::new("root", "configured").for_server()),
+        ..Guard::default()
+    }
+}
+
+/// The name of the admitted sender.
+fn decide(guard: &Guard, access: Access, frame: &Frame, peer: &str) -> Result<String, Refusal> {
+    let peer = peer.parse().unwrap();
+    let principal = guard.admit(&rights(), Question { frame, access, peer })?;
+    Ok(principal.name().to_owned())
+}
+
+fn publish(fields: &[(&str, &str)], signer: Option<&Credentials>, peer: &str) -> Result<String, Refusal> {
+    decide(&guard(), PUBLISH, &frame(fields, signer), peer)
+}
+
+fn principal(name: &str) -> Principal {
+    guard().sign_in(&rights(), &login(name), HERE.parse().unwrap()).unwrap()
+}
+
+#[test]
+fn each_kind_of_sender_gets_what_it_may() {
+    let (user, root) = (login("user"), login("root"));
+    assert_eq!(publish(&[MINE], Some(&user), HERE).unwrap(), "user");
+    assert_eq!(publish(&[OTHER], Some(&root), HERE).unwrap(), "root");
+    assert_eq!(publish(&[OTHER], None, LISTED).unwrap(), "unknown");
+    assert_eq!(publish(&[MINE], None, HERE), Err(Refusal::Unsigned));
+    assert!(matches!(
+        publish(&[OTHER], Some(&user), HERE),
+        Err(Refusal::Right { .. })
+    ));
+    for wrong in [Credentials::new("user", "other"), login("nobody")] {
+        assert!(matches!(
+            publish(&[MINE], Some(&wrong), HERE),
+            Err(Refusal::Signature { .. })
+        ));
+    }
+    assert!(matches!(publish(&[], Some(&user), HERE), Err(Refusal::Unclear(_))));
+    let cluster = decide(
+        &guard(),
+        Access::Cluster(Action::Update),
+        &frame(&[], Some(&user)),
+        HERE,
+    );
+    assert!(matches!(cluster, Err(Refusal::Right { .. })));
+    for retry_topic in ["%RETRY%g", "%RETRY%g+mine"] {
+        let refused = publish(&[("topic", retry_topic)], Some(&user), HERE).unwrap_err();
+        assert!(refused.to_string().contains("Group:g "), "{refused}");
+    }
+}
+
+#[test]
+fn allow_lists_of_codes_exempt_a_request() {
+    let code = RequestCode::SEND_MESSAGE.0;
+    let mut guard = Guard {
+        unsigned_codes: vec![code],
+        ..guard()
+    };
+    let unsigned = frame(&[OTHER], None);
+    assert_eq!(decide(&guard, PUBLISH, &unsigned, HERE), Err(Refusal::Unsigned));
+    guard.free_codes = vec![code];
+    assert!(decide(&guard, PUBLISH, &unsigned, HERE).is_ok());
+    guard.unsigned_codes.clear();
+    assert!(decide(&guard, PUBLISH, &frame(&[OTHER], Some(&login("user"))), HERE).is_ok());
+}
+
+#[test]
+fn servers_keep_their_secret_when_the_user_of_that_name_changes() {
+    assert_eq!(publish(&[OTHER], guard().server.as_ref(), HERE).unwrap(), "server");
+    assert!(publish(&[OTHER], Some(&Credentials::new("root", "configured")), HERE).is_err());
+    assert!(publish(&[OTHER], Some(&login("user").for_server()), HERE).is_err());
+}
+
+#[test]
+fn a_relayed_user_has_its_own_permissions_and_only_a_server_can_relay_one() {
+    let relayed = |topic, user| [topic, ("relayedUser", user), ("relayedAddress", "2.2.2.2")];
+    let server = guard().server;
+    assert_eq!(publish(&relayed(MINE, "user"), server.as_ref(), HERE).unwrap(), "user");
+    assert_eq!(publish(&relayed(MINE, "user"), None, LISTED).unwrap(), "user");
+    let refused = publish(&relayed(OTHER, "user"), server.as_ref(), LISTED).unwrap_err();
+    assert!(refused.to_string().contains("from 2.2.2.2"), "{refused}");
+    assert!(publish(&relayed(OTHER, "root"), Some(&login("user")), HERE).is_err());
+}
+
+#[test]
+fn a_relayed_address_counts_only_if_a_server_vouches_for_it() {
+    let (listed, elsewhere) = (LISTED.parse().unwrap(), "2.2.2.2".parse().unwrap());
+    let (user, server) = (login("user"), guard().server);
+    let send = |signer: Credentials, peer| publish(&[OTHER], Some(&signer), peer);
+    assert!(send(user.relayed_from(listed, server.as_ref()), HERE).is_ok());
+    assert!(send(user.relayed_from(listed, None), HERE).is_err());
+    assert!(send(user.relayed_from(listed, Some(&user)), HERE).is_err());
+    assert!(send(user.relayed_from(elsewhere, None), LISTED).is_err());
+}
+
+#[test]
+fn a_principal_ends_with_its_user_or_its_password() {
+    let (mut rights, principal) = (rights(), principal("user"));
+    let may_send = |rights: &Rights| guard().permit(rights, &principal, Pub, "mine").is_ok();
+    let mut rotated = account("user", &[("Topic:mine", "Pub")]);
+    rotated.old_password = Some(std::mem::replace(&mut rotated.password, "new".to_owned()));
+    rights.set(&rotated).unwrap();
+    assert!(may_send(&rights));
+    rotated.old_password = None;
+    rights.set(&rotated).unwrap();
+    assert!(!may_send(&rights));
+    rights.remove("user");
+    assert!(!may_send(&rights));
+}
+
+#[test]
+fn a_wildcard_does_not_open_the_topics_in_which_all_messages_wait() {
+    let may_read = |topic| guard().permit(&rights(), &principal("wildcard"), Get, topic).is_ok();
+    assert!(may_read("other") && may_read("RMQ_SYS_TRACE_TOPIC") && may_read("rmq_sys_wheel_timer"));
+    assert!(!may_read("SCHEDULE_TOPIC_XXXX") && !may_read("rmq_sys_pop_in_flight"));
+}
+
+#[test]
+fn a_lite_topic_needs_the_permission_of_its_parent() {
+    let may_send = |topic| guard().require(&rights(), &principal("user"), &[Need::Topic(Pub, topic)]);
+    assert!(may_send("%LMQ%$mine$room").is_ok() && may_send("%LMQ%$other$room").is_err());
+    let permit = guard().permit(&rights(), &principal("worker"), Sub, "mine").unwrap();
+    assert!(permit.with_name("%LMQ%$mine$room").is_some() && permit.with_name("mine2").is_none());
+}
+
+#[test]
+fn a_reply_goes_only_to_a_user_whose_requests_the_sender_can_consume() {
+    let may_reply = |from, to| {
+        let checked = guard().check_reply(&rights(), (&principal(from), &principal(to)), "c_REPLY_TOPIC");
+        checked.is_ok()
+    };
+    assert!(may_reply("worker", "user") && may_reply("user", "user") && may_reply("wildcard", "root"));
+    assert!(!may_reply("stranger", "user") && !may_reply("worker", "root"));
+    let may_store = |topic| guard().permit_reply(&rights(), &principal("worker"), topic).is_ok();
+    assert!(may_store("c_REPLY_TOPIC") && !may_store("other") && !may_store("other_REPLY_TOPIC"));
+}

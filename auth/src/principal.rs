@@ -1,0 +1,290 @@
+//! Authentication: on whose behalf, and from which address, a remoting request is made.
+//!
+//! A relay passes on its client's address in [`RELAYED_ADDRESS`]. The address counts only if the relay is a server, a super user or
+//! on the allow list. Otherwise the field just disables the allow lists, so that the client cannot borrow the relay's address.
+
+use crate::credentials::{Credentials, relay_words};
+use crate::guard::{Guard, Refusal};
+use crate::rights::{Known, Rights};
+use crate::signature::{ACCESS_KEY, KeyId, SIGNATURE};
+use protocol::access::Access;
+use protocol::frame::Frame;
+use std::borrow::Cow;
+use std::net::IpAddr;
+use std::sync::Arc;
+
+/// The field that marks a request as signed with the servers' secret.
+pub(crate) const FROM_SERVER: &str = "fromServer";
+/// The field with the address of a relay's client.
+pub(crate) const RELAYED_ADDRESS: &str = "relayedAddress";
+/// The field with which a relay vouches for that address if it does not sign the request itself.
+pub(crate) const RELAY_PROOF: &str = "relayProof";
+/// The field with the user that a relay has authenticated.
+pub(crate) const RELAYED_USER: &str = "relayedUser";
+
+/// A signature is checked over the sorted fields, which takes memory before the sender is known. No request needs more than 30.
+const FIELDS_MAX: usize = 256;
+
+/// The fields that identify a sender. A relay that signs a request must not copy its client's.
+pub const IDENTITY_FIELDS: [&str; 7] = [
+    ACCESS_KEY,
+    SIGNATURE,
+    "SecurityToken",
+    FROM_SERVER,
+    RELAYED_ADDRESS,
+    RELAY_PROOF,
+    RELAYED_USER,
+];
+
+/// Where a request comes from.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Peer {
+    pub(crate) address: IpAddr,
+    /// The address is an unverified relay's, so allow lists do not apply.
+    pub(crate) hidden: bool,
+}
+
+/// The authenticated sender of a request.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Principal {
+    pub(crate) identity: Identity,
+    pub(crate) peer: Peer,
+    /// The request's code is in `authorizationWhitelist`.
+    pub(crate) waived: bool,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Identity {
+    /// The request's code needs no signature.
+    Anonymous,
+    /// Authentication is disabled, or the address is on the global allow list.
+    Trusted,
+    Server,
+    /// A user, and the password that it has proved.
+    User(Arc<str>, KeyId),
+}
+
+impl From<IpAddr> for Peer {
+    fn from(address: IpAddr) -> Peer {
+        Peer { address, hidden: false }
+    }
+}
+
+impl Peer {
+    pub(crate) fn is_in(self, listed: &crate::Addresses) -> bool {
+        !self.hidden && listed.contain(self.address)
+    }
+}
+
+impl Principal {
+    /// A sender without permissions.
+    #[must_use]
+    pub fn anonymous(address: IpAddr) -> Principal {
+        Principal {
+            identity: Identity::Anonymous,
+            peer: address.into(),
+            waived: false,
+        }
+    }
+
+    /// The user's name.
+    #[must_use]
+    pub fn user(&self) -> Option<&str> {
+        match &self.identity {
+            Identity::User(name, _key) => Some(name),
+            _ => None,
+        }
+    }
+
+    /// The sender, for the audit log.
+    #[must_use]
+    pub fn name(&self) -> &str {
+        let other = if self.identity == Identity::Server {
+            "server"
+        } else {
+            "unknown"
+        };
+        self.user().unwrap_or(other)
+    }
+
+    /// The client's address, also if the request was relayed.
+    #[must_use]
+    pub fn address(&self) -> IpAddr {
+        self.peer.address
+    }
+
+    /// The same sender without the exemption of this request's code, for decisions after the request.
+    #[must_use]
+    pub fn without_waiver(&self) -> Principal {
+        Principal {
+            waived: false,
+            ..self.clone()
+        }
+    }
+
+    /// The fields with which a server passes this sender on to another server.
+    #[must_use]
+    pub fn relay_fields(&self) -> Vec<(&'static str, String)> {
+        let fields = |user: &str| {
+            [
+                (RELAYED_USER, user.to_owned()),
+                (RELAYED_ADDRESS, self.address().to_string()),
+            ]
+        };
+        self.user().map(fields).into_iter().flatten().collect()
+    }
+}
+
+/// What a request says about its sender.
+#[derive(Default)]
+struct Claims<'a> {
+    access_key: Option<Cow<'a, str>>,
+    signature: Option<Cow<'a, str>>,
+    from_server: bool,
+    fields: usize,
+    address: Option<Cow<'a, str>>,
+    proof: Option<Cow<'a, str>>,
+    user: Option<Cow<'a, str>>,
+}
+
+impl Claims<'_> {
+    fn of(frame: &Frame) -> Claims<'_> {
+        let mut claims = Claims::default();
+        for (field, value) in frame.ext().raw() {
+            claims.fields += 1;
+            // The names of a send's own fields have one letter.
+            if field.plain().is_some_and(|name| name.len() < ACCESS_KEY.len()) {
+                continue;
+            }
+            let claim = match &*field.text().into_cow() {
+                ACCESS_KEY => &mut claims.access_key,
+                SIGNATURE => &mut claims.signature,
+                RELAYED_ADDRESS => &mut claims.address,
+                RELAY_PROOF => &mut claims.proof,
+                RELAYED_USER => &mut claims.user,
+                other => {
+                    claims.from_server |= other == FROM_SERVER;
+                    continue;
+                }
+            };
+            *claim = Some(value.text().into_cow());
+        }
+        claims
+    }
+
+    fn relayed_address(&self) -> Option<IpAddr> {
+        self.address.as_deref()?.parse().ok()
+    }
+}
+
+impl Guard {
+    /// Identifies the sender of a request.
+    ///
+    /// # Errors
+    /// The request needs a signature and has no valid one.
+    pub fn authenticate(
+        &self,
+        rights: &Rights,
+        frame: &Frame,
+        peer: Peer,
+        access: Access,
+    ) -> Result<Principal, Refusal> {
+        let waived = self.free_codes.contains(&frame.code());
+        let principal = |identity, peer| Principal { identity, peer, waived };
+        if !self.authentication {
+            return Ok(principal(Identity::Trusted, peer));
+        }
+        if access == Access::Open || (waived || !self.authorization) && self.unsigned_codes.contains(&frame.code()) {
+            return Ok(principal(Identity::Anonymous, peer));
+        }
+        let claims = Claims::of(frame);
+        if claims.fields > FIELDS_MAX {
+            return Err(Refusal::Unclear(format!(
+                "its header has more than {FIELDS_MAX} fields"
+            )));
+        }
+        let Some(user) = &claims.user else {
+            let peer = self.origin(rights, &claims, peer);
+            return Ok(principal(self.signer(rights, &claims, frame, peer)?, peer));
+        };
+        let relay = principal(self.signer(rights, &claims, frame, peer)?, peer);
+        let address = claims
+            .relayed_address()
+            .filter(|_address| self.is_operator(rights, &relay));
+        let address = address.ok_or_else(|| {
+            Refusal::Unclear(format!("only a server may send {RELAYED_USER}, with {RELAYED_ADDRESS}"))
+        })?;
+        let known = rights.enabled(user).ok_or_else(|| Refusal::wrong_signature(user))?;
+        Ok(principal(known.identity(known.key.id()), address.into()))
+    }
+
+    /// The peer of all later requests on a connection, after a relay has announced its client with this request.
+    #[must_use]
+    pub fn relayed_peer(&self, rights: &Rights, announcement: &Frame, relay: Peer) -> Peer {
+        self.origin(rights, &Claims::of(announcement), relay)
+    }
+
+    /// Whether `proof` is the signature of `words` by a server or a super user called `name`.
+    #[must_use]
+    pub fn is_member(&self, rights: &Rights, name: &str, proof: &str, words: &[u8]) -> bool {
+        let server = self.server_called(name).into_iter().flat_map(Credentials::keys);
+        let operator = rights.enabled(name).filter(|known| known.is_super);
+        let mut keys = server.chain(operator.into_iter().flat_map(Known::keys));
+        keys.any(|key| key.is_proof(proof, name, words))
+    }
+
+    /// Identifies a user by name and password, as when it signs in to the console.
+    ///
+    /// # Errors
+    /// No enabled user has them.
+    pub fn sign_in(&self, rights: &Rights, credentials: &Credentials, address: IpAddr) -> Result<Principal, Refusal> {
+        const WORDS: &[u8] = b"sign in";
+        let (name, proof) = (credentials.access_key(), credentials.proof(WORDS));
+        let identity = rights.identify(name, |key| key.is_proof(&proof, name, WORDS))?;
+        Ok(Principal {
+            identity,
+            peer: address.into(),
+            waived: false,
+        })
+    }
+
+    fn server_called(&self, name: &str) -> Option<&Credentials> {
+        self.server.as_ref().filter(|server| server.access_key() == name)
+    }
+
+    fn origin(&self, rights: &Rights, claims: &Claims<'_>, peer: Peer) -> Peer {
+        if claims.address.is_none() {
+            return peer;
+        }
+        let is_vouched = |address: &IpAddr| {
+            let words = relay_words(*address, claims.access_key.as_deref().unwrap_or_default());
+            let proof = claims.proof.as_deref().and_then(|proof| proof.rsplit_once(' '));
+            peer.is_in(&rights.trusted)
+                || proof.is_some_and(|(name, proof)| self.is_member(rights, name, proof, words.as_bytes()))
+        };
+        let vouched = claims.relayed_address().filter(is_vouched);
+        vouched.map_or(Peer { hidden: true, ..peer }, Peer::from)
+    }
+
+    fn signer(&self, rights: &Rights, claims: &Claims<'_>, frame: &Frame, peer: Peer) -> Result<Identity, Refusal> {
+        if peer.is_in(&rights.trusted) {
+            return Ok(Identity::Trusted);
+        }
+        let name = claims.access_key.as_deref().ok_or(Refusal::Unsigned)?;
+        let Some(signature) = claims.signature.as_deref() else {
+            return rights.listed(name, peer).ok_or(Refusal::Unsigned);
+        };
+        let verifies =
+            |key: &crate::signature::Key| key.verifies(signature, frame.ext(), frame.body(), frame.version());
+        if claims.from_server
+            && self
+                .server_called(name)
+                .is_some_and(|server| server.keys().any(verifies))
+        {
+            return Ok(Identity::Server);
+        }
+        rights
+            .identify(name, verifies)
+            .or_else(|refusal| rights.listed(name, peer).ok_or(refusal))
+    }
+}

@@ -1,0 +1,155 @@
+//! Who may send which request to a controller.
+//!
+//! Brokers and controllers of release 3ae1e7b do not sign their requests to this port. So that a secured cluster can be upgraded one
+//! process at a time, a controller whose store is from such a release accepts those unsigned until it is configured not to.
+//! Operators' requests always need a signature.
+
+use crate::groups::Refused;
+use crate::raft::Rpc;
+use crate::server::Controller;
+use auth::Question;
+use protocol::access::Access::{self, Cluster};
+use protocol::access::Action::{Get, Update};
+use protocol::frame::Frame;
+use protocol::request_code::RequestCode as Code;
+use protocol::response_code::ResponseCode;
+use remoting::access::{Denied, Gate, UserSource};
+use remoting::{Connection, RpcClient};
+use runtime::file;
+use std::io;
+use std::path::Path;
+
+/// An empty file in the stores that were created by a release whose peers sign.
+const SIGNED_PEERS_FILE: &str = "signed-peers";
+
+/// `controllerPeerAuthentication`: whether brokers and other controllers must sign when authentication is enabled.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum PeerAuthentication {
+    /// They must, unless the store is from an older release.
+    #[default]
+    Auto,
+    /// They must.
+    Required,
+    /// They need not.
+    Optional,
+}
+
+impl PeerAuthentication {
+    /// The values of the setting.
+    pub const NAMES: &[&str] = &["auto", "required", "optional"];
+
+    /// The value with that name, which the configuration table has validated.
+    #[must_use]
+    pub fn named(name: &str) -> PeerAuthentication {
+        match name.to_ascii_lowercase().as_str() {
+            "auto" => PeerAuthentication::Auto,
+            "optional" => PeerAuthentication::Optional,
+            _ => PeerAuthentication::Required,
+        }
+    }
+
+    /// Whether peers must sign, for the store in `directory`.
+    pub(crate) async fn is_required(self, directory: &Path, is_new_store: bool, gate: &Gate) -> io::Result<bool> {
+        let marker = directory.join(SIGNED_PEERS_FILE);
+        if is_new_store {
+            file::replace(&marker, Vec::new()).await?;
+        }
+        let is_required = match self {
+            PeerAuthentication::Auto => file::try_exists(&marker).await?,
+            other => other == PeerAuthentication::Required,
+        };
+        if !is_required && !gate.is_open() {
+            tracing::warn!(
+                "the controller accepts unsigned requests from brokers and controllers; fix: once all of them are upgraded, set \
+                 controllerPeerAuthentication=required and restart it"
+            );
+        }
+        Ok(is_required)
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Sender {
+    /// A broker or controller.
+    Peer,
+    /// A peer, or any user: tools find the leader with it.
+    Anyone,
+    Operator,
+}
+
+/// Every request that a controller serves.
+const REQUESTS: &[(Code, Access, Sender)] = &[
+    (Rpc::APPEND, Cluster(Update), Sender::Peer),
+    (Rpc::VOTE, Cluster(Update), Sender::Peer),
+    (Rpc::SNAPSHOT, Cluster(Update), Sender::Peer),
+    (Rpc::HAS_BEGUN, Cluster(Get), Sender::Peer),
+    (Rpc::STATUS, Cluster(Get), Sender::Peer),
+    (Code::BROKER_HEARTBEAT, Cluster(Update), Sender::Peer),
+    (Code::CONTROLLER_REGISTER_BROKER, Cluster(Update), Sender::Peer),
+    (Code::CONTROLLER_GET_NEXT_BROKER_ID, Cluster(Get), Sender::Peer),
+    (Code::CONTROLLER_APPLY_BROKER_ID, Cluster(Update), Sender::Peer),
+    (Code::CONTROLLER_ALTER_SYNC_STATE_SET, Cluster(Update), Sender::Peer),
+    (Code::CONTROLLER_GET_REPLICA_INFO, Cluster(Get), Sender::Peer),
+    (Code::CONTROLLER_GET_METADATA_INFO, Cluster(Get), Sender::Anyone),
+    (Code::CONTROLLER_GET_SYNC_STATE_DATA, Cluster(Get), Sender::Operator),
+    (Code::GET_CONTROLLER_CONFIG, Cluster(Get), Sender::Operator),
+    (Code::UPDATE_CONTROLLER_CONFIG, Cluster(Update), Sender::Operator),
+    (Code::CONTROLLER_SET_PEERS, Cluster(Update), Sender::Operator),
+    (Code::CONTROLLER_ELECT_MASTER, Cluster(Update), Sender::Operator),
+    (Code::CLEAN_BROKER_DATA, Cluster(Update), Sender::Operator),
+];
+
+pub(crate) fn not_supported(code: Code) -> Refused {
+    let remark = format!("a controller does not serve request code {}", code.0);
+    Refused::new(ResponseCode::REQUEST_CODE_NOT_SUPPORTED, remark)
+}
+
+/// Admits a request, and logs an operator's change.
+pub(crate) async fn admit(controller: &Controller, connection: &Connection, frame: &Frame) -> Result<(), Refused> {
+    let code = frame.request_code();
+    let row = REQUESTS.iter().find(|(known, _access, _sender)| *known == code);
+    let &(_code, access, sender) = row.ok_or_else(|| not_supported(code))?;
+    if sender != Sender::Operator && !controller.peers_must_sign {
+        return Ok(());
+    }
+    let peer = connection.peer().ip();
+    let question = Question { frame, access, peer };
+    let admitted = controller
+        .options
+        .gate
+        .admit(controller, question, sender == Sender::Anyone);
+    let principal = admitted
+        .await
+        .map_err(|denied: Denied| Refused::new(denied.response_code(), denied.to_string()))?;
+    if sender == Sender::Operator && access == Cluster(Update) {
+        let group = frame
+            .ext()
+            .get("brokerName")
+            .map(|name| name.into_cow())
+            .unwrap_or_default();
+        let on: String = group.chars().filter(|c| !c.is_control()).take(256).collect();
+        tracing::info!(target: "audit", user = principal.name(), peer = %principal.address(), request = %code, on, "allowed");
+    }
+    Ok(())
+}
+
+impl UserSource for Controller {
+    fn rpc(&self) -> &RpcClient {
+        &self.rpc
+    }
+
+    async fn brokers(&self) -> Result<Vec<(String, String)>, String> {
+        let mut brokers = Vec::new();
+        for (_name, group) in self.machine().groups.iter() {
+            for (id, member) in &group.members {
+                brokers.push((group.master != Some(*id), group.cluster.clone(), member.address.clone()));
+            }
+        }
+        // Masters first: a slave may lag.
+        brokers.sort();
+        Ok(brokers
+            .into_iter()
+            .map(|(_is_slave, cluster, address)| (cluster, address))
+            .collect())
+    }
+}

@@ -1,0 +1,61 @@
+//! Entry points for the fuzz targets: what the proxy does with a client's bytes before it contacts a broker.
+
+use crate::access::Needs;
+use crate::remoting_port::destination::{self, Known};
+use crate::wire::{self, Command};
+use crate::{messages, request_limits};
+use bytes::Bytes;
+use protocol::frame::Frame;
+
+fn needs<M: prost::Message + Default + Needs>(bytes: Bytes) -> Option<usize> {
+    Some(request_limits::decode::<M>(bytes).ok()?.0.needs().len())
+}
+
+fn send(bytes: Bytes) -> Option<usize> {
+    let (request, _memory) = request_limits::decode::<wire::SendMessageRequest>(bytes).ok()?;
+    let messages = request.messages.iter();
+    Some(
+        messages
+            .filter_map(|message| messages::properties_of(message, "topic", "peer").ok())
+            .count(),
+    )
+}
+
+fn telemetry(bytes: Bytes) -> Option<usize> {
+    match request_limits::decode::<wire::TelemetryCommand>(bytes)
+        .ok()?
+        .0
+        .command?
+    {
+        Command::Settings(settings) => Some(settings.needs().len()),
+        _ => None,
+    }
+}
+
+/// A decoder for each gRPC request. Each returns how many things the request names, or `None` if it is rejected.
+pub const GRPC: &[fn(Bytes) -> Option<usize>] = &[
+    send,
+    telemetry,
+    needs::<wire::QueryRouteRequest>,
+    needs::<wire::QueryAssignmentRequest>,
+    needs::<wire::HeartbeatRequest>,
+    needs::<wire::NotifyClientTerminationRequest>,
+    needs::<wire::EndTransactionRequest>,
+    needs::<wire::SyncLiteSubscriptionRequest>,
+    needs::<wire::RecallMessageRequest>,
+    needs::<wire::ReceiveMessageRequest>,
+    needs::<wire::AckMessageRequest>,
+    needs::<wire::ChangeInvisibleDurationRequest>,
+    needs::<wire::ForwardMessageToDeadLetterQueueRequest>,
+    needs::<wire::PullMessageRequest>,
+    needs::<wire::UpdateOffsetRequest>,
+    needs::<wire::GetOffsetRequest>,
+    needs::<wire::QueryOffsetRequest>,
+];
+
+/// Routes a request of the remoting port, and reads its body as a heartbeat.
+pub fn remoting(request: &Frame) {
+    let mut known = Known::default();
+    known.learn_groups(request.body());
+    destination::of(request, &known);
+}

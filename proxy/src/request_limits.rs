@@ -1,0 +1,186 @@
+//! Bounds the memory of gRPC requests. An empty message has 2 bytes on the wire and several hundred when decoded, so a limit on bytes
+//! is not enough.
+
+use crate::grpc::{Broken, GrpcStatus};
+use bytes::{Buf, Bytes};
+use prost::encoding::{DecodeContext, decode_key, skip_field};
+use std::cell::Cell;
+use std::rc::Rc;
+
+/// The most fields at the top level of a request, such as the messages of a batch or the entries of an acknowledgement.
+const ELEMENTS_MAX: usize = 10_000;
+const ELEMENT_SIZE: usize = 1024;
+/// The most reads of the decoder. A field at any depth takes two or three.
+const READS_MAX: usize = 500_000;
+const READ_SIZE: usize = 64;
+const CONNECTION_BYTES_MAX: usize = 128 << 20;
+const TOTAL_BYTES_MAX: usize = 256 << 20;
+/// Requests up to this size count only for their connection, so that other clients' large requests cannot block them.
+const SMALL_BYTES_MAX: usize = 64 << 10;
+
+/// The memory of the requests in flight on one connection, and on all.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Budget {
+    connection: Rc<Cell<usize>>,
+    total: Rc<Cell<usize>>,
+}
+
+/// The memory of one request, until this is dropped.
+#[derive(Debug)]
+pub(crate) struct Reservation {
+    budget: Budget,
+    bytes: usize,
+}
+
+impl Budget {
+    /// The budget of another connection to the same proxy.
+    pub(crate) fn for_connection(&self) -> Budget {
+        Budget {
+            connection: Rc::default(),
+            total: Rc::clone(&self.total),
+        }
+    }
+
+    pub(crate) fn reservation(&self) -> Reservation {
+        let budget = self.clone();
+        Reservation { budget, bytes: 0 }
+    }
+}
+
+impl Reservation {
+    pub(crate) fn resize(&mut self, bytes: usize) -> Result<(), Broken> {
+        let Budget { connection, total } = &self.budget;
+        let (of_connection, of_all) = (connection.get() - self.bytes + bytes, total.get() - self.bytes + bytes);
+        // One request is always allowed, whatever maxMessageSize is.
+        let is_over = |used: usize, max: usize| bytes > self.bytes && used > max && used > bytes;
+        let exceeded = if is_over(of_connection, CONNECTION_BYTES_MAX) {
+            Some(("this connection", CONNECTION_BYTES_MAX))
+        } else {
+            (bytes > SMALL_BYTES_MAX && is_over(of_all, TOTAL_BYTES_MAX)).then_some(("this proxy", TOTAL_BYTES_MAX))
+        };
+        if let Some((holder, max)) = exceeded {
+            let text = format!(
+                "{holder} has more than {} MiB of requests in flight; fix: send fewer at once",
+                max >> 20
+            );
+            return Err(Broken::new(GrpcStatus::ResourceExhausted, text));
+        }
+        connection.set(of_connection);
+        total.set(of_all);
+        self.bytes = bytes;
+        Ok(())
+    }
+}
+
+impl Drop for Reservation {
+    fn drop(&mut self) {
+        let _shrinking_succeeds = self.resize(0);
+    }
+}
+
+/// Decodes a request, and estimates the memory that it takes.
+pub(crate) fn decode<M: prost::Message + Default>(bytes: Bytes) -> Result<(M, usize), Broken> {
+    let malformed = |error| Broken::new(GrpcStatus::Internal, format!("the request is malformed: {error}"));
+    let too_many = |what: String| {
+        let text = format!("the request has more than {what}; fix: split it into several requests");
+        Broken::new(GrpcStatus::ResourceExhausted, text)
+    };
+    let (size, mut rest, mut elements) = (bytes.len(), &*bytes, 0);
+    while !rest.is_empty() {
+        let (tag, wire_type) = decode_key(&mut rest).map_err(malformed)?;
+        skip_field(wire_type, tag, &mut rest, DecodeContext::default()).map_err(malformed)?;
+        elements += 1;
+        if elements > ELEMENTS_MAX {
+            return Err(too_many(format!("{ELEMENTS_MAX} messages or entries")));
+        }
+    }
+    let mut counted = Counted { bytes, reads: 0 };
+    let decoded = M::decode(&mut counted);
+    if counted.reads > READS_MAX {
+        return Err(too_many(format!("{} fields", READS_MAX / 3)));
+    }
+    // The bytes, a copy of them for the broker, and the structures.
+    let memory = 2 * size + elements * ELEMENT_SIZE + counted.reads * READ_SIZE;
+    Ok((decoded.map_err(malformed)?, memory))
+}
+
+/// Counts the decoder's reads, which prost has no limit for. Past [`READS_MAX`] it yields bytes that are no varint, so the decoder
+/// fails at its next field.
+struct Counted {
+    bytes: Bytes,
+    reads: usize,
+}
+
+impl Buf for Counted {
+    fn remaining(&self) -> usize {
+        self.bytes.len()
+    }
+
+    fn chunk(&self) -> &[u8] {
+        const NO_VARINT: &[u8] = &[0xFF; 64];
+        if self.reads <= READS_MAX {
+            return &self.bytes;
+        }
+        NO_VARINT.get(..self.bytes.len()).unwrap_or(NO_VARINT)
+    }
+
+    fn advance(&mut self, count: usize) {
+        self.reads += 1;
+        self.bytes.advance(count);
+    }
+
+    fn copy_to_bytes(&mut self, length: usize) -> Bytes {
+        self.bytes.split_to(length)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::wire::{Message, SendMessageRequest, SystemProperties};
+    use prost::Message as _;
+
+    fn batch(messages: usize, keys: usize) -> Result<usize, Broken> {
+        let system = SystemProperties {
+            keys: vec![String::new(); keys],
+            ..SystemProperties::default()
+        };
+        let message = Message {
+            system_properties: Some(system),
+            ..Message::default()
+        };
+        let messages = vec![message; messages];
+        let bytes = SendMessageRequest { messages }.encode_to_vec().into();
+        decode::<SendMessageRequest>(bytes).map(|(request, _memory)| request.messages.len())
+    }
+
+    #[test]
+    fn elements_are_limited_at_every_depth() {
+        assert_eq!(batch(ELEMENTS_MAX, 10), Ok(ELEMENTS_MAX));
+        assert!(batch(ELEMENTS_MAX + 1, 0).unwrap_err().text.contains("10000 messages"));
+        assert!(batch(1, READS_MAX).unwrap_err().text.contains("fields"));
+    }
+
+    #[test]
+    fn a_connection_at_its_limit_blocks_no_other_and_a_full_proxy_no_small_request() {
+        let budgets = [(); 3].map({
+            let proxy = Budget::default();
+            move |()| proxy.for_connection()
+        });
+        let [mut first, mut second, mut third] = budgets.each_ref().map(Budget::reservation);
+        first.resize(CONNECTION_BYTES_MAX).unwrap();
+        assert!(
+            budgets[0]
+                .reservation()
+                .resize(1)
+                .unwrap_err()
+                .text
+                .contains("this connection")
+        );
+        second.resize(CONNECTION_BYTES_MAX).unwrap();
+        third.resize(SMALL_BYTES_MAX).unwrap();
+        assert!(third.resize(1 << 20).unwrap_err().text.contains("this proxy"));
+        drop(first);
+        third.resize(1 << 20).unwrap();
+    }
+}

@@ -1,0 +1,34 @@
+//! Logs denied requests without letting a client fill the log.
+
+use auth::Refusal;
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::fmt::Display;
+use std::net::IpAddr;
+
+/// Further kinds of refusals are counted together.
+const KINDS_MAX: usize = 1000;
+
+/// Counts refusals by user and resource, or by address for unknown senders.
+#[derive(Debug, Default)]
+pub struct Refusals(RefCell<BTreeMap<(String, String), u64>>);
+
+impl Refusals {
+    /// Counts a refusal, and logs the 1st, 10th, 100th and so on of its kind.
+    pub fn note(&self, refusal: &Refusal, request: impl Display, peer: IpAddr) {
+        let mut kind = match refusal {
+            Refusal::Right { user, resource, .. } => (user.clone(), resource.clone()),
+            Refusal::Signature { user } => (user.clone(), "signature".to_owned()),
+            Refusal::Unsigned | Refusal::Unclear(_) => (peer.to_string(), "signature".to_owned()),
+        };
+        let mut counts = self.0.borrow_mut();
+        if counts.len() >= KINDS_MAX && !counts.contains_key(&kind) {
+            kind = ("others".to_owned(), String::new());
+        }
+        let count = counts.entry(kind).or_default();
+        *count += 1;
+        if 10_u64.checked_pow(count.ilog10()) == Some(*count) {
+            tracing::warn!(target: "audit", times = *count, %request, %peer, cause = %refusal, "refused");
+        }
+    }
+}

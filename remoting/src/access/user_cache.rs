@@ -1,0 +1,222 @@
+//! Accounts, fetched from the brokers that store them.
+//!
+//! An account is fetched when its user first appears, again after [`AGE_MAX`], and at once when it denies a request. So a granted
+//! permission applies immediately, and a revoked one within [`AGE_MAX`].
+
+use crate::RpcClient;
+use auth::{Account, Refusal, Rights};
+use bytes::Bytes;
+use protocol::body::access::{AclInfo, UserInfo};
+use protocol::body::from_slice;
+use protocol::frame::Frame;
+use protocol::request_code::RequestCode;
+use protocol::response_code::ResponseCode;
+use runtime::Instant;
+use runtime::collections::{HashMap, hash_map};
+use runtime::sync::Semaphore;
+use std::cell::RefCell;
+use std::time::Duration;
+
+/// The field of the response to AUTH_GET_USER that holds [`Account::old_password`].
+pub const OLD_PASSWORD: &str = "oldPassword";
+
+const AGE_MAX: Duration = Duration::from_secs(10);
+/// A denied user is not fetched more often than this.
+const REFETCH_PAUSE: Duration = Duration::from_secs(1);
+/// How long an account stays valid while no broker responds.
+const AGE_WITHOUT_BROKERS: Duration = Duration::from_secs(600);
+/// Shorter than a client's timeout, so that there is time to try a second broker.
+const FETCH_LIMIT: Duration = Duration::from_secs(1);
+const ACCOUNTS_MAX: usize = 20_000;
+/// Anyone can cause a fetch by inventing a name, so their number and their fan-out are bounded.
+const FETCHES_MAX: usize = 16;
+const BROKERS_MAX: usize = 8;
+/// No user has a longer name.
+const NAME_MAX: usize = 256;
+
+/// Where accounts are fetched from.
+pub trait UserSource {
+    /// A client that signs as a server.
+    fn rpc(&self) -> &RpcClient;
+
+    /// The cluster name and address of each broker, in the order in which they are tried.
+    fn brokers(&self) -> impl Future<Output = Result<Vec<(String, String)>, String>>;
+}
+
+/// Why a request is not served.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Denied {
+    /// The user's account denies it.
+    #[error(transparent)]
+    Refused(#[from] Refusal),
+    /// The account is unknown.
+    #[error("failed to look up the user: {0}")]
+    Unavailable(String),
+}
+
+impl Denied {
+    /// The code of the response.
+    #[must_use]
+    pub fn response_code(&self) -> ResponseCode {
+        match self {
+            Denied::Refused(_) => ResponseCode::NO_PERMISSION,
+            Denied::Unavailable(_) => ResponseCode::SYSTEM_ERROR,
+        }
+    }
+}
+
+/// The accounts of recent users.
+#[derive(Debug)]
+pub struct UserCache {
+    rights: RefCell<Rights>,
+    fetched: RefCell<HashMap<String, Fetched>>,
+    fetches: Semaphore,
+}
+
+#[derive(Debug)]
+struct Fetched {
+    /// The last attempt, and the last one that succeeded.
+    tried: Instant,
+    at: Instant,
+    cluster: String,
+}
+
+impl Default for UserCache {
+    fn default() -> UserCache {
+        UserCache {
+            rights: RefCell::default(),
+            fetched: RefCell::new(hash_map()),
+            fetches: Semaphore::new(FETCHES_MAX),
+        }
+    }
+}
+
+impl UserCache {
+    /// Makes a decision with the account of `username` and the name of the cluster that has it.
+    ///
+    /// # Errors
+    /// `decide` denies the request, or the account cannot be fetched.
+    pub async fn decide<T>(
+        &self,
+        source: &impl UserSource,
+        username: &str,
+        decide: impl Fn(&Rights, &str) -> Result<T, Refusal>,
+    ) -> Result<T, Denied> {
+        let decide = || {
+            let fetched = self.fetched.borrow();
+            let cluster = fetched.get(username).map_or("", |fetched| &fetched.cluster);
+            decide(&self.rights.borrow(), cluster)
+        };
+        if username.len() <= NAME_MAX {
+            self.refresh(source, username, AGE_MAX).await?;
+            if let Ok(decision) = decide() {
+                return Ok(decision);
+            }
+            self.refresh(source, username, REFETCH_PAUSE).await?;
+        }
+        Ok(decide()?)
+    }
+
+    async fn refresh(&self, source: &impl UserSource, username: &str, age_max: Duration) -> Result<(), Denied> {
+        let is_fresh = || {
+            let fetched = self.fetched.borrow();
+            fetched
+                .get(username)
+                .is_some_and(|fetched| fetched.tried.elapsed() < age_max)
+        };
+        if is_fresh() {
+            return Ok(());
+        }
+        let _permit = self.fetches.acquire().await;
+        if is_fresh() {
+            return Ok(());
+        }
+        let found = find(source, username).await;
+        let (mut rights, mut fetched, now) = (self.rights.borrow_mut(), self.fetched.borrow_mut(), Instant::now());
+        let found = match (found, fetched.get_mut(username)) {
+            (Ok(found), _) => found,
+            (Err(cause), Some(known)) if now - known.at < AGE_WITHOUT_BROKERS => {
+                tracing::warn!(username, cause, "failed to refresh a user; using the cached account");
+                known.tried = now;
+                return Ok(());
+            }
+            (Err(cause), _) => return Err(Denied::Unavailable(cause)),
+        };
+        if fetched.len() >= ACCOUNTS_MAX {
+            // Invented names must not evict real users, who could not be fetched again while the brokers are down.
+            fetched.retain(|name, _fetched| rights.get(name).is_some());
+            if fetched.len() >= ACCOUNTS_MAX / 2 {
+                fetched.clear();
+                *rights = Rights::default();
+            }
+        }
+        rights.remove(username);
+        let (cluster, account) = found.unzip();
+        if let Some(Err(error)) = account.map(|account| rights.set(&account)) {
+            tracing::warn!(username, %error, "a user has a rule that this version cannot read, and has no permissions");
+        }
+        let cluster = cluster.unwrap_or_default();
+        fetched.insert(
+            username.to_owned(),
+            Fetched {
+                tried: now,
+                at: now,
+                cluster,
+            },
+        );
+        Ok(())
+    }
+}
+
+/// Asks one responding broker of each cluster.
+async fn find(source: &impl UserSource, username: &str) -> Result<Option<(String, Account)>, String> {
+    let (mut asked, mut attempts) = (Vec::new(), 0);
+    let mut failure =
+        Some("no broker is running; fix: start one, or use an account from this server's configuration".to_owned());
+    for (cluster, address) in source.brokers().await? {
+        if asked.contains(&cluster) || attempts == BROKERS_MAX {
+            continue;
+        }
+        attempts += 1;
+        match fetch(source.rpc(), &address, username).await {
+            Ok(Some(account)) => return Ok(Some((cluster, account))),
+            Ok(None) => {
+                asked.push(cluster);
+                failure = None;
+            }
+            Err(cause) if asked.is_empty() => failure = Some(format!("broker {address}: {cause}")),
+            Err(_another_has_responded) => {}
+        }
+    }
+    failure.map_or(Ok(None), Err)
+}
+
+async fn fetch(rpc: &RpcClient, address: &str, username: &str) -> Result<Option<Account>, String> {
+    let request = async |code, field, value: &str| -> Result<Frame, String> {
+        let response = rpc.invoke(address, code, |out| out.put(field, value), Bytes::new(), FETCH_LIMIT);
+        let response = response.await.map_err(|error| error.to_string())?;
+        if response.response_code() != ResponseCode::SUCCESS {
+            return Err(response.remark().unwrap_or_default().into_owned());
+        }
+        Ok(response)
+    };
+    let user = request(RequestCode::AUTH_GET_USER, "username", username).await?;
+    if user.body().is_empty() {
+        return Ok(None);
+    }
+    // The parser's error could quote the password.
+    let info: UserInfo = from_slice(user.body()).map_err(|_error| "its response is malformed")?;
+    let mut account = Account::create(username, &info).map_err(|error| {
+        format!("{error}; fix: set innerClientAuthenticationCredentials here to the same value as on the brokers")
+    })?;
+    account.old_password = user
+        .ext()
+        .get(OLD_PASSWORD)
+        .map(|password| password.into_cow().into_owned());
+    let acl = request(RequestCode::AUTH_GET_ACL, "subject", &format!("User:{username}")).await?;
+    if !acl.body().is_empty() {
+        let acl: AclInfo = from_slice(acl.body()).map_err(|error| error.to_string())?;
+        account.policies = acl.policies;
+    }
+    Ok(Some(account))
+}
