@@ -16,6 +16,7 @@
 #[path = "../../protocol/tests/common/golden_data.rs"]
 mod golden_data;
 mod mutate;
+mod ports;
 mod recovery;
 mod seeds;
 mod server;
@@ -78,6 +79,9 @@ pub const TARGETS: &[Target] = &[
     target("record", wire::record, 2048),
     target("batch", wire::batch, 1024),
     target("message_id", wire::message_id, 128),
+    target("grpc", ports::grpc, 2048),
+    target("proxy_remoting", ports::proxy_remoting, 2048),
+    target("http", ports::http, 1024),
     target("properties", text::message_properties, 512),
     target("tags", text::tags, 512),
     target("sql", text::sql, 512),
@@ -93,6 +97,7 @@ pub const TARGETS: &[Target] = &[
     target("store_file", store_files::store_file, 8192),
     world("recovery", recovery::recovery, 4096),
     world("connection", server::connection, 4096),
+    world("controller", server::controller, 4096),
 ];
 
 /// The target of that name.

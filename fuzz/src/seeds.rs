@@ -3,13 +3,20 @@
 use crate::golden_data::{self, BODY_CLASSES, HEADER_CLASSES, from_hex};
 use crate::recovery;
 use broker::tables::meta::{DelayProgress, Meta};
+use bytes::BytesMut;
 use protocol::frame::Serialize;
+use protocol::header_writer::HeaderWriter;
+use protocol::request_code::RequestCode;
 
 /// Sound inputs of a target.
 #[must_use]
 pub fn seeds(target: &str) -> Vec<Vec<u8>> {
     match target {
         "frame" | "connection" => frames(),
+        "proxy_remoting" => [frames(), requests(PROXIED)].concat(),
+        "controller" => requests(CONTROLLER),
+        "grpc" => grpc(),
+        "http" => lines(b"topic=a%20b&newest=20\n{\"topic\":\"t\",\"body\":\"\\u00e9\",\"key\":1}\nBasic YTpi\nringmq-1=x; a=b\n[::1]:5557"),
         "header" => headers(),
         "json" => golden_data::bodies().map(|(_, json)| json.as_bytes().to_vec()).collect(),
         "body" => bodies(),
@@ -68,6 +75,76 @@ fn frames() -> Vec<Vec<u8>> {
     golden_data::header_frames()
         .enumerate()
         .map(|(number, (_, _, frame))| with_choice(number % 64, &frame))
+        .collect()
+}
+
+/// Codes, and bodies for them.
+const PROXIED: &[(i32, &str)] = &[
+    (
+        34,
+        r#"{"clientID":"c","consumerDataSet":[{"groupName":"g","subscriptionDataSet":[{"topic":"t"},{}]},{}]}"#,
+    ),
+    (
+        41,
+        r#"{"consumerGroup":"g","mqSet":[{"topic":"t","brokerName":"a","queueId":0},{}]}"#,
+    ),
+    (
+        200_151,
+        r#"{"brokerName":"a","acks":[{"t":"t","c":"g","b":"AQ=="},{}]}"#,
+    ),
+];
+const CONTROLLER: &[(i32, &str)] = &[
+    (904, ""),
+    (1001, r#"{"syncStateSet":[1,2],"syncStateSetEpoch":1}"#),
+    (1002, ""),
+    (1003, ""),
+    (1006, r#"["a","b"]"#),
+    (1011, ""),
+    (1013, ""),
+    (
+        19_201,
+        r#"{"vote":{"leader_id":{"term":0,"node_id":0},"committed":true},"prev_log_id":null,"entries":[],"leader_commit":null}"#,
+    ),
+    (
+        19_202,
+        r#"{"vote":{"leader_id":{"term":9,"node_id":0},"committed":false},"last_log_id":null}"#,
+    ),
+    (19_206, "n0-10.0.0.1:9878"),
+];
+
+fn requests(bodies: &[(i32, &str)]) -> Vec<Vec<u8>> {
+    let request = |&(code, body): &(i32, &str)| {
+        let mut frame = BytesMut::new();
+        let mut header = HeaderWriter::request(&mut frame, Serialize::Json, RequestCode(code), 1, 0);
+        for name in ["clusterName", "brokerName", "registerCheckCode"] {
+            header.put(name, "a");
+        }
+        for name in ["brokerId", "appliedBrokerId", "masterBrokerId", "masterEpoch"] {
+            header.put_i64(name, 1);
+        }
+        header.finish(body.len()).unwrap();
+        frame.extend_from_slice(body.as_bytes());
+        with_choice(63, &frame)
+    };
+    bodies.iter().map(request).collect()
+}
+
+/// For each request, nested fields of the numbers that it uses.
+fn grpc() -> Vec<Vec<u8>> {
+    let field = |number: u8, value: &[u8]| [&[number << 3 | 2, u8::try_from(value.len()).unwrap()], value].concat();
+    let resource = field(2, b"name");
+    let properties = [
+        field(2, &[field(1, b"k"), field(2, b"v")].concat()),
+        field(3, &field(2, b"key")),
+    ]
+    .concat();
+    let message = [field(1, &resource), properties, field(4, b"body")].concat();
+    let settings = field(2, &field(5, &field(1, &resource)));
+    let named = [field(1, &resource), field(2, &resource), field(3, b"")].concat();
+    let others = (2..proxy::decoders::GRPC.len()).map(|kind| with_choice(kind, &named));
+    [with_choice(0, &field(1, &message)), with_choice(1, &settings)]
+        .into_iter()
+        .chain(others)
         .collect()
 }
 

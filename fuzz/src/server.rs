@@ -1,4 +1,4 @@
-//! A whole server against the bytes of one connection: sniffing, frames in parts, dispatch, handlers. It is the name server, in
+//! A whole server against the bytes of one connection: sniffing, frames in parts, dispatch, handlers. It is the name server or its controller, in
 //! a simulated network, so that a run is small and repeats exactly.
 
 use crate::choose;
@@ -13,12 +13,21 @@ use std::io::IoSlice;
 use std::rc::Rc;
 use std::time::Duration;
 
-const ADDRESS: &str = "10.0.0.1:9876";
+const NAME_SERVER: &str = "10.0.0.1:9876";
+const CONTROLLER: &str = "10.0.0.1:9878";
 /// Virtual time in which a server that is well answers.
 const LIMIT: Duration = Duration::from_secs(1);
 
-/// How finely the bytes are parted, then the bytes. Whatever they are, another client is answered afterwards.
 pub(crate) fn connection(input: &[u8]) {
+    try_port(NAME_SERVER, RequestCode::GET_BROKER_CLUSTER_INFO, input);
+}
+
+pub(crate) fn controller(input: &[u8]) {
+    try_port(CONTROLLER, RequestCode::CONTROLLER_GET_METADATA_INFO, input);
+}
+
+/// How finely the bytes are parted, then the bytes. Whatever they are, another client's request is served afterwards.
+fn try_port(address: &'static str, probe: RequestCode, input: &[u8]) {
     let Some((step, input)) = choose(input, 64) else { return };
     let input = input.to_vec();
     let options = Options {
@@ -27,13 +36,13 @@ pub(crate) fn connection(input: &[u8]) {
     };
     let simulation = Simulation::new(1, options);
     let server = simulation.node("server", [10, 0, 0, 1].into());
-    simulation.start(server, serve);
+    simulation.start(server, move || serve(address == CONTROLLER));
     let peer = simulation.node("peer", [10, 0, 0, 2].into());
     simulation.start(peer, runtime::signal::terminated);
-    simulation.run_for(Duration::from_millis(10));
+    simulation.run_for(Duration::from_millis(if address == CONTROLLER { 5000 } else { 10 }));
     let task = async move {
-        hostile(input, step * 16 + 1).await;
-        honest().await
+        hostile(address, input, step * 16 + 1).await;
+        honest(address, probe).await
     };
     match simulation.block_on(peer, task, Duration::from_secs(60)) {
         Ok(code) => assert_eq!(code, ResponseCode::SUCCESS, "an honest client"),
@@ -41,17 +50,20 @@ pub(crate) fn connection(input: &[u8]) {
     }
 }
 
-async fn serve() {
+async fn serve(with_controller: bool) {
     let mut settings = namesrv::config::TABLE.defaults();
-    let text = "kvConfigPath=/data/kv.json\nconfigStorePath=/data/n.properties\n";
+    let text = format!(
+        "kvConfigPath=/data/kv.json\nconfigStorePath=/data/n.properties\nenableControllerInNamesrv={with_controller}\n\
+         controllerDLegerGroup=g\ncontrollerDLegerPeers=n0-{CONTROLLER}\ncontrollerDLegerSelfId=n0\ncontrollerStorePath=/data/controller\n"
+    );
     settings.read_file("simulated.conf", text).unwrap();
     let _server = NameServer::start(settings, None, |_name| None).await.unwrap();
     std::future::pending::<()>().await;
 }
 
 /// Writes the bytes and reads what comes, until nothing comes any more or the server hangs up.
-async fn hostile(input: Vec<u8>, step: usize) {
-    let stream = TcpStream::connect(ADDRESS.parse().unwrap()).await.unwrap();
+async fn hostile(address: &str, input: Vec<u8>, step: usize) {
+    let stream = TcpStream::connect(address.parse().unwrap()).await.unwrap();
     let mut answers = BytesMut::new();
     for part in input.chunks(step) {
         if stream.try_write(&[IoSlice::new(part)]).is_err() {
@@ -67,9 +79,8 @@ async fn hostile(input: Vec<u8>, step: usize) {
     }
 }
 
-async fn honest() -> ResponseCode {
+async fn honest(address: &str, code: RequestCode) -> ResponseCode {
     let client = RpcClient::new(Connections::new(Limits::default()), Rc::new(NoRequests));
-    let code = RequestCode::GET_BROKER_CLUSTER_INFO;
-    let answer = client.invoke(ADDRESS, code, |_| {}, Bytes::new(), LIMIT).await;
+    let answer = client.invoke(address, code, |_| {}, Bytes::new(), LIMIT).await;
     answer.expect("the server answers").response_code()
 }

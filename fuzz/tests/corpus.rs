@@ -16,6 +16,11 @@ use std::path::PathBuf;
 const INPUTS: usize = 100;
 const INPUTS_OF_A_WORLD: usize = 20;
 
+/// The decoders of what any client can send, and the memory that they may take.
+const NETWORK_TARGETS: [&str; 5] = ["grpc", "proxy_remoting", "http", "connection", "controller"];
+const ALLOCATION_BASE: u64 = 64 << 20;
+const ALLOCATION_PER_BYTE: u64 = 4;
+
 fn corpus(target: &Target) -> Vec<Vec<u8>> {
     let directory = PathBuf::from(env!("CARGO_MANIFEST_DIR"))
         .join("corpus")
@@ -29,7 +34,17 @@ fn corpus(target: &Target) -> Vec<Vec<u8>> {
 }
 
 fn run(target: &Target, input: &[u8]) {
-    if let Err(panic) = catch_unwind(AssertUnwindSafe(|| (target.run)(input))) {
+    let bounded = || {
+        let peak = allocation_counter::measure(|| (target.run)(input)).bytes_max;
+        let is_bounded = NETWORK_TARGETS.contains(&target.name);
+        let bound = ALLOCATION_BASE + ALLOCATION_PER_BYTE * input.len() as u64;
+        assert!(
+            peak <= bound || !is_bounded,
+            "{} bytes made it allocate {peak}",
+            input.len()
+        );
+    };
+    if let Err(panic) = catch_unwind(AssertUnwindSafe(bounded)) {
         let kept = std::env::temp_dir().join(format!("fuzz-{}-{:08x}", target.name, input.len()));
         fs::write(&kept, input).unwrap();
         eprintln!(
@@ -70,5 +85,40 @@ fn recovery_keeps_its_claims_on_the_corpus_and_broken_copies_of_it() {
 
 #[test]
 fn a_server_keeps_its_claims_on_the_corpus_and_broken_copies_of_it() {
-    check(fuzz::find("connection").unwrap(), INPUTS_OF_A_WORLD);
+    for name in ["connection", "controller"] {
+        check(fuzz::find(name).unwrap(), INPUTS_OF_A_WORLD);
+    }
+}
+
+/// Mutation does not find these: a million empty elements in a list.
+#[test]
+fn long_lists_of_empty_elements_stay_within_the_allocation_bound() {
+    let length = |size: usize| {
+        [size | 0x80, size >> 7 | 0x80, size >> 14 | 0x80, size >> 21].map(|group| group.to_le_bytes()[0])
+    };
+    let nested = |number: u8, inner: Vec<u8>| [&[number << 3 | 2][..], &length(inner.len()), &inner].concat();
+    let empty = |number: u8| [number << 3 | 2, 0].repeat(1 << 20);
+    let grpc = fuzz::find("grpc").unwrap();
+    for (kind, request) in [
+        (0, empty(1)),
+        (0, nested(1, nested(3, empty(2)))),
+        (1, nested(2, nested(5, empty(1)))),
+        (1, nested(2, nested(6, empty(2)))),
+        (10, empty(3)),
+    ] {
+        run(grpc, &[vec![kind], request].concat());
+    }
+    let objects = |count: usize| "{},".repeat(count) + "{}";
+    run(
+        fuzz::find("http").unwrap(),
+        format!(r#"{{"body":[{}]}}"#, objects(600_000)).as_bytes(),
+    );
+    for count in [99_000, 1 << 20] {
+        let body = format!(r#"{{"consumerDataSet":[{}]}}"#, objects(count));
+        let header = br#"{"code":34}"#;
+        let lengths =
+            [4 + header.len() + body.len(), header.len()].map(|size| u32::try_from(size).unwrap().to_be_bytes());
+        let frame = [&[0][..], &lengths.concat(), header, body.as_bytes()].concat();
+        run(fuzz::find("proxy_remoting").unwrap(), &frame);
+    }
 }

@@ -44,6 +44,12 @@ COMMIT, ROLLBACK, UNKNOWN = 0, 1, 2
 FOUND, CONSUMED, CONSUME_LATER = 0, 0, 1
 
 
+def sign(kind, client):
+    if b"RINGMQ_ACCESS_KEY" in os.environb:
+        keys = os.environb[b"RINGMQ_ACCESS_KEY"], os.environb[b"RINGMQ_SECRET_KEY"]
+        getattr(LIB, f"Set{kind}SessionCredentials")(c_void_p(client), *keys, b"ALIYUN")
+
+
 def load():
     library = ctypes.CDLL(LIBRARY)
     pointers = "CreateMessage CreateProducer CreatePushConsumer CreatePullConsumer"
@@ -116,6 +122,7 @@ class World:
         LIB.SetProducerInstanceName(producer, self.name("_p"))
         LIB.SetProducerSendMsgTimeout(producer, 10_000)
         LIB.SetProducerLogPath(producer, LOGS)
+        sign("Producer", producer)
         ok(LIB.StartProducer(producer), "start of the producer")
         # Not destroyed: the later library crashes in DestroyProducer.
         self.endings.append(lambda: (LIB.ShutdownProducer(producer), check))
@@ -159,6 +166,7 @@ class World:
         LIB.SetPushConsumerThreadCount(consumer, 2)
         ok(LIB.Subscribe(consumer, self.name(), tags), "subscribe")
         ok(LIB.RegisterMessageCallback(consumer, callback), "listener")
+        sign("PushConsumer", consumer)
         ok(LIB.StartPushConsumer(consumer), "start of the consumer")
         # The callback has to outlive the consumer, which this closure sees to.
         self.endings.append(lambda: (LIB.ShutdownPushConsumer(consumer), LIB.DestroyPushConsumer(consumer), callback))
@@ -219,6 +227,7 @@ def pull(world):
     consumer = LIB.CreatePullConsumer(world.name("_g"))
     LIB.SetPullConsumerNameServerAddress(consumer, world.namesrv)
     LIB.SetPullConsumerLogPath(consumer, LOGS)
+    sign("PullConsumer", consumer)
     ok(LIB.StartPullConsumer(consumer), "start of the pull consumer")
     world.endings.append(lambda: (LIB.ShutdownPullConsumer(consumer), LIB.DestroyPullConsumer(consumer)))
     queues, count = ctypes.POINTER(MessageQueue)(), c_int()

@@ -120,9 +120,15 @@ func bounded(s scenario, w world) error {
 	}
 }
 
+// Empty, so that nothing is signed, unless the variables are set.
+func credentials() primitive.Credentials {
+	return primitive.Credentials{AccessKey: os.Getenv("RINGMQ_ACCESS_KEY"), SecretKey: os.Getenv("RINGMQ_SECRET_KEY")}
+}
+
 func producerOptions(w world) []producer.Option {
 	return []producer.Option{
 		producer.WithNameServer([]string{w.namesrv}),
+		producer.WithCredentials(credentials()),
 		producer.WithGroupName(w.name("_p")),
 		producer.WithInstanceName(w.name("_p")),
 		producer.WithSendMsgTimeout(10 * time.Second),
@@ -214,6 +220,7 @@ func sendAll(p rocketmq.Producer, topic string, bodies []string) error {
 func startConsumer(w world, topic string, selector consumer.MessageSelector, f func(...*primitive.MessageExt) consumer.ConsumeResult, options ...consumer.Option) (rocketmq.PushConsumer, error) {
 	c, err := rocketmq.NewPushConsumer(append([]consumer.Option{
 		consumer.WithNameServer([]string{w.namesrv}),
+		consumer.WithCredentials(credentials()),
 		consumer.WithGroupName(w.name("_g")),
 		consumer.WithInstance(w.name("_c")),
 		consumer.WithConsumeFromWhere(consumer.ConsumeFromFirstOffset),
@@ -532,6 +539,7 @@ func retry(w world) error {
 	times := make(chan int32, 10)
 	c, err := rocketmq.NewPushConsumer(
 		consumer.WithNameServer([]string{w.namesrv}),
+		consumer.WithCredentials(credentials()),
 		consumer.WithGroupName(w.name("_g")),
 		consumer.WithInstance(w.name("_c")),
 		consumer.WithConsumeFromWhere(consumer.ConsumeFromFirstOffset),
@@ -594,6 +602,7 @@ func pull(w world) error {
 	}
 	c, err := rocketmq.NewPullConsumer(
 		consumer.WithNameServer([]string{w.namesrv}),
+		consumer.WithCredentials(credentials()),
 		consumer.WithGroupName(w.name("_g")),
 		consumer.WithInstance(w.name("_c")),
 	)

@@ -13,7 +13,8 @@ for (let i = 2; i + 1 < process.argv.length; i += 2) {
   options[process.argv[i].replace(/^--/, '')] = process.argv[i + 1];
 }
 const { endpoints, prefix = 'grpc' } = options;
-const common = { endpoints, namespace: '' };
+const { RINGMQ_ACCESS_KEY: accessKey, RINGMQ_SECRET_KEY: accessSecret } = process.env;
+const common = { endpoints, namespace: '', sessionCredentials: accessKey && { accessKey, accessSecret } };
 
 function check(holds, what) {
   if (!holds) {

@@ -5,6 +5,7 @@ Prints one line each, "PASS name (ms)" or "FAIL name: reason", then "TOTAL passe
 """
 
 import argparse
+import os
 import queue
 import sys
 import time
@@ -106,7 +107,8 @@ def main():
     parser.add_argument("--endpoints", required=True)
     parser.add_argument("--prefix", default="grpc")
     options = parser.parse_args()
-    configuration = ClientConfiguration(options.endpoints, Credentials())
+    keys = [os.environ[name] for name in ("RINGMQ_ACCESS_KEY", "RINGMQ_SECRET_KEY") if name in os.environ]
+    configuration = ClientConfiguration(options.endpoints, Credentials(*keys))
     begin, passed, failed = time.monotonic(), 0, 0
     for name, scenario, topic in [("python_simple", simple, "python"), ("python_push", push, "python_push"),
                                   ("python_transaction", transaction, "python_transaction")]:

@@ -5,6 +5,7 @@
 mod admin_table;
 mod apache;
 mod clients;
+pub mod grpc_topics;
 mod java_load;
 mod places;
 mod ports;

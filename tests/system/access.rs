@@ -1,5 +1,16 @@
 //! A closed cluster: real clients that sign in, and every request of the broker's table from everybody who may not send it.
 
+#[path = "access/clients.rs"]
+mod clients;
+#[path = "access/limits.rs"]
+mod limits;
+#[path = "access/tenants.rs"]
+mod tenants;
+#[path = "access/upgrade.rs"]
+mod upgrade;
+#[path = "access/wire.rs"]
+mod wire;
+
 use auth::Credentials;
 use broker::serving::request_table::{REQUESTS, Row};
 use bytes::Bytes;
@@ -20,15 +31,50 @@ use runtime::probe::{IoPath, Refusal};
 use std::process::Command;
 use std::rc::Rc;
 use std::time::Duration;
-use tests::harness::{Client, FlushMode, Proxy, Separate, Setup, binary};
+use tests::harness::{Client, FlushMode, PortBlock, Proxy, Separate, Setup, binary};
 
 const LIMIT: Duration = Duration::from_secs(5);
+
+const SECURED: [&str; 2] = [
+    "authenticationEnabled=true",
+    r#"initAuthenticationUser={"username":"root","password":"root-secret"}"#,
+];
+const SECURED_PROXY: &str = r#", "authenticationEnabled": true, "authorizationEnabled": true,
+    "innerClientAuthenticationCredentials": {"accessKey": "root", "secretKey": "root-secret"}"#;
+
+/// Runs mqadmin, and returns whether it succeeded, and its output.
+fn admin_with(ports: PortBlock, (user, password): (&str, &str), command: &str) -> (bool, String) {
+    let mut mqadmin = Command::new(binary("mqadmin"));
+    mqadmin.args(command.split(' ')).args(["-n", &ports.namesrv_address()]);
+    let output = mqadmin
+        .env("RINGMQ_ACCESS_KEY", user)
+        .env("RINGMQ_SECRET_KEY", password)
+        .output();
+    let output = output.expect("mqadmin runs");
+    let text = [output.stdout, output.stderr].concat();
+    (output.status.success(), String::from_utf8_lossy(&text).into_owned())
+}
+
+fn admin(ports: PortBlock, user: &str, command: &str) -> (bool, String) {
+    admin_with(ports, (user, &format!("{user}-secret")), command)
+}
+
+/// Makes a change in the whole cluster, once it has a master.
+fn as_root(ports: PortBlock, command: &str) {
+    let began = std::time::Instant::now();
+    while let (false, output) = admin(ports, "root", &format!("{command} -c DefaultCluster")) {
+        assert!(began.elapsed() < 6 * LIMIT, "{command}: {output}");
+        std::thread::sleep(Duration::from_millis(100));
+    }
+}
 
 /// A cluster that nobody gets into but root and whom root lets in.
 fn closed() -> Separate {
     let setup = Setup::new(FlushMode::Async)
-        .line_of_both("authenticationEnabled=true")
-        .line_of_both(r#"initAuthenticationUser={"username":"root","password":"root-secret"}"#)
+        .line_of_both(&SECURED.join(
+            "
+",
+        ))
         .line("authorizationEnabled=true")
         .line("cores=2");
     Separate::with(&setup)
@@ -77,10 +123,7 @@ fn root(servers: &Separate) -> Admin {
 fn java_clients_sign_in_and_do_what_they_may() {
     let servers = closed();
     let name_server = servers.ports.namesrv_address();
-    let signed = |client: Client, name: &str| {
-        let client = client.property("ringmq.accessKey", name);
-        client.property("ringmq.secretKey", &format!("{name}-secret"))
-    };
+    let signed = |client: Client, name: &str| client.signed(name, &format!("{name}-secret"));
     signed(Client::java_scenarios("push*", "ROCKETMQ"), "root")
         .run(&name_server)
         .assert_all_passed(10);
@@ -127,9 +170,7 @@ fn grpc_clients_sign_in_by_tls_and_do_what_they_may() {
         ];
         let_in(&admin, &broker, "seller", &rules).await;
     });
-    let own = r#", "authenticationEnabled": true, "authorizationEnabled": true,
-        "innerClientAuthenticationCredentials": {"accessKey": "root", "secretKey": "root-secret"}"#;
-    let proxy = Proxy::start_with(servers.ports, own);
+    let proxy = Proxy::start_with(servers.ports, SECURED_PROXY);
     let run = |name: &str, secret: &str, scenarios: &[&str]| {
         let mut arguments = vec![
             "--endpoints",
@@ -190,7 +231,7 @@ fn passed(answer: &Frame) -> bool {
         "not signed",
         "check signature failed",
         "has no permission to access",
-        "cannot be judged",
+        "cannot be authorized",
     ];
     let refused = refusals.iter().any(|text| remark.contains(text));
     assert!(

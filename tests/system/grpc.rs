@@ -1,49 +1,16 @@
 //! RocketMQ's gRPC clients of 5.x, unmodified, against the service in front of a broker.
 
 use std::process::Command;
-use tests::harness::{Client, FlushMode, PortBlock, Proxy, Separate, Setup, binary};
+use tests::harness::{Client, FlushMode, PortBlock, Proxy, Separate, Setup, binary, grpc_topics};
 
-/// Scenarios, and what their topics take.
-const TOPICS: [(&str, &str); 29] = [
-    ("send", "NORMAL"),
-    ("push", "NORMAL"),
-    ("simple", "NORMAL"),
-    ("again", "NORMAL"),
-    ("fifo", "FIFO"),
-    ("delay", "DELAY"),
-    ("recall", "DELAY"),
-    ("transaction", "TRANSACTION"),
-    ("orphan", "TRANSACTION"),
-    ("sql", "NORMAL"),
-    ("priority", "PRIORITY"),
-    ("lite", "LITE"),
-    ("lite_again", "LITE"),
-    ("lite_offsets", "LITE"),
-    ("lite_quota", "LITE"),
-    ("lite_exclusive", "LITE"),
-    ("lite_all", "LITE"),
-    ("lite_simple", "LITE"),
-    ("python", "NORMAL"),
-    ("python_push", "NORMAL"),
-    ("python_transaction", "TRANSACTION"),
-    ("node", "NORMAL"),
-    ("node_push", "NORMAL"),
-    ("node_recall", "DELAY"),
-    ("rust", "NORMAL"),
-    ("bad", "NORMAL"),
-    ("bad_other", "NORMAL"),
-    ("bad_fifo", "FIFO"),
-    ("rust_transaction", "TRANSACTION"),
-];
-
-fn mqadmin(ports: PortBlock, arguments: &[&str]) {
+fn mqadmin(ports: PortBlock, command: &str) {
     let output = Command::new(binary("mqadmin"))
-        .args(arguments)
+        .args(command.split(' '))
         .args(["-n", &ports.namesrv_address(), "-c", "DefaultCluster"])
         .output()
         .expect("mqadmin runs");
     let said = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success(), "mqadmin {arguments:?}: {said}");
+    assert!(output.status.success(), "mqadmin {command}: {said}");
 }
 
 /// A cluster with the topics of the scenarios, and a proxy in front of it.
@@ -53,37 +20,9 @@ fn served() -> (Separate, Proxy) {
         .line("transactionTimeOut=1000")
         .line("transactionCheckInterval=1000");
     let servers = Separate::with(&setup);
-    for (scenario, kind) in TOPICS {
-        let (topic, kind) = (format!("grpc_{scenario}"), format!("+message.type={kind}"));
-        mqadmin(
-            servers.ports,
-            &["updateTopic", "-t", &topic, "-r", "4", "-w", "4", "-a", &kind],
-        );
-    }
-    mqadmin(
-        servers.ports,
-        &["updateSubGroup", "-g", "grpc_fifo_group", "-o", "true"],
-    );
-    for (scenario, _lite) in TOPICS.iter().filter(|(_scenario, kind)| *kind == "LITE") {
-        let (group, more) = (format!("grpc_{scenario}_group"), lite_attributes(scenario));
-        let attributes = format!("+lite.bind.topic=grpc_{scenario}{more}");
-        mqadmin(
-            servers.ports,
-            &["updateSubGroup", "-g", &group, "--attributes", &attributes],
-        );
-    }
+    grpc_topics::commands().for_each(|command| mqadmin(servers.ports, &command));
     let proxy = Proxy::start(servers.ports);
     (servers, proxy)
-}
-
-/// How the group of a scenario consumes lite topics, beside their parent.
-fn lite_attributes(scenario: &str) -> &'static str {
-    match scenario {
-        "lite_quota" => ",+lite.sub.client.quota=1",
-        "lite_exclusive" => ",+lite.sub.model=Exclusive",
-        "lite_all" => ",+lite.sub.wildcard=true",
-        _ => "",
-    }
 }
 
 #[test]

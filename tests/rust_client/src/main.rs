@@ -11,7 +11,7 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use rocketmq_client_rust::{
-    ClientResult, ClientRuntime, ClientRuntimeConfig, ConsumeConcurrentlyContext, ConsumeConcurrentlyStatus,
+    AclClientRPCHook, SessionCredentials, ClientResult, ClientRuntime, ClientRuntimeConfig, ConsumeConcurrentlyContext, ConsumeConcurrentlyStatus,
     DefaultMQProducer, DefaultMQPushConsumer, MQPushConsumer, MessageListenerConcurrently,
 };
 use rocketmq_model::common::consumer::consume_from_where::ConsumeFromWhere;
@@ -22,6 +22,11 @@ use rocketmq_observability::TelemetryRuntimeGuard;
 use rocketmq_runtime::RuntimeOwner;
 
 type Outcome = Result<(), Box<dyn Error>>;
+
+fn signing() -> Option<Arc<AclClientRPCHook>> {
+    let (name, password) = (std::env::var("RINGMQ_ACCESS_KEY").ok()?, std::env::var("RINGMQ_SECRET_KEY").ok()?);
+    Some(Arc::new(AclClientRPCHook::new(SessionCredentials::with_keys(name, password))))
+}
 
 struct World {
     runtime: Arc<ClientRuntime>,
@@ -36,10 +41,13 @@ impl World {
     }
 
     async fn producer(&self) -> Result<DefaultMQProducer, Box<dyn Error>> {
-        let mut producer = DefaultMQProducer::builder(self.runtime.clone())
+        let mut builder = DefaultMQProducer::builder(self.runtime.clone())
             .producer_group(self.name("_p"))
-            .name_server_addr(self.namesrv.clone())
-            .build();
+            .name_server_addr(self.namesrv.clone());
+        if let Some(hook) = signing() {
+            builder = builder.rpc_hook(hook);
+        }
+        let mut producer = builder.build();
         producer.start().await?;
         Ok(producer)
     }
@@ -68,6 +76,7 @@ impl World {
         let mut consumer = DefaultMQPushConsumer::builder(self.runtime.clone())
             .consumer_group(self.name("_g"))
             .name_server_addr(self.namesrv.clone())
+            .rpc_hook(signing().map(|hook| hook as _))
             .consume_from_where(ConsumeFromWhere::ConsumeFromFirstOffset)
             .build();
         consumer.subscribe(self.name("").as_str(), expression).await?;

@@ -129,6 +129,32 @@ impl Client {
         Client::java_program("org.apache.rocketmq.tools.command.MQAdminStartup", arguments)
     }
 
+    /// Scenarios with an older version of the Java client.
+    pub fn old_java(version: &'static str) -> Client {
+        let property = format!("-Drocketmq.version={version}");
+        let out = maven(
+            "older Java client",
+            "tests/old_java",
+            &format!("java-{version}"),
+            "old.jar",
+            &[&property],
+        );
+        let mut client = Client::java_class(&out, "old.jar", "ringmq.old.Main", &[]);
+        // The Netty of 4.x predates Java's modules.
+        client
+            .leading
+            .insert(0, "--add-opens=java.base/java.nio=ALL-UNNAMED".to_owned());
+        client
+    }
+
+    /// The same program, signing its requests.
+    pub fn signed(mut self, name: &str, password: &str) -> Client {
+        let variables = [("RINGMQ_ACCESS_KEY", name), ("RINGMQ_SECRET_KEY", password)];
+        self.environment
+            .extend(variables.map(|(variable, value)| (variable, value.to_owned())));
+        self
+    }
+
     /// The same Java program with a system property.
     pub fn property(mut self, name: &str, value: &str) -> Client {
         self.leading.insert(0, format!("-D{name}={value}"));
@@ -258,7 +284,10 @@ impl Client {
             name: "python",
             program: venv.join("bin/python"),
             leading: vec![script.display().to_string()],
-            environment: vec![("HOME", clients_dir().join("home").display().to_string())],
+            environment: vec![
+                ("HOME", clients_dir().join("home").display().to_string()),
+                ("PYTHONDONTWRITEBYTECODE", "1".to_owned()),
+            ],
         }
     }
 
@@ -372,6 +401,10 @@ fn build_java() -> PathBuf {
 
 /// Builds a module of ours in Java and returns the folder that its jar and the jars it needs (`lib/`) are in.
 pub fn build_maven(what: &'static str, module: &str, name: &str, jar: &str) -> PathBuf {
+    maven(what, module, name, jar, &[])
+}
+
+fn maven(what: &'static str, module: &str, name: &str, jar: &str, properties: &[&str]) -> PathBuf {
     let sources = workspace().join(module);
     let out = clients_dir().join(name);
     build_once(what, &sources, &out.join(jar), || {
@@ -380,6 +413,7 @@ pub fn build_maven(what: &'static str, module: &str, name: &str, jar: &str) -> P
             .args(["-q", "-B", "-f"])
             .arg(sources.join("pom.xml"))
             .arg(format!("-Dbuild.dir={}", out.display()))
+            .args(properties)
             .arg("package");
         vec![maven]
     });

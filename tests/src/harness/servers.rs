@@ -242,7 +242,7 @@ impl Separate {
 /// The gRPC service in front of a cluster, as a process of its own.
 #[derive(Debug)]
 pub struct Proxy {
-    _process: Process,
+    process: Process,
     _dir: TempDir,
     pub endpoints: String,
     /// Where clients of the remoting protocol come to.
@@ -252,6 +252,10 @@ pub struct Proxy {
 impl Proxy {
     pub fn start(ports: PortBlock) -> Proxy {
         Proxy::start_with(ports, "")
+    }
+
+    pub fn pid(&self) -> u32 {
+        self.process.pid()
     }
 
     /// With more of `rmq-proxy.json`: `, "key": value`.
@@ -267,7 +271,7 @@ impl Proxy {
             .args(["-pm", "cluster", "-n", &ports.namesrv_address(), "-pc"])
             .arg(file);
         Proxy {
-            _process: boot("mqproxy", &mut command),
+            process: boot("mqproxy", &mut command),
             _dir: dir,
             endpoints: format!("127.0.0.1:{}", ports.grpc),
             remoting: format!("127.0.0.1:{}", ports.remoting_proxy),

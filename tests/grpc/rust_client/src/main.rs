@@ -20,6 +20,10 @@ fn client(endpoints: &str) -> ClientOption {
     let mut option = ClientOption::default();
     option.set_access_url(endpoints);
     option.set_enable_tls(false);
+    if let (Ok(name), Ok(password)) = (std::env::var("RINGMQ_ACCESS_KEY"), std::env::var("RINGMQ_SECRET_KEY")) {
+        option.set_access_key(name);
+        option.set_secret_key(password);
+    }
     option
 }
 

@@ -16,7 +16,7 @@ import org.apache.rocketmq.common.message.Message;
 import org.apache.rocketmq.remoting.RPCHook;
 
 /**
- * What a closed cluster lets applications do: {@code Strangers --namesrv A:P --topic T}. The user of {@code -Dringmq.accessKey} may send to T and
+ * What a closed cluster lets applications do: {@code Strangers --namesrv A:P --topic T}. The user of RINGMQ_ACCESS_KEY may send to T and
  * consume it with the group T_group, and nothing else.
  */
 public final class Strangers {
@@ -48,8 +48,8 @@ public final class Strangers {
         }
         String namesrv = options.get("namesrv");
         String topic = options.get("topic");
-        String user = System.getProperty("ringmq.accessKey");
-        RPCHook right = hook(user, System.getProperty("ringmq.secretKey"));
+        String user = System.getenv("RINGMQ_ACCESS_KEY");
+        RPCHook right = hook(user, System.getenv("RINGMQ_SECRET_KEY"));
         step("a user sends and consumes what it may", () -> {
             send(namesrv, topic, right);
             CountDownLatch came = new CountDownLatch(1);

@@ -40,7 +40,7 @@ final class Waiting {
     /** A producer whose local transactions end as {@code first} says, and, when it is asked about them, as {@code later} does. */
     private static TransactionMQProducer producer(World w, Function<Message, LocalTransactionState> first, Function<MessageExt, LocalTransactionState> later)
         throws Exception {
-        TransactionMQProducer producer = new TransactionMQProducer(w.name("tp"));
+        TransactionMQProducer producer = new TransactionMQProducer(w.name("tp"), World.hook());
         w.startProducer(producer, p -> producer.setTransactionListener(new TransactionListener() {
             @Override
             public LocalTransactionState executeLocalTransaction(Message message, Object argument) {

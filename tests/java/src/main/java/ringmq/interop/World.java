@@ -46,7 +46,7 @@ final class World implements AutoCloseable {
         Cluster(String namesrv) throws Exception {
             this.namesrv = namesrv;
             System.setProperty("rocketmq.namesrv.addr", namesrv);
-            admin = new DefaultMQAdminExt(hook(), 10_000);
+            admin = new DefaultMQAdminExt(adminHook(), 10_000);
             admin.setInstanceName("interop-admin-" + run);
             admin.setNamesrvAddr(namesrv);
             admin.start();
@@ -75,10 +75,16 @@ final class World implements AutoCloseable {
     private final List<Runnable> endings = new ArrayList<>();
     private int clients;
 
-    /** Signs requests for a closed cluster: {@code -Dringmq.accessKey=NAME -Dringmq.secretKey=PASSWORD}. */
-    private static RPCHook hook() {
-        String name = System.getProperty("ringmq.accessKey");
-        return name == null ? null : new AclClientRPCHook(new SessionCredentials(name, System.getProperty("ringmq.secretKey")));
+    /** Signs requests with RINGMQ_ACCESS_KEY and RINGMQ_SECRET_KEY, if they are set. */
+    static RPCHook hook() {
+        String name = System.getenv("RINGMQ_ACCESS_KEY");
+        return name == null ? null : new AclClientRPCHook(new SessionCredentials(name, System.getenv("RINGMQ_SECRET_KEY")));
+    }
+
+    /** With {@code -Dringmq.adminKey=NAME} the set-up is done by another user, whose password is NAME-secret. */
+    private static RPCHook adminHook() {
+        String name = System.getProperty("ringmq.adminKey");
+        return name == null ? hook() : new AclClientRPCHook(new SessionCredentials(name, name + "-secret"));
     }
 
     World(Cluster cluster, String scenario) {

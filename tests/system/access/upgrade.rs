@@ -1,0 +1,178 @@
+//! A secured cluster of release 3ae1e7b is upgraded, its controller port is closed, and its passwords are rotated, one process at a time.
+
+use super::wire::Speaker;
+use super::{admin, admin_with, on_this_core};
+use protocol::request_code::RequestCode;
+use protocol::response_code::ResponseCode;
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::{Duration, Instant};
+use tests::harness::{PortBlock, Process, Release, binary, boot, write};
+
+const LIMIT: Duration = Duration::from_secs(90);
+const NAME_SERVERS: usize = 3;
+
+/// Three name servers with controllers, then a master and a slave.
+struct Cluster {
+    directory: tempfile::TempDir,
+    ports: [PortBlock; NAME_SERVERS],
+    processes: [Option<Process>; NAME_SERVERS + 2],
+    sent: usize,
+}
+
+impl Cluster {
+    fn controller(&self, number: usize) -> String {
+        format!("127.0.0.1:{}", self.ports[number].grpc)
+    }
+
+    fn configuration(&self, number: usize, data: &Path) -> String {
+        let list = |item: &dyn Fn(usize) -> String| (0..NAME_SERVERS).map(item).collect::<Vec<_>>().join(";");
+        let data = data.display();
+        let Some(broker) = number.checked_sub(NAME_SERVERS) else {
+            return format!(
+                "listenPort={}\nkvConfigPath={data}/kv.json\nenableControllerInNamesrv=true\ncontrollerDLegerGroup=g\n\
+                 controllerDLegerPeers={}\ncontrollerDLegerSelfId=n{number}\ncontrollerStorePath={data}\n",
+                self.ports[number].namesrv,
+                list(&|peer| format!("n{peer}-{}", self.controller(peer)))
+            );
+        };
+        format!(
+            "brokerName=a\nbrokerId={broker}\nbrokerRole={}\nbrokerIP1=127.0.0.1\nbrokerIP2=127.0.0.1\nlistenPort={}\nnamesrvAddr={}\n\
+             storePathRootDir={data}\nmappedFileSizeCommitLog=8388608\nshards=2\nenableControllerMode=true\ncontrollerAddr={}\n\
+             authorizationEnabled=true\n",
+            ["ASYNC_MASTER", "SLAVE"][broker],
+            self.ports[broker].broker,
+            list(&|server| self.ports[server].namesrv_address()),
+            list(&|peer| self.controller(peer))
+        )
+    }
+
+    fn start(&mut self, number: usize, program: &dyn Fn(&str) -> PathBuf, secrets: &str, name_server_keys: &str) {
+        if let Some(process) = self.processes[number].take() {
+            assert!(process.stop(LIMIT).0.success());
+        }
+        let (name, keys) = if number < NAME_SERVERS {
+            ("mqnamesrv", name_server_keys)
+        } else {
+            ("mqbroker", "")
+        };
+        let text = format!(
+            "{}bindAddress=127.0.0.1\n{}\n{keys}\ninnerClientAuthenticationCredentials={{\"accessKey\":\"server\",{secrets}}}\n",
+            self.configuration(number, &self.directory.path().join(number.to_string())),
+            super::SECURED.join("\n")
+        );
+        let file = write(self.directory.path(), &format!("{number}.conf"), &text);
+        let mut command = Command::new(program(name));
+        self.processes[number] = Some(boot(name, command.env_remove("NAMESRV_ADDR").arg("-c").arg(file)));
+    }
+
+    /// Restarts each process with this release. After each, both brokers are in the SyncStateSet and a user can send.
+    fn roll(&mut self, secrets: &str, name_server_keys: &str) {
+        for number in 0..self.processes.len() {
+            self.start(number, &binary, secrets, name_server_keys);
+            self.await_in_sync();
+            self.send("shop-secret");
+        }
+    }
+
+    fn until(&self, user: (&str, &str), command: &str, holds: impl Fn(&str) -> bool) {
+        let began = Instant::now();
+        loop {
+            let (succeeded, output) = admin_with(self.ports[0], user, command);
+            if succeeded && holds(&output) {
+                return;
+            }
+            assert!(began.elapsed() < LIMIT, "{command}: {output}");
+            std::thread::sleep(Duration::from_millis(100));
+        }
+    }
+
+    fn as_root(&self, command: &str, holds: impl Fn(&str) -> bool) {
+        self.until(("root", "root-secret"), command, holds);
+    }
+
+    fn await_in_sync(&self) {
+        for ports in &self.ports[..2] {
+            let command = format!("brokerStatus -b {} -o json", ports.broker_address());
+            self.as_root(&command, |output| {
+                output.replace([' ', '"'], "").contains("inSync:true")
+            });
+        }
+    }
+
+    fn send(&mut self, password: &str) {
+        self.sent += 1;
+        let command = format!("sendMessage -t shop -p message-{}.", self.sent);
+        self.until(("shop", password), &command, |output| output.contains("SEND_OK"));
+    }
+
+    /// How many controllers deny an unsigned request.
+    fn denials(&self, code: RequestCode) -> usize {
+        let is_denied = |number: &usize| {
+            let call = async {
+                Speaker::new(&self.controller(*number), None)
+                    .call(code, &Vec::new(), "")
+                    .await
+            };
+            on_this_core(call).response_code() == ResponseCode::NO_PERMISSION
+        };
+        (0..NAME_SERVERS).filter(is_denied).count()
+    }
+}
+
+#[test]
+fn a_secured_cluster_is_upgraded_and_its_passwords_are_rotated_one_process_at_a_time() {
+    let mut cluster = Cluster {
+        directory: tempfile::tempdir().expect("a temporary directory"),
+        ports: [(); NAME_SERVERS].map(|()| PortBlock::free()),
+        processes: Default::default(),
+        sent: 0,
+    };
+    let first = r#""secretKey":"first""#;
+    for number in 0..cluster.processes.len() {
+        cluster.start(number, &|name| Release::SECOND.program(name), first, "");
+    }
+    cluster.await_in_sync();
+    for command in [
+        "updateTopic -t shop -r 2 -w 2",
+        "createUser -u shop -p shop-secret",
+        "createAcl -s User:shop -r Topic:shop -a Pub -d Allow",
+    ] {
+        cluster.as_root(&format!("{command} -c DefaultCluster"), |_output| true);
+    }
+    cluster.send("shop-secret");
+    let (operators, peers) = (RequestCode::CONTROLLER_ELECT_MASTER, RequestCode::BROKER_HEARTBEAT);
+
+    cluster.roll(first, "");
+    assert_eq!((cluster.denials(operators), cluster.denials(peers)), (NAME_SERVERS, 0));
+    for name in ["0.conf", "3.conf", "3"] {
+        let metadata = std::fs::metadata(cluster.directory.path().join(name)).expect("it exists");
+        assert_eq!(metadata.permissions().mode() & 0o007, 0, "{name}");
+    }
+
+    let required = "controllerPeerAuthentication=required";
+    cluster.roll(r#""secretKey":"first","acceptedSecretKey":"second""#, required);
+    assert_eq!(cluster.denials(peers), NAME_SERVERS);
+    cluster.roll(r#""secretKey":"second","acceptedSecretKey":"first""#, required);
+    cluster.roll(r#""secretKey":"second""#, required);
+    let knows_server = |password| admin_with(cluster.ports[0], ("server", password), "topicList").0;
+    assert_eq!((knows_server("first"), knows_server("second")), (false, true));
+
+    cluster.as_root(
+        "updateUser -c DefaultCluster -u shop -p new --keep-old-password",
+        |_output| true,
+    );
+    ["shop-secret", "new"]
+        .into_iter()
+        .for_each(|password| cluster.send(password));
+    cluster.as_root("updateUser -c DefaultCluster -u shop --drop-old-password", |_output| {
+        true
+    });
+    assert!(!admin(cluster.ports[0], "shop", "sendMessage -t shop -p late").0);
+    cluster.send("new");
+
+    let sent = cluster.sent;
+    let has_all = |output: &str| (1..=sent).all(|number| output.contains(&format!("message-{number}.")));
+    cluster.as_root("printMsg -t shop", has_all);
+}
