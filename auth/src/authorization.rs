@@ -135,7 +135,9 @@ impl Guard {
     ) -> Result<Permit<T>, Refusal> {
         if let Some(rules) = self.rules_of(rights, principal)? {
             rules.topic(action, &topic)?;
-            if holds_other_topics(&topic) && !rules.user.has_rule_for(&topic) {
+            // Nobody can send to these, and the broker says so itself.
+            let is_futile = action == Action::Pub && names::NOT_SENDABLE_TOPICS.contains(&&*topic);
+            if holds_other_topics(&topic) && !is_futile && !rules.user.has_rule_for(&topic) {
                 return Err(rules.refusal(action, ResourceKind::Topic, &format!("{} (by its full name)", &*topic)));
             }
         }

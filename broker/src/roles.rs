@@ -143,12 +143,17 @@ pub(crate) async fn lead(core: &Rc<Core>, epoch: i32, others: &[u32]) {
     for shard in core.own_shards() {
         // Controllers that have lost what they knew count from 1 again; a log does not.
         let epoch = u32::try_from(epoch).unwrap_or(0).max(shard.engine.epoch());
-        if let Err(error) = shard.engine.lead(epoch).await {
-            tracing::error!(shard = shard.id.get(), %error, "this shard takes no messages, though its broker is master; trying again");
-            runtime::spawn(lead_later(Rc::clone(shard), epoch));
-        }
+        lead_shard(shard, epoch).await;
     }
     standing.role.set(Role::Master { epoch });
+}
+
+/// Lets a shard accept appends, now or as soon as its disk works again.
+pub(crate) async fn lead_shard(shard: &Rc<CoreShard>, epoch: u32) {
+    if let Err(error) = shard.engine.lead(epoch).await {
+        tracing::error!(shard = shard.id.get(), %error, "this shard takes no messages, though its broker is master; trying again");
+        runtime::spawn(lead_later(Rc::clone(shard), epoch));
+    }
 }
 
 /// The disk may come to itself before a slave is in sync that could take over.

@@ -166,7 +166,7 @@ impl OwnedMessage {
     }
 }
 
-type EngineAppend =
+pub(crate) type EngineAppend =
     fn(&engine::Shard, &[NewMessage<'_>], &[NewMetadata<'_>]) -> Result<(BatchId, Vec<Appended>), AppendError>;
 
 impl CoreShard {

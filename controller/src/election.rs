@@ -151,6 +151,15 @@ pub fn choose(
     }
 }
 
+/// A live member of the SyncStateSet with a longer log than that of a restarted broker, whose store may be an old copy.
+#[must_use]
+pub fn longer_member(name: &str, group: &Group, liveness: &Liveness, restarted: &Sign, now: Instant) -> Option<i64> {
+    let mut longer = members(name, group, liveness, now);
+    longer.retain(|(id, sign)| group.in_sync.contains(id) && sign.max_offset > restarted.max_offset);
+    let (id, _sign) = longest_log(longer).filter(|_longest| !restarted.is_verified())?;
+    Some(id)
+}
+
 /// The logs of a group none of whose candidates has replicated since its start.
 struct Comparison<'a> {
     in_sync: BTreeSet<i64>,

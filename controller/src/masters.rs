@@ -63,7 +63,16 @@ impl Controller {
                      restart it without asyncLearner"
                 ),
             )),
-            Some(_sign) => Ok(Some(group.master_epoch)),
+            Some(sign) => match election::longer_member(name, group, &liveness, sign, Instant::now()) {
+                None => Ok(Some(group.master_epoch)),
+                Some(other) => Err(Refused::new(
+                    ResponseCode::CONTROLLER_ELECT_MASTER_FAILED,
+                    format!(
+                        "broker {id} of {name} has not replicated since its start, and broker {other} has a longer log; fix: name \
+                         that one, or wait until this one is in sync; to give up the other's messages, stop it first"
+                    ),
+                )),
+            },
         }
     }
 

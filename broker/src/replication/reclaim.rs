@@ -103,9 +103,7 @@ pub async fn reclaim(settings: &Settings, store_id: u64, ended_badly: &[EndedBad
         if let Err(error) = shard.engine.flush().await {
             tracing::error!(shard = shard.id.get(), %error, "what came from slaves is not durable");
         }
-        if let Err(error) = shard.engine.lead(shard.engine.epoch()).await {
-            tracing::error!(shard = shard.id.get(), %error, "the shard takes no messages");
-        }
+        crate::roles::lead_shard(shard, shard.engine.epoch()).await;
     }
     Ok(())
 }

@@ -13,6 +13,7 @@ use crate::requests::error::Error;
 use crate::serving::checked_engine::CheckedEngine;
 use crate::serving::core::Core;
 use crate::stats::recent::RecentMax;
+use crate::storing::EngineAppend;
 use crate::storing::commits::Unanswered;
 use crate::storing::compaction::Compaction;
 use crate::storing::delayed_messages::DelayedMessages;
@@ -21,7 +22,7 @@ use crate::storing::timers::Timers;
 use crate::storing::transactions::Transactions;
 use crate::storing::watermarks::Watermarks;
 use crate::tables::meta::Meta;
-use engine::{AppendError, Arrival, BatchId, QueueSlot, ShardStats};
+use engine::{AppendError, Arrival, BatchId, NewMetadata, QueueSlot, ShardStats};
 use protocol::message::record::RecordView;
 use protocol::model::ShardId;
 use runtime::Instant;
@@ -127,7 +128,7 @@ impl CoreShard {
             self.offsets_changed.notified().await;
             // What changes together is saved together.
             runtime::sleep(OFFSETS_GATHER).await;
-            if let Err(error) = self.append_consumer_offsets() {
+            if let Err(error) = self.append_consumer_offsets(engine::Shard::append_together) {
                 tracing::warn!(shard = self.id.get(), %error, "consumer offsets are not saved; trying again");
                 runtime::sleep(OFFSETS_RETRY).await;
                 self.offsets_changed.notify_one();
@@ -145,7 +146,10 @@ impl CoreShard {
             return Ok(());
         }
         let failed = |error: AppendError| Error::NotAvailable(format!("consumer offsets are not saved: {error}"));
-        if let Some(batch) = self.append_consumer_offsets().map_err(failed)? {
+        if let Some(batch) = self
+            .append_consumer_offsets(engine::Shard::append_together)
+            .map_err(failed)?
+        {
             self.engine.committed(batch).await.map_err(failed)?;
             runtime::mark!("consumer offsets saved");
         }
@@ -153,22 +157,23 @@ impl CoreShard {
     }
 
     /// Appends the changed consumer offsets ahead of a checkpoint. After a restart they would no longer count as changed, and the
-    /// slaves would never get them.
+    /// slaves would never get them, so they may use the space that a full disk keeps in reserve.
     pub fn log_consumer_offsets(&self) {
         if !self.engine.follows()
-            && let Err(error) = self.append_consumer_offsets()
+            && let Err(error) = self.append_consumer_offsets(engine::Shard::append_carried)
         {
             tracing::debug!(shard = self.id.get(), %error, "the checkpoint holds consumer offsets that are not logged");
         }
     }
 
-    fn append_consumer_offsets(&self) -> Result<Option<BatchId>, AppendError> {
+    fn append_consumer_offsets(&self, append: EngineAppend) -> Result<Option<BatchId>, AppendError> {
         let changes = self.consumer_offsets.borrow_mut().take_changes();
         let mut last = None;
         for (index, change) in changes.iter().enumerate() {
             let record = Meta::ConsumerOffsets(change.clone()).to_record();
-            match self.engine.append_metadata(record.kind, &record.payload) {
-                Ok(batch) => last = Some(batch),
+            let (kind, payload) = (record.kind, &*record.payload);
+            match append(&self.engine, &[], &[NewMetadata { kind, payload }]) {
+                Ok((batch, _no_messages)) => last = Some(batch),
                 Err(error) => {
                     let mut offsets = self.consumer_offsets.borrow_mut();
                     for unsaved in changes.iter().skip(index) {

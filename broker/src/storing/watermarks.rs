@@ -11,10 +11,11 @@
 
 use crate::consuming::carried_pops;
 use crate::requests::error::Error;
-use crate::serving::core::Core;
+use crate::serving::core::{CONTROL_CORE, Core};
 use crate::serving::shard::CoreShard;
 use crate::storing::retry::Retry;
 use crate::storing::{compaction, delayed_messages, not_appended, timers, transactions};
+use protocol::model::ShardId;
 use runtime::sync::{Either, Notify, race};
 use std::cell::Cell;
 use std::rc::Rc;
@@ -177,6 +178,10 @@ async fn run(core: Rc<Core>, shard: Rc<CoreShard>, holder: Holder) {
 }
 
 async fn advance(core: &Core, shard: &CoreShard, holder: Holder, request: Option<u64>) -> Result<(), Error> {
+    if !shard.watermarks.carries.get() && awaits_metadata(core, shard).await {
+        // The engine repeats its request.
+        return Ok(());
+    }
     let watermark = shard.watermarks.of(holder);
     // Records committed during the computation lie at or after this position.
     watermark.ceiling.set(shard.engine.log_bounds().1);
@@ -194,6 +199,17 @@ async fn advance(core: &Core, shard: &CoreShard, holder: Holder, request: Option
         shard.publish_watermark(holder, position());
     }
     Ok(())
+}
+
+/// After a truncation, a slave does not know its topics and in-flight messages until the master has sent them again.
+async fn awaits_metadata(core: &Core, shard: &CoreShard) -> bool {
+    let tables_are_missing = core.ask(CONTROL_CORE, |core| async move {
+        match core.shard(ShardId::ZERO) {
+            Some(control) => control.engine.metadata_wanted().await,
+            None => true,
+        }
+    });
+    tables_are_missing.await.unwrap_or(true) || shard.engine.metadata_wanted().await
 }
 
 /// Syncs everything appended so far. Returns whether the slaves that may be elected have it too.

@@ -1,7 +1,23 @@
 //! Seeds that once failed, with what they found. They are played whenever tests run.
 
 /// Seeds of `--operator`, by what each found.
-pub const OPERATOR_SEEDS: [(u64, &str); 5] = [
+pub const OPERATOR_SEEDS: [(u64, &str); 9] = [
+    (
+        258,
+        "an operator could elect a restored copy beside a live member with a longer log",
+    ),
+    (
+        578,
+        "one failed checkpoint at a master's start left a shard read-only for ever",
+    ),
+    (
+        628,
+        "consumer offsets that a full disk had rejected were saved in a checkpoint and never replicated",
+    ),
+    (
+        3079,
+        "after a truncation, a slave deleted compacted values before it had the topic table again",
+    ),
     (
         78,
         "after a site outage, a restored master was elected although the member with the newer log was alive",

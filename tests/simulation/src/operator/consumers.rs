@@ -206,7 +206,7 @@ impl Consumer {
         let progress = !popped.is_empty();
         for (message, receipt) in popped {
             let id = self.link.receive(stream, &message)?;
-            self.link.ledger.borrow_mut().popped += 1;
+            self.link.ledger.borrow_mut().note_pop((stream, id), self.group, began);
             if !self.draining && random_below(4) == 0 {
                 if self.group == Group::Fifo {
                     break;

@@ -70,6 +70,8 @@ pub(super) struct Subscription {
     pub(super) consumed: BTreeMap<Id, usize>,
     /// Messages that a broker has confirmed as in flight, with their queue and the time of their delivery.
     pub(super) in_flight: BTreeMap<Id, (i32, Instant)>,
+    /// When each message was first popped, and whether another replica may have deleted it by then.
+    pub(super) first_pops: BTreeMap<Id, (Instant, bool)>,
     /// By queue: the highest offset to which the operator has moved the group.
     pub(super) resets: BTreeMap<i32, i64>,
     /// The operator has deleted the group, and its in-flight messages with it.
@@ -113,6 +115,8 @@ pub(super) struct Ledger {
     masters: BTreeMap<String, String>,
     pub(super) violations: Vec<String>,
     pub(super) popped: u64,
+    /// Another replica can become master.
+    pub(super) has_failover: bool,
     reads: u64,
 }
 
@@ -131,6 +135,7 @@ impl Ledger {
             masters: BTreeMap::new(),
             violations: Vec::new(),
             popped: 0,
+            has_failover: false,
             reads: 0,
         }
     }
@@ -251,8 +256,12 @@ impl Ledger {
             let expirable = self.retention.may_remove(sent.began, now);
             let removed_below = |queue| reset(queue).max(if expirable { stream.start(queue) } else { 0 });
             let mut places = stream.places.iter().filter(|(_place, there)| **there == id).peekable();
+            let first_pop = subscription.first_pops.get(&id);
             let excused = if self.is_in_flight(subscription, id, now) {
                 false
+            } else if first_pop.is_some_and(|(popped, _exposed)| self.retention.is_too_old(*popped, now)) {
+                // An abandoned pop expires when retention reaches it, even if the segment then stays.
+                true
             } else if places.peek().is_some() {
                 places.all(|(&(queue, offset), _id)| offset < removed_below(queue))
             } else {
@@ -272,10 +281,30 @@ impl Ledger {
         owed
     }
 
+    /// Each replica runs retention by itself, so a pop does not bring back a message that a slave has already deleted.
+    pub(super) fn note_pop(&mut self, (stream, id): (usize, Id), group: Group, now: Instant) {
+        self.popped += 1;
+        let stream = &mut self.streams[stream];
+        let expirable = stream
+            .messages
+            .get(&id)
+            .is_some_and(|sent| self.retention.may_remove(sent.began, now));
+        if let Some(subscription) = stream.subscriptions.get_mut(&group) {
+            subscription
+                .first_pops
+                .entry(id)
+                .or_insert((now, expirable && self.has_failover));
+        }
+    }
+
     /// An unacknowledged pop is kept for one retention period, even if its queue is cleaned or the topic shrinks.
     pub(super) fn is_in_flight(&self, subscription: &Subscription, id: Id, now: Instant) -> bool {
         subscription.in_flight.get(&id).is_some_and(|(queue, since)| {
             !subscription.recreated
+                && !subscription
+                    .first_pops
+                    .get(&id)
+                    .is_some_and(|(_popped, exposed)| *exposed)
                 && !subscription.resets.contains_key(queue)
                 && !self.retention.is_too_old(*since, now)
         })

@@ -88,6 +88,7 @@ impl Site {
         assert!(matches!(created, Ok(Ok(()))), "a disk without faults takes a file");
         let empty_disk = simulation.backup(client_node);
         let ledger = Rc::new(RefCell::new(Ledger::new(72 * HOUR)));
+        ledger.borrow_mut().has_failover = plan.brokers > 1;
         let site = Site {
             link: simulation.on(client_node, || Link::new(&machines::name_servers(&plan), &ledger)),
             machines: machines::create(&simulation, &plan, &empty_disk),
