@@ -26,6 +26,8 @@ pub struct Guard {
     pub is_plain: bool,
     /// The secret that the cluster's servers share. It comes from the configuration, so no change of a user can separate them.
     pub server: Option<Credentials>,
+    /// That secret is not a user's initial password, so it is also valid for tools, whatever `updateUser` has done to its account.
+    pub server_is_dedicated: bool,
 }
 
 /// A request before it is served.
@@ -55,7 +57,7 @@ pub enum Refusal {
     },
     /// The user lacks a permission.
     #[error(
-        "User:{user} has no permission to access {resource} from {peer}: it needs {action}; an operator can give it with mqadmin createAcl"
+        "User:{user} has no permission to access {resource} from {peer}: it needs {action}; an operator can give it with mqadmin createAcl, or in plain_acl.yml under ACL 1.0"
     )]
     Right {
         /// The user.

@@ -276,7 +276,7 @@ impl Guard {
         };
         let verifies =
             |key: &crate::signature::Key| key.verifies(signature, frame.ext(), frame.body(), frame.version());
-        if claims.from_server
+        if (claims.from_server || self.server_is_dedicated)
             && self
                 .server_called(name)
                 .is_some_and(|server| server.keys().any(verifies))

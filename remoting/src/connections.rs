@@ -203,8 +203,11 @@ impl Connections {
     /// # Errors
     /// When there are [`Limits::connections_max`] already, or the socket is broken.
     pub fn accept(&self, stream: TcpStream, peer: SocketAddr, handler: Rc<dyn Handler>) -> io::Result<()> {
-        let newest = self.adopt(stream, peer, handler, self.0.core.limits.clone())?;
         let core = &self.0.core;
+        if core.limits.signed && stream.has_scarce_descriptor() {
+            self.close_oldest_stranger();
+        }
+        let newest = self.adopt(stream, peer, handler, core.limits.clone())?;
         let mut strangers = core.strangers.borrow_mut();
         strangers.push_back(newest.id());
         let first = (strangers.len() > core.limits.strangers_max).then(|| strangers.pop_front());
@@ -215,6 +218,15 @@ impl Connections {
             first.close(CloseReason::Stranger);
         }
         Ok(())
+    }
+
+    /// Keeps unauthenticated connections from using up a low descriptor limit.
+    fn close_oldest_stranger(&self) {
+        let next = || self.0.core.strangers.borrow_mut().pop_front();
+        let mut open = std::iter::from_fn(next).filter_map(|id| self.get(id));
+        if let Some(oldest) = open.find(|connection| !connection.is_recognized() && !connection.is_closed()) {
+            oldest.close(CloseReason::Stranger);
+        }
     }
 
     fn adopt(

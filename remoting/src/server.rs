@@ -23,8 +23,13 @@ pub async fn serve(listener: TcpListener, connections: Connections, handler: Rc<
                 if let Err(error) = stream.wait_for_slow_peer() {
                     tracing::debug!(%peer, %error, "this peer may not stand still for long");
                 }
+                let is_scarce = stream.has_scarce_descriptor();
                 if let Err(error) = connections.accept(stream, peer, Rc::clone(&handler)) {
                     tracing::warn!(%peer, %error, "connection refused");
+                }
+                // A connection that was closed to make room releases its descriptor in its own task.
+                if is_scarce {
+                    runtime::yield_now().await;
                 }
             }
             Err(error) if concerns_one_peer(&error) => {

@@ -258,7 +258,7 @@ fn start(what: &Configured, place: &Place, cluster: &mut Cluster, children: &mut
 
 fn spawn(service: &Planned, log: &Path) -> Result<Child, String> {
     let spawn = || {
-        let output = OpenOptions::new().create(true).append(true).open(log)?;
+        let output = OpenOptions::new().create(true).append(true).mode(0o640).open(log)?;
         Command::new(std::env::current_exe()?)
             .arg("serve")
             .arg(match service.kind {

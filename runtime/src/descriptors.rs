@@ -62,15 +62,26 @@ pub fn refused_connections() -> u64 {
     REFUSED.load(Ordering::Relaxed)
 }
 
-/// Whether a connection accepted on `descriptor` may stay open. Counts and logs a refusal.
-pub(crate) fn admit(descriptor: RawFd, peers: Peers) -> bool {
+/// The limit of this process, and the ceiling for `peers`.
+fn limit_and_ceiling(peers: Peers) -> (u64, u64) {
     let limit = rustix::process::getrlimit(rustix::process::Resource::Nofile);
     let limit = limit.current.unwrap_or(u64::MAX);
     let reserve = Reserve {
         internal: INTERNAL.load(Ordering::Relaxed),
         cluster: CLUSTER.load(Ordering::Relaxed),
     };
-    if u64::from(descriptor.unsigned_abs()) < reserve.ceiling(limit, peers) {
+    (limit, reserve.ceiling(limit, peers))
+}
+
+/// Whether few descriptors are left for clients. The kernel returns the lowest free one.
+pub(crate) fn is_scarce(descriptor: RawFd) -> bool {
+    u64::from(descriptor.unsigned_abs()) >= limit_and_ceiling(Peers::Clients).1 / 8 * 7
+}
+
+/// Whether a connection accepted on `descriptor` may stay open. Counts and logs a refusal.
+pub(crate) fn admit(descriptor: RawFd, peers: Peers) -> bool {
+    let (limit, ceiling) = limit_and_ceiling(peers);
+    if u64::from(descriptor.unsigned_abs()) < ceiling {
         return true;
     }
     let refused = REFUSED.fetch_add(1, Ordering::Relaxed) + 1;

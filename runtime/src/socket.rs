@@ -251,6 +251,18 @@ impl TcpStream {
         }
     }
 
+    /// Whether few file descriptors were left for clients when this connection was accepted.
+    #[must_use]
+    pub fn has_scarce_descriptor(&self) -> bool {
+        match &self.0 {
+            Stream::Real { writer, .. } => {
+                let socket: &tokio::net::TcpStream = (**writer).as_ref();
+                descriptors::is_scarce(socket.as_raw_fd())
+            }
+            Stream::Simulated(_) => false,
+        }
+    }
+
     /// Waits until the socket may take bytes.
     ///
     /// # Errors

@@ -35,7 +35,7 @@ impl Broker {
         let (ports, disk) = (PortBlock::free(), Tmpfs::mount(DISK_SIZE));
         let conf = format!(
             "brokerName=soak\nbrokerId={id}\nbrokerRole={role}\nlistenPort={}\nbindAddress=127.0.0.1\nbrokerIP1=127.0.0.1\n\
-             brokerIP2=127.0.0.1\nnamesrvAddr={namesrv}\nstorePathRootDir={}\ncores=2\nmaxMessageSize=65536\n\
+             brokerIP2=127.0.0.1\nnamesrvAddr={namesrv}\nstorePathRootDir={}\ncores=2\ntransactionCheckInterval=2000\nmaxMessageSize=65536\n\
              mappedFileSizeCommitLog=1048576\nmetricsExporterType=PROM\nmetricsPromExporterPort={}\n",
             ports.broker,
             disk.path().join("store").display(),

@@ -192,6 +192,22 @@ fn grpc_clients_sign_in_by_tls_and_do_what_they_may() {
     run("stranger", "seller-secret", &["refused"]);
 }
 
+#[test]
+fn idle_connections_do_not_lock_users_out_under_a_low_descriptor_limit() {
+    use rustix::process::{Pid, Resource, Rlimit, prlimit};
+    let servers = closed();
+    let limit = Rlimit {
+        current: Some(256),
+        maximum: Some(256),
+    };
+    let broker = Pid::from_raw(servers.broker_pid().cast_signed());
+    prlimit(broker, Resource::Nofile, limit).expect("a limit can be lowered");
+    let address = servers.ports.broker_address();
+    let _idle: Vec<_> = (0..400).map(|_number| std::net::TcpStream::connect(&address)).collect();
+    let (succeeded, output) = admin(servers.ports, "root", &format!("brokerStatus -b {address}"));
+    assert!(succeeded, "{output}");
+}
+
 /// What is asked for in the names that a row reads.
 fn fields(row: &Row, out: &mut HeaderWriter<'_>) {
     match row.access {

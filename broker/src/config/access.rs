@@ -70,14 +70,16 @@ pub fn exposure(config: &BrokerConfig) -> Option<Finding> {
 /// # Errors
 /// A white list with something that is no code.
 pub fn guard(config: &BrokerConfig) -> Result<Guard, String> {
+    let operators = operators(config)?;
     Ok(Guard {
+        server_is_dedicated: operators.len() > 1,
         authentication: config.authentication_enabled || config.acl_enable,
         authorization: config.authorization_enabled || config.acl_enable,
         unsigned_codes: codes("authenticationWhitelist", &config.authentication_whitelist)?,
         free_codes: codes("authorizationWhitelist", &config.authorization_whitelist)?,
         cluster: config.broker_cluster_name.clone(),
         is_plain: config.acl_enable,
-        server: operators(config)?.into_iter().next().map(Credentials::for_server),
+        server: operators.into_iter().next().map(Credentials::for_server),
     })
 }
 

@@ -307,7 +307,7 @@ impl Findings<'_> {
             self.stop(
                 "aclEnable",
                 "and authenticationEnabled are two ways to say who may do what",
-                "set one of them; migrateAuthFromV1Enabled=true takes the users of plain_acl.yml over to authenticationEnabled",
+                "set one of them; to import the users of plain_acl.yml, replace aclEnable with authenticationEnabled=true, authorizationEnabled=true and migrateAuthFromV1Enabled=true",
             );
         }
         // Their texts have passwords, so the values are not shown.
@@ -325,6 +325,13 @@ impl Findings<'_> {
                     "remove the key, and create its users and rules with mqadmin createUser and createAcl",
                 );
             }
+        }
+        if config.migrate_auth_from_v1_enabled && config.authentication_enabled && !config.authorization_enabled {
+            self.warn(
+                "migrateAuthFromV1Enabled",
+                "imports rules that are not enforced, so every user may do everything",
+                "set authorizationEnabled=true too",
+            );
         }
         if config.metrics_authentication_enabled && !config.authentication_enabled && !config.acl_enable {
             self.stop(

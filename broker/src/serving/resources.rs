@@ -280,7 +280,9 @@ impl ResourcePlan {
             ""
         };
         let segment = self.store.segment_size;
-        let preallocated = 2 * shards * self.limits.preallocation_bytes.unwrap_or(segment);
+        // The engine allocates up to eight small segments ahead.
+        let whole_segments = segment + (16_u64 << 20).clamp(segment, 8 * segment);
+        let preallocated = shards * self.limits.preallocation_bytes.map_or(whole_segments, |step| 2 * step);
         let volume = host.volume.map_or_else(
             || "volume of unknown size".to_owned(),
             |space| format!("{} MiB volume, {} MiB free", mib(space.total), mib(space.available)),

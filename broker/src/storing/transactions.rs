@@ -611,7 +611,9 @@ async fn check(core: &Rc<Core>, shard: &Rc<CoreShard>, queue_offset: i64) -> Res
     if half.checks >= settings.config.transaction_check_max || is_too_old {
         return give_up(core, shard, &view).await;
     }
-    if ask_producer(core, &view, view.physical_offset).await {
+    // No producer will come for a deleted topic, so its transactions must not wait for one.
+    let topic = view.property(names::REAL_TOPIC).unwrap_or_default();
+    if ask_producer(core, &view, view.physical_offset).await || core.tables.borrow().topic(topic).is_none() {
         update(&|half| half.checks += 1);
     }
     Ok(())

@@ -31,6 +31,7 @@ const ACCOUNTS_MAX: usize = 20_000;
 /// Anyone can cause a fetch by inventing a name, so their number and their fan-out are bounded.
 const FETCHES_MAX: usize = 16;
 const BROKERS_MAX: usize = 8;
+const WITHOUT_BROKERS: &str = "fix: if the brokers are down, sign with an account from this server's configuration";
 /// No user has a longer name.
 const NAME_MAX: usize = 256;
 
@@ -171,8 +172,7 @@ impl UserCache {
 /// Asks one responding broker of each cluster.
 async fn find(source: &impl UserSource, username: &str) -> Result<Option<(String, Account)>, String> {
     let (mut asked, mut attempts) = (Vec::new(), 0);
-    let mut failure =
-        Some("no broker is running; fix: start one, or use an account from this server's configuration".to_owned());
+    let mut failure = Some(format!("no broker is running; {WITHOUT_BROKERS}"));
     for (cluster, address) in source.brokers().await? {
         if asked.contains(&cluster) || attempts == BROKERS_MAX {
             continue;
@@ -184,7 +184,7 @@ async fn find(source: &impl UserSource, username: &str) -> Result<Option<(String
                 asked.push(cluster);
                 failure = None;
             }
-            Err(cause) if asked.is_empty() => failure = Some(format!("broker {address}: {cause}")),
+            Err(cause) if asked.is_empty() => failure = Some(format!("broker {address}: {cause}; {WITHOUT_BROKERS}")),
             Err(_another_has_responded) => {}
         }
     }

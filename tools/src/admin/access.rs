@@ -53,7 +53,7 @@ pub(super) const COMMANDS: &[Entry] = &[
         ("createAcl", "acl set"),
         "Give a user rules, in place of those for the same resources",
         &[
-            "-c DefaultCluster -s User:shop -r Topic:orders*,Group:shop -a Pub,Sub -d Allow",
+            "-c DefaultCluster -s User:shop -r Topic:orders*,Group:shop -a Pub,Sub,Get -d Allow",
             "-c DefaultCluster -s User:shop -r 'Topic:*' -a Pub -i 10.0.0.0/8 -d Deny",
         ],
     ),

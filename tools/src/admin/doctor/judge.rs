@@ -290,7 +290,12 @@ fn topics(seen: &Seen) -> Vec<Finding> {
 fn consumer_groups(seen: &Seen, limits: &Limits) -> Vec<Finding> {
     let mut groups: BTreeMap<&str, Group> = BTreeMap::new();
     for said in seen.brokers.iter().filter_map(|broker| broker.said.as_ref().ok()) {
-        for (name, part) in &said.groups {
+        // The broker's own groups have no consumers.
+        let of_clients = said
+            .groups
+            .iter()
+            .filter(|(name, _part)| !name.starts_with(protocol::model::names::SYSTEM_GROUP_PREFIX));
+        for (name, part) in of_clients {
             let group = groups.entry(name).or_default();
             group.lag = group.lag.saturating_add(part.lag);
             group.topics.extend(part.topics.iter().cloned());
