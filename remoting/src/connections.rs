@@ -205,7 +205,7 @@ impl Connections {
     pub fn accept(&self, stream: TcpStream, peer: SocketAddr, handler: Rc<dyn Handler>) -> io::Result<()> {
         let core = &self.0.core;
         if core.limits.signed && stream.has_scarce_descriptor() {
-            self.close_oldest_stranger();
+            self.close_oldest_strangers();
         }
         let newest = self.adopt(stream, peer, handler, core.limits.clone())?;
         let mut strangers = core.strangers.borrow_mut();
@@ -220,12 +220,19 @@ impl Connections {
         Ok(())
     }
 
-    /// Keeps unauthenticated connections from using up a low descriptor limit.
-    fn close_oldest_stranger(&self) {
-        let next = || self.0.core.strangers.borrow_mut().pop_front();
-        let mut open = std::iter::from_fn(next).filter_map(|id| self.get(id));
-        if let Some(oldest) = open.find(|connection| !connection.is_recognized() && !connection.is_closed()) {
-            oldest.close(CloseReason::Stranger);
+    /// Keeps unauthenticated connections from using up a low descriptor limit. Closing only one would not do: the newest would
+    /// fill the last descriptors long before they became the oldest.
+    fn close_oldest_strangers(&self) {
+        let ids = self.0.core.strangers.take();
+        let open = ids.into_iter().filter_map(|id| self.get(id));
+        let strangers: Vec<Rc<Connection>> = open.filter(|peer| !peer.is_recognized() && !peer.is_closed()).collect();
+        let (oldest, rest) = strangers.split_at(strangers.len() / 4);
+        self.0
+            .core
+            .strangers
+            .replace(rest.iter().map(|peer| peer.id()).collect());
+        for stranger in oldest {
+            stranger.close(CloseReason::Stranger);
         }
     }
 

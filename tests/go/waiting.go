@@ -143,7 +143,8 @@ func requestReply(w world) error {
 
 func trace(w world) error {
 	traces := w.name("_traces")
-	p, err := newProducer(w, producer.WithTrace(&primitive.TraceConfig{TraceTopic: traces, NamesrvAddrs: []string{w.namesrv}}))
+	config := primitive.TraceConfig{TraceTopic: traces, NamesrvAddrs: []string{w.namesrv}, Credentials: credentials()}
+	p, err := newProducer(w, producer.WithTrace(&config))
 	if err != nil {
 		return err
 	}

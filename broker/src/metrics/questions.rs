@@ -22,7 +22,12 @@ const STANDSTILL: Duration = Duration::from_secs(5);
 enum Question {
     Health(oneshot::Sender<Health>),
     Figures(Wanted, oneshot::Sender<Figures>),
-    SignIn(Credentials, IpAddr, Option<Access>, oneshot::Sender<Result<(), String>>),
+    SignIn(
+        Box<Credentials>,
+        IpAddr,
+        Option<Access>,
+        oneshot::Sender<Result<(), String>>,
+    ),
 }
 
 /// How a broker is.
@@ -67,7 +72,7 @@ impl Questions {
     /// Why not.
     pub async fn sign_in(&self, credentials: Credentials, peer: IpAddr, access: Option<Access>) -> Result<(), String> {
         let said = self
-            .ask(|answer| Question::SignIn(credentials, peer, access, answer))
+            .ask(|answer| Question::SignIn(Box::new(credentials), peer, access, answer))
             .await;
         said.unwrap_or_else(|| Err("the broker does not serve yet".to_owned()))
     }

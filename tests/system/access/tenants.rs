@@ -275,12 +275,6 @@ async fn try_the_broker(shop: &[Speaker], bank: &Bank) {
             .map(|(name, value)| (*name, value.as_str()));
         with(header("shop"), &changes.collect::<Vec<_>>())
     };
-    let flagged = call(&shop[0], Code::SEND_MESSAGE_V2, with(header("shop"), &[("f", "4")])).await;
-    assert_eq!(
-        flagged.response_code(),
-        ResponseCode::MESSAGE_ILLEGAL,
-        "it would never be delivered"
-    );
     // The bank's timer message is due soon.
     for reference in &references {
         call(&shop[0], Code::SEND_MESSAGE_V2, changed(&[reference])).await;
@@ -306,6 +300,12 @@ async fn try_the_broker(shop: &[Speaker], bank: &Bank) {
         fields.insert(below(2) * fields.len(), own[below(own.len())].clone());
         call(&shop[below(shop.len())], codes[below(codes.len())], fields).await;
     }
+    let flagged = call(&shop[0], Code::SEND_MESSAGE_V2, with(header("shop"), &[("f", "4")])).await;
+    assert_eq!(
+        flagged.response_code(),
+        ResponseCode::MESSAGE_ILLEGAL,
+        "it would never be delivered"
+    );
     for reference in &references {
         for &code in &deletions {
             let changes: Vec<_> = reference.iter().map(|(name, value)| (*name, value.as_str())).collect();
