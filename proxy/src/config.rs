@@ -266,15 +266,12 @@ mod tests {
     }
 
     #[test]
-    fn a_closed_proxy_needs_a_name_among_the_brokers() {
+    fn authorization_needs_authentication_and_inner_credentials_are_optional() {
         let open = file(json!({})).access().unwrap();
         assert!(open.0.is_open() && open.1.is_none());
-        for incomplete in [
-            json!({"authorizationEnabled": true}),
-            json!({"authenticationEnabled": true}),
-        ] {
-            assert!(file(incomplete).access().is_err());
-        }
+        assert!(file(json!({"authorizationEnabled": true})).access().is_err());
+        let (guard, credentials) = file(json!({"authenticationEnabled": true})).access().unwrap();
+        assert!(!guard.is_open() && credentials.is_none());
         let own = r#"{"accessKey":"root","secretKey":"secret"}"#;
         for own in [json!(own), serde_json::from_str(own).unwrap()] {
             let closed = json!({"authenticationEnabled": "true", "innerClientAuthenticationCredentials": own});

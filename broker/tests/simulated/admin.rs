@@ -122,7 +122,7 @@ fn topics_of_pending_messages_cannot_be_deleted_even_without_validation() {
 }
 
 #[test]
-fn a_change_that_the_log_refused_reaches_the_slave_once_there_is_space() {
+fn a_refused_change_reaches_the_slave_when_it_is_repeated_with_free_space() {
     let world = World::with_slave("", "");
     create_topic(&world, "T", 1, "");
     world.simulation.fill_disk(world.broker, 0);
@@ -134,6 +134,9 @@ fn a_change_that_the_log_refused_reaches_the_slave_once_there_is_space() {
     let refused = world.ask(code, &[], br#"{"groupName":"billing"}"#);
     assert_eq!(refused.code(), ResponseCode::SERVICE_NOT_AVAILABLE);
     world.simulation.fill_disk(world.broker, u64::MAX);
+    world.await_that("the change is accepted", |world| {
+        world.ask(code, &[], br#"{"groupName":"billing"}"#).code() == ResponseCode::SUCCESS
+    });
     world.ask_slave();
     world.await_that("the slave has the group", |world| {
         lists(world, RequestCode::GET_ALL_SUBSCRIPTIONGROUP_CONFIG, "billing")

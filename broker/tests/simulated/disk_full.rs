@@ -55,6 +55,7 @@ fn a_change_that_the_log_refuses_is_not_applied_and_not_confirmed_when_repeated(
         ..Options::default()
     };
     let world = World::with_options("", &[], options);
+    assert_eq!(world.send("T", 0, b"m").code(), ResponseCode::SUCCESS);
     world.simulation.block_on(world.broker, fill_disk(), LIMIT).unwrap();
     world.await_that("sends are refused", |world| {
         world.send("T", 0, b"m").code() != ResponseCode::SUCCESS

@@ -182,6 +182,9 @@ fn a_restored_store_is_not_elected_without_a_comparison_unless_it_is_the_only_on
 
     let mut sole = Watched::new(&[1]);
     sole.hear(1, 500, &restored).unwrap();
+    assert_eq!(sole.choose(), Ok(None), "its original may still reconnect");
+    sole.pass(5_000);
+    sole.hear(1, 500, &restored).unwrap();
     assert_eq!(sole.choose(), Ok(Some(1)));
 }
 
