@@ -5,7 +5,7 @@
 use protocol::body::assignment::QueryAssignmentRequestBody;
 use protocol::body::group::LockBatchRequestBody;
 use protocol::body::heartbeat::{CheckClientRequestBody, HeartbeatData};
-use protocol::body::lenient::from_request;
+use protocol::body::lenient::{BodyError, from_request};
 use protocol::body::pop::BatchAckMessageRequestBody;
 use protocol::body::route::TopicRouteData;
 use protocol::frame::Frame;
@@ -124,14 +124,21 @@ pub(super) fn is_held(code: Code) -> bool {
 
 /// Decides about a request: what RocketMQ's proxy serves, and what pop consumers need beside it.
 pub(crate) fn of(request: &Frame, known: &Known) -> Destination {
+    decide(request, known).unwrap_or_else(|error| {
+        let text = format!("failed to decode the body of {}: {error}", request.request_code());
+        Destination::Nowhere(ResponseCode::SYSTEM_ERROR, text)
+    })
+}
+
+fn decide(request: &Frame, known: &Known) -> Result<Destination, BodyError> {
     let field = |name: &str| {
         let value = request.ext().get(name).map(|value| value.into_cow().into_owned());
         value.filter(|value| !value.is_empty())
     };
     let code = request.request_code();
     let named = match code {
-        Code::GET_ROUTEINFO_BY_TOPIC => return Destination::Route,
-        Code::HEART_BEAT | Code::UNREGISTER_CLIENT => return Destination::Everywhere,
+        Code::GET_ROUTEINFO_BY_TOPIC => return Ok(Destination::Route),
+        Code::HEART_BEAT | Code::UNREGISTER_CLIENT => return Ok(Destination::Everywhere),
         Code::SEND_MESSAGE_V2 | Code::SEND_BATCH_MESSAGE | Code::SEND_REPLY_MESSAGE_V2 => field(SHORT_BROKER_NAME),
         Code::SEND_MESSAGE
         | Code::SEND_REPLY_MESSAGE
@@ -151,40 +158,40 @@ pub(crate) fn of(request: &Frame, known: &Known) -> Destination {
         | Code::GET_MIN_OFFSET
         | Code::GET_EARLIEST_MSG_STORETIME => field(BROKER_NAME),
         Code::LOCK_BATCH_MQ | Code::UNLOCK_BATCH_MQ => {
-            let body: LockBatchRequestBody = from_request(request.body()).unwrap_or_default();
+            let body: LockBatchRequestBody = from_request(request.body())?;
             body.mq_set.into_iter().next().map(|queue| queue.broker_name)
         }
         Code::BATCH_ACK_MESSAGE => {
-            let body: BatchAckMessageRequestBody = from_request(request.body()).unwrap_or_default();
+            let body: BatchAckMessageRequestBody = from_request(request.body())?;
             Some(body.broker_name).filter(|name| !name.is_empty())
         }
         Code::GET_CONSUMER_LIST_BY_GROUP | Code::GET_CONSUMER_CONNECTION_LIST => field(BROKER_NAME)
             .or_else(|| known.of_group(&field("consumerGroup")?))
             .or_else(|| known.any()),
         Code::QUERY_ASSIGNMENT => {
-            let body: QueryAssignmentRequestBody = from_request(request.body()).unwrap_or_default();
+            let body: QueryAssignmentRequestBody = from_request(request.body())?;
             known.of_topic(&body.topic).or_else(|| known.any())
         }
         Code::CHECK_CLIENT_CONFIG => {
-            let body: CheckClientRequestBody = from_request(request.body()).unwrap_or_default();
+            let body: CheckClientRequestBody = from_request(request.body())?;
             let topic = body.subscription_data.map(|subscription| subscription.topic);
             topic.and_then(|topic| known.of_topic(&topic)).or_else(|| known.any())
         }
         code => {
             let text = format!("{code} is not served by a proxy; fix: ask the broker or name server itself");
-            return Destination::Nowhere(ResponseCode::REQUEST_CODE_NOT_SUPPORTED, text);
+            return Ok(Destination::Nowhere(ResponseCode::REQUEST_CODE_NOT_SUPPORTED, text));
         }
     };
     // With one broker behind the proxy it goes without saying.
     let only = || known.any().filter(|_name| known.masters.len() == 1);
-    named.or_else(only).map_or_else(
+    Ok(named.or_else(only).map_or_else(
         || {
             let text = "the request does not say which broker it is for (field bname), as clients since 5.0 do; fix: renew the client, or have \
                         it speak to name servers and brokers itself";
             Destination::Nowhere(ResponseCode::VERSION_NOT_SUPPORTED, text.to_owned())
         },
         Destination::Broker,
-    )
+    ))
 }
 
 #[cfg(test)]
@@ -192,6 +199,7 @@ mod tests {
     use super::*;
     use bytes::BytesMut;
     use protocol::body::heartbeat::ConsumerData;
+    use protocol::body::lenient::ElementLimits;
     use protocol::body::route::BrokerData;
     use protocol::body::subscription::SubscriptionData;
     use protocol::body::to_java_json;
@@ -234,6 +242,16 @@ mod tests {
         ] {
             assert!(matches!(to(&request(code, &[], b"")), Destination::Nowhere(code, _) if code == refused));
         }
+    }
+
+    #[test]
+    fn a_body_over_the_limit_is_rejected_with_that_reason() {
+        let locks = format!(
+            r#"{{"mqSet":[{}{{}}]}}"#,
+            "{},".repeat(ElementLimits::REQUEST.containers)
+        );
+        let destination = of(&request(Code::LOCK_BATCH_MQ, &[], locks.as_bytes()), &Known::default());
+        assert!(matches!(destination, Destination::Nowhere(_, text) if text.contains("more than")));
     }
 
     #[test]
