@@ -147,7 +147,7 @@ async fn keep(core: &Core, control: &Control, account: Account) -> Outcome {
 
 /// Only who may do everything makes and changes others who may.
 fn needs_operator(core: &Core, request: &Request, account: &Account) -> Result<(), Error> {
-    if account.is_super && !is_operator(core, request) && !core.settings().guard.is_open() {
+    if account.is_super && !is_operator(core, request) {
         let text = format!(
             "{} is a super user: only super users make, change and delete such",
             account.username

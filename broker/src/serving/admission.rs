@@ -107,11 +107,11 @@ pub fn allows(core: &Core, principal: &Principal, need: Need<'_>) -> bool {
     core.settings().guard.require(rights, principal, &[need]).is_ok()
 }
 
-/// Whether the sender may manage super users and read passwords. Nobody has proved that while authentication is disabled.
+/// Whether the sender may manage super users and read passwords. Without authentication everybody may, as in RocketMQ.
 #[must_use]
 pub fn is_operator(core: &Core, request: &Request) -> bool {
     let guard = &core.settings().guard;
-    guard.is_operator(&core.tables.borrow().rights, &request.principal) && !guard.is_open()
+    guard.is_open() || guard.is_operator(&core.tables.borrow().rights, &request.principal)
 }
 
 /// Asks the guard about a request, and logs a denial.
