@@ -300,12 +300,6 @@ async fn try_the_broker(shop: &[Speaker], bank: &Bank) {
         fields.insert(below(2) * fields.len(), own[below(own.len())].clone());
         call(&shop[below(shop.len())], codes[below(codes.len())], fields).await;
     }
-    let flagged = call(&shop[0], Code::SEND_MESSAGE_V2, with(header("shop"), &[("f", "4")])).await;
-    assert_eq!(
-        flagged.response_code(),
-        ResponseCode::MESSAGE_ILLEGAL,
-        "it would never be delivered"
-    );
     for reference in &references {
         for &code in &deletions {
             let changes: Vec<_> = reference.iter().map(|(name, value)| (*name, value.as_str())).collect();
@@ -495,5 +489,11 @@ fn a_tenant_cannot_read_or_change_what_is_anothers_on_any_port() {
             );
         }
         assert!(!bank.speaker.pushed().contains(&Code::PUSH_REPLY_MESSAGE_TO_CLIENT));
+        let flagged = call(&shop[0], Code::SEND_MESSAGE_V2, with(header("shop"), &[("f", "4")])).await;
+        assert_eq!(
+            flagged.response_code(),
+            ResponseCode::MESSAGE_ILLEGAL,
+            "it would never be delivered"
+        );
     });
 }
