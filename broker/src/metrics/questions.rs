@@ -66,7 +66,7 @@ impl Questions {
         self.ask(|answer| Question::Figures(wanted, answer)).await
     }
 
-    /// Whether somebody with this name and password may sign in from that address, and has the permission.
+    /// Whether a user with this name and password may sign in from that address, and has the permission.
     ///
     /// # Errors
     /// Why not.

@@ -32,6 +32,12 @@ fn list(before: &str, count: usize, item: impl Fn(usize) -> String, after: &str)
     format!("{before}{}{after}", items.join(",")).into()
 }
 
+/// An object with one array, which has `over` more containers than a request may have.
+fn empty_objects(field: &str, over: usize) -> Bytes {
+    let count = ElementLimits::REQUEST.containers - 2 + over;
+    list(&format!(r#"{{"{field}":["#), count, |_number| "{}".to_owned(), "]}")
+}
+
 fn batch(count: usize) -> Bytes {
     let item = BatchItem {
         flag: 0,
@@ -110,20 +116,12 @@ fn the_most_expensive_requests_fit_into_a_gibibyte() {
         &Vec::new(),
         heartbeat,
     );
-    let acks = |over: usize| {
-        list(
-            r#"{"acks":["#,
-            request.containers - 2 + over,
-            |_number| "{}".to_owned(),
-            "]}",
-        )
-    };
     measure(
         "batch acknowledgement",
         (&broker, broker_pid),
         Code::BATCH_ACK_MESSAGE,
         &Vec::new(),
-        acks,
+        |over| empty_objects("acks", over),
     );
     let send = fields("a=p b=t c=TBW102 d=1 e=0 f=0 g=0 h=0 m=true");
     measure(
@@ -152,14 +150,7 @@ fn the_most_expensive_requests_fit_into_a_gibibyte() {
         (&proxy.remoting, proxy.pid()),
         Code::LOCK_BATCH_MQ,
         &fields("bname=broker-a"),
-        |over| {
-            list(
-                r#"{"mqSet":["#,
-                request.containers - 2 + over,
-                |_number| "{}".to_owned(),
-                "]}",
-            )
-        },
+        |over| empty_objects("mqSet", over),
     );
     measure(
         "registration",

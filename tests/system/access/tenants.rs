@@ -45,7 +45,7 @@ const CONSTANTS: &str = "c=TBW102 d=1 e=0 g=0 h=0 defaultTopicQueueNums=1 queueI
     commitOrRollback=12 tranStateTableOffset=0 fromTransactionCheck=true cleanOffset=true offline=true jstackEnable=false \
     liteTopic=vault statsName=x statsKey=x username=bank subject=User:bank brokerName=broker-a clusterName=DefaultCluster brokerId=0";
 
-/// What the bank has stored, and what somebody needs to reach it.
+/// What the bank has stored, and the identifiers that address it.
 struct Bank {
     speaker: Speaker,
     /// The ids of a plain, a half and a timer message, and of one for a lite topic.
