@@ -29,7 +29,7 @@ impl Line {
 #[derive(Clone, Debug)]
 pub(super) struct Logs {
     lines: Arc<Mutex<Vec<Line>>>,
-    /// Also write everything from `info` up to standard error.
+    /// Also write the servers' events from `info` up, and the clients' history, to standard error.
     print: bool,
 }
 
@@ -51,7 +51,11 @@ impl Logs {
 
 impl Subscriber for Logs {
     fn enabled(&self, metadata: &Metadata<'_>) -> bool {
-        let level = if self.print { Level::INFO } else { Level::WARN };
+        let level = match self.print {
+            true if metadata.target().starts_with(env!("CARGO_CRATE_NAME")) => Level::DEBUG,
+            true => Level::INFO,
+            false => Level::WARN,
+        };
         // The programs do not log openraft's events either.
         metadata.is_event() && *metadata.level() <= level && !metadata.target().starts_with("openraft")
     }
