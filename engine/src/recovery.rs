@@ -117,8 +117,7 @@ pub(crate) async fn open_shard(
     let directory = layout.shard_dir(id);
     let created = file::create_directory(&directory).await;
     created.map_err(Error::io("make the directory", &directory))?;
-    // A start writes files.
-    Reserve::new(&directory).give_back_if_needed().await;
+    Reserve::new(&directory).give_back_for_start().await;
     let log = SegmentedLog::open(layout.commitlog_dir(id), layout.segment_size(), layout.is_direct()).await?;
     log.set_open_limit(layout.limits().open_segments_max);
     let mut found = Recovered::default();

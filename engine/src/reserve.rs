@@ -1,9 +1,10 @@
 //! Space set aside for the moment when the disk is full: the file `reserve` in a shard's directory.
 //!
-//! Segments have their space before anything is appended, but checkpoints, index pages and manifests are new files each time,
-//! and a start, a clean stop and even the deletion of old segments write some of them. On a disk without a free byte none of that
-//! would work, and the shard could not get itself out. So a little is kept here, given back at a start or stop on a full disk and when
-//! such a write has failed, and taken again when there is plenty of room.
+//! Checkpoints, index pages and manifests are new files each time, so a start, a clean stop and even the deletion of old segments
+//! need free space. The reserve is released when such a write has failed, and allocated again when there is plenty of room.
+//!
+//! Whatever filled the disk may take the released space too. So a running shard never releases the last part, and each start
+//! releases only half of what is left of it.
 
 use crate::inspect::PAGE_SIZE;
 use crate::recovery::QUEUE_FILE_PAGES;
@@ -14,6 +15,8 @@ use std::path::{Path, PathBuf};
 
 /// Bytes set aside for a shard: one more file of consume queue pages, and a checkpoint with its tables.
 const SIZE: u64 = QUEUE_FILE_PAGES as u64 * PAGE_SIZE as u64 + (8 << 20);
+/// Further bytes that only a start releases.
+const START_SIZE: u64 = 4 << 20;
 /// So much must be free before it is taken: it must not be what fills the disk.
 const ROOM: u64 = 3 * SIZE;
 /// The same for inodes: a checkpoint creates several files.
@@ -37,41 +40,68 @@ impl Reserve {
     pub(crate) async fn take_if_roomy(&self) {
         let is_roomy =
             self.available().await.is_some_and(|available| available >= ROOM) && self.inodes() >= INODES_ROOM;
-        // After an error nothing is taken: a failed attempt would delete a reserve that exists.
-        if !is_roomy || file::try_exists(&self.path).await.unwrap_or(true) {
+        if !is_roomy || !self.len().await.is_ok_and(|len| len < SIZE + START_SIZE) {
             return;
         }
         if let Err(error) = self.take().await {
-            tracing::debug!(path = %self.path.display(), %error, "no space is set aside for a full disk");
-            // Half a reserve is none.
-            let _not_there = file::remove(&self.path).await;
+            tracing::debug!(path = %self.path.display(), %error, "failed to reserve space for a full disk");
         }
     }
 
-    /// Gives the space back if the disk is full. For when a write has failed or many will come: what is given back too early is
+    /// Releases the space if the disk is full. For when a write has failed or many will come: space that is released too early is
     /// taken by others.
     pub(crate) async fn give_back_if_needed(&self) {
-        let is_full = self.available().await.is_some_and(|available| available < SIZE) || self.inodes() == 0;
-        if !is_full || !self.is_held().await {
+        self.shrink_below(SIZE, |len| len.min(START_SIZE)).await;
+    }
+
+    /// Releases space for the files that a start writes, if the disk is full.
+    pub(crate) async fn give_back_for_start(&self) {
+        self.give_back_if_needed().await;
+        self.shrink_below(START_SIZE / 2, |len| len / 2).await;
+    }
+
+    /// Shrinks the reserve if fewer than `wanted` bytes are free, and deletes it if no inode is.
+    async fn shrink_below(&self, wanted: u64, keep: impl FnOnce(u64) -> u64) {
+        let lacks_inodes = self.inodes() == 0;
+        if !lacks_inodes && self.available().await.is_none_or(|available| available >= wanted) {
             return;
         }
-        match file::remove(&self.path).await {
-            Ok(()) => tracing::warn!(
+        let shrunk = async {
+            let len = self.len().await?;
+            let kept = if lacks_inodes { 0 } else { keep(len) };
+            match kept {
+                _ if kept == len => {}
+                0 => file::remove(&self.path).await?,
+                _ => self.open().await?.set_len(kept).await?,
+            }
+            io::Result::Ok(len - kept)
+        };
+        match shrunk.await {
+            Ok(0) => {}
+            Ok(bytes) => tracing::warn!(
                 path = %self.path.display(),
-                bytes = SIZE,
-                "the disk is full: the space that was set aside is used for checkpoints and indexes"
+                bytes,
+                "the disk is full; released reserved space for checkpoints and indexes"
             ),
-            Err(error) => tracing::warn!(path = %self.path.display(), %error, "cannot give the reserve back"),
+            Err(error) => tracing::warn!(path = %self.path.display(), %error, "failed to release reserved space"),
         }
     }
 
     /// Whether a file of this size leaves the reserve alone: what was given back is not for messages.
     pub(crate) async fn is_left_by(&self, size: u64) -> bool {
-        self.is_held().await || self.available().await.is_none_or(|available| available >= size + SIZE)
+        let is_held = self.len().await.is_ok_and(|len| len >= SIZE);
+        is_held || self.available().await.is_none_or(|available| available >= size + SIZE)
     }
 
-    async fn is_held(&self) -> bool {
-        file::exists(&self.path).await
+    async fn open(&self) -> io::Result<File> {
+        File::open(&self.path, OpenOptions::existing()).await
+    }
+
+    async fn len(&self) -> io::Result<u64> {
+        match self.open().await {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(0),
+            opened => opened?.len().await,
+        }
     }
 
     /// Free inodes; `u64::MAX` if there is no known limit.
@@ -90,6 +120,6 @@ impl Reserve {
 
     async fn take(&self) -> io::Result<()> {
         let file = File::open(&self.path, OpenOptions::read_write()).await?;
-        file.allocate(SIZE).await
+        file.allocate(SIZE + START_SIZE).await
     }
 }

@@ -13,7 +13,7 @@ const BALLAST: &str = "/ballast";
 async fn fill_disk() {
     let free = file::disk_space(Path::new(STORE)).await.unwrap().available;
     let ballast = File::open(Path::new(BALLAST), OpenOptions::read_write()).await.unwrap();
-    ballast.allocate(free).await.unwrap();
+    ballast.allocate(ballast.len().await.unwrap() + free).await.unwrap();
     assert_eq!(file::disk_space(Path::new(STORE)).await.unwrap().available, 0);
 }
 
@@ -46,6 +46,22 @@ fn a_broker_starts_and_stops_on_a_disk_without_a_free_byte() {
     world.simulation.block_on(world.broker, freed, LIMIT).unwrap().unwrap();
     world.run_for(2);
     assert_eq!(world.send("T", 0, b"again").code(), ResponseCode::SUCCESS);
+}
+
+#[test]
+fn a_broker_starts_although_the_released_reserve_was_taken_by_others() {
+    let options = Options {
+        disk_capacity: 1 << 30,
+        ..Options::default()
+    };
+    let world = World::with_options("", &[], options);
+    assert_eq!(world.send("T", 0, b"m").code(), ResponseCode::SUCCESS);
+    for _start in 0..4 {
+        world.simulation.block_on(world.broker, fill_disk(), LIMIT).unwrap();
+        world.simulation.kill(world.broker);
+        world.restart();
+        assert_eq!(world.pull("g", "T", 0, 0).code(), ResponseCode::SUCCESS);
+    }
 }
 
 #[test]
