@@ -35,6 +35,13 @@ pub enum Obstacle {
     },
     /// The best candidate's log is shorter than what was acknowledged.
     Behind(i64),
+    /// The best candidate has restarted, and a member that cannot be master now has a longer log.
+    Shorter {
+        /// The best candidate.
+        id: i64,
+        /// The member with the longer log.
+        longer: i64,
+    },
     /// The best candidate ran beside another copy of its store, which may be newer.
     Duplicate(i64),
 }
@@ -67,6 +74,11 @@ impl Obstacle {
                 "the log of broker {id} ends before messages that were acknowledged; fix: start it on its current store; or \
                  accept the loss with {}; or continue from another broker with {other}",
                 elect(&id.to_string())
+            ),
+            Obstacle::Shorter { id, longer } => format!(
+                "broker {id} has restarted with a shorter log than broker {longer}, whose disk is full or has failed; fix: free or \
+                 repair that disk; or elect that broker with {}; or stop it to give up the messages that only it has",
+                elect(&longer.to_string())
             ),
             Obstacle::Duplicate(id) => format!(
                 "broker {id} was started on a copy of a store that was still in use, and may lack later messages; fix: start the \
@@ -104,7 +116,15 @@ pub fn choose(
         return match absent.is_empty() {
             // A new, empty broker must not win before a broker with the group's messages could be heard.
             true if !settled && last_in_sync(name, liveness, now).is_empty() => Ok(None),
-            true => Ok(first(name, group, liveness, now)),
+            true => {
+                // A restarted broker may run on a backup, whose persisted SyncStateSet lacks the members that joined later.
+                let is_trusted = |id: &i64| {
+                    last_in_sync(name, liveness, now).is_empty()
+                        || liveness.alive(name, *id, now).is_some_and(Sign::is_verified)
+                };
+                let waited = now - leads_since >= COMPARISON_WAIT;
+                Ok(first(name, group, liveness, now).filter(|id| waited || is_trusted(id)))
+            }
             false => Err(Obstacle::Forgotten(absent)),
         };
     }
@@ -139,23 +159,24 @@ pub fn choose(
         alive: &alive,
         candidates,
         acknowledged,
+        master: master.map(|(id, _sign)| *id),
     };
-    let waited = |id| {
-        liveness
-            .admitted_at(name, id)
-            .is_some_and(|at| now - at >= COMPARISON_WAIT)
-    };
-    match comparison.winner(waited) {
+    match comparison.winner(|id| liveness.admitted_at(name, id).unwrap_or(now), now) {
         Err(_obstacle) if master.is_some() => Ok(None),
         decision => decision,
     }
 }
 
-/// A live member of the SyncStateSet with a longer log than that of a restarted broker, whose store may be an old copy.
+/// A live member of the SyncStateSet with a longer log than that of a restarted broker, whose store may be an old copy. If the
+/// controllers have no SyncStateSet, the one that the brokers have persisted counts.
 #[must_use]
 pub fn longer_member(name: &str, group: &Group, liveness: &Liveness, restarted: &Sign, now: Instant) -> Option<i64> {
+    let in_sync = match group.in_sync.is_empty() {
+        true => last_in_sync(name, liveness, now),
+        false => group.in_sync.clone(),
+    };
     let mut longer = members(name, group, liveness, now);
-    longer.retain(|(id, sign)| group.in_sync.contains(id) && sign.max_offset > restarted.max_offset);
+    longer.retain(|(id, sign)| in_sync.contains(id) && sign.max_offset > restarted.max_offset);
     let (id, _sign) = longest_log(longer).filter(|_longest| !restarted.is_verified())?;
     Some(id)
 }
@@ -167,10 +188,12 @@ struct Comparison<'a> {
     candidates: Vec<Candidate<'a>>,
     /// What the last master reported.
     acknowledged: Option<i64>,
+    /// The master, if it is alive and hands over. It reports exactly how much of its log is acknowledged.
+    master: Option<i64>,
 }
 
 impl Comparison<'_> {
-    fn winner(self, waited: impl Fn(i64) -> bool) -> Result<Option<i64>, Obstacle> {
+    fn winner(self, admitted_at: impl Fn(i64) -> Instant, now: Instant) -> Result<Option<i64>, Obstacle> {
         let log_epoch = |sign: &Sign| sign.report.as_ref().map_or(sign.epoch, |report| report.log_epoch);
         let newest = self.candidates.iter().map(|(_id, sign)| log_epoch(sign)).max();
         let of_newest = self
@@ -189,7 +212,12 @@ impl Comparison<'_> {
         }
         // The original of a copied store may only be reconnecting, and displaces the copy when it is back.
         let may_be_clone = !trusted && best.reports(|report| report.restored);
-        if (!absent.is_empty() || may_be_clone) && !waited(id) {
+        if (!absent.is_empty() || may_be_clone) && now - admitted_at(id) < COMPARISON_WAIT {
+            return Ok(None);
+        }
+        // A heartbeat from before this broker's restart does not show what its sender has replicated since.
+        let is_outdated = |(other, sign): &Candidate<'_>| self.in_sync.contains(other) && sign.heard < admitted_at(id);
+        if !best.is_verified() && self.alive.iter().any(is_outdated) {
             return Ok(None);
         }
         let reports = self.alive.iter().filter_map(|(_id, sign)| sign.report.as_ref());
@@ -198,6 +226,16 @@ impl Comparison<'_> {
         let power_cut = !trusted && best.reports(|report| report.lost_tail && !report.restored && !report.duplicate);
         if Some(best.max_offset) < known && !power_cut {
             return Err(Obstacle::Behind(id));
+        }
+        // What brokers know to be acknowledged is only a lower bound, so the logs of members that are no candidates count too.
+        let is_longer = |(other, sign): &Candidate<'_>| {
+            self.in_sync.contains(other) && (log_epoch(sign), sign.max_offset) > (log_epoch(best), best.max_offset)
+        };
+        if self.master.is_none()
+            && !best.is_verified()
+            && let Some((longer, _sign)) = longest_log(self.alive.iter().copied().filter(is_longer))
+        {
+            return Err(Obstacle::Shorter { id, longer });
         }
         if best.reports(|report| report.duplicate) && !trusted && self.acknowledged.is_none() {
             return Err(Obstacle::Duplicate(id));

@@ -127,7 +127,13 @@ impl Liveness {
             state.acknowledged = state.acknowledged.max(Some((report.held_epoch, report.acknowledged)));
         }
         match state.brokers.get_mut(&id) {
-            Some(admitted) if admitted.sign.is_same_incarnation(&sign) => admitted.sign = sign,
+            Some(admitted) if admitted.sign.is_same_incarnation(&sign) => {
+                // If this controller was paused or cut off, it has not heard the other brokers meanwhile either.
+                if !admitted.sign.is_alive(sign.heard) {
+                    admitted.since = sign.heard;
+                }
+                admitted.sign = sign;
+            }
             _ => {
                 let (since, rivals) = (sign.heard, Vec::new());
                 state.brokers.insert(id, Admitted { sign, since, rivals });
@@ -219,7 +225,7 @@ impl Liveness {
         sign.is_alive(now).then_some(sign)
     }
 
-    /// When the current incarnation of a broker was admitted.
+    /// Since when the current incarnation of a broker has been heard without interruption.
     #[must_use]
     pub fn admitted_at(&self, name: &str, id: i64) -> Option<Instant> {
         Some(self.0.get(name)?.brokers.get(&id)?.since)

@@ -113,6 +113,14 @@ impl Watched {
         self.now = self.now + Duration::from_millis(millis);
     }
 
+    /// One broker keeps sending heartbeats for the whole wait.
+    fn hear_for_a_while(&mut self, id: i64, max_offset: i64, report: &Report) {
+        for _beat in 0..COMPARISON_WAIT.as_millis() / 250 {
+            self.pass(250);
+            self.hear(id, max_offset, report).unwrap();
+        }
+    }
+
     fn choose(&self) -> Result<Option<i64>, Obstacle> {
         choose("a", &self.group, &self.liveness, self.now, self.start)
     }
@@ -162,9 +170,69 @@ fn restarted_brokers_are_compared_and_an_absent_one_is_awaited_for_a_while() {
     assert_eq!(pair.choose(), Ok(None));
     pair.hear(2, 900, &started(8)).unwrap();
     assert_eq!(pair.choose(), Ok(Some(2)));
-    pair.pass(5_000);
+    pair.pass(60_000);
     pair.hear(1, 500, &started(7)).unwrap();
+    assert_eq!(pair.choose(), Ok(None), "the controller has heard nobody meanwhile");
+    pair.hear_for_a_while(1, 500, &started(7));
     assert_eq!(pair.choose(), Ok(Some(1)));
+}
+
+#[test]
+fn a_restarted_master_is_not_compared_with_a_heartbeat_from_before_its_restart() {
+    let mut pair = Watched::new(&[1, 2]);
+    pair.hear(1, 500, &master(500)).unwrap();
+    pair.hear(2, 400, &verified(8)).unwrap();
+    pair.pass(50);
+    pair.liveness.note_broken(remoting::ConnectionId::default(), pair.now);
+    pair.hear(1, 600, &started(7)).unwrap();
+    assert_eq!(pair.choose(), Ok(None));
+    pair.hear(2, 900, &verified(8)).unwrap();
+    assert_eq!(pair.choose(), Ok(Some(2)));
+}
+
+#[test]
+fn controllers_without_state_wait_before_they_elect_a_restarted_broker_that_was_alone() {
+    let mut forgotten = Watched::new(&[]);
+    forgotten.group.master = None;
+    for (wait, chosen) in [(Duration::ZERO, None), (COMPARISON_WAIT, Some(1))] {
+        forgotten.now = forgotten.now + wait;
+        let alone = Sign {
+            heard: forgotten.now,
+            report: Some(started(7)),
+            ..sign((2, 1), &[1], 500)
+        };
+        forgotten.liveness.admit("a", &forgotten.group, 1, alone).unwrap();
+        assert_eq!(forgotten.choose(), Ok(chosen));
+    }
+}
+
+#[test]
+fn a_restarted_broker_does_not_win_because_the_disk_of_a_longer_log_is_full() {
+    for both_are_full in [false, true] {
+        let mut pair = Watched::new(&[1, 2]);
+        for (id, max_offset, hands_over) in [(1, 500, both_are_full), (2, 900, true)] {
+            let sign = Sign {
+                heard: pair.now,
+                hands_over,
+                report: Some(started(id)),
+                ..sign((4, 2), &[1, 2], max_offset)
+            };
+            pair.liveness.admit("a", &pair.group, id, sign).unwrap();
+        }
+        assert_eq!(pair.choose(), Err(Obstacle::Shorter { id: 1, longer: 2 }));
+    }
+}
+
+#[test]
+fn an_operator_cannot_elect_an_empty_broker_over_one_that_the_controllers_have_forgotten() {
+    let mut forgotten = Watched::new(&[]);
+    forgotten.hear(2, 900, &started(8)).unwrap();
+    let empty = Sign {
+        report: Some(started(9)),
+        ..sign((0, 0), &[], 0)
+    };
+    let longer = longer_member("a", &forgotten.group, &forgotten.liveness, &empty, forgotten.now);
+    assert_eq!(longer, Some(2));
 }
 
 #[test]
@@ -183,8 +251,7 @@ fn a_restored_store_is_not_elected_without_a_comparison_unless_it_is_the_only_on
     let mut sole = Watched::new(&[1]);
     sole.hear(1, 500, &restored).unwrap();
     assert_eq!(sole.choose(), Ok(None), "its original may still reconnect");
-    sole.pass(5_000);
-    sole.hear(1, 500, &restored).unwrap();
+    sole.hear_for_a_while(1, 500, &restored);
     assert_eq!(sole.choose(), Ok(Some(1)));
 }
 
