@@ -4,6 +4,7 @@
 //! A client's message that goes straight to its queue is appended from where it lies in the request. Any other may have its home on another core,
 //! so it owns what it holds.
 
+pub mod batch_room;
 pub mod commits;
 pub mod compaction;
 pub mod delayed_messages;

@@ -196,6 +196,12 @@ impl Shard {
         self.0.append_meta(kind, payload)
     }
 
+    /// The most bytes of records that [`Shard::append_together`] accepts at once.
+    #[must_use]
+    pub fn together_size_max(&self) -> usize {
+        self.0.staging.borrow().size_max()
+    }
+
     /// Checks that the log accepts appends now, for callers that must change their own state before they append.
     ///
     /// # Errors

@@ -9,7 +9,7 @@ use crate::requests::error::Error;
 use crate::serving::core::Core;
 use crate::serving::shard::CoreShard;
 use crate::storing::OwnedMessage;
-use crate::storing::pending::{COMMIT_BYTES, decode};
+use crate::storing::pending::decode;
 use crate::tables::meta::Meta;
 use crate::tables::meta::pop::{PopChange, PopEvent};
 use bytes::{Bytes, BytesMut};
@@ -18,8 +18,8 @@ use protocol::model::QueueId;
 
 /// The system topic of the copies. Each shard uses the first queue whose home it is.
 pub const TOPIC: &str = "rmq_sys_pop_in_flight";
-/// Messages per group commit.
-const BATCH_MAX: usize = 512;
+/// Queues that are inspected before other tasks may run.
+const QUEUES_PER_YIELD: usize = 512;
 
 /// The position of the oldest record that an in-flight message needs.
 ///
@@ -43,7 +43,7 @@ pub async fn low_watermark(core: &Core, shard: &CoreShard) -> Result<Option<u64>
     for (number, (queue, queue_offset)) in oldest.into_iter().enumerate() {
         let position = shard.first_position(queue, queue_offset).await?;
         lowest = lowest.into_iter().chain(position).min();
-        if number % BATCH_MAX == 0 {
+        if number % QUEUES_PER_YIELD == 0 {
             runtime::yield_now().await;
         }
     }
@@ -135,6 +135,10 @@ impl GroupQueue<'_> {
         let Some(queue) = self.shard.engine.find_queue(topic, queue_id.get()) else {
             return Ok(None);
         };
+        if offset >= self.shard.engine.committed_bounds(queue).1.0 {
+            // The ledger names a copy as soon as it is appended. Until its commit it would look like a lost message.
+            self.shard.await_commit(self.shard.last_delivery_batch()).await?;
+        }
         let (first, entries) = self.shard.entries_from(queue, offset, 1).await?;
         Ok(entries.first().filter(|_| first == offset).map(|entry| entry.position))
     }
@@ -146,7 +150,7 @@ impl GroupQueue<'_> {
             .borrow()
             .queue(self.topic, self.group, self.queue_id)
             .map(|queue| queue.in_flight().collect::<Vec<_>>());
-        let (mut batch, mut bytes, mut originals_are_safe) = (Vec::new(), 0, false);
+        let (mut batch, mut room, mut originals_are_safe) = (Vec::new(), self.shard.batch_room(), false);
         for (queue_offset, copy) in in_flight.unwrap_or_default() {
             if copy.is_none() && originals_are_safe {
                 continue;
@@ -160,12 +164,11 @@ impl GroupQueue<'_> {
             } else {
                 self.read(queue_offset, copy).await?
             };
-            bytes += record.as_ref().map_or(0, Bytes::len);
-            batch.push(Endangered { queue_offset, record });
-            if bytes >= COMMIT_BYTES || batch.len() >= BATCH_MAX {
+            while !room.take(record.as_ref().map_or(0, Bytes::len)) {
                 self.store(std::mem::take(&mut batch), removals).await?;
-                bytes = 0;
+                room = self.shard.batch_room();
             }
+            batch.push(Endangered { queue_offset, record });
         }
         self.store(batch, removals).await
     }

@@ -350,6 +350,10 @@ impl Place<'_> {
                 known.clamp(queue.map_or(min, QueueLedger::first_not_done).min(min), max)
             }
             None => {
+                // A first offset that exists only in memory would let the group start at a later message after a failover.
+                if !self.core.is_slave() && self.shard.engine.follows() {
+                    return Err(Error::Busy("the shard accepts no records yet".to_owned()));
+                }
                 let first = self.first_offset((min, max)).await?;
                 let has_topic = max > 0 || self.core.tables.borrow().topic(self.topic).is_some();
                 if !has_topic || !self.core.is_group(group).await || self.is_stale() {

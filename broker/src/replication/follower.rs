@@ -23,6 +23,10 @@ use std::time::Duration;
 const PAUSE: Duration = Duration::from_secs(1);
 /// Pause while the disk has no room for what came.
 const BUSY_PAUSE: Duration = Duration::from_millis(1);
+/// How long a slave waits to learn that the end of its log is acknowledged.
+const ACKNOWLEDGED_WAIT: Duration = Duration::from_secs(2);
+/// The acknowledged position is polled, so that replication pays nothing for the rare task that waits for it.
+const ACKNOWLEDGED_POLL: Duration = Duration::from_millis(50);
 /// Consumer offsets that change within this time are told together.
 const OFFSETS_GATHER: Duration = Duration::from_millis(50);
 
@@ -41,6 +45,8 @@ pub struct Copying {
     pub speed: RefCell<Speed>,
     /// The log below this position is known to be acknowledged: see [`CoreShard::acknowledged_position`].
     pub acknowledged: Cell<u64>,
+    /// The master does not report that position, because it runs an earlier release.
+    is_unreported: Cell<bool>,
     /// The log has reached the master's end since the start.
     pub caught_up: Cell<bool>,
     /// The log has acknowledged messages that the master lacks, and only an operator can choose between them.
@@ -58,6 +64,16 @@ impl Copying {
     fn leave(&self) {
         self.writers.set(self.writers.get() - 1);
         self.ended.notify_waiters();
+    }
+
+    /// Waits a moment until the log up to `end` is acknowledged, and returns whether it is.
+    pub async fn await_acknowledged(&self, end: u64) -> bool {
+        let acknowledged = async {
+            while self.acknowledged.get() < end && !self.is_unreported.get() {
+                runtime::sleep(ACKNOWLEDGED_POLL).await;
+            }
+        };
+        runtime::timeout(ACKNOWLEDGED_WAIT, acknowledged).await.is_ok()
     }
 
     /// Waits until nothing is copied any more: see [`crate::roles::Standing::copies`].
@@ -254,8 +270,18 @@ async fn take_all(
         copying.last_read_ms.set(runtime::wall_clock_ms());
         begin.note(&part);
         let is_metadata = matches!(part, Part::Metadata { .. });
+        let note_acknowledged = || {
+            let end = shard.engine.log_end().position;
+            copying
+                .acknowledged
+                .update(|known| known.max(marks.acknowledged.min(end)));
+            end
+        };
+        let before = note_acknowledged();
         match part {
-            Part::Alive => {}
+            Part::Alive => copying
+                .is_unreported
+                .set(marks.acknowledged == 0 && marks.committed > 0),
             Part::Hole(to) => {
                 tracing::error!(
                     shard = shard.id.get(),
@@ -276,7 +302,16 @@ async fn take_all(
             Part::OffsetsTaken(number) => offsets.taken(shard, number),
             Part::Batches(batches) => {
                 copying.speed.borrow_mut().add(batches.len() as u64, Instant::now());
-                take(shard, master, batches).await.map_err(io::Error::other)?;
+                let mut taken = std::pin::pin!(take(shard, master, batches));
+                // Retention frees a full disk only once the end of the log is acknowledged, which a new connection will report.
+                let is_stuck = || copying.acknowledged.get() < before && !copying.is_unreported.get();
+                loop {
+                    match runtime::timeout(ACKNOWLEDGED_WAIT, &mut taken).await {
+                        Ok(taken) => break taken.map_err(io::Error::other)?,
+                        Err(_late) if is_stuck() => return Err(io::Error::other("the disk accepts no more data")),
+                        Err(_late) => {}
+                    }
+                }
             }
             Part::Metadata { kind, payload } if kind == super::queue_floors::KIND => {
                 shard.engine.raise_queue_floors(&payload).map_err(io::Error::other)?;
@@ -289,11 +324,7 @@ async fn take_all(
                 crate::tables::shard_metadata::take_copied(core, shard, &record);
             }
         }
-        let end = shard.engine.log_end().position;
-        copying
-            .acknowledged
-            .update(|known| known.max(marks.acknowledged.min(end)));
-        if end >= marks.committed && !is_metadata {
+        if note_acknowledged() >= marks.committed && !is_metadata {
             copying.caught_up.set(true);
         }
     }

@@ -155,6 +155,8 @@ async fn serve_shard(
     let mut metadata = if begin == hello.end && hello.purpose == Purpose::Copy {
         Vec::new()
     } else {
+        // Otherwise this slave would have offsets that the others never get if the master fails now.
+        shard.log_consumer_offsets();
         shard_metadata::snapshot(core, &shard)
     };
     metadata.extend(super::queue_floors::records(&shard.engine).await);

@@ -28,8 +28,6 @@ use std::time::Duration;
 const AGING_INTERVAL: Duration = Duration::from_secs(600);
 /// Messages that are looked at before the survivors are stored.
 const LOOKED_AT_ONCE: usize = 256;
-/// Bytes of survivors from which on they are stored.
-const COMMIT_BYTES: usize = 1 << 20;
 
 /// What a shard knows of its compacted topics.
 #[derive(Debug)]
@@ -208,7 +206,7 @@ impl Pass<'_> {
     async fn newest_of(&self, entries: &[Entry]) -> Result<(Vec<OwnedMessage>, usize), Error> {
         let shard = self.shard;
         let mut inspected = entries.partition_point(|entry| entry.position < shard.compaction.carried_to());
-        let (mut newest, mut size) = (Vec::new(), 0);
+        let (mut newest, mut room) = (Vec::new(), shard.batch_room());
         if inspected == entries.len() {
             return Ok((newest, inspected));
         }
@@ -216,10 +214,12 @@ impl Pass<'_> {
         // A message that is appended but not committed cannot be found by its key.
         let barrier = shard.append_carried(self.core, &[], &[Meta::DelayProgress(Vec::new())])?;
         shard.await_commit(barrier).await?;
-        while let Some(entry) = entries.get(inspected).filter(|_entry| size < COMMIT_BYTES) {
+        while let Some(entry) = entries.get(inspected) {
             let record = shard.read_pending(entry.position).await?;
             if let Some(message) = self.if_newest(record.as_ref()).await? {
-                size += message.body.len();
+                if !room.take(message.size()) {
+                    break;
+                }
                 newest.push(message);
             }
             inspected += 1;

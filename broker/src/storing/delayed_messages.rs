@@ -18,7 +18,6 @@ use crate::requests::error::Error;
 use crate::serving::core::Core;
 use crate::serving::settings::Settings;
 use crate::serving::shard::CoreShard;
-use crate::storing::pending::COMMIT_BYTES;
 use crate::storing::retry::Retry;
 use crate::storing::{OwnedMessage, light_queues, timers, transactions};
 use crate::tables::meta::{DelayProgress, Meta};
@@ -355,16 +354,15 @@ async fn carry_batch(core: &Core, shard: &CoreShard, level: &Level, below: u64) 
     let _lock = level.lock.acquire().await;
     let before = shard.delayed.next_offset(level.number);
     let (mut next, entries) = shard.entries_from(level.queue, before, DELIVERED_AT_ONCE).await?;
-    let (mut pending, mut bytes) = (Vec::new(), 0);
+    let (mut pending, mut room) = (Vec::new(), shard.batch_room());
     for entry in entries.iter().take_while(|entry| entry.position < below) {
         if let Some(message) = read(shard, entry.position).await? {
-            bytes += message.size();
+            if !room.take(message.size()) {
+                break;
+            }
             pending.push((entry.tag_hash, message));
         }
         next += 1;
-        if bytes >= COMMIT_BYTES {
-            break;
-        }
     }
     if next == before {
         return Ok(false);

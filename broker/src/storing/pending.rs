@@ -11,9 +11,6 @@ use engine::{Entry, QueueSlot, ReadFailure};
 use protocol::message::record::RecordView;
 use protocol::model::QueueOffset;
 
-/// Bytes of messages after which a task starts another group commit.
-pub const COMMIT_BYTES: usize = 256 << 10;
-
 impl CoreShard {
     /// The record at a position taken from a consume queue; `None` if it is lost for good.
     ///

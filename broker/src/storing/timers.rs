@@ -17,7 +17,7 @@ use crate::serving::core::Core;
 use crate::serving::shard::CoreShard;
 use crate::storing::OwnedMessage;
 use crate::storing::light_queues;
-use crate::storing::pending::{COMMIT_BYTES, decode};
+use crate::storing::pending::decode;
 use crate::storing::retry::Retry;
 use crate::storing::timers::ahead::{Ahead, Place};
 use crate::storing::timers::lane::Lane;
@@ -347,7 +347,7 @@ async fn deliver(core: &Rc<Core>, shard: &Rc<CoreShard>, recalled: &mut Recalled
         })
         .collect();
     let mut batch: Vec<Due> = Vec::new();
-    let mut bytes = 0;
+    let mut room = shard.batch_room();
     for ((number, turn, _position), reading) in due.into_iter().zip(reads) {
         let message = match reading {
             Ok(known) => known,
@@ -355,11 +355,10 @@ async fn deliver(core: &Rc<Core>, shard: &Rc<CoreShard>, recalled: &mut Recalled
         };
         let message = message.and_then(|message| recalled.pass(turn, message));
         let size = message.as_ref().map_or(0, OwnedMessage::size);
-        if bytes + size > COMMIT_BYTES && !batch.is_empty() {
+        while !room.take(size) {
             store(core, shard, std::mem::take(&mut batch)).await?;
-            bytes = 0;
+            room = shard.batch_room();
         }
-        bytes += size;
         batch.push((number, turn, message));
     }
     store(core, shard, batch).await?;
@@ -417,11 +416,7 @@ async fn store(core: &Rc<Core>, shard: &Rc<CoreShard>, batch: Vec<Due>) -> Resul
         .flat_map(|message| light_queues::copies_of(&settings, message));
     let copies: Vec<OwnedMessage> = copies.collect();
     messages.extend(copies);
-    // Light queues, and what another broker left, may belong to another shard; delivered there first, it may come twice after a crash, never not
-    // at all.
-    let is_strange = |message: &mut OwnedMessage| core.map.home(&message.topic, message.queue_id) != shard.id;
-    let strangers: Vec<OwnedMessage> = messages.extract_if(.., is_strange).collect();
-    core.store_at_home(strangers).await?;
+    core.store_at_home(shard.take_separate(core, &mut messages)).await?;
     let last_ms = turns
         .iter()
         .filter_map(|turns| turns.last())

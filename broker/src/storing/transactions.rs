@@ -274,12 +274,10 @@ impl CoreShard {
             messages = light_queues::copies_of(&core.settings(), &message);
             messages.push(message);
             // LMQs may have other home shards, and so may the queue itself if the half message was imported.
-            let is_remote = |message: &mut OwnedMessage| core.map.home(&message.topic, message.queue_id) != self.id;
-            let remote: Vec<OwnedMessage> = messages.extract_if(.., is_remote).collect();
-            if !remote.is_empty() {
-                // They are stored first: after a crash the commit is repeated, which duplicates them but loses none.
+            let separate = self.take_separate(core, &mut messages);
+            if !separate.is_empty() {
                 self.transactions.ending.borrow_mut().insert(queue_offset);
-                let stored = core.store_at_home(remote).await;
+                let stored = core.store_at_home(separate).await;
                 self.transactions.ending.borrow_mut().remove(&queue_offset);
                 stored?;
             }

@@ -6,7 +6,7 @@
 //!
 //! 1. carries the records in the way;
 //! 2. computes the new watermark;
-//! 3. waits until the log that justifies it is synced here and replicated to the SyncStateSet;
+//! 3. waits until the log that justifies it is synced here and acknowledged, so that no truncation can undo the carry;
 //! 4. publishes it.
 
 use crate::consuming::carried_pops;
@@ -212,7 +212,7 @@ async fn awaits_metadata(core: &Core, shard: &CoreShard) -> bool {
     tables_are_missing.await.unwrap_or(true) || shard.engine.metadata_wanted().await
 }
 
-/// Syncs everything appended so far. Returns whether the slaves that may be elected have it too.
+/// Syncs everything appended so far. Returns whether the replicas that may be elected have it too.
 async fn make_durable(core: &Core, shard: &CoreShard) -> Result<bool, Error> {
     let is_master = shard.watermarks.carries.get();
     if is_master {
@@ -222,5 +222,8 @@ async fn make_durable(core: &Core, shard: &CoreShard) -> Result<bool, Error> {
     let end = shard.engine.committed_position();
     let synced = shard.engine.flush().await;
     synced.map_err(|error| Error::store("syncing the log", &error))?;
-    Ok(!is_master || shard.on_slaves(core, end).await)
+    Ok(match is_master {
+        true => shard.on_slaves(core, end).await,
+        false => !shard.engine.follows() || shard.copying.await_acknowledged(end).await,
+    })
 }

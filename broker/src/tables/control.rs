@@ -246,7 +246,8 @@ impl Control {
     pub fn record(&self, core: &Core, change: &Meta) -> Result<Option<BatchId>, Error> {
         self.spread(core, change);
         let shard = core.shard(ShardId::ZERO).ok_or_else(Error::stopping)?;
-        if shard.engine.follows() {
+        // The log of an elected master still follows while its disk fails.
+        if shard.engine.follows() && core.is_slave() {
             return Ok(None);
         }
         let record = change.to_record();
@@ -271,7 +272,7 @@ impl Control {
     /// When the log takes no records now.
     pub fn check_writable(&self, core: &Core) -> Result<(), Error> {
         let log = &core.shard(ShardId::ZERO).ok_or_else(Error::stopping)?.engine;
-        if log.follows() {
+        if log.follows() && core.is_slave() {
             return Ok(());
         }
         let writable = self.append_unlogged(log).and_then(|()| log.check_writable());

@@ -214,6 +214,10 @@ impl Group {
     }
 
     fn send(&self, to: Member) -> Option<ResponseCode> {
+        self.send_with(to, "WAIT\u{1}true\u{2}", b"body")
+    }
+
+    fn send_with(&self, to: Member, properties: &str, body: &[u8]) -> Option<ResponseCode> {
         let fields = [
             ("producerGroup", "p"),
             ("topic", "T"),
@@ -223,9 +227,9 @@ impl Group {
             ("sysFlag", "0"),
             ("bornTimestamp", "1"),
             ("flag", "0"),
-            ("properties", "WAIT\u{1}true\u{2}"),
+            ("properties", properties),
         ];
-        let response = self.ask(&to.address(), RequestCode::SEND_MESSAGE, &fields, b"body");
+        let response = self.ask(&to.address(), RequestCode::SEND_MESSAGE, &fields, body);
         response.map(|response| response.code())
     }
 
@@ -389,6 +393,60 @@ fn a_store_that_moves_to_another_address_is_master_in_a_new_epoch() {
         state.epoch > epoch && state.master == Some(moved.address()),
         "{state:?}"
     );
+}
+
+#[test]
+fn a_slave_keeps_a_timer_while_its_delivery_may_still_be_truncated() {
+    let lines = "mappedFileSizeCommitLog=1048576\nmaxMessageSize=500000\n";
+    let (group, master, slave) = Group::pair(lines);
+    let other = group.add(3, lines, None);
+    group.await_that("all are in sync", || group.state().in_sync == 3);
+    group.send_ok(master, 1);
+    let timer = group.send_with(master, "TIMER_DELAY_SEC\u{1}30\u{2}", b"timer");
+    assert_eq!(timer, Some(ResponseCode::SUCCESS));
+    for _message in 0..8 {
+        assert_eq!(group.send_with(master, "", &[7; 400_000]), Some(ResponseCode::SUCCESS));
+    }
+    let min_offset = || {
+        let fields = [("topic", "T"), ("queueId", "0")];
+        let response = group.ask(&slave.address(), RequestCode::GET_MIN_OFFSET, &fields, b"");
+        response.map(|response| response.number("offset"))
+    };
+    // The master and this slave continue by themselves, while the other slave is elected.
+    for cut_off in [master, slave] {
+        group.simulation.partition(cut_off.node, other.node);
+        group.simulation.partition(cut_off.node, group.controller);
+    }
+    group.simulation.set_disk_capacity(slave.node, 10 << 30);
+    group.simulation.fill_disk(slave.node, 1 << 30);
+    group.await_master(other);
+    group.run_for(90);
+    assert_eq!(min_offset(), Some(0));
+    group.simulation.heal_all();
+    group.run_for(60);
+    assert!(min_offset() > Some(0), "the new master's delivery releases the segment");
+}
+
+#[test]
+fn a_master_whose_log_cannot_lead_yet_confirms_no_change() {
+    let (group, master, slave) = Group::pair("");
+    group.send_ok(master, 1);
+    group.run_for(2);
+    let period = Duration::from_secs(60);
+    group
+        .simulation
+        .inject(slave.node, Transient::NoSpace, 1_000_000, period);
+    group.simulation.kill(master.node);
+    group.await_master(slave);
+    let code = RequestCode::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP;
+    let create = || {
+        group
+            .ask(&slave.address(), code, &[], br#"{"groupName":"new"}"#)
+            .unwrap()
+    };
+    assert_eq!(create().code(), ResponseCode::SERVICE_NOT_AVAILABLE);
+    group.simulation.end_injections(slave.node);
+    group.await_that("the change is accepted", || create().code() == ResponseCode::SUCCESS);
 }
 
 #[test]

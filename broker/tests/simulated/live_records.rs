@@ -80,6 +80,35 @@ fn lowering_the_retention_period_deletes_no_live_record() {
 }
 
 #[test]
+fn live_records_are_carried_and_delivered_although_together_they_exceed_a_segment() {
+    let lines = "maxMessageSize=950000\nfileReservedTime=1\nenableLmq=true\nenableMultiDispatch=true\n";
+    let world = World::new(&format!("{SMALL_SEGMENTS}{lines}"), &[]);
+    create_topic(&world, "C", 1, "+cleanup.policy=COMPACTION");
+    let lmqs: Vec<String> = (0..8).map(|number| format!("%LMQ%{number}")).collect();
+    let timer = format!(
+        "TIMER_DELAY_SEC\u{1}10800\u{2}INNER_MULTI_DISPATCH\u{1}{}\u{2}",
+        lmqs.join(",")
+    );
+    for size in [200_000, 940_000] {
+        let body = vec![b'x'; size];
+        ok(world.send_with("C", 0, &format!("KEYS\u{1}{size}\u{2}"), &body));
+        ok(world.send_with("timer", 0, &timer, &body));
+        ok(world.send_with("delayed", 0, "DELAY\u{1}2\u{2}", &body));
+        ok(world.send("T", 0, &body));
+        assert_eq!(pop(&world, &[("invisibleTime", FOUR_HOURS_MS)]).1.len(), 1);
+    }
+    fill(&world);
+    world.run_for(5000);
+    for topic in ["C", "T"] {
+        assert_eq!(min_offset(&world, topic, 0), 2, "{topic} is carried");
+    }
+    world.run_for(6000);
+    for topic in ["timer", "delayed", "%LMQ%7"] {
+        assert_eq!(world.pull("g", topic, 0, 0).number("maxOffset"), 2, "{topic}");
+    }
+}
+
+#[test]
 fn the_receipt_of_a_carried_message_stays_valid() {
     let world = World::new(&format!("{SMALL_SEGMENTS}fileReservedTime=1\n"), &[]);
     ok(world.send("T", 0, b"acknowledged"));
@@ -98,6 +127,23 @@ fn the_receipt_of_a_carried_message_stays_valid() {
     assert_eq!(crate::pop::bodies(&again), ["returned"]);
     assert_eq!(acknowledge(&world, &again[0]), ResponseCode::SUCCESS);
     assert_eq!(world.committed("g", "T", 0).number("offset"), 2);
+}
+
+#[test]
+fn a_message_that_is_popped_while_it_is_carried_stays_in_flight() {
+    let world = World::new(&format!("{SMALL_SEGMENTS}flushDiskType=SYNC_FLUSH\n"), &[]);
+    ok(world.send("T", 0, b"in flight"));
+    fill(&world);
+    world.run_for(2 * 3600);
+    let pop_briefly = || pop(&world, &[("invisibleTime", "1")]).1.len();
+    assert_eq!(pop_briefly(), 1);
+    ok(world.ask(RequestCode::UPDATE_BROKER_CONFIG, &[], b"fileReservedTime=1\n"));
+    for _pop in 0..200 {
+        pop_briefly();
+    }
+    assert_eq!(min_offset(&world, "T", 0), 1, "the message was carried meanwhile");
+    world.run_for(1);
+    assert_eq!(pop_briefly(), 1);
 }
 
 #[test]

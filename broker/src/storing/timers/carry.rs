@@ -7,7 +7,6 @@ use crate::requests::error::Error;
 use crate::serving::core::Core;
 use crate::serving::shard::CoreShard;
 use crate::storing::OwnedMessage;
-use crate::storing::pending::COMMIT_BYTES;
 use crate::tables::meta::Meta;
 use engine::{Entry, QueueSlot};
 use protocol::message::waiting::{Done, Turn};
@@ -115,9 +114,9 @@ async fn carry_batch(
     let before = lane.borrow().done();
     let (base, entries) = shard.entries_from(queue, before.base, DELIVERED_AT_ONCE).await?;
     let mut done = Done { base, ..before };
-    let (mut messages, mut carried, mut bytes) = (Vec::new(), Vec::new(), 0);
+    let (mut messages, mut carried, mut room) = (Vec::new(), Vec::new(), shard.batch_room());
     for entry in &entries {
-        if !is_wanted(done.base, entry) || bytes >= COMMIT_BYTES {
+        if !is_wanted(done.base, entry) {
             break;
         }
         let turn = Turn {
@@ -126,7 +125,9 @@ async fn carry_batch(
         };
         if done.leaves(turn) {
             let message = shard.read_pending_message(entry.position).await?;
-            bytes += message.as_ref().map_or(0, OwnedMessage::size);
+            if !room.take(message.as_ref().map_or(0, OwnedMessage::size)) {
+                break;
+            }
             messages.extend(message.map(|message| OwnedMessage {
                 tag_hash: turn.key,
                 ..message
