@@ -27,7 +27,13 @@ impl Site {
         self.call(async move {
             let mut settings = link.accept(&address, link.admin().broker_config(&address).await)?;
             let epochs = link.admin().epochs(&address).await.ok();
-            settings.extend(epochs.map(|epochs| ("id in the group".to_owned(), epochs.broker_id.to_string())));
+            // A master reports 0, and an election may take effect between two requests.
+            let is_master =
+                async || Some(link.admin().runtime_info(&address).await.ok()?.get("electedAs")? == "master");
+            let id = epochs.map(|epochs| epochs.broker_id);
+            if id != Some(0) || is_master().await == Some(false) {
+                settings.extend(id.map(|id| ("id in the group".to_owned(), id.to_string())));
+            }
             Some(settings)
         })
     }

@@ -203,7 +203,12 @@ impl Consumer {
 
     async fn pop(&mut self, master: &str, stream: usize, queue_id: i32) -> Option<bool> {
         let began = Instant::now();
-        let popped = self.pop_request(master, stream, queue_id).await?;
+        let Some(popped) = self.pop_request(master, stream, queue_id).await else {
+            let mut ledger = self.link.ledger.borrow_mut();
+            let subscription = ledger.streams[stream].subscriptions.get_mut(&self.group)?;
+            subscription.first_unanswered_pop.get_or_insert(began);
+            return None;
+        };
         let progress = !popped.is_empty();
         for (message, receipt) in popped {
             let id = self.link.receive(stream, &message)?;

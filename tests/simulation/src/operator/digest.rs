@@ -1,6 +1,6 @@
 //! A broker's logical state as admin requests and pulls show it, and the check that all ways of building a replica yield the same.
 
-use super::ledger::{Id, Place};
+use super::ledger::{Id, Place, id_of};
 use super::link::Link;
 use super::site::{Site, Stop};
 use super::topics::{Group, Topic, belongs_to_workload};
@@ -67,7 +67,7 @@ impl Site {
     /// Reads all queues of a stream from one broker.
     pub(super) fn read_stream(&self, index: usize, stream: usize) -> Option<BTreeMap<Place, Id>> {
         let (link, address) = (self.link.clone(), self.machines[index].address.clone());
-        let topic = self.ledger.borrow().streams[stream].topic;
+        let (topic, is_slave) = (self.ledger.borrow().streams[stream].topic, index != self.master);
         self.call(async move {
             let mut messages = BTreeMap::new();
             for queue in 0..topic.queues_max() {
@@ -77,6 +77,11 @@ impl Site {
                     let names = (Group::Audit.name(), topic.name);
                     let pulled = link.pull(&address, names, (queue, offset), Duration::ZERO).await?;
                     for message in pulled.messages().ok()? {
+                        // One shard of a slave may still lag behind the topic's deletion; the caller tries again.
+                        let is_deleted = |id| link.ledger.borrow().is_of_deleted_topic(stream, id);
+                        if is_slave && id_of(&message.body).is_some_and(is_deleted) {
+                            return None;
+                        }
                         messages.insert((queue, message.queue_offset), link.receive(stream, &message)?);
                     }
                     let previous = std::mem::replace(&mut offset, pulled.next_begin_offset);

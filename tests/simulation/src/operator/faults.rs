@@ -37,7 +37,9 @@ impl Site {
             Repair::Heal(one, other) => self.simulation.heal(one, other),
             Repair::FreeDisk(node) => {
                 self.simulation.fill_disk(node, u64::MAX);
-                self.ledger.borrow_mut().retention.pressure_until = Some(self.now() + CLEANING_ENDS);
+                let mut ledger = self.ledger.borrow_mut();
+                ledger.retention.pressure_until = Some(self.now() + CLEANING_ENDS);
+                ledger.full_disks -= 1;
             }
         }
     }
@@ -124,6 +126,7 @@ impl Site {
         for index in members {
             let node = self.machines[index].node;
             self.simulation.fill_disk(node, DISK_CAPACITY / 100 * free_percent);
+            self.ledger.borrow_mut().full_disks += 1;
             self.repairs.push((
                 self.now() + Duration::from_secs(1) + self.outage(),
                 Repair::FreeDisk(node),

@@ -72,6 +72,8 @@ pub(super) struct Subscription {
     pub(super) in_flight: BTreeMap<Id, (i32, Instant)>,
     /// When each message was first popped, and whether another replica may have deleted it by then.
     pub(super) first_pops: BTreeMap<Id, (Instant, bool)>,
+    /// When a pop first got no response. The broker may have served it at any time since.
+    pub(super) first_unanswered_pop: Option<Instant>,
     /// By queue: the highest offset to which the operator has moved the group.
     pub(super) resets: BTreeMap<i32, i64>,
     /// The operator has deleted the group, and its in-flight messages with it.
@@ -115,6 +117,8 @@ pub(super) struct Ledger {
     masters: BTreeMap<String, String>,
     pub(super) violations: Vec<String>,
     pub(super) popped: u64,
+    /// Disks that are full now.
+    pub(super) full_disks: usize,
     /// Another replica can become master.
     pub(super) has_failover: bool,
     reads: u64,
@@ -135,6 +139,7 @@ impl Ledger {
             masters: BTreeMap::new(),
             violations: Vec::new(),
             popped: 0,
+            full_disks: 0,
             has_failover: false,
             reads: 0,
         }
@@ -210,15 +215,21 @@ impl Ledger {
             {
                 "delivered early"
             }
-            Kind::Plain if origin < stream && target.live && sent.acknowledged && !target.topic.is_retry() => {
-                "message of a deleted topic delivered"
-            }
+            _ if self.is_of_deleted_topic(stream, id) => "message of a deleted topic delivered",
             _ => return,
         };
         self.violations.push(format!(
             "{problem}: {} {place:?} message {id} {sent:?}",
             target.topic.name
         ));
+    }
+
+    /// Whether a message was stored in an earlier life of a stream's topic.
+    pub(super) fn is_of_deleted_topic(&self, stream: usize, id: Id) -> bool {
+        self.origins.get(id).is_some_and(|&origin| {
+            let (sent, target) = (&self.streams[origin].messages[&id], &self.streams[stream]);
+            sent.kind == Kind::Plain && origin < stream && target.live && sent.acknowledged && !target.topic.is_retry()
+        })
     }
 
     pub(super) fn note_master(&mut self, epoch: &str, address: &str) {
@@ -256,10 +267,12 @@ impl Ledger {
             let expirable = self.retention.may_remove(sent.began, now);
             let removed_below = |queue| reset(queue).max(if expirable { stream.start(queue) } else { 0 });
             let mut places = stream.places.iter().filter(|(_place, there)| **there == id).peekable();
-            let first_pop = subscription.first_pops.get(&id);
+            let unanswered = subscription.first_unanswered_pop.map(|popped| popped.max(sent.began));
+            let first_pop = subscription.first_pops.get(&id).map(|(popped, _exposed)| *popped);
+            let first_pop = first_pop.into_iter().chain(unanswered).min();
             let excused = if self.is_in_flight(subscription, id, now) {
                 false
-            } else if first_pop.is_some_and(|(popped, _exposed)| self.retention.is_too_old(*popped, now)) {
+            } else if first_pop.is_some_and(|popped| self.retention.is_too_old(popped, now)) {
                 // An abandoned pop expires when retention reaches it, even if the segment then stays.
                 true
             } else if places.peek().is_some() {
@@ -293,7 +306,7 @@ impl Ledger {
             subscription
                 .first_pops
                 .entry(id)
-                .or_insert((now, expirable && self.has_failover));
+                .or_insert((now, (expirable || self.full_disks > 0) && self.has_failover));
         }
     }
 
@@ -324,8 +337,10 @@ impl Ledger {
                 continue;
             }
             let lowest = later.entry(sent.queue).or_insert((rank, id));
-            // One replica may still have a message that was skipped because it had expired on another.
-            if lowest.0 < rank && !self.retention.may_remove(sent.began, now) {
+            // One replica may still have a message that was skipped because it had expired on another. The final check's own
+            // send may overtake the producer's last one.
+            if lowest.0 < rank && !self.retention.may_remove(sent.began, now) && !stream.is_stored_before(lowest.1, id)
+            {
                 return Some((id, lowest.1));
             }
             *lowest = (*lowest).min((rank, id));
@@ -369,6 +384,16 @@ impl Stream {
     pub(super) fn end(&self, queue: i32) -> i64 {
         let last = self.places.range((queue, 0)..=(queue, i64::MAX)).next_back();
         last.map_or(0, |((_queue, offset), _id)| offset + 1)
+    }
+
+    fn is_stored_before(&self, one: Id, other: Id) -> bool {
+        let place = |id| {
+            self.places
+                .iter()
+                .find(|(_place, there)| **there == id)
+                .map(|(place, _id)| *place)
+        };
+        place(one).zip(place(other)).is_some_and(|(one, other)| one < other)
     }
 
     pub(super) fn consume(&mut self, group: Group, id: Id) {

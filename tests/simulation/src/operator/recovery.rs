@@ -169,8 +169,12 @@ impl Site {
         for index in self.servers() {
             let fenced = match index {
                 ..BROKER_MACHINES => {
-                    let is_refusal = |trouble: &String| trouble.contains("refuses to truncate");
-                    self.is_ready(index) && !self.troubles(index).iter().all(is_refusal)
+                    let needs_no_restart = |trouble: &String| {
+                        ["refuses to truncate", "is stalled"]
+                            .iter()
+                            .any(|text| trouble.contains(text))
+                    };
+                    self.is_ready(index) && !self.troubles(index).iter().all(needs_no_restart)
                 }
                 _ => round == 1 && self.plan.controllers > 0,
             };
