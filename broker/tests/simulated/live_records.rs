@@ -133,17 +133,19 @@ fn the_receipt_of_a_carried_message_stays_valid() {
 fn a_message_that_is_popped_while_it_is_carried_stays_in_flight() {
     let world = World::new(&format!("{SMALL_SEGMENTS}flushDiskType=SYNC_FLUSH\n"), &[]);
     ok(world.send("T", 0, b"in flight"));
-    fill(&world);
-    world.run_for(2 * 3600);
     let pop_briefly = || pop(&world, &[("invisibleTime", "1")]).1.len();
-    assert_eq!(pop_briefly(), 1);
-    ok(world.ask(RequestCode::UPDATE_BROKER_CONFIG, &[], b"fileReservedTime=1\n"));
-    for _pop in 0..200 {
-        pop_briefly();
+    // A pop meets the short time between the copy's append and its commit only in some rounds.
+    for round in 0..12 {
+        ok(world.ask(RequestCode::UPDATE_BROKER_CONFIG, &[], b"fileReservedTime=72\n"));
+        fill(&world);
+        world.run_for(3700);
+        assert_eq!(pop_briefly(), 1, "round {round}");
+        ok(world.ask(RequestCode::UPDATE_BROKER_CONFIG, &[], b"fileReservedTime=1\n"));
+        for _pop in 0..40 {
+            pop_briefly();
+        }
     }
-    assert_eq!(min_offset(&world, "T", 0), 1, "the message was carried meanwhile");
-    world.run_for(1);
-    assert_eq!(pop_briefly(), 1);
+    assert_eq!(min_offset(&world, "T", 0), 1, "the message was carried");
 }
 
 #[test]
