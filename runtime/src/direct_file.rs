@@ -1,16 +1,15 @@
 //! Files past the page cache: every write is on the disk when it returns (`O_DIRECT|O_DSYNC`), reads see the disk itself.
 //!
-//! A [`DirectFile`] belongs to the core that opened it. Its writes are made by the core's flusher thread, one at a time: a
-//! blocking pwrite(2) completes in the context of its caller, where the same write through the ring completes in a kworker,
-//! which waits for the busy core (measured on ext4: the thread 1.1 to 1.7 times the rate, p99 1.8 to 5 times better). The
-//! core's loop never waits. Reads go through the ring, or the pool.
+//! A [`DirectFile`] belongs to the core that opened it. [`crate::log_io`] decides how it is written; the core never waits for
+//! that. Reads go through the ring, or the pool.
 //!
-//! Positions and sizes of writes are multiples of [`BLOCK_SIZE`]; memory need not be aligned: what does not lie in it as it
-//! will on the disk, the flusher thread copies into a block-aligned buffer of its own. A write that power ends halfway leaves each
-//! 512-byte sector old or new.
+//! Positions and sizes of writes are multiples of [`BLOCK_SIZE`]. Memory that is not aligned is copied. A power cut during a
+//! write leaves each 512-byte sector old or new.
 
-use crate::flusher::{AlignedBuffer, Flusher, Way};
+use crate::aligned::AlignedBuffer;
+use crate::flusher::Way;
 use crate::kernel::{Fallback, is_unavailable};
+use crate::log_io::LogWrites;
 use crate::open_file::OpenFile;
 use crate::ring::Ring;
 use crate::sim::file as sim;
@@ -150,7 +149,7 @@ enum Inner {
 struct RealDirect {
     file: Arc<OpenFile>,
     ring: Option<Rc<Ring>>,
-    flusher: Rc<Flusher>,
+    writes: LogWrites,
 }
 
 impl DirectFile {
@@ -168,10 +167,12 @@ impl DirectFile {
                 let refusal = cause.refusal(crate::file::parent(path).to_owned());
                 io::Error::new(io::ErrorKind::Unsupported, refusal.to_string())
             })?;
+            let writes = LogWrites::new(Way::Direct);
+            writes.prepare()?;
             Inner::Real(RealDirect {
                 file: Arc::new(file.into()),
                 ring: crate::ring::of_this_thread(),
-                flusher: crate::flusher::of_this_thread()?,
+                writes,
             })
         };
         Ok(DirectFile {
@@ -196,9 +197,17 @@ impl DirectFile {
     pub async fn write_at(&self, position: u64, parts: Vec<Bytes>) -> io::Result<()> {
         check_alignment(position, parts.iter().map(Bytes::len).sum())?;
         match &self.inner {
-            Inner::Real(direct) => direct.flusher.write(Way::Direct, &direct.file, position, parts).await,
+            Inner::Real(direct) => direct.writes.write(&direct.file, position, parts).await,
             Inner::Simulated(file) => file.write_direct(position, &parts).await,
         }
+    }
+
+    /// As [`crate::File::read_ranges`].
+    ///
+    /// # Errors
+    /// As there.
+    pub async fn read_ranges(&self, ranges: &[(u64, usize)]) -> io::Result<Bytes> {
+        crate::file::read_each(ranges, |position, size| self.read_at(position, size)).await
     }
 
     /// Up to `size` bytes from `position`; fewer only where the file ends. Nothing need be aligned.

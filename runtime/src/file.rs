@@ -131,6 +131,28 @@ impl File {
         }
     }
 
+    /// Reads ranges, each a position and a size, into one buffer, in order. From the first call on, the kernel reads only the
+    /// requested pages of this file from the disk; a sequential reader has to use [`File::read_ahead`].
+    ///
+    /// # Errors
+    /// As pread(2); `UnexpectedEof` if the file ends within a range.
+    pub async fn read_ranges(&self, ranges: &[(u64, usize)]) -> io::Result<Bytes> {
+        if let Inner::Real(file) = &self.inner
+            && let Some(bytes) = file.read_together(ranges).await
+        {
+            return Ok(bytes);
+        }
+        read_each(ranges, |position, size| self.read_at(position, size)).await
+    }
+
+    /// The descriptor, unless the file is simulated.
+    pub(crate) fn real(&self) -> Option<std::sync::Arc<crate::open_file::OpenFile>> {
+        match &self.inner {
+            Inner::Real(file) => Some(file.shared()),
+            Inner::Simulated(_) => None,
+        }
+    }
+
     /// Writes all `parts` one after the other from `position` on. The future must be awaited to its end: after a drop
     /// halfway, the write goes on, and how much of it will be written is unknown.
     ///
@@ -143,13 +165,8 @@ impl File {
         }
     }
 
-    /// As [`File::write_at`], by whoever takes it over at the least cost: one part by a worker of the ring, more, or without a
-    /// ring, by the core's flusher thread. A drop halfway waits for a write of the ring; one of the flusher thread goes on until
-    /// the core's last file is dropped.
-    ///
-    /// Beside handing every write to the flusher thread, 64 connections with one message of 1 KiB in flight each, on ext4: 0.88
-    /// to 0.95 of the broker's CPU time a message; with 16 in flight 0.95 to 1.05; p99 and p99.9 no different, at 2,000 and at 20,000
-    /// messages a second neither.
+    /// As [`File::write_at`], through the ring or the core's flusher thread ([`crate::log_io`]). A drop halfway waits for a write
+    /// of the ring; one of the flusher thread continues until the core's last file is dropped.
     ///
     /// # Errors
     /// As [`File::write_at`].
@@ -246,6 +263,26 @@ impl File {
             Inner::Simulated(file) => file.set_len(size).await,
         }
     }
+}
+
+/// Reads each range by itself, concurrently, and joins the results.
+pub(crate) async fn read_each<F>(ranges: &[(u64, usize)], read: impl Fn(u64, usize) -> F) -> io::Result<Bytes>
+where
+    F: Future<Output = io::Result<Bytes>>,
+{
+    let reads = crate::sync::join_all(ranges.iter().map(|&(position, size)| read(position, size))).await;
+    let parts: Vec<Bytes> = reads.into_iter().collect::<io::Result<_>>()?;
+    if parts
+        .iter()
+        .zip(ranges)
+        .any(|(part, (_position, size))| part.len() < *size)
+    {
+        return Err(io::ErrorKind::UnexpectedEof.into());
+    }
+    Ok(match <[Bytes; 1]>::try_from(parts) {
+        Ok([whole]) => whole,
+        Err(parts) => parts.concat().into(),
+    })
 }
 
 /// A lock on a directory that ends with the process: one broker a data directory.

@@ -2,12 +2,13 @@
 //!
 //! | interface | since Linux | without it |
 //! |---|---|---|
-//! | io_uring read, write and fsync, with `IORING_FEAT_NODROP` and `IORING_FEAT_EXT_ARG` | 5.11 | blocking threads, per core |
+//! | io_uring read, writev and fsync, with `IORING_FEAT_NODROP` and `IORING_FEAT_EXT_ARG` | 5.11 | blocking threads, per core |
 //! | `IORING_SETUP_COOP_TASKRUN` | 5.19 | a ring with default flags |
 //! | `preadv2` with `RWF_NOWAIT` | 4.14; may return 0 early on 5.9 and 5.10 | an ordinary read off the core |
 //! | `statx` with `STATX_DIOALIGN` | 6.1 | `O_DIRECT` in 4 KiB blocks if the open succeeds, except on tmpfs |
 //! | `fallocate` | depends on the file system | the file is filled with zeros |
 //! | `sync_file_range` | 2.6.17; missing in some sandboxes | `fdatasync` |
+//! | `splice`, `F_SETPIPE_SZ` | 2.6.35; depends on the file system | the log is read and sent |
 //! | `SEEK_DATA`, `SEEK_HOLE` | 3.1; depends on the file system | the whole range is read |
 //! | IPv6 sockets | can be disabled | IPv4 only |
 //! | `PR_SET_THP_DISABLE` | 3.15 | a warning |

@@ -5,6 +5,7 @@
 //! [`sim`], where many nodes run in one thread under virtual time from one seed. Which world a call reaches is decided by
 //! the thread's current context ([`world`]), so no type parameter for it is plumbed through the other crates.
 
+mod aligned;
 pub mod allocator;
 pub mod beside;
 pub mod clock;
@@ -19,6 +20,7 @@ pub mod file;
 pub mod file_identity;
 mod flusher;
 pub mod kernel;
+pub mod log_io;
 pub mod machine;
 pub mod mailbox;
 mod mapped_file;
@@ -36,6 +38,7 @@ pub mod service_manager;
 pub mod signal;
 pub mod sim;
 pub mod socket;
+pub mod splice;
 pub mod sync;
 pub mod task;
 pub mod timer;

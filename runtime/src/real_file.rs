@@ -1,15 +1,16 @@
 //! Real files: reads from the page cache at once, the ring, the pool or the flusher thread for what may wait for the disk.
 
 use crate::file::OpenOptions;
-use crate::flusher::{Flusher, Way};
+use crate::flusher::Way;
 use crate::kernel::{Fallback, is_unavailable};
+use crate::log_io::LogWrites;
 use crate::open_file::OpenFile;
 use crate::ring::Ring;
 use crate::task::blocking;
-use bytes::{Buf, Bytes};
+use bytes::Bytes;
 use rustix::fs::{SeekFrom, seek};
 use rustix::io::Errno;
-use std::cell::OnceCell;
+use std::cell::Cell;
 use std::io::{self, IoSlice};
 use std::num::NonZero;
 use std::ops::Range;
@@ -34,8 +35,9 @@ pub(crate) struct RealFile {
     file: Arc<OpenFile>,
     /// The ring of the core that opened it; without one, the pool.
     ring: Option<Rc<Ring>>,
-    /// Once something was written by it.
-    flusher: OnceCell<Rc<Flusher>>,
+    writes: LogWrites,
+    /// The kernel's own read-ahead is switched off.
+    is_random: Cell<bool>,
 }
 
 impl RealFile {
@@ -55,7 +57,8 @@ impl RealFile {
         Ok(RealFile {
             file: Arc::new(file.into()),
             ring: crate::ring::of_this_thread(),
-            flusher: OnceCell::new(),
+            writes: LogWrites::new(Way::Buffered),
+            is_random: Cell::new(false),
         })
     }
 
@@ -71,6 +74,22 @@ impl RealFile {
 
     pub(crate) async fn read_at(&self, position: u64, size: usize) -> io::Result<Bytes> {
         self.read_trying(read_cached, position, size).await
+    }
+
+    /// Reads all ranges with one submission; `None` if they have to be read one by one.
+    pub(crate) async fn read_together(&self, ranges: &[(u64, usize)]) -> Option<Bytes> {
+        if !self.is_random.replace(true)
+            && let Err(error) = rustix::fs::fadvise(&self.file, 0, None, rustix::fs::Advice::Random)
+        {
+            tracing::debug!(%error, "failed to switch off read-ahead");
+        }
+        let ring = self.ring.as_ref().filter(|_ring| ranges.len() > 1)?;
+        // Ordinary reads repeat what was short or failed, and report the error.
+        ring.read_all(&self.file, ranges).await.ok().map(Bytes::from)
+    }
+
+    pub(crate) fn shared(&self) -> Arc<OpenFile> {
+        Arc::clone(&self.file)
     }
 
     /// Reads by `cached` as far as that makes progress. Only an ordinary read may report an error or a file that ends early.
@@ -120,17 +139,8 @@ impl RealFile {
         blocking(move || write_all(&file, position, &parts)).await
     }
 
-    pub(crate) async fn write_off_core(&self, position: u64, mut parts: Vec<Bytes>) -> io::Result<()> {
-        if let (Some(ring), 1) = (&self.ring, parts.len()) {
-            let bytes = parts.remove(0);
-            return write_through(ring, &self.file, position, bytes).await;
-        }
-        if self.flusher.get().is_none() {
-            // Nobody else sets it: there was no suspension point.
-            let _set = self.flusher.set(crate::flusher::of_this_thread()?);
-        }
-        let flusher = self.flusher.get().ok_or(io::ErrorKind::BrokenPipe)?;
-        flusher.write(Way::Buffered, &self.file, position, parts).await
+    pub(crate) async fn write_off_core(&self, position: u64, parts: Vec<Bytes>) -> io::Result<()> {
+        self.writes.write(&self.file, position, parts).await
     }
 
     pub(crate) async fn sync_data(&self) -> io::Result<()> {
@@ -205,23 +215,6 @@ impl RealFile {
     }
 }
 
-/// Writes all of `bytes` through the ring, which may take some at a time.
-async fn write_through(ring: &Ring, file: &Arc<OpenFile>, position: u64, mut bytes: Bytes) -> io::Result<()> {
-    let mut position = position;
-    while !bytes.is_empty() {
-        match ring.write(file, position, bytes.clone()).await {
-            Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
-            Ok(count) => {
-                bytes.advance(count);
-                position += count as u64;
-            }
-            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-            Err(error) => return Err(error),
-        }
-    }
-    Ok(())
-}
-
 /// Takes the space of a file up to `size` where the file system cannot promise it: by writing zeros behind its end.
 fn fill_up(file: &std::fs::File, size: u64) -> io::Result<()> {
     const AT_ONCE: usize = 1 << 20;
@@ -246,12 +239,7 @@ fn fill_up(file: &std::fs::File, size: u64) -> io::Result<()> {
 /// Writes all parts one after the other; waits where the file system does.
 pub(crate) fn write_all(file: &std::fs::File, position: u64, parts: &[Bytes]) -> io::Result<()> {
     let mut slices: Vec<IoSlice<'_>> = parts.iter().map(|part| IoSlice::new(part)).collect();
-    write_slices(file, position, &mut slices)
-}
-
-/// As [`write_all`].
-pub(crate) fn write_slices(file: &std::fs::File, position: u64, mut slices: &mut [IoSlice<'_>]) -> io::Result<()> {
-    let mut position = position;
+    let (mut slices, mut position) = (&mut slices[..], position);
     // Empty ones in front would make the first call write nothing, which means something else.
     IoSlice::advance_slices(&mut slices, 0);
     while !slices.is_empty() {

@@ -15,9 +15,10 @@
 //! until the completion. Dropping a future therefore frees nothing, and dropping the ring with operations under way leaks
 //! their buffers: the kernel may write into those until the process ends, and waiting could take as long as a stuck disk.
 
-use crate::flusher::AlignedBuffer;
+use crate::aligned::AlignedBuffer;
 use crate::open_file::OpenFile;
 use bytes::Bytes;
+use io_uring::squeue::Entry;
 use io_uring::{IoUring, opcode, types};
 use slab::Slab;
 use std::cell::RefCell;
@@ -55,6 +56,10 @@ struct State {
 
 struct Operation {
     stage: Stage,
+    /// Its entries that have not completed.
+    pending: usize,
+    /// The sum of their counts so far, or the first error number, below zero.
+    result: i64,
     /// What the kernel uses until the operation has completed.
     held: Held,
 }
@@ -66,8 +71,9 @@ struct Held {
     into: Vec<u8>,
     /// What a read of whole blocks fills.
     into_aligned: Option<AlignedBuffer>,
-    /// What a write takes.
-    from: Bytes,
+    /// What a write takes, and the list by which the kernel finds it.
+    from: Vec<Bytes>,
+    vectors: Vec<libc::iovec>,
     /// Its future is not dropped before it has completed.
     lands: bool,
 }
@@ -78,7 +84,8 @@ impl Held {
             _file: Arc::clone(file),
             into: Vec::new(),
             into_aligned: None,
-            from: Bytes::new(),
+            from: Vec::new(),
+            vectors: Vec::new(),
             lands: false,
         }
     }
@@ -88,8 +95,7 @@ enum Stage {
     UnderWay(Option<Waker>),
     /// Nobody waits for it any more.
     Abandoned,
-    /// As the kernel gives it: a count, or an error number below zero.
-    Completed(i32),
+    Completed,
 }
 
 impl std::fmt::Debug for Ring {
@@ -111,7 +117,7 @@ pub(crate) fn build() -> io::Result<IoUring> {
     submit_pushed(&ring)?;
     let mut known = io_uring::Probe::new();
     ring.submitter().register_probe(&mut known)?;
-    let operations = [opcode::Read::CODE, opcode::Write::CODE, opcode::Fsync::CODE];
+    let operations = [opcode::Read::CODE, opcode::Writev::CODE, opcode::Fsync::CODE];
     if !operations.iter().all(|operation| known.is_supported(*operation)) {
         return Err(rustix::io::Errno::INVAL.into());
     }
@@ -179,8 +185,36 @@ impl Ring {
         let entry = opcode::Read::new(types::Fd(file.as_raw_fd()), held.into.as_mut_ptr(), length)
             .offset(position)
             .build();
-        let (count, mut held) = self.run(entry, held).await?;
+        let (count, mut held) = self.run([entry], held).await?;
         held.into.truncate(count);
+        Ok(held.into)
+    }
+
+    /// Reads ranges, each a position and a size, into one buffer with one system call. Cached ranges complete at once, and the
+    /// others are read from the disk concurrently.
+    #[expect(
+        unsafe_code,
+        reason = "zeroing the buffer first would be a further pass over all that consumers read"
+    )]
+    pub(crate) async fn read_all(&self, file: &Arc<OpenFile>, ranges: &[(u64, usize)]) -> io::Result<Vec<u8>> {
+        let total: usize = ranges.iter().map(|(_position, size)| size).sum();
+        let mut held = Held::new(file);
+        held.into = Vec::with_capacity(total);
+        let mut next = held.into.as_mut_ptr();
+        let entries = ranges.iter().map(|&(position, size)| {
+            let into = next;
+            next = next.wrapping_add(size);
+            let length = u32::try_from(size).unwrap_or(u32::MAX);
+            opcode::Read::new(types::Fd(file.as_raw_fd()), into, length)
+                .offset(position)
+                .build()
+        });
+        let (count, mut held) = self.run(entries, held).await?;
+        if count != total {
+            return Err(io::ErrorKind::UnexpectedEof.into());
+        }
+        // SAFETY: the entries cover the first `total` bytes, and no read exceeds its entry, so each has filled its part.
+        unsafe { held.into.set_len(total) };
         Ok(held.into)
     }
 
@@ -198,21 +232,26 @@ impl Ring {
             .build();
         let mut held = Held::new(file);
         held.into_aligned = Some(buffer);
-        let (count, held) = self.run(entry, held).await?;
+        let (count, held) = self.run([entry], held).await?;
         Ok(held.into_aligned.map_or_else(Bytes::new, |buffer| buffer.freeze(count)))
     }
 
     /// Writes from `position` on and gives back how many bytes were written. Who drops the future waits for the write under
     /// way, so that nothing lands in a file after its store is taken to be closed.
-    pub(crate) async fn write(&self, file: &Arc<OpenFile>, position: u64, bytes: Bytes) -> io::Result<usize> {
-        let length = u32::try_from(bytes.len()).unwrap_or(u32::MAX);
+    pub(crate) async fn write(&self, file: &Arc<OpenFile>, position: u64, parts: Vec<Bytes>) -> io::Result<usize> {
         let mut held = Held::new(file);
-        held.from = bytes;
+        let vector = |part: &Bytes| libc::iovec {
+            iov_base: part.as_ptr().cast_mut().cast(),
+            iov_len: part.len(),
+        };
+        held.vectors = parts.iter().map(vector).collect();
+        held.from = parts;
         held.lands = true;
-        let entry = opcode::Write::new(types::Fd(file.as_raw_fd()), held.from.as_ptr(), length)
+        let count = u32::try_from(held.vectors.len()).unwrap_or(u32::MAX);
+        let entry = opcode::Writev::new(types::Fd(file.as_raw_fd()), held.vectors.as_ptr(), count)
             .offset(position)
             .build();
-        let (count, _held) = self.run(entry, held).await?;
+        let (count, _held) = self.run([entry], held).await?;
         Ok(count)
     }
 
@@ -221,15 +260,15 @@ impl Ring {
         let entry = opcode::Fsync::new(types::Fd(file.as_raw_fd()))
             .flags(types::FsyncFlags::DATASYNC)
             .build();
-        let _done = self.run(entry, Held::new(file)).await?;
+        let _done = self.run([entry], Held::new(file)).await?;
         Ok(())
     }
 
-    /// `entry` may point into `held`'s bytes only, within its length, and use no descriptor but its file's.
-    async fn run(&self, entry: io_uring::squeue::Entry, held: Held) -> io::Result<(usize, Held)> {
+    /// Returns the sum of the counts of `entries`. They may point only into `held`'s memory, and use only its descriptor.
+    async fn run(&self, entries: impl IntoIterator<Item = Entry>, held: Held) -> io::Result<(usize, Held)> {
         let waiting = Waiting {
             ring: self,
-            key: self.submit(entry, held)?,
+            key: self.submit(entries, held),
         };
         // What need not wait has completed by now: bytes in the page cache, and writes where the file system can tell.
         self.reap();
@@ -241,7 +280,9 @@ impl Ring {
         let (result, held) = poll_fn(|cx| self.poll(waiting.key, cx)).await;
         match usize::try_from(result) {
             Ok(count) => Ok((count, held)),
-            Err(_negative) => Err(io::Error::from_raw_os_error(-result)),
+            Err(_negative) => Err(io::Error::from_raw_os_error(
+                i32::try_from(-result).unwrap_or(libc::EIO),
+            )),
         }
     }
 
@@ -249,28 +290,39 @@ impl Ring {
         unsafe_code,
         reason = "the kernel is handed a pointer; that it stays good is argued below"
     )]
-    fn submit(&self, entry: io_uring::squeue::Entry, held: Held) -> io::Result<usize> {
+    fn submit(&self, entries: impl IntoIterator<Item = Entry>, held: Held) -> usize {
         let mut state = self.state.borrow_mut();
         let State { uring, operations } = &mut *state;
-        let key = operations.insert(Operation {
-            stage: Stage::UnderWay(None),
+        let (mut pending, mut result, key) = (0, 0, operations.vacant_key());
+        'entries: for entry in entries {
+            let entry = entry.user_data(key as u64);
+            // SAFETY: the entry's descriptor and bytes are `held`'s, which the table gets below and gives back only when all
+            // completions have come; they do not move when the table does, and their length bounds the entry's.
+            while unsafe { uring.submission().push(&entry) }.is_err() {
+                if let Err(error) = submit_pushed(uring) {
+                    result = -i64::from(error.raw_os_error().unwrap_or(libc::EIO));
+                    break 'entries;
+                }
+            }
+            pending += 1;
+        }
+        let stage = if pending == 0 {
+            Stage::Completed
+        } else {
+            Stage::UnderWay(None)
+        };
+        operations.insert(Operation {
+            stage,
+            pending,
+            result,
             held,
         });
-        let entry = entry.user_data(key as u64);
-        // SAFETY: the entry's descriptor and bytes are `held`'s, which the table has now and gives back only when the
-        // completion has come; they do not move when the table does, and their length bounds the entry's.
-        while unsafe { uring.submission().push(&entry) }.is_err() {
-            if let Err(error) = submit_pushed(uring) {
-                operations.remove(key);
-                return Err(error);
-            }
-        }
-        // On failure the entry stays queued and `reap` submits it again: it must not be taken back.
+        // On failure the entries stay queued and `reap` submits them again: they must not be taken back.
         let _retried = submit_pushed(uring);
-        Ok(key)
+        key
     }
 
-    fn poll(&self, key: usize, cx: &Context<'_>) -> Poll<(i32, Held)> {
+    fn poll(&self, key: usize, cx: &Context<'_>) -> Poll<(i64, Held)> {
         let mut state = self.state.borrow_mut();
         let operation = &mut state.operations[key];
         match &mut operation.stage {
@@ -279,13 +331,10 @@ impl Ring {
                 return Poll::Pending;
             }
             Stage::Abandoned => unreachable!("an operation is abandoned when its future is dropped"),
-            Stage::Completed(_) => {}
+            Stage::Completed => {}
         }
         let operation = state.operations.remove(key);
-        match operation.stage {
-            Stage::Completed(result) => Poll::Ready((result, operation.held)),
-            Stage::UnderWay(_) | Stage::Abandoned => unreachable!("it was seen to have completed"),
-        }
+        Poll::Ready((operation.result, operation.held))
     }
 
     /// Waits, with the whole core, for an operation that must land.
@@ -316,12 +365,20 @@ impl Ring {
             for completion in uring.completion() {
                 let key = usize::try_from(completion.user_data()).expect("it was made from a table's key");
                 let operation = &mut operations[key];
-                match std::mem::replace(&mut operation.stage, Stage::Completed(completion.result())) {
+                operation.result = match (operation.result, i64::from(completion.result())) {
+                    (error @ ..0, _) | (_, error @ ..0) => error,
+                    (sum, count) => sum + count,
+                };
+                operation.pending -= 1;
+                if operation.pending > 0 {
+                    continue;
+                }
+                match std::mem::replace(&mut operation.stage, Stage::Completed) {
                     Stage::UnderWay(waker) => wakers.extend(waker),
                     Stage::Abandoned => {
                         operations.remove(key);
                     }
-                    Stage::Completed(_) => unreachable!("an operation completes once"),
+                    Stage::Completed => unreachable!("an operation completes once"),
                 }
             }
             // Completions that overflowed the queue, and submissions refused meanwhile, move only on io_uring_enter.
@@ -371,7 +428,7 @@ impl Drop for Waiting<'_> {
         };
         match operation.stage {
             Stage::UnderWay(_) => operation.stage = Stage::Abandoned,
-            Stage::Completed(_) | Stage::Abandoned => {
+            Stage::Completed | Stage::Abandoned => {
                 state.operations.remove(self.key);
             }
         }
@@ -381,7 +438,7 @@ impl Drop for Waiting<'_> {
 impl Drop for State {
     fn drop(&mut self) {
         for operation in self.operations.drain() {
-            if !matches!(operation.stage, Stage::Completed(_)) {
+            if !matches!(operation.stage, Stage::Completed) {
                 // The kernel may still write there.
                 std::mem::forget(operation.held);
             }

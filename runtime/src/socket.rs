@@ -236,6 +236,20 @@ impl TcpStream {
         }
     }
 
+    /// Whether bytes are encrypted, so that they have to pass through memory.
+    #[must_use]
+    pub fn is_encrypted(&self) -> bool {
+        matches!(&self.0, Stream::Real { session: Some(session), .. } if !session.is_plain())
+    }
+
+    /// The socket, if bytes may be written to it as they are.
+    pub(crate) fn plain(&self) -> Option<&tokio::net::TcpStream> {
+        match &self.0 {
+            Stream::Real { writer, .. } if !self.is_encrypted() => Some((**writer).as_ref()),
+            _ => None,
+        }
+    }
+
     /// Lets the other end stand still with bytes on the way, for as long as its kernel answers: it may be collecting garbage, or in
     /// a debugger. Whoever calls this has a limit of its own for a peer that takes nothing.
     ///

@@ -110,6 +110,10 @@ impl Session {
         Some(Session::new(State::Undecided(server, protocol), writer))
     }
 
+    pub(crate) fn is_plain(&self) -> bool {
+        matches!(*self.state.borrow(), State::Plain)
+    }
+
     /// The session of a connection that was made, if it speaks TLS. The handshake is over when it returns.
     pub(crate) async fn connected(
         outgoing: Outgoing,
