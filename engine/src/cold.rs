@@ -1,11 +1,9 @@
-//! Records from the disk: blocks of the log, kept within a bound, and the check that what they hold is what was written.
+//! Reads the log in blocks, which are cached, and verifies records by the seal of their batch.
 //!
-//! A record carries a checksum of its body only; the seal of its batch covers every byte. So the first record that is wanted of a batch
-//! has the batch checked, and with it those that follow in the same block: one pass, 0.06 us a KiB, for all queues that have records
-//! there. That it was done is noted on the very bytes in memory and goes with them.
+//! This serves dense scans of a log that bypasses the page cache, and records that [`crate::reader`] cannot verify alone. The first
+//! record that is needed of a batch has the whole batch checked, and those that follow in the same block. The block remembers that.
 //!
-//! A block that is being read is waited for and not read twice. Who goes on behind what was read before finds more than it asked for:
-//! past the page cache several blocks are read at once, and where there is one the kernel is told what will be wanted.
+//! Concurrent readers of a block share one read. A sequential reader gets several blocks at once, or the kernel's read-ahead.
 
 pub(crate) mod size;
 
@@ -68,13 +66,6 @@ impl Block {
         self.0.bytes.slice(within(from)..within(to.max(from)))
     }
 
-    /// The `size` bytes at `position`, if all of them are here and were checked.
-    pub(crate) fn checked(&self, position: u64, size: usize) -> Option<Bytes> {
-        let (from, to) = self.0.checked.get();
-        let end = position.checked_add(size as u64)?;
-        (from <= position && end <= to).then(|| self.part(position, end))
-    }
-
     /// Whether what lies here of a part of the log was checked.
     fn is_checked(&self, from: u64, to: u64) -> bool {
         let (checked_from, checked_to) = self.0.checked.get();
@@ -135,13 +126,13 @@ impl Drop for UnderWay<'_> {
 }
 
 impl Inner {
-    /// The `size` bytes of a record, from a batch whose checksum matches, and the block that it ends in, where its neighbours are. `None`
-    /// where the log has been deleted, or does not reach.
+    /// The `size` bytes of a record, from a batch whose checksum matches: a buffer, and where in it they lie. `None` where the log has
+    /// been deleted, or does not reach.
     pub(crate) async fn checked_on_disk(
         &self,
         position: u64,
         size: usize,
-    ) -> Result<Option<(Bytes, Block)>, ReadError> {
+    ) -> Result<Option<(Bytes, Range<usize>)>, ReadError> {
         let end = position.saturating_add(size as u64);
         let Some(mut blocks) = self.readable_blocks(position, end).await? else {
             return Ok(None);
@@ -153,8 +144,16 @@ impl Inner {
             };
             blocks = checked;
         }
-        let last = blocks.iter().rfind(|block| block.0.start < end).cloned();
-        Ok(last.map(|last| (joined(&blocks, position, end), last)))
+        let whole = blocks
+            .iter()
+            .find(|block| block.0.start <= position && end <= block.end());
+        Ok(Some(match whole {
+            Some(block) => {
+                let start = usize::try_from(position - block.0.start).expect("a block is small");
+                (block.0.bytes.clone(), start..start + size)
+            }
+            None => (joined(&blocks, position, end), 0..size),
+        }))
     }
 
     /// `size` bytes at `position` from the blocks of the disk, unchecked; `None` where the log has been deleted, or does not
@@ -313,7 +312,7 @@ impl Inner {
             if self.log.is_direct() {
                 starts.extend(self.blocks_behind(start));
             } else if (start - segment.base).is_multiple_of(AHEAD) {
-                self.read_ahead(start);
+                self.read_ahead(start..start + 2 * AHEAD);
             }
         }
         let under_way = UnderWay::begin(self, &starts);
@@ -367,11 +366,9 @@ impl Inner {
     }
 
     /// Tells the kernel that what follows will be wanted.
-    fn read_ahead(&self, start: u64) {
+    pub(crate) fn read_ahead(&self, Range { start, end }: Range<u64>) {
         let Some(segment) = self.log.get(start) else { return };
-        let end = (start + 2 * AHEAD)
-            .min(self.log.end_of(start))
-            .min(self.positions.confirmed.get());
+        let end = end.min(self.log.end_of(start)).min(self.positions.confirmed.get());
         runtime::spawn(async move {
             if let Ok(file) = segment.file().await {
                 file.read_ahead(start - segment.base, end.saturating_sub(start)).await;
@@ -411,18 +408,14 @@ mod tests {
     #[test]
     fn only_what_was_checked_is_given_for_checked() {
         let block = Block::new(1_000, Bytes::from((0..100).collect::<Vec<u8>>()));
-        assert_eq!(block.checked(1_000, 1), None);
+        assert!(!block.is_checked(1_000, 1_001));
         block.note_checked(900, 1_010);
         block.note_checked(1_010, 1_010);
-        assert_eq!(block.checked(1_005, 5).unwrap(), &[5, 6, 7, 8, 9][..]);
-        assert_eq!((block.checked(1_005, 6), block.checked(999, 2)), (None, None));
+        assert!(block.is_checked(1_005, 1_010) && !block.is_checked(1_005, 1_011));
         block.note_checked(1_010, 1_050);
         assert!(block.is_checked(0, 1_050) && !block.is_checked(0, 1_051));
         block.note_checked(1_060, 5_000);
-        assert_eq!(
-            (block.checked(1_000, 1), block.checked(1_099, 1)),
-            (None, Some(vec![99].into()))
-        );
+        assert!(!block.is_checked(1_000, 1_001));
         assert!(
             block.is_checked(1_060, 9_000),
             "what lies elsewhere is no matter of this block"

@@ -14,14 +14,19 @@
 //! No borrow is held over an await; work on files takes turns (`turn`), appends and reads go on meanwhile.
 
 mod directory;
+mod entry;
 mod floors;
 pub(crate) mod inspect;
 mod maintain;
 mod open;
 mod page;
 mod page_log;
+mod plain;
 mod queue;
 mod truncate;
+
+pub use entry::Entry;
+pub(crate) use entry::StoredEntry;
 
 use crate::IndexError;
 use maintain::Floors;
@@ -47,17 +52,6 @@ impl QueueSlot {
     pub const fn index(self) -> usize {
         self.0 as usize
     }
-}
-
-/// Where one message lies.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Entry {
-    /// Byte position in this shard's commitlog, below 2^56.
-    pub position: u64,
-    /// Bytes of the record.
-    pub record_size: u32,
-    /// Hash of its tag; in the schedule topic the time of delivery.
-    pub tag_hash: i64,
 }
 
 /// Entries of a queue that its pages do not give.
@@ -309,14 +303,13 @@ impl ConsumeQueues {
         }
     }
 
-    /// Adds the next entry of a queue. No I/O.
-    ///
-    /// # Errors
-    /// [`IndexError::NotNext`]: nothing was added; [`IndexError::UsedUp`] at 2^32 pages.
-    ///
-    /// # Panics
-    /// When the slot is not of this shard.
-    pub fn append(&self, slot: QueueSlot, queue_offset: i64, entry: Entry) -> Result<(), IndexError> {
+    /// As [`ConsumeQueues::append`], with checksums.
+    pub(crate) fn append_stored(
+        &self,
+        slot: QueueSlot,
+        queue_offset: i64,
+        entry: StoredEntry,
+    ) -> Result<(), IndexError> {
         let mut state = self.state.borrow_mut();
         let queue = state.queue(slot);
         if queue_offset != queue.max() || !queue.exists {
@@ -332,11 +325,14 @@ impl ConsumeQueues {
         Ok(())
     }
 
-    /// Recovery: adds an entry of a record of the commitlog, which may be there already.
-    ///
-    /// # Errors
-    /// As [`ConsumeQueues::queue`], and when a page must be read for comparison and the file system refuses.
-    pub async fn feed(&self, topic: &str, queue_id: u32, queue_offset: i64, entry: Entry) -> Result<Fed, IndexError> {
+    /// As [`ConsumeQueues::feed`], with checksums.
+    pub(crate) async fn feed_stored(
+        &self,
+        topic: &str,
+        queue_id: u32,
+        queue_offset: i64,
+        entry: StoredEntry,
+    ) -> Result<Fed, IndexError> {
         let Some(slot) = self.feed_in_memory(topic, queue_id, entry)? else {
             return Ok(Fed::NotWanted);
         };
@@ -348,23 +344,27 @@ impl ConsumeQueues {
             return Ok(self.feed_next(slot, queue_offset, entry));
         }
         let mut found = Vec::with_capacity(1);
-        match self.entries(slot, queue_offset, 1, &mut found).await {
-            Ok(_) if found.first() == Some(&entry) => return Ok(Fed::AlreadyThere),
+        match self.entries_stored(slot, queue_offset, 1, &mut found).await {
+            Ok(_) if found.first().copied().map(Entry::from) == Some(entry.into()) => return Ok(Fed::AlreadyThere),
             Ok(_) | Err(IndexError::Hole(_)) => {}
             Err(error) => return Err(error),
         }
         self.state.borrow_mut().patch(slot, queue_offset, entry, &self.log);
-        Ok(found.first().map_or(Fed::Added, |&old| Fed::Replaced { old }))
+        Ok(found
+            .first()
+            .map_or(Fed::Added, |&old| Fed::Replaced { old: old.into() }))
     }
 
-    /// Adds the entry of a message whose predecessors are not there: they were in a part of the log that is gone.
-    ///
-    /// # Errors
-    /// [`IndexError::UsedUp`], and [`IndexError::NotNext`] when the queue has got so far already.
-    pub fn append_after_gap(&self, slot: QueueSlot, queue_offset: i64, entry: Entry) -> Result<(), IndexError> {
+    /// As [`ConsumeQueues::append_after_gap`], with checksums.
+    pub(crate) fn append_after_gap_stored(
+        &self,
+        slot: QueueSlot,
+        queue_offset: i64,
+        entry: StoredEntry,
+    ) -> Result<(), IndexError> {
         self.log.check_numbers()?;
         if queue_offset <= self.bounds(slot).end {
-            return self.append(slot, queue_offset, entry);
+            return self.append_stored(slot, queue_offset, entry);
         }
         if let Fed::AddedAfterGap { missing } = self.feed_next(slot, queue_offset, entry) {
             let (topic, queue_id) = self.name(slot);
@@ -422,11 +422,13 @@ impl ConsumeQueues {
         concerned
     }
 
-    /// Adds the entry of a message of another log where this one had skipped offsets behind damage: the other log is right.
-    ///
-    /// # Errors
-    /// [`IndexError::UsedUp`], and [`IndexError::NotNext`] when there are entries from this offset on.
-    pub fn append_in_skipped(&self, slot: QueueSlot, queue_offset: i64, entry: Entry) -> Result<(), IndexError> {
+    /// As [`ConsumeQueues::append_in_skipped`], with checksums.
+    pub(crate) fn append_in_skipped_stored(
+        &self,
+        slot: QueueSlot,
+        queue_offset: i64,
+        entry: StoredEntry,
+    ) -> Result<(), IndexError> {
         {
             let mut state = self.state.borrow_mut();
             let queue = state.queue_mut(slot);
@@ -438,10 +440,10 @@ impl ConsumeQueues {
                 }
             }
         }
-        self.append(slot, queue_offset, entry)
+        self.append_stored(slot, queue_offset, entry)
     }
 
-    fn feed_in_memory(&self, topic: &str, queue_id: u32, entry: Entry) -> Result<Option<QueueSlot>, IndexError> {
+    fn feed_in_memory(&self, topic: &str, queue_id: u32, entry: StoredEntry) -> Result<Option<QueueSlot>, IndexError> {
         self.log.check_numbers()?;
         let deleted_below = {
             let state = self.state.borrow();
@@ -455,7 +457,7 @@ impl ConsumeQueues {
     }
 
     /// After damage, the next offset of a queue without entries may be a guess that is too high: what the log has is right.
-    fn feed_below(&self, slot: QueueSlot, queue_offset: i64, entry: Entry) -> Fed {
+    fn feed_below(&self, slot: QueueSlot, queue_offset: i64, entry: StoredEntry) -> Fed {
         let mut state = self.state.borrow_mut();
         if queue_offset < 0 || entry.position < state.log_min || !state.queue(slot).is_empty() {
             return Fed::NotWanted;
@@ -467,7 +469,7 @@ impl ConsumeQueues {
         Fed::Added
     }
 
-    fn feed_next(&self, slot: QueueSlot, queue_offset: i64, entry: Entry) -> Fed {
+    fn feed_next(&self, slot: QueueSlot, queue_offset: i64, entry: StoredEntry) -> Fed {
         let mut state = self.state.borrow_mut();
         let next = state.queue(slot).max();
         if queue_offset == next {
@@ -492,9 +494,14 @@ impl ConsumeQueues {
         }
     }
 
-    /// Pushes entries from queue offset `from` on to `out`, as far as they are in memory, at most `count_max`. Returns how
-    /// many; 0 when a page must be read for the first, or the queue has none there.
-    pub fn entries_hot(&self, slot: QueueSlot, from: i64, count_max: usize, out: &mut Vec<Entry>) -> usize {
+    /// As [`ConsumeQueues::entries_hot`], with checksums.
+    pub(crate) fn entries_hot_stored(
+        &self,
+        slot: QueueSlot,
+        from: i64,
+        count_max: usize,
+        out: &mut Vec<StoredEntry>,
+    ) -> usize {
         let state = self.state.borrow();
         let Some(queue) = state.get(slot.0) else { return 0 };
         let topic = &state.topic(queue.topic).name;
@@ -518,23 +525,19 @@ impl ConsumeQueues {
         out.len() - before
     }
 
-    /// Pushes entries from queue offset `from` on to `out`, at most `count_max`; reads pages where it must. Returns how many:
-    /// fewer where the queue ends or before a hole, 0 when `from` lies outside of the queue's bounds.
-    ///
-    /// # Errors
-    /// [`IndexError::Hole`] when the entry at `from` is missing or its page is damaged; or the file system refuses.
-    pub async fn entries(
+    /// As [`ConsumeQueues::entries`], with checksums.
+    pub(crate) async fn entries_stored(
         &self,
         slot: QueueSlot,
         from: i64,
         count_max: usize,
-        out: &mut Vec<Entry>,
+        out: &mut Vec<StoredEntry>,
     ) -> Result<usize, IndexError> {
         let before = out.len();
         while out.len() - before < count_max {
             let done = out.len() - before;
             let next = from + i64::try_from(done).unwrap_or(0);
-            if self.entries_hot(slot, next, count_max - done, out) > 0 {
+            if self.entries_hot_stored(slot, next, count_max - done, out) > 0 {
                 continue;
             }
             let place = self.state.borrow().queue(slot).find(next);
@@ -574,7 +577,12 @@ impl ConsumeQueues {
             let state = self.state.borrow();
             let queue = state.queue(slot);
             let (before, after) = queue.neighbours(&queue_offsets);
-            (before, after, queue.tail.first().copied(), queue.min_position)
+            (
+                before,
+                after,
+                queue.tail.first().copied().map(Entry::from),
+                queue.min_position,
+            )
         };
         let mut positions = 0..u64::MAX;
         if let Some(last) = self.edge(before, &topic, queue_id, |entries| entries.last()).await {
@@ -611,14 +619,8 @@ impl ConsumeQueues {
         pick(entries_of(&page, topic, queue_id, run)?)
     }
 
-    /// Puts entries of a hole in place: all that were found in the log, sorted by queue offset. Others are ignored. When the
-    /// hole is at the begin of the queue and its first entries were not found, they went with the log, and the min offset
-    /// moves up, also over entries behind the hole whose messages went with the log. Elsewhere, what was not found stays missing: readers
-    /// go on behind it.
-    ///
-    /// # Errors
-    /// [`IndexError::UsedUp`] at 2^32 pages; or the file system refuses.
-    pub async fn fill(&self, hole: &Hole, entries: &[(i64, Entry)]) -> Result<(), IndexError> {
+    /// As [`ConsumeQueues::fill`], with checksums.
+    pub(crate) async fn fill_stored(&self, hole: &Hole, entries: &[(i64, StoredEntry)]) -> Result<(), IndexError> {
         self.log.check_numbers()?;
         self.put_in_place(hole, entries);
         let (log_min, min_position) = {
@@ -631,11 +633,11 @@ impl ConsumeQueues {
         Ok(())
     }
 
-    fn put_in_place(&self, hole: &Hole, entries: &[(i64, Entry)]) {
+    fn put_in_place(&self, hole: &Hole, entries: &[(i64, StoredEntry)]) {
         let mut state = self.state.borrow_mut();
         let queue = state.queue(hole.slot);
         let wanted = hole.queue_offsets.start.max(queue.min)..hole.queue_offsets.end.min(queue.tail_first);
-        let entries: Vec<(i64, Entry)> = entries
+        let entries: Vec<(i64, StoredEntry)> = entries
             .iter()
             .copied()
             .filter(|(queue_offset, _)| wanted.contains(queue_offset))
@@ -643,7 +645,7 @@ impl ConsumeQueues {
         let mut packer = Packer::new();
         for run in entries.chunk_by(|(before, _), (after, _)| before.checked_add(1) == Some(*after)) {
             let Some(&(first, _)) = run.first() else { continue };
-            let run: Vec<Entry> = run.iter().map(|(_, entry)| *entry).collect();
+            let run: Vec<StoredEntry> = run.iter().map(|(_, entry)| *entry).collect();
             state.pack(&mut packer, hole.slot, first, &run, &self.log);
         }
         state.finish(&mut packer, &self.log);
@@ -722,19 +724,19 @@ impl ConsumeQueues {
     }
 }
 
-fn push_tail(queue: &Queue, index: usize, wanted: usize, out: &mut Vec<Entry>) -> usize {
+fn push_tail(queue: &Queue, index: usize, wanted: usize, out: &mut Vec<StoredEntry>) -> usize {
     let entries = queue.tail.get(index..).unwrap_or_default();
     let entries = &entries[..entries.len().min(wanted)];
     out.extend_from_slice(entries);
     entries.len()
 }
 
-fn push_run(page: &[u8], topic: &str, queue_id: u32, run: RunRef, wanted: usize, out: &mut Vec<Entry>) -> usize {
+fn push_run(page: &[u8], topic: &str, queue_id: u32, run: RunRef, wanted: usize, out: &mut Vec<StoredEntry>) -> usize {
     let Some(entries) = entries_of(page, topic, queue_id, run) else {
         return 0;
     };
     let before = out.len();
-    out.extend(entries.iter().take(wanted));
+    out.extend(entries.stored().take(wanted));
     out.len() - before
 }
 
@@ -875,7 +877,7 @@ impl State {
     }
 
     /// Adds to the tail; a tail that is full becomes a page.
-    fn push(&mut self, slot: QueueSlot, entry: Entry, log: &PageLog) {
+    fn push(&mut self, slot: QueueSlot, entry: StoredEntry, log: &PageLog) {
         let queue = &mut self.queues[slot.index()];
         queue.push(entry);
         if !queue.listed {
@@ -921,7 +923,7 @@ impl State {
     }
 
     /// Entries of one queue go into shared pages; they are found there after [`State::finish`].
-    fn pack(&mut self, packer: &mut Packer, slot: QueueSlot, first: i64, entries: &[Entry], log: &PageLog) {
+    fn pack(&mut self, packer: &mut Packer, slot: QueueSlot, first: i64, entries: &[StoredEntry], log: &PageLog) {
         let mut first = first;
         let mut rest = entries;
         while !rest.is_empty() {
@@ -975,7 +977,7 @@ impl State {
     }
 
     /// Puts one entry in the place of another.
-    fn patch(&mut self, slot: QueueSlot, queue_offset: i64, entry: Entry, log: &PageLog) {
+    fn patch(&mut self, slot: QueueSlot, queue_offset: i64, entry: StoredEntry, log: &PageLog) {
         let queue = self.queue_mut(slot);
         if let Place::Tail(index) = queue.find(queue_offset) {
             queue.tail[index] = entry;

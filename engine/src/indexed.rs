@@ -2,7 +2,7 @@
 //! starts, rebuilds, readers and tools ask here, so that an index says the same however it came to be.
 
 use crate::Entry;
-use crate::consume_queue::Deletion;
+use crate::consume_queue::{Deletion, StoredEntry};
 use crate::imported::{self, QueueBegin};
 use crate::key_index::KeyIndex;
 use crate::log::control_record::{KIND_DELETE_QUEUE, KIND_DELETE_TOPIC, KIND_QUEUE_BEGIN, KIND_SOURCE_POSITION};
@@ -70,13 +70,14 @@ impl<'a> MessageAdds<'a> {
         self
     }
 
-    /// Its consume queue entry, if it has one.
-    pub(crate) fn entry(&self, position: u64, size: usize) -> Option<Entry> {
-        Some(Entry {
+    /// Its consume queue entry, if it has one. `record` must have been verified against its seal.
+    pub(crate) fn entry(&self, position: u64, record: &[u8]) -> Option<StoredEntry> {
+        let entry = Entry {
             position,
-            record_size: u32::try_from(size).unwrap_or(u32::MAX),
+            record_size: u32::try_from(record.len()).unwrap_or(u32::MAX),
             tag_hash: self.tag_hash?,
-        })
+        };
+        Some(StoredEntry::of_record(entry, record))
     }
 
     pub(crate) fn add_keys(&self, index: &KeyIndex, position: u64) {

@@ -7,7 +7,7 @@
 use crate::checkpoint::CheckpointState;
 use crate::cold::Block;
 use crate::cold::size::Rereads;
-use crate::consume_queue::ConsumeQueues;
+use crate::consume_queue::{ConsumeQueues, StoredEntry};
 use crate::error::{AppendError, FenceReason};
 use crate::health::Health;
 use crate::key_index::KeyIndex;
@@ -51,6 +51,7 @@ pub(crate) struct Inner {
     pub(crate) tail: RefCell<TailCache>,
     pub(crate) cold: RefCell<PageCache<Block>>,
     pub(crate) rereads: Rereads,
+    pub(crate) coverage: RefCell<crate::reader::coverage::Coverage>,
     pub(crate) pace: Pace,
     /// Blocks that are being read into `cold`.
     pub(crate) reading: RefCell<Vec<u64>>,
@@ -374,7 +375,7 @@ impl Inner {
                 self.queues.delete(deleted, *position);
                 deletion = deletions.next();
             }
-            self.index_arrival(arrival)?;
+            self.index_arrival(batch, arrival)?;
         }
         for (_, position, deleted) in deletion.into_iter().chain(deletions) {
             self.queues.delete(deleted, *position);
@@ -382,28 +383,30 @@ impl Inner {
         Ok(())
     }
 
-    fn index_arrival(&self, arrival: &Arrival) -> Result<(), crate::IndexError> {
+    fn index_arrival(&self, batch: &Batch, arrival: &Arrival) -> Result<(), crate::IndexError> {
         let entry = crate::Entry {
             position: self.position(arrival.physical_offset),
             record_size: arrival.size,
             tag_hash: arrival.tag_hash,
         };
-        match self.queues.append(arrival.queue, arrival.queue_offset.0, entry) {
+        let start = usize::try_from(entry.position - batch.start).expect("a batch is in memory");
+        let entry = StoredEntry::of_record(entry, &batch.bytes[start..][..arrival.size as usize]);
+        match self.queues.append_stored(arrival.queue, arrival.queue_offset.0, entry) {
             // Messages before it went with the other log's older segments, or with damage there.
             Err(crate::IndexError::NotNext { expected, .. })
                 if (self.follows() || self.imports()) && arrival.queue_offset.0 > expected =>
             {
                 self.queues
-                    .append_after_gap(arrival.queue, arrival.queue_offset.0, entry)
+                    .append_after_gap_stored(arrival.queue, arrival.queue_offset.0, entry)
             }
             Err(crate::IndexError::NotNext { expected, .. }) if self.follows() && arrival.queue_offset.0 < expected => {
                 self.queues
-                    .append_in_skipped(arrival.queue, arrival.queue_offset.0, entry)
+                    .append_in_skipped_stored(arrival.queue, arrival.queue_offset.0, entry)
             }
             Err(crate::IndexError::NotNext { topic, queue_id, .. }) => {
                 // Its topic was deleted after the handle was made; this is the first message of the topic's next life.
                 self.queues.queue(&topic, queue_id)?;
-                self.queues.append(arrival.queue, arrival.queue_offset.0, entry)
+                self.queues.append_stored(arrival.queue, arrival.queue_offset.0, entry)
             }
             appended => appended,
         }

@@ -47,7 +47,7 @@ pub use imported::{ImportError, Imported};
 pub use index_file::IndexError;
 pub use indexed::in_consume_queue;
 pub use limits::ResourceLimits;
-pub use log::batches::LogPosition;
+pub use log::batches::{LogPosition, LogSpan, complete_batches};
 pub use log::cut::{CutLog, cut_log};
 pub use log::renumbering::Renumbering;
 pub use message::{

@@ -1,43 +1,26 @@
-//! Reading: messages of a queue, records by position, by time and by key.
+//! Reads the messages of a queue.
 //!
-//! Newest records come from the tail cache, as slices of the bytes that were written. Older ones are read from the disk in
-//! blocks that are kept within a bound; the block of a record usually holds its neighbours too. What comes from the disk is
-//! checked before it is given away: its batch must match its seal, which covers every byte, and it must be a whole record, lie where it
-//! says and belong to the queue it was asked from.
+//! The newest records come from the tail cache, as slices of the bytes that were written. Older ones are read from the page cache or
+//! the disk and are verified first: by the checksum in their entry ([`exact`]), or else by the seal of their batch ([`crate::cold`]).
 
-use crate::cold::Block;
+pub(crate) mod coverage;
+mod exact;
+mod gathering;
+mod lookup;
+
+use crate::consume_queue::StoredEntry;
 use crate::error::ReadError;
 use crate::health::Activity;
-use crate::indexed::{MessageAdds, index_keys};
+use crate::indexed::MessageAdds;
 use crate::inner::{Inner, add};
-use crate::key_index::KeyQuery;
 use crate::log::log_walk::{LogWalk, Unsound};
-use crate::message::Arrival;
-use crate::read::{Boundary, KeyRequest, KeyResult, ReadRequest, ReadResult, ReadStatus};
-use crate::read_failure::ReadFailure;
-use crate::{Entry, IndexError, QueueSlot};
+use crate::read::{ReadRequest, ReadResult, ReadStatus};
+use crate::{IndexError, QueueSlot};
 use bytes::Bytes;
-use protocol::message::record::{self, RecordView};
+use exact::Exact;
+use gathering::{ENTRIES_MAX, Gathering, Limits};
+use protocol::message::record::RecordView;
 use protocol::model::QueueOffset;
-use std::sync::Arc;
-
-/// Most consume queue entries that one read looks at, whatever the filter leaves of them (RocketMQ's 16,000 bytes of entries).
-const ENTRIES_MAX: usize = 800;
-/// Positions that one look into the key index gives.
-const CANDIDATES_MAX: usize = 256;
-/// Bytes read at once in search of the first seal of a segment.
-const SEAL_SEARCH_SIZE: usize = 64 << 10;
-
-/// A read under way: what it has found and may still take.
-struct Gathering {
-    result: ReadResult,
-    bytes_max: usize,
-    messages_max: usize,
-    /// Where the last part begins and ends in the log.
-    last: Option<(u64, u64)>,
-    /// Where the last record lies that came from the disk, and its neighbours.
-    block: Option<Block>,
-}
 
 /// Whether a read takes more.
 #[derive(PartialEq, Eq)]
@@ -55,41 +38,35 @@ impl Inner {
             Ok(gathering) => gathering,
             Err(ended) => return Some(ended),
         };
-        let mut entries = Vec::with_capacity(request.max_messages.min(ENTRIES_MAX));
-        let mut looked_at = 0;
-        while looked_at < ENTRIES_MAX {
+        let mut entries = Vec::with_capacity(gathering.entries_wanted());
+        let mut inspected = 0;
+        let is_complete = 'entries: loop {
+            let (from, wanted) = (gathering.result.next.0, gathering.entries_wanted());
+            if inspected >= ENTRIES_MAX || wanted == 0 {
+                break true;
+            }
             entries.clear();
-            let from = gathering.result.next.0;
-            if from >= gathering.result.max.0 {
-                break;
-            }
-            let wanted = gathering.entries_wanted();
-            let count = self.queues.entries_hot(request.queue, from, wanted, &mut entries);
-            if count == 0 {
-                // The rest is for a read that may wait; what is there is given at once.
+            if self
+                .queues
+                .entries_hot_stored(request.queue, from, wanted, &mut entries)
+                == 0
+            {
                 runtime::mark!("read that waits for the disk");
-                return (gathering.result.count > 0).then(|| gathering.finish(self));
+                break false;
             }
-            looked_at += count;
+            inspected += entries.len();
             for entry in &entries {
                 if !request.wants(entry.tag_hash) {
                     gathering.skip();
-                    continue;
-                }
-                if gathering.is_full(self, entry) {
-                    return Some(gathering.finish(self));
-                }
-                let Some(record) = self.tail.borrow().get(entry.position, entry.record_size as usize) else {
-                    return (gathering.result.count > 0).then(|| gathering.finish(self));
-                };
-                if request.wants_record(&record) {
-                    gathering.take_hot(self, entry, record);
-                } else {
-                    gathering.skip();
+                } else if gathering.is_full(entry) {
+                    break 'entries true;
+                } else if !self.offer_from_tail(request, &mut gathering, entry) {
+                    break 'entries false;
                 }
             }
-        }
-        Some(gathering.finish(self))
+        };
+        // What is in memory is returned at once; the rest is for a read that may wait.
+        (is_complete || gathering.result.count > 0).then(|| self.finish(gathering))
     }
 
     pub(crate) async fn read(&self, request: &ReadRequest) -> Result<ReadResult, ReadError> {
@@ -97,85 +74,113 @@ impl Inner {
             Ok(gathering) => gathering,
             Err(ended) => return Ok(ended),
         };
-        let (topic, queue_id) = self.queues.name(request.queue);
-        let mut looked_at = 0;
-        while looked_at < ENTRIES_MAX && gathering.result.next < gathering.result.max {
-            let wanted = gathering.entries_wanted();
-            let entries = match self.entries(request.queue, gathering.result.next.0, wanted).await {
-                Ok(entries) => entries,
-                // What was found before the damage is given; the next read meets it first.
-                Err(_) if gathering.result.count > 0 => break,
-                Err(error) => return Err(error),
+        let mut inspected = 0;
+        while inspected < ENTRIES_MAX && gathering.entries_wanted() > 0 {
+            let from = gathering.result.next.0;
+            let step = match self
+                .stored_entries(request.queue, from, gathering.entries_wanted())
+                .await
+            {
+                Ok(entries) if entries.is_empty() => return Ok(self.vanished(request, gathering)),
+                Ok(entries) => self.gather(request, &mut gathering, &entries).await,
+                Err(error) => Err(error),
             };
-            if entries.is_empty() {
-                return Ok(self.vanished(request, gathering));
-            }
-            looked_at += entries.len();
-            for entry in &entries {
-                let at = gathering.result.next;
-                match self.step(request, &mut gathering, entry, (&topic, queue_id, at)).await {
-                    Ok(Step::More) => {}
-                    Ok(Step::Full) => return Ok(gathering.finish(self)),
-                    Ok(Step::Removed) | Err(_) if gathering.result.count > 0 => return Ok(gathering.finish(self)),
-                    Ok(Step::Removed) => return Ok(self.behind_removed(request.queue, at).await),
-                    Err(error) => return Err(error),
-                }
+            match step {
+                Ok(Step::More) => inspected += usize::try_from(gathering.result.next.0 - from).unwrap_or(ENTRIES_MAX),
+                Ok(Step::Full) => break,
+                // What was found so far is returned; the next read meets the problem first.
+                Ok(Step::Removed) | Err(_) if gathering.result.count > 0 => break,
+                Ok(Step::Removed) => return Ok(self.behind_removed(request.queue, gathering.result.next).await),
+                Err(error) => return Err(error),
             }
         }
-        Ok(gathering.finish(self))
+        Ok(self.finish(gathering))
     }
 
-    async fn step(
+    fn finish(&self, gathering: Gathering) -> ReadResult {
+        gathering.finish(self.positions.confirmed.get())
+    }
+
+    /// Takes the records of the first entries: at least one, and as many as one submission to the kernel can read.
+    async fn gather(
         &self,
         request: &ReadRequest,
         gathering: &mut Gathering,
-        entry: &Entry,
-        (topic, queue_id, queue_offset): (&Arc<str>, u32, QueueOffset),
+        entries: &[StoredEntry],
     ) -> Result<Step, ReadError> {
-        if !request.wants(entry.tag_hash) {
-            gathering.skip();
-            return Ok(Step::More);
-        }
-        if gathering.is_full(self, entry) {
+        let (planned, old) = self.plan(request, gathering, entries);
+        if planned == 0 {
             return Ok(Step::Full);
         }
-        let size = entry.record_size as usize;
-        let hot = self.tail.borrow().get(entry.position, size);
-        if let Some(record) = hot {
-            if request.wants_record(&record) {
-                gathering.take_hot(self, entry, record);
-            } else {
+        let mut exact: Exact = self.read_exactly(&old).await;
+        for entry in &entries[..planned] {
+            if !request.wants(entry.tag_hash) {
                 gathering.skip();
-            }
-            return Ok(Step::More);
-        }
-        let neighbour = gathering
-            .block
-            .as_ref()
-            .and_then(|block| block.checked(entry.position, size));
-        let record = match neighbour {
-            Some(record) => record,
-            None => {
-                let read = self.checked_on_disk(entry.position, size).await;
-                let Some((record, block)) = read.map_err(|error| with_next(error, queue_offset))? else {
+            } else if let Some(within) = exact.verified(entry) {
+                add(&self.counters.read_cold, 1);
+                gathering.offer(request, entry, exact.bytes(), within);
+            } else if !self.offer_from_tail(request, gathering, entry) {
+                let queue_offset = gathering.result.next;
+                let read = self.read_with_batch(entry, request.queue, queue_offset).await;
+                let Some((buffer, within)) = read.map_err(|error| with_next(error, queue_offset))? else {
                     return Ok(Step::Removed);
                 };
-                gathering.block = Some(block);
-                record
+                add(&self.counters.read_cold, 1);
+                gathering.offer(request, entry, &buffer, within);
             }
-        };
-        let is_it = |view: &RecordView<'_>| {
-            view.topic == &**topic && view.queue_id.get() == queue_id && view.queue_offset == queue_offset
-        };
-        self.check(entry.position, &record, is_it)
-            .map_err(|error| with_next(error, queue_offset))?;
-        add(&self.counters.read_cold, 1);
-        if request.wants_record(&record) {
-            gathering.take_cold(entry, record);
-        } else {
-            gathering.skip();
         }
         Ok(Step::More)
+    }
+
+    /// How many of the entries fit into the result, and those among them whose records must be read, all from one segment.
+    fn plan(&self, request: &ReadRequest, gathering: &Gathering, entries: &[StoredEntry]) -> (usize, Vec<StoredEntry>) {
+        let tail_start = self.tail.borrow().start().unwrap_or(u64::MAX);
+        let (mut old, mut count, mut size) = (Vec::with_capacity(entries.len()), 0, 0);
+        let mut segment_end = None;
+        for (planned, entry) in entries
+            .iter()
+            .enumerate()
+            .filter(|(_, entry)| request.wants(entry.tag_hash))
+        {
+            let segment_end = *segment_end.get_or_insert_with(|| self.log.end_of(entry.position));
+            if gathering.would_be_full((count, size), entry) || entry.position >= segment_end {
+                return (planned, old);
+            }
+            (count, size) = (count + 1, size + entry.record_size as usize);
+            if entry.position < tail_start {
+                old.push(*entry);
+            }
+        }
+        (entries.len(), old)
+    }
+
+    /// Returns false if the record is not in the tail cache.
+    fn offer_from_tail(&self, request: &ReadRequest, gathering: &mut Gathering, entry: &StoredEntry) -> bool {
+        let tail = self.tail.borrow();
+        let Some((batch, within)) = tail.find(entry.position, entry.record_size as usize) else {
+            return false;
+        };
+        add(&self.counters.read_hot, 1);
+        gathering.offer(request, entry, batch, within);
+        true
+    }
+
+    /// Reads a record and verifies its batch. Returns a buffer and where in it the record lies; `None` if it was deleted.
+    async fn read_with_batch(
+        &self,
+        entry: &StoredEntry,
+        queue: QueueSlot,
+        queue_offset: QueueOffset,
+    ) -> Result<Option<(Bytes, std::ops::Range<usize>)>, ReadError> {
+        let Some((buffer, within)) = self.checked_on_disk(entry.position, entry.record_size as usize).await? else {
+            return Ok(None);
+        };
+        let (topic, queue_id) = self.queues.name(queue);
+        let is_it = |view: &RecordView<'_>| {
+            view.topic == &*topic && view.queue_id.get() == queue_id && view.queue_offset == queue_offset
+        };
+        self.check(entry.position, &buffer[within.clone()], is_it)?;
+        Ok(Some((buffer, within)))
     }
 
     /// Status of what cannot be read at all, or a read that can begin.
@@ -199,13 +204,21 @@ impl Inner {
         if from > max {
             return none(ReadStatus::OffsetOverflowBadly, max);
         }
-        Ok(Gathering {
-            result: ReadResult::none(ReadStatus::NoMatchedMessage, from, min, max),
-            bytes_max: request.max_bytes.unwrap_or(usize::MAX),
-            messages_max: request.max_messages.max(1),
-            last: None,
-            block: None,
-        })
+        let (in_memory, on_disk) = self.limits.get();
+        let in_memory_from = self
+            .positions
+            .confirmed
+            .get()
+            .saturating_sub(self.options().in_memory_distance);
+        Ok(Gathering::new(
+            request,
+            bounds,
+            Limits {
+                in_memory,
+                on_disk,
+                in_memory_from,
+            },
+        ))
     }
 
     /// Leads a reader on when the deletion is over. Until then the queue's bounds say that the message is there, and of a compacted topic the reader
@@ -220,7 +233,7 @@ impl Inner {
     /// The queue said that it has this message, and then had no entry for it.
     fn vanished(&self, request: &ReadRequest, gathering: Gathering) -> ReadResult {
         if gathering.result.count > 0 {
-            return gathering.finish(self);
+            return self.finish(gathering);
         }
         let bounds = self.queues.bounds(request.queue);
         let (status, next) = if request.from.0 < bounds.start {
@@ -232,9 +245,14 @@ impl Inner {
     }
 
     /// Entries of a queue; where they are damaged they are made again from the log.
-    pub(crate) async fn entries(&self, queue: QueueSlot, from: i64, count: usize) -> Result<Vec<Entry>, ReadError> {
+    pub(crate) async fn stored_entries(
+        &self,
+        queue: QueueSlot,
+        from: i64,
+        count: usize,
+    ) -> Result<Vec<StoredEntry>, ReadError> {
         let mut entries = Vec::with_capacity(count.min(ENTRIES_MAX));
-        match self.queues.entries(queue, from, count, &mut entries).await {
+        match self.queues.entries_stored(queue, from, count, &mut entries).await {
             Ok(_) => return Ok(entries),
             Err(IndexError::Hole(hole)) => self.fill(&hole).await?,
             Err(error) => {
@@ -243,7 +261,7 @@ impl Inner {
             }
         }
         entries.clear();
-        match self.queues.entries(queue, from, count, &mut entries).await {
+        match self.queues.entries_stored(queue, from, count, &mut entries).await {
             Ok(_) => Ok(entries),
             Err(IndexError::Hole(hole)) => Err(ReadError::Lost {
                 topic: hole.topic,
@@ -260,15 +278,15 @@ impl Inner {
         tracing::warn!(shard = self.id.get(), %hole, "consume queue entries are made again from the log");
         let from = hole.positions.start.max(self.positions.min.get());
         let to = hole.positions.end.min(self.positions.confirmed.get());
-        let mut entries: Vec<(i64, Entry)> = Vec::new();
+        let mut entries: Vec<(i64, StoredEntry)> = Vec::new();
         self.each_record(from, to, |position, view| {
             let is_it = view.topic == hole.topic && view.queue_id.get() == hole.queue_id;
-            if is_it && let Some(entry) = MessageAdds::of_record(view, &self.hooks).entry(position, view.size()) {
+            if is_it && let Some(entry) = MessageAdds::of_record(view, &self.hooks).entry(position, view.bytes) {
                 entries.push((view.queue_offset.0, entry));
             }
         })
         .await?;
-        self.queues.fill(hole, &entries).await.map_err(ReadError::from)
+        self.queues.fill_stored(hole, &entries).await.map_err(ReadError::from)
     }
 
     /// Visits the records between two positions, except those in corrupt batches. Returns whether there were none of those.
@@ -308,12 +326,7 @@ impl Inner {
     }
 
     /// Checks what came from the disk, of a batch that matches its seal.
-    fn check(
-        &self,
-        position: u64,
-        bytes: &Bytes,
-        is_it: impl FnOnce(&RecordView<'_>) -> bool,
-    ) -> Result<(), ReadError> {
+    fn check(&self, position: u64, bytes: &[u8], is_it: impl FnOnce(&RecordView<'_>) -> bool) -> Result<(), ReadError> {
         let physical_offset = self.physical(position);
         let damaged = |reason: String| ReadError::Damaged {
             physical_offset,
@@ -333,172 +346,6 @@ impl Inner {
             )))
         }
     }
-
-    /// The record of a message that has just arrived, if it is still in memory.
-    pub(crate) fn record_of(&self, arrival: &Arrival) -> Option<Bytes> {
-        let position = self.position(arrival.physical_offset);
-        self.tail.borrow().get(position, usize::try_from(arrival.size).ok()?)
-    }
-
-    /// The message that begins at `position`; `None` where none does.
-    pub(crate) async fn record_at(&self, position: u64) -> Result<Option<Bytes>, ReadError> {
-        let positions = &self.positions;
-        if position < positions.min.get() || position >= positions.confirmed.get() {
-            return Ok(None);
-        }
-        let hot = self.tail.borrow().rest_of_batch(position);
-        if let Some(rest) = hot {
-            let whole = RecordView::decode(&rest)
-                .ok()
-                .map(|view| (view.size(), view.physical_offset));
-            let is_here = whole.filter(|(_, own)| *own == self.physical(position));
-            return Ok(is_here.map(|(size, _)| rest.slice(..size)));
-        }
-        let Some(header) = self.on_disk(position, record::PHYSICAL_OFFSET_AT + 8).await? else {
-            return Ok(None);
-        };
-        let Some((crate::log::control_record::Kind::Message, size)) =
-            crate::log::control_record::kind_and_size(&header)
-        else {
-            return Ok(None);
-        };
-        // The asker may have made the position up: what does not say that it lies here is no record.
-        let own = crate::log::control_record::own_offset(crate::log::control_record::Kind::Message, &header);
-        if own != Some(self.physical(position)) || size > self.staging.borrow().size_max() {
-            return Ok(None);
-        }
-        let Some((record, _block)) = self.checked_on_disk(position, size).await? else {
-            return Ok(None);
-        };
-        self.check(position, &record, |_| true)?;
-        Ok(Some(record))
-    }
-
-    pub(crate) async fn store_time_of(&self, queue: QueueSlot, queue_offset: i64) -> Result<Option<i64>, ReadError> {
-        let bounds = self.queues.bounds(queue);
-        if !bounds.contains(&queue_offset) {
-            return Ok(None);
-        }
-        let entries = self.entries(queue, queue_offset, 1).await?;
-        let Some(entry) = entries.first() else { return Ok(None) };
-        let Some(record) = self.record_at(entry.position).await? else {
-            return Ok(None);
-        };
-        Ok(RecordView::decode(&record).ok().map(|view| view.store_timestamp))
-    }
-
-    /// Binary search; store times of a queue grow as long as the wall clock does.
-    pub(crate) async fn offset_by_time(
-        &self,
-        queue: QueueSlot,
-        timestamp: i64,
-        boundary: Boundary,
-    ) -> Result<i64, ReadError> {
-        let bounds = self.readable_bounds(queue);
-        let (mut low, mut high) = (bounds.start, bounds.end);
-        // `low` becomes the first message that is late enough: stored at `timestamp` or later, or, for `Upper`, after it.
-        while low < high {
-            let middle = low + (high - low) / 2;
-            let is_before = match self.store_time_of(queue, middle).await? {
-                Some(time) if boundary == Boundary::Lower => time < timestamp,
-                Some(time) => time <= timestamp,
-                // Deleted meanwhile: older than all that is kept.
-                None => true,
-            };
-            if is_before {
-                low = middle + 1;
-            } else {
-                high = middle;
-            }
-        }
-        match boundary {
-            Boundary::Lower => Ok(low),
-            Boundary::Upper if low == bounds.start => Ok(0),
-            Boundary::Upper => Ok(low - 1),
-        }
-    }
-
-    pub(crate) async fn query(&self, request: &KeyRequest<'_>) -> Result<KeyResult, ReadError> {
-        let mut result = KeyResult::default();
-        let Some(keys) = &self.keys else { return Ok(result) };
-        if let Some((timestamp, position)) = keys.last() {
-            result.index_last_timestamp = timestamp;
-            result.index_last_offset = self.physical(position).to_wire();
-        }
-        let mut below = self.positions.confirmed.get();
-        while result.records.len() < request.max {
-            let query = KeyQuery {
-                topic: request.topic,
-                key: request.key,
-                store_time_ms: request.store_time_ms,
-                below,
-                max: CANDIDATES_MAX,
-            };
-            let candidates = keys.try_query(query).await?;
-            if !keys.missing().is_empty() {
-                // A partial result would make an older message look like the newest of its key.
-                self.wakes.upkeep.notify_one();
-                self.feed_missing_keys(keys).await?;
-                continue;
-            }
-            let Some(&last) = candidates.last() else { break };
-            below = last;
-            for position in candidates {
-                if result.records.len() < request.max
-                    && let Some(record) = self.matching(position, request).await?
-                {
-                    result.records.push(record);
-                }
-            }
-        }
-        Ok(result)
-    }
-
-    /// The index compares hashes; the record says whether it has the key.
-    async fn matching(&self, position: u64, request: &KeyRequest<'_>) -> Result<Option<Bytes>, ReadError> {
-        let record = match self.record_at(position).await.map_err(ReadError::classify) {
-            Ok(record) => record,
-            Err(ReadFailure::Corrupt(error)) => {
-                tracing::warn!(shard = self.id.get(), %error, "skipped a corrupt message in a query by key");
-                None
-            }
-            Err(unavailable) => return Err(unavailable.into()),
-        };
-        let (begin, end) = request.store_time_ms;
-        Ok(record.filter(|record| {
-            RecordView::decode(record).is_ok_and(|view| {
-                (begin..=end).contains(&view.store_timestamp)
-                    && view.topic == request.topic
-                    && index_keys(&view).any(|key| key == request.key)
-            })
-        }))
-    }
-
-    pub(crate) async fn earliest_store_time(&self) -> Result<Option<i64>, ReadError> {
-        let position = self.positions.min.get();
-        match self.log.get(position) {
-            Some(segment) if position < self.positions.confirmed.get() => self.first_store_time(&segment).await,
-            _ => Ok(None),
-        }
-    }
-
-    /// When the first record of a segment was stored; `None` while there is none, or it cannot be made out.
-    pub(crate) async fn first_store_time(
-        &self,
-        segment: &crate::log::segmented_log::Segment,
-    ) -> Result<Option<i64>, ReadError> {
-        if let Some(time) = segment.first_store_time.get() {
-            return Ok(Some(time));
-        }
-        if segment.base >= self.positions.confirmed.get() {
-            return Ok(None);
-        }
-        let mut walk = LogWalk::with_window(&self.log, self.layout.log_identity(self.id), SEAL_SEARCH_SIZE);
-        // The seal's time is that of the batch, the same to the millisecond as its records'. Behind damage any later one will do.
-        let time = walk.next_seal(segment.base).await?.map(|seal| seal.wall_clock_ms);
-        segment.first_store_time.set(time);
-        Ok(time)
-    }
 }
 
 fn with_next(error: ReadError, queue_offset: QueueOffset) -> ReadError {
@@ -513,85 +360,5 @@ fn with_next(error: ReadError, queue_offset: QueueOffset) -> ReadError {
             next: Some(QueueOffset(queue_offset.0 + 1)),
         },
         other => other,
-    }
-}
-
-impl Gathering {
-    /// RocketMQ's rule: the first message always fits; the limits depend on whether the next one counts as in memory.
-    fn is_full(&self, inner: &Inner, next: &Entry) -> bool {
-        if self.result.count == 0 {
-            return false;
-        }
-        let (in_memory, on_disk) = inner.limits.get();
-        let distance = inner.positions.confirmed.get().saturating_sub(next.position);
-        let limit = if distance <= inner.options().in_memory_distance {
-            in_memory
-        } else {
-            on_disk
-        };
-        self.result.count >= self.messages_max.min(limit.messages)
-            || self.result.size + next.record_size as usize > self.bytes_max.min(limit.bytes)
-    }
-
-    /// How many entries are looked at next: none that readers do not see yet, though the queue has it.
-    fn entries_wanted(&self) -> usize {
-        let shown = usize::try_from(self.result.max.0 - self.result.next.0).unwrap_or(0);
-        let wanted = self.messages_max.saturating_sub(self.result.count);
-        wanted.clamp(1, ENTRIES_MAX).min(shown)
-    }
-
-    fn skip(&mut self) {
-        self.result.next.0 += 1;
-    }
-
-    fn take_hot(&mut self, inner: &Inner, entry: &Entry, record: Bytes) {
-        add(&inner.counters.read_hot, 1);
-        let joined = self
-            .with_last(entry)
-            .and_then(|(start, size)| inner.tail.borrow().get(start, size));
-        self.take(entry, record, joined);
-    }
-
-    fn take_cold(&mut self, entry: &Entry, record: Bytes) {
-        let joined = self
-            .with_last(entry)
-            .and_then(|(start, size)| self.block.as_ref()?.checked(start, size));
-        self.take(entry, record, joined);
-    }
-
-    /// Begin and size of the last part with this record, if it follows.
-    fn with_last(&self, entry: &Entry) -> Option<(u64, usize)> {
-        let (start, _) = self.last.filter(|(_, end)| *end == entry.position)?;
-        let end = entry.position + u64::from(entry.record_size);
-        Some((start, usize::try_from(end - start).ok()?))
-    }
-
-    /// Records that follow each other in memory become one part, `joined`: fewer parts, fewer writes to the socket.
-    fn take(&mut self, entry: &Entry, record: Bytes, joined: Option<Bytes>) {
-        let size = record.len();
-        match (joined, self.result.records.last_mut(), self.last) {
-            (Some(joined), Some(part), Some((start, _))) => {
-                *part = joined;
-                self.count(start, entry.position, size);
-            }
-            _ => {
-                self.result.records.push(record);
-                self.count(entry.position, entry.position, size);
-            }
-        }
-    }
-
-    fn count(&mut self, part_start: u64, position: u64, size: usize) {
-        self.skip();
-        self.result.status = ReadStatus::Found;
-        self.result.count += 1;
-        self.result.size += size;
-        self.last = Some((part_start, position + size as u64));
-    }
-
-    fn finish(mut self, inner: &Inner) -> ReadResult {
-        let confirmed = inner.positions.confirmed.get();
-        self.result.behind = self.last.map_or(0, |(_, end)| confirmed.saturating_sub(end));
-        self.result
     }
 }

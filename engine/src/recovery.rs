@@ -321,6 +321,7 @@ fn make_inner(
         tail: RefCell::new(TailCache::new(options.tail_cache_bytes, BLOCK_SIZE)),
         cold: RefCell::new(PageCache::new(options.cold_cache_bytes)),
         rereads: Rereads::default(),
+        coverage: RefCell::default(),
         pace: Pace::default(),
         reading: RefCell::default(),
         queues: indexes.queues,

@@ -312,7 +312,8 @@ impl Shard {
     /// # Errors
     /// [`ReadError`]
     pub async fn entries(&self, queue: QueueSlot, from: QueueOffset, count: usize) -> Result<Vec<Entry>, ReadError> {
-        self.0.entries(queue, from.0, count).await
+        let entries = self.0.stored_entries(queue, from.0, count).await?;
+        Ok(entries.into_iter().map(Entry::from).collect())
     }
 
     /// Messages by key, the newest first.

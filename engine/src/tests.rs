@@ -20,6 +20,7 @@ mod crash;
 mod crash_memory;
 mod direct;
 mod disk;
+mod exact_reads;
 mod floors;
 mod imported;
 mod reading;

@@ -282,7 +282,7 @@ impl ListedRun {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::consume_queue::Entry;
+    use crate::consume_queue::StoredEntry;
     use crate::consume_queue::page::PageBuilder;
 
     #[test]
@@ -302,7 +302,8 @@ mod tests {
     #[test]
     fn a_directory_reads_back_and_only_for_its_own_file() {
         let mut page = PageBuilder::new(3);
-        let entry = |position| Entry {
+        let entry = |position| StoredEntry {
+            checksum: 0,
             position,
             record_size: 5,
             tag_hash: 0,

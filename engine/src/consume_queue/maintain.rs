@@ -4,7 +4,7 @@ use super::directory::{Directory, DirectoryBuilder, MANIFEST_NAME, Manifest};
 use super::page::PageBuilder;
 use super::page_log::PageError;
 use super::queue::{Queue, RunRef};
-use super::{ConsumeQueues, Entries, Entry, Packer, PageLog, QueueSlot, State, entries_of};
+use super::{ConsumeQueues, Entries, Packer, PageLog, QueueSlot, State, entries_of};
 use crate::IndexError;
 use crate::index_file::count_u32;
 use runtime::file;
@@ -427,6 +427,6 @@ fn keeps_tail(queue: &mut Queue) -> bool {
 fn first_in_tail(queue: &Queue, log_min: u64) -> (i64, u64) {
     let index = queue.tail.partition_point(|entry| entry.position < log_min);
     let queue_offset = queue.tail_first + i64::try_from(index).unwrap_or(0);
-    let position = queue.tail.get(index).map_or(u64::MAX, |entry: &Entry| entry.position);
+    let position = queue.tail.get(index).map_or(u64::MAX, |entry| entry.position);
     (queue_offset, position)
 }

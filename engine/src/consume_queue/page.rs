@@ -6,10 +6,13 @@
 //! - kind 3, deleted: position u64. All runs of this topic in earlier pages are void, and records below the position stay gone; where
 //!   "entries" is 1, only those of this queue.
 //!
+//! If the head says so, the runs end by byte [`RUNS_END`], and a table of record checksums follows: the entry at byte `at` has
+//! number `at / 20`. Earlier releases neither write nor read that table, so the pages of all releases can be mixed.
+//!
 //! A queue that is busy fills whole pages; the tails of queues that are not share pages. A page that was emptied has a head and no
 //! runs; one of zeros has been lost.
 
-use super::Entry;
+use super::{Entry, StoredEntry};
 use crate::index_file::{Reader, count_u32};
 use bytes::Bytes;
 use std::mem::offset_of;
@@ -32,7 +35,7 @@ struct HeadLayout {
     crc: U32,
     page: U64,
     shard: u8,
-    zero: u8,
+    has_checksums: u8,
     runs: U16,
     bytes_used: U16,
     also_zero: U16,
@@ -62,6 +65,13 @@ const MAGIC: u32 = 0x524d_4350; // RMCP
 const HEAD_SIZE: usize = size_of::<HeadLayout>();
 const RUN_HEAD_SIZE: usize = size_of::<RunLayout>();
 const POSITION_SIZE: usize = 8;
+const CHECKSUM_SIZE: usize = 4;
+const RUNS_END: usize = PAGE_SIZE / (ENTRY_SIZE + CHECKSUM_SIZE) * ENTRY_SIZE;
+
+/// Where the table holds the checksum of the entry at byte `at`.
+const fn checksum_at(at: usize) -> usize {
+    at / ENTRY_SIZE * CHECKSUM_SIZE
+}
 
 /// Longest topic that a page can hold with a useful number of entries. RocketMQ's own limit is 255.
 pub(super) const TOPIC_LENGTH_MAX: usize = 1024;
@@ -80,13 +90,14 @@ const KIND_DELETED: u8 = 3;
 
 /// Entries of one queue that fill a page.
 pub(super) fn capacity(topic: &str) -> usize {
-    (PAGE_SIZE - HEAD_SIZE - RUN_HEAD_SIZE).saturating_sub(topic.len()) / ENTRY_SIZE
+    (RUNS_END - HEAD_SIZE - RUN_HEAD_SIZE).saturating_sub(topic.len()) / ENTRY_SIZE
 }
 
 /// Collects runs until the page is full.
 #[derive(Clone, Debug)]
 pub(super) struct PageBuilder {
     bytes: Vec<u8>,
+    checksums: [u8; PAGE_SIZE - RUNS_END],
     runs: u16,
     shard: u8,
     /// One more than the greatest position named in it.
@@ -99,6 +110,7 @@ impl PageBuilder {
         bytes.resize(HEAD_SIZE, 0);
         PageBuilder {
             bytes,
+            checksums: [0; PAGE_SIZE - RUNS_END],
             runs: 0,
             shard,
             end_position: 0,
@@ -111,7 +123,7 @@ impl PageBuilder {
 
     /// How many of `wanted` entries of a queue of `topic` should go into this page: 0 asks for a new page.
     pub(super) fn room(&self, topic: &str, wanted: usize) -> usize {
-        let free = PAGE_SIZE - self.bytes.len();
+        let free = RUNS_END - self.bytes.len();
         let fit = free.saturating_sub(RUN_HEAD_SIZE + topic.len()) / ENTRY_SIZE;
         if fit >= wanted || self.is_empty() || fit >= SPLIT_MIN {
             fit.min(wanted)
@@ -121,7 +133,7 @@ impl PageBuilder {
     }
 
     /// Returns where in the page the entries begin.
-    pub(super) fn push_entries(&mut self, topic: &str, queue_id: u32, first: i64, entries: &[Entry]) -> u16 {
+    pub(super) fn push_entries(&mut self, topic: &str, queue_id: u32, first: i64, entries: &[StoredEntry]) -> u16 {
         self.run_head(KIND_ENTRIES, topic, queue_id, first, entries.len());
         let at = self.bytes.len();
         for entry in entries {
@@ -130,10 +142,12 @@ impl PageBuilder {
                 record_size: U32::new(entry.record_size),
                 tag_hash: I64::new(entry.tag_hash),
             };
+            self.checksums[checksum_at(self.bytes.len())..][..CHECKSUM_SIZE]
+                .copy_from_slice(&entry.checksum.to_be_bytes());
             self.bytes.extend_from_slice(layout.as_bytes());
             self.end_position = self.end_position.max(entry.position + 1);
         }
-        assert!(self.bytes.len() <= PAGE_SIZE, "a page of {} bytes", self.bytes.len());
+        assert!(self.bytes.len() <= RUNS_END, "a page of {} bytes", self.bytes.len());
         u16::try_from(at).expect("a page is shorter than 2^16")
     }
 
@@ -159,7 +173,7 @@ impl PageBuilder {
         position: u64,
     ) -> bool {
         let size = RUN_HEAD_SIZE + topic.len() + POSITION_SIZE;
-        if self.bytes.len() + size > PAGE_SIZE {
+        if self.bytes.len() + size > RUNS_END {
             return false;
         }
         self.run_head(kind, topic, queue_id, first, count);
@@ -190,13 +204,14 @@ impl PageBuilder {
 
     pub(super) fn finish(mut self, number: u32) -> Bytes {
         let used = u16::try_from(self.bytes.len()).expect("a page is shorter than 2^16");
-        self.bytes.resize(PAGE_SIZE, 0);
+        self.bytes.resize(RUNS_END, 0);
+        self.bytes.extend_from_slice(&self.checksums);
         let mut head = HeadLayout {
             magic: U32::new(MAGIC),
             crc: U32::ZERO,
             page: U64::new(u64::from(number)),
             shard: self.shard,
-            zero: 0,
+            has_checksums: 1,
             runs: U16::new(self.runs),
             bytes_used: U16::new(used),
             also_zero: U16::ZERO,
@@ -234,6 +249,8 @@ pub(super) struct Entries<'a> {
     /// Where in the page they begin.
     pub(super) at: u16,
     bytes: &'a [u8],
+    /// The page's table; empty if it has none.
+    checksums: &'a [u8],
 }
 
 impl<'a> Entries<'a> {
@@ -259,11 +276,22 @@ impl<'a> Entries<'a> {
         let skip = usize::from(at.checked_sub(self.at)?);
         let size = usize::from(count) * ENTRY_SIZE;
         let bytes = self.bytes.get(skip..skip.checked_add(size)?)?;
-        (skip % ENTRY_SIZE == 0).then_some(Entries { at, bytes })
+        (skip % ENTRY_SIZE == 0).then_some(Entries { at, bytes, ..self })
     }
 
     pub(super) fn iter(self) -> impl Iterator<Item = Entry> + 'a {
         self.bytes.chunks_exact(ENTRY_SIZE).filter_map(decode)
+    }
+
+    /// The entries with their checksums.
+    pub(super) fn stored(self) -> impl Iterator<Item = StoredEntry> + 'a {
+        let table = self.checksums.get(checksum_at(self.at.into())..).unwrap_or_default();
+        let checksums = table.as_chunks().0.iter().map(|bytes| u32::from_be_bytes(*bytes));
+        let checksums = checksums.chain(std::iter::repeat(StoredEntry::NO_CHECKSUM));
+        self.iter().zip(checksums).map(|(entry, checksum)| StoredEntry {
+            checksum,
+            ..entry.into()
+        })
     }
 }
 
@@ -301,11 +329,13 @@ pub(super) fn check(page: &[u8], number: u32, shard: u8) -> Result<(), &'static 
 
 /// The runs of a page that was checked. Ends early where a run does not parse, which the checksum rules out.
 pub(super) fn runs(page: &[u8]) -> Runs<'_> {
-    let head = HeadLayout::ref_from_prefix(page);
+    let head = HeadLayout::ref_from_prefix(page).ok().map(|(head, _rest)| head);
+    let checksums = head.filter(|head| head.has_checksums == 1).and(page.get(RUNS_END..));
     Runs {
         page,
+        checksums: checksums.unwrap_or_default(),
         at: HEAD_SIZE,
-        left: head.map_or(0, |(head, _)| head.runs.get()),
+        left: head.map_or(0, |head| head.runs.get()),
     }
 }
 
@@ -313,6 +343,7 @@ pub(super) fn runs(page: &[u8]) -> Runs<'_> {
 #[derive(Debug)]
 pub(super) struct Runs<'a> {
     page: &'a [u8],
+    checksums: &'a [u8],
     at: usize,
     left: u16,
 }
@@ -332,7 +363,11 @@ impl<'a> Iterator for Runs<'a> {
             KIND_ENTRIES => {
                 let at = u16::try_from(self.at + rest.len() - reader.0.len()).ok()?;
                 let bytes = reader.take(count.checked_mul(ENTRY_SIZE)?)?;
-                Content::Entries(Entries { at, bytes })
+                Content::Entries(Entries {
+                    at,
+                    bytes,
+                    checksums: self.checksums,
+                })
             }
             KIND_FLOOR => Content::Floor {
                 position: reader.u64()?,
@@ -365,8 +400,28 @@ mod tests {
         }
     }
 
-    fn entries(count: u64) -> Vec<Entry> {
-        (0..count).map(entry).collect()
+    fn entries(count: u64) -> Vec<StoredEntry> {
+        let stored = |n: u64| StoredEntry::of_record(entry(n), &n.to_be_bytes());
+        (0..count).map(stored).collect()
+    }
+
+    #[test]
+    fn checksums_are_read_back_unless_an_earlier_release_wrote_the_page() {
+        let mut builder = PageBuilder::new(3);
+        builder.push_entries("T", 0, 0, &entries(5));
+        let count = builder.room("another", usize::MAX) as u64;
+        let at = builder.push_entries("another", 0, 0, &entries(count));
+        let mut page = builder.finish(0).to_vec();
+        let last_two = |page: &[u8]| {
+            let Content::Entries(run) = runs(page).last().unwrap().content else {
+                panic!()
+            };
+            let part = run.part(at + u16::try_from(count - 2).unwrap() * 20, 2);
+            part.unwrap().stored().collect::<Vec<_>>()
+        };
+        assert_eq!(last_two(&page), entries(count).last_chunk::<2>().unwrap());
+        page[offset_of!(HeadLayout, has_checksums)] = 0;
+        assert_eq!(last_two(&page), [entry(count - 2).into(), entry(count - 1).into()]);
     }
 
     #[test]
@@ -388,7 +443,7 @@ mod tests {
             (read[0].topic, read[0].queue_id, read[0].queue_offset, run.at),
             ("TopicA", 7, 40, first)
         );
-        assert_eq!(run.iter().collect::<Vec<_>>(), entries(5));
+        assert_eq!(run.stored().collect::<Vec<_>>(), entries(5));
         assert_eq!(
             (run.first(), run.last(), run.get(5)),
             (Some(entry(0)), Some(entry(4)), None)
@@ -421,16 +476,19 @@ mod tests {
     #[test]
     fn an_entry_on_disk_is_rocketmqs_with_the_shard_in_the_physical_offset() {
         let mut builder = PageBuilder::new(3);
-        let at = usize::from(builder.push_entries(
-            "T",
-            0,
-            0,
-            &[Entry {
-                position: 0x1122,
-                record_size: 300,
-                tag_hash: -2,
-            }],
-        ));
+        let at = usize::from(
+            builder.push_entries(
+                "T",
+                0,
+                0,
+                &[Entry {
+                    position: 0x1122,
+                    record_size: 300,
+                    tag_hash: -2,
+                }
+                .into()],
+            ),
+        );
         let page = builder.finish(0);
         let expected = [
             &[3, 0, 0, 0, 0, 0, 0x11, 0x22][..],
@@ -451,7 +509,7 @@ mod tests {
             assert_eq!(builder.room(topic, 1), 0);
             assert_eq!(runs(&builder.finish(0)).count(), 1);
         }
-        assert_eq!(capacity("a topic of usual length"), 201);
+        assert_eq!(capacity("a topic of usual length"), 166);
     }
 
     #[test]

@@ -1,10 +1,10 @@
 //! State of one queue in memory: its bounds, where its runs of entries lie in pages, and its tail.
 //!
-//! A million idle queues are usual, so this is small: about 100 bytes, and 16 for each run (a full page of about 200 entries).
+//! A million idle queues are usual, so this is small: about 100 bytes, and 16 for each run (a full page of about 165 entries).
 //! Runs are sorted by queue offset and never overlap; the tail follows them. Between runs there may be holes, where entries
 //! were damaged or never came. `min..max` may lie inside the first run.
 
-use super::Entry;
+use super::StoredEntry;
 use super::page::ENTRY_SIZE;
 use std::ops::Range;
 
@@ -64,7 +64,7 @@ pub(super) struct Queue {
     pub(super) min_position: u64,
     /// Queue offset of the first entry of the tail, and the next one if the tail is empty.
     pub(super) tail_first: i64,
-    pub(super) tail: Vec<Entry>,
+    pub(super) tail: Vec<StoredEntry>,
     pub(super) runs: Vec<RunRef>,
     /// Last page that names this queue; its max offset outlives a restart only through such a page.
     pub(super) named_in: Option<u32>,
@@ -118,7 +118,7 @@ impl Queue {
         self.runs.is_empty() && self.tail.is_empty()
     }
 
-    pub(super) fn push(&mut self, entry: Entry) {
+    pub(super) fn push(&mut self, entry: StoredEntry) {
         if self.tail.is_empty() && self.tail.capacity() == 0 {
             self.tail.reserve_exact(2);
         }
@@ -130,7 +130,7 @@ impl Queue {
     }
 
     /// The entries of the tail that are in no page, with the queue offset of the first.
-    pub(super) fn unwritten(&self) -> (i64, &[Entry]) {
+    pub(super) fn unwritten(&self) -> (i64, &[StoredEntry]) {
         let written = usize::from(self.tail_written).min(self.tail.len());
         (self.tail_first + i64::from(self.tail_written), &self.tail[written..])
     }
@@ -241,7 +241,9 @@ impl Queue {
 
     /// Bytes of memory, with its part of the vectors.
     pub(super) fn memory_bytes(&self) -> usize {
-        size_of::<Queue>() + self.runs.capacity() * size_of::<RunRef>() + self.tail.capacity() * size_of::<Entry>()
+        size_of::<Queue>()
+            + self.runs.capacity() * size_of::<RunRef>()
+            + self.tail.capacity() * size_of::<StoredEntry>()
     }
 }
 
@@ -270,7 +272,8 @@ mod tests {
         queue.insert_run(run(0, 10, 0));
         queue.insert_run(run(15, 10, 1));
         queue.tail_first = 30;
-        queue.push(Entry {
+        queue.push(StoredEntry {
+            checksum: 0,
             position: 1,
             record_size: 1,
             tag_hash: 0,

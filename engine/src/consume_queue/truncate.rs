@@ -6,7 +6,7 @@
 
 use super::page::{self, Content};
 use super::page_log::PageError;
-use super::{ConsumeQueues, Entry, Packer, QueueSlot, State};
+use super::{ConsumeQueues, Packer, QueueSlot, State, StoredEntry};
 use crate::IndexError;
 use crate::consume_queue::maintain::Floors;
 use crate::consume_queue::page_log::remove_if_there;
@@ -194,12 +194,12 @@ impl State {
         page: u32,
         entries: page::Entries<'_>,
         log_end: u64,
-    ) -> Vec<(i64, Vec<Entry>, usize)> {
+    ) -> Vec<(i64, Vec<StoredEntry>, usize)> {
         let mut taken = Vec::new();
         self.queue_mut(slot).runs.retain(|run| {
             let part = (run.page == page).then(|| entries.part(run.at, run.count)).flatten();
             if let Some(part) = part {
-                let kept = part.iter().take_while(|entry| entry.position < log_end).collect();
+                let kept = part.stored().take_while(|entry| entry.position < log_end).collect();
                 taken.push((run.first, kept, part.len()));
             }
             part.is_none()

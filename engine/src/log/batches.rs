@@ -24,7 +24,59 @@ pub struct LogPosition {
     pub chain: u32,
 }
 
+/// Committed batches as they lie in a segment file, not verified.
+#[derive(Debug)]
+pub struct LogSpan {
+    /// The segment file.
+    pub file: std::rc::Rc<runtime::File>,
+    /// The position of the file's first byte.
+    pub base: u64,
+    /// The position after the span, where a batch begins.
+    pub end: u64,
+    /// The span ends with its segment. Unused space then follows the last batch, and the file may end before `end`.
+    pub ends_segment: bool,
+}
+
+/// The size of the whole batches at the start of `bytes`, and whether the last of them ends its segment. Checksums of batches are
+/// not verified.
+#[must_use]
+pub fn complete_batches(bytes: &[u8]) -> (usize, bool) {
+    let whole = whole_batches(bytes);
+    let last = whole
+        .checked_sub(SEAL_SIZE + record::BLANK_SIZE_MIN)
+        .and_then(|at| Seal::decode(&bytes[at..at + SEAL_SIZE]));
+    (whole, last.is_some_and(|seal| seal.ends_segment))
+}
+
 impl Shard {
+    /// The batches from `position` on that a replica can get straight from the page cache, if it verifies them itself. `None` if
+    /// [`Shard::batches_from`] must be used: for the tail in memory, known corruption, a log that bypasses the page cache, or a file
+    /// that cannot be opened.
+    pub async fn span_from(&self, position: u64) -> Option<LogSpan> {
+        let inner = &self.0;
+        let segment_end = inner.log.end_of(position);
+        let in_memory = inner.tail.borrow().start().unwrap_or(inner.positions.confirmed.get());
+        let corrupt = {
+            let damage = &inner.checkpoint.last.borrow().damage;
+            damage
+                .iter()
+                .filter(|range| range.to > position)
+                .map(|range| range.from)
+                .min()
+        };
+        let end = segment_end.min(in_memory).min(corrupt.unwrap_or(u64::MAX));
+        if end <= position || position < inner.positions.min.get() || inner.log.is_direct() {
+            return None;
+        }
+        let segment = inner.log.get(position)?;
+        Some(LogSpan {
+            file: segment.file().await.ok()?,
+            base: segment.base,
+            end,
+            ends_segment: end == segment_end,
+        })
+    }
+
     /// Where the log ends, counting what is appended and not committed: the next copied batch must begin here.
     #[must_use]
     pub fn log_end(&self) -> LogPosition {

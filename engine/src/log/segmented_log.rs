@@ -93,6 +93,21 @@ impl Segment {
         }
     }
 
+    /// Reads ranges of the log, each a position and a size, into one buffer.
+    pub(crate) async fn read_ranges(&self, ranges: &[(u64, usize)]) -> io::Result<Bytes> {
+        let within: Vec<(u64, usize)> = ranges
+            .iter()
+            .map(|&(position, size)| (position - self.base, size))
+            .collect();
+        #[cfg(test)]
+        faults::BYTES_READ.set(faults::BYTES_READ.get() + ranges.iter().map(|range| range.1 as u64).sum::<u64>());
+        if self.files.direct.is_some() {
+            self.direct_file(false).await?.read_ranges(&within).await
+        } else {
+            self.file().await?.read_ranges(&within).await
+        }
+    }
+
     /// Writes whole blocks past the page cache; durable when it returns.
     pub(crate) async fn write_direct(&self, position: u64, blocks: Vec<Bytes>) -> io::Result<()> {
         #[cfg(test)]

@@ -101,6 +101,16 @@ impl TailCache {
 
     /// `size` bytes from `position`, if they lie in one batch that is here.
     pub(crate) fn get(&self, position: u64, size: usize) -> Option<Bytes> {
+        self.find(position, size).map(|(batch, within)| batch.slice(within))
+    }
+
+    /// The position of the oldest batch.
+    pub(crate) fn start(&self) -> Option<u64> {
+        self.batches.front().map(|(start, _batch)| *start)
+    }
+
+    /// As [`TailCache::get`]: the batch, and where in it the bytes lie.
+    pub(crate) fn find(&self, position: u64, size: usize) -> Option<(&Bytes, std::ops::Range<usize>)> {
         // Who catches up asks for much that is older.
         if self.batches.front().is_none_or(|(first, _)| position < *first) {
             return None;
@@ -109,7 +119,7 @@ impl TailCache {
         let (start, batch) = self.batches.get(after.checked_sub(1)?)?;
         let from = usize::try_from(position - start).ok()?;
         let to = from.checked_add(size)?;
-        (to <= batch.len()).then(|| batch.slice(from..to))
+        (to <= batch.len()).then_some((batch, from..to))
     }
 
     /// The batch that begins at `start`.

@@ -5,8 +5,10 @@
 //! message lies before the damage goes on behind as many offsets as fit in there. Readers are told that those are lost.
 
 use super::{Indexes, Recovered, known_damage, note};
+use crate::QueueSlot;
 use crate::checkpoint::{Checkpoint, DamagedRange};
 use crate::consume_queue::Fed;
+use crate::consume_queue::StoredEntry;
 use crate::error::Error;
 use crate::indexed::{MessageAdds, MetadataAdds};
 use crate::log::control_record::{Kind, Metadata};
@@ -14,7 +16,6 @@ use crate::log::log_walk::{LogWalk, SoundBatch, Unsound, records};
 use crate::log::segmented_log::SegmentedLog;
 use crate::message::{Hooks, MetaRecord};
 use crate::planted::{self, Bug};
-use crate::{Entry, QueueSlot};
 use protocol::message::record::{RECORD_SIZE_MIN, RecordView};
 use runtime::collections::{HashMap, hash_map};
 use std::collections::VecDeque;
@@ -190,7 +191,7 @@ impl<'a> Feed<'a> {
         };
         let adds = MessageAdds::of_record(&record, self.hooks);
         if position >= self.indexes.queues_from
-            && let Some(entry) = adds.entry(position, record.size())
+            && let Some(entry) = adds.entry(position, record.bytes)
         {
             self.queue_entry(entry, &record, found).await?;
         }
@@ -202,10 +203,20 @@ impl<'a> Feed<'a> {
         Ok(())
     }
 
-    async fn queue_entry(&mut self, entry: Entry, record: &RecordView<'_>, found: &mut Recovered) -> Result<(), Error> {
+    async fn queue_entry(
+        &mut self,
+        entry: StoredEntry,
+        record: &RecordView<'_>,
+        found: &mut Recovered,
+    ) -> Result<(), Error> {
         let position = entry.position;
         let (topic, queue_id, queue_offset) = (record.topic, record.queue_id.get(), record.queue_offset.0);
-        match self.indexes.queues.feed(topic, queue_id, queue_offset, entry).await? {
+        match self
+            .indexes
+            .queues
+            .feed_stored(topic, queue_id, queue_offset, entry)
+            .await?
+        {
             Fed::AddedAfterGap { missing } => note(found, || {
                 format!(
                     "queue {queue_id} of topic {topic} misses the messages {}..{}, before position {position}",

@@ -145,10 +145,7 @@ fn memory_and_disk_give_the_same_bytes() {
         assert!(shard.read_hot(&request(&shard, "t", 0, 0)).is_none());
         assert_eq!(read_all(&shard, "t", 0).await, sent);
         let stats = shard.stats();
-        assert!(
-            stats.read_cold > 190 && stats.cold_cache_bytes <= 300_000 && stats.cold_cache_bytes > 0,
-            "{stats:?}"
-        );
+        assert!(stats.read_cold > 190 && stats.cold_cache_bytes == 0, "{stats:?}");
         for appended in positions {
             let record = shard.record_at(appended.physical_offset).await.unwrap().unwrap();
             assert_eq!(record.len(), appended.size);

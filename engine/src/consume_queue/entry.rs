@@ -1,0 +1,74 @@
+//! An entry of a consume queue, as callers see it and as it is stored.
+
+/// Where one message lies.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Entry {
+    /// Byte position in this shard's commitlog, below 2^56.
+    pub position: u64,
+    /// Bytes of the record.
+    pub record_size: u32,
+    /// Hash of its tag; in the schedule topic the time of delivery.
+    pub tag_hash: i64,
+}
+
+/// An [`Entry`] with the checksum of its whole record, so that the record can be verified without the rest of its batch.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct StoredEntry {
+    pub(crate) position: u64,
+    pub(crate) record_size: u32,
+    pub(super) checksum: u32,
+    pub(crate) tag_hash: i64,
+}
+
+const _: () = assert!(
+    size_of::<StoredEntry>() == size_of::<Entry>(),
+    "the checksum takes no memory"
+);
+
+impl StoredEntry {
+    /// In entries of earlier releases, and of the rare record whose checksum is this value.
+    pub(super) const NO_CHECKSUM: u32 = 0;
+
+    /// `record` must be bytes that were sealed in memory or verified against their seal.
+    pub(crate) fn of_record(entry: Entry, record: &[u8]) -> StoredEntry {
+        StoredEntry {
+            checksum: crc32fast::hash(record),
+            ..entry.into()
+        }
+    }
+
+    pub(crate) fn has_checksum(self) -> bool {
+        self.checksum != StoredEntry::NO_CHECKSUM
+    }
+
+    /// Whether these bytes are the record that the entry was made for.
+    pub(crate) fn verifies(self, record: &[u8]) -> bool {
+        self.has_checksum() && record.len() == self.record_size as usize && crc32fast::hash(record) == self.checksum
+    }
+
+    /// The position after the record.
+    pub(crate) fn end(self) -> u64 {
+        self.position + u64::from(self.record_size)
+    }
+}
+
+impl From<Entry> for StoredEntry {
+    fn from(entry: Entry) -> StoredEntry {
+        StoredEntry {
+            position: entry.position,
+            record_size: entry.record_size,
+            checksum: StoredEntry::NO_CHECKSUM,
+            tag_hash: entry.tag_hash,
+        }
+    }
+}
+
+impl From<StoredEntry> for Entry {
+    fn from(stored: StoredEntry) -> Entry {
+        Entry {
+            position: stored.position,
+            record_size: stored.record_size,
+            tag_hash: stored.tag_hash,
+        }
+    }
+}

@@ -1,0 +1,100 @@
+//! Tells dense scans from sparse ones, by which pages of the log readers have requested recently.
+//!
+//! The queues of a shard share its log. A consumer that reads most of them scans the log densely although each single pull is
+//! sparse, and is served from the disk much faster by large reads. For a consumer of a few queues such reads would be wasted.
+
+use std::ops::Range;
+
+/// The log is tracked in regions of this size.
+pub(crate) const REGION_SIZE: u64 = 1 << 20;
+const PAGE_SIZE: u64 = 4096;
+const PAGES: u64 = REGION_SIZE / PAGE_SIZE;
+/// A region is dense if so many of its pages were requested.
+const DENSE_PAGES: u64 = PAGES * 3 / 4;
+const REGIONS: u64 = 256;
+/// The queues of one consumer drift apart, so the leading one finds completed regions only some way behind it.
+const LOOK_BEHIND: [u64; 7] = [1, 2, 4, 8, 16, 32, 64];
+
+/// The regions that were read last; a region displaces the one that has its place in the table.
+#[derive(Debug, Default)]
+pub(crate) struct Coverage(Vec<Region>);
+
+#[derive(Clone, Copy, Debug, Default)]
+struct Region {
+    number: u64,
+    /// One bit per page.
+    requested: [u64; 4],
+    is_read_ahead: bool,
+}
+
+const _: () = assert!(PAGES == 4 * 64, "a region has one bit per page");
+
+impl Coverage {
+    /// Notes that a reader needs this part of the log.
+    pub(crate) fn note(&mut self, range: Range<u64>) {
+        for page in range.start / PAGE_SIZE..range.end.div_ceil(PAGE_SIZE) {
+            self.region(page / PAGES).requested[(page % PAGES / 64) as usize] |= 1 << (page % 64);
+        }
+    }
+
+    /// Whether the log before `position` was read densely.
+    pub(crate) fn is_dense(&self, position: u64) -> bool {
+        let before = LOOK_BEHIND
+            .iter()
+            .filter_map(|distance| (position / REGION_SIZE).checked_sub(*distance));
+        before.into_iter().any(|number| {
+            let region = self
+                .0
+                .get((number % REGIONS) as usize)
+                .filter(|region| region.number == number);
+            let pages = region.iter().flat_map(|region| region.requested).map(u64::count_ones);
+            u64::from(pages.sum::<u32>()) >= DENSE_PAGES
+        })
+    }
+
+    /// Returns true once for the region of `position`.
+    pub(crate) fn claim_read_ahead(&mut self, position: u64) -> bool {
+        !std::mem::replace(&mut self.region(position / REGION_SIZE).is_read_ahead, true)
+    }
+
+    fn region(&mut self, number: u64) -> &mut Region {
+        if self.0.is_empty() {
+            self.0 = (0..REGIONS).map(|_place| Region::default()).collect();
+        }
+        let region = &mut self.0[(number % REGIONS) as usize];
+        if region.number != number {
+            *region = Region {
+                number,
+                ..Region::default()
+            };
+        }
+        region
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Reads the first `read` of `queues` interleaved queues in the first 3 MiB, `passes` times.
+    fn after_reading(read: u64, queues: u64, passes: usize) -> Coverage {
+        let mut coverage = Coverage::default();
+        let records = (0..3 * REGION_SIZE / 1200).filter(|record| record % queues < read);
+        for record in std::iter::repeat_n(records, passes).flatten() {
+            coverage.note(record * 1200..(record + 1) * 1200);
+        }
+        coverage
+    }
+
+    #[test]
+    fn a_scan_is_dense_if_it_needs_most_pages_however_often_it_is_repeated() {
+        assert!(after_reading(8, 8, 1).is_dense(3 * REGION_SIZE));
+        assert!(
+            after_reading(8, 8, 1).is_dense(34 * REGION_SIZE),
+            "a queue that runs ahead"
+        );
+        assert!(!after_reading(8, 8, 1).is_dense((REGIONS + 3) * REGION_SIZE));
+        assert!(!after_reading(1, 8, 1).is_dense(3 * REGION_SIZE));
+        assert!(!after_reading(8, 256, 100).is_dense(3 * REGION_SIZE));
+    }
+}

@@ -1,0 +1,153 @@
+//! Reads exactly the records that a reader needs, and verifies each against the checksum in its consume queue entry.
+//!
+//! This path only ever returns verified records. If an entry has no checksum, or a read or a check fails, the caller reads the
+//! record's batch instead ([`crate::cold`]), which finds out what is wrong and reports it.
+
+use super::coverage::REGION_SIZE;
+use crate::consume_queue::StoredEntry;
+use crate::health::Activity;
+use crate::inner::Inner;
+use crate::log::control_record::{Kind, SEAL_SIZE, kind_and_size};
+use crate::planted::{self, Bug};
+use bytes::Bytes;
+use protocol::message::record::RecordView;
+use std::ops::Range;
+use std::pin::pin;
+use std::task::Poll;
+
+/// A dense scan that waits for the disk requests so many regions ahead.
+const REGIONS_AHEAD: u64 = 8;
+
+/// Records that were read together, in one buffer.
+#[derive(Debug, Default)]
+pub(super) struct Exact {
+    bytes: Bytes,
+    /// The ranges of the log that it holds, in order: position and size.
+    ranges: Vec<(u64, usize)>,
+    /// The range of the last record that was taken, and where in the buffer that range starts.
+    cursor: (usize, usize),
+}
+
+impl Exact {
+    pub(super) fn bytes(&self) -> &Bytes {
+        &self.bytes
+    }
+
+    /// Where in the buffer a record lies, if it was read and is intact. Records must be requested in the order of the log.
+    pub(super) fn verified(&mut self, entry: &StoredEntry) -> Option<Range<usize>> {
+        let (index, offset) = &mut self.cursor;
+        let &(position, _size) = loop {
+            let range @ &(position, size) = self.ranges.get(*index)?;
+            if entry.end() <= position + size as u64 {
+                break range;
+            }
+            (*index, *offset) = (*index + 1, *offset + size);
+        };
+        let start = *offset + usize::try_from(entry.position.checked_sub(position)?).ok()?;
+        let within = start..start + entry.record_size as usize;
+        is_intact(entry, self.bytes.get(within.clone())?).then_some(within)
+    }
+}
+
+fn is_intact(entry: &StoredEntry, record: &[u8]) -> bool {
+    entry.verifies(record) || planted::is(Bug::UncheckedHeaders)
+}
+
+impl Inner {
+    /// Reads the records of these entries, which lie in one segment, in order.
+    pub(super) async fn read_exactly(&self, entries: &[StoredEntry]) -> Exact {
+        // A direct read fetches whole blocks anyway. Otherwise only the seal between two batches is worth reading along.
+        let gap_max = if self.log.is_direct() {
+            runtime::BLOCK_SIZE
+        } else {
+            SEAL_SIZE
+        } as u64;
+        let mut ranges: Vec<(u64, usize)> = Vec::with_capacity(entries.len());
+        let mut end = 0;
+        for entry in entries.iter().filter(|entry| entry.has_checksum()) {
+            match (ranges.last_mut(), entry.position.checked_sub(end)) {
+                (Some((_position, size)), Some(gap)) if gap <= gap_max => {
+                    *size += usize::try_from(entry.end() - end).expect("a gap and a record fit into memory");
+                }
+                _ => ranges.push((entry.position, entry.record_size as usize)),
+            }
+            end = entry.end();
+        }
+        let bytes = self.read_ranges(&ranges).await;
+        bytes.map_or_else(Exact::default, |bytes| Exact {
+            bytes,
+            ranges,
+            cursor: (0, 0),
+        })
+    }
+
+    /// The message at a position that a client or the key index has named. The record itself leads to its entry.
+    pub(super) async fn exact_record_at(&self, position: u64) -> Option<Bytes> {
+        let header = self
+            .read_ranges(&[(position, protocol::message::record::PHYSICAL_OFFSET_AT + 8)])
+            .await?;
+        let (kind, size) = kind_and_size(&header)?;
+        let own_offset = crate::log::control_record::own_offset(kind, &header);
+        if kind != Kind::Message
+            || own_offset != Some(self.physical(position))
+            || size > crate::inspect::RECORD_SIZE_MAX
+        {
+            return None;
+        }
+        let record = self.read_ranges(&[(position, size)]).await?;
+        let view = RecordView::decode(&record).ok()?;
+        let queue = self.queues.find(view.topic, view.queue_id.get())?;
+        let mut entries = Vec::with_capacity(1);
+        self.queues
+            .entries_stored(queue, view.queue_offset.0, 1, &mut entries)
+            .await
+            .ok()?;
+        let entry = entries.first().filter(|entry| entry.position == position)?;
+        is_intact(entry, &record).then_some(record)
+    }
+
+    /// `None` if the ranges are better read in blocks, or cannot be read.
+    async fn read_ranges(&self, ranges: &[(u64, usize)]) -> Option<Bytes> {
+        let (&(start, _), &(last, last_size)) = (ranges.first()?, ranges.last()?);
+        let end = last + last_size as u64;
+        let segment = self.log.get(start)?;
+        let is_readable =
+            start >= self.positions.min.get() && end <= self.positions.confirmed.get().min(self.log.end_of(start));
+        let overlaps = |damage: &crate::checkpoint::DamagedRange| {
+            ranges
+                .iter()
+                .any(|&(position, size)| damage.from < position + size as u64 && position < damage.to)
+        };
+        if !is_readable || self.checkpoint.last.borrow().damage.iter().any(overlaps) {
+            return None;
+        }
+        for &(position, size) in ranges {
+            self.coverage.borrow_mut().note(position..position + size as u64);
+        }
+        if self.log.is_direct() && self.coverage.borrow().is_dense(start) {
+            return None;
+        }
+        let mut read = pin!(segment.read_ranges(ranges));
+        let read = match std::future::poll_fn(|context| Poll::Ready(read.as_mut().poll(context))).await {
+            Poll::Ready(cached) => cached,
+            Poll::Pending => {
+                self.read_ahead_of_dense_scan(start);
+                read.await
+            }
+        };
+        read.ok().inspect(|_bytes| self.note_success(Activity::Read))
+    }
+
+    fn read_ahead_of_dense_scan(&self, position: u64) {
+        let mut coverage = self.coverage.borrow_mut();
+        if self.log.is_direct() || !coverage.is_dense(position) {
+            return;
+        }
+        let first = position - position % REGION_SIZE;
+        let mut regions = (0..REGIONS_AHEAD).map(|number| first + number * REGION_SIZE);
+        if let Some(start) = regions.find(|start| coverage.claim_read_ahead(*start)) {
+            let claimed = regions.take_while(|start| coverage.claim_read_ahead(*start)).count() as u64;
+            self.read_ahead(start..start + (1 + claimed) * REGION_SIZE);
+        }
+    }
+}

@@ -1,0 +1,111 @@
+//! Collects the records of one read, within its limits.
+
+use crate::consume_queue::StoredEntry;
+use crate::options::TransferLimit;
+use crate::read::{ReadRequest, ReadResult, ReadStatus};
+use bytes::Bytes;
+use std::ops::Range;
+
+/// Most consume queue entries that one read inspects, whatever the filter leaves of them (RocketMQ's 16,000 bytes of entries).
+pub(super) const ENTRIES_MAX: usize = 800;
+
+/// RocketMQ's limits of a pull, which depend on how far its messages are from the end of the log.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Limits {
+    pub(super) in_memory: TransferLimit,
+    pub(super) on_disk: TransferLimit,
+    /// Records from this position on count as in memory.
+    pub(super) in_memory_from: u64,
+}
+
+/// A read in progress.
+#[derive(Debug)]
+pub(super) struct Gathering {
+    pub(super) result: ReadResult,
+    limits: Limits,
+    bytes_max: usize,
+    messages_max: usize,
+    /// The last part of the result, which grows while records follow each other in one buffer.
+    open: Option<(Bytes, Range<usize>)>,
+    /// The position after the last record.
+    end: Option<u64>,
+}
+
+impl Gathering {
+    pub(super) fn new(request: &ReadRequest, bounds: Range<i64>, limits: Limits) -> Gathering {
+        Gathering {
+            result: ReadResult::none(ReadStatus::NoMatchedMessage, request.from.0, bounds.start, bounds.end),
+            limits,
+            bytes_max: request.max_bytes.unwrap_or(usize::MAX),
+            messages_max: request.max_messages.max(1),
+            open: None,
+            end: None,
+        }
+    }
+
+    /// Whether the result takes no further record.
+    pub(super) fn is_full(&self, next: &StoredEntry) -> bool {
+        self.would_be_full((0, 0), next)
+    }
+
+    /// The same after so many more messages and bytes. The first message always fits.
+    pub(super) fn would_be_full(&self, (count, size): (usize, usize), next: &StoredEntry) -> bool {
+        let (count, size) = (
+            self.result.count + count,
+            self.result.size + size + next.record_size as usize,
+        );
+        let limit = match next.position >= self.limits.in_memory_from {
+            true => self.limits.in_memory,
+            false => self.limits.on_disk,
+        };
+        count > 0 && (count >= self.messages_max.min(limit.messages) || size > self.bytes_max.min(limit.bytes))
+    }
+
+    /// How many entries to inspect next. Those that readers do not see yet are left out.
+    pub(super) fn entries_wanted(&self) -> usize {
+        let shown = usize::try_from(self.result.max.0 - self.result.next.0).unwrap_or(0);
+        self.messages_max
+            .saturating_sub(self.result.count)
+            .min(ENTRIES_MAX)
+            .min(shown)
+    }
+
+    pub(super) fn skip(&mut self) {
+        self.result.next.0 += 1;
+    }
+
+    /// Takes the record that lies `within` a buffer, or skips it if the filter rejects it. Adjacent records become one part, which
+    /// the socket takes faster.
+    pub(super) fn offer(&mut self, request: &ReadRequest, entry: &StoredEntry, buffer: &Bytes, within: Range<usize>) {
+        self.skip();
+        if !request.wants_record(&buffer[within.clone()]) {
+            return;
+        }
+        self.result.status = ReadStatus::Found;
+        self.result.count += 1;
+        self.result.size += within.len();
+        self.end = Some(entry.end());
+        match &mut self.open {
+            Some((open, part)) if std::ptr::eq(&**open, &**buffer) && part.end == within.start => part.end = within.end,
+            _ => {
+                self.close_part();
+                self.open = Some((buffer.clone(), within));
+            }
+        }
+    }
+
+    fn close_part(&mut self) {
+        if let Some((mut buffer, part)) = self.open.take() {
+            buffer.truncate(part.end);
+            bytes::Buf::advance(&mut buffer, part.start);
+            self.result.records.push(buffer);
+        }
+    }
+
+    /// `log_end` is the committed end of the log.
+    pub(super) fn finish(mut self, log_end: u64) -> ReadResult {
+        self.close_part();
+        self.result.behind = self.end.map_or(0, |end| log_end.saturating_sub(end));
+        self.result
+    }
+}

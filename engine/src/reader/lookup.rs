@@ -1,0 +1,190 @@
+//! Finds single records: by position, by time and by key.
+
+use crate::QueueSlot;
+use crate::error::ReadError;
+use crate::indexed::index_keys;
+use crate::inner::Inner;
+use crate::key_index::KeyQuery;
+use crate::log::log_walk::LogWalk;
+use crate::message::Arrival;
+use crate::read::{Boundary, KeyRequest, KeyResult};
+use crate::read_failure::ReadFailure;
+use bytes::Bytes;
+use protocol::message::record::{self, RecordView};
+
+/// Positions that one look into the key index gives.
+const CANDIDATES_MAX: usize = 256;
+/// Bytes read at once in search of the first seal of a segment.
+const SEAL_SEARCH_SIZE: usize = 64 << 10;
+
+impl Inner {
+    /// The record of a message that has just arrived, if it is still in memory.
+    pub(crate) fn record_of(&self, arrival: &Arrival) -> Option<Bytes> {
+        let position = self.position(arrival.physical_offset);
+        self.tail.borrow().get(position, usize::try_from(arrival.size).ok()?)
+    }
+
+    /// The message that begins at `position`; `None` where none does.
+    pub(crate) async fn record_at(&self, position: u64) -> Result<Option<Bytes>, ReadError> {
+        let positions = &self.positions;
+        if position < positions.min.get() || position >= positions.confirmed.get() {
+            return Ok(None);
+        }
+        let hot = self.tail.borrow().rest_of_batch(position);
+        if let Some(rest) = hot {
+            let whole = RecordView::decode(&rest)
+                .ok()
+                .map(|view| (view.size(), view.physical_offset));
+            let is_here = whole.filter(|(_, own)| *own == self.physical(position));
+            return Ok(is_here.map(|(size, _)| rest.slice(..size)));
+        }
+        if let Some(record) = self.exact_record_at(position).await {
+            return Ok(Some(record));
+        }
+        let Some(header) = self.on_disk(position, record::PHYSICAL_OFFSET_AT + 8).await? else {
+            return Ok(None);
+        };
+        let Some((crate::log::control_record::Kind::Message, size)) =
+            crate::log::control_record::kind_and_size(&header)
+        else {
+            return Ok(None);
+        };
+        // The asker may have made the position up: what does not say that it lies here is no record.
+        let own = crate::log::control_record::own_offset(crate::log::control_record::Kind::Message, &header);
+        if own != Some(self.physical(position)) || size > self.staging.borrow().size_max() {
+            return Ok(None);
+        }
+        let Some((buffer, within)) = self.checked_on_disk(position, size).await? else {
+            return Ok(None);
+        };
+        let record = buffer.slice(within);
+        self.check(position, &record, |_| true)?;
+        Ok(Some(record))
+    }
+
+    pub(crate) async fn store_time_of(&self, queue: QueueSlot, queue_offset: i64) -> Result<Option<i64>, ReadError> {
+        let bounds = self.queues.bounds(queue);
+        if !bounds.contains(&queue_offset) {
+            return Ok(None);
+        }
+        let entries = self.stored_entries(queue, queue_offset, 1).await?;
+        let Some(entry) = entries.first() else { return Ok(None) };
+        let Some(record) = self.record_at(entry.position).await? else {
+            return Ok(None);
+        };
+        Ok(RecordView::decode(&record).ok().map(|view| view.store_timestamp))
+    }
+
+    /// Binary search; store times of a queue grow as long as the wall clock does.
+    pub(crate) async fn offset_by_time(
+        &self,
+        queue: QueueSlot,
+        timestamp: i64,
+        boundary: Boundary,
+    ) -> Result<i64, ReadError> {
+        let bounds = self.readable_bounds(queue);
+        let (mut low, mut high) = (bounds.start, bounds.end);
+        // `low` becomes the first message that is late enough: stored at `timestamp` or later, or, for `Upper`, after it.
+        while low < high {
+            let middle = low + (high - low) / 2;
+            let is_before = match self.store_time_of(queue, middle).await? {
+                Some(time) if boundary == Boundary::Lower => time < timestamp,
+                Some(time) => time <= timestamp,
+                // Deleted meanwhile: older than all that is kept.
+                None => true,
+            };
+            if is_before {
+                low = middle + 1;
+            } else {
+                high = middle;
+            }
+        }
+        match boundary {
+            Boundary::Lower => Ok(low),
+            Boundary::Upper if low == bounds.start => Ok(0),
+            Boundary::Upper => Ok(low - 1),
+        }
+    }
+
+    pub(crate) async fn query(&self, request: &KeyRequest<'_>) -> Result<KeyResult, ReadError> {
+        let mut result = KeyResult::default();
+        let Some(keys) = &self.keys else { return Ok(result) };
+        if let Some((timestamp, position)) = keys.last() {
+            result.index_last_timestamp = timestamp;
+            result.index_last_offset = self.physical(position).to_wire();
+        }
+        let mut below = self.positions.confirmed.get();
+        while result.records.len() < request.max {
+            let query = KeyQuery {
+                topic: request.topic,
+                key: request.key,
+                store_time_ms: request.store_time_ms,
+                below,
+                max: CANDIDATES_MAX,
+            };
+            let candidates = keys.try_query(query).await?;
+            if !keys.missing().is_empty() {
+                // A partial result would make an older message look like the newest of its key.
+                self.wakes.upkeep.notify_one();
+                self.feed_missing_keys(keys).await?;
+                continue;
+            }
+            let Some(&last) = candidates.last() else { break };
+            below = last;
+            for position in candidates {
+                if result.records.len() < request.max
+                    && let Some(record) = self.matching(position, request).await?
+                {
+                    result.records.push(record);
+                }
+            }
+        }
+        Ok(result)
+    }
+
+    /// The index compares hashes; the record says whether it has the key.
+    async fn matching(&self, position: u64, request: &KeyRequest<'_>) -> Result<Option<Bytes>, ReadError> {
+        let record = match self.record_at(position).await.map_err(ReadError::classify) {
+            Ok(record) => record,
+            Err(ReadFailure::Corrupt(error)) => {
+                tracing::warn!(shard = self.id.get(), %error, "skipped a corrupt message in a query by key");
+                None
+            }
+            Err(unavailable) => return Err(unavailable.into()),
+        };
+        let (begin, end) = request.store_time_ms;
+        Ok(record.filter(|record| {
+            RecordView::decode(record).is_ok_and(|view| {
+                (begin..=end).contains(&view.store_timestamp)
+                    && view.topic == request.topic
+                    && index_keys(&view).any(|key| key == request.key)
+            })
+        }))
+    }
+
+    pub(crate) async fn earliest_store_time(&self) -> Result<Option<i64>, ReadError> {
+        let position = self.positions.min.get();
+        match self.log.get(position) {
+            Some(segment) if position < self.positions.confirmed.get() => self.first_store_time(&segment).await,
+            _ => Ok(None),
+        }
+    }
+
+    /// When the first record of a segment was stored; `None` while there is none, or it cannot be made out.
+    pub(crate) async fn first_store_time(
+        &self,
+        segment: &crate::log::segmented_log::Segment,
+    ) -> Result<Option<i64>, ReadError> {
+        if let Some(time) = segment.first_store_time.get() {
+            return Ok(Some(time));
+        }
+        if segment.base >= self.positions.confirmed.get() {
+            return Ok(None);
+        }
+        let mut walk = LogWalk::with_window(&self.log, self.layout.log_identity(self.id), SEAL_SEARCH_SIZE);
+        // The seal's time is that of the batch, the same to the millisecond as its records'. Behind damage any later one will do.
+        let time = walk.next_seal(segment.base).await?.map(|seal| seal.wall_clock_ms);
+        segment.first_store_time.set(time);
+        Ok(time)
+    }
+}

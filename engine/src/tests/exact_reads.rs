@@ -1,0 +1,105 @@
+//! Reading one record costs one record, and verifies it.
+
+use super::*;
+
+const MESSAGES: u32 = 7_680;
+
+fn uncached(root: &Path, flush: FlushMode) -> StoreOptions {
+    StoreOptions {
+        flush,
+        segment_size: 4 << 20,
+        tail_cache_bytes: 1,
+        scrub_bytes_per_second: 0,
+        ..options(root)
+    }
+}
+
+/// Returns the messages of queue 0.
+async fn interleave(shard: &Shard, queues: u32) -> Vec<Appended> {
+    let mut first_queue = Vec::new();
+    for number in 0..MESSAGES {
+        let appended = append(shard, "t", number % queues, &[7; 1024]).await;
+        first_queue.extend((number % queues == 0).then_some(appended));
+    }
+    send(shard, "last", 0, b"last").await;
+    send(shard, "last", 0, b"last").await;
+    first_queue
+}
+
+/// Retention reads the start of each segment once in the background, so a pass is repeated until it runs alone. No cache helps it.
+async fn assert_reads_little(shard: &Shard, messages: &[Appended], case: &str) {
+    let size: u64 = messages.iter().map(|message| message.size as u64).sum();
+    let mut read = (0, 0);
+    for _pass in 0..1000 {
+        faults::BYTES_READ.set(0);
+        assert_eq!(read_all(shard, "t", 0).await.len(), messages.len());
+        let by_pulls = faults::BYTES_READ.replace(0);
+        for message in messages {
+            let record = shard.record_at(message.physical_offset).await.unwrap().unwrap();
+            assert_eq!(record.len(), message.size);
+        }
+        read = (by_pulls, faults::BYTES_READ.get());
+        assert_eq!(shard.stats().cold_cache_bytes, 0, "{case}: a block was read");
+        if read.0 == size && read.1 < size + size / 10 {
+            return;
+        }
+    }
+    panic!("{case}: pulls and lookups read {read:?} bytes for {size}");
+}
+
+#[test]
+fn one_queue_among_many_is_read_without_the_others_also_after_its_index_was_rebuilt() {
+    for (flush, queues) in [(FlushMode::Async, 8), (FlushMode::Async, 2_560), (FlushMode::Sync, 256)] {
+        let directory = tempfile::tempdir().unwrap();
+        let options = uncached(directory.path(), flush);
+        let test = async {
+            let (shard, _) = open(&options).await;
+            let messages = interleave(&shard, queues).await;
+            assert_reads_little(&shard, &messages, &format!("{flush:?}, {queues} queues")).await;
+            shard.close().await.unwrap();
+            drop(shard);
+            std::fs::remove_dir_all(directory.path().join("shard-00/consumequeue")).unwrap();
+            let (shard, _) = open(&options).await;
+            assert_reads_little(&shard, &messages, "rebuilt").await;
+        };
+        runtime::core::run_here(&runtime::probe::probe(), test).unwrap();
+    }
+}
+
+#[test]
+fn a_corrupt_record_is_never_served_and_its_intact_neighbours_are() {
+    let directory = tempfile::tempdir().unwrap();
+    let options = uncached(directory.path(), FlushMode::Async);
+    let test = async {
+        let (shard, _) = open(&options).await;
+        let messages = interleave(&shard, 8).await;
+        let path = directory.path().join(format!("shard-00/commitlog/{:020}", 0));
+        let file = std::fs::OpenOptions::new().read(true).write(true).open(path).unwrap();
+        let flip = |at: u64| {
+            let mut byte = [0];
+            std::os::unix::fs::FileExt::read_exact_at(&file, &mut byte, at).unwrap();
+            std::os::unix::fs::FileExt::write_all_at(&file, &[byte[0] ^ 1], at).unwrap();
+        };
+        let (corrupt, start) = (messages[1], shard.position(messages[1].physical_offset));
+        for at in (0..100).chain(corrupt.size as u64 - 20..corrupt.size as u64) {
+            flip(start + at);
+            assert_eq!(
+                shard.read(&request(&shard, "t", 0, 0)).await.unwrap().count,
+                1,
+                "byte {at}"
+            );
+            let refused = shard.read(&request(&shard, "t", 0, 1)).await;
+            assert!(matches!(refused, Err(ReadError::Damaged { .. })), "byte {at}");
+            assert!(
+                !matches!(shard.record_at(corrupt.physical_offset).await, Ok(Some(_))),
+                "byte {at}"
+            );
+            assert!(
+                shard.read(&request(&shard, "t", 0, 2)).await.unwrap().count > 1,
+                "byte {at}"
+            );
+            flip(start + at);
+        }
+    };
+    runtime::core::run_here(&runtime::probe::probe(), test).unwrap();
+}
