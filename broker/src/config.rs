@@ -28,7 +28,8 @@ pub use reference::reference;
 pub use rules::{parse_durations, parse_hours, parse_labels, split_address};
 pub use update::{UpdateError, Updated};
 pub use used_keys::{
-    BrokerConfig, BrokerRole, ConsoleAccess, ExporterType, FlushDiskType, IoPathChoice, WritePathChoice,
+    BrokerConfig, BrokerRole, ConsoleAccess, ExporterType, FlushDiskType, IoPathChoice, LogWriterChoice,
+    WritePathChoice,
 };
 
 use remoting::config_table::{ConfigTable, Key, Kind, Status};

@@ -1,9 +1,8 @@
 //! Slaves and their master: the log of each shard is copied, byte for byte, from the master's shard to the slave's.
 //!
-//! A slave opens one connection a shard to its master's HA port. The master pushes whole batches as they are committed, read from
-//! memory while they are there and from the disk otherwise; the slave checks each against its seal and the end of its own
-//! log, writes it through the same writer, and says how far it is. A connection that breaks is made again, and goes on where the
-//! slave's log ends: there is no other state.
+//! A slave opens one connection per shard to its master's HA port. The master sends new batches from the buffers that it wrote them
+//! from, and splices older ones from the page cache. The slave checks each batch against its seal and the end of its own log, writes
+//! it through the same writer, and reports its progress. After a reconnection replication continues where the slave's log ends.
 //!
 //! Metadata travels in the same logs. A slave whose log begins later than its master's first segment, since that is gone, gets what the
 //! older ones said as records of its own before the first batch.
@@ -18,6 +17,7 @@ mod join;
 pub mod known_slaves;
 pub mod leader;
 mod queue_floors;
+mod reassembly;
 pub mod reclaim;
 pub mod slave_waits;
 mod wire;

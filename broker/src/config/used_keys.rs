@@ -369,6 +369,8 @@ used_keys! {
     io_path: IoPathChoice = "ioPath", Kind::Choice(IoPathChoice::WORDS), "auto";
     /// RingMQ's own. How the commitlog reaches the disk: buffered goes through the page cache, direct past it into segments that are used again, where the file system can; auto is direct with SYNC_FLUSH, else buffered.
     write_path: WritePathChoice = "writePath", Kind::Choice(WritePathChoice::WORDS), "auto";
+    /// RingMQ's own. What performs writes to the commitlog: io_uring, or a thread per core. auto uses io_uring for buffered writes and the thread for direct ones. Without io_uring the thread is always used.
+    commit_log_writer: LogWriterChoice = "commitLogWriter", Kind::Choice(LogWriterChoice::WORDS), "auto";
     /// RingMQ's own. Bytes of each shard's newest records that are kept in memory for pulls. 0 stands for as many as memory is free for: the page cache holds them beside 32 MiB here (less if memory is short), and where the log is written past it, they take up to half of what the machine or the container has free, and give back what others need, and all of it at rest.
     tail_cache_bytes: usize = "tailCacheBytes", Kind::Int { min: 0, max: 1_099_511_627_776 }, "0";
     /// RingMQ's own. Bytes of each shard's older records that are kept in memory after they were read. 0 stands for 32 MiB (less if memory is short), and for up to 512 MiB more while consumers want the same records again and memory is free; they do not grow where tailCacheBytes is set.
@@ -438,6 +440,18 @@ words! {
         Buffered = "buffered",
         /// Past the page cache.
         Direct = "direct",
+    }
+}
+
+words! {
+    /// What performs writes to the commitlog.
+    LogWriterChoice {
+        /// The faster one for the write path.
+        Auto = "auto",
+        /// The core's io_uring.
+        Ring = "io_uring",
+        /// The core's flusher thread.
+        Thread = "thread",
     }
 }
 

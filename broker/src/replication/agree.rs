@@ -54,6 +54,7 @@ impl Comparison<'_> {
             broker_id: u32::try_from(self.settings.broker_id()).unwrap_or(u32::MAX),
             ha_port: 0,
             learner: false,
+            takes_unverified: false,
         };
         let answer = join::greet(&mut line, &hello).await?;
         match answer.verdict {

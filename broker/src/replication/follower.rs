@@ -3,6 +3,7 @@
 use crate::replication::agree::{Comparison, NotTruncated};
 use crate::replication::followers::Speed;
 use crate::replication::leader::{ALIVE_INTERVAL, SILENCE_MAX};
+use crate::replication::reassembly::Reassembly;
 use crate::replication::wire::{Hello, Part, Progress, Purpose, Receiver, Sender, Verdict, Word};
 use crate::serving::broker::Broker;
 use crate::serving::core::{CONTROL_CORE, Core};
@@ -47,6 +48,8 @@ pub struct Copying {
     pub acknowledged: Cell<u64>,
     /// The master does not report that position, because it runs an earlier release.
     is_unreported: Cell<bool>,
+    /// Where the master's bytes were invalid. A master that verifies its log there reports and skips the corruption.
+    rejected_at: Cell<Option<u64>>,
     /// The log has reached the master's end since the start.
     pub caught_up: Cell<bool>,
     /// The log has acknowledged messages that the master lacks, and only an operator can choose between them.
@@ -147,6 +150,7 @@ async fn copy(core: &Rc<Core>, shard: &Rc<CoreShard>, store_id: u64, address: &s
         broker_id,
         ha_port: core.settings().config.ha_listen_port,
         learner: core.settings().is_learner(),
+        takes_unverified: shard.copying.rejected_at.get() != Some(end.position),
     };
     let answer = super::join::greet(&mut line, &hello).await?;
     match answer.verdict {
@@ -262,6 +266,7 @@ async fn take_all(
     master: StoreIdentity,
     (offsets, begin): (&OffsetsSent, &Begin),
 ) -> io::Result<()> {
+    let mut reassembly = Reassembly::default();
     loop {
         let part = runtime::timeout(SILENCE_MAX, receiver.part()).await;
         let (part, marks) = part.map_err(|_silent| io::Error::from(io::ErrorKind::TimedOut))??;
@@ -278,6 +283,9 @@ async fn take_all(
             end
         };
         let before = note_acknowledged();
+        if !matches!(part, Part::Unverified { .. }) {
+            reassembly.finish(before).map_err(|error| reject(shard, error))?;
+        }
         match part {
             Part::Alive => copying
                 .is_unreported
@@ -300,18 +308,12 @@ async fn take_all(
                 skipped.await.transpose().map_err(io::Error::other)?;
             }
             Part::OffsetsTaken(number) => offsets.taken(shard, number),
-            Part::Batches(batches) => {
-                copying.speed.borrow_mut().add(batches.len() as u64, Instant::now());
-                let mut taken = std::pin::pin!(take(shard, master, batches));
-                // Retention frees a full disk only once the end of the log is acknowledged, which a new connection will report.
-                let is_stuck = || copying.acknowledged.get() < before && !copying.is_unreported.get();
-                loop {
-                    match runtime::timeout(ACKNOWLEDGED_WAIT, &mut taken).await {
-                        Ok(taken) => break taken.map_err(io::Error::other)?,
-                        Err(_late) if is_stuck() => return Err(io::Error::other("the disk accepts no more data")),
-                        Err(_late) => {}
-                    }
-                }
+            Part::Batches(batches) => take_or_reconnect(shard, master, batches).await?,
+            Part::Unverified { position, bytes } => {
+                let batches = reassembly
+                    .add(before, position, bytes)
+                    .map_err(|error| reject(shard, error))?;
+                take_or_reconnect(shard, master, batches).await?;
             }
             Part::Metadata { kind, payload } if kind == super::queue_floors::KIND => {
                 shard.engine.raise_queue_floors(&payload).map_err(io::Error::other)?;
@@ -326,6 +328,30 @@ async fn take_all(
         }
         if note_acknowledged() >= marks.committed && !is_metadata {
             copying.caught_up.set(true);
+        }
+    }
+}
+
+/// Ends the connection because of invalid bytes. On the next one the master verifies what it sends.
+fn reject(shard: &CoreShard, cause: impl std::error::Error + Send + Sync + 'static) -> io::Error {
+    runtime::mark!("replicated bytes rejected");
+    shard.copying.rejected_at.set(Some(shard.engine.log_end().position));
+    io::Error::new(io::ErrorKind::InvalidData, cause)
+}
+
+/// As [`take`]. Retention frees a full disk only once the end of the log is acknowledged, which a new connection will report.
+async fn take_or_reconnect(shard: &CoreShard, master: StoreIdentity, batches: Bytes) -> io::Result<()> {
+    let (copying, end) = (&shard.copying, shard.engine.log_end().position);
+    copying.speed.borrow_mut().add(batches.len() as u64, Instant::now());
+    let mut taken = std::pin::pin!(take(shard, master, batches));
+    loop {
+        match runtime::timeout(ACKNOWLEDGED_WAIT, &mut taken).await {
+            Ok(Err(CopyError::Refused(error))) => return Err(io::Error::other(error)),
+            Ok(taken) => return taken.map_err(|error| reject(shard, error)),
+            Err(_late) if copying.acknowledged.get() < end && !copying.is_unreported.get() => {
+                return Err(io::Error::other("the disk accepts no more data"));
+            }
+            Err(_late) => {}
         }
     }
 }

@@ -171,6 +171,7 @@ async fn describe(address: &str, own: Option<&Credentials>) -> io::Result<StoreI
         broker_id: 0,
         ha_port: 0,
         learner: false,
+        takes_unverified: false,
     };
     let answer = greet(&mut line, &hello).await?;
     match answer.verdict {

@@ -155,9 +155,7 @@ async fn serve_shard(
     let mut metadata = if begin == hello.end && hello.purpose == Purpose::Copy {
         Vec::new()
     } else {
-        // Otherwise this slave would have offsets that the others never get if the master fails now.
-        shard.log_consumer_offsets();
-        shard_metadata::snapshot(core, &shard)
+        committed_snapshot(core, &shard).await?
     };
     metadata.extend(super::queue_floors::records(&shard.engine).await);
     let mut renumbering = None;
@@ -173,6 +171,8 @@ async fn serve_shard(
     let start = Start {
         position: begin.position,
         metadata,
+        // Renumbering computes new checksums, so it must only get verified bytes.
+        takes_unverified: hello.takes_unverified && hello.store_format >= StoreIdentity::FORMAT,
         renumbering,
     };
     let ended = stream(core, &shard, &mut line, start, name).await;
@@ -300,6 +300,24 @@ struct Start {
     metadata: Vec<MetaRecord>,
     /// Its store has another format, and it does not know this one's.
     renumbering: Option<Renumbering>,
+    /// It verifies the log itself, so catching up need not read it.
+    takes_unverified: bool,
+}
+
+/// The shard's metadata, once the log has everything that it reflects. Otherwise this slave would keep state that the master and
+/// the other slaves lose if the master fails now.
+async fn committed_snapshot(core: &Core, shard: &CoreShard) -> io::Result<Vec<MetaRecord>> {
+    shard.log_consumer_offsets();
+    let snapshot = shard_metadata::snapshot(core, shard);
+    if let Some(last) = shard.engine.log_end().position.checked_sub(1) {
+        shard.engine.grown_beyond(last).await;
+    }
+    match shard.engine.is_stopping() {
+        true => Err(io::Error::other(
+            "the shard is fenced or closing, so its metadata is not sent",
+        )),
+        false => Ok(snapshot),
+    }
 }
 
 async fn stream(core: &Rc<Core>, shard: &CoreShard, line: &mut Line, start: Start, name: u64) -> io::Result<()> {
@@ -330,7 +348,15 @@ async fn stream(core: &Rc<Core>, shard: &CoreShard, line: &mut Line, start: Star
         // The slave knows by it that this was all, and keeps it, before it says how far it is.
         sender.part(&Part::Alive, marks()).await?;
         let (mut position, mut announced) = (start.position, 0);
+        let splices = start.takes_unverified && sender.can_splice();
         loop {
+            if splices && let Some(span) = shard.engine.span_from(position).await {
+                runtime::mark!("log sent unverified");
+                shard.followers.note_sent(name, span.end);
+                sender.span(&span, position, marks).await?;
+                position = span.end;
+                continue;
+            }
             let batches = match shard.engine.batches_from(position, PART_BYTES).await {
                 Ok(batches) => batches,
                 Err(error @ ReadError::Damaged { .. }) => {

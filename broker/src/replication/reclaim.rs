@@ -147,6 +147,7 @@ async fn take(shard: &CoreShard, store_id: u64, slave: SocketAddr, own: Option<&
         broker_id: 0,
         ha_port: 0,
         learner: false,
+        takes_unverified: false,
     };
     let greet = async {
         let mut line = join::connect(&slave.to_string(), own).await?;
@@ -176,6 +177,7 @@ async fn take(shard: &CoreShard, store_id: u64, slave: SocketAddr, own: Option<&
                     to.position
                 )));
             }
+            Part::Unverified { .. } => return Err(io::Error::other("the slave sent unverified bytes unrequested")),
             Part::Alive | Part::OffsetsTaken(_) | Part::Metadata { .. } => {}
         }
         let end = shard.engine.log_end().position;

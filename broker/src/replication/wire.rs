@@ -10,8 +10,9 @@
 
 use auth::Credentials;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use engine::{LogPosition, StoreIdentity};
+use engine::{LogPosition, LogSpan, StoreIdentity};
 use runtime::TcpStream;
+use runtime::splice::Splice;
 use std::io::{self, IoSlice};
 use zerocopy::byteorder::big_endian::{U16, U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
@@ -40,6 +41,8 @@ const REMARK_MAX: usize = 4096;
 const READ_SIZE: usize = 64 << 10;
 /// In the flags of a hello: the slave has asyncLearner set.
 const LEARNER: u16 = 1;
+/// In the flags of a hello: the slave accepts [`Part::Unverified`].
+const TAKES_UNVERIFIED: u16 = 2;
 
 /// Slave to master.
 #[derive(FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned)]
@@ -84,7 +87,7 @@ struct AnswerLayout {
 #[repr(C)]
 struct PartLayout {
     /// 0: nothing, the line is alive; 1: batches; 2: a metadata record: kind u16, payload; 3: consumer offsets were taken over, up to those of
-    /// this number u64; 4: the log goes on at position u64 after seal u32, what is before is lost.
+    /// this number u64; 4: the log goes on at position u64 after seal u32, what is before is lost; 5: position u64, unverified bytes.
     kind: u8,
     zero: [u8; 3],
     content_size: U32,
@@ -138,6 +141,8 @@ pub(super) struct Hello {
     pub(super) store_format: u32,
     /// It must stay out of the SyncStateSet.
     pub(super) learner: bool,
+    /// It accepts [`Part::Unverified`].
+    pub(super) takes_unverified: bool,
 }
 
 /// What the master makes of a [`Hello`].
@@ -176,6 +181,11 @@ pub(super) enum Part {
     OffsetsTaken(u64),
     /// The log goes on there: the master has lost what is before.
     Hole(LogPosition),
+    /// Bytes of a segment file as they are, which may begin and end within a batch.
+    Unverified {
+        position: u64,
+        bytes: Bytes,
+    },
 }
 
 /// The master's positions, sent with every part.
@@ -303,7 +313,7 @@ impl Line {
             chain: U32::new(hello.end.chain),
             broker_id: U32::new(hello.broker_id),
             ha_port: U16::new(hello.ha_port),
-            flags: U16::new(if hello.learner { LEARNER } else { 0 }),
+            flags: U16::new(u16::from(hello.learner) * LEARNER + u16::from(hello.takes_unverified) * TAKES_UNVERIFIED),
         };
         put(&mut out, &layout);
         write_all(&self.stream, &[&out]).await?;
@@ -365,6 +375,7 @@ impl Line {
             ha_port: hello.ha_port.get(),
             store_format: format_of(hello.store_format),
             learner: hello.flags.get() & LEARNER != 0,
+            takes_unverified: hello.flags.get() & TAKES_UNVERIFIED != 0,
         })
     }
 
@@ -475,6 +486,10 @@ impl Receiver<'_> {
                 position: body.get_u64(),
                 chain: body.get_u32(),
             }),
+            5 if length >= 8 => Part::Unverified {
+                position: body.get_u64(),
+                bytes: body.freeze(),
+            },
             _ => return Err(broken("the head of a part")),
         };
         Ok((
@@ -527,8 +542,41 @@ impl Sender<'_> {
                 chain = to.chain.to_be_bytes();
                 (4, &number, &chain)
             }
+            Part::Unverified { position, bytes } => {
+                number = position.to_be_bytes();
+                (5, &number, bytes)
+            }
         };
-        let length = u32::try_from(head.len() + body.len()).map_err(|_too_long| broken("a part of more than 4 GiB"))?;
+        self.part_with(kind, [head, body], 0, marks).await
+    }
+
+    /// Sends a span of the log as [`Part::Unverified`], from the page cache to the socket.
+    pub(super) async fn span(&self, span: &LogSpan, mut position: u64, marks: impl Fn() -> Marks) -> io::Result<()> {
+        let mut splice = Splice::new(self.stream);
+        while position < span.end {
+            let size = usize::try_from(span.end - position).unwrap_or(usize::MAX);
+            let count = match splice.load(&span.file, position - span.base, size).await? {
+                0 if span.ends_segment => break,
+                0 => return Err(io::Error::other(format!("{} ends early", span.file.path().display()))),
+                count => count,
+            };
+            self.part_with(5, [&position.to_be_bytes(), &[]], count, marks())
+                .await?;
+            splice.send().await?;
+            position += count as u64;
+        }
+        Ok(())
+    }
+
+    /// Whether bytes can go to the socket without passing through memory.
+    pub(super) fn can_splice(&self) -> bool {
+        !self.stream.is_encrypted()
+    }
+
+    /// Sends the start of a part; the caller sends the `following` bytes.
+    async fn part_with(&self, kind: u8, [head, body]: [&[u8]; 2], following: usize, marks: Marks) -> io::Result<()> {
+        let length = u32::try_from(head.len() + body.len() + following)
+            .map_err(|_too_long| broken("a part of more than 4 GiB"))?;
         let unacknowledged = marks.committed.saturating_sub(marks.acknowledged).saturating_add(1);
         let mut out = BytesMut::with_capacity(PART_SIZE);
         let layout = PartLayout {
@@ -652,6 +700,7 @@ mod tests {
             ha_port: 10_912,
             store_format: 1,
             learner: true,
+            takes_unverified: true,
         }
     }
 

@@ -1,9 +1,10 @@
 //! What a configuration means for the engine and the event loops.
 
-use crate::config::{BrokerConfig, BrokerRole, FlushDiskType, IoPathChoice, WritePathChoice};
+use crate::config::{BrokerConfig, BrokerRole, FlushDiskType, IoPathChoice, LogWriterChoice, WritePathChoice};
 use crate::serving::resources::CACHE_BYTES;
 use engine::{FlushMode, Retention, StoreOptions, TransferLimit, WritePath};
 use runtime::core::CoreOptions;
+use runtime::log_io::LogIo;
 use runtime::probe::{IoPath, Refusal};
 use std::time::Duration;
 
@@ -28,6 +29,16 @@ pub fn core_options(config: &BrokerConfig, cores: usize) -> Result<CoreOptions, 
         pin: config.pin_cores,
         io,
     })
+}
+
+/// What performs writes to the commitlog.
+#[must_use]
+pub fn log_io(config: &BrokerConfig) -> LogIo {
+    match config.commit_log_writer {
+        LogWriterChoice::Auto => LogIo::Auto,
+        LogWriterChoice::Ring => LogIo::Ring,
+        LogWriterChoice::Thread => LogIo::Thread,
+    }
 }
 
 /// How many cores serve requests on a machine that has so many CPUs for them.

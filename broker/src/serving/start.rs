@@ -201,6 +201,7 @@ pub fn prepare(config: BrokerConfig) -> Result<Prepared, String> {
     let opened = runtime::core::run_here(&blocking, open);
     let (resources, layout, origin) = opened.map_err(|error| format!("cannot make an event loop: {error}"))??;
     let cores = plan::core_options(&config, resources.cores)?;
+    plan::log_io(&config).install();
     tracing::info!("{}", cores.io);
     Ok(Prepared {
         config,

@@ -468,6 +468,30 @@ fn a_slave_that_stands_still_or_crawls_costs_the_masters_clients_nothing_and_cat
     assert_eq!(counts.sum::<i64>(), 191);
 }
 
+#[test]
+fn a_slave_catches_up_over_several_segments_that_its_master_sends_unverified() {
+    let lines = "mappedFileSizeCommitLog=4194304\nmaxMessageSize=3000000\ntailCacheBytes=1\n";
+    let world = World::with_slave(lines, lines);
+    assert_eq!(world.send("T", 0, b"first").code(), ResponseCode::SUCCESS);
+    await_slave(&world);
+    world.simulation.kill(world.slave.unwrap());
+    // Batches that span several parts, and segments that end with more than a part of unused space.
+    let sizes = [2_900_000, 10, 2_900_000, 700_000, 10, 700_000, 2_900_000, 10];
+    for size in sizes {
+        assert_eq!(world.send("T", 0, &vec![7; size]).code(), ResponseCode::SUCCESS);
+    }
+    world.simulation.restart(world.slave.unwrap());
+    await_slave(&world);
+    let marks = world.simulation.report().marks;
+    assert!(marks.contains_key("log sent unverified") && !marks.contains_key("replicated bytes rejected"));
+    world.ask_slave();
+    for (offset, size) in (1..).zip(sizes) {
+        let pulled = world.pull("g", "T", 0, offset);
+        let first = protocol::message::record::Records::new(pulled.0.body()).next().unwrap();
+        assert!(first.unwrap().body == vec![7; size], "message {offset}");
+    }
+}
+
 /// A slave refuses a batch that does not match its seal; a master that sent it unchecked would be asked for it for
 /// ever.
 #[test]
