@@ -7,7 +7,7 @@ mod popping;
 
 use crate::compose::due_of;
 use crate::error::Error;
-use crate::lane::{self, Lane};
+use crate::lane::{self, Lane, Lanes};
 use crate::measure::Recorder;
 use crate::run::{ANSWERS_LIMIT, Clock, Shared};
 use client::{Admin, Client, PullConsumer, PullOptions, PullStatus, RouteQueue};
@@ -16,7 +16,6 @@ use protocol::message::properties::names;
 use protocol::message::record::Records;
 use runtime::Instant;
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -73,22 +72,13 @@ impl Readers {
         let options = &shared.plan.options;
         let client = lane::client(&options.namesrv)?;
         let consumer = PullConsumer::new(&client, &options.group);
-        let connections = lane::connections();
-        let mut lanes: BTreeMap<(String, usize), Rc<Lane>> = BTreeMap::new();
+        let mut lanes = Lanes::new(options.connections_of(index));
         let all = all_queues(&client, options).await?;
         let in_hand = options.popping.in_hand.div_ceil(all.len().max(1) as u64);
         let own = all.into_iter().skip(index).step_by(options.loops());
         let mut queues = Vec::new();
-        for (number, (queue, address)) in own.enumerate() {
-            let key = (address.clone(), number % options.connections_of(index).max(1));
-            let lane = match lanes.get(&key) {
-                Some(lane) => Rc::clone(lane),
-                None => {
-                    let lane = Rc::new(Lane::open(&connections, &address).await?);
-                    lanes.insert(key, Rc::clone(&lane));
-                    lane
-                }
-            };
+        for (queue, address) in own {
+            let lane = lanes.next(&address).await?;
             let begin = match from {
                 ReadFrom::End => consumer.max_offset(&queue).await?,
                 ReadFrom::Begin | ReadFrom::Backlog => consumer.min_offset(&queue).await?,

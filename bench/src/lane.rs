@@ -5,6 +5,7 @@ use client::{Client, environment};
 use remoting::{Connection, Connections, Limits, NoRequests};
 use runtime::Instant;
 use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::Duration;
@@ -90,6 +91,43 @@ impl Lane {
             }
         }
         !self.is_closed()
+    }
+}
+
+/// A fixed number of connections per broker, which queues share in turn.
+#[derive(Debug)]
+pub struct Lanes {
+    connections: Connections,
+    per_broker: usize,
+    assigned: usize,
+    open: BTreeMap<(String, usize), Rc<Lane>>,
+}
+
+impl Lanes {
+    /// Connections are opened when they are first needed.
+    #[must_use]
+    pub fn new(per_broker: usize) -> Lanes {
+        Lanes {
+            connections: connections(),
+            per_broker: per_broker.max(1),
+            assigned: 0,
+            open: BTreeMap::new(),
+        }
+    }
+
+    /// The connection for the next queue, which is on the broker at `address`.
+    ///
+    /// # Errors
+    /// As [`Lane::open`].
+    pub async fn next(&mut self, address: &str) -> Result<Rc<Lane>, Error> {
+        let key = (address.to_owned(), self.assigned % self.per_broker);
+        self.assigned += 1;
+        if let Some(lane) = self.open.get(&key) {
+            return Ok(Rc::clone(lane));
+        }
+        let lane = Rc::new(Lane::open(&self.connections, address).await?);
+        self.open.insert(key, Rc::clone(&lane));
+        Ok(lane)
     }
 }
 

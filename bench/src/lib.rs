@@ -12,6 +12,7 @@ pub mod filler;
 pub mod lane;
 pub mod machine;
 pub mod measure;
+pub mod mix;
 pub mod monitor;
 pub mod options;
 pub mod pace;

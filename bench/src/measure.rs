@@ -74,6 +74,26 @@ pub struct Tally {
     pub statuses: BTreeMap<String, u64>,
     /// Requests that had to wait since as many as allowed were under way.
     pub held_back: u64,
+    /// The consumer groups of the production mix, by index. Empty in other modes.
+    pub groups: Vec<GroupTally>,
+}
+
+/// What one consumer group of the production mix received.
+#[derive(Clone, Debug)]
+pub struct GroupTally {
+    /// Messages that were due during the measurement.
+    pub received: u64,
+    /// From when a message was due to its arrival at this group, microseconds.
+    pub latency: Histogram<u64>,
+}
+
+impl Default for GroupTally {
+    fn default() -> GroupTally {
+        GroupTally {
+            received: 0,
+            latency: histogram(),
+        }
+    }
 }
 
 impl Default for Tally {
@@ -90,6 +110,7 @@ impl Default for Tally {
             received_bytes: 0,
             statuses: BTreeMap::new(),
             held_back: 0,
+            groups: Vec::new(),
         }
     }
 }
@@ -118,6 +139,20 @@ impl Tally {
         for (status, count) in &other.statuses {
             *self.statuses.entry(status.clone()).or_default() += count;
         }
+        for (index, from) in other.groups.iter().enumerate() {
+            let to = self.group(index);
+            to.received += from.received;
+            to.latency
+                .add(&from.latency)
+                .expect("histograms of microseconds grow to hold each other");
+        }
+    }
+
+    fn group(&mut self, index: usize) -> &mut GroupTally {
+        if self.groups.len() <= index {
+            self.groups.resize_with(index + 1, GroupTally::default);
+        }
+        &mut self.groups[index]
     }
 
     /// Requests that ended otherwise than with `SEND_OK`.
@@ -236,6 +271,21 @@ impl Recorder {
         }
     }
 
+    /// A message that was due at `due` has arrived at a group of the production mix.
+    ///
+    /// A lagging group is not part of the delivery time. Its latency covers the messages that it should have read during the
+    /// measurement, however late they arrive.
+    pub fn delivered_to_group(&mut self, group: usize, now: Instant, due: Instant, planned_lag: Option<Duration>) {
+        let tally = self.current.group(group);
+        tally.received += u64::from(self.window.contains(due));
+        if self.window.contains(due + planned_lag.unwrap_or_default()) {
+            record(&mut tally.latency, now - due, 1);
+        }
+        if planned_lag.is_none() {
+            self.delivered(due, now - due);
+        }
+    }
+
     /// An acknowledgement that went out at `sent` is answered now.
     pub fn acknowledged(&mut self, now: Instant, sent: Instant) {
         if self.window.contains(sent) {
@@ -310,9 +360,17 @@ pub struct Measured {
     pub caught_up_after: Option<f64>,
     /// The run is about the delivery time, though it sends.
     pub leads_with_delivery: bool,
+    /// The planned lag of the lagging group, in the production mix.
+    pub lag: Option<crate::mix::Lag>,
 }
 
 impl Measured {
+    /// Describes how the lagging group of the production mix fell further behind than planned, if it did.
+    #[must_use]
+    pub fn excess_lag(&self) -> Option<String> {
+        self.lag?.exceeded(&self.total)
+    }
+
     /// Messages that the run is about: sent, or read if none was sent.
     #[must_use]
     pub fn messages(&self) -> u64 {
@@ -342,6 +400,13 @@ impl Measured {
         } else {
             &tally.response
         }
+    }
+
+    /// CPU time of the watched processes per message, in microseconds.
+    #[must_use]
+    pub fn server_cpu_us_per_message(&self) -> Option<f64> {
+        let used = self.server?.cpu?.as_secs_f64();
+        (self.messages() > 0).then(|| used * 1e6 / number(self.messages()))
     }
 
     /// Messages a second.

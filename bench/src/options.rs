@@ -271,7 +271,7 @@ impl FromStr for Timer {
 }
 
 /// A number of seconds that a clock can add up.
-fn seconds(text: &str) -> Result<f64, String> {
+pub(crate) fn seconds(text: &str) -> Result<f64, String> {
     let number: f64 = text
         .parse()
         .map_err(|_error| format!("{text} is no number of seconds"))?;

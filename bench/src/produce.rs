@@ -22,6 +22,7 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 /// The producer group.
 pub const GROUP: &str = "mqbench";
@@ -38,6 +39,8 @@ pub struct Senders {
     /// Requests that may still go out.
     left: Cell<u64>,
     under_way: Cell<usize>,
+    /// Messages that received `SEND_OK`, including the warm-up.
+    acknowledged: Cell<u64>,
     /// Somebody waits for a request to end.
     freed: Notify,
 }
@@ -100,6 +103,7 @@ impl Senders {
                 index,
             )),
             under_way: Cell::new(0),
+            acknowledged: Cell::new(0),
             freed: Notify::new(),
             index,
             shared,
@@ -129,6 +133,8 @@ impl Senders {
             work.recorder.borrow_mut().unsent(unanswered, &why);
         }
         let ended = Instant::now();
+        let total = &self.shared.totals.acknowledged;
+        total.fetch_add(self.acknowledged.get(), Ordering::Relaxed);
         if self.shared.plan.options.messages.transactions {
             // The last commits are on their way, and nobody waits for them.
             self.connections.close_all("the run is over", ANSWERS_LIMIT).await;
@@ -376,6 +382,7 @@ impl Work {
         match (status, &answered) {
             (Some(SendStatus::Ok), _) => {
                 recorder.sent_ok(now, request.due, request.sent, request.messages, request.bytes);
+                self.senders.acknowledged.update(|count| count + request.messages);
             }
             (Some(less), _) => {
                 recorder.sent_less_safe(now, request.due, request.sent, request.messages, less.name());

@@ -7,6 +7,7 @@
 
 use crate::Error;
 use crate::apache::{Letters, translate};
+use crate::mix::MixOptions;
 use crate::options::{Format, Options};
 use crate::report::{Findings, publish};
 use crate::scenario::{self, Mode};
@@ -27,6 +28,8 @@ const EXAMPLES: &str = "Examples:
           the highest rate with p99 below 10 ms
   mqbench e2e --rate 1000 --open-loop            from when a message was due to its arrival at a reader
   mqbench catch-up --backlog 1000000 --rate 5000 how fast a backlog is read, and what sends suffer meanwhile
+  mqbench mix --rate 5000                        200 topics and 3 consumer groups, of which one lags
+  mqbench mix --search                           the highest rate of that mix with an end-to-end p99 below 50 ms
   mqbench produce --against ours=127.0.0.1:9876@4711,apache=127.0.0.1:9877@4712 --rounds 5
   mqbench produce --verify                       names every message that was lost, doubled, reordered or changed
 
@@ -73,6 +76,8 @@ enum Command {
         #[command(flatten)]
         options: Options,
     },
+    /// The production mix: 200 topics with skewed rates, mixed sizes, and 3 consumer groups of which one lags.
+    Mix(MixOptions),
     /// Pile messages up, then read them as fast as it goes, while more are sent if --rate is given.
     CatchUp {
         #[command(flatten)]
@@ -149,6 +154,7 @@ fn execute(command: Command) -> Result<(String, bool), Error> {
         Command::Consume { options, from_first } => measured(Mode::Consume { from_first }, options),
         Command::E2e { options } => measured(Mode::EndToEnd, options),
         Command::Mixed { options } => measured(Mode::Mixed, options),
+        Command::Mix(mix) => shown(&scenario::mix(&mix)?, &mix.run_options()?),
         Command::CatchUp { options, backlog } => measured(Mode::CatchUp { backlog }, options),
         Command::Sweep {
             options,

@@ -9,6 +9,8 @@ use crate::account::Usage;
 use crate::consume::{ReadFrom, Readers};
 use crate::error::Error;
 use crate::measure::{Measured, Recorder, Report, Window};
+use crate::mix::Lag;
+use crate::mix::groups::{Groups, Totals};
 use crate::monitor::{self, Progress};
 use crate::options::Options;
 use crate::pace::{self, Schedule};
@@ -41,6 +43,8 @@ pub struct Plan {
     pub reads: Option<ReadFrom>,
     /// Whether every message is followed.
     pub follows: bool,
+    /// Set in the production mix, where three groups read instead of one.
+    pub lag: Option<Lag>,
 }
 
 impl Plan {
@@ -66,6 +70,8 @@ pub struct Shared {
     pub sending: AtomicUsize,
     /// Event loops that still read.
     pub reading: AtomicUsize,
+    /// What the groups of the production mix must receive, and have received.
+    pub totals: Totals,
     /// Messages that have been read.
     read: AtomicU64,
     /// The work is done before the time is up.
@@ -166,6 +172,7 @@ pub fn run(plan: Plan, progress: Progress) -> Result<Measured, Error> {
         wakes: (0..loops).map(|_index| Notify::new()).collect(),
         sending: AtomicUsize::new(if plan.sends { loops } else { 0 }),
         reading: AtomicUsize::new(if plan.reads.is_some() { loops } else { 0 }),
+        totals: Totals::default(),
         read: AtomicU64::new(0),
         stop: AtomicBool::new(false),
         failed: AtomicBool::new(false),
@@ -196,6 +203,7 @@ pub fn run(plan: Plan, progress: Progress) -> Result<Measured, Error> {
     let clock = shared.clock.get().ok_or(Error::CalledOff)?;
     (measured.server, measured.own) = (server, own);
     measured.began_ms = clock.began_ms;
+    measured.lag = shared.plan.lag;
     let last = outcomes.iter().map(|outcome| outcome.ended).max();
     let last = last.unwrap_or(clock.window.until).min(clock.window.until);
     let by_itself = shared.plan.ends_by_itself();
@@ -366,7 +374,29 @@ async fn optional<F: Future>(work: Option<F>) -> Option<F::Output> {
     }
 }
 
-async fn prepare(shared: &Arc<Shared>, index: usize) -> Result<(Option<Rc<Senders>>, Option<Rc<Readers>>), Error> {
+/// The consumers of one event loop.
+enum Consumers {
+    OneGroup(Rc<Readers>),
+    Mix(Rc<Groups>),
+}
+
+impl Consumers {
+    async fn prepare(shared: Arc<Shared>, index: usize, from: ReadFrom) -> Result<Consumers, Error> {
+        Ok(match shared.plan.lag {
+            None => Consumers::OneGroup(Rc::new(Readers::prepare(shared, index, from).await?)),
+            Some(lag) => Consumers::Mix(Rc::new(Groups::prepare(shared, index, lag).await?)),
+        })
+    }
+
+    async fn read(self, clock: Clock, recorder: Rc<RefCell<Recorder>>) -> Instant {
+        match self {
+            Consumers::OneGroup(readers) => readers.read(clock, recorder).await,
+            Consumers::Mix(groups) => groups.read(clock, recorder).await,
+        }
+    }
+}
+
+async fn prepare(shared: &Arc<Shared>, index: usize) -> Result<(Option<Rc<Senders>>, Option<Consumers>), Error> {
     if shared.plan.follows && index == 0 {
         // No event loop sends before this one is ready, too.
         let ends = verify::ends(&shared.plan.options).await?;
@@ -377,7 +407,7 @@ async fn prepare(shared: &Arc<Shared>, index: usize) -> Result<(Option<Rc<Sender
         false => None,
     };
     let readers = match shared.plan.reads {
-        Some(from) => Some(Rc::new(Readers::prepare(Arc::clone(shared), index, from).await?)),
+        Some(from) => Some(Consumers::prepare(Arc::clone(shared), index, from).await?),
         None => None,
     };
     Ok((senders, readers))

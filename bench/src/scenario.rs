@@ -9,12 +9,17 @@ pub use sweep::{Step, Sweep};
 use crate::consume::ReadFrom;
 use crate::error::Error;
 use crate::machine::{COMMIT, Machine, brokers};
+use crate::mix::{Lag, MixOptions};
 use crate::monitor::Progress;
 use crate::options::Options;
 use crate::report::summary::Origin;
 use crate::report::{Entry, Findings};
 use crate::run::{Plan, run};
 use crate::self_test;
+use sweep::Goal;
+
+/// A search of the mix ends when a passed and a failed rate are within this fraction of each other.
+const MIX_PRECISION: f64 = 0.05;
 
 /// What is measured.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -35,6 +40,8 @@ pub enum Mode {
         /// Messages that are sent before; 0 takes what is there.
         backlog: u64,
     },
+    /// The production mix: sending while three groups read, one of them with this lag. The latency is end to end.
+    Mix(Lag),
 }
 
 impl Mode {
@@ -47,14 +54,22 @@ impl Mode {
             Mode::EndToEnd => "e2e",
             Mode::Mixed => "mixed",
             Mode::CatchUp { .. } => "catch-up",
+            Mode::Mix(_) => "mix",
         }
     }
 
     fn sends(self, options: &Options) -> bool {
         match self {
-            Mode::Produce | Mode::EndToEnd | Mode::Mixed => true,
+            Mode::Produce | Mode::EndToEnd | Mode::Mixed | Mode::Mix(_) => true,
             Mode::Consume { .. } => false,
             Mode::CatchUp { .. } => options.pace.rate > 0.0,
+        }
+    }
+
+    fn lag(self) -> Option<Lag> {
+        match self {
+            Mode::Mix(lag) => Some(lag),
+            _ => None,
         }
     }
 
@@ -62,7 +77,7 @@ impl Mode {
         match self {
             Mode::Produce => None,
             Mode::Consume { from_first: true } => Some(ReadFrom::Begin),
-            Mode::Consume { from_first: false } | Mode::EndToEnd | Mode::Mixed => Some(ReadFrom::End),
+            Mode::Consume { from_first: false } | Mode::EndToEnd | Mode::Mixed | Mode::Mix(_) => Some(ReadFrom::End),
             Mode::CatchUp { .. } => Some(ReadFrom::Backlog),
         }
     }
@@ -93,8 +108,36 @@ pub fn measure(mode: Mode, options: &Options) -> Result<Findings, Error> {
 /// # Errors
 /// When a run cannot be made.
 pub fn sweep(options: &Options, from: f64, precision: f64) -> Result<Findings, Error> {
+    let goal = Goal {
+        mode: Mode::Produce,
+        from,
+        precision,
+        time_limit: None,
+    };
+    search(options, goal)
+}
+
+/// Runs the production mix at a fixed rate, or searches for its highest rate.
+///
+/// # Errors
+/// When the options do not apply to the mix, or a run fails.
+pub fn mix(mix: &MixOptions) -> Result<Findings, Error> {
+    let (mode, options) = (Mode::Mix(mix.lag()), mix.run_options()?);
+    if !mix.search {
+        return measure(mode, &options);
+    }
+    let goal = Goal {
+        mode,
+        from: options.pace.rate,
+        precision: MIX_PRECISION,
+        time_limit: Some(mix.time_limit()),
+    };
+    search(&options, goal)
+}
+
+fn search(options: &Options, goal: Goal) -> Result<Findings, Error> {
     let origin = origin(options)?;
-    let (entries, sweep) = sweep::find_knee(options, from, precision)?;
+    let (entries, sweep) = sweep::find_knee(options, goal)?;
     Ok(Findings {
         entries,
         comparison: None,
@@ -120,9 +163,10 @@ fn one(mode: Mode, options: &Options, name: &str) -> Result<Entry, Error> {
         sends: mode.sends(options),
         reads: mode.reads(),
         follows,
+        lag: mode.lag(),
     };
     let mut measured = run(plan, progress)?;
-    measured.leads_with_delivery = mode == Mode::EndToEnd;
+    measured.leads_with_delivery = matches!(mode, Mode::EndToEnd | Mode::Mix(_));
     Ok(Entry {
         name: name.to_owned(),
         mode: mode.name(),
@@ -147,6 +191,7 @@ fn pile_up(options: &Options, backlog: u64, progress: &Progress) -> Result<(), E
         sends: true,
         reads: None,
         follows: false,
+        lag: None,
     };
     let piled = run(plan, progress.clone())?;
     match piled.total.causes().next() {

@@ -147,8 +147,9 @@ fn figures(page: &mut String, summaries: &[Summary]) {
             ("generator's own delay", &summary.generator_lag_ms),
         ];
         for (place, (track, latency)) in tracks
-            .iter()
-            .filter_map(|(name, of)| Some((*name, of.as_ref()?)))
+            .into_iter()
+            .chain(summary.group_latencies())
+            .filter_map(|(name, of)| Some((name, of.as_ref()?)))
             .enumerate()
         {
             let run = if place == 0 {
@@ -281,7 +282,7 @@ fn charts(findings: &Findings) -> Vec<Chart> {
         let mut points: Vec<(f64, f64)> = sweep.steps.iter().map(|step| (step.rate, step.p99_ms)).collect();
         points.sort_by(|a, b| a.0.total_cmp(&b.0));
         charts.push(Chart {
-            title: "p99 of the response time by rate".to_owned(),
+            title: "p99 of the latency by rate".to_owned(),
             caption: "Each point is an open-loop run.".to_owned(),
             x: Axis::new("messages due a second", Scale::Linear),
             y: Axis::new("milliseconds", Scale::Log),

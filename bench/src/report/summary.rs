@@ -2,7 +2,8 @@
 
 use crate::account::Usage;
 use crate::machine::Machine;
-use crate::measure::{Measured, number, percentile_ms};
+use crate::measure::{GroupTally, Measured, number, percentile_ms};
+use crate::mix::{LAGGING, group_names};
 use crate::report::Entry;
 use crate::self_test::Ceilings;
 use crate::sizes::Sizes;
@@ -140,6 +141,44 @@ pub struct CeilingPercent {
     pub loopback: f64,
 }
 
+/// The results of one consumer group of the production mix.
+#[derive(Clone, Debug, PartialEq, Serialize)]
+pub struct GroupSummary {
+    /// The name of the group.
+    pub name: String,
+    /// The planned lag; 0 for a group that reads new messages.
+    pub planned_lag_ms: f64,
+    /// Received messages that were due during the measurement.
+    pub received_messages: u64,
+    /// From when a message was due to its arrival. For the lagging group, this is its lag.
+    pub delivery_ms: Option<LatencyMs>,
+}
+
+impl GroupSummary {
+    fn all(entry: &Entry) -> Vec<GroupSummary> {
+        let measured = &entry.measured;
+        let Some(lag) = measured.lag else { return Vec::new() };
+        let summary = |(index, name)| {
+            let tally: Option<&GroupTally> = measured.total.groups.get(index);
+            GroupSummary {
+                name,
+                planned_lag_ms: if index == LAGGING {
+                    lag.0.as_secs_f64() * 1000.0
+                } else {
+                    0.0
+                },
+                received_messages: tally.map_or(0, |tally| tally.received),
+                delivery_ms: tally.and_then(|tally| LatencyMs::of_any(&tally.latency)),
+            }
+        };
+        group_names(&entry.options)
+            .into_iter()
+            .enumerate()
+            .map(summary)
+            .collect()
+    }
+}
+
 /// The figures of one run.
 #[derive(Clone, Debug, Serialize)]
 #[expect(
@@ -172,6 +211,8 @@ pub struct Summary {
     pub service_ms: Option<LatencyMs>,
     pub delivery_ms: Option<LatencyMs>,
     pub acknowledgement_ms: Option<LatencyMs>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub groups: Vec<GroupSummary>,
     pub generator_lag_ms: Option<LatencyMs>,
     pub generator_fell_behind: bool,
     pub held_back_requests: u64,
@@ -229,6 +270,7 @@ impl Summary {
             service_ms: LatencyMs::of_any(&total.service).filter(|_service| options.pace.rate > 0.0),
             delivery_ms: LatencyMs::of_any(&total.delivery),
             acknowledgement_ms: LatencyMs::of_any(&total.acknowledgement),
+            groups: GroupSummary::all(entry),
             generator_fell_behind: lag.is_some_and(|lag| lag.p99 > LAG_MAX_MS),
             generator_lag_ms: lag,
             held_back_requests: total.held_back,
@@ -247,6 +289,14 @@ impl Summary {
             verify: measured.verdict.clone(),
             warnings,
         }
+    }
+
+    /// The name and latency of each group of the production mix, for tables.
+    pub fn group_latencies(&self) -> impl Iterator<Item = (&'static str, &Option<LatencyMs>)> {
+        let names = ["delivery to group 1", "delivery to group 2", "lag of the lagging group"];
+        names
+            .into_iter()
+            .zip(self.groups.iter().map(|group| &group.delivery_ms))
     }
 
     /// Whether every objective is met.
@@ -283,7 +333,7 @@ pub fn value(slo: &Slo, measured: &Measured) -> f64 {
 
 /// What makes the figures say less than they seem to.
 fn warnings(entry: &Entry, lag: Option<&LatencyMs>, generator: Option<&Cost>) -> Vec<String> {
-    let mut warnings = Vec::new();
+    let mut warnings = Vec::from_iter(entry.measured.excess_lag());
     let (options, total) = (&entry.options, &entry.measured.total);
     if let Some(lag) = lag.filter(|lag| lag.p99 > LAG_MAX_MS) {
         warnings.push(format!(

@@ -78,8 +78,9 @@ fn latencies(text: &mut String, summary: &Summary) {
         ("generator's own delay", &summary.generator_lag_ms),
     ];
     let known: Vec<(&str, &LatencyMs)> = all
-        .iter()
-        .filter_map(|(name, of)| Some((*name, of.as_ref()?)))
+        .into_iter()
+        .chain(summary.group_latencies())
+        .filter_map(|(name, of)| Some((name, of.as_ref()?)))
         .collect();
     if known.len() < 2 {
         return;

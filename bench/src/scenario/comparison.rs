@@ -180,15 +180,11 @@ fn of_target(options: &Options, target: &Target) -> Options {
 
 fn contender(name: &str, runs: &[Measured]) -> Contender {
     let p99 = |run: &Measured| percentile_ms(run.headline(&run.total), 99.0);
-    let cpu = |run: &Measured| {
-        let used = run.server?.cpu?.as_secs_f64();
-        (run.messages() > 0).then(|| used * 1e6 / crate::measure::number(run.messages()))
-    };
     Contender {
         name: name.to_owned(),
         messages_per_second: runs.iter().map(Measured::rate).collect(),
         p99_ms: runs.iter().map(p99).collect(),
-        server_cpu_us_per_message: runs.iter().filter_map(cpu).collect(),
+        server_cpu_us_per_message: runs.iter().filter_map(Measured::server_cpu_us_per_message).collect(),
         errors: runs.iter().map(|run| run.total.errors()).collect(),
         ratio: None,
     }

@@ -9,9 +9,10 @@ use crate::measure::{number, percentile_ms};
 use crate::options::Options;
 use crate::report::Entry;
 use crate::report::summary::{LAG_MAX_MS, value};
-use crate::slo::Slo;
+use crate::slo::{Figure, Slo};
 use serde::Serialize;
 use std::fmt::Write;
+use std::time::{Duration, Instant};
 
 /// The objective of a sweep that is given none.
 const DEFAULT_OBJECTIVE: &str = "p99<10ms";
@@ -20,6 +21,17 @@ const KEPT_UP: f64 = 0.98;
 /// Runs at most.
 const STEPS_MAX: usize = 40;
 
+/// What to search for.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Goal {
+    pub(super) mode: Mode,
+    /// The first rate.
+    pub(super) from: f64,
+    pub(super) precision: f64,
+    /// No run after the first starts if it would end later than this.
+    pub(super) time_limit: Option<Duration>,
+}
+
 /// A run at one rate.
 #[derive(Clone, Debug, Serialize)]
 pub struct Step {
@@ -27,12 +39,14 @@ pub struct Step {
     pub rate: f64,
     /// Messages a second that were answered.
     pub answered: f64,
-    /// Percentiles of the response time, milliseconds.
+    /// Median of the response time (in the mix, of the delivery time), milliseconds.
     pub p50_ms: f64,
-    /// Percentiles of the response time, milliseconds.
+    /// p99 of the same latency, milliseconds.
     pub p99_ms: f64,
     /// p99 of the generator's own delay, milliseconds.
     pub generator_lag_p99_ms: f64,
+    /// CPU time of the server per message, microseconds; `None` without `--pid`.
+    pub server_cpu_us_per_message: Option<f64>,
     /// Requests that failed.
     pub errors: u64,
     /// Whether it is below the knee; if not, `why`.
@@ -59,19 +73,21 @@ impl Sweep {
     #[must_use]
     pub fn text(&self) -> String {
         let mut text = format!(
-            "{:>12}{:>12}{:>12}{:>12}{:>14}\n",
-            "rate", "answered", "p50 ms", "p99 ms", "own lag p99"
+            "{:>12}{:>12}{:>12}{:>12}{:>14}{:>15}\n",
+            "rate", "answered", "p50 ms", "p99 ms", "own lag p99", "server us/msg"
         );
         for step in &self.steps {
             // Writing to a string cannot fail.
             let _row = writeln!(
                 text,
-                "{:>12.0}{:>12.0}{:>12.3}{:>12.3}{:>14.3}   {}",
+                "{:>12.0}{:>12.0}{:>12.3}{:>12.3}{:>14.3}{:>15}   {}",
                 step.rate,
                 step.answered,
                 step.p50_ms,
                 step.p99_ms,
                 step.generator_lag_p99_ms,
+                step.server_cpu_us_per_message
+                    .map_or("-".to_owned(), |cpu| format!("{cpu:.2}")),
                 step.why.as_deref().unwrap_or("good"),
             );
         }
@@ -79,7 +95,7 @@ impl Sweep {
         text += &match self.knee {
             Some(knee) if self.knee_is_certain => format!("knee: {knee:.0} messages a second with {objectives}\n"),
             Some(knee) => format!("no knee up to {knee:.0} messages a second with {objectives}\n"),
-            None => format!("no rate met {objectives}; begin lower with --from\n"),
+            None => format!("no rate met {objectives}; start lower with --from (mix: --rate)\n"),
         };
         text
     }
@@ -115,7 +131,7 @@ impl Search {
     }
 }
 
-pub(super) fn find_knee(options: &Options, from: f64, precision: f64) -> Result<(Vec<Entry>, Sweep), Error> {
+pub(super) fn find_knee(options: &Options, goal: Goal) -> Result<(Vec<Entry>, Sweep), Error> {
     if !options.output.against.is_empty() {
         let text = "a sweep looks at one broker: sweep each, and compare the knees".to_owned();
         return Err(Error::Arguments(text));
@@ -131,16 +147,29 @@ pub(super) fn find_knee(options: &Options, from: f64, precision: f64) -> Result<
     let mut search = Search {
         good: None,
         bad: None,
-        precision,
+        precision: goal.precision,
     };
     let (mut entries, mut steps) = (Vec::new(), Vec::new());
-    while let Some(rate) = search.next(from).filter(|_rate| steps.len() < STEPS_MAX) {
+    let (started, run_time) = (Instant::now(), options.warmup(false) + options.measured(false));
+    // The runs of a limited search are short, so one pause of the machine could otherwise end it far below the knee.
+    let mut may_repeat = goal.time_limit.is_some();
+    while let Some(rate) = search.next(goal.from).filter(|_rate| steps.len() < STEPS_MAX) {
         options.pace.rate = rate;
-        let entry = one(Mode::Produce, &options, &format!("{rate:.0}/s"))?;
+        let entry = one(goal.mode, &options, &format!("{rate:.0}/s"))?;
         let step = step(&entry, &options.checks.slo);
-        search.note(rate, step.good);
+        if may_repeat && search.bad.is_none() && missed_only_in_the_tail(&step, &options.checks.slo) {
+            may_repeat = false;
+        } else {
+            search.note(rate, step.good);
+        }
         steps.push(step);
         entries.push(entry);
+        if goal
+            .time_limit
+            .is_some_and(|limit| started.elapsed() + run_time > limit)
+        {
+            break;
+        }
     }
     let sweep = Sweep {
         objectives: options.checks.slo.iter().map(Slo::to_string).collect(),
@@ -150,6 +179,14 @@ pub(super) fn find_knee(options: &Options, from: f64, precision: f64) -> Result<
     };
     entries.sort_by(|a, b| a.options.pace.rate.total_cmp(&b.options.pace.rate));
     Ok((entries, sweep))
+}
+
+/// Whether a failed run looks like a short pause. Under overload, the median misses the latency objectives too.
+fn missed_only_in_the_tail(step: &Step, objectives: &[Slo]) -> bool {
+    let mut latencies = objectives
+        .iter()
+        .filter(|slo| matches!(slo.figure, Figure::Percentile(_)));
+    !step.good && step.answered >= KEPT_UP * step.rate && latencies.all(|slo| slo.is_met_by(step.p50_ms))
 }
 
 fn step(entry: &Entry, objectives: &[Slo]) -> Step {
@@ -171,7 +208,7 @@ fn step(entry: &Entry, objectives: &[Slo]) -> Step {
     } else if answered < KEPT_UP * rate {
         Some(format!("answers {:.0} % of it", 100.0 * answered / rate))
     } else {
-        None
+        measured.excess_lag()
     };
     let at = |histogram, percentile| {
         let value = percentile_ms(histogram, percentile);
@@ -180,9 +217,10 @@ fn step(entry: &Entry, objectives: &[Slo]) -> Step {
     Step {
         rate,
         answered,
-        p50_ms: at(&total.response, 50.0),
-        p99_ms: at(&total.response, 99.0),
+        p50_ms: at(measured.headline(total), 50.0),
+        p99_ms: at(measured.headline(total), 99.0),
         generator_lag_p99_ms: at(&total.lag, 99.0),
+        server_cpu_us_per_message: measured.server_cpu_us_per_message(),
         errors: total.errors(),
         good: why.is_none(),
         why,
