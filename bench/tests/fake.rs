@@ -20,10 +20,12 @@ use runtime::probe::{IoPath, Refusal};
 use runtime::sync::oneshot;
 use runtime::{Instant, TcpListener};
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::ops::Range;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::channel;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 /// The broker's name in routes, and so in what a checker says.
@@ -32,10 +34,10 @@ pub(crate) const BROKER: &str = "fake";
 /// What is wrong with the broker. Messages are numbered as they come, from 0.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Faults {
-    /// So long after the first send it answers nothing, for so long.
-    pub(crate) stall: Option<(Duration, Duration)>,
-    /// So long after the first send it closes every connection that sends something, for so long, and stores nothing.
-    pub(crate) hang_up: Option<(Duration, Duration)>,
+    /// From the arrival of this message, it delays all responses to sends for this long.
+    pub(crate) stall: Option<(u64, Duration)>,
+    /// It closes the connection of each of these send requests, numbered from 0, and does not store them.
+    pub(crate) hang_up: Range<u64>,
     /// It acknowledges this message and keeps nothing of it.
     pub(crate) drop: Option<u64>,
     /// It keeps this message twice.
@@ -48,37 +50,45 @@ pub(crate) struct Faults {
     pub(crate) code: Option<ResponseCode>,
 }
 
+/// What the broker has seen.
+#[derive(Debug, Default)]
+pub(crate) struct Counts {
+    /// Committed transactions.
+    pub(crate) commits: AtomicU64,
+    /// Responses that the stall delayed.
+    pub(crate) stalled: AtomicU64,
+    /// Consumer groups that were created.
+    pub(crate) groups: AtomicU64,
+}
+
 /// The running server; it ends with this value.
 pub(crate) struct Fake {
     /// Address of its name server.
     pub(crate) namesrv: String,
-    /// Transactions that were committed.
-    pub(crate) commits: Arc<AtomicU64>,
+    pub(crate) counts: Arc<Counts>,
     stop: Option<oneshot::Sender<()>>,
     thread: Option<std::thread::JoinHandle<()>>,
-    /// Tests that measure time must not meet each other.
-    _alone: MutexGuard<'static, ()>,
 }
-
-static ALONE: Mutex<()> = Mutex::new(());
 
 impl Fake {
     pub(crate) fn start(queues: usize, faults: Faults) -> Fake {
-        let alone = ALONE.lock().unwrap_or_else(PoisonError::into_inner);
         let (stop, stopped) = oneshot::channel();
         let (to, address) = channel();
-        let commits = Arc::new(AtomicU64::new(0));
-        let counted = Arc::clone(&commits);
+        let counts = Arc::new(Counts::default());
+        let counted = Arc::clone(&counts);
         let work = async move {
             let listener = TcpListener::bind("127.0.0.1:0".parse().unwrap(), false).unwrap();
             let address = listener.local_address().unwrap().to_string();
             let node = Rc::new(Node {
                 address: address.clone(),
                 faults,
-                commits: counted,
-                queues: RefCell::new((0..queues).map(|_queue| Vec::new()).collect()),
+                counts: counted,
+                queues_per_topic: queues,
+                places: RefCell::default(),
+                queues: RefCell::default(),
                 received: Cell::new(0),
-                first_send: Cell::new(None),
+                send_requests: Cell::new(0),
+                stall_end: Cell::new(None),
                 swapping: Cell::new(None),
             });
             let serving = runtime::spawn(serve(listener, Connections::new(Limits::default()), node));
@@ -92,10 +102,9 @@ impl Fake {
         });
         Fake {
             namesrv: address.recv().unwrap(),
-            commits,
+            counts,
             stop: Some(stop),
             thread: Some(thread),
-            _alone: alone,
         }
     }
 }
@@ -118,17 +127,21 @@ struct Stored {
 struct Node {
     address: String,
     faults: Faults,
-    commits: Arc<AtomicU64>,
+    counts: Arc<Counts>,
+    queues_per_topic: usize,
+    /// The index in `queues` for each topic and queue id.
+    places: RefCell<BTreeMap<(String, i32), usize>>,
     queues: RefCell<Vec<Vec<Stored>>>,
     received: Cell<u64>,
-    first_send: Cell<Option<Instant>>,
+    send_requests: Cell<u64>,
+    stall_end: Cell<Option<Instant>>,
     /// The queue whose last message is to change places with the next.
     swapping: Cell<Option<usize>>,
 }
 
 impl Node {
     fn route(&self) -> Vec<u8> {
-        let count = i32::try_from(self.queues.borrow().len()).unwrap();
+        let count = i32::try_from(self.queues_per_topic).unwrap();
         to_standard_json(&TopicRouteData {
             broker_datas: vec![BrokerData {
                 broker_name: BROKER.into(),
@@ -146,19 +159,19 @@ impl Node {
         })
     }
 
-    /// The end of this span after the first send, if a send that comes now falls into it.
-    fn end_of(&self, span: Option<(Duration, Duration)>) -> Option<Instant> {
-        let (after, length) = span?;
-        let first = self.first_send.get().unwrap_or_else(Instant::now);
-        self.first_send.set(Some(first));
-        let (begin, end) = (first + after, first + after + length);
-        (begin..end).contains(&Instant::now()).then_some(end)
+    fn place(&self, topic: &str, queue_id: i32) -> usize {
+        let mut places = self.places.borrow_mut();
+        *places.entry((topic.to_owned(), queue_id)).or_insert_with(|| {
+            let mut queues = self.queues.borrow_mut();
+            queues.push(Vec::new());
+            queues.len() - 1
+        })
     }
 
     /// Stores the messages of a request; the queue, and the offset of the first.
     fn store(&self, request: &Frame) -> (i32, i64) {
         let header = SendHeader::decode(request.ext()).unwrap();
-        let place = usize::try_from(header.queue_id).unwrap();
+        let place = self.place(&header.topic, header.queue_id);
         let first = self.end(place);
         if header.batch {
             for item in BatchItems::new(request.body()) {
@@ -179,6 +192,9 @@ impl Node {
     fn store_one(&self, place: usize, body: &[u8]) {
         let number = self.received.replace(self.received.get() + 1);
         let is = |fault: Option<u64>| fault == Some(number);
+        if let Some((_first, length)) = self.faults.stall.filter(|(first, _length)| *first == number) {
+            self.stall_end.set(Some(Instant::now() + length));
+        }
         let queue_offset = self.end(place);
         let mut body = if is(self.faults.drop) {
             Vec::new()
@@ -226,9 +242,24 @@ impl Node {
         writer.finish(0).unwrap();
     }
 
-    fn answer_pull(&self, request: &Frame, out: &mut BytesMut) {
+    /// Delays an empty response, so that consumers that expect long polling do not spin.
+    fn pull(&self, connection: &Rc<Connection>, request: &Frame) {
+        let mut response = BytesMut::new();
+        if self.answer_pull(request, &mut response) {
+            connection.reply(|out| out.extend_from_slice(&response));
+            return;
+        }
+        let connection = Rc::clone(connection);
+        runtime::spawn(async move {
+            runtime::sleep(Duration::from_millis(10)).await;
+            connection.reply(|out| out.extend_from_slice(&response));
+        });
+    }
+
+    /// Returns whether the response has messages.
+    fn answer_pull(&self, request: &Frame, out: &mut BytesMut) -> bool {
         let header = PullHeader::decode(request.ext()).unwrap();
-        let place = usize::try_from(header.queue_id).unwrap();
+        let place = self.place(&header.topic, header.queue_id);
         let end = self.end(place);
         let queues = self.queues.borrow();
         let from = usize::try_from(header.queue_offset).unwrap();
@@ -255,6 +286,7 @@ impl Node {
         }
         writer.finish(records.len()).unwrap();
         out.extend_from_slice(&records);
+        !records.is_empty()
     }
 }
 
@@ -292,15 +324,20 @@ impl Handler for Node {
     fn on_request(&self, connection: &Rc<Connection>, request: Frame) {
         match request.request_code() {
             RequestCode::SEND_MESSAGE_V2 | RequestCode::SEND_BATCH_MESSAGE => {
-                if self.end_of(self.faults.hang_up).is_some() {
+                if self
+                    .faults
+                    .hang_up
+                    .contains(&self.send_requests.replace(self.send_requests.get() + 1))
+                {
                     connection.close(CloseReason::Ours("the test wants it"));
                     return;
                 }
                 let mut answer = BytesMut::new();
                 self.answer_send(&request, self.store(&request), &mut answer);
-                match self.end_of(self.faults.stall) {
+                match self.stall_end.get().filter(|end| Instant::now() < *end) {
                     None => connection.reply(|out| out.extend_from_slice(&answer)),
                     Some(end) => {
+                        self.counts.stalled.fetch_add(1, Ordering::Relaxed);
                         let connection = Rc::clone(connection);
                         runtime::spawn(async move {
                             runtime::sleep_until(end).await;
@@ -312,16 +349,20 @@ impl Handler for Node {
             RequestCode::END_TRANSACTION => {
                 let end = EndTransactionRequest::decode(request.ext()).unwrap();
                 if end.commit_or_rollback == TRANSACTION_COMMIT {
-                    self.commits.fetch_add(1, Ordering::Relaxed);
+                    self.counts.commits.fetch_add(1, Ordering::Relaxed);
                 }
             }
-            RequestCode::PULL_MESSAGE => connection.reply(|out| self.answer_pull(&request, out)),
+            RequestCode::PULL_MESSAGE => self.pull(connection, &request),
+            RequestCode::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP => {
+                self.counts.groups.fetch_add(1, Ordering::Relaxed);
+                connection.reply(|out| answer(&request, ResponseCode::SUCCESS, None, out));
+            }
             RequestCode::GET_MIN_OFFSET => {
                 connection.reply(|out| answer(&request, ResponseCode::SUCCESS, Some(0), out));
             }
             RequestCode::GET_MAX_OFFSET => {
-                let place: usize = request.ext().get("queueId").unwrap().into_cow().parse().unwrap();
-                let end = self.end(place);
+                let field = |name| request.ext().get(name).unwrap().into_cow();
+                let end = self.end(self.place(&field("topic"), field("queueId").parse().unwrap()));
                 connection.reply(|out| answer(&request, ResponseCode::SUCCESS, Some(end), out));
             }
             RequestCode::GET_ROUTEINFO_BY_TOPIC => connection.reply(|out| {

@@ -5,6 +5,7 @@
 )]
 
 mod fake;
+mod mix;
 
 use bench::measure::{Measured, percentile_ms};
 use bench::options::Options;
@@ -15,7 +16,7 @@ use clap::{Args, FromArgMatches};
 use fake::{BROKER, Fake, Faults};
 use protocol::response_code::ResponseCode;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 fn options(fake: &Fake, line: &str) -> Options {
     let command = Options::augment_args(clap::Command::new("mqbench").no_binary_name(true));
@@ -29,57 +30,52 @@ fn produce(fake: &Fake, line: &str) -> Measured {
     findings.entries.into_iter().next().unwrap().measured
 }
 
-/// A server that answers nothing for S seconds of a run of D seconds at a fixed rate: S / D of the messages are due while
-/// it stands still, and the one that is due t seconds before it goes on waits for t. So (S - x) / D of all messages wait
-/// for longer than x, and p99 is the x for which that is 0.01: x = S - 0.01 D. (1 s of 60 s: 0.40 s. Here 0.5 s of 5 s:
-/// 0.45 s.)
+/// 800 messages, one every 2.5 ms. One connection keeps them in order.
+const SCHEDULE: &str = "--rate 400 --duration 2 --warmup 0 --connections 1";
+/// The message that is due k places after the first stalled one waits at least 500 - 2.5 k ms. The slowest 1% are 8
+/// messages. A slow machine can only increase these times.
+const STALLED_P99_MIN_MS: f64 = 500.0 - 2.5 * 9.0;
+
+/// A broker that sends no responses for 500 ms after message 100 arrives.
+fn stalling() -> Fake {
+    let faults = Faults {
+        stall: Some((100, Duration::from_millis(500))),
+        ..Faults::default()
+    };
+    Fake::start(4, faults)
+}
+
 #[test]
-fn a_stalled_server_shows_in_the_p99_of_an_open_loop_and_hides_in_that_of_a_closed_one() {
-    let fake = || {
-        let stall = Some((Duration::from_millis(2_000), Duration::from_millis(500)));
-        Fake::start(
-            4,
-            Faults {
-                stall,
-                ..Faults::default()
-            },
-        )
-    };
-    let expected_ms = 500.0 - 0.01 * 5_000.0;
+fn a_stall_shows_in_the_p99_of_an_open_loop() {
+    let total = produce(&stalling(), &format!("--open-loop {SCHEDULE}")).total;
+    assert_eq!((total.response.len(), total.held_back), (800, 0));
+    let p99 = percentile_ms(&total.response, 99.0);
+    assert!(p99 >= STALLED_P99_MIN_MS, "p99 is {p99} ms");
+}
 
-    // On a machine that has no CPU to spare, stalls of its own come on top: then the next attempt tells.
-    let shows = |line: &str| {
-        (0..5).map(|_attempt| produce(&fake(), line)).find(|run| {
-            let p99 = percentile_ms(&run.total.response, 99.0);
-            (p99 / expected_ms - 1.0).abs() < 0.05
-        })
-    };
-    let open = shows("--open-loop --rate 400 --duration 5 --warmup 0.5 --connections 2");
-    let open = open.expect("p99 of an open loop within 5 % of the computed one");
-    assert_eq!(open.total.held_back, 0, "nothing waited for an answer");
+#[test]
+fn with_one_request_in_flight_only_the_response_time_includes_the_wait_to_send() {
+    let total = produce(&stalling(), SCHEDULE).total;
+    assert_eq!(total.response.len(), 800);
+    assert!(total.held_back > 0, "the result reports delayed requests");
+    let p99 = percentile_ms(&total.response, 99.0);
+    assert!(p99 >= STALLED_P99_MIN_MS, "p99 is {p99} ms");
+    // 199 messages wait for 250 ms on average before they are sent. That is 62 ms for each of the 800.
+    let waited_ms = (total.response.mean() - total.service.mean()) / 1000.0;
+    assert!(waited_ms > 55.0, "the mean wait is {waited_ms} ms");
+}
+
+#[test]
+fn a_stall_affects_only_one_message_of_a_closed_loop() {
+    let fake = stalling();
+    let total = produce(&fake, "--quantity 800 --connections 1").total;
     assert_eq!(
-        open.total.response.len(),
-        2_000,
-        "every message that was due has its time"
+        (total.response.len(), fake.counts.stalled.load(Ordering::Relaxed)),
+        (800, 1)
     );
-
-    // At a fixed rate with one request under way, the schedule still tells; only the service time forgets the stall.
-    // (What piles up is sent one by one afterwards, which adds to the computed value on a busy machine.)
-    let window = produce(&fake(), "--rate 400 --duration 5 --warmup 0.5 --connections 1");
-    let response = percentile_ms(&window.total.response, 99.0);
-    assert!(response > expected_ms * 0.9, "one under way: p99 is {response} ms");
-    let service = percentile_ms(&window.total.service, 99.0);
-    assert!(service < expected_ms / 2.0, "service time: p99 is {service} ms");
-    assert!(
-        window.total.held_back > 0,
-        "and the result says that messages had to wait"
-    );
-
-    let closed = produce(&fake(), "--duration 5 --warmup 0.5 --connections 1");
-    let p99 = percentile_ms(&closed.total.response, 99.0);
-    assert!(p99 < expected_ms / 4.0, "closed loop: p99 is {p99} ms");
-    let max = percentile_ms(&closed.total.response, 100.0);
-    assert!(max > 490.0, "the stall was there: {max} ms");
+    assert_eq!(total.response, total.service);
+    let max = percentile_ms(&total.response, 100.0);
+    assert!(max >= 499.0, "the maximum is {max} ms");
 }
 
 #[test]
@@ -106,17 +102,20 @@ fn every_transaction_is_committed_the_last_ones_too() {
     let fake = Fake::start(4, Faults::default());
     let run = produce(&fake, "--transactions --quantity 1000 --connections 8");
     assert_eq!((run.total.sent, run.total.errors()), (1_000, 0));
-    let limit = std::time::Instant::now() + Duration::from_secs(10);
-    while fake.commits.load(Ordering::Relaxed) < 1_000 && std::time::Instant::now() < limit {
-        std::thread::yield_now();
+    // Commits are one-way requests. The deadline only keeps a failing test from hanging.
+    let commits = || fake.counts.commits.load(Ordering::Relaxed);
+    let deadline = Instant::now() + Duration::from_secs(120);
+    while commits() < 1_000 && Instant::now() < deadline {
+        std::thread::sleep(Duration::from_millis(1));
     }
-    assert_eq!(fake.commits.load(Ordering::Relaxed), 1_000);
+    assert_eq!(commits(), 1_000);
 }
 
 #[test]
 fn delivery_counts_from_when_a_message_was_due_and_nothing_stays_unread() {
     let fake = Fake::start(4, Faults::default());
     let line = "--open-loop --rate 500 --duration 2 --warmup 0.2 --connections 2";
+    let started = Instant::now();
     let findings = measure(Mode::EndToEnd, &options(&fake, line)).unwrap();
     let measured = &findings.entries[0].measured;
     let total = &measured.total;
@@ -124,10 +123,8 @@ fn delivery_counts_from_when_a_message_was_due_and_nothing_stays_unread() {
         (total.response.len(), total.delivery.len(), total.errors()),
         (1_000, 1_000, 0)
     );
-    assert!(
-        percentile_ms(&total.delivery, 50.0) < 1_000.0,
-        "by our own clock, not since 1970"
-    );
+    // The broker's born timestamps are 0. No message can be older than the run, however slow the machine is.
+    assert!(Duration::from_micros(total.delivery.min()) <= started.elapsed());
     assert_eq!(measured.headline(total).max(), total.delivery.max());
 }
 
@@ -209,7 +206,7 @@ fn named(verdict: &Verdict, class: &str) -> Vec<u64> {
 /// What could not go out, since its connection was closed, must not be taken for a part of the next request.
 #[test]
 fn an_outage_makes_errors_and_no_losses() {
-    let hang_up = Some((Duration::from_millis(500), Duration::from_millis(300)));
+    let hang_up = 1_000..1_005;
     let fake = Fake::start(
         2,
         Faults {
@@ -221,9 +218,13 @@ fn an_outage_makes_errors_and_no_losses() {
     let measured = produce(&fake, line);
     let verdict = measured.verdict.unwrap();
     assert!(verdict.is_good(), "{:#?}", verdict.lines());
-    assert!(verdict.unknown > 0 && measured.total.sent > 0, "{:#?}", verdict.lines());
+    assert!(
+        verdict.unknown > 0 && verdict.acknowledged > 0,
+        "{:#?}",
+        verdict.lines()
+    );
     assert_eq!(verdict.unknown, measured.total.errors());
-    assert_eq!(verdict.sent, 4_000, "the connections were made again");
+    assert_eq!(verdict.sent, 4_000, "every scheduled message was attempted");
 }
 
 #[test]
