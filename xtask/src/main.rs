@@ -6,6 +6,7 @@
     reason = "a command line tool talks to its user"
 )]
 
+mod bench;
 mod dist;
 mod faults;
 mod fuzz;
@@ -99,6 +100,11 @@ enum Chore {
         after_help = "Examples:\n  cargo xtask dist                           two builds and half a minute of load in between\n  cargo xtask dist --only mqbroker --no-archive"
     )]
     Dist(dist::Options),
+    /// Measure RingMQ and Apache RocketMQ in alternating rounds, and print a Markdown table. Needs Java and Maven.
+    #[command(
+        after_help = "Examples:\n  cargo xtask bench                          all rows, 3 rounds\n  cargo xtask bench --rows mix --rounds 1    the production mix, in about 3 minutes\n  cargo xtask bench --brokers ringmq --rows single,batch"
+    )]
+    Bench(bench::Options),
     /// Formatting, clippy with warnings denied, and cargo-deny.
     Lint,
 }
@@ -117,6 +123,7 @@ fn main() -> ExitCode {
         Chore::Soak(options) => faults::soak(&options),
         Chore::Fuzz(options) => fuzz::run(&options),
         Chore::Dist(options) => dist::run(&options),
+        Chore::Bench(options) => bench::run(&options),
         Chore::Lint => lint(),
     };
     match outcome {
