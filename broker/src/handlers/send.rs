@@ -108,6 +108,12 @@ fn send(core: &Rc<Core>, request: &Request, incoming: &mut Incoming) -> Result<O
             settings.max_message_size
         )));
     }
+    if header.queue_id < 0 && request.chosen_queue.is_none() && topic.write_queues > 0 {
+        // The client leaves the queue to the broker.
+        let chosen = u32::try_from(runtime::rng::random_below(topic.write_queues.into())).ok();
+        let chosen = chosen.and_then(QueueId::new).unwrap_or(QueueId::ZERO);
+        return Ok(Some((chosen, core.map.core_of(core.map.home(&header.topic, chosen)))));
+    }
     let sent = Sent {
         core,
         settings,
@@ -437,7 +443,6 @@ fn check_allowed(settings: &Settings, header: &SendHeader<'_>, topic: &Topic) ->
 }
 
 fn queue_of(header: &SendHeader<'_>, topic: &Topic, request: &Request) -> Result<QueueId, Error> {
-    // The core that the request came by has chosen a queue for a client that left it to the broker.
     if let Some(chosen) = request.chosen_queue {
         return Ok(chosen);
     }

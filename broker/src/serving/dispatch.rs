@@ -118,7 +118,7 @@ fn send_to(core: &Rc<Core>, row: &Row, mut request: Request) {
             None => return,
         }
     }
-    let home = home_core(core, row, &mut request);
+    let home = home_core(core, row, &request);
     if home == core.index {
         serve(core, row, request);
     } else {
@@ -127,7 +127,11 @@ fn send_to(core: &Rc<Core>, row: &Row, mut request: Request) {
 }
 
 /// The core on which a request runs. One that names no place of ours runs on the core with the control tables, which says so.
-fn home_core(core: &Core, row: &Row, request: &mut Request) -> usize {
+fn home_core(core: &Core, row: &Row, request: &Request) -> usize {
+    if core.map.cores() == 1 {
+        // The handler decodes the header anyway; finding the queue here would decode it twice.
+        return core.index;
+    }
     let shard = match row.home {
         Home::Queue(topic, queue_id) => queue_home(core, request, topic, queue_id),
         Home::AnyQueue => any_queue_home(core, request),
@@ -142,7 +146,7 @@ fn home_core(core: &Core, row: &Row, request: &mut Request) -> usize {
     shard.map_or(CONTROL_CORE, |shard| core.map.core_of(shard))
 }
 
-fn queue_home(core: &Core, request: &mut Request, topic_field: &str, queue_field: &str) -> Option<ShardId> {
+fn queue_home(core: &Core, request: &Request, topic_field: &str, queue_field: &str) -> Option<ShardId> {
     let (mut topic, mut queue_id) = (None, None);
     for (key, value) in request.frame.ext().raw() {
         if key.is(topic_field) {
@@ -155,19 +159,8 @@ fn queue_home(core: &Core, request: &mut Request, topic_field: &str, queue_field
         }
     }
     let (topic, queue_id) = (topic?, queue_id?);
-    if let Some(chosen) = request.chosen_queue {
-        return Some(core.map.home(&topic, chosen));
-    }
-    let queue_id = match i32::try_from(queue_id).ok().and_then(QueueId::from_wire) {
-        Some(queue_id) => queue_id,
-        None => {
-            // The client leaves the queue to the broker.
-            let queues = core.tables.borrow().topic(&topic)?.write_queues;
-            let chosen = QueueId::new(u32::try_from(runtime::rng::random_below(u64::from(queues))).ok()?)?;
-            request.chosen_queue = Some(chosen);
-            chosen
-        }
-    };
+    let named = || QueueId::from_wire(i32::try_from(queue_id).ok()?);
+    let queue_id = request.chosen_queue.or_else(named)?;
     Some(core.map.home(&topic, queue_id))
 }
 

@@ -235,6 +235,10 @@ async fn arrival(connection: &Connection, buffer: &mut BytesMut) -> io::Result<A
 /// Makes room for the next read. For a frame of `size` bytes that is only partly here the room at most doubles with each
 /// read, so a peer gets memory for what it sends, not for what it announces.
 fn reserve(buffer: &mut BytesMut, size: Option<usize>, room: usize) {
+    if buffer.is_empty() {
+        // Unless a frame still uses the memory, the next read starts at its front again, which is in the CPU's cache.
+        let _reclaimed = buffer.try_reclaim(buffer.capacity() + 1);
+    }
     let missing = size.map_or(0, |size| size.saturating_sub(buffer.len()));
     let wanted = missing.min(buffer.len()).max(room);
     let space = buffer.capacity() - buffer.len();
