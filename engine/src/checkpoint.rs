@@ -56,7 +56,7 @@ pub(crate) struct Checkpoint {
     pub(crate) epochs: Epochs,
     /// Readers may have seen the log below; what was behind was not acknowledged by all who must have it. `None`: all up to `end`.
     pub(crate) shown: Option<u64>,
-    /// Periods of the wall clock that retention does not count; see [`crate::retention::ages`].
+    /// Periods of the wall clock that retention does not count; see [`crate::checkpointer::ages`].
     pub(crate) clock_gaps: Vec<Range<i64>>,
     /// A version wrote it that stepped over metadata of [`LATER_META_KINDS`].
     pub(crate) lacks_later_metadata: bool,

@@ -5,28 +5,28 @@
 //! confirmed <= synced as well.
 
 use crate::checkpoint::CheckpointState;
-use crate::cold::Block;
-use crate::cold::size::Rereads;
+use crate::checkpointer::ages::Ages;
 use crate::consume_queue::{ConsumeQueues, StoredEntry};
 use crate::error::{AppendError, FenceReason};
-use crate::health::Health;
+use crate::indexes::readable::Hidden;
 use crate::key_index::KeyIndex;
+use crate::log::health::Health;
 use crate::log::log_writer::LogWriter;
-use crate::log::pace::Pace;
 use crate::log::segmented_log::SegmentedLog;
 use crate::log::staging::{Batch, Marks, Staging};
 use crate::log::tail_cache::TailCache;
-use crate::log::zeros_ahead::ZerosAhead;
 use crate::message::{Arrival, Commit, Hooks};
 use crate::options::{FlushMode, Retention, StoreOptions, TransferLimit};
 use crate::page_cache::PageCache;
 use crate::planted::{self, Bug};
-use crate::readable::Hidden;
+use crate::reader::cold::Block;
+use crate::reader::cold::size::Rereads;
 use crate::reserve::Reserve;
-use crate::retention::ages::Ages;
 use crate::retention::watermarks::Watermarks;
 use crate::role::{Epochs, Role};
 use crate::store::StoreLayout;
+use crate::writer::pace::Pace;
+use crate::writer::zeros_ahead::ZerosAhead;
 use protocol::model::{PhysicalOffset, ShardId};
 use runtime::JoinHandle;
 use runtime::sync::{Notify, Semaphore};
@@ -117,7 +117,7 @@ pub(crate) struct Positions {
     pub(crate) prepared: Cell<u64>,
     /// An append was refused because there was no space up to here.
     pub(crate) wanted: Cell<u64>,
-    /// Up to here the kernel was asked to begin writing, and up to here it was seen to have written; see [`crate::log::writeback`].
+    /// Up to here the kernel was asked to begin writing, and up to here it was seen to have written; see [`crate::writer::writeback`].
     pub(crate) writeback: Cell<u64>,
     pub(crate) taken: Cell<u64>,
 }

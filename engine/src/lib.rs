@@ -4,16 +4,14 @@
 //! [`Shard::append`] and are acknowledged when [`Hooks::on_commit`] tells of their group commit; they come out by
 //! [`Shard::read_hot`] and [`Shard::read`].
 
-mod append;
 mod checkpoint;
-mod cold;
+mod checkpointer;
 pub mod consume_queue;
-mod copied_log;
 mod error;
-mod health;
 mod imported;
 mod index_file;
 mod indexed;
+mod indexes;
 mod inner;
 pub mod inspect;
 pub mod key_index;
@@ -26,7 +24,6 @@ mod page_cache;
 mod queue_floors;
 mod read;
 mod read_failure;
-mod readable;
 mod reader;
 mod recovery;
 mod reserve;
@@ -38,10 +35,9 @@ mod stats;
 mod store;
 #[cfg(test)]
 mod tests;
-mod upkeep;
+mod writer;
 
 pub use consume_queue::{Entry, QueueSlot};
-pub use copied_log::CopyError;
 pub use error::{AppendError, Error, FenceReason, ReadError};
 pub use imported::{ImportError, Imported};
 pub use index_file::IndexError;
@@ -65,3 +61,4 @@ pub use runtime::planted;
 pub use shard::Shard;
 pub use stats::ShardStats;
 pub use store::{StoreLayout, finish_import, prepare_store, prepare_store_with_limits};
+pub use writer::copied_log::CopyError;

@@ -6,21 +6,16 @@ pub(crate) mod batches;
 pub(crate) mod control_record;
 pub(crate) mod crash_memory;
 pub(crate) mod cut;
+pub(crate) mod health;
 pub(crate) mod log_walk;
 pub(crate) mod log_writer;
-pub(crate) mod pace;
-pub(crate) mod preallocation;
 pub(crate) mod recheck;
 pub(crate) mod renumbering;
-pub(crate) mod scrub;
 pub(crate) mod segmented_log;
 pub(crate) mod spare_segments;
 pub(crate) mod staging;
 pub(crate) mod tail_cache;
 pub(crate) mod tail_size;
-pub(crate) mod writeback;
-pub(crate) mod writer;
-pub(crate) mod zeros_ahead;
 
 /// What a log says of itself in each of its records and seals.
 #[derive(Clone, Copy, Debug)]

@@ -1,18 +1,20 @@
 //! Reads the messages of a queue.
 //!
 //! The newest records come from the tail cache, as slices of the bytes that were written. Older ones are read from the page cache or
-//! the disk and are verified first: by the checksum in their entry ([`exact`]), or else by the seal of their batch ([`crate::cold`]).
+//! the disk and are verified first: by the checksum in their entry ([`exact`]), or else by the seal of their batch ([`crate::reader::cold`]).
 
+pub(crate) mod cold;
 pub(crate) mod coverage;
 mod exact;
 mod gathering;
 mod lookup;
+pub(crate) mod scrub;
 
 use crate::consume_queue::StoredEntry;
 use crate::error::ReadError;
-use crate::health::Activity;
 use crate::indexed::MessageAdds;
 use crate::inner::{Inner, add};
+use crate::log::health::Activity;
 use crate::log::log_walk::{LogWalk, Unsound};
 use crate::read::{ReadRequest, ReadResult, ReadStatus};
 use crate::{IndexError, QueueSlot};

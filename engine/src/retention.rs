@@ -1,17 +1,16 @@
 //! Retention: which segments are deleted, and when.
 //!
-//! A segment expires by age ([`ages`]) or, above the force ratio, because it is the oldest on its file system ([`shared_disk`]).
+//! A segment expires by age ([`crate::checkpointer::ages`]) or, above the force ratio, because it is the oldest on its file system ([`shared_disk`]).
 //! Either way it is deleted ([`deletion`]) only once no holder of live records needs it ([`watermarks`]). Space that is allocated
 //! but holds no data does not count as used, beyond a small working space.
 
-pub(crate) mod ages;
 mod deletion;
 pub(crate) mod shared_disk;
 pub(crate) mod watermarks;
 
 use crate::error::{AppendError, Error};
-use crate::health::Activity;
 use crate::inner::Inner;
+use crate::log::health::Activity;
 use crate::options::Retention;
 use runtime::Instant;
 use runtime::file::DiskSpace;

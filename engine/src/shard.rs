@@ -1,20 +1,21 @@
 //! One shard of a store: a log of its own, its queues and their index, on one core.
 
-use crate::append::Admission;
-use crate::cold::size::run_cold_sizer;
 use crate::error::{AppendError, Error, INODES, ReadError};
 use crate::inner::Inner;
 use crate::log::tail_size::run_tail_sizer;
-use crate::log::zeros_ahead::run_zeros_ahead;
-use crate::log::{pace, preallocation, scrub, writeback, writer};
 use crate::message::{Appended, Arrival, BatchId, Hooks, NewMessage, NewMetadata, is_brokers_kind};
 use crate::options::{FlushMode, Retention, StoreIdentity, TransferLimit};
 use crate::read::{Boundary, KeyRequest, KeyResult, ReadRequest, ReadResult};
+use crate::reader::cold::size::run_cold_sizer;
+use crate::reader::scrub;
 use crate::recovery::{Damage, Recovered, open_shard};
 use crate::rest::run_rest;
 use crate::stats::ShardStats;
 use crate::store::StoreLayout;
-use crate::{Entry, QueueSlot, retention, upkeep};
+use crate::writer::append::Admission;
+use crate::writer::zeros_ahead::run_zeros_ahead;
+use crate::writer::{self, pace, preallocation, writeback};
+use crate::{Entry, QueueSlot, checkpointer, retention};
 use bytes::Bytes;
 use protocol::model::{PhysicalOffset, QueueOffset, ShardId};
 use std::rc::Rc;
@@ -82,8 +83,8 @@ impl Shard {
         if inner.options().cold_cache_grows {
             inner.start_task(run_cold_sizer);
         }
-        inner.start_task(upkeep::run_upkeep);
-        inner.start_task(upkeep::run_merger);
+        inner.start_task(checkpointer::run_upkeep);
+        inner.start_task(checkpointer::run_merger);
         inner.start_task(retention::run_retention);
         inner.start_task(scrub::run_scrubber);
         Ok((Shard(inner), found))

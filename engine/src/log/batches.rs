@@ -3,9 +3,9 @@
 //! The seals are a chain, so two logs whose last seals are the same hold the same bytes up to there.
 
 use crate::error::ReadError;
-use crate::health::Activity;
 use crate::inner::Inner;
 use crate::log::control_record::{Kind, SEAL_SIZE, Seal, kind_and_size};
+use crate::log::health::Activity;
 use crate::read_failure::ReadFailure;
 use crate::shard::Shard;
 use bytes::Bytes;

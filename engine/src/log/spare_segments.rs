@@ -1,6 +1,6 @@
 //! Segments in waiting, for logs that are written directly: blocks that have been written once are written again without a
 //! change of the file's extents, so a durable write needs no journal commit (measured: 125 against 193 us for a commit of
-//! 64 records). What a new one lacks of that, [`crate::log::zeros_ahead`] makes up.
+//! 64 records). What a new one lacks of that, [`crate::writer::zeros_ahead`] makes up.
 //!
 //! A spare is a file of a segment's size whose name ends in `.spare`. It comes from a segment that retention has dropped; a
 //! rename makes it one again. Its old records cannot be taken for new ones: each says where it lies, and so does each seal,

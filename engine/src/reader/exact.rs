@@ -1,13 +1,13 @@
 //! Reads exactly the records that a reader needs, and verifies each against the checksum in its consume queue entry.
 //!
 //! This path only ever returns verified records. If an entry has no checksum, or a read or a check fails, the caller reads the
-//! record's batch instead ([`crate::cold`]), which finds out what is wrong and reports it.
+//! record's batch instead ([`crate::reader::cold`]), which finds out what is wrong and reports it.
 
 use super::coverage::REGION_SIZE;
 use crate::consume_queue::StoredEntry;
-use crate::health::Activity;
 use crate::inner::Inner;
 use crate::log::control_record::{Kind, SEAL_SIZE, kind_and_size};
+use crate::log::health::Activity;
 use crate::planted::{self, Bug};
 use bytes::Bytes;
 use protocol::message::record::RecordView;

@@ -6,8 +6,8 @@
 //! 4. Segment files are deleted, then index files. If that fails, every later retention round tries again.
 
 use crate::error::Error;
-use crate::health::is_out_of_space;
 use crate::inner::Inner;
+use crate::log::health::is_out_of_space;
 
 impl Inner {
     /// Deletes segments below `wanted` as far as checkpoints and low watermarks allow. Returns how many.

@@ -5,7 +5,7 @@
 //! interval, and from there on go part by part as it does.
 
 use crate::inner::Inner;
-use crate::log::writeback::PART_SIZE;
+use crate::writer::writeback::PART_SIZE;
 use runtime::Instant;
 use runtime::file::{File, OpenOptions};
 use runtime::sync::{Notify, race};

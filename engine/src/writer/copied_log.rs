@@ -6,11 +6,11 @@
 use crate::IndexError;
 use crate::checkpoint::DamagedRange;
 use crate::error::{AppendError, Error, FenceReason};
-use crate::health::Backoff;
 use crate::indexed::{MessageAdds, MetadataAdds};
 use crate::inner::Inner;
 use crate::log::batches::LogPosition;
 use crate::log::control_record::{Kind, Metadata, SEAL_SIZE, Seal, kind_and_size, own_offset};
+use crate::log::health::Backoff;
 use crate::log::staging::Batch;
 use crate::message::{Arrival, BatchId, MetaRecord};
 use crate::shard::Shard;

@@ -4,9 +4,9 @@
 //! large, each reads and checks all blocks for itself. So the cache grows by what had to be read again, as far as memory is free, and shrinks when
 //! that has ended. A reader that passes once takes no memory.
 
-use crate::cold::BLOCK_SIZE;
 use crate::inner::Inner;
 use crate::log::tail_size::size_max;
+use crate::reader::cold::BLOCK_SIZE;
 use runtime::sync::{Notify, race};
 use runtime::{Instant, machine};
 use std::cell::{Cell, RefCell};

@@ -8,10 +8,10 @@
 pub(crate) mod size;
 
 use crate::error::ReadError;
-use crate::health::Activity;
 use crate::inner::Inner;
 use crate::log::batches::first_seal;
 use crate::log::control_record::{Kind, SEAL_SIZE, Seal, kind_and_size};
+use crate::log::health::Activity;
 use crate::planted::{self, Bug};
 use bytes::{Bytes, BytesMut};
 use runtime::sync::join_all;

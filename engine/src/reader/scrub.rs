@@ -5,8 +5,8 @@
 
 use crate::checkpoint::DamagedRange;
 use crate::error::ReadError;
-use crate::health::Backoff;
 use crate::inner::Inner;
+use crate::log::health::Backoff;
 use crate::log::log_walk::{LogWalk, Unsound};
 use crate::log::recheck::recheck;
 use runtime::sync::race;

@@ -2,7 +2,7 @@
 //!
 //! The kernel by itself begins late and then stops whoever writes, at times for tenths of a second. So parts are sent to the disk as soon
 //! as they are full, one after the other: the disk is busy from the first MiB on, and syncs find little to do. What it cannot take in time:
-//! [`crate::log::pace`].
+//! [`crate::writer::pace`].
 
 use crate::inner::Inner;
 use runtime::sync::race;

@@ -4,12 +4,14 @@
 //! P, indexes made durable, then the file. Tails of queues that were in no page at the checkpoint before are written now, so a
 //! restart walks over two intervals at most.
 
+pub(crate) mod ages;
+
 use crate::checkpoint::{Checkpoint, is_later};
 use crate::error::{AppendError, Error, FenceReason, ReadError};
-use crate::health::Activity;
 use crate::imported;
 use crate::indexed::MessageAdds;
 use crate::inner::Inner;
+use crate::log::health::Activity;
 use crate::planted::{self, Bug};
 use runtime::Instant;
 use runtime::sync::{Either, race};

@@ -11,9 +11,16 @@
 //! A failed write is repeated from memory until it succeeds, and appends are refused meanwhile. A failed sync is never repeated: it
 //! fences the shard, see [`FenceReason`]. A direct write that the device fails counts as a failed sync.
 
+pub(crate) mod append;
+pub(crate) mod copied_log;
+pub(crate) mod pace;
+pub(crate) mod preallocation;
+pub(crate) mod writeback;
+pub(crate) mod zeros_ahead;
+
 use crate::error::FenceReason;
-use crate::health::{Activity, Backoff, is_device_error, is_out_of_resources, is_out_of_space};
 use crate::inner::{Inner, add};
+use crate::log::health::{Activity, Backoff, is_device_error, is_out_of_resources, is_out_of_space};
 use crate::log::segmented_log::Segment;
 use crate::log::staging::{Batch, LogPart};
 use crate::options::FlushMode;

@@ -4,8 +4,8 @@
 //! steps, which bounds the space that idle shards hold.
 
 use crate::error::{AppendError, Error};
-use crate::health::{Activity, is_out_of_space};
 use crate::inner::Inner;
+use crate::log::health::{Activity, is_out_of_space};
 use runtime::BLOCK_SIZE;
 use runtime::sync::race;
 use std::io;

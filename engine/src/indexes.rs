@@ -1,0 +1,3 @@
+//! The indexes of a shard.
+
+pub(crate) mod readable;
