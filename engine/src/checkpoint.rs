@@ -24,7 +24,6 @@ use crate::role::{EpochStart, Epochs};
 use bytes::BufMut;
 use protocol::model::PhysicalOffset;
 use runtime::file;
-use std::cell::{Cell, RefCell};
 use std::io;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
@@ -68,46 +67,6 @@ pub(crate) struct DamagedRange {
     pub(crate) from: u64,
     pub(crate) to: u64,
     pub(crate) reason: String,
-}
-
-/// Where the last checkpoint of an open shard stands.
-#[derive(Debug)]
-pub(crate) struct CheckpointState {
-    /// The last one, as written; its metadata is kept only until the broker has given a snapshot.
-    pub(crate) last: RefCell<Checkpoint>,
-    /// Confirm offset when it was taken.
-    pub(crate) taken_at: Cell<u64>,
-    /// Where a walk from the checkpoint before it begins: segments below may be deleted, since either may be used.
-    pub(crate) deletable_to: Cell<u64>,
-    /// Something was committed since.
-    pub(crate) dirty: Cell<bool>,
-    /// Something was committed since the shard was opened, so the broker knows the metadata that it was given then.
-    pub(crate) used: Cell<bool>,
-    /// As [`Checkpoint::copies`], for the next one.
-    pub(crate) copies: Cell<bool>,
-    /// The file of queue floors is out of date.
-    pub(crate) floors_dirty: Cell<bool>,
-}
-
-impl CheckpointState {
-    pub(crate) fn new(last: Checkpoint, end: u64) -> CheckpointState {
-        CheckpointState {
-            deletable_to: Cell::new(last.start),
-            copies: Cell::new(last.copies),
-            last: RefCell::new(last),
-            taken_at: Cell::new(end),
-            dirty: Cell::default(),
-            used: Cell::default(),
-            floors_dirty: Cell::default(),
-        }
-    }
-
-    /// An empty log begins at `position` instead of 0.
-    pub(crate) fn begin_at(&self, position: u64) {
-        self.taken_at.set(position);
-        self.floors_dirty.set(true);
-        self.dirty.set(true);
-    }
 }
 
 impl Checkpoint {
@@ -353,6 +312,12 @@ fn take_metadata(reader: &mut Reader<'_>, count: u32, to: &mut Vec<MetaRecord>) 
 fn take_short(reader: &mut Reader<'_>) -> Option<Vec<u8>> {
     let length = reader.u16()?;
     reader.take(usize::from(length)).map(<[u8]>::to_vec)
+}
+
+/// Where damage ends that is known to be at `position`.
+pub(crate) fn known_damage(damage: &[DamagedRange], position: u64) -> Option<u64> {
+    let range = damage.iter().find(|range| (range.from..range.to).contains(&position))?;
+    Some(range.to)
 }
 
 #[cfg(test)]

@@ -7,70 +7,92 @@
 pub(crate) mod ages;
 
 use crate::checkpoint::{Checkpoint, is_later};
-use crate::error::{AppendError, Error, FenceReason, ReadError};
+use crate::error::{AppendError, Error};
 use crate::imported;
-use crate::indexed::MessageAdds;
-use crate::inner::Inner;
+use crate::indexes::Indexes;
+use crate::log::CommitLog;
 use crate::log::health::Activity;
+use crate::message::Hooks;
 use crate::planted::{self, Bug};
+use crate::queue_floors::{FILE_NAME, Floor, InvalidFloors, QueueFloors};
+use crate::reserve::Reserve;
+use crate::signals::CheckpointSignal;
+use crate::writer::Writer;
+use ages::Ages;
 use runtime::Instant;
-use runtime::sync::{Either, race};
+use runtime::file;
+use runtime::sync::race;
+use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::time::Duration;
 
 /// How long after a failure it is tried again.
 const RETRY: Duration = Duration::from_secs(1);
 
+/// Writes the indexes, the queue floors and checkpoints.
+pub(crate) struct Checkpointer {
+    /// The last checkpoint. Its corrupt ranges are in [`CommitLog::damage`], and its metadata is kept only until the broker
+    /// provides a snapshot.
+    last: RefCell<Checkpoint>,
+    /// Recovery may use either of the last two checkpoints, so only segments below the start of both may be deleted.
+    deletable_to: Cell<u64>,
+    /// The value of [`Checkpoint::copies`] for the next checkpoint.
+    copies: Cell<bool>,
+    /// The file of queue floors is out of date.
+    floors_dirty: Cell<bool>,
+    /// The gaps in the wall clock, which each checkpoint updates and saves.
+    ages: RefCell<Ages>,
+    reserve: Reserve,
+    signal: Rc<CheckpointSignal>,
+    hooks: Rc<Hooks>,
+    writer: Rc<Writer>,
+    indexes: Rc<Indexes>,
+    log: Rc<CommitLog>,
+}
+
+/// The recovered state from which the checkpointer continues.
+pub(crate) struct CheckpointerStart {
+    pub(crate) last: Checkpoint,
+    pub(crate) ages: Ages,
+    pub(crate) floors_dirty: bool,
+}
+
 /// Writes index pages as they fill, and takes checkpoints.
-pub(crate) async fn run_upkeep(inner: Rc<Inner>) {
+pub(crate) async fn run_upkeep(checkpointer: Rc<Checkpointer>) {
     // What this start had to read the next one would read again, and more: a broker that never lives for long would start ever
     // later.
-    let walked = inner.checkpoint.taken_at.get() - inner.checkpoint.last.borrow().start;
-    let mut checkpoint_due = (walked >= inner.options().checkpoint_bytes).then(Instant::now);
-    while !inner.stopping() {
-        let mut retry = inner.write_indexes().await.is_err();
+    let walked = checkpointer.signal.taken_at() - checkpointer.last.borrow().start;
+    let mut checkpoint_due = (walked >= checkpointer.log.options().checkpoint_bytes).then(Instant::now);
+    while !checkpointer.log.stopping() {
+        let mut retry = checkpointer.write_indexes().await.is_err();
         let now = Instant::now();
-        if inner.checkpoint.dirty.get() {
-            checkpoint_due.get_or_insert(now + inner.options().checkpoint_interval);
+        if checkpointer.signal.is_dirty() {
+            checkpoint_due.get_or_insert(now + checkpointer.log.options().checkpoint_interval);
         }
-        let since = inner.positions.confirmed.get() - inner.checkpoint.taken_at.get();
-        if checkpoint_due.is_some_and(|due| due <= now) || since >= inner.options().checkpoint_bytes {
+        let since = checkpointer.log.confirmed() - checkpointer.signal.taken_at();
+        if checkpoint_due.is_some_and(|due| due <= now) || since >= checkpointer.log.options().checkpoint_bytes {
             checkpoint_due = None;
-            if inner.take_checkpoint().await.is_err() {
+            if checkpointer.take_checkpoint().await.is_err() {
                 checkpoint_due = Some(now);
                 retry = true;
             }
         }
         if retry {
-            inner.reserve.give_back_if_needed().await;
+            checkpointer.reserve.give_back_if_needed().await;
         }
         let wait = match (retry, checkpoint_due) {
             (true, _) => Some(RETRY),
             (false, Some(due)) => Some(due - Instant::now()),
             (false, None) => None,
         };
-        let woken = race(inner.wakes.upkeep.notified(), inner.stopped());
+        let woken = race(checkpointer.signal.woken(), checkpointer.log.stopped());
         match wait {
             // After a failure not even a full page is a reason to hurry.
-            Some(delay) if retry => race(runtime::sleep(delay), inner.stopped()).await.into_unit(),
+            Some(delay) if retry => race(runtime::sleep(delay), checkpointer.log.stopped())
+                .await
+                .into_unit(),
             Some(delay) => race(runtime::sleep(delay), woken).await.into_unit(),
             None => woken.await.into_unit(),
-        }
-    }
-}
-
-/// Merges runs of the key index, slowly. Ends at once when the shard closes: half a merge is as good as none.
-pub(crate) async fn run_merger(inner: Rc<Inner>) {
-    let Some(keys) = &inner.keys else { return };
-    while !inner.stopping() {
-        match race(inner.stopped(), keys.merge()).await {
-            Either::First(()) => return,
-            Either::Second(Ok(true)) => {}
-            Either::Second(Ok(false)) => race(inner.wakes.merger.notified(), inner.stopped()).await.into_unit(),
-            Either::Second(Err(error)) => {
-                tracing::warn!(shard = inner.id.get(), %error, "runs of the key index are not merged for now");
-                race(runtime::sleep(RETRY), inner.stopped()).await.into_unit();
-            }
         }
     }
 }
@@ -84,123 +106,149 @@ impl<A, B> IntoUnit for runtime::sync::Either<A, B> {
     fn into_unit(self) {}
 }
 
-impl Inner {
+impl Checkpointer {
+    pub(crate) fn new(
+        log: Rc<CommitLog>,
+        indexes: Rc<Indexes>,
+        writer: Rc<Writer>,
+        hooks: Rc<Hooks>,
+        signal: Rc<CheckpointSignal>,
+        start: CheckpointerStart,
+    ) -> Checkpointer {
+        signal.set_taken_at(log.confirmed());
+        Checkpointer {
+            deletable_to: Cell::new(start.last.start),
+            copies: Cell::new(start.last.copies),
+            last: RefCell::new(start.last),
+            floors_dirty: Cell::new(start.floors_dirty),
+            ages: RefCell::new(start.ages),
+            reserve: Reserve::new(&log.layout().shard_dir(log.id())),
+            signal,
+            hooks,
+            writer,
+            indexes,
+            log,
+        }
+    }
+
+    /// The position at which recovery from the last checkpoint starts.
+    pub(crate) fn recovery_start(&self) -> u64 {
+        self.last.borrow().start
+    }
+
+    /// The position below which neither of the last two checkpoints needs the log.
+    pub(crate) fn deletable_to(&self) -> u64 {
+        self.deletable_to.get()
+    }
+
+    /// Schedules a checkpoint for an empty log that now begins at `position` instead of 0.
+    pub(crate) fn begin_at(&self, position: u64) {
+        self.signal.set_taken_at(position);
+        self.floors_dirty.set(true);
+        self.signal.set_dirty(true);
+        self.signal.wake();
+    }
+
+    /// Makes checkpoints take a new snapshot of the broker's metadata from now on.
+    pub(crate) fn require_snapshot(&self) {
+        self.signal.require_snapshot();
+    }
+
+    /// Marks the last checkpoint as out of date, without waking the task.
+    pub(crate) fn mark_dirty(&self) {
+        self.signal.set_dirty(true);
+    }
+
+    /// Wakes the task if the file of queue floors is out of date.
+    pub(crate) fn wake_if_floors_dirty(&self) {
+        if self.floors_dirty.get() {
+            self.signal.wake();
+        }
+    }
+
+    /// Rewrites the file of queue floors if recovery found it out of date.
+    pub(crate) async fn write_recovered_floors(&self, log_start: u64) {
+        if self.floors_dirty.get()
+            && let Err(error) = self.write_floors(log_start).await
+        {
+            tracing::warn!(shard = self.log.id().get(), %error, "failed to write the queue floors; will retry at the next checkpoint");
+            self.signal.set_dirty(true);
+        }
+    }
+
+    /// Takes the checkpoint of a clean shutdown. All tasks must have exited.
+    pub(crate) async fn take_final_checkpoint(&self) -> Result<(), Error> {
+        self.reserve.give_back_if_needed().await;
+        self.checkpoint_at_least(self.log.confirmed(), true).await
+    }
+
     /// Writes full pages and tables. While the disk refuses, what waits is bounded by refusing appends.
     async fn write_indexes(&self) -> Result<(), Error> {
-        let written = self.try_write_indexes().await;
-        self.note_outcome(Activity::Index, &written);
+        let written = self.indexes.try_write_indexes().await;
+        self.log.note_outcome(Activity::Index, &written);
         if written.is_err() {
-            let waiting = self.queues.stats().unwritten_bytes;
-            let limit = self.layout.limits().unwritten_pages_max;
+            let waiting = self.indexes.queues().stats().unwritten_bytes;
+            let limit = self.log.layout().limits().unwritten_pages_max;
             if waiting > limit {
-                self.refusal.replace(Some(AppendError::Busy {
+                self.writer.set_refusal(AppendError::Busy {
                     resource: "consume queue pages that could not be written",
                     used: waiting as u64,
                     limit: limit as u64,
-                }));
+                });
             }
-        } else if matches!(&*self.refusal.borrow(), Some(AppendError::Busy { .. })) {
-            self.refusal.replace(None);
+        } else {
+            self.writer
+                .clear_refusal_if(|refusal| matches!(refusal, AppendError::Busy { .. }));
         }
         written
     }
 
-    async fn try_write_indexes(&self) -> Result<(), Error> {
-        if self.queues.wants_write() {
-            self.queues.write_pages().await?;
-        }
-        let Some(keys) = &self.keys else { return Ok(()) };
-        if keys.wants_write() {
-            keys.write_runs().await?;
-            self.wakes.merger.notify_one();
-        }
-        Ok(self.feed_missing_keys(keys).await?)
-    }
-
-    /// Rebuilds corrupt runs of the key index from the log.
-    pub(crate) async fn feed_missing_keys(&self, keys: &crate::key_index::KeyIndex) -> Result<(), ReadError> {
-        let _turn = self.wakes.reindex_turn.acquire().await;
-        for range in keys.missing() {
-            self.each_record(range.start, range.end, |position, view| {
-                MessageAdds::of_record(view, &self.hooks).add_keys(keys, position);
-            })
-            .await?;
-            keys.refed(&range);
-        }
-        Ok(())
-    }
-
     /// Takes a checkpoint of what is committed now.
     pub(crate) async fn take_checkpoint(&self) -> Result<(), Error> {
-        self.checkpoint_at_least(self.checkpoint.taken_at.get(), false).await
+        self.checkpoint_at_least(self.signal.taken_at(), false).await
     }
 
     /// Takes a checkpoint; no index needs to be fed from below `target`.
-    pub(crate) async fn checkpoint_at_least(&self, target: u64, clean: bool) -> Result<(), Error> {
-        let _turn = self.wakes.checkpoint_turn.acquire().await;
-        self.check_fence()?;
-        self.checkpoint.dirty.set(false);
-        let position = self.positions.confirmed.get();
+    async fn checkpoint_at_least(&self, target: u64, clean: bool) -> Result<(), Error> {
+        let _turn = self.log.lock_checkpoints().await;
+        self.log.check_fence()?;
+        self.signal.set_dirty(false);
+        let position = self.log.confirmed();
         // Until more is known, a walk may begin where the confirmed batches end.
-        let end = (position, self.confirmed_crc.get());
-        let mut next = self.checkpoint.last.borrow().clone();
-        if self.checkpoint.used.get() {
+        let end = (position, self.log.confirmed_crc());
+        let mut next = self.last.borrow().clone();
+        next.damage.clone_from(&self.log.damage());
+        if self.signal.has_committed() {
             next.metadata = (self.hooks.snapshot)();
             next.metadata
-                .extend(self.source_position.get().map(imported::position_record));
+                .extend(self.writer.source_position().map(imported::position_record));
             // In this order the file holds no record twice.
             next.metadata.sort_by_key(is_later);
             // It may say what is appended and not committed: a crash must not leave that without the rest of its batch.
-            let said = self.end();
-            self.committed_to(said).await?;
-            self.sync_to(said).await?;
+            let said = self.writer.end();
+            self.writer.committed_to(said).await?;
+            self.writer.sync_to(said).await?;
         }
         // Who waited for a commit may be about to note it: what came since the last checkpoint is taken from the log as well.
-        next.snapshot_position = if clean {
-            position
-        } else {
-            self.checkpoint.taken_at.get()
-        };
+        next.snapshot_position = if clean { position } else { self.signal.taken_at() };
         let taken = self.make_checkpoint(&mut next, end, target.min(position), clean).await;
-        self.note_outcome(Activity::Checkpoint, &taken);
+        self.log.note_outcome(Activity::Checkpoint, &taken);
         if taken.is_err() {
             // The caller may not retry, and an idle shard would report the failure for ever.
-            self.checkpoint.dirty.set(true);
-            self.wakes.upkeep.notify_one();
+            self.signal.set_dirty(true);
+            self.signal.wake();
             return taken;
         }
-        self.checkpoint
-            .taken_at
-            .set(position.max(self.checkpoint.taken_at.get()));
-        self.checkpoint
-            .deletable_to
-            .set(self.checkpoint.last.borrow().start.min(next.start));
-        self.drop_boundaries_below(next.start);
-        if self.checkpoint.used.get() {
+        self.signal.set_taken_at(position.max(self.signal.taken_at()));
+        self.deletable_to.set(self.last.borrow().start.min(next.start));
+        self.log.drop_boundaries_below(next.start);
+        if self.signal.has_committed() {
             // The next snapshot is the broker's again.
             next.metadata = Vec::new();
         }
-        self.checkpoint.last.replace(next);
-        self.wakes.merger.notify_one();
-        Ok(())
-    }
-
-    /// Waits until all is committed that is appended, meanwhile too.
-    pub(crate) async fn all_committed(&self) -> Result<(), FenceReason> {
-        while self.positions.confirmed.get() < self.end() {
-            self.committed_to(self.end()).await?;
-        }
-        Ok(())
-    }
-
-    /// Waits until all below `end`, which is appended, is committed.
-    async fn committed_to(&self, end: u64) -> Result<(), FenceReason> {
-        self.wake_writer();
-        while self.positions.confirmed.get() < end {
-            let woken = self.wakes.commit.notified();
-            self.check_fence()?;
-            woken.await;
-        }
+        *self.log.damage_mut() = std::mem::take(&mut next.damage);
+        self.last.replace(next);
+        self.indexes.wake_merger();
         Ok(())
     }
 
@@ -211,13 +259,13 @@ impl Inner {
         target: u64,
         clean: bool,
     ) -> Result<(), Error> {
-        self.sync_to(position).await?;
-        if self.checkpoint.floors_dirty.get() {
-            self.await_first_segment().await?;
-            self.write_floors(self.positions.min.get()).await?;
+        self.writer.sync_to(position).await?;
+        if self.floors_dirty.get() {
+            self.writer.await_first_segment().await?;
+            self.write_floors(self.log.min()).await?;
         }
-        let mut start = self.queues.checkpoint(target, position).await?;
-        if let Some(keys) = &self.keys {
+        let mut start = self.indexes.queues().checkpoint(target, position).await?;
+        if let Some(keys) = self.indexes.keys() {
             start = start.min(keys.checkpoint(target, position).await?);
         }
         start = start.min(next.snapshot_position);
@@ -227,34 +275,73 @@ impl Inner {
         let boundary = if start >= position {
             Some((position, crc))
         } else {
-            self.boundary_below(start)
+            self.log.boundary_below(start)
         };
         if let Some((boundary, previous_crc)) = boundary.filter(|(boundary, _)| *boundary >= next.start) {
             next.start = boundary;
             next.start_crc = previous_crc;
         }
         next.clean = clean;
-        next.copies = self.checkpoint.copies.get();
-        next.epochs.clone_from(&self.epochs.borrow());
-        next.synced = self.positions.synced.get();
+        next.copies = self.copies.get();
+        next.epochs.clone_from(&self.writer.epochs());
+        next.synced = self.log.synced();
         if planted::is(Bug::EarlySyncedMark) {
-            next.synced = self.positions.written.get().max(self.end());
+            next.synced = self.log.written().max(self.writer.end());
         }
         next.end = position;
-        next.shown = self.hidden.borrow().from.map(|hidden| hidden.min(position));
+        next.shown = self.indexes.hidden_from().map(|hidden| hidden.min(position));
         next.newest_ms = self.ages.borrow_mut().now_ms();
-        next.clock_gaps = self.ages.borrow().gaps_to_keep(self.checkpoint.used.get());
-        let min = self.positions.min.get();
+        next.clock_gaps = self.ages.borrow().gaps_to_keep(self.signal.has_committed());
+        let min = self.log.min();
         next.damage.retain(|range| range.to > min);
-        next.unsynced_max = self.layout.unsynced_reach();
+        next.unsynced_max = self.log.layout().unsynced_reach();
         runtime::mark!("checkpoint taken");
-        next.write(&self.layout.shard_dir(self.id)).await
+        next.write(&self.log.layout().shard_dir(self.log.id())).await
     }
 
-    fn drop_boundaries_below(&self, start: u64) {
-        let mut boundaries = self.boundaries.borrow_mut();
-        while boundaries.get(1).is_some_and(|(second, _)| *second <= start) {
-            boundaries.pop_front();
+    /// Writes the file for a log that begins at `log_start`. The caller holds the checkpoint lock and has raised the queue bounds.
+    pub(crate) async fn write_floors(&self, log_start: u64) -> Result<(), Error> {
+        self.floors_dirty.set(false);
+        let floors = QueueFloors {
+            log_start,
+            encoded: self.indexes.encode_floors().await.concat(),
+        };
+        let path = self.log.layout().shard_dir(self.log.id()).join(FILE_NAME);
+        let written = file::replace(&path, floors.encode(self.log.layout().store_id(), self.log.id().get())).await;
+        if written.is_err() {
+            self.floors_dirty.set(true);
         }
+        written.map_err(Error::io("write", &path))
+    }
+
+    pub(crate) fn raise_queue_floors(&self, chunk: &[u8]) -> Result<(), InvalidFloors> {
+        let floors = Floor::decode_all(chunk).ok_or_else(|| InvalidFloors("they do not parse".to_owned()))?;
+        // The master's floors are current, so no deletion in this log voids them.
+        let raised = self.indexes.queues().raise_floors(&floors, u64::MAX, self.log.min());
+        if raised.map_err(|error| InvalidFloors(error.to_string()))? > 0 {
+            self.floors_dirty.set(true);
+            self.signal.set_dirty(true);
+            self.signal.wake();
+        }
+        Ok(())
+    }
+
+    /// A start must know whose disk the seals speak of that it finds behind the last checkpoint.
+    pub(crate) async fn persist_replica_flag(&self, copies: bool) -> Result<(), Error> {
+        if self.copies.replace(copies) == copies {
+            return Ok(());
+        }
+        self.reserve.give_back_if_needed().await;
+        let taken = self.take_checkpoint().await;
+        if taken.is_err() {
+            self.copies.set(!copies);
+        }
+        taken
+    }
+
+    pub(crate) fn age_of(&self, stored_ms: i64) -> Option<Duration> {
+        let mut ages = self.ages.borrow_mut();
+        let now_ms = ages.now_ms();
+        ages.age_ms(stored_ms, now_ms).map(Duration::from_millis)
     }
 }

@@ -1,3 +1,236 @@
-//! The indexes of a shard.
+//! The indexes of a shard: consume queues, the key index, and the messages that are hidden from consumers.
+//!
+//! The indexes are derived from the commitlog, so corrupt parts are rebuilt from it.
 
-pub(crate) mod readable;
+mod readable;
+
+use crate::consume_queue::{ConsumeQueues, StoredEntry};
+use crate::error::{Error, ReadError};
+use crate::indexed::MessageAdds;
+use crate::key_index::KeyIndex;
+use crate::log::CommitLog;
+use crate::log::health::Activity;
+use crate::log::staging::Batch;
+use crate::message::{Arrival, Hooks};
+use crate::queue_floors::QUEUES_PER_CHUNK;
+use crate::role::Role;
+use crate::{IndexError, QueueSlot};
+use readable::Hidden;
+use runtime::sync::{Either, Notify, Semaphore, race};
+use std::cell::RefCell;
+use std::path::PathBuf;
+use std::rc::Rc;
+use std::time::Duration;
+
+/// The most consume queue entries that one read inspects before filtering (RocketMQ's 16,000 bytes of entries).
+pub(crate) const ENTRIES_MAX: usize = 800;
+/// The pause after a failed merge.
+const RETRY: Duration = Duration::from_secs(1);
+
+/// Maps queue offsets and keys to positions in the commitlog.
+pub(crate) struct Indexes {
+    queues: ConsumeQueues,
+    keys: Option<KeyIndex>,
+    hidden: RefCell<Hidden>,
+    /// Notified when the key index may have runs to merge.
+    merger_wake: Notify,
+    /// Held while corrupt runs of the key index are rebuilt.
+    reindex_lock: Semaphore,
+    hooks: Rc<Hooks>,
+    /// Dropped last, so that the index files are closed before the store's lock is released.
+    log: Rc<CommitLog>,
+}
+
+impl Indexes {
+    pub(crate) fn new(log: Rc<CommitLog>, hooks: Rc<Hooks>, queues: ConsumeQueues, keys: Option<KeyIndex>) -> Indexes {
+        Indexes {
+            queues,
+            keys,
+            hidden: RefCell::default(),
+            merger_wake: Notify::new(),
+            reindex_lock: Semaphore::new(1),
+            hooks,
+            log,
+        }
+    }
+
+    pub(crate) fn queues(&self) -> &ConsumeQueues {
+        &self.queues
+    }
+
+    pub(crate) fn keys(&self) -> Option<&KeyIndex> {
+        self.keys.as_ref()
+    }
+
+    pub(crate) fn wake_merger(&self) {
+        self.merger_wake.notify_one();
+    }
+
+    pub(crate) fn index(&self, batch: &Batch, role: Role) -> Result<(), IndexError> {
+        for (begin, position) in &batch.begins {
+            self.queues
+                .begin_empty(&begin.topic, begin.queue_id, begin.queue_offset, *position)?;
+        }
+        let mut deletions = batch.deletions.iter();
+        let mut deletion = deletions.next();
+        for (at, arrival) in batch.arrivals.iter().enumerate() {
+            while let Some((_, position, deleted)) = deletion.filter(|(after, _, _)| *after <= at) {
+                self.queues.delete(deleted, *position);
+                deletion = deletions.next();
+            }
+            self.index_arrival(batch, arrival, role)?;
+        }
+        for (_, position, deleted) in deletion.into_iter().chain(deletions) {
+            self.queues.delete(deleted, *position);
+        }
+        Ok(())
+    }
+
+    fn index_arrival(&self, batch: &Batch, arrival: &Arrival, role: Role) -> Result<(), IndexError> {
+        let entry = crate::Entry {
+            position: self.log.position(arrival.physical_offset),
+            record_size: arrival.size,
+            tag_hash: arrival.tag_hash,
+        };
+        let start = usize::try_from(entry.position - batch.start).expect("a batch is in memory");
+        let entry = StoredEntry::of_record(entry, &batch.bytes[start..][..arrival.size as usize]);
+        match self.queues.append_stored(arrival.queue, arrival.queue_offset.0, entry) {
+            // Messages before it went with the other log's older segments, or with damage there.
+            Err(IndexError::NotNext { expected, .. })
+                if matches!(role, Role::Follower | Role::Importer { .. }) && arrival.queue_offset.0 > expected =>
+            {
+                self.queues
+                    .append_after_gap_stored(arrival.queue, arrival.queue_offset.0, entry)
+            }
+            Err(IndexError::NotNext { expected, .. })
+                if role == Role::Follower && arrival.queue_offset.0 < expected =>
+            {
+                self.queues
+                    .append_in_skipped_stored(arrival.queue, arrival.queue_offset.0, entry)
+            }
+            Err(IndexError::NotNext { topic, queue_id, .. }) => {
+                // Its topic was deleted after the handle was made; this is the first message of the topic's next life.
+                self.queues.queue(&topic, queue_id)?;
+                self.queues.append_stored(arrival.queue, arrival.queue_offset.0, entry)
+            }
+            appended => appended,
+        }
+    }
+
+    pub(crate) fn queues_directory(&self) -> PathBuf {
+        self.log.layout().shard_dir(self.log.id()).join("consumequeue")
+    }
+
+    /// Entries of a queue; where they are damaged they are made again from the log.
+    pub(crate) async fn stored_entries(
+        &self,
+        queue: QueueSlot,
+        from: i64,
+        count: usize,
+    ) -> Result<Vec<StoredEntry>, ReadError> {
+        let mut entries = Vec::with_capacity(count.min(ENTRIES_MAX));
+        match self.queues.entries_stored(queue, from, count, &mut entries).await {
+            Ok(_) => return Ok(entries),
+            Err(IndexError::Hole(hole)) => self.fill(&hole).await?,
+            Err(error) => {
+                self.log.note_failure(Activity::Read, &error);
+                return Err(error.into());
+            }
+        }
+        entries.clear();
+        match self.queues.entries_stored(queue, from, count, &mut entries).await {
+            Ok(_) => Ok(entries),
+            Err(IndexError::Hole(hole)) => Err(ReadError::Lost {
+                topic: hole.topic,
+                queue_id: hole.queue_id,
+                queue_offsets: hole.queue_offsets,
+                reason: hole.reason,
+            }),
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    /// Puts the entries of a hole in place, from the records of the log.
+    async fn fill(&self, hole: &crate::consume_queue::Hole) -> Result<(), ReadError> {
+        tracing::warn!(shard = self.log.id().get(), %hole, "consume queue entries are made again from the log");
+        let from = hole.positions.start.max(self.log.min());
+        let to = hole.positions.end.min(self.log.confirmed());
+        let mut entries: Vec<(i64, StoredEntry)> = Vec::new();
+        self.log
+            .each_record(from, to, |position, view| {
+                let is_it = view.topic == hole.topic && view.queue_id.get() == hole.queue_id;
+                if is_it && let Some(entry) = MessageAdds::of_record(view, &self.hooks).entry(position, view.bytes) {
+                    entries.push((view.queue_offset.0, entry));
+                }
+            })
+            .await?;
+        self.queues.fill_stored(hole, &entries).await.map_err(ReadError::from)
+    }
+
+    pub(crate) async fn try_write_indexes(&self) -> Result<(), Error> {
+        if self.queues.wants_write() {
+            self.queues.write_pages().await?;
+        }
+        let Some(keys) = &self.keys else { return Ok(()) };
+        if keys.wants_write() {
+            keys.write_runs().await?;
+            self.merger_wake.notify_one();
+        }
+        Ok(self.feed_missing_keys(keys).await?)
+    }
+
+    /// Rebuilds corrupt runs of the key index from the log.
+    pub(crate) async fn feed_missing_keys(&self, keys: &KeyIndex) -> Result<(), ReadError> {
+        let _turn = self.reindex_lock.acquire().await;
+        for range in keys.missing() {
+            self.log
+                .each_record(range.start, range.end, |position, view| {
+                    MessageAdds::of_record(view, &self.hooks).add_keys(keys, position);
+                })
+                .await?;
+            keys.refed(&range);
+        }
+        Ok(())
+    }
+
+    pub(crate) async fn encode_floors(&self) -> Vec<Vec<u8>> {
+        let mut chunks = Vec::new();
+        for first in (0..self.queues.slot_count()).step_by(QUEUES_PER_CHUNK) {
+            if first > 0 {
+                runtime::yield_now().await;
+            }
+            let mut chunk = Vec::new();
+            let slots = first..first + QUEUES_PER_CHUNK;
+            self.queues.for_each_floor(slots, |floor| floor.encode(&mut chunk));
+            if !chunk.is_empty() {
+                chunks.push(chunk);
+            }
+        }
+        chunks
+    }
+
+    pub(crate) fn close_idle_files(&self) {
+        self.queues.open_files().close_idle();
+        if let Some(keys) = &self.keys {
+            keys.open_files().close_idle();
+        }
+    }
+}
+
+/// Merges runs of the key index, slowly. Ends at once when the shard closes: half a merge is as good as none.
+pub(crate) async fn run_merger(indexes: Rc<Indexes>) {
+    let Some(keys) = &indexes.keys else { return };
+    while !indexes.log.stopping() {
+        match race(indexes.log.stopped(), keys.merge()).await {
+            Either::First(()) => return,
+            Either::Second(Ok(true)) => {}
+            Either::Second(Ok(false)) => {
+                race(indexes.merger_wake.notified(), indexes.log.stopped()).await;
+            }
+            Either::Second(Err(error)) => {
+                tracing::warn!(shard = indexes.log.id().get(), %error, "runs of the key index are not merged for now");
+                race(runtime::sleep(RETRY), indexes.log.stopped()).await;
+            }
+        }
+    }
+}

@@ -6,13 +6,13 @@
 
 mod checkpoint;
 mod checkpointer;
+mod components;
 pub mod consume_queue;
 mod error;
 mod imported;
 mod index_file;
 mod indexed;
 mod indexes;
-mod inner;
 pub mod inspect;
 pub mod key_index;
 mod limits;
@@ -31,10 +31,12 @@ mod rest;
 mod retention;
 mod role;
 mod shard;
+mod signals;
 mod stats;
 mod store;
 #[cfg(test)]
 mod tests;
+mod transitions;
 mod writer;
 
 pub use consume_queue::{Entry, QueueSlot};

@@ -1,6 +1,7 @@
-//! The commitlog of one shard: how batches are made, written, synced, walked over and cut.
-
-use protocol::model::{OffsetForm, PhysicalOffset, ShardId};
+//! The commitlog of one shard: the state that all components share, and the formats and files beneath it.
+//!
+//! Positions are ordered: min <= checkpoint <= synced <= written <= end, and confirmed <= written. In sync flush mode
+//! confirmed <= synced as well. Only the writer moves them.
 
 pub(crate) mod batches;
 pub(crate) mod control_record;
@@ -17,6 +18,407 @@ pub(crate) mod staging;
 pub(crate) mod tail_cache;
 pub(crate) mod tail_size;
 
+use crate::checkpoint::{DamagedRange, known_damage};
+use crate::error::{AppendError, FenceReason, ReadError};
+use crate::log::batches::LogPosition;
+use crate::log::health::Health;
+use crate::log::log_walk::{LogWalk, Unsound};
+use crate::log::segmented_log::SegmentedLog;
+use crate::log::staging::BLOCK_SIZE;
+use crate::log::tail_cache::TailCache;
+use crate::options::{FlushMode, StoreOptions};
+use crate::planted::{self, Bug};
+use crate::store::StoreLayout;
+use bytes::Bytes;
+use protocol::message::record::RecordView;
+use protocol::model::{OffsetForm, PhysicalOffset, ShardId};
+use runtime::file::DiskSpace;
+use runtime::sync::{Notify, Semaphore};
+use std::cell::{Cell, Ref, RefCell, RefMut};
+use std::collections::VecDeque;
+use std::fmt;
+use std::path::PathBuf;
+
+/// Bytes between two known batch boundaries.
+pub(crate) const BOUNDARY_DISTANCE: u64 = 1 << 20;
+/// A log that grows by no more than this is idle, and a tail cache that holds no more is not worth a timer.
+pub(crate) const TRICKLE: usize = 1 << 20;
+
+/// The lowest component of a shard. It depends on no other.
+pub(crate) struct CommitLog {
+    id: ShardId,
+    segments: SegmentedLog,
+    positions: Positions,
+    /// The CRC of the seal that ends at the committed position.
+    confirmed_crc: Cell<u32>,
+    tail: RefCell<TailCache>,
+    /// Notified when the tail cache is nearly full.
+    tail_full: Notify,
+    /// Notified when a cache holds memory that is worth releasing.
+    cached: Notify,
+    /// Positions where a walk can start: the start of a batch, with the CRC of the previous seal.
+    boundaries: RefCell<VecDeque<(u64, u32)>>,
+    /// Known corrupt ranges. They change only under `checkpoint_lock`, since a checkpoint replaces them when it completes.
+    damage: RefCell<Vec<DamagedRange>>,
+    checkpoint_lock: Semaphore,
+    health: Health,
+    fence: RefCell<Option<FenceReason>>,
+    closing: Cell<bool>,
+    /// Notified when the shard closes or is fenced.
+    stop: Notify,
+    /// Wakes the writer's task, which must also run when any component fences the shard.
+    writer_wake: Notify,
+    /// Holds the store's lock, so it must be dropped last, when all files are closed and no write is in flight.
+    layout: StoreLayout,
+}
+
+#[derive(Debug)]
+struct Positions {
+    min: Cell<u64>,
+    written: Cell<u64>,
+    synced: Cell<u64>,
+    confirmed: Cell<u64>,
+}
+
+impl CommitLog {
+    /// Creates the state of a recovered log that is durable up to `end`.
+    pub(crate) fn new(
+        layout: &StoreLayout,
+        id: ShardId,
+        segments: SegmentedLog,
+        end: LogPosition,
+        boundaries: VecDeque<(u64, u32)>,
+        damage: Vec<DamagedRange>,
+    ) -> CommitLog {
+        let positions = Positions {
+            min: Cell::new(segments.min().unwrap_or(end.position)),
+            written: Cell::new(end.position),
+            synced: Cell::new(end.position),
+            confirmed: Cell::new(end.position),
+        };
+        CommitLog {
+            id,
+            segments,
+            positions,
+            confirmed_crc: Cell::new(end.chain),
+            tail: RefCell::new(TailCache::new(layout.options().tail_cache_bytes, BLOCK_SIZE)),
+            tail_full: Notify::new(),
+            cached: Notify::new(),
+            boundaries: RefCell::new(boundaries),
+            damage: RefCell::new(damage),
+            checkpoint_lock: Semaphore::new(1),
+            health: Health::default(),
+            fence: RefCell::default(),
+            closing: Cell::default(),
+            stop: Notify::new(),
+            writer_wake: Notify::new(),
+            layout: layout.clone(),
+        }
+    }
+
+    pub(crate) fn id(&self) -> ShardId {
+        self.id
+    }
+
+    pub(crate) fn layout(&self) -> &StoreLayout {
+        &self.layout
+    }
+
+    pub(crate) fn segments(&self) -> &SegmentedLog {
+        &self.segments
+    }
+
+    /// The start of the segment that contains `position`.
+    pub(crate) fn base_of(&self, position: u64) -> u64 {
+        self.segments.base_of(position)
+    }
+
+    /// The end of the segment that contains `position`.
+    pub(crate) fn end_of(&self, position: u64) -> u64 {
+        self.segments.end_of(position)
+    }
+
+    /// The first position that retention has kept.
+    pub(crate) fn min(&self) -> u64 {
+        self.positions.min.get()
+    }
+
+    /// The end of the written data.
+    pub(crate) fn written(&self) -> u64 {
+        self.positions.written.get()
+    }
+
+    /// The end of the durable data.
+    pub(crate) fn synced(&self) -> u64 {
+        self.positions.synced.get()
+    }
+
+    /// The locally committed position.
+    pub(crate) fn confirmed(&self) -> u64 {
+        self.positions.confirmed.get()
+    }
+
+    pub(crate) fn confirmed_crc(&self) -> u32 {
+        self.confirmed_crc.get()
+    }
+
+    pub(crate) fn set_min(&self, position: u64) {
+        self.positions.min.set(position);
+    }
+
+    pub(crate) fn set_written(&self, position: u64) {
+        self.positions.written.set(position);
+    }
+
+    pub(crate) fn set_synced(&self, position: u64) {
+        self.positions.synced.set(position);
+    }
+
+    pub(crate) fn set_confirmed(&self, position: u64, crc: u32) {
+        self.positions.confirmed.set(position);
+        self.confirmed_crc.set(crc);
+    }
+
+    pub(crate) fn tail(&self) -> Ref<'_, TailCache> {
+        self.tail.borrow()
+    }
+
+    pub(crate) fn tail_mut(&self) -> RefMut<'_, TailCache> {
+        self.tail.borrow_mut()
+    }
+
+    /// Adds a batch to the tail cache.
+    pub(crate) fn cache_batch(&self, start: u64, bytes: Bytes) {
+        if self.tail.borrow_mut().push(start, bytes) {
+            self.tail_full.notify_one();
+        }
+        if self.tail.borrow().older_bytes() > TRICKLE {
+            self.note_cached();
+        }
+    }
+
+    /// Reports that a cache holds memory that is worth releasing when the shard is idle.
+    pub(crate) fn note_cached(&self) {
+        self.cached.notify_one();
+    }
+
+    /// Waits for [`CommitLog::note_cached`].
+    pub(crate) fn cached(&self) -> impl Future<Output = ()> {
+        self.cached.notified()
+    }
+
+    /// The known corrupt ranges.
+    pub(crate) fn damage(&self) -> Ref<'_, Vec<DamagedRange>> {
+        self.damage.borrow()
+    }
+
+    /// The caller must hold [`CommitLog::lock_checkpoints`].
+    pub(crate) fn damage_mut(&self) -> RefMut<'_, Vec<DamagedRange>> {
+        self.damage.borrow_mut()
+    }
+
+    /// Takes the lock that serializes checkpoints, the deletion of segments and changes to the corrupt ranges.
+    pub(crate) async fn lock_checkpoints(&self) -> impl Drop + '_ {
+        self.checkpoint_lock
+            .acquire()
+            .await
+            .expect("the semaphore is never closed")
+    }
+
+    /// Records the first batch boundary of a log that was empty.
+    pub(crate) fn push_boundary(&self, begin: LogPosition) {
+        self.boundaries.borrow_mut().push_back((begin.position, begin.chain));
+    }
+
+    /// The positions at which this log can be compared with another one, in order.
+    pub(crate) fn places_to_compare(&self) -> Vec<u64> {
+        let (min, end) = (self.positions.min.get(), self.positions.confirmed.get());
+        let mut places = self.segments.bases();
+        places.extend(self.boundaries.borrow().iter().map(|(start, _)| *start));
+        places.push(min);
+        places.retain(|place| (min..=end).contains(place));
+        places.sort_unstable();
+        places.dedup();
+        places
+    }
+
+    pub(crate) fn options(&self) -> &StoreOptions {
+        self.layout.options()
+    }
+
+    /// For whoever has moved a position: the order at the head of this file holds, or nothing that is decided by it can be trusted.
+    pub(crate) fn check_positions(&self, end: u64) {
+        let positions = &self.positions;
+        let (min, synced, written) = (positions.min.get(), positions.synced.get(), positions.written.get());
+        let confirmed = positions.confirmed.get();
+        let confirmed_max = match self.options().flush {
+            FlushMode::Sync if !planted::is(Bug::AckBeforeSync) => synced,
+            FlushMode::Sync | FlushMode::Async => written,
+        };
+        assert!(
+            min <= synced && synced <= written && written <= end && min <= confirmed && confirmed <= confirmed_max,
+            "shard {}: positions out of order: min {min}, synced {synced}, written {written}, confirmed {confirmed}, end {end}",
+            self.id
+        );
+    }
+
+    pub(crate) fn physical(&self, position: u64) -> PhysicalOffset {
+        self.layout.offset_form().offset(self.id, position)
+    }
+
+    /// Where in the shard's log a record of its lies.
+    pub(crate) fn position(&self, physical_offset: PhysicalOffset) -> u64 {
+        self.layout.offset_form().position(physical_offset)
+    }
+
+    /// Why the shard takes no more data, if so.
+    pub(crate) fn fenced(&self) -> Option<FenceReason> {
+        self.fence.borrow().clone()
+    }
+
+    pub(crate) fn check_fence(&self) -> Result<(), FenceReason> {
+        self.fenced().map_or(Ok(()), Err)
+    }
+
+    /// Takes no more data from now on; the first reason stays. The writer fails what was appended and not committed.
+    pub(crate) fn fence_with(&self, action: &'static str, path: PathBuf, answer: &dyn fmt::Display) -> FenceReason {
+        let reason = FenceReason {
+            action,
+            path,
+            answer: answer.to_string(),
+        };
+        if let Some(first) = self.fenced() {
+            return first;
+        }
+        self.fence.replace(Some(reason.clone()));
+        runtime::mark!("shard fenced");
+        tracing::error!(shard = self.id.get(), %reason, "shard fenced");
+        self.writer_wake.notify_one();
+        self.stop.notify_waiters();
+        reason
+    }
+
+    /// One in every MiB is enough: a walk that starts a little too early only reads a little more.
+    pub(crate) fn note_boundary(&self, start: u64, previous_crc: u32) {
+        let distance = BOUNDARY_DISTANCE.min(self.layout.segment_size() / 4);
+        let mut boundaries = self.boundaries.borrow_mut();
+        if boundaries.back().is_none_or(|(last, _)| start >= last + distance) {
+            boundaries.push_back((start, previous_crc));
+        }
+    }
+
+    /// The last known begin of a batch that is not above `position`, with the CRC of the seal before.
+    pub(crate) fn boundary_below(&self, position: u64) -> Option<(u64, u32)> {
+        let boundaries = self.boundaries.borrow();
+        let after = boundaries.partition_point(|(start, _)| *start <= position);
+        boundaries.get(after.checked_sub(1)?).copied()
+    }
+
+    /// Whether the tasks should end.
+    pub(crate) fn stopping(&self) -> bool {
+        self.closing.get() || self.fence.borrow().is_some()
+    }
+
+    /// Waits until the tasks should end.
+    pub(crate) async fn stopped(&self) {
+        loop {
+            let woken = self.stop.notified();
+            if self.stopping() {
+                return;
+            }
+            woken.await;
+        }
+    }
+
+    pub(crate) fn drop_boundaries_below(&self, start: u64) {
+        let mut boundaries = self.boundaries.borrow_mut();
+        while boundaries.get(1).is_some_and(|(second, _)| *second <= start) {
+            boundaries.pop_front();
+        }
+    }
+
+    /// Visits the records between two positions, except those in corrupt batches. Returns whether there were none of those.
+    pub(crate) async fn each_record(
+        &self,
+        from: u64,
+        to: u64,
+        mut visit: impl FnMut(u64, &RecordView<'_>),
+    ) -> Result<bool, ReadError> {
+        let mut whole = true;
+        let mut walk = LogWalk::new(&self.segments, self.layout.log_identity(self.id));
+        let boundary = self.boundary_below(from).map(|(start, _)| start);
+        let mut position = boundary
+            .unwrap_or(self.segments.base_of(from))
+            .max(self.positions.min.get());
+        while position < to {
+            let batch = match walk.batch(position, None).await {
+                Ok(batch) => batch,
+                Err(Unsound::Unreadable(error)) => return Err(error),
+                Err(Unsound::Corrupt(_)) => {
+                    position = walk.behind_damage(position).await?.map_or(to, |gap| gap.to);
+                    whole &= position <= from;
+                    continue;
+                }
+            };
+            for (kind, at, bytes) in log_walk::records(&batch) {
+                if kind == control_record::Kind::Message
+                    && (from..to).contains(&at)
+                    && let Ok(view) = RecordView::decode(&bytes)
+                {
+                    visit(at, &view);
+                }
+            }
+            position = batch.next;
+            // A long walk shares the core with everybody else.
+            runtime::yield_now().await;
+        }
+        Ok(whole)
+    }
+
+    /// Where the marked range at `position` ends.
+    pub(crate) fn quarantined(&self, position: u64) -> Option<u64> {
+        known_damage(&self.damage(), position)
+    }
+
+    pub(crate) fn disk_full(&self, space: Option<DiskSpace>) -> AppendError {
+        runtime::mark!("append refused: disk full");
+        let space = space.unwrap_or(DiskSpace { total: 0, available: 0 });
+        AppendError::DiskFull {
+            path: self.segments.directory().to_owned(),
+            available: space.available,
+            used_percent: percent(space.used_ratio()),
+        }
+    }
+
+    pub(crate) fn is_closing(&self) -> bool {
+        self.closing.get()
+    }
+
+    /// Refuses further appends and signals all tasks to exit.
+    pub(crate) fn begin_closing(&self) {
+        self.closing.set(true);
+        self.writer_wake.notify_one();
+        self.stop.notify_waiters();
+    }
+
+    pub(crate) fn wake_writer(&self) {
+        self.writer_wake.notify_one();
+    }
+
+    pub(crate) fn writer_woken(&self) -> impl Future<Output = ()> {
+        self.writer_wake.notified()
+    }
+}
+
+impl fmt::Debug for CommitLog {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Shard")
+            .field("id", &self.id)
+            .field("positions", &self.positions)
+            .finish_non_exhaustive()
+    }
+}
+
 /// What a log says of itself in each of its records and seals.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct LogIdentity {
@@ -30,4 +432,14 @@ impl LogIdentity {
     pub(crate) fn physical(&self, position: u64) -> PhysicalOffset {
         self.offsets.offset(self.shard, position)
     }
+}
+
+pub(crate) fn percent(ratio: f64) -> u8 {
+    #[expect(
+        clippy::cast_possible_truncation,
+        clippy::cast_sign_loss,
+        reason = "a ratio of 0.0 to 1.0 is 0 to 100 percent"
+    )]
+    let percent = (ratio.clamp(0.0, 1.0) * 100.0) as u8;
+    percent
 }

@@ -14,9 +14,7 @@ pub(crate) mod salvage;
 
 use crate::error::Error;
 use crate::index_file::{Reader, seal, unseal};
-use crate::inner::Inner;
 use crate::log::LogIdentity;
-use crate::shard::Shard;
 use bytes::BufMut as _;
 use runtime::file;
 use std::io;
@@ -25,7 +23,7 @@ use std::path::Path;
 pub(crate) const FILE_NAME: &str = "queue-floors";
 const MAGIC: u32 = u32::from_be_bytes(*b"RQqf");
 /// Queues encoded without yielding, and in one replicated chunk.
-const QUEUES_PER_CHUNK: usize = 4096;
+pub(crate) const QUEUES_PER_CHUNK: usize = 4096;
 
 /// The first offset of a queue that retention has not deleted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -43,7 +41,7 @@ impl<'a> Floor<'a> {
         out.put_slice(self.topic.as_bytes());
     }
 
-    fn decode_all(bytes: &'a [u8]) -> Option<Vec<Floor<'a>>> {
+    pub(crate) fn decode_all(bytes: &'a [u8]) -> Option<Vec<Floor<'a>>> {
         let mut reader = Reader(bytes);
         let mut floors = Vec::new();
         while !reader.0.is_empty() {
@@ -123,62 +121,4 @@ impl QueueFloors {
 /// Why floors from another broker were rejected.
 #[derive(Debug, thiserror::Error)]
 #[error("the master sent invalid queue offsets: {0}")]
-pub struct InvalidFloors(String);
-
-impl Shard {
-    /// The offsets at which queues stand where this log begins, in chunks for [`Shard::raise_queue_floors`] on a replica.
-    pub async fn queue_floors(&self) -> Vec<Vec<u8>> {
-        self.0.encode_floors().await
-    }
-
-    /// Makes queues without messages continue at the offsets in a chunk of the master's [`Shard::queue_floors`]. Durable with the
-    /// next checkpoint.
-    ///
-    /// # Errors
-    /// If the chunk is malformed or names a queue that cannot exist.
-    pub fn raise_queue_floors(&self, chunk: &[u8]) -> Result<(), InvalidFloors> {
-        let inner = &self.0;
-        let floors = Floor::decode_all(chunk).ok_or_else(|| InvalidFloors("they do not parse".to_owned()))?;
-        // The master's floors are current, so no deletion in this log voids them.
-        let raised = inner.queues.raise_floors(&floors, u64::MAX, inner.positions.min.get());
-        if raised.map_err(|error| InvalidFloors(error.to_string()))? > 0 {
-            inner.checkpoint.floors_dirty.set(true);
-            inner.checkpoint.dirty.set(true);
-            inner.wakes.upkeep.notify_one();
-        }
-        Ok(())
-    }
-}
-
-impl Inner {
-    async fn encode_floors(&self) -> Vec<Vec<u8>> {
-        let mut chunks = Vec::new();
-        for first in (0..self.queues.slot_count()).step_by(QUEUES_PER_CHUNK) {
-            if first > 0 {
-                runtime::yield_now().await;
-            }
-            let mut chunk = Vec::new();
-            let slots = first..first + QUEUES_PER_CHUNK;
-            self.queues.for_each_floor(slots, |floor| floor.encode(&mut chunk));
-            if !chunk.is_empty() {
-                chunks.push(chunk);
-            }
-        }
-        chunks
-    }
-
-    /// Writes the file for a log that begins at `log_start`. The caller holds the checkpoint lock and has raised the queue bounds.
-    pub(crate) async fn write_floors(&self, log_start: u64) -> Result<(), Error> {
-        self.checkpoint.floors_dirty.set(false);
-        let floors = QueueFloors {
-            log_start,
-            encoded: self.encode_floors().await.concat(),
-        };
-        let path = self.layout.shard_dir(self.id).join(FILE_NAME);
-        let written = file::replace(&path, floors.encode(self.layout.store_id(), self.id.get())).await;
-        if written.is_err() {
-            self.checkpoint.floors_dirty.set(true);
-        }
-        written.map_err(Error::io("write", &path))
-    }
-}
+pub struct InvalidFloors(pub(crate) String);

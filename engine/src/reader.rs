@@ -3,26 +3,57 @@
 //! The newest records come from the tail cache, as slices of the bytes that were written. Older ones are read from the page cache or
 //! the disk and are verified first: by the checksum in their entry ([`exact`]), or else by the seal of their batch ([`crate::reader::cold`]).
 
+mod batches;
 pub(crate) mod cold;
-pub(crate) mod coverage;
+mod coverage;
 mod exact;
 mod gathering;
 mod lookup;
 pub(crate) mod scrub;
 
+use crate::QueueSlot;
 use crate::consume_queue::StoredEntry;
 use crate::error::ReadError;
-use crate::indexed::MessageAdds;
-use crate::inner::{Inner, add};
-use crate::log::health::Activity;
-use crate::log::log_walk::{LogWalk, Unsound};
+use crate::indexes::{ENTRIES_MAX, Indexes};
+use crate::log::CommitLog;
+use crate::options::TransferLimit;
+use crate::page_cache::PageCache;
 use crate::read::{ReadRequest, ReadResult, ReadStatus};
-use crate::{IndexError, QueueSlot};
+use crate::signals::CheckpointSignal;
+use crate::stats::ShardStats;
+use crate::stats::add;
 use bytes::Bytes;
+use cold::Block;
+use cold::size::Rereads;
+use coverage::Coverage;
 use exact::Exact;
-use gathering::{ENTRIES_MAX, Gathering, Limits};
+use gathering::{Gathering, Limits};
 use protocol::message::record::RecordView;
 use protocol::model::QueueOffset;
+use runtime::sync::Notify;
+use std::cell::{Cell, RefCell};
+use std::rc::Rc;
+
+/// Serves all reads of a shard, and owns the block cache.
+pub(crate) struct Reader {
+    /// The limits for records that count as in memory, and for all others. They can change while the shard is open.
+    limits: Cell<(TransferLimit, TransferLimit)>,
+    /// The block cache.
+    cold: RefCell<PageCache<Block>>,
+    /// The blocks that are being read into the cache.
+    reading: RefCell<Vec<u64>>,
+    /// Notified when a read of blocks has ended.
+    block_read: Notify,
+    rereads: Rereads,
+    coverage: RefCell<Coverage>,
+    /// Messages served from the tail cache.
+    read_hot: Cell<u64>,
+    /// Messages served from the block cache or the disk.
+    read_cold: Cell<u64>,
+    checkpoint_signal: Rc<CheckpointSignal>,
+    indexes: Rc<Indexes>,
+    log: Rc<CommitLog>,
+}
 
 /// Whether a read takes more.
 #[derive(PartialEq, Eq)]
@@ -33,7 +64,50 @@ enum Step {
     Removed,
 }
 
-impl Inner {
+impl Reader {
+    pub(crate) fn new(log: Rc<CommitLog>, indexes: Rc<Indexes>, checkpoint_signal: Rc<CheckpointSignal>) -> Reader {
+        let options = log.options();
+        Reader {
+            limits: Cell::new((options.limit_in_memory, options.limit_on_disk)),
+            cold: RefCell::new(PageCache::new(options.cold_cache_bytes)),
+            reading: RefCell::default(),
+            block_read: Notify::new(),
+            rereads: Rereads::default(),
+            coverage: RefCell::default(),
+            read_hot: Cell::default(),
+            read_cold: Cell::default(),
+            checkpoint_signal,
+            indexes,
+            log,
+        }
+    }
+
+    pub(crate) fn set_limits(&self, in_memory: TransferLimit, on_disk: TransferLimit) {
+        self.limits.set((in_memory, on_disk));
+    }
+
+    /// The number of messages served since the shard was opened.
+    pub(crate) fn messages_read(&self) -> u64 {
+        self.read_hot.get() + self.read_cold.get()
+    }
+
+    /// The size of the block cache's contents.
+    pub(crate) fn cached_bytes(&self) -> usize {
+        self.cold.borrow().bytes()
+    }
+
+    /// Evicts the cached blocks that start below `position`.
+    pub(crate) fn evict_below(&self, position: u64) {
+        self.cold.borrow_mut().remove_where(|start| start < position);
+    }
+
+    /// Sets the reader's part of the statistics.
+    pub(crate) fn fill_stats(&self, stats: &mut ShardStats) {
+        stats.read_hot = self.read_hot.get();
+        stats.read_cold = self.read_cold.get();
+        stats.cold_cache_bytes = self.cached_bytes();
+    }
+
     /// All from memory, or `None`.
     pub(crate) fn read_hot(&self, request: &ReadRequest) -> Option<ReadResult> {
         let mut gathering = match self.begin_read(request) {
@@ -49,7 +123,8 @@ impl Inner {
             }
             entries.clear();
             if self
-                .queues
+                .indexes
+                .queues()
                 .entries_hot_stored(request.queue, from, wanted, &mut entries)
                 == 0
             {
@@ -80,6 +155,7 @@ impl Inner {
         while inspected < ENTRIES_MAX && gathering.entries_wanted() > 0 {
             let from = gathering.result.next.0;
             let step = match self
+                .indexes
                 .stored_entries(request.queue, from, gathering.entries_wanted())
                 .await
             {
@@ -100,7 +176,7 @@ impl Inner {
     }
 
     fn finish(&self, gathering: Gathering) -> ReadResult {
-        gathering.finish(self.positions.confirmed.get())
+        gathering.finish(self.log.confirmed())
     }
 
     /// Takes the records of the first entries: at least one, and as many as one submission to the kernel can read.
@@ -119,7 +195,7 @@ impl Inner {
             if !request.wants(entry.tag_hash) {
                 gathering.skip();
             } else if let Some(within) = exact.verified(entry) {
-                add(&self.counters.read_cold, 1);
+                add(&self.read_cold, 1);
                 gathering.offer(request, entry, exact.bytes(), within);
             } else if !self.offer_from_tail(request, gathering, entry) {
                 let queue_offset = gathering.result.next;
@@ -127,7 +203,7 @@ impl Inner {
                 let Some((buffer, within)) = read.map_err(|error| with_next(error, queue_offset))? else {
                     return Ok(Step::Removed);
                 };
-                add(&self.counters.read_cold, 1);
+                add(&self.read_cold, 1);
                 gathering.offer(request, entry, &buffer, within);
             }
         }
@@ -136,7 +212,7 @@ impl Inner {
 
     /// How many of the entries fit into the result, and those among them whose records must be read, all from one segment.
     fn plan(&self, request: &ReadRequest, gathering: &Gathering, entries: &[StoredEntry]) -> (usize, Vec<StoredEntry>) {
-        let tail_start = self.tail.borrow().start().unwrap_or(u64::MAX);
+        let tail_start = self.log.tail().start().unwrap_or(u64::MAX);
         let (mut old, mut count, mut size) = (Vec::with_capacity(entries.len()), 0, 0);
         let mut segment_end = None;
         for (planned, entry) in entries
@@ -158,11 +234,11 @@ impl Inner {
 
     /// Returns false if the record is not in the tail cache.
     fn offer_from_tail(&self, request: &ReadRequest, gathering: &mut Gathering, entry: &StoredEntry) -> bool {
-        let tail = self.tail.borrow();
+        let tail = self.log.tail();
         let Some((batch, within)) = tail.find(entry.position, entry.record_size as usize) else {
             return false;
         };
-        add(&self.counters.read_hot, 1);
+        add(&self.read_hot, 1);
         gathering.offer(request, entry, batch, within);
         true
     }
@@ -177,7 +253,7 @@ impl Inner {
         let Some((buffer, within)) = self.checked_on_disk(entry.position, entry.record_size as usize).await? else {
             return Ok(None);
         };
-        let (topic, queue_id) = self.queues.name(queue);
+        let (topic, queue_id) = self.indexes.queues().name(queue);
         let is_it = |view: &RecordView<'_>| {
             view.topic == &*topic && view.queue_id.get() == queue_id && view.queue_offset == queue_offset
         };
@@ -187,10 +263,10 @@ impl Inner {
 
     /// Status of what cannot be read at all, or a read that can begin.
     fn begin_read(&self, request: &ReadRequest) -> Result<Gathering, ReadResult> {
-        let bounds = self.readable_bounds(request.queue);
+        let bounds = self.indexes.readable_bounds(request.queue);
         let (min, max, from) = (bounds.start, bounds.end, request.from.0);
         let none = |status, next| Err(ReadResult::none(status, next, min, max));
-        if from > max && from <= self.queues.bounds(request.queue).end {
+        if from > max && from <= self.indexes.queues().bounds(request.queue).end {
             // A group was told of these before the start that hides them. It waits, and is not sent back.
             return none(ReadStatus::OffsetOverflowOne, from);
         }
@@ -208,10 +284,9 @@ impl Inner {
         }
         let (in_memory, on_disk) = self.limits.get();
         let in_memory_from = self
-            .positions
-            .confirmed
-            .get()
-            .saturating_sub(self.options().in_memory_distance);
+            .log
+            .confirmed()
+            .saturating_sub(self.log.options().in_memory_distance);
         Ok(Gathering::new(
             request,
             bounds,
@@ -226,8 +301,8 @@ impl Inner {
     /// Leads a reader on when the deletion is over. Until then the queue's bounds say that the message is there, and of a compacted topic the reader
     /// would be led past its copy as well.
     async fn behind_removed(&self, queue: QueueSlot, removed: QueueOffset) -> ReadResult {
-        drop(self.wakes.checkpoint_turn.acquire().await);
-        let bounds = self.readable_bounds(queue);
+        drop(self.log.lock_checkpoints().await);
+        let bounds = self.indexes.readable_bounds(queue);
         let next = bounds.start.max(removed.0 + 1);
         ReadResult::none(ReadStatus::MessageWasRemoving, next, bounds.start, bounds.end)
     }
@@ -237,7 +312,7 @@ impl Inner {
         if gathering.result.count > 0 {
             return self.finish(gathering);
         }
-        let bounds = self.queues.bounds(request.queue);
+        let bounds = self.indexes.queues().bounds(request.queue);
         let (status, next) = if request.from.0 < bounds.start {
             (ReadStatus::OffsetTooSmall, bounds.start)
         } else {
@@ -246,90 +321,9 @@ impl Inner {
         ReadResult::none(status, next, bounds.start, bounds.end)
     }
 
-    /// Entries of a queue; where they are damaged they are made again from the log.
-    pub(crate) async fn stored_entries(
-        &self,
-        queue: QueueSlot,
-        from: i64,
-        count: usize,
-    ) -> Result<Vec<StoredEntry>, ReadError> {
-        let mut entries = Vec::with_capacity(count.min(ENTRIES_MAX));
-        match self.queues.entries_stored(queue, from, count, &mut entries).await {
-            Ok(_) => return Ok(entries),
-            Err(IndexError::Hole(hole)) => self.fill(&hole).await?,
-            Err(error) => {
-                self.note_failure(Activity::Read, &error);
-                return Err(error.into());
-            }
-        }
-        entries.clear();
-        match self.queues.entries_stored(queue, from, count, &mut entries).await {
-            Ok(_) => Ok(entries),
-            Err(IndexError::Hole(hole)) => Err(ReadError::Lost {
-                topic: hole.topic,
-                queue_id: hole.queue_id,
-                queue_offsets: hole.queue_offsets,
-                reason: hole.reason,
-            }),
-            Err(error) => Err(error.into()),
-        }
-    }
-
-    /// Puts the entries of a hole in place, from the records of the log.
-    async fn fill(&self, hole: &crate::consume_queue::Hole) -> Result<(), ReadError> {
-        tracing::warn!(shard = self.id.get(), %hole, "consume queue entries are made again from the log");
-        let from = hole.positions.start.max(self.positions.min.get());
-        let to = hole.positions.end.min(self.positions.confirmed.get());
-        let mut entries: Vec<(i64, StoredEntry)> = Vec::new();
-        self.each_record(from, to, |position, view| {
-            let is_it = view.topic == hole.topic && view.queue_id.get() == hole.queue_id;
-            if is_it && let Some(entry) = MessageAdds::of_record(view, &self.hooks).entry(position, view.bytes) {
-                entries.push((view.queue_offset.0, entry));
-            }
-        })
-        .await?;
-        self.queues.fill_stored(hole, &entries).await.map_err(ReadError::from)
-    }
-
-    /// Visits the records between two positions, except those in corrupt batches. Returns whether there were none of those.
-    pub(crate) async fn each_record(
-        &self,
-        from: u64,
-        to: u64,
-        mut visit: impl FnMut(u64, &RecordView<'_>),
-    ) -> Result<bool, ReadError> {
-        let mut whole = true;
-        let mut walk = LogWalk::new(&self.log, self.layout.log_identity(self.id));
-        let boundary = self.boundary_below(from).map(|(start, _)| start);
-        let mut position = boundary.unwrap_or(self.log.base_of(from)).max(self.positions.min.get());
-        while position < to {
-            let batch = match walk.batch(position, None).await {
-                Ok(batch) => batch,
-                Err(Unsound::Unreadable(error)) => return Err(error),
-                Err(Unsound::Corrupt(_)) => {
-                    position = walk.behind_damage(position).await?.map_or(to, |gap| gap.to);
-                    whole &= position <= from;
-                    continue;
-                }
-            };
-            for (kind, at, bytes) in crate::log::log_walk::records(&batch) {
-                if kind == crate::log::control_record::Kind::Message
-                    && (from..to).contains(&at)
-                    && let Ok(view) = RecordView::decode(&bytes)
-                {
-                    visit(at, &view);
-                }
-            }
-            position = batch.next;
-            // A long walk shares the core with everybody else.
-            runtime::yield_now().await;
-        }
-        Ok(whole)
-    }
-
     /// Checks what came from the disk, of a batch that matches its seal.
     fn check(&self, position: u64, bytes: &[u8], is_it: impl FnOnce(&RecordView<'_>) -> bool) -> Result<(), ReadError> {
-        let physical_offset = self.physical(position);
+        let physical_offset = self.log.physical(position);
         let damaged = |reason: String| ReadError::Damaged {
             physical_offset,
             reason,

@@ -16,43 +16,37 @@
 mod feed;
 mod verdict;
 
-use crate::checkpoint::{Checkpoint, CheckpointState, DamagedRange};
+use crate::checkpoint::{Checkpoint, DamagedRange, known_damage};
+use crate::checkpointer::CheckpointerStart;
 use crate::checkpointer::ages::Ages;
+use crate::components::Components;
 use crate::consume_queue::{ConsumeQueueOptions, ConsumeQueues};
 use crate::error::{Error, ReadError};
 use crate::imported;
-use crate::inner::{BOUNDARY_DISTANCE, Inner, Positions};
 use crate::key_index::{KeyIndex, KeyIndexOptions};
+use crate::log::batches::LogPosition;
 use crate::log::control_record::Seal;
 use crate::log::crash_memory;
 use crate::log::cut::want_metadata;
-use crate::log::health::Health;
 use crate::log::log_walk::{LogWalk, SoundBatch, Unsound};
 use crate::log::log_writer::LogWriter;
 use crate::log::recheck::recheck;
 use crate::log::segmented_log::SegmentedLog;
-use crate::log::staging::{BLOCK_SIZE, Staging, StagingStart};
-use crate::log::tail_cache::TailCache;
+use crate::log::{BOUNDARY_DISTANCE, CommitLog};
 use crate::message::{Hooks, MetaRecord};
-use crate::page_cache::PageCache;
 use crate::planted::{self, Bug};
 use crate::queue_floors::QueueFloors;
-use crate::reader::cold::size::Rereads;
 use crate::reserve::Reserve;
-use crate::retention::watermarks::Watermarks;
-use crate::role::{Epochs, Role};
+use crate::role::Epochs;
 use crate::store::StoreLayout;
-use crate::writer::pace::Pace;
-use crate::writer::zeros_ahead::ZerosAhead;
+use crate::writer::WriterStart;
 use bytes::Bytes;
 use feed::Feed;
 use protocol::model::{PhysicalOffset, ShardId};
 use runtime::{Instant, file};
-use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::io;
 use std::path::Path;
-use std::rc::Rc;
 use std::time::Duration;
 use verdict::{Place, Verdict};
 
@@ -108,7 +102,7 @@ pub(crate) async fn open_shard(
     layout: &StoreLayout,
     id: ShardId,
     hooks: Hooks,
-) -> Result<(Rc<Inner>, Recovered), Error> {
+) -> Result<(Components, Recovered), Error> {
     let shards = layout.shards().get();
     if id.get() >= shards {
         return Err(Error::NoSuchShard { shard: id, shards });
@@ -165,7 +159,7 @@ pub(crate) async fn open_shard(
     checkpoint.epochs = std::mem::take(&mut end.epochs);
     checkpoint.damage = end.damage.clone();
     checkpoint.damage.retain(|range| range.to > found.min);
-    let mut indexes = Indexes::open(layout, id, &found).await?;
+    let mut indexes = OpenedIndexes::open(layout, id, &found).await?;
     if !planted::is(Bug::NoIndexCut) {
         indexes.cut(&mut found).await?;
     }
@@ -208,12 +202,24 @@ pub(crate) async fn open_shard(
     found.took = started.elapsed();
     let log_writer = LogWriter::open(&log, layout.is_direct(), end.end).await;
     let log_writer = log_writer.map_err(Error::io("read the last block of the log in", log.directory()))?;
-    let inner = make_inner(layout, id, hooks, (log, log_writer), indexes, checkpoint, &end);
-    inner.ages.replace(ages);
-    inner.checkpoint.floors_dirty.set(!floors_are_current);
-    inner.source_position.set(source_position);
-    inner.imported_to.set(source_position);
-    Ok((Rc::new(inner), found))
+    let log_end = LogPosition {
+        position: end.end,
+        chain: end.chain,
+    };
+    let damage = std::mem::take(&mut checkpoint.damage);
+    let log = CommitLog::new(layout, id, log, log_end, end.boundaries, damage);
+    let writer = WriterStart {
+        log_writer,
+        epochs: checkpoint.epochs.clone(),
+        source_position,
+    };
+    let checkpointer = CheckpointerStart {
+        last: checkpoint,
+        ages,
+        floors_dirty: !floors_are_current,
+    };
+    let components = Components::new(log, (indexes.queues, indexes.keys), hooks, writer, checkpointer);
+    Ok((components, found))
 }
 
 /// Drops the segments that retention had given up before a crash, and the marks from ranges that verify.
@@ -275,82 +281,6 @@ pub(crate) async fn boot_id() -> Result<Vec<u8>, Error> {
             Ok(Vec::new())
         }
         read => read.map_err(Error::io("read", path)),
-    }
-}
-
-fn make_inner(
-    layout: &StoreLayout,
-    id: ShardId,
-    hooks: Hooks,
-    (log, log_writer): (SegmentedLog, LogWriter),
-    indexes: Indexes,
-    checkpoint: Checkpoint,
-    end: &LogEnd,
-) -> Inner {
-    let options = layout.options();
-    let staging = Staging::new(StagingStart {
-        identity: layout.log_identity(id),
-        segment_size: layout.segment_size(),
-        end: end.end,
-        chain: end.chain,
-    });
-    let min = log.min().unwrap_or(end.end);
-    let positions = Positions {
-        min: Cell::new(min),
-        written: Cell::new(end.end),
-        synced: Cell::new(end.end),
-        confirmed: Cell::new(end.end),
-        prepared: Cell::new(0),
-        wanted: Cell::new(0),
-        writeback: Cell::new(end.end),
-        taken: Cell::new(end.end),
-    };
-    let ages = Ages::new(checkpoint.newest_ms, checkpoint.clock_gaps.clone());
-    let epochs = checkpoint.epochs.clone();
-    let state = CheckpointState::new(checkpoint, end.end);
-    Inner {
-        layout: layout.clone(),
-        id,
-        retention: RefCell::new(layout.options().retention.clone()),
-        limits: Cell::new((options.limit_in_memory, options.limit_on_disk)),
-        hooks,
-        log,
-        log_writer,
-        zeros_ahead: ZerosAhead::default(),
-        staging: RefCell::new(staging),
-        tail: RefCell::new(TailCache::new(options.tail_cache_bytes, BLOCK_SIZE)),
-        cold: RefCell::new(PageCache::new(options.cold_cache_bytes)),
-        rereads: Rereads::default(),
-        coverage: RefCell::default(),
-        pace: Pace::default(),
-        reading: RefCell::default(),
-        queues: indexes.queues,
-        keys: indexes.keys,
-        next_offsets: RefCell::default(),
-        positions,
-        hidden: RefCell::default(),
-        confirmed_crc: Cell::new(end.chain),
-        ages: RefCell::new(ages),
-        committed_batch: Cell::new(0),
-        boundaries: RefCell::new(end.boundaries.clone()),
-        checkpoint: state,
-        fence: RefCell::default(),
-        refusal: RefCell::default(),
-        no_segment: RefCell::default(),
-        write_refusal: RefCell::default(),
-        health: Health::default(),
-        deletion_unfinished: Cell::default(),
-        copied_epoch: Cell::default(),
-        reserve: Reserve::new(&layout.shard_dir(id)),
-        watermarks: Watermarks::default(),
-        closing: Cell::default(),
-        role: Cell::new(Role::Leader { epoch: epochs.last() }),
-        epochs: RefCell::new(epochs),
-        source_position: Cell::default(),
-        imported_to: Cell::default(),
-        wakes: crate::inner::Wakes::default(),
-        counters: crate::inner::Counters::default(),
-        tasks: RefCell::default(),
     }
 }
 
@@ -497,12 +427,6 @@ async fn look_behind(
     Ok(())
 }
 
-/// Where damage ends that is known to be at `position`.
-pub(crate) fn known_damage(damage: &[DamagedRange], position: u64) -> Option<u64> {
-    let range = damage.iter().find(|range| (range.from..range.to).contains(&position))?;
-    Some(range.to)
-}
-
 /// Where the walk begins.
 fn begin(log: &SegmentedLog, checkpoint: Option<&Checkpoint>, found: &mut Recovered) -> LogEnd {
     let wanted = checkpoint.map_or(0, |checkpoint| checkpoint.start);
@@ -622,7 +546,7 @@ impl Unsynced {
 
 /// The indexes of a shard while it is opened.
 #[derive(Debug)]
-struct Indexes {
+struct OpenedIndexes {
     queues: ConsumeQueues,
     keys: Option<KeyIndex>,
     /// From where on each of them must be fed.
@@ -632,8 +556,8 @@ struct Indexes {
     keys_end: u64,
 }
 
-impl Indexes {
-    async fn open(layout: &StoreLayout, id: ShardId, found: &Recovered) -> Result<Indexes, Error> {
+impl OpenedIndexes {
+    async fn open(layout: &StoreLayout, id: ShardId, found: &Recovered) -> Result<OpenedIndexes, Error> {
         let directory = layout.shard_dir(id);
         let options = layout.options();
         let queues = ConsumeQueues::open(
@@ -653,7 +577,7 @@ impl Indexes {
         for report in &queues.reports {
             tracing::warn!(shard = id.get(), %report, "consume queues");
         }
-        let mut indexes = Indexes {
+        let mut indexes = OpenedIndexes {
             queues: queues.queues,
             keys: None,
             queues_from: queues.rebuilt_from,

@@ -1,35 +1,38 @@
 //! A shard at rest gives back the memory of its caches, and then wakes up for nothing.
 
-use crate::inner::Inner;
+use crate::log::{CommitLog, TRICKLE};
+use crate::reader::Reader;
+use crate::writer::Writer;
 use runtime::allocator;
 use runtime::sync::race;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// A log that grows by no more is at rest, and a tail cache that has no more is not worth a timer.
-pub(crate) const TRICKLE: usize = 1 << 20;
 /// Between two looks: what the page cache has is soon read again, what only the disk has is not.
 const PERIOD: Duration = Duration::from_secs(30);
 const PERIOD_DIRECT: Duration = Duration::from_secs(300);
 
 /// Empties the caches after a whole period in which they were hardly used.
-pub(crate) async fn run_rest(inner: Rc<Inner>) {
-    let period = if inner.log.is_direct() { PERIOD_DIRECT } else { PERIOD };
-    rest_after(inner, period).await;
+pub(crate) async fn run_rest(log: Rc<CommitLog>, reader: Rc<Reader>, writer: Rc<Writer>) {
+    let period = if log.segments().is_direct() {
+        PERIOD_DIRECT
+    } else {
+        PERIOD
+    };
+    rest_after(log, reader, writer, period).await;
 }
 
-pub(crate) async fn rest_after(inner: Rc<Inner>, period: Duration) {
-    let reads = || inner.counters.read_hot.get() + inner.counters.read_cold.get();
-    while !inner.stopping() {
-        if inner.tail.borrow().older_bytes() <= TRICKLE && inner.cold.borrow().bytes() == 0 {
-            race(inner.wakes.cached.notified(), inner.stopped()).await;
+pub(crate) async fn rest_after(log: Rc<CommitLog>, reader: Rc<Reader>, writer: Rc<Writer>, period: Duration) {
+    while !log.stopping() {
+        if log.tail().older_bytes() <= TRICKLE && reader.cached_bytes() == 0 {
+            race(log.cached(), log.stopped()).await;
             continue;
         }
-        let (end, read) = (inner.end(), reads());
-        race(runtime::sleep(period), inner.stopped()).await;
-        if !inner.stopping() && inner.end().saturating_sub(end) <= TRICKLE as u64 && reads() == read {
-            inner.tail.borrow_mut().keep_newest();
-            inner.cold.borrow_mut().remove_where(|_start| true);
+        let (end, read) = (writer.end(), reader.messages_read());
+        race(runtime::sleep(period), log.stopped()).await;
+        if !log.stopping() && writer.end().saturating_sub(end) <= TRICKLE as u64 && reader.messages_read() == read {
+            log.tail_mut().keep_newest();
+            reader.evict_below(u64::MAX);
             allocator::release_memory();
         }
     }

@@ -8,17 +8,25 @@ mod deletion;
 pub(crate) mod shared_disk;
 pub(crate) mod watermarks;
 
+use crate::checkpointer::Checkpointer;
 use crate::error::{AppendError, Error};
-use crate::inner::Inner;
+use crate::indexes::Indexes;
 use crate::log::health::Activity;
+use crate::log::{CommitLog, percent};
 use crate::options::Retention;
+use crate::reader::Reader;
+use crate::reserve::Reserve;
+use crate::signals::RetentionSignal;
+use crate::writer::Writer;
 use runtime::Instant;
 use runtime::file::DiskSpace;
 use runtime::sync::race;
 use runtime::volume::Volume;
 use shared_disk::Usage;
+use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::time::Duration;
+use watermarks::Watermarks;
 
 /// Pause between rounds after a failure or under disk pressure.
 const RETRY: Duration = Duration::from_secs(1);
@@ -35,129 +43,162 @@ const WORKING_SPACE: u64 = 40 << 20;
 /// Unreadable segments that are passed over in search of a timestamp.
 const UNREADABLE_SEGMENTS_MAX: usize = 2;
 
+/// Deletes old segments, and makes the writer refuse appends while the disk is full.
+pub(crate) struct LogRetention {
+    /// The rules can change while the shard is open.
+    rules: RefCell<Retention>,
+    watermarks: Watermarks,
+    /// Files below the start of the log may still exist.
+    deletion_unfinished: Cell<bool>,
+    reserve: Reserve,
+    signal: Rc<RetentionSignal>,
+    checkpointer: Rc<Checkpointer>,
+    writer: Rc<Writer>,
+    reader: Rc<Reader>,
+    indexes: Rc<Indexes>,
+    log: Rc<CommitLog>,
+}
+
 /// Watches the disk and deletes old segments.
-pub(crate) async fn run_retention(inner: Rc<Inner>) {
+pub(crate) async fn run_retention(retention: Rc<LogRetention>) {
     let mut cleaner = Cleaner {
-        inner: &inner,
+        retention: &retention,
         blocked_since: None,
     };
-    while !inner.stopping() {
-        inner.close_idle_files();
+    while !retention.log.stopping() {
+        retention.log.segments().close_idle();
+        retention.indexes.close_idle_files();
         let round = cleaner.round().await;
-        inner.note_outcome(Activity::Retention, &round);
+        retention.log.note_outcome(Activity::Retention, &round);
         if round.is_err() {
-            inner.reserve.give_back_if_needed().await;
+            retention.reserve.give_back_if_needed().await;
         }
-        let interval = inner.retention().interval;
+        let interval = retention.rules().interval;
         let delay = if round.unwrap_or(true) {
             RETRY.min(interval)
         } else {
             interval
         };
         let woken = race(
-            inner.wakes.retention.notified(),
-            inner.layout.shared_disk().woken(inner.id),
+            retention.signal.woken(),
+            retention.log.layout().shared_disk().woken(retention.log.id()),
         );
-        race(race(runtime::sleep(delay), woken), inner.stopped()).await;
+        race(race(runtime::sleep(delay), woken), retention.log.stopped()).await;
     }
 }
 
 /// The state of a shard's retention task.
 struct Cleaner<'a> {
-    inner: &'a Inner,
+    retention: &'a LogRetention,
     /// Since when forced cleaning has been unable to delete this shard's oldest segment.
     blocked_since: Option<Instant>,
 }
 
 impl Drop for Cleaner<'_> {
     fn drop(&mut self) {
-        self.inner.layout.shared_disk().publish(self.inner.id, None);
+        self.retention
+            .log
+            .layout()
+            .shared_disk()
+            .publish(self.retention.log.id(), None);
     }
 }
 
 impl Cleaner<'_> {
     /// Deletes what may be deleted. Returns whether the disk is under pressure.
     async fn round(&mut self) -> Result<bool, Error> {
-        let (inner, retention) = (self.inner, self.inner.retention());
-        inner.reserve.take_if_roomy().await;
-        let failed = || Error::io("inspect the file system of", inner.log.directory());
-        let device = Volume::of(inner.log.directory()).map_err(failed())?.device;
+        let (retention, rules) = (self.retention, self.retention.rules());
+        retention.reserve.take_if_roomy().await;
+        let failed = || Error::io("inspect the file system of", retention.log.segments().directory());
+        let device = Volume::of(retention.log.segments().directory())
+            .map_err(failed())?
+            .device;
         self.publish(device).await;
-        let physical = inner.log.disk_space().await.map_err(failed())?;
+        let physical = retention.log.segments().disk_space().await.map_err(failed())?;
         let space = without_preallocation(
             physical,
-            inner.layout.shared_disk().unused_bytes(device),
-            inner.layout.shards().get(),
+            retention.log.layout().shared_disk().unused_bytes(device),
+            retention.log.layout().shards().get(),
         );
-        let tight = retention
+        let tight = rules
             .force_ratio
-            .map_or(retention.stop_ratio, |force| force.min(retention.stop_ratio));
-        let recycle = physical.used_ratio() < tight && inner.no_segment.borrow().is_none();
-        let cleaned = self.clean(&retention, (device, space), recycle).await;
+            .map_or(rules.stop_ratio, |force| force.min(rules.stop_ratio));
+        let recycle = physical.used_ratio() < tight && !retention.writer.allocation_failed();
+        let cleaned = self.clean(&rules, (device, space), recycle).await;
         self.publish(device).await;
         let used = space.used_ratio();
-        let forced = retention.force_ratio.is_some_and(|force| used >= force);
+        let forced = rules.force_ratio.is_some_and(|force| used >= force);
         // With nothing but live records on the disk, a new message could only be accepted to be deleted at once.
-        let full = used >= retention.stop_ratio || (forced && inner.watermarks.is_carrying_futile());
+        let full = used >= rules.stop_ratio || (forced && retention.watermarks.is_carrying_futile());
         if full {
-            inner.refusal.replace(Some(inner.disk_full(Some(space))));
-        } else if matches!(&*inner.refusal.borrow(), Some(AppendError::DiskFull { .. })) {
-            inner.refusal.replace(None);
+            retention.writer.set_refusal(retention.log.disk_full(Some(space)));
+        } else {
+            retention
+                .writer
+                .clear_refusal_if(|refusal| matches!(refusal, AppendError::DiskFull { .. }));
         }
-        cleaned.map(|()| full || forced || inner.no_segment.borrow().is_some())
+        cleaned.map(|()| full || forced || retention.writer.allocation_failed())
     }
 
     async fn publish(&self, device: u64) {
-        let inner = self.inner;
+        let retention = self.retention;
         let gave_up = self.blocked_since.is_some_and(|since| since.elapsed() >= BLOCKED_GRACE);
-        let oldest_ms = match inner.segment_ends().first() {
+        let oldest_ms = match retention.segment_ends().first() {
             // An unreadable timestamp only costs this shard its place in the order; cleaning reports the error.
-            Some(end) if !gave_up => inner.completed_at(*end).await.ok().flatten(),
+            Some(end) if !gave_up => retention.completed_at(*end).await.ok().flatten(),
             _ => None,
         };
-        let shares_disk = inner.options().commitlog_dir.is_none();
-        let index_bytes = if shares_disk { inner.queues.unused_bytes() } else { 0 };
+        let shares_disk = retention.log.options().commitlog_dir.is_none();
+        let index_bytes = if shares_disk {
+            retention.indexes.queues().unused_bytes()
+        } else {
+            0
+        };
         let usage = Usage {
             device,
             oldest_ms: oldest_ms.unwrap_or(i64::MAX),
-            unused_bytes: inner.log.unused_bytes(inner.positions.written.get()) + index_bytes,
+            unused_bytes: retention.log.segments().unused_bytes(retention.log.written()) + index_bytes,
         };
-        inner.layout.shared_disk().publish(inner.id, Some(usage));
+        retention
+            .log
+            .layout()
+            .shared_disk()
+            .publish(retention.log.id(), Some(usage));
     }
 
     async fn clean(
         &mut self,
-        retention: &Retention,
+        rules: &Retention,
         (device, space): (u64, DiskSpace),
         recycle: bool,
     ) -> Result<(), Error> {
-        let inner = self.inner;
-        inner.finish_deletion(recycle).await?;
+        let retention = self.retention;
+        retention.finish_deletion(recycle).await?;
         if !recycle {
-            inner.log.drop_spares().await?;
+            retention.log.segments().drop_spares().await?;
         }
-        let is_due =
-            space.used_ratio() >= retention.clean_ratio || retention.delete_hours.contains(&local_hour(retention));
+        let is_due = space.used_ratio() >= rules.clean_ratio || rules.delete_hours.contains(&local_hour(rules));
         let expired = if is_due {
-            inner.expired_ends(retention.batch_max, retention.reserved).await?
+            retention.expired_ends(rules.batch_max, rules.reserved).await?
         } else {
             Vec::new()
         };
-        let excess = |ratio: f64| segments_above(space, ratio, inner.layout.segment_size()).min(retention.batch_max);
-        let (needed, soon) = retention
+        let excess =
+            |ratio: f64| segments_above(space, ratio, retention.log.layout().segment_size()).min(rules.batch_max);
+        let (needed, soon) = rules
             .force_ratio
             .map_or((0, 0), |force| (excess(force), excess(force - CARRY_MARGIN)));
-        let oldest = inner.oldest_ends(soon, device).await?;
+        let oldest = retention.oldest_ends(soon, device).await?;
         let forced = oldest.iter().take(needed).next_back();
         if let Some(end) = oldest.last().max(expired.last()) {
-            inner.watermarks.request_carry(*end);
+            retention.watermarks.request_carry(*end);
         }
         let wanted = forced.max(expired.last()).copied();
-        inner
-            .watermarks
-            .set_blocking(wanted.is_some_and(|end| !inner.watermarks.allow(end)));
+        retention
+            .signal
+            .set_blocking(wanted.is_some_and(|end| !retention.watermarks.allow(end)));
         let deleted = match wanted {
-            Some(end) => inner.catch_up_and_delete(end, recycle).await,
+            Some(end) => retention.catch_up_and_delete(end, recycle).await,
             None => Ok(0),
         };
         let count = *deleted.as_ref().unwrap_or(&0);
@@ -168,7 +209,7 @@ impl Cleaner<'_> {
         }
         if count > expired.len() {
             tracing::warn!(
-                shard = inner.id.get(),
+                shard = retention.log.id().get(),
                 used_percent = percent(space.used_ratio()),
                 segments = count - expired.len(),
                 "the disk is above diskSpaceCleanForciblyRatio; deleted the oldest segments before they expired"
@@ -177,21 +218,25 @@ impl Cleaner<'_> {
         // Only a shard with older data than this one's is woken, so two shards never keep waking each other.
         if count < needed
             && (count > 0 || forced.is_none())
-            && let Some((other, _)) = inner.layout.shared_disk().oldest_other(inner.id, device)
+            && let Some((other, _)) = retention
+                .log
+                .layout()
+                .shared_disk()
+                .oldest_other(retention.log.id(), device)
         {
             self.publish(device).await;
-            inner.layout.shared_disk().wake(other);
+            retention.log.layout().shared_disk().wake(other);
         }
         deleted.map(drop)
     }
 
     fn note_blocked(&mut self) {
-        let inner = self.inner;
+        let retention = self.retention;
         if self.blocked_since.is_none() {
             self.blocked_since = Some(Instant::now());
-            if let Some((holder, position)) = inner.watermarks.lowest().filter(|_| inner.watermarks.is_blocking()) {
+            if let Some((holder, position)) = retention.watermarks.lowest().filter(|_| retention.signal.is_blocking()) {
                 tracing::info!(
-                    shard = inner.id.get(),
+                    shard = retention.log.id().get(),
                     holder,
                     position,
                     "forced cleaning is waiting for live records to be carried forward"
@@ -201,10 +246,46 @@ impl Cleaner<'_> {
     }
 }
 
-impl Inner {
+impl LogRetention {
+    pub(crate) fn new(
+        log: Rc<CommitLog>,
+        indexes: Rc<Indexes>,
+        reader: Rc<Reader>,
+        writer: Rc<Writer>,
+        checkpointer: Rc<Checkpointer>,
+        signal: Rc<RetentionSignal>,
+    ) -> LogRetention {
+        LogRetention {
+            rules: RefCell::new(log.options().retention.clone()),
+            watermarks: Watermarks::default(),
+            deletion_unfinished: Cell::default(),
+            reserve: Reserve::new(&log.layout().shard_dir(log.id())),
+            signal,
+            checkpointer,
+            writer,
+            reader,
+            indexes,
+            log,
+        }
+    }
+
+    /// Names the holders of live records. Nothing is deleted until each of them has published a watermark.
+    pub(crate) fn register_holders(&self, holders: &[&'static str]) {
+        self.watermarks.register(holders);
+    }
+
+    fn rules(&self) -> Retention {
+        self.rules.borrow().clone()
+    }
+
+    pub(crate) fn set_rules(&self, rules: Retention) {
+        *self.rules.borrow_mut() = rules;
+        self.signal.wake();
+    }
+
     /// Deletes the segments that are old enough, whatever the hour. Returns how many.
     pub(crate) async fn clean_expired(&self) -> Result<usize, Error> {
-        let expired = self.expired_ends(usize::MAX, self.retention().reserved).await?;
+        let expired = self.expired_ends(usize::MAX, self.rules().reserved).await?;
         let Some(&end) = expired.last() else { return Ok(0) };
         if !self.watermarks.allow(end) {
             self.watermarks.request_carry(end);
@@ -218,18 +299,19 @@ impl Inner {
     async fn catch_up_and_delete(&self, wanted: u64, recycle: bool) -> Result<usize, Error> {
         let needed_from = self.watermarks.lowest().map_or(u64::MAX, |(_, position)| position);
         let end = wanted.min(self.log.base_of(needed_from));
-        let before = self.positions.min.get();
+        let before = self.log.min();
         let mut count = self.delete_below(end, recycle).await?;
         for _ in 0..CHECKPOINTS_TO_CATCH_UP {
-            if count > 0 || self.checkpoint.deletable_to.get() >= end {
+            if count > 0 || self.checkpointer.deletable_to() >= end {
                 break;
             }
-            self.take_checkpoint().await?;
+            self.checkpointer.take_checkpoint().await?;
             count = self.delete_below(end, recycle).await?;
         }
-        if count > 0 && self.watermarks.note_deletion(before..self.positions.min.get()) {
+        if count > 0 && self.signal.note_deletion(before..self.log.min()) {
+            self.watermarks.pause_carrying();
             tracing::warn!(
-                shard = self.id.get(),
+                shard = self.log.id().get(),
                 "the log holds almost only live records (timers, retries, half messages, compacted values); pausing carry-forward"
             );
         }
@@ -238,8 +320,8 @@ impl Inner {
 
     /// The positions at which the log could begin after a deletion, in ascending order.
     fn segment_ends(&self) -> Vec<u64> {
-        let (min, confirmed) = (self.positions.min.get(), self.positions.confirmed.get());
-        let mut ends = self.log.bases();
+        let (min, confirmed) = (self.log.min(), self.log.confirmed());
+        let mut ends = self.log.segments().bases();
         ends.retain(|base| *base > min && *base <= confirmed);
         ends
     }
@@ -252,7 +334,7 @@ impl Inner {
                 let Some(completed_ms) = self.completed_at(end).await? else {
                     break;
                 };
-                if self.age_of(completed_ms).is_none_or(|found| found < age) {
+                if self.checkpointer.age_of(completed_ms).is_none_or(|found| found < age) {
                     break;
                 }
             }
@@ -265,7 +347,7 @@ impl Inner {
     async fn oldest_ends(&self, count: usize, device: u64) -> Result<Vec<u64>, Error> {
         let mut oldest = Vec::new();
         for end in self.segment_ends().into_iter().take(count) {
-            if let Some((_, other_ms)) = self.layout.shared_disk().oldest_other(self.id, device)
+            if let Some((_, other_ms)) = self.log.layout().shared_disk().oldest_other(self.log.id(), device)
                 && self.completed_at(end).await?.is_none_or(|own_ms| own_ms > other_ms)
             {
                 break;
@@ -278,42 +360,18 @@ impl Inner {
     /// A time by which everything below `end` had been stored: that of any later batch with a readable, plausible timestamp.
     async fn completed_at(&self, end: u64) -> Result<Option<i64>, Error> {
         let (mut position, mut unreadable, mut failure) = (end, 0, None);
-        while let Some(segment) = self.log.first_from(position)
-            && segment.base < self.positions.confirmed.get()
+        while let Some(segment) = self.log.segments().first_from(position)
+            && segment.base < self.log.confirmed()
             && unreadable <= UNREADABLE_SEGMENTS_MAX
         {
-            match self.first_store_time(&segment).await {
-                Ok(Some(stored_ms)) if self.age_of(stored_ms).is_some() => return Ok(Some(stored_ms)),
+            match self.reader.first_store_time(&segment).await {
+                Ok(Some(stored_ms)) if self.checkpointer.age_of(stored_ms).is_some() => return Ok(Some(stored_ms)),
                 Ok(_) => {}
                 Err(error) => (unreadable, failure) = (unreadable + 1, Some(error)),
             }
             position = self.log.end_of(segment.base);
         }
         failure.map_or(Ok(None), |error| Err(error.into()))
-    }
-
-    fn age_of(&self, stored_ms: i64) -> Option<Duration> {
-        let mut ages = self.ages.borrow_mut();
-        let now_ms = ages.now_ms();
-        ages.age_ms(stored_ms, now_ms).map(Duration::from_millis)
-    }
-
-    pub(crate) fn disk_full(&self, space: Option<DiskSpace>) -> AppendError {
-        runtime::mark!("append refused: disk full");
-        let space = space.unwrap_or(DiskSpace { total: 0, available: 0 });
-        AppendError::DiskFull {
-            path: self.log.directory().to_owned(),
-            available: space.available,
-            used_percent: percent(space.used_ratio()),
-        }
-    }
-
-    fn close_idle_files(&self) {
-        self.log.close_idle();
-        self.queues.open_files().close_idle();
-        if let Some(keys) = &self.keys {
-            keys.open_files().close_idle();
-        }
     }
 }
 
@@ -347,19 +405,9 @@ fn segments_above(space: DiskSpace, ratio: f64, segment_size: u64) -> usize {
     ((excess * space.total as f64 / segment_size as f64) as usize).saturating_add(1)
 }
 
-fn percent(ratio: f64) -> u8 {
-    #[expect(
-        clippy::cast_possible_truncation,
-        clippy::cast_sign_loss,
-        reason = "a ratio of 0.0 to 1.0 is 0 to 100 percent"
-    )]
-    let percent = (ratio.clamp(0.0, 1.0) * 100.0) as u8;
-    percent
-}
-
 /// Hour of the local day.
-fn local_hour(retention: &Retention) -> u8 {
-    let local_minutes = runtime::wall_clock_ms() / 60_000 + i64::from(retention.utc_offset_minutes);
+fn local_hour(rules: &Retention) -> u8 {
+    let local_minutes = runtime::wall_clock_ms() / 60_000 + i64::from(rules.utc_offset_minutes);
     u8::try_from((local_minutes / 60).rem_euclid(24)).unwrap_or(0)
 }
 

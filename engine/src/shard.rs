@@ -1,7 +1,14 @@
 //! One shard of a store: a log of its own, its queues and their index, on one core.
 
-use crate::error::{AppendError, Error, INODES, ReadError};
-use crate::inner::Inner;
+mod import;
+mod replication;
+mod roles;
+mod visibility;
+mod watermarks;
+
+use crate::components::Components;
+use crate::error::{AppendError, Error, ReadError};
+use crate::indexes::run_merger;
 use crate::log::tail_size::run_tail_sizer;
 use crate::message::{Appended, Arrival, BatchId, Hooks, NewMessage, NewMetadata, is_brokers_kind};
 use crate::options::{FlushMode, Retention, StoreIdentity, TransferLimit};
@@ -18,13 +25,13 @@ use crate::writer::{self, pace, preallocation, writeback};
 use crate::{Entry, QueueSlot, checkpointer, retention};
 use bytes::Bytes;
 use protocol::model::{PhysicalOffset, QueueOffset, ShardId};
+use runtime::{JoinHandle, spawn};
 use std::rc::Rc;
 use std::sync::Arc;
-use std::time::Duration;
 
 /// A shard that is open. Clones are handles of the same shard; all stay on the core that opened it.
 #[derive(Clone, Debug)]
-pub struct Shard(pub(crate) Rc<Inner>);
+pub struct Shard(pub(crate) Rc<Components>);
 
 impl Shard {
     /// Opens a shard, after a crash too, and starts its tasks on this core. The broker takes in [`Recovered::metadata`] before
@@ -47,59 +54,32 @@ impl Shard {
         hooks: Hooks,
         holders: &[&'static str],
     ) -> Result<(Shard, Recovered), Error> {
-        let (inner, found) = open_shard(layout, shard, hooks).await?;
-        inner.watermarks.register(holders);
-        if inner.checkpoint.floors_dirty.get()
-            && let Err(error) = inner.write_floors(found.min).await
-        {
-            tracing::warn!(shard = shard.get(), %error, "failed to write the queue floors; will retry at the next checkpoint");
-            inner.checkpoint.dirty.set(true);
-        }
-        // A full disk is no reason not to open: reads go on, and appends say why they are refused.
+        let (components, found) = open_shard(layout, shard, hooks).await?;
+        components.retention.register_holders(holders);
+        components.checkpointer.write_recovered_floors(found.min).await;
+        // The shard opens even if the disk is full: reads work, and appends report why they are refused.
         let prepared = if layout.is_direct() {
-            inner.prepare_current().await
+            components.writer.prepare_current().await
         } else {
-            inner.prepare_ahead().await
+            components.writer.prepare_ahead().await
         };
         if let Err(error) = prepared {
             tracing::error!(shard = shard.get(), %error, "no segment can be made");
         }
-        inner.start_task(writer::run_writer);
-        if inner.options().flush == FlushMode::Async && !layout.is_direct() {
-            inner.start_task(writer::run_flusher);
-            inner.start_task(writeback::run_writeback);
-            inner.start_task(pace::run_pacer);
-        }
-        inner.start_task(preallocation::run_preparer);
-        if layout.is_direct() {
-            inner.start_task(run_zeros_ahead);
-            if inner.options().tail_cache_grows {
-                inner.start_task(run_tail_sizer);
-            }
-        }
-        if inner.options().tail_cache_grows {
-            inner.start_task(run_rest);
-        }
-        if inner.options().cold_cache_grows {
-            inner.start_task(run_cold_sizer);
-        }
-        inner.start_task(checkpointer::run_upkeep);
-        inner.start_task(checkpointer::run_merger);
-        inner.start_task(retention::run_retention);
-        inner.start_task(scrub::run_scrubber);
-        Ok((Shard(inner), found))
+        components.tasks.replace(spawn_tasks(&components));
+        Ok((Shard(Rc::new(components)), found))
     }
 
     /// Its number.
     #[must_use]
     pub fn id(&self) -> ShardId {
-        self.0.id
+        self.0.log.id()
     }
 
     /// The store that it is of.
     #[must_use]
     pub fn store(&self) -> StoreIdentity {
-        self.0.layout.identity()
+        self.0.log.layout().identity()
     }
 
     /// The handle of a queue, made if it is not there. One hash look-up.
@@ -107,24 +87,24 @@ impl Shard {
     /// # Errors
     /// [`crate::IndexError::TopicTooLong`], [`crate::IndexError::UsedUp`].
     pub fn queue(&self, topic: &str, queue_id: u32) -> Result<QueueSlot, Error> {
-        Ok(self.0.queues.queue(topic, queue_id)?)
+        Ok(self.0.indexes.queues().queue(topic, queue_id)?)
     }
 
     /// The handle of a queue that is there.
     #[must_use]
     pub fn find_queue(&self, topic: &str, queue_id: u32) -> Option<QueueSlot> {
-        self.0.queues.find(topic, queue_id)
+        self.0.indexes.queues().find(topic, queue_id)
     }
 
     /// Topic and number of a queue.
     #[must_use]
     pub fn queue_name(&self, queue: QueueSlot) -> (Arc<str>, u32) {
-        self.0.queues.name(queue)
+        self.0.indexes.queues().name(queue)
     }
 
     /// Every queue that is there: handle, topic, number, oldest and next queue offset. `visit` must not use the shard.
     pub fn for_each_queue(&self, mut visit: impl FnMut(QueueSlot, &str, u32, (QueueOffset, QueueOffset))) {
-        self.0.queues.for_each(|slot, topic, queue_id, bounds| {
+        self.0.indexes.queues().for_each(|slot, topic, queue_id, bounds| {
             visit(
                 slot,
                 topic,
@@ -140,7 +120,7 @@ impl Shard {
     /// # Errors
     /// [`AppendError`]; no offset is used up then.
     pub fn append(&self, message: &NewMessage<'_>) -> Result<Appended, AppendError> {
-        self.0.append(message)
+        self.0.writer.append(message)
     }
 
     /// Gives several messages their places: all in one group commit, so a crash leaves all of them or none.
@@ -148,7 +128,7 @@ impl Shard {
     /// # Errors
     /// As [`Shard::append`], for all of them together.
     pub fn append_all(&self, messages: &[NewMessage<'_>]) -> Result<Vec<Appended>, AppendError> {
-        self.0.append_all(messages)
+        self.0.writer.append_all(messages)
     }
 
     /// Messages and metadata records in one group commit, with one sync: a crash leaves all of them or none, here, in every snapshot
@@ -165,7 +145,7 @@ impl Shard {
         metadata: &[NewMetadata<'_>],
     ) -> Result<(BatchId, Vec<Appended>), AppendError> {
         metadata.iter().for_each(|record| check_kind(record.kind));
-        self.0.append_together(messages, metadata, Admission::Ordinary)
+        self.0.writer.append_together(messages, metadata, Admission::Ordinary)
     }
 
     /// As [`Shard::append_together`], for records that are carried forward after a [`Shard::carry_request`]. They are accepted
@@ -182,7 +162,7 @@ impl Shard {
         metadata: &[NewMetadata<'_>],
     ) -> Result<(BatchId, Vec<Appended>), AppendError> {
         metadata.iter().for_each(|record| check_kind(record.kind));
-        self.0.append_together(messages, metadata, Admission::Carried)
+        self.0.writer.append_together(messages, metadata, Admission::Carried)
     }
 
     /// Appends a record of the broker's own.
@@ -194,13 +174,13 @@ impl Shard {
     /// When `kind` is the engine's: see [`is_brokers_kind`].
     pub fn append_metadata(&self, kind: u16, payload: &[u8]) -> Result<BatchId, AppendError> {
         check_kind(kind);
-        self.0.append_meta(kind, payload)
+        self.0.writer.append_meta(kind, payload)
     }
 
     /// The most bytes of records that [`Shard::append_together`] accepts at once.
     #[must_use]
     pub fn together_size_max(&self) -> usize {
-        self.0.staging.borrow().size_max()
+        self.0.writer.batch_size_max()
     }
 
     /// Checks that the log accepts appends now, for callers that must change their own state before they append.
@@ -208,7 +188,7 @@ impl Shard {
     /// # Errors
     /// The shard is closing, fenced or a replica, or its disk is full.
     pub fn check_writable(&self) -> Result<(), AppendError> {
-        self.0.check_admission(Admission::Ordinary)
+        self.0.writer.check_admission(Admission::Ordinary)
     }
 
     /// Waits for the end of a group commit, for callers that do not follow [`Hooks::on_commit`].
@@ -216,27 +196,20 @@ impl Shard {
     /// # Errors
     /// Why it failed.
     pub async fn committed(&self, batch: BatchId) -> Result<(), AppendError> {
-        loop {
-            let woken = self.0.wakes.commit.notified();
-            if self.0.committed_batch.get() >= batch.0 {
-                return Ok(());
-            }
-            self.0.check_fence()?;
-            woken.await;
-        }
+        self.0.writer.committed(batch).await
     }
 
     /// Messages of a queue, if all that is needed is in memory; `None` when [`Shard::read`] must be asked. May give fewer than
     /// fit, where the rest is not in memory.
     #[must_use]
     pub fn read_hot(&self, request: &ReadRequest) -> Option<ReadResult> {
-        self.0.read_hot(request)
+        self.0.reader.read_hot(request)
     }
 
     /// The record of a message that has just arrived, if it is still in memory.
     #[must_use]
     pub fn record_of(&self, arrival: &Arrival) -> Option<Bytes> {
-        self.0.record_of(arrival)
+        self.0.reader.record_of(arrival)
     }
 
     /// Messages of a queue.
@@ -245,20 +218,20 @@ impl Shard {
     /// [`ReadError`] when the first wanted message cannot be read; [`ReadError::Damaged`] and [`ReadError::Lost`] say where a
     /// reader that gives it up can go on.
     pub async fn read(&self, request: &ReadRequest) -> Result<ReadResult, ReadError> {
-        self.0.read(request).await
+        self.0.reader.read(request).await
     }
 
     /// The oldest queue offset and the next one that readers will see; equal when the queue is empty.
     #[must_use]
     pub fn bounds(&self, queue: QueueSlot) -> (QueueOffset, QueueOffset) {
-        let bounds = self.0.readable_bounds(queue);
+        let bounds = self.0.indexes.readable_bounds(queue);
         (QueueOffset(bounds.start), QueueOffset(bounds.end))
     }
 
     /// The next queue offset that will be given out: counts what is appended and not committed.
     #[must_use]
     pub fn next_queue_offset(&self, queue: QueueSlot) -> QueueOffset {
-        QueueOffset(self.0.next_offset(queue))
+        QueueOffset(self.0.writer.next_offset(queue))
     }
 
     /// The physical offset of what lies at a position of the shard's log.
@@ -267,13 +240,13 @@ impl Shard {
     /// As [`protocol::model::OffsetForm::offset`].
     #[must_use]
     pub fn physical_offset(&self, position: u64) -> PhysicalOffset {
-        self.0.physical(position)
+        self.0.log.physical(position)
     }
 
     /// The position in the shard's log of a record that is there.
     #[must_use]
     pub fn position(&self, physical_offset: PhysicalOffset) -> u64 {
-        self.0.position(physical_offset)
+        self.0.log.position(physical_offset)
     }
 
     /// The record at a physical offset; `None` where none starts, none that readers may see, or the shard is another.
@@ -281,10 +254,10 @@ impl Shard {
     /// # Errors
     /// [`ReadError`]
     pub async fn record_at(&self, physical_offset: PhysicalOffset) -> Result<Option<Bytes>, ReadError> {
-        if self.0.layout.offset_form().shard(physical_offset) != self.0.id {
+        if self.0.log.layout().offset_form().shard(physical_offset) != self.0.log.id() {
             return Ok(None);
         }
-        self.0.record_at(self.position(physical_offset)).await
+        self.0.reader.record_at(self.position(physical_offset)).await
     }
 
     /// The queue offset of the message that was stored at a time (milliseconds since 1970).
@@ -297,7 +270,11 @@ impl Shard {
         timestamp: i64,
         boundary: Boundary,
     ) -> Result<QueueOffset, ReadError> {
-        self.0.offset_by_time(queue, timestamp, boundary).await.map(QueueOffset)
+        self.0
+            .reader
+            .offset_by_time(queue, timestamp, boundary)
+            .await
+            .map(QueueOffset)
     }
 
     /// When a message was stored, in milliseconds since 1970; `None` if it is not there.
@@ -305,7 +282,7 @@ impl Shard {
     /// # Errors
     /// [`ReadError`]
     pub async fn store_time_of(&self, queue: QueueSlot, queue_offset: QueueOffset) -> Result<Option<i64>, ReadError> {
-        self.0.store_time_of(queue, queue_offset.0).await
+        self.0.reader.store_time_of(queue, queue_offset.0).await
     }
 
     /// Consume queue entries from a queue offset on; fewer than `count` at the end or before damage.
@@ -313,7 +290,7 @@ impl Shard {
     /// # Errors
     /// [`ReadError`]
     pub async fn entries(&self, queue: QueueSlot, from: QueueOffset, count: usize) -> Result<Vec<Entry>, ReadError> {
-        let entries = self.0.stored_entries(queue, from.0, count).await?;
+        let entries = self.0.indexes.stored_entries(queue, from.0, count).await?;
         Ok(entries.into_iter().map(Entry::from).collect())
     }
 
@@ -322,7 +299,7 @@ impl Shard {
     /// # Errors
     /// [`ReadError`]
     pub async fn query(&self, request: &KeyRequest<'_>) -> Result<KeyResult, ReadError> {
-        self.0.query(request).await
+        self.0.reader.query(request).await
     }
 
     /// Deletes the queues of a topic; made again, they start at offset 0. Readers see it with the commit.
@@ -330,17 +307,17 @@ impl Shard {
     /// # Errors
     /// As [`Shard::append`].
     pub fn delete_queues(&self, topic: &str) -> Result<BatchId, AppendError> {
-        self.0.delete_queues(topic)
+        self.0.writer.delete_queues(topic)
     }
 
     /// From now on, old segments go by these rules.
     pub fn set_retention(&self, retention: Retention) {
-        self.0.set_retention(retention);
+        self.0.retention.set_rules(retention);
     }
 
     /// Replaces the limits of reads: of records that count as in memory, and of others.
     pub fn set_limits(&self, in_memory: TransferLimit, on_disk: TransferLimit) {
-        self.0.limits.set((in_memory, on_disk));
+        self.0.reader.set_limits(in_memory, on_disk);
     }
 
     /// Deletes segments that are old enough now, whatever the hour; returns how many.
@@ -348,7 +325,7 @@ impl Shard {
     /// # Errors
     /// The file system's.
     pub async fn clean_expired(&self) -> Result<usize, Error> {
-        self.0.clean_expired().await
+        self.0.retention.clean_expired().await
     }
 
     /// Takes a checkpoint now.
@@ -356,7 +333,7 @@ impl Shard {
     /// # Errors
     /// The file system's; [`Error::Fenced`].
     pub async fn checkpoint(&self) -> Result<(), Error> {
-        self.0.take_checkpoint().await
+        self.0.checkpointer.take_checkpoint().await
     }
 
     /// Makes everything that is committed durable.
@@ -364,23 +341,22 @@ impl Shard {
     /// # Errors
     /// [`Error::Fenced`].
     pub async fn flush(&self) -> Result<(), Error> {
-        Ok(self.0.sync_to(self.0.positions.written.get()).await?)
+        Ok(self.0.writer.sync_to(self.0.log.written()).await?)
     }
 
     /// Reads all of the log that is durable, as fast as it comes, and quarantines what has rotted; returns how many damaged
     /// ranges are new. The shard does the same by itself, slowly.
     pub async fn scrub(&self) -> usize {
-        self.0.scrub(u64::MAX).await
+        self.0.reader.scrub(u64::MAX).await
     }
 
     /// Parts of the log that are known to be damaged.
     #[must_use]
     pub fn damage(&self) -> Vec<Damage> {
-        let inner = &self.0;
-        let damage = &inner.checkpoint.last.borrow().damage;
-        damage
+        let log = &self.0.log;
+        log.damage()
             .iter()
-            .map(|range| range.to_damage(|position| inner.physical(position)))
+            .map(|range| range.to_damage(|position| log.physical(position)))
             .collect()
     }
 
@@ -389,59 +365,50 @@ impl Shard {
     /// # Errors
     /// [`ReadError`]
     pub async fn earliest_store_time(&self) -> Result<Option<i64>, ReadError> {
-        self.0.earliest_store_time().await
+        self.0.reader.earliest_store_time().await
     }
 
     /// Positions in the log of the first kept record and behind the last that readers may see.
     #[must_use]
     pub fn log_bounds(&self) -> (u64, u64) {
-        (self.0.positions.min.get(), self.0.positions.confirmed.get())
+        (self.0.log.min(), self.0.log.confirmed())
     }
 
     /// Whether the log takes nothing because its disk has no room.
     #[must_use]
     pub fn is_disk_full(&self) -> bool {
-        let refusals = [&self.0.refusal, &self.0.no_segment, &self.0.write_refusal];
-        refusals.iter().any(|refusal| {
-            matches!(
-                &*refusal.borrow(),
-                Some(AppendError::DiskFull { .. } | AppendError::Busy { resource: INODES, .. })
-            )
-        })
+        self.0.writer.is_disk_full()
+    }
+
+    /// The system error that currently keeps the shard from reading or writing, if any. It clears without a restart when the
+    /// operation succeeds. A fenced shard is reported by [`crate::ShardStats::fenced`] instead.
+    #[must_use]
+    pub fn unavailable(&self) -> Option<String> {
+        self.0.log.unavailable()
     }
 
     /// Figures. Asking resets [`ShardStats::commit_time_max_recent`].
     #[must_use]
     pub fn stats(&self) -> ShardStats {
-        let inner = &*self.0;
-        let (positions, counters) = (&inner.positions, &inner.counters);
-        let checkpoint = inner.checkpoint.last.borrow();
-        ShardStats {
-            min: positions.min.get(),
-            end: inner.end(),
-            written: positions.written.get(),
-            flushed: positions.synced.get(),
-            confirmed: positions.confirmed.get(),
-            checkpoint: checkpoint.start,
-            dispatch_behind: positions.written.get().saturating_sub(positions.confirmed.get()),
-            segments: inner.log.len(),
-            puts: counters.puts.get(),
-            put_bytes: counters.put_bytes.get(),
-            put_refused: counters.put_refused.get(),
-            batches: counters.batches.get(),
-            syncs: counters.syncs.get(),
-            commit_time_max: counters.commit_time_max.get(),
-            commit_time_max_recent: counters.commit_time_max_recent.replace(Duration::ZERO),
-            read_hot: counters.read_hot.get(),
-            read_cold: counters.read_cold.get(),
-            tail_cache_bytes: inner.tail.borrow().bytes(),
-            cold_cache_bytes: inner.cold.borrow().bytes(),
-            disk_full: self.is_disk_full(),
-            fenced: inner.fenced(),
-            damaged_ranges: checkpoint.damage.len(),
-            queues: inner.queues.stats(),
-            keys: inner.keys.as_ref().map(crate::key_index::KeyIndex::stats),
-        }
+        let Components { log, indexes, .. } = &*self.0;
+        let mut stats = ShardStats {
+            min: log.min(),
+            written: log.written(),
+            flushed: log.synced(),
+            confirmed: log.confirmed(),
+            checkpoint: self.0.checkpointer.recovery_start(),
+            dispatch_behind: log.written().saturating_sub(log.confirmed()),
+            segments: log.segments().len(),
+            tail_cache_bytes: log.tail().bytes(),
+            fenced: log.fenced(),
+            damaged_ranges: log.damage().len(),
+            queues: indexes.queues().stats(),
+            keys: indexes.keys().map(crate::key_index::KeyIndex::stats),
+            ..ShardStats::default()
+        };
+        self.0.writer.fill_stats(&mut stats);
+        self.0.reader.fill_stats(&mut stats);
+        stats
     }
 
     /// Takes no more messages, commits what was appended, makes all durable and ends the shard's tasks.
@@ -449,27 +416,54 @@ impl Shard {
     /// # Errors
     /// The file system's; [`Error::Fenced`]. The tasks have ended all the same.
     pub async fn close(&self) -> Result<(), Error> {
-        let inner = &self.0;
-        inner.closing.set(true);
-        inner.wakes.writer.notify_one();
-        inner.wakes.stop.notify_waiters();
-        let tasks = inner.tasks.take();
+        self.0.log.begin_closing();
+        let tasks = self.0.tasks.take();
         if tasks.is_empty() {
             return Ok(());
         }
         for task in tasks {
             task.await;
         }
-        inner.check_fence()?;
+        self.0.log.check_fence()?;
         // Who waited for the last commits notes them before the last snapshot.
         runtime::yield_now().await;
         runtime::yield_now().await;
-        inner.reserve.give_back_if_needed().await;
-        inner.checkpoint_at_least(inner.positions.confirmed.get(), true).await?;
-        Ok(())
+        self.0.checkpointer.take_final_checkpoint().await
     }
 }
 
 fn check_kind(kind: u16) {
     assert!(is_brokers_kind(kind), "metadata kind {kind:#06x} is the engine's");
+}
+
+/// Spawns the background tasks of a shard.
+fn spawn_tasks(components: &Components) -> Vec<JoinHandle<()>> {
+    let Components {
+        log, reader, writer, ..
+    } = components;
+    let (options, is_direct) = (log.options(), log.layout().is_direct());
+    let mut tasks = vec![spawn(writer::run_writer(writer.clone()))];
+    if options.flush == FlushMode::Async && !is_direct {
+        tasks.push(spawn(writer::run_flusher(writer.clone())));
+        tasks.push(spawn(writeback::run_writeback(writer.clone())));
+        tasks.push(spawn(pace::run_pacer(writer.clone())));
+    }
+    tasks.push(spawn(preallocation::run_preparer(writer.clone())));
+    if is_direct {
+        tasks.push(spawn(run_zeros_ahead(writer.clone())));
+        if options.tail_cache_grows {
+            tasks.push(spawn(run_tail_sizer(log.clone())));
+        }
+    }
+    if options.tail_cache_grows {
+        tasks.push(spawn(run_rest(log.clone(), reader.clone(), writer.clone())));
+    }
+    if options.cold_cache_grows {
+        tasks.push(spawn(run_cold_sizer(reader.clone())));
+    }
+    tasks.push(spawn(checkpointer::run_upkeep(components.checkpointer.clone())));
+    tasks.push(spawn(run_merger(components.indexes.clone())));
+    tasks.push(spawn(retention::run_retention(components.retention.clone())));
+    tasks.push(spawn(scrub::run_scrubber(reader.clone())));
+    tasks
 }

@@ -3,6 +3,7 @@
 use crate::consume_queue::ConsumeQueueStats;
 use crate::error::FenceReason;
 use crate::key_index::KeyIndexStats;
+use std::cell::Cell;
 use std::time::Duration;
 
 /// Figures of a shard as of now. Positions are bytes of its log; counters count from the start.
@@ -56,4 +57,9 @@ pub struct ShardStats {
     pub queues: ConsumeQueueStats,
     /// The key index, if there is one.
     pub keys: Option<KeyIndexStats>,
+}
+
+/// Increments a counter, which wraps on overflow.
+pub(crate) fn add(counter: &Cell<u64>, count: u64) {
+    counter.set(counter.get().wrapping_add(count));
 }

@@ -12,70 +12,247 @@
 //! fences the shard, see [`FenceReason`]. A direct write that the device fails counts as a failed sync.
 
 pub(crate) mod append;
+mod commit;
 pub(crate) mod copied_log;
+mod imported;
 pub(crate) mod pace;
 pub(crate) mod preallocation;
+mod role;
 pub(crate) mod writeback;
 pub(crate) mod zeros_ahead;
 
-use crate::error::FenceReason;
-use crate::inner::{Inner, add};
+use crate::error::{AppendError, FenceReason, INODES};
+use crate::indexes::Indexes;
+use crate::log::CommitLog;
+use crate::log::batches::LogPosition;
 use crate::log::health::{Activity, Backoff, is_device_error, is_out_of_resources, is_out_of_space};
+use crate::log::log_writer::LogWriter;
 use crate::log::segmented_log::Segment;
-use crate::log::staging::{Batch, LogPart};
+use crate::log::staging::{Batch, LogPart, Marks, Staging, StagingStart};
+use crate::message::Hooks;
 use crate::options::FlushMode;
 use crate::planted::{self, Bug};
+use crate::reserve::Reserve;
+use crate::role::{Epochs, Role};
+use crate::signals::{CheckpointSignal, RetentionSignal};
+use crate::stats::ShardStats;
+use crate::stats::add;
 use bytes::Bytes;
-use runtime::sync::race;
+use pace::Pace;
+use preallocation::Allocation;
+use runtime::sync::{Notify, Semaphore, race};
+use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::io;
 use std::rc::Rc;
+use std::time::Duration;
+use writeback::Writeback;
+use zeros_ahead::ZerosAhead;
 
 /// Bytes after which the flusher does not wait for its interval to end: a start after a kill writes again what was not synced.
 const SYNC_SIZE: u64 = 64 << 20;
 
+/// Accepts appends, writes them to the commitlog and commits them.
+pub(crate) struct Writer {
+    staging: RefCell<Staging>,
+    /// The next queue offset to assign, by slot.
+    next_offsets: RefCell<Vec<i64>>,
+    log_writer: LogWriter,
+    /// The writer's task has been woken and has not run yet.
+    woken: Cell<bool>,
+    /// Held while the log or the space ahead of it is written.
+    write_lock: Semaphore,
+    /// Held while the log is synced.
+    sync_lock: Semaphore,
+    /// Notified when data is written that is not durable yet.
+    flusher_wake: Notify,
+    /// Notified when so much is unsynced that the flusher must not wait for its interval.
+    much_unsynced: Notify,
+    /// The id of the last committed batch.
+    committed_batch: Cell<u64>,
+    /// Notified when batches are committed or have failed.
+    commit_done: Notify,
+    /// Why retention or the checkpointer currently refuses appends.
+    refusal: RefCell<Option<AppendError>>,
+    /// Why appends are refused while a write is being retried.
+    write_refusal: RefCell<Option<AppendError>>,
+    allocation: Allocation,
+    pace: Pace,
+    writeback: Writeback,
+    zeros_ahead: ZerosAhead,
+    reserve: Reserve,
+    role: Cell<Role>,
+    /// The epochs of the committed batches.
+    epochs: RefCell<Epochs>,
+    /// The epoch of the last replicated batch, committed or not.
+    copied_epoch: Cell<u32>,
+    /// The committed position in the log that is being imported.
+    source_position: Cell<Option<u64>>,
+    /// The same position, including records that are appended but not committed.
+    imported_to: Cell<Option<u64>>,
+    counters: WriteCounters,
+    checkpoint_signal: Rc<CheckpointSignal>,
+    retention_signal: Rc<RetentionSignal>,
+    hooks: Rc<Hooks>,
+    indexes: Rc<Indexes>,
+    log: Rc<CommitLog>,
+}
+
+/// The recovered state from which the writer continues.
+pub(crate) struct WriterStart {
+    pub(crate) log_writer: LogWriter,
+    pub(crate) epochs: Epochs,
+    pub(crate) source_position: Option<u64>,
+}
+
+/// See [`crate::ShardStats`].
+#[derive(Debug, Default)]
+struct WriteCounters {
+    puts: Cell<u64>,
+    put_bytes: Cell<u64>,
+    put_refused: Cell<u64>,
+    batches: Cell<u64>,
+    syncs: Cell<u64>,
+    commit_time_max: Cell<Duration>,
+    commit_time_max_recent: Cell<Duration>,
+}
+
 /// Writes what is appended until the shard closes or is fenced.
-pub(crate) async fn run_writer(inner: Rc<Inner>) {
+pub(crate) async fn run_writer(writer: Rc<Writer>) {
     loop {
-        inner.wakes.writer_woken.set(false);
-        let batches = inner.staging.borrow_mut().take(inner.marks());
-        if let Some(reason) = inner.fenced() {
-            return inner.fail(batches, &reason);
+        writer.woken.set(false);
+        let batches = writer.staging.borrow_mut().take(writer.marks());
+        if let Some(reason) = writer.log.fenced() {
+            return writer.fail(batches, &reason);
         }
         if batches.is_empty() {
-            if inner.closing.get() {
+            if writer.log.is_closing() {
                 return;
             }
-            inner.wakes.writer.notified().await;
+            writer.log.writer_woken().await;
             continue;
         }
-        if let Err(reason) = inner.write_and_commit(batches).await {
+        if let Err(reason) = writer.write_and_commit(batches).await {
             // What was appended meanwhile fails as well, in order.
-            let rest = inner.staging.borrow_mut().take(inner.marks());
-            return inner.fail(rest, &reason);
+            let rest = writer.staging.borrow_mut().take(writer.marks());
+            return writer.fail(rest, &reason);
         }
     }
 }
 
 /// Makes what is written durable in the background, one interval after it came.
-pub(crate) async fn run_flusher(inner: Rc<Inner>) {
-    while !inner.stopping() {
-        if inner.positions.synced.get() == inner.positions.written.get() {
-            race(inner.wakes.flusher.notified(), inner.stopped()).await;
+pub(crate) async fn run_flusher(writer: Rc<Writer>) {
+    while !writer.log.stopping() {
+        if writer.log.synced() == writer.log.written() {
+            race(writer.flusher_wake.notified(), writer.log.stopped()).await;
             continue;
         }
         let due = race(
-            runtime::sleep(inner.options().flush_interval),
-            inner.wakes.much_unsynced.notified(),
+            runtime::sleep(writer.log.options().flush_interval),
+            writer.much_unsynced.notified(),
         );
-        race(due, inner.stopped()).await;
-        if inner.sync_to(inner.positions.written.get()).await.is_err() {
+        race(due, writer.log.stopped()).await;
+        if writer.sync_to(writer.log.written()).await.is_err() {
             return;
         }
     }
 }
 
-impl Inner {
+impl Writer {
+    /// Creates a writer that continues at the committed end of `log`, as the master in its last epoch.
+    pub(crate) fn new(
+        log: Rc<CommitLog>,
+        indexes: Rc<Indexes>,
+        hooks: Rc<Hooks>,
+        checkpoint_signal: Rc<CheckpointSignal>,
+        retention_signal: Rc<RetentionSignal>,
+        start: WriterStart,
+    ) -> Writer {
+        let (layout, end) = (log.layout(), log.confirmed());
+        let staging = Staging::new(StagingStart {
+            identity: layout.log_identity(log.id()),
+            segment_size: layout.segment_size(),
+            end,
+            chain: log.confirmed_crc(),
+        });
+        let (pace, writeback) = (Pace::default(), Writeback::default());
+        pace.move_to(end);
+        writeback.move_to(end);
+        Writer {
+            staging: RefCell::new(staging),
+            next_offsets: RefCell::default(),
+            log_writer: start.log_writer,
+            woken: Cell::new(false),
+            write_lock: Semaphore::new(1),
+            sync_lock: Semaphore::new(1),
+            flusher_wake: Notify::new(),
+            much_unsynced: Notify::new(),
+            committed_batch: Cell::new(0),
+            commit_done: Notify::new(),
+            refusal: RefCell::default(),
+            write_refusal: RefCell::default(),
+            allocation: Allocation::default(),
+            pace,
+            writeback,
+            zeros_ahead: ZerosAhead::default(),
+            reserve: Reserve::new(&layout.shard_dir(log.id())),
+            role: Cell::new(Role::Leader {
+                epoch: start.epochs.last(),
+            }),
+            epochs: RefCell::new(start.epochs),
+            copied_epoch: Cell::default(),
+            source_position: Cell::new(start.source_position),
+            imported_to: Cell::new(start.source_position),
+            counters: WriteCounters::default(),
+            checkpoint_signal,
+            retention_signal,
+            hooks,
+            indexes,
+            log,
+        }
+    }
+
+    /// The end of the log, including uncommitted batches, with the CRC of the last seal.
+    pub(crate) fn log_end(&self) -> LogPosition {
+        self.staging.borrow().log_end()
+    }
+
+    /// The most bytes of records that fit into one batch.
+    pub(crate) fn batch_size_max(&self) -> usize {
+        self.staging.borrow().size_max()
+    }
+
+    /// Refuses appends with this error until it is cleared or replaced.
+    pub(crate) fn set_refusal(&self, refusal: AppendError) {
+        self.refusal.replace(Some(refusal));
+    }
+
+    /// Clears the error of [`Writer::set_refusal`] if `is_resolved` returns true for it.
+    pub(crate) fn clear_refusal_if(&self, is_resolved: impl FnOnce(&AppendError) -> bool) {
+        self.refusal.borrow_mut().take_if(|refusal| is_resolved(refusal));
+    }
+
+    /// Moves the start of the log to `min`, for retention.
+    pub(crate) fn advance_min(&self, min: u64) {
+        self.log.set_min(min);
+        self.log.check_positions(self.end());
+        self.epochs.borrow_mut().drop_below(min);
+    }
+
+    /// Sets the writer's part of the statistics, and resets [`ShardStats::commit_time_max_recent`].
+    pub(crate) fn fill_stats(&self, stats: &mut ShardStats) {
+        let counters = &self.counters;
+        stats.end = self.end();
+        stats.puts = counters.puts.get();
+        stats.put_bytes = counters.put_bytes.get();
+        stats.put_refused = counters.put_refused.get();
+        stats.batches = counters.batches.get();
+        stats.syncs = counters.syncs.get();
+        stats.commit_time_max = counters.commit_time_max.get();
+        stats.commit_time_max_recent = counters.commit_time_max_recent.replace(Duration::ZERO);
+        stats.disk_full = self.is_disk_full();
+    }
+
     async fn write_and_commit(&self, mut batches: VecDeque<Batch>) -> Result<(), FenceReason> {
         while !batches.is_empty() {
             let later = batches.split_off(self.log_writer.batches_at_once(&batches));
@@ -98,8 +275,8 @@ impl Inner {
     async fn write_and_sync(&self, batches: &VecDeque<Batch>) -> Result<(), FenceReason> {
         let parts: Vec<LogPart> = batches.iter().map(Batch::part).collect();
         self.write(&parts).await?;
-        let written = self.positions.written.get();
-        let in_sync_mode = self.options().flush == FlushMode::Sync;
+        let written = self.log.written();
+        let in_sync_mode = self.log.options().flush == FlushMode::Sync;
         if in_sync_mode {
             for batch in batches {
                 (self.hooks.on_written)(batch.id);
@@ -110,7 +287,7 @@ impl Inner {
         {
             self.sync_to(written).await?;
         }
-        self.check_fence()
+        self.log.check_fence()
     }
 
     /// Parts that follow each other, those of one segment together: where they begin, where the next one does, their bytes.
@@ -128,60 +305,63 @@ impl Inner {
 
     /// Writes parts that follow each other.
     async fn write(&self, parts: &[LogPart]) -> Result<(), FenceReason> {
-        let behind = self.positions.written.get() - self.positions.synced.get();
-        if behind > self.options().unsynced_bytes_max {
+        let behind = self.log.written() - self.log.synced();
+        if behind > self.log.options().unsynced_bytes_max {
             // A start after a crash counts on the bound.
-            self.sync_to(self.positions.written.get()).await?;
+            self.sync_to(self.log.written()).await?;
         }
-        if self.options().flush == FlushMode::Async && !self.log_writer.is_direct() {
+        if self.log.options().flush == FlushMode::Async && !self.log_writer.is_direct() {
             self.keep_pace().await;
         }
         self.await_allocation().await;
         for (start, end, together) in self.by_segment(parts) {
-            self.check_fence()?;
+            self.log.check_fence()?;
             self.write_parts(start, together).await?;
-            self.positions.written.set(end);
+            self.log.set_written(end);
             if self.log_writer.is_direct() {
                 self.advance_synced(end);
                 add(&self.counters.syncs, 1);
                 if self.zeros_ahead.wanted(end) {
-                    self.wakes.zeros.notify_one();
+                    self.zeros_ahead.wake();
                 }
             }
         }
-        self.wakes.writeback.notify_one();
-        self.wakes.flusher.notify_one();
-        if self.positions.written.get() - self.positions.synced.get() >= SYNC_SIZE {
-            self.wakes.much_unsynced.notify_one();
+        self.writeback.wake();
+        self.flusher_wake.notify_one();
+        if self.log.written() - self.log.synced() >= SYNC_SIZE {
+            self.much_unsynced.notify_one();
         }
         Ok(())
     }
 
     async fn write_parts(&self, position: u64, parts: Vec<Bytes>) -> Result<(), FenceReason> {
-        let Some(segment) = self.log.get(position) else {
-            let path = self.log.directory().to_owned();
-            return Err(self.fence_with("find the segment of a batch in", path, &"it is gone"));
+        let Some(segment) = self.log.segments().get(position) else {
+            let path = self.log.segments().directory().to_owned();
+            return Err(self
+                .log
+                .fence_with("find the segment of a batch in", path, &"it is gone"));
         };
         let mut backoff = Backoff::default();
         loop {
             let Err((error, may_retry)) = self.try_write(&segment, position, parts.clone()).await else {
                 if self.write_refusal.take().is_some() {
-                    self.note_success(Activity::Write);
+                    self.log.note_success(Activity::Write);
                 }
                 return Ok(());
             };
             if !may_retry && self.log_writer.is_direct() && planted::is(Bug::AckAfterFailedSync) {
                 return Ok(());
             }
-            if !may_retry || self.stopping() {
-                return Err(self.fence_with("write to", segment.path().to_owned(), &error));
+            if !may_retry || self.log.stopping() {
+                return Err(self.log.fence_with("write to", segment.path().to_owned(), &error));
             }
             runtime::mark!("log write retried");
-            self.note_failure(Activity::Write, &format_args!("{}: {error}", segment.path().display()));
+            self.log
+                .note_failure(Activity::Write, &format_args!("{}: {error}", segment.path().display()));
             let refusal = self.refusal_for(&error).await;
             self.write_refusal.replace(Some(refusal));
-            self.wakes.retention.notify_one();
-            race(runtime::sleep(backoff.next_pause()), self.stopped()).await;
+            self.retention_signal.wake();
+            race(runtime::sleep(backoff.next_pause()), self.log.stopped()).await;
         }
     }
 
@@ -191,7 +371,7 @@ impl Inner {
             let may_retry = error.kind() != io::ErrorKind::NotFound;
             return Err((error, may_retry));
         }
-        let _turn = self.wakes.write_turn.acquire().await;
+        let _turn = self.write_lock.acquire().await;
         self.log_writer.write(segment, position, parts).await.map_err(|error| {
             let may_retry = is_out_of_space(&error)
                 || is_out_of_resources(&error)
@@ -202,22 +382,22 @@ impl Inner {
 
     /// Makes everything up to `target`, which is written, durable. One at a time; who comes meanwhile is served by the next.
     pub(crate) async fn sync_to(&self, target: u64) -> Result<(), FenceReason> {
-        let _turn = self.wakes.sync_turn.acquire().await;
-        if self.positions.synced.get() >= target {
+        let _turn = self.sync_lock.acquire().await;
+        if self.log.synced() >= target {
             return Ok(());
         }
-        self.check_fence()?;
-        let written = self.positions.written.get();
-        let mut position = self.positions.synced.get();
+        self.log.check_fence()?;
+        let written = self.log.written();
+        let mut position = self.log.synced();
         while position < written {
             let end = self.log.end_of(position).min(written);
-            if let Some(segment) = self.log.get(position) {
+            if let Some(segment) = self.log.segments().get(position) {
                 let synced = segment.sync().await;
                 add(&self.counters.syncs, 1);
                 if let Err(error) = synced
                     && !planted::is(Bug::AckAfterFailedSync)
                 {
-                    return Err(self.fence_with("sync", segment.path().to_owned(), &error));
+                    return Err(self.log.fence_with("sync", segment.path().to_owned(), &error));
                 }
             }
             position = end;
@@ -227,26 +407,38 @@ impl Inner {
     }
 
     fn advance_synced(&self, synced: u64) {
-        let before = self.positions.synced.replace(synced);
+        let before = self.log.synced();
+        self.log.set_synced(synced);
         assert!(
             before <= synced,
             "shard {}: the synced position moves back from {before} to {synced}",
-            self.id
+            self.log.id()
         );
-        self.check_positions();
+        self.log.check_positions(self.end());
         if self.log.end_of(before) <= synced {
-            self.log.unpin_below(synced);
+            self.log.segments().unpin_below(synced);
         }
     }
 
-    fn after_commit(&self) {
-        self.wakes.commit.notify_waiters();
-        self.checkpoint.used.set(true);
-        let since_checkpoint = self.positions.confirmed.get() - self.checkpoint.taken_at.get();
-        let wanted = since_checkpoint >= self.options().checkpoint_bytes || !self.checkpoint.dirty.replace(true);
-        let keys_want = self.keys.as_ref().is_some_and(crate::key_index::KeyIndex::wants_write);
-        if wanted || self.queues.wants_write() || keys_want {
-            self.wakes.upkeep.notify_one();
+    fn marks(&self) -> Marks {
+        Marks {
+            epoch: self.epoch(),
+            confirmed: self.log.confirmed(),
+            synced: self.log.synced(),
         }
+    }
+
+    pub(crate) fn end(&self) -> u64 {
+        self.staging.borrow().end()
+    }
+
+    pub(crate) fn is_disk_full(&self) -> bool {
+        let refusals = [&self.refusal, &self.allocation.failure, &self.write_refusal];
+        refusals.iter().any(|refusal| {
+            matches!(
+                &*refusal.borrow(),
+                Some(AppendError::DiskFull { .. } | AppendError::Busy { resource: INODES, .. })
+            )
+        })
     }
 }

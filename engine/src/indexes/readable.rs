@@ -4,19 +4,17 @@
 //! A queue that readers see only a part of is noted with its first hidden message. The broker hides what it is told of commits, one by one, and shows
 //! it again; a start that finds such messages at the end of its log, from before, hides them all at once.
 
+use super::Indexes;
 use crate::QueueSlot;
-use crate::inner::Inner;
 use crate::message::Arrival;
-use crate::shard::Shard;
-use protocol::model::{PhysicalOffset, QueueOffset};
 use std::collections::BTreeMap;
 use std::ops::Range;
 
 /// What readers do not see.
 #[derive(Debug, Default)]
-pub(crate) struct Hidden {
+pub(super) struct Hidden {
     /// From this position on; `None`: nothing.
-    pub(crate) from: Option<u64>,
+    from: Option<u64>,
     /// Queues with hidden messages.
     queues: BTreeMap<QueueSlot, HiddenPart>,
     /// What a start has found.
@@ -67,11 +65,9 @@ impl Hidden {
     }
 }
 
-impl Shard {
-    /// What is committed from this position on is not shown to readers yet, if [`Shard::hide`] says so of each message; `None`: all is shown. Gives the
-    /// queues of which readers see now what [`Shard::hide_end`] has hidden.
-    pub fn hide_from(&self, position: Option<u64>) -> Vec<QueueSlot> {
-        let mut hidden = self.0.hidden.borrow_mut();
+impl Indexes {
+    pub(crate) fn hide_from(&self, position: Option<u64>) -> Vec<QueueSlot> {
+        let mut hidden = self.hidden.borrow_mut();
         hidden.from = position;
         let shown = hidden
             .found
@@ -86,27 +82,25 @@ impl Shard {
         shown.into_keys().collect()
     }
 
-    /// Does not show a message that has just been committed.
-    pub fn hide(&self, arrival: &Arrival) {
-        self.0.hidden.borrow_mut().hide(arrival.queue, arrival.queue_offset.0);
+    pub(crate) fn hide(&self, arrival: &Arrival) {
+        self.hidden.borrow_mut().hide(arrival.queue, arrival.queue_offset.0);
     }
 
-    /// Shows it, after all that came before it.
-    pub fn show(&self, arrival: &Arrival) {
+    pub(crate) fn show(&self, arrival: &Arrival) {
         let offset = arrival.queue_offset.0;
-        self.0.hidden.borrow_mut().show(arrival.queue, offset..offset + 1);
+        self.hidden.borrow_mut().show(arrival.queue, offset..offset + 1);
     }
 
-    /// After a start: hides what the log has from this position on.
-    pub async fn hide_end(&self, from: u64) {
-        let (inner, end) = (&self.0, self.0.positions.confirmed.get());
+    pub(crate) async fn hide_end(&self, from: u64) {
+        let end = self.log.confirmed();
         if from >= end {
             return;
         }
         let mut last = BTreeMap::new();
-        let whole = inner
+        let whole = self
+            .log
             .each_record(from, end, |_position, view| {
-                if let Some(queue) = inner.queues.find(view.topic, view.queue_id.get()) {
+                if let Some(queue) = self.queues.find(view.topic, view.queue_id.get()) {
                     let offset = view.queue_offset.0;
                     let range = last.entry(queue).or_insert(offset..offset);
                     *range = range.start.min(offset)..range.end.max(offset);
@@ -115,13 +109,13 @@ impl Shard {
             .await;
         if !whole.is_ok_and(|whole| whole) {
             // What cannot be read now may be of any queue, and may be read a moment later.
-            inner.queues.for_each(|queue, _topic, _queue_id, bounds| {
+            self.queues.for_each(|queue, _topic, _queue_id, bounds| {
                 if !bounds.is_empty() {
                     last.insert(queue, bounds.start..bounds.end - 1);
                 }
             });
         }
-        let mut hidden = inner.hidden.borrow_mut();
+        let mut hidden = self.hidden.borrow_mut();
         hidden.from = Some(from);
         for (queue, offsets) in &last {
             hidden.hide(*queue, offsets.start);
@@ -133,27 +127,10 @@ impl Shard {
         });
     }
 
-    /// From where on messages are not shown.
-    #[must_use]
-    pub fn hidden_from(&self) -> Option<u64> {
-        self.0.hidden.borrow().from
+    pub(crate) fn hidden_from(&self) -> Option<u64> {
+        self.hidden.borrow().from
     }
 
-    /// Whether readers do not see the message there yet.
-    #[must_use]
-    pub fn is_hidden(&self, place: PhysicalOffset) -> bool {
-        self.hidden_from().is_some_and(|hidden| self.position(place) >= hidden)
-    }
-
-    /// The bounds of a queue with what readers do not see yet: for what the broker itself makes of messages, since that goes the same way as they do.
-    #[must_use]
-    pub fn committed_bounds(&self, queue: QueueSlot) -> (QueueOffset, QueueOffset) {
-        let bounds = self.0.queues.bounds(queue);
-        (QueueOffset(bounds.start), QueueOffset(bounds.end))
-    }
-}
-
-impl Inner {
     /// The oldest queue offset, and the one behind the last that readers may see.
     pub(crate) fn readable_bounds(&self, queue: QueueSlot) -> Range<i64> {
         let all = self.queues.bounds(queue);

@@ -10,14 +10,12 @@
 
 use crate::checkpoint::Checkpoint;
 use crate::error::{Error, ReadError};
-use crate::inner::Inner;
 use crate::log::batches::LogPosition;
 use crate::log::crash_memory::{self, Owner};
 use crate::log::log_walk::{LogWalk, Unsound};
 use crate::log::segmented_log::{SegmentedLog, remove_if_there};
 use crate::planted::{self, Bug};
 use crate::recovery::{Recovered, boot_id};
-use crate::shard::Shard;
 use crate::store::StoreLayout;
 use bytes::Bytes;
 use protocol::model::ShardId;
@@ -26,8 +24,6 @@ use std::path::{Path, PathBuf};
 
 /// Bytes that are copied at once into the file of what is cut.
 const COPY_SIZE: usize = 4 << 20;
-/// Bytes that are looked through at once.
-const LOOK_SIZE: usize = 1 << 20;
 /// Says that the metadata must come from the master anew.
 const METADATA_WANTED: &str = "metadata-wanted";
 
@@ -40,63 +36,23 @@ pub struct CutLog {
     pub kept_in: PathBuf,
 }
 
-impl Shard {
-    /// Places where this log can be compared with another one, in order: begins of segments and of some batches.
-    #[must_use]
-    pub fn places_to_compare(&self) -> Vec<u64> {
-        self.0.places_to_compare()
-    }
-
-    /// Where batches begin from `from`, which is such a place, to `to`, with the end if that is `to`.
-    ///
-    /// # Errors
-    /// [`ReadError`]
-    pub async fn batch_begins(&self, from: u64, to: u64) -> Result<Vec<LogPosition>, ReadError> {
-        self.0.batch_begins(from, to).await
-    }
-
-    /// Up to where the log was known to be durable, by whoever wrote it, when its batches from `from` on were written.
-    ///
-    /// # Errors
-    /// [`ReadError`]
-    pub async fn called_synced_from(&self, from: u64) -> Result<u64, ReadError> {
-        self.0.called_synced_from(from).await
-    }
-
-    /// Whether all metadata must come from the master anew, since the log was cut or begins late. Also true if that cannot
-    /// be determined.
-    pub async fn metadata_wanted(&self) -> bool {
-        let path = self.0.layout.shard_dir(self.id()).join(METADATA_WANTED);
-        file::try_exists(&path).await.unwrap_or(true)
-    }
-
-    /// Notes that it must.
-    ///
-    /// # Errors
-    /// The file system's.
-    pub async fn want_metadata(&self) -> Result<(), Error> {
-        want_metadata(&self.0.layout.shard_dir(self.id())).await
-    }
-
-    /// The metadata has come and the broker has taken it: keeps it, and forgets the note.
-    ///
-    /// # Errors
-    /// The file system's; [`Error::Fenced`].
-    pub async fn metadata_came(&self) -> Result<(), Error> {
-        // What the last checkpoint says is outdated, though nothing may have been committed since the start.
-        self.0.checkpoint.used.set(true);
-        self.checkpoint().await?;
-        let path = self.0.layout.shard_dir(self.id()).join(METADATA_WANTED);
-        remove_if_there(&path).await.map_err(Error::io("delete", &path))
-    }
-}
-
 /// Notes that all metadata must come from the master anew.
 pub(crate) async fn want_metadata(directory: &Path) -> Result<(), Error> {
     let path = directory.join(METADATA_WANTED);
     file::replace(&path, Vec::new())
         .await
         .map_err(Error::io("write", &path))
+}
+
+/// Whether all metadata must be fetched from the master again. Also true if that cannot be determined.
+pub(crate) async fn is_metadata_wanted(directory: &Path) -> bool {
+    file::try_exists(&directory.join(METADATA_WANTED)).await.unwrap_or(true)
+}
+
+/// Removes the marker that [`want_metadata`] wrote.
+pub(crate) async fn clear_metadata_wanted(directory: &Path) -> Result<(), Error> {
+    let path = directory.join(METADATA_WANTED);
+    remove_if_there(&path).await.map_err(Error::io("delete", &path))
 }
 
 /// Cuts everything from `at` on from the log of a shard that is not open; `at` is the begin of a batch there.
@@ -179,58 +135,4 @@ async fn keep(log: &SegmentedLog, from: u64, to: u64, path: &Path) -> Result<u64
     copied
         .await
         .map_err(Error::io("keep what is cut from the log in", path))
-}
-
-impl Inner {
-    fn places_to_compare(&self) -> Vec<u64> {
-        let (min, end) = (self.positions.min.get(), self.positions.confirmed.get());
-        let mut places = self.log.bases();
-        places.extend(self.boundaries.borrow().iter().map(|(start, _)| *start));
-        places.push(min);
-        places.retain(|place| (min..=end).contains(place));
-        places.sort_unstable();
-        places.dedup();
-        places
-    }
-
-    async fn batch_begins(&self, from: u64, to: u64) -> Result<Vec<LogPosition>, ReadError> {
-        let mut begins = Vec::new();
-        self.for_each_seal(from, to, |seal| {
-            begins.push(LogPosition {
-                position: seal.start,
-                chain: seal.previous,
-            });
-        })
-        .await?;
-        if to >= self.positions.confirmed.get() {
-            begins.push(LogPosition {
-                position: self.positions.confirmed.get(),
-                chain: self.confirmed_crc.get(),
-            });
-        }
-        Ok(begins)
-    }
-
-    async fn called_synced_from(&self, from: u64) -> Result<u64, ReadError> {
-        let mut synced = 0;
-        self.for_each_seal(from, u64::MAX, |seal| synced = seal.synced_to.max(synced))
-            .await?;
-        Ok(synced)
-    }
-
-    async fn for_each_seal(
-        &self,
-        from: u64,
-        to: u64,
-        mut visit: impl FnMut(&crate::log::control_record::Seal),
-    ) -> Result<(), ReadError> {
-        let mut position = from;
-        while position < to.min(self.positions.confirmed.get()) {
-            for (batches, next) in self.batches_from(position, LOOK_SIZE).await? {
-                crate::log::batches::for_each_seal(&batches, &mut visit);
-                position = next;
-            }
-        }
-        Ok(())
-    }
 }

@@ -1,8 +1,7 @@
 //! System errors that a shard is currently retrying, and which errors are worth retrying.
 
 use crate::error::{AppendError, INODES};
-use crate::inner::Inner;
-use crate::shard::Shard;
+use crate::log::CommitLog;
 use runtime::Instant;
 use runtime::volume::Volume;
 use std::cell::RefCell;
@@ -45,20 +44,16 @@ impl fmt::Display for Activity {
 #[derive(Debug, Default)]
 pub(crate) struct Health(RefCell<BTreeMap<Activity, (String, Instant)>>);
 
-impl Shard {
-    /// The system error that currently keeps the shard from reading or writing, if any. It clears without a restart when the
-    /// operation succeeds. A fenced shard is reported by [`crate::ShardStats::fenced`] instead.
-    #[must_use]
-    pub fn unavailable(&self) -> Option<String> {
-        let failures = self.0.health.0.borrow();
+impl CommitLog {
+    /// The first system error that is still being retried.
+    pub(crate) fn unavailable(&self) -> Option<String> {
+        let failures = self.health.0.borrow();
         let (activity, (error, _)) = failures
             .iter()
             .find(|(activity, (_, at))| **activity != Activity::Read || at.elapsed() < READ_FAILURE_LIFETIME)?;
         Some(format!("failed to {activity}: {error}"))
     }
-}
 
-impl Inner {
     /// Records a failure, and logs it if it is the first in a row.
     pub(crate) fn note_failure(&self, activity: Activity, error: &dyn fmt::Display) {
         let error = match self.exhausted_inodes() {
@@ -87,7 +82,7 @@ impl Inner {
 
     /// The refusal for a store whose file system has no inodes left, which the system reports as a full disk.
     pub(crate) fn exhausted_inodes(&self) -> Option<AppendError> {
-        let directories = [self.log.directory(), &self.options().root];
+        let directories = [self.segments.directory(), &self.options().root];
         let mut counts = directories.iter().filter_map(|path| Volume::of(path).ok()?.inodes);
         let inodes = counts.find(|inodes| inodes.available == 0)?;
         Some(AppendError::Busy {

@@ -152,8 +152,7 @@ impl Staging {
 
     /// Most bytes that one record, or records that must stay together, may have.
     pub(crate) fn size_max(&self) -> usize {
-        let room = self.segment_size.saturating_sub(RESERVED_SIZE as u64);
-        usize::try_from(room).unwrap_or(usize::MAX).min(RECORD_SIZE_MAX)
+        record_size_max(self.segment_size)
     }
 
     /// Position of the next record.
@@ -409,6 +408,12 @@ fn as_on_disk(mut memory: BytesMut, room: usize, position: u64) -> BytesMut {
 
 const _: () = assert!(RESERVED_SIZE >= 2 * SEAL_SIZE, "the segment's last seal has room");
 
+/// The largest record that a log with this segment size accepts.
+pub(crate) fn record_size_max(segment_size: u64) -> usize {
+    let room = segment_size.saturating_sub(RESERVED_SIZE as u64);
+    usize::try_from(room).unwrap_or(usize::MAX).min(RECORD_SIZE_MAX)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -434,7 +439,7 @@ mod tests {
         }
     }
 
-    /// As an append does, see `Inner::make_room`.
+    /// As an append does, see `Writer::make_room`.
     fn append(staging: &mut Staging, size: usize) {
         if !staging.fits_segment(size) {
             staging.roll(MARKS);

@@ -3,7 +3,7 @@
 //! A log that is written past the page cache would be read from the disk by every consumer that is a little behind. So its tail cache grows
 //! into memory that nobody uses, up to half of it, and gives back what somebody else wants. At rest all of it goes: [`crate::rest`].
 
-use crate::inner::Inner;
+use crate::log::CommitLog;
 use runtime::sync::race;
 use runtime::{allocator, machine};
 use std::rc::Rc;
@@ -16,23 +16,23 @@ const PAUSE: Duration = Duration::from_millis(100);
 const INTERVAL: Duration = Duration::from_secs(1);
 
 /// Lets the tail cache grow and shrink.
-pub(crate) async fn run_tail_sizer(inner: Rc<Inner>) {
-    let least = inner.options().tail_cache_bytes;
-    let shards = usize::from(inner.layout.shards().get());
-    while !inner.stopping() {
-        let wanted = inner.wakes.tail_full.notified();
-        if inner.tail.borrow().bytes() <= least {
-            race(wanted, inner.stopped()).await;
+pub(crate) async fn run_tail_sizer(log: Rc<CommitLog>) {
+    let least = log.options().tail_cache_bytes;
+    let shards = usize::from(log.layout.shards().get());
+    while !log.stopping() {
+        let wanted = log.tail_full.notified();
+        if log.tail.borrow().bytes() <= least {
+            race(wanted, log.stopped()).await;
         } else {
-            race(race(runtime::sleep(INTERVAL), wanted), inner.stopped()).await;
+            race(race(runtime::sleep(INTERVAL), wanted), log.stopped()).await;
         }
-        let used = inner.tail.borrow().bytes();
+        let used = log.tail.borrow().bytes();
         let size = size_max(least, used, machine::free_memory(), shards);
-        inner.tail.borrow_mut().resize(size);
+        log.tail.borrow_mut().resize(size);
         if used.saturating_sub(size) > STEP {
             allocator::release_memory();
         }
-        race(runtime::sleep(PAUSE), inner.stopped()).await;
+        race(runtime::sleep(PAUSE), log.stopped()).await;
     }
 }
 

@@ -8,11 +8,11 @@
 pub(crate) mod size;
 
 use crate::error::ReadError;
-use crate::inner::Inner;
 use crate::log::batches::first_seal;
 use crate::log::control_record::{Kind, SEAL_SIZE, Seal, kind_and_size};
 use crate::log::health::Activity;
 use crate::planted::{self, Bug};
+use crate::reader::Reader;
 use bytes::{Bytes, BytesMut};
 use runtime::sync::join_all;
 use std::cell::Cell;
@@ -104,28 +104,28 @@ fn joined(blocks: &[Block], from: u64, to: u64) -> Bytes {
 
 /// Blocks that are being read; others wait for them. It ends with this, however the reader ends.
 struct UnderWay<'a> {
-    inner: &'a Inner,
+    reader: &'a Reader,
     blocks: &'a [u64],
 }
 
 impl<'a> UnderWay<'a> {
-    fn begin(inner: &'a Inner, blocks: &'a [u64]) -> Self {
-        inner.reading.borrow_mut().extend(blocks);
-        UnderWay { inner, blocks }
+    fn begin(reader: &'a Reader, blocks: &'a [u64]) -> Self {
+        reader.reading.borrow_mut().extend(blocks);
+        UnderWay { reader, blocks }
     }
 }
 
 impl Drop for UnderWay<'_> {
     fn drop(&mut self) {
-        self.inner
+        self.reader
             .reading
             .borrow_mut()
             .retain(|start| !self.blocks.contains(start));
-        self.inner.wakes.cold_read.notify_waiters();
+        self.reader.block_read.notify_waiters();
     }
 }
 
-impl Inner {
+impl Reader {
     /// The `size` bytes of a record, from a batch whose checksum matches: a buffer, and where in it they lie. `None` where the log has
     /// been deleted, or does not reach.
     pub(crate) async fn checked_on_disk(
@@ -165,7 +165,7 @@ impl Inner {
     }
 
     async fn readable_blocks(&self, from: u64, to: u64) -> Result<Option<Vec<Block>>, ReadError> {
-        if to > self.positions.confirmed.get() || from < self.positions.min.get() {
+        if to > self.log.confirmed() || from < self.log.min() {
             return Ok(None);
         }
         self.check_damage(from)?;
@@ -176,7 +176,7 @@ impl Inner {
     /// the cache has room for all of them or not. `None` when the log has been deleted there.
     async fn check_batch(&self, position: u64, end: u64) -> Result<Option<Vec<Block>>, ReadError> {
         let damaged = |to: u64, reason: String| Err(self.damaged(position, position..to, reason));
-        let segment_end = self.log.end_of(position).min(self.positions.confirmed.get());
+        let segment_end = self.log.end_of(position).min(self.log.confirmed());
         let mut at = position;
         loop {
             if at + 8 > segment_end {
@@ -243,17 +243,17 @@ impl Inner {
     }
 
     fn is_own(&self, seal: &Seal, position: u64) -> bool {
-        (seal.shard, seal.store_id, seal.position()) == (self.id, self.layout.store_id(), position)
+        (seal.shard, seal.store_id, seal.position()) == (self.log.id(), self.log.layout().store_id(), position)
     }
 
     /// What was read wrongly must not be believed for as long as it stays in memory.
     fn damaged(&self, position: u64, batch: Range<u64>, reason: String) -> ReadError {
-        tracing::error!(shard = self.id.get(), position, %reason, "a batch of the log is damaged");
+        tracing::error!(shard = self.log.id().get(), position, %reason, "a batch of the log is damaged");
         self.cold
             .borrow_mut()
             .remove_where(|start| start <= batch.end && start + BLOCK_SIZE > batch.start);
         ReadError::Damaged {
-            physical_offset: self.physical(position),
+            physical_offset: self.log.physical(position),
             reason,
             next: None,
         }
@@ -282,13 +282,13 @@ impl Inner {
     fn block_size(&self, start: u64) -> usize {
         let end = (start + BLOCK_SIZE)
             .min(self.log.end_of(start))
-            .min(self.positions.confirmed.get());
+            .min(self.log.confirmed());
         usize::try_from(end.saturating_sub(start)).expect("a block is small")
     }
 
     async fn block(&self, start: u64) -> Result<Option<Block>, ReadError> {
         loop {
-            let read = self.wakes.cold_read.notified();
+            let read = self.block_read.notified();
             let cached = self.cold.borrow_mut().get(start);
             // A block at the end of the log has grown since it was read.
             let cached = cached.filter(|block| block.as_ref().len() >= self.block_size(start));
@@ -304,12 +304,12 @@ impl Inner {
 
     /// Reads the block at `start`, and what else is worth it.
     async fn read_block(&self, start: u64) -> Result<Option<Block>, ReadError> {
-        let Some(segment) = self.log.get(start) else {
+        let Some(segment) = self.log.segments().get(start) else {
             return Ok(None);
         };
         let mut starts = vec![start];
         if start > 0 && self.cold.borrow().contains(self.block_start(start - 1)) {
-            if self.log.is_direct() {
+            if self.log.segments().is_direct() {
                 starts.extend(self.blocks_behind(start));
             } else if (start - segment.base).is_multiple_of(AHEAD) {
                 self.read_ahead(start..start + 2 * AHEAD);
@@ -318,9 +318,9 @@ impl Inner {
         let under_way = UnderWay::begin(self, &starts);
         let reads = starts
             .iter()
-            .map(|start| self.log.read(*start, self.block_size(*start)));
+            .map(|start| self.log.segments().read(*start, self.block_size(*start)));
         let reads = join_all(reads).await;
-        if self.log.get(start).is_none() {
+        if self.log.segments().get(start).is_none() {
             // Its segment went meanwhile: it could not be opened, or its file has become another segment.
             return Ok(None);
         }
@@ -328,22 +328,22 @@ impl Inner {
         for (at, read) in starts.iter().zip(reads) {
             match read {
                 Ok(bytes) => {
-                    if self.options().cold_cache_grows && !self.cold.borrow().contains(*at) {
+                    if self.log.options().cold_cache_grows && !self.cold.borrow().contains(*at) {
                         self.rereads.note(*at, bytes.len(), runtime::Instant::now());
                     }
                     let block = Block::new(*at, bytes);
                     wanted.get_or_insert_with(|| block.clone());
                     self.cold.borrow_mut().insert(*at, block);
-                    self.wakes.cached.notify_one();
+                    self.log.note_cached();
                 }
                 Err(error) if *at == start => {
                     let error = ReadError::Io {
-                        physical_offset: self.physical(start),
+                        physical_offset: self.log.physical(start),
                         size: self.block_size(start),
                         path: segment.path().to_owned(),
                         reason: error.to_string(),
                     };
-                    self.note_failure(Activity::Read, &error);
+                    self.log.note_failure(Activity::Read, &error);
                     return Err(error);
                 }
                 // Who wants that one is told.
@@ -351,13 +351,13 @@ impl Inner {
             }
         }
         drop(under_way);
-        self.note_success(Activity::Read);
+        self.log.note_success(Activity::Read);
         Ok(wanted)
     }
 
     /// Blocks that follow in the same segment and are neither here nor on their way.
     fn blocks_behind(&self, start: u64) -> impl Iterator<Item = u64> {
-        let end = self.log.end_of(start).min(self.positions.confirmed.get());
+        let end = self.log.end_of(start).min(self.log.confirmed());
         (1..BLOCKS_AT_ONCE)
             .map(move |number| start + number * BLOCK_SIZE)
             .take_while(move |next| {
@@ -367,8 +367,10 @@ impl Inner {
 
     /// Tells the kernel that what follows will be wanted.
     pub(crate) fn read_ahead(&self, Range { start, end }: Range<u64>) {
-        let Some(segment) = self.log.get(start) else { return };
-        let end = end.min(self.log.end_of(start)).min(self.positions.confirmed.get());
+        let Some(segment) = self.log.segments().get(start) else {
+            return;
+        };
+        let end = end.min(self.log.end_of(start)).min(self.log.confirmed());
         runtime::spawn(async move {
             if let Ok(file) = segment.file().await {
                 file.read_ahead(start - segment.base, end.saturating_sub(start)).await;
@@ -377,14 +379,13 @@ impl Inner {
     }
 
     fn check_damage(&self, position: u64) -> Result<(), ReadError> {
-        let checkpoint = self.checkpoint.last.borrow();
-        let found = checkpoint
-            .damage
+        let damage = self.log.damage();
+        let found = damage
             .iter()
             .find(|range| (range.from..range.to).contains(&position) && !range.is_unproven());
         found.map_or(Ok(()), |range| {
             Err(ReadError::Damaged {
-                physical_offset: self.physical(position),
+                physical_offset: self.log.physical(position),
                 reason: range.reason.clone(),
                 next: None,
             })

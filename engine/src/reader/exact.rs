@@ -5,10 +5,10 @@
 
 use super::coverage::REGION_SIZE;
 use crate::consume_queue::StoredEntry;
-use crate::inner::Inner;
 use crate::log::control_record::{Kind, SEAL_SIZE, kind_and_size};
 use crate::log::health::Activity;
 use crate::planted::{self, Bug};
+use crate::reader::Reader;
 use bytes::Bytes;
 use protocol::message::record::RecordView;
 use std::ops::Range;
@@ -53,11 +53,11 @@ fn is_intact(entry: &StoredEntry, record: &[u8]) -> bool {
     entry.verifies(record) || planted::is(Bug::UncheckedHeaders)
 }
 
-impl Inner {
+impl Reader {
     /// Reads the records of these entries, which lie in one segment, in order.
     pub(super) async fn read_exactly(&self, entries: &[StoredEntry]) -> Exact {
         // A direct read fetches whole blocks anyway. Otherwise only the seal between two batches is worth reading along.
-        let gap_max = if self.log.is_direct() {
+        let gap_max = if self.log.segments().is_direct() {
             runtime::BLOCK_SIZE
         } else {
             SEAL_SIZE
@@ -89,16 +89,17 @@ impl Inner {
         let (kind, size) = kind_and_size(&header)?;
         let own_offset = crate::log::control_record::own_offset(kind, &header);
         if kind != Kind::Message
-            || own_offset != Some(self.physical(position))
+            || own_offset != Some(self.log.physical(position))
             || size > crate::inspect::RECORD_SIZE_MAX
         {
             return None;
         }
         let record = self.read_ranges(&[(position, size)]).await?;
         let view = RecordView::decode(&record).ok()?;
-        let queue = self.queues.find(view.topic, view.queue_id.get())?;
+        let queue = self.indexes.queues().find(view.topic, view.queue_id.get())?;
         let mut entries = Vec::with_capacity(1);
-        self.queues
+        self.indexes
+            .queues()
             .entries_stored(queue, view.queue_offset.0, 1, &mut entries)
             .await
             .ok()?;
@@ -110,21 +111,20 @@ impl Inner {
     async fn read_ranges(&self, ranges: &[(u64, usize)]) -> Option<Bytes> {
         let (&(start, _), &(last, last_size)) = (ranges.first()?, ranges.last()?);
         let end = last + last_size as u64;
-        let segment = self.log.get(start)?;
-        let is_readable =
-            start >= self.positions.min.get() && end <= self.positions.confirmed.get().min(self.log.end_of(start));
+        let segment = self.log.segments().get(start)?;
+        let is_readable = start >= self.log.min() && end <= self.log.confirmed().min(self.log.end_of(start));
         let overlaps = |damage: &crate::checkpoint::DamagedRange| {
             ranges
                 .iter()
                 .any(|&(position, size)| damage.from < position + size as u64 && position < damage.to)
         };
-        if !is_readable || self.checkpoint.last.borrow().damage.iter().any(overlaps) {
+        if !is_readable || self.log.damage().iter().any(overlaps) {
             return None;
         }
         for &(position, size) in ranges {
             self.coverage.borrow_mut().note(position..position + size as u64);
         }
-        if self.log.is_direct() && self.coverage.borrow().is_dense(start) {
+        if self.log.segments().is_direct() && self.coverage.borrow().is_dense(start) {
             return None;
         }
         let mut read = pin!(segment.read_ranges(ranges));
@@ -135,12 +135,12 @@ impl Inner {
                 read.await
             }
         };
-        read.ok().inspect(|_bytes| self.note_success(Activity::Read))
+        read.ok().inspect(|_bytes| self.log.note_success(Activity::Read))
     }
 
     fn read_ahead_of_dense_scan(&self, position: u64) {
         let mut coverage = self.coverage.borrow_mut();
-        if self.log.is_direct() || !coverage.is_dense(position) {
+        if self.log.segments().is_direct() || !coverage.is_dense(position) {
             return;
         }
         let first = position - position % REGION_SIZE;

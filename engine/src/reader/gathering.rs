@@ -1,13 +1,11 @@
 //! Collects the records of one read, within its limits.
 
 use crate::consume_queue::StoredEntry;
+use crate::indexes::ENTRIES_MAX;
 use crate::options::TransferLimit;
 use crate::read::{ReadRequest, ReadResult, ReadStatus};
 use bytes::Bytes;
 use std::ops::Range;
-
-/// Most consume queue entries that one read inspects, whatever the filter leaves of them (RocketMQ's 16,000 bytes of entries).
-pub(super) const ENTRIES_MAX: usize = 800;
 
 /// RocketMQ's limits of a pull, which depend on how far its messages are from the end of the log.
 #[derive(Clone, Copy, Debug)]

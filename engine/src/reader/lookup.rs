@@ -3,12 +3,13 @@
 use crate::QueueSlot;
 use crate::error::ReadError;
 use crate::indexed::index_keys;
-use crate::inner::Inner;
 use crate::key_index::KeyQuery;
 use crate::log::log_walk::LogWalk;
+use crate::log::staging::record_size_max;
 use crate::message::Arrival;
 use crate::read::{Boundary, KeyRequest, KeyResult};
 use crate::read_failure::ReadFailure;
+use crate::reader::Reader;
 use bytes::Bytes;
 use protocol::message::record::{self, RecordView};
 
@@ -17,25 +18,24 @@ const CANDIDATES_MAX: usize = 256;
 /// Bytes read at once in search of the first seal of a segment.
 const SEAL_SEARCH_SIZE: usize = 64 << 10;
 
-impl Inner {
+impl Reader {
     /// The record of a message that has just arrived, if it is still in memory.
     pub(crate) fn record_of(&self, arrival: &Arrival) -> Option<Bytes> {
-        let position = self.position(arrival.physical_offset);
-        self.tail.borrow().get(position, usize::try_from(arrival.size).ok()?)
+        let position = self.log.position(arrival.physical_offset);
+        self.log.tail().get(position, usize::try_from(arrival.size).ok()?)
     }
 
     /// The message that begins at `position`; `None` where none does.
     pub(crate) async fn record_at(&self, position: u64) -> Result<Option<Bytes>, ReadError> {
-        let positions = &self.positions;
-        if position < positions.min.get() || position >= positions.confirmed.get() {
+        if position < self.log.min() || position >= self.log.confirmed() {
             return Ok(None);
         }
-        let hot = self.tail.borrow().rest_of_batch(position);
+        let hot = self.log.tail().rest_of_batch(position);
         if let Some(rest) = hot {
             let whole = RecordView::decode(&rest)
                 .ok()
                 .map(|view| (view.size(), view.physical_offset));
-            let is_here = whole.filter(|(_, own)| *own == self.physical(position));
+            let is_here = whole.filter(|(_, own)| *own == self.log.physical(position));
             return Ok(is_here.map(|(size, _)| rest.slice(..size)));
         }
         if let Some(record) = self.exact_record_at(position).await {
@@ -51,7 +51,7 @@ impl Inner {
         };
         // The asker may have made the position up: what does not say that it lies here is no record.
         let own = crate::log::control_record::own_offset(crate::log::control_record::Kind::Message, &header);
-        if own != Some(self.physical(position)) || size > self.staging.borrow().size_max() {
+        if own != Some(self.log.physical(position)) || size > record_size_max(self.log.layout().segment_size()) {
             return Ok(None);
         }
         let Some((buffer, within)) = self.checked_on_disk(position, size).await? else {
@@ -63,11 +63,11 @@ impl Inner {
     }
 
     pub(crate) async fn store_time_of(&self, queue: QueueSlot, queue_offset: i64) -> Result<Option<i64>, ReadError> {
-        let bounds = self.queues.bounds(queue);
+        let bounds = self.indexes.queues().bounds(queue);
         if !bounds.contains(&queue_offset) {
             return Ok(None);
         }
-        let entries = self.stored_entries(queue, queue_offset, 1).await?;
+        let entries = self.indexes.stored_entries(queue, queue_offset, 1).await?;
         let Some(entry) = entries.first() else { return Ok(None) };
         let Some(record) = self.record_at(entry.position).await? else {
             return Ok(None);
@@ -82,7 +82,7 @@ impl Inner {
         timestamp: i64,
         boundary: Boundary,
     ) -> Result<i64, ReadError> {
-        let bounds = self.readable_bounds(queue);
+        let bounds = self.indexes.readable_bounds(queue);
         let (mut low, mut high) = (bounds.start, bounds.end);
         // `low` becomes the first message that is late enough: stored at `timestamp` or later, or, for `Upper`, after it.
         while low < high {
@@ -108,12 +108,14 @@ impl Inner {
 
     pub(crate) async fn query(&self, request: &KeyRequest<'_>) -> Result<KeyResult, ReadError> {
         let mut result = KeyResult::default();
-        let Some(keys) = &self.keys else { return Ok(result) };
+        let Some(keys) = self.indexes.keys() else {
+            return Ok(result);
+        };
         if let Some((timestamp, position)) = keys.last() {
             result.index_last_timestamp = timestamp;
-            result.index_last_offset = self.physical(position).to_wire();
+            result.index_last_offset = self.log.physical(position).to_wire();
         }
-        let mut below = self.positions.confirmed.get();
+        let mut below = self.log.confirmed();
         while result.records.len() < request.max {
             let query = KeyQuery {
                 topic: request.topic,
@@ -125,8 +127,8 @@ impl Inner {
             let candidates = keys.try_query(query).await?;
             if !keys.missing().is_empty() {
                 // A partial result would make an older message look like the newest of its key.
-                self.wakes.upkeep.notify_one();
-                self.feed_missing_keys(keys).await?;
+                self.checkpoint_signal.wake();
+                self.indexes.feed_missing_keys(keys).await?;
                 continue;
             }
             let Some(&last) = candidates.last() else { break };
@@ -147,7 +149,7 @@ impl Inner {
         let record = match self.record_at(position).await.map_err(ReadError::classify) {
             Ok(record) => record,
             Err(ReadFailure::Corrupt(error)) => {
-                tracing::warn!(shard = self.id.get(), %error, "skipped a corrupt message in a query by key");
+                tracing::warn!(shard = self.log.id().get(), %error, "skipped a corrupt message in a query by key");
                 None
             }
             Err(unavailable) => return Err(unavailable.into()),
@@ -163,9 +165,9 @@ impl Inner {
     }
 
     pub(crate) async fn earliest_store_time(&self) -> Result<Option<i64>, ReadError> {
-        let position = self.positions.min.get();
-        match self.log.get(position) {
-            Some(segment) if position < self.positions.confirmed.get() => self.first_store_time(&segment).await,
+        let position = self.log.min();
+        match self.log.segments().get(position) {
+            Some(segment) if position < self.log.confirmed() => self.first_store_time(&segment).await,
             _ => Ok(None),
         }
     }
@@ -178,10 +180,14 @@ impl Inner {
         if let Some(time) = segment.first_store_time.get() {
             return Ok(Some(time));
         }
-        if segment.base >= self.positions.confirmed.get() {
+        if segment.base >= self.log.confirmed() {
             return Ok(None);
         }
-        let mut walk = LogWalk::with_window(&self.log, self.layout.log_identity(self.id), SEAL_SEARCH_SIZE);
+        let mut walk = LogWalk::with_window(
+            self.log.segments(),
+            self.log.layout().log_identity(self.log.id()),
+            SEAL_SEARCH_SIZE,
+        );
         // The seal's time is that of the batch, the same to the millisecond as its records'. Behind damage any later one will do.
         let time = walk.next_seal(segment.base).await?.map(|seal| seal.wall_clock_ms);
         segment.first_store_time.set(time);

@@ -5,10 +5,10 @@
 
 use crate::checkpoint::DamagedRange;
 use crate::error::ReadError;
-use crate::inner::Inner;
 use crate::log::health::Backoff;
 use crate::log::log_walk::{LogWalk, Unsound};
 use crate::log::recheck::recheck;
+use crate::reader::Reader;
 use runtime::sync::race;
 use std::rc::Rc;
 use std::time::Duration;
@@ -21,17 +21,17 @@ const PAUSE: Duration = Duration::from_secs(600);
 const READ_ATTEMPTS: u32 = 8;
 
 /// Scrubs in rounds, as fast as the options allow.
-pub(crate) async fn run_scrubber(inner: Rc<Inner>) {
-    let rate = inner.options().scrub_bytes_per_second;
+pub(crate) async fn run_scrubber(reader: Rc<Reader>) {
+    let rate = reader.log.options().scrub_bytes_per_second;
     if rate == 0 {
         return;
     }
-    while !inner.stopping() {
-        race(runtime::sleep(PAUSE), inner.stopped()).await;
-        let found = inner.scrub(rate).await;
+    while !reader.log.stopping() {
+        race(runtime::sleep(PAUSE), reader.log.stopped()).await;
+        let found = reader.scrub(rate).await;
         if found > 0 {
             tracing::error!(
-                shard = inner.id.get(),
+                shard = reader.log.id().get(),
                 found,
                 "the scrubber has found damage in the log"
             );
@@ -39,18 +39,18 @@ pub(crate) async fn run_scrubber(inner: Rc<Inner>) {
     }
 }
 
-impl Inner {
+impl Reader {
     /// One round over all that is durable, at the given rate; returns how many corrupt ranges are new.
     pub(crate) async fn scrub(&self, bytes_per_second: u64) -> usize {
-        if !self.stopping() {
+        if !self.log.stopping() {
             self.recheck_marks().await;
         }
         let mut walk = self.scrub_walk();
         let (mut found, mut attempts, mut backoff) = (0, 0, Backoff::default());
-        let mut position = self.positions.min.get();
-        while !self.stopping() && position < self.positions.synced.get() {
-            position = position.max(self.positions.min.get());
-            if let Some(to) = self.quarantined(position) {
+        let mut position = self.log.min();
+        while !self.log.stopping() && position < self.log.synced() {
+            position = position.max(self.log.min());
+            if let Some(to) = self.log.quarantined(position) {
                 position = to;
                 continue;
             }
@@ -60,7 +60,7 @@ impl Inner {
                 let read = walk.bytes_read - before;
                 if read > 0 {
                     let pause = Duration::from_nanos(read.saturating_mul(1_000_000_000) / bytes_per_second.max(1));
-                    race(runtime::sleep(pause), self.stopped()).await;
+                    race(runtime::sleep(pause), self.log.stopped()).await;
                 }
                 continue;
             }
@@ -72,11 +72,11 @@ impl Inner {
                 }
                 Err(_) if attempts < READ_ATTEMPTS => {
                     attempts += 1;
-                    race(runtime::sleep(backoff.next_pause()), self.stopped()).await;
+                    race(runtime::sleep(backoff.next_pause()), self.log.stopped()).await;
                     continue;
                 }
                 Err(error) => {
-                    tracing::error!(shard = self.id.get(), %error, "the scrubber failed to read a segment; will retry in its next round");
+                    tracing::error!(shard = self.log.id().get(), %error, "the scrubber failed to read a segment; will retry in its next round");
                     position = self.log.end_of(position);
                 }
             }
@@ -86,7 +86,11 @@ impl Inner {
     }
 
     fn scrub_walk(&self) -> LogWalk<'_> {
-        LogWalk::with_window(&self.log, self.layout.log_identity(self.id), WINDOW_SIZE)
+        LogWalk::with_window(
+            self.log.segments(),
+            self.log.layout().log_identity(self.log.id()),
+            WINDOW_SIZE,
+        )
     }
 
     /// Verifies a batch again and marks it if it is corrupt. Returns where to continue, and whether a range was marked.
@@ -97,49 +101,44 @@ impl Inner {
             Err(Unsound::Unreadable(error)) => return Err(error),
             Err(Unsound::Corrupt(reason)) => reason,
         };
-        let synced = self.positions.synced.get();
+        let synced = self.log.synced();
         let to = walk
             .behind_damage(position)
             .await?
             .map_or(synced, |gap| gap.to.min(synced));
         // A checkpoint in progress would overwrite the mark.
-        let _turn = self.wakes.checkpoint_turn.acquire().await;
+        let _turn = self.log.lock_checkpoints().await;
         // Segments may have been deleted in the meantime.
-        if position < self.positions.min.get() {
-            return Ok((self.positions.min.get(), false));
+        if position < self.log.min() {
+            return Ok((self.log.min(), false));
         }
         if to <= position {
             // Only durable data is marked.
             return Ok((position, false));
         }
-        tracing::error!(shard = self.id.get(), from = position, to, %reason, "the log is damaged");
-        self.checkpoint.last.borrow_mut().damage.push(DamagedRange {
+        tracing::error!(shard = self.log.id().get(), from = position, to, %reason, "the log is damaged");
+        self.log.damage_mut().push(DamagedRange {
             from: position,
             to,
             reason,
         });
-        self.checkpoint.dirty.set(true);
-        self.wakes.upkeep.notify_one();
+        self.checkpoint_signal.set_dirty(true);
+        self.checkpoint_signal.wake();
         Ok((to, true))
     }
 
     /// Removes the marks from ranges that verify.
     async fn recheck_marks(&self) {
-        let marked = self.checkpoint.last.borrow().damage.clone();
-        let remaining = recheck(&mut self.scrub_walk(), &marked, self.positions.min.get()).await;
+        let marked = self.log.damage().clone();
+        let remaining = recheck(&mut self.scrub_walk(), &marked, self.log.min()).await;
         if remaining == marked {
             return;
         }
-        let _turn = self.wakes.checkpoint_turn.acquire().await;
-        let damage = &mut self.checkpoint.last.borrow_mut().damage;
+        let _turn = self.log.lock_checkpoints().await;
+        let mut damage = self.log.damage_mut();
         damage.retain(|range| !marked.contains(range));
         damage.extend(remaining);
-        self.checkpoint.dirty.set(true);
-        self.wakes.upkeep.notify_one();
-    }
-
-    /// Where the marked range at `position` ends.
-    pub(crate) fn quarantined(&self, position: u64) -> Option<u64> {
-        crate::recovery::known_damage(&self.checkpoint.last.borrow().damage, position)
+        self.checkpoint_signal.set_dirty(true);
+        self.checkpoint_signal.wake();
     }
 }

@@ -4,9 +4,9 @@
 //! out again. How many there were is not known, but no record is shorter than `RECORD_SIZE_MIN`: a queue whose newest known
 //! message lies before the damage goes on behind as many offsets as fit in there. Readers are told that those are lost.
 
-use super::{Indexes, Recovered, known_damage, note};
+use super::{OpenedIndexes, Recovered, note};
 use crate::QueueSlot;
-use crate::checkpoint::{Checkpoint, DamagedRange};
+use crate::checkpoint::{Checkpoint, DamagedRange, known_damage};
 use crate::consume_queue::Fed;
 use crate::consume_queue::StoredEntry;
 use crate::error::Error;
@@ -33,7 +33,7 @@ pub(super) fn damaged_messages_max(damage: &[DamagedRange]) -> i64 {
 
 /// Walks over the log once more and gives each index what it misses.
 pub(super) struct Feed<'a> {
-    indexes: &'a Indexes,
+    indexes: &'a OpenedIndexes,
     hooks: &'a Hooks,
     snapshot_position: u64,
     end: u64,
@@ -46,7 +46,7 @@ pub(super) struct Feed<'a> {
 }
 
 impl<'a> Feed<'a> {
-    pub(super) fn new(indexes: &'a Indexes, hooks: &'a Hooks, checkpoint: &Checkpoint, end: u64) -> Feed<'a> {
+    pub(super) fn new(indexes: &'a OpenedIndexes, hooks: &'a Hooks, checkpoint: &Checkpoint, end: u64) -> Feed<'a> {
         let Checkpoint {
             snapshot_position,
             clean,

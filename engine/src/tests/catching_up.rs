@@ -106,7 +106,8 @@ fn the_caches_are_emptied_at_rest_and_everything_is_read_again() {
         }
         let cached = || shard.stats().tail_cache_bytes + shard.stats().cold_cache_bytes;
         assert!(cached() > 1 << 20);
-        runtime::spawn(crate::rest::rest_after(shard.0.clone(), period));
+        let (log, reader, writer) = (shard.0.log.clone(), shard.0.reader.clone(), shard.0.writer.clone());
+        runtime::spawn(crate::rest::rest_after(log, reader, writer, period));
         // First the tail cache, then what the reader has left.
         for _rest in 0..2 {
             let emptied = async {

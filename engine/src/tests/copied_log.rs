@@ -279,7 +279,7 @@ fn a_store_that_is_no_copy_is_refused() {
         own.close().await.unwrap();
         drop(own);
         let wanted = StoreOptions {
-            copy_of: Some(pair.leader.0.layout.identity()),
+            copy_of: Some(pair.leader.0.log.layout().identity()),
             ..options(directory.path())
         };
         let refused = prepare_store(&wanted).await.unwrap_err();

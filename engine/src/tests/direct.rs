@@ -130,9 +130,9 @@ fn a_failed_direct_write_fences_the_shard_in_both_modes_and_tells_nobody_that_it
 
 /// Waits until as many segments are ready as there should be: 8 behind that of the log's end.
 async fn all_is_prepared(shard: &Shard) {
-    let inner = &shard.0;
+    let (log, writer) = (&shard.0.log, &shard.0.writer);
     let ready = async {
-        while inner.positions.prepared.get() < inner.log.base_of(inner.end()) + 9 * inner.layout.segment_size() {
+        while writer.allocated_to() < log.base_of(writer.end()) + 9 * log.layout().segment_size() {
             runtime::sleep(Duration::from_millis(1)).await;
         }
     };
@@ -439,7 +439,7 @@ fn the_newest_messages_stay_in_memory_where_it_is_free_and_the_page_cache_has_no
             for _ in 0..MESSAGES {
                 send(&shard, "t", 0, &[7; 10_000]).await;
                 // It grows when it has been seen to be full.
-                while tail_cache_grows && shard.0.tail.borrow().is_full() {
+                while tail_cache_grows && shard.0.log.tail().is_full() {
                     runtime::sleep(Duration::from_millis(1)).await;
                 }
             }

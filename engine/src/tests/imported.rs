@@ -34,7 +34,7 @@ fn record(position: u64, topic: &str, queue_id: u32, queue_offset: i64, body: &[
 
 fn take(shard: &Shard, records: &[Vec<u8>], to: u64) -> Result<Imported, ImportError> {
     let records: Vec<&[u8]> = records.iter().map(Vec::as_slice).collect();
-    let from = shard.0.imported_to.get().unwrap_or(0);
+    let from = shard.0.writer.imported_to().unwrap_or(0);
     shard.append_imported(&records, from..to)
 }
 

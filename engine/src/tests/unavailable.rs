@@ -142,7 +142,7 @@ fn ranges_that_are_marked_as_corrupt_are_served_again_if_they_verify() {
         let (shard, _) = open(&store()).await;
         send_large(&shard, "t", 30).await;
         // What the scrubber of release 3ae1e7b recorded when it ran out of descriptors.
-        shard.0.checkpoint.last.borrow_mut().damage.push(DamagedRange {
+        shard.0.log.damage_mut().push(DamagedRange {
             from: 0,
             to: shard.log_bounds().1,
             reason: "the log cannot be read at 0: Too many open files (os error 24)".to_owned(),

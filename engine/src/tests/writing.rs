@@ -241,12 +241,12 @@ fn a_throttled_write_continues_when_the_disk_catches_up_before_the_pacer_runs() 
     let directory = tempfile::tempdir().unwrap();
     run(async {
         let (shard, _) = open(&options(directory.path())).await;
-        let written = &shard.0.positions.written;
-        let caught_up = written.replace(1 << 40);
-        let mut throttled = std::pin::pin!(shard.0.keep_pace());
+        let caught_up = shard.0.log.written();
+        shard.0.log.set_written(1 << 40);
+        let mut throttled = std::pin::pin!(shard.0.writer.keep_pace());
         let first_poll = runtime::sync::race(throttled.as_mut(), std::future::ready(())).await;
         assert!(matches!(first_poll, runtime::sync::Either::Second(())));
-        written.set(caught_up);
+        shard.0.log.set_written(caught_up);
         let resumed = runtime::timeout(std::time::Duration::from_secs(60), throttled).await;
         assert!(resumed.is_ok(), "nothing woke the write");
     });

@@ -3,10 +3,13 @@
 use crate::QueueSlot;
 use crate::error::AppendError;
 use crate::indexed::MessageAdds;
-use crate::inner::{Inner, OFFSET_UNKNOWN, add};
 use crate::log::control_record::{KIND_DELETE_TOPIC, META_HEADER_SIZE, RESERVED_SIZE, SEAL_SIZE};
 use crate::message::{Appended, BatchId, NewMessage, NewMetadata};
+use crate::stats::add;
+use crate::writer::Writer;
 use protocol::model::{PhysicalOffset, QueueOffset};
+
+const OFFSET_UNKNOWN: i64 = -1;
 
 /// Which refusals apply to an append.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -16,7 +19,7 @@ pub(crate) enum Admission {
     Carried,
 }
 
-impl Inner {
+impl Writer {
     pub(crate) fn append(&self, message: &NewMessage<'_>) -> Result<Appended, AppendError> {
         let appended = self
             .check_own_messages()
@@ -62,7 +65,8 @@ impl Inner {
         }
         self.make_room_as(size, admission)?;
         if admission == Admission::Carried {
-            self.watermarks.note_carried(size as u64, self.log.base_of(self.end()));
+            self.retention_signal
+                .note_carried(size as u64, self.log.base_of(self.end()));
         }
         let now = runtime::wall_clock_ms();
         let placed: Result<Vec<Appended>, AppendError> =
@@ -92,7 +96,7 @@ impl Inner {
     /// The queues of a topic that is deleted begin at offset 0 again.
     pub(crate) fn begin_offsets_again(&self, topic: &str) {
         let mut slots: Vec<QueueSlot> = Vec::new();
-        self.queues.for_each(|slot, name, _queue_id, _bounds| {
+        self.indexes.queues().for_each(|slot, name, _queue_id, _bounds| {
             if **name == *topic {
                 slots.push(slot);
             }
@@ -118,12 +122,12 @@ impl Inner {
 
     /// The refusals that apply to a record of any size.
     pub(crate) fn check_admission(&self, admission: Admission) -> Result<(), AppendError> {
-        if self.closing.get() {
+        if self.log.is_closing() {
             return Err(AppendError::Closing);
         }
         self.check_follows()?;
-        if let Some(reason) = &*self.fence.borrow() {
-            return Err(AppendError::Fenced(reason.clone()));
+        if let Some(reason) = self.log.fenced() {
+            return Err(AppendError::Fenced(reason));
         }
         if let Some(refusal) = &*self.refusal.borrow()
             && !(admission == Admission::Carried && matches!(refusal, AppendError::DiskFull { .. }))
@@ -145,7 +149,7 @@ impl Inner {
             return Err(AppendError::TooLarge { size, size_max });
         }
         let waiting = staging.end().saturating_sub(marks.confirmed);
-        let limit = self.options().staged_bytes_max as u64;
+        let limit = self.log.options().staged_bytes_max as u64;
         if waiting > limit {
             runtime::mark!("append refused: too much is not committed");
             return Err(AppendError::Busy {
@@ -157,15 +161,15 @@ impl Inner {
         let rolls = !staging.fits_segment(size);
         let start = if rolls { staging.next_segment() } else { staging.end() };
         let end = start + (size + SEAL_SIZE + RESERVED_SIZE) as u64;
-        if end > self.positions.prepared.get() {
+        if end > self.allocation.prepared.get() {
             self.check_allocated(end.min(self.log.end_of(start)))?;
         }
         if rolls {
             staging.roll(marks);
-            self.wakes.preparer.notify_one();
+            self.allocation.requested.notify_one();
         }
         if !staging.fits_block(size) {
-            staging.change_block(size, marks, |size| self.tail.borrow_mut().block(size));
+            staging.change_block(size, marks, |size| self.log.tail_mut().block(size));
         }
         Ok(())
     }
@@ -187,8 +191,8 @@ impl Inner {
         if adds.tag_hash.is_some() {
             self.set_next_offset(message.queue, queue_offset + 1);
         }
-        if let Some(keys) = &self.keys {
-            adds.add_keys(keys, self.position(appended.physical_offset));
+        if let Some(keys) = self.indexes.keys() {
+            adds.add_keys(keys, self.log.position(appended.physical_offset));
         }
         add(&self.counters.puts, 1);
         add(&self.counters.put_bytes, appended.size as u64);
@@ -199,7 +203,7 @@ impl Inner {
         let known = self.next_offsets.borrow().get(queue.index()).copied();
         match known {
             Some(next) if next != OFFSET_UNKNOWN => next,
-            _ => self.queues.bounds(queue).end,
+            _ => self.indexes.queues().bounds(queue).end,
         }
     }
 
@@ -214,6 +218,11 @@ impl Inner {
         }
     }
 
+    /// Makes every queue continue at the end of its consume queue.
+    pub(crate) fn forget_next_offsets(&self) {
+        self.next_offsets.borrow_mut().clear();
+    }
+
     fn count_and_wake(&self, refused: bool) {
         if refused {
             add(&self.counters.put_refused, 1);
@@ -223,8 +232,8 @@ impl Inner {
     }
 
     pub(crate) fn wake_writer(&self) {
-        if !self.wakes.writer_woken.replace(true) {
-            self.wakes.writer.notify_one();
+        if !self.woken.replace(true) {
+            self.log.wake_writer();
         }
     }
 }

@@ -3,17 +3,13 @@
 //!
 //! They go through the same writer as a leader's own, and are indexed at their commit.
 
-use crate::IndexError;
-use crate::checkpoint::DamagedRange;
-use crate::error::{AppendError, Error, FenceReason};
+use crate::error::{AppendError, FenceReason};
 use crate::indexed::{MessageAdds, MetadataAdds};
-use crate::inner::Inner;
 use crate::log::batches::LogPosition;
 use crate::log::control_record::{Kind, Metadata, SEAL_SIZE, Seal, kind_and_size, own_offset};
-use crate::log::health::Backoff;
 use crate::log::staging::Batch;
 use crate::message::{Arrival, BatchId, MetaRecord};
-use crate::shard::Shard;
+use crate::writer::Writer;
 use bytes::{Buf as _, Bytes};
 use protocol::message::record::{self, RecordView};
 use runtime::Instant;
@@ -44,35 +40,8 @@ pub enum CopyError {
     Refused(#[from] AppendError),
 }
 
-impl Shard {
-    /// Makes an empty log begin where another one does now, since that one's older segments are gone.
-    ///
-    /// # Errors
-    /// [`CopyError::NotNext`] when the log is not empty or the position is no begin of a segment.
-    pub fn begin_at(&self, begin: LogPosition) -> Result<(), CopyError> {
-        self.0.begin_at(begin)
-    }
-
-    /// Takes copied batches, one or more, that begin where the log ends, and leaves in `batches` what was not taken. They are written
-    /// and indexed as the shard's own.
-    ///
-    /// # Errors
-    /// [`CopyError`], of the first one that was not taken. [`AppendError::Busy`] passes: try again with the rest.
-    pub fn append_copied(&self, batches: &mut Bytes) -> Result<(), CopyError> {
-        self.0.append_copied(batches)
-    }
-
-    /// Leaves a part of the log out, which the log that is copied has lost; readers get it as damaged. Waits for what is under way.
-    ///
-    /// # Errors
-    /// [`CopyError`]: nothing is left out then.
-    pub async fn skip_to(&self, to: LogPosition) -> Result<(), CopyError> {
-        self.0.skip_to(to).await
-    }
-}
-
-impl Inner {
-    fn begin_at(&self, begin: LogPosition) -> Result<(), CopyError> {
+impl Writer {
+    pub(crate) fn begin_at(&self, begin: LogPosition) -> Result<(), CopyError> {
         let end = self.end();
         let refuse = |reason| {
             Err(CopyError::NotNext {
@@ -81,81 +50,48 @@ impl Inner {
                 reason,
             })
         };
-        if end != 0 || self.positions.confirmed.get() != 0 {
+        if end != 0 || self.log.confirmed() != 0 {
             return refuse("the log is not empty");
         }
         if self.log.base_of(begin.position) != begin.position {
             return refuse("a log begins with a segment");
         }
-        self.positions.min.set(begin.position);
-        self.positions.prepared.set(begin.position);
+        self.log.set_min(begin.position);
+        self.allocation.prepared.set(begin.position);
         self.stand_at(begin);
-        self.checkpoint.begin_at(begin.position);
-        self.boundaries.borrow_mut().push_back((begin.position, begin.chain));
+        self.log.push_boundary(begin);
         // The segments that were allocated for a log from position 0 would make a restart believe that it begins there.
-        self.log.expire_below(begin.position);
-        self.wakes.upkeep.notify_one();
+        self.log.segments().expire_below(begin.position);
         Ok(())
     }
 
-    async fn skip_to(&self, to: LogPosition) -> Result<(), CopyError> {
-        self.all_committed().await?;
-        let end = self.end();
-        if to.position <= end {
-            return Err(CopyError::NotNext {
-                found: to.position,
-                end,
-                reason: "a part that is lost there is here",
-            });
-        }
-        self.sync_to(end).await?;
-        {
-            // A checkpoint under way would write over what is noted now.
-            let _turn = self.wakes.checkpoint_turn.acquire().await;
-            self.checkpoint.last.borrow_mut().damage.push(DamagedRange {
-                from: end,
-                to: to.position,
-                reason: "it was damaged where it was copied from".to_owned(),
-            });
-            self.stand_at(to);
-            self.write_refusal.replace(Some(self.retrying()));
-        }
-        // Durable before anything is written behind it: a start would take the hole for the log's end.
-        let mut backoff = Backoff::default();
-        while let Err(error) = self.take_checkpoint().await {
-            if self.stopping() || matches!(error, Error::Index(IndexError::Fenced { .. })) {
-                return Err(self
-                    .fence_with("note damage of", self.log.directory().to_owned(), &error)
-                    .into());
-            }
-            runtime::sleep(backoff.next_pause()).await;
-        }
+    /// Continues the log at `to`, and refuses appends until [`Writer::resume_after_gap`]. Nothing may be in flight.
+    pub(crate) fn pause_after_gap(&self, to: LogPosition) {
+        self.stand_at(to);
+        self.write_refusal.replace(Some(self.retrying()));
+    }
+
+    /// Accepts appends again, once a checkpoint has recorded the gap.
+    pub(crate) fn resume_after_gap(&self) {
         self.write_refusal.replace(None);
-        self.wakes.commit.notify_waiters();
-        Ok(())
+        self.commit_done.notify_waiters();
     }
 
     /// The log goes on here, with nothing under way.
     fn stand_at(&self, place: LogPosition) {
         self.log_writer.skip_to(self.end(), place.position);
         self.staging.borrow_mut().begin_at(place);
-        let positions = &self.positions;
-        for position in [
-            &positions.written,
-            &positions.synced,
-            &positions.confirmed,
-            &positions.writeback,
-            &positions.taken,
-        ] {
-            position.set(place.position);
-        }
-        self.check_positions();
-        self.log.unpin_below(place.position);
-        self.confirmed_crc.set(place.chain);
-        self.wakes.preparer.notify_one();
+        self.log.set_written(place.position);
+        self.log.set_synced(place.position);
+        self.log.set_confirmed(place.position, place.chain);
+        self.writeback.move_to(place.position);
+        self.pace.move_to(place.position);
+        self.log.check_positions(self.end());
+        self.log.segments().unpin_below(place.position);
+        self.allocation.requested.notify_one();
     }
 
-    fn append_copied(&self, batches: &mut Bytes) -> Result<(), CopyError> {
+    pub(crate) fn append_copied(&self, batches: &mut Bytes) -> Result<(), CopyError> {
         while !batches.is_empty() {
             self.room_for_copies()?;
             let end = self.staging.borrow().log_end();
@@ -183,15 +119,15 @@ impl Inner {
     }
 
     fn room_for_copies(&self) -> Result<(), AppendError> {
-        if self.closing.get() {
+        if self.log.is_closing() {
             return Err(AppendError::Closing);
         }
-        if let Some(reason) = self.fenced() {
+        if let Some(reason) = self.log.fenced() {
             return Err(AppendError::Fenced(reason));
         }
         // A slave's watermarks advance only through the master's log, so refusing it would keep the disk full for ever.
         if let Some(refusal) = &*self.refusal.borrow()
-            && !(self.watermarks.is_blocking() && matches!(refusal, AppendError::DiskFull { .. }))
+            && !(self.retention_signal.is_blocking() && matches!(refusal, AppendError::DiskFull { .. }))
         {
             return Err(refusal.clone());
         }
@@ -199,10 +135,7 @@ impl Inner {
             return Err(refusal.clone());
         }
         let end = self.end();
-        let (waiting, limit) = (
-            end - self.positions.confirmed.get(),
-            self.options().staged_bytes_max as u64,
-        );
+        let (waiting, limit) = (end - self.log.confirmed(), self.log.options().staged_bytes_max as u64);
         if waiting > limit {
             return Err(AppendError::Busy {
                 resource: "bytes copied and not committed",
@@ -234,7 +167,7 @@ impl Inner {
                 .ok_or_else(|| damaged(format!("its record {at} bytes into it is cut off")))?;
             if kind != Kind::Seal {
                 let position = end.position + at as u64;
-                if own_offset(kind, record) != Some(self.physical(position)) {
+                if own_offset(kind, record) != Some(self.log.physical(position)) {
                     return Err(not_next(end.position, "a record of it says that it lies elsewhere"));
                 }
                 at += size;
@@ -242,7 +175,7 @@ impl Inner {
                 continue;
             }
             let seal = Seal::decode(record).ok_or_else(|| damaged("its seal is damaged".to_owned()))?;
-            if seal.shard != self.id || seal.store_id != self.layout.store_id() {
+            if seal.shard != self.log.id() || seal.store_id != self.log.layout().store_id() {
                 return Err(not_next(seal.start, "it is of another store"));
             }
             if seal.start != end.position || seal.length as usize != at || seal.records != records {
@@ -312,20 +245,24 @@ impl Inner {
         })?;
         let adds = MessageAdds::of_record(&record, &self.hooks);
         if let Some(tag_hash) = adds.tag_hash {
-            let queue = self.queues.queue(record.topic, record.queue_id.get());
+            let queue = self.indexes.queues().queue(record.topic, record.queue_id.get());
             let queue = queue.map_err(|error| {
-                AppendError::Fenced(self.fence_with("index a copied batch in", self.queues_directory(), &error))
+                AppendError::Fenced(self.log.fence_with(
+                    "index a copied batch in",
+                    self.indexes.queues_directory(),
+                    &error,
+                ))
             })?;
             batch.arrivals.push(Arrival {
                 queue,
                 queue_offset: record.queue_offset,
-                physical_offset: self.physical(position),
+                physical_offset: self.log.physical(position),
                 size: u32::try_from(bytes.len()).unwrap_or(u32::MAX),
                 tag_hash,
                 store_timestamp: record.store_timestamp,
             });
         }
-        if let Some(keys) = &self.keys {
+        if let Some(keys) = self.indexes.keys() {
             adds.add_keys(keys, position);
         }
         Ok(())

@@ -4,7 +4,7 @@
 //! journal, and with it the next write into the page cache. So producers that stay faster than the disk may be ahead by what it takes in one flush
 //! interval, and from there on go part by part as it does.
 
-use crate::inner::Inner;
+use crate::writer::Writer;
 use crate::writer::writeback::PART_SIZE;
 use runtime::Instant;
 use runtime::file::{File, OpenOptions};
@@ -20,11 +20,13 @@ const SAMPLES: u32 = 16;
 
 /// What is known of the disk's speed.
 #[derive(Debug)]
-pub(crate) struct Pace {
+pub(super) struct Pace {
     /// How long a part was waited for; next to nothing while the disk keeps up.
     part_time: Cell<Duration>,
     /// Bytes that the log may be ahead.
     window: Cell<u64>,
+    /// Writeback is known to have completed up to this position.
+    written_back: Cell<u64>,
     /// The disk is so far behind that it is watched.
     behind: Notify,
     /// The disk has taken a part.
@@ -36,6 +38,7 @@ impl Default for Pace {
         Pace {
             part_time: Cell::default(),
             window: Cell::new(u64::MAX),
+            written_back: Cell::default(),
             behind: Notify::new(),
             taken: Notify::new(),
         }
@@ -43,6 +46,10 @@ impl Default for Pace {
 }
 
 impl Pace {
+    pub(super) fn move_to(&self, position: u64) {
+        self.written_back.set(position);
+    }
+
     /// The disk has taken a part, while the log was so far `ahead`.
     fn note(&self, waited: Duration, ahead: u64, interval: Duration) {
         let part_time = (self.part_time.get() * (SAMPLES - 1) + waited) / SAMPLES;
@@ -60,17 +67,17 @@ impl Pace {
 }
 
 /// Follows a disk that is behind, part by part.
-pub(crate) async fn run_pacer(inner: Rc<Inner>) {
-    while !inner.stopping() {
-        if !inner.is_disk_behind() {
+pub(crate) async fn run_pacer(writer: Rc<Writer>) {
+    while !writer.log.stopping() {
+        if !writer.is_disk_behind() {
             // A sync may have caught up since the writer began to wait, and no part is left whose completion would wake it.
-            inner.pace.taken.notify_waiters();
-            race(inner.pace.behind.notified(), inner.stopped()).await;
+            writer.pace.taken.notify_waiters();
+            race(writer.pace.behind.notified(), writer.log.stopped()).await;
             continue;
         }
-        let (from, begin) = (inner.taken(), Instant::now());
-        let to = inner.end_of_part(from).min(inner.positions.written.get());
-        if let Some(segment) = inner.log.get(from) {
+        let (from, begin) = (writer.taken(), Instant::now());
+        let to = writer.end_of_part(from).min(writer.log.written());
+        if let Some(segment) = writer.log.segments().get(from) {
             // A failed write is told once to each opening of the file, and the flusher's sync must hear of it too.
             let file = match File::open(segment.path(), OpenOptions::existing()).await {
                 Ok(own) => Ok(Rc::new(own)),
@@ -79,28 +86,30 @@ pub(crate) async fn run_pacer(inner: Rc<Inner>) {
             // A segment that cannot be opened is no longer pinned, so it is synced already.
             if let Ok(file) = file
                 && let Err(error) = file.write_back(from - segment.base, to - from).await
-                && inner.log.get(from).is_some()
+                && writer.log.segments().get(from).is_some()
             {
-                inner.fence_with("write back", segment.path().to_owned(), &error);
+                writer.log.fence_with("write back", segment.path().to_owned(), &error);
                 return;
             }
         }
-        let ahead = inner.ahead();
-        inner.pace.note(begin.elapsed(), ahead, inner.options().flush_interval);
-        inner.positions.taken.set(to.min(inner.positions.written.get()));
-        inner.pace.taken.notify_waiters();
+        let ahead = writer.ahead();
+        writer
+            .pace
+            .note(begin.elapsed(), ahead, writer.log.options().flush_interval);
+        writer.pace.written_back.set(to.min(writer.log.written()));
+        writer.pace.taken.notify_waiters();
     }
 }
 
-impl Inner {
+impl Writer {
     /// Waits while the log is too far ahead of the disk.
     pub(crate) async fn keep_pace(&self) {
         if self.is_disk_behind() {
             self.pace.behind.notify_one();
         }
-        while self.ahead() > self.window() && !self.stopping() {
+        while self.ahead() > self.window() && !self.log.stopping() {
             runtime::mark!("write waits: the disk is behind");
-            race(self.pace.taken.notified(), self.stopped()).await;
+            race(self.pace.taken.notified(), self.log.stopped()).await;
         }
     }
 
@@ -109,16 +118,16 @@ impl Inner {
     }
 
     fn taken(&self) -> u64 {
-        self.positions.taken.get().max(self.positions.synced.get())
+        self.pace.written_back.get().max(self.log.synced())
     }
 
     fn ahead(&self) -> u64 {
-        self.positions.written.get().saturating_sub(self.taken())
+        self.log.written().saturating_sub(self.taken())
     }
 
     /// Syncs take their time, and as much again may be written meanwhile: all of it has to stay below the bound.
     fn window(&self) -> u64 {
-        self.pace.window.get().min(self.options().unsynced_bytes_max / 4)
+        self.pace.window.get().min(self.log.options().unsynced_bytes_max / 4)
     }
 }
 

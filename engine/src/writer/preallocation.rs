@@ -4,10 +4,11 @@
 //! steps, which bounds the space that idle shards hold.
 
 use crate::error::{AppendError, Error};
-use crate::inner::Inner;
 use crate::log::health::{Activity, is_out_of_space};
+use crate::writer::Writer;
 use runtime::BLOCK_SIZE;
-use runtime::sync::race;
+use runtime::sync::{Notify, race};
+use std::cell::{Cell, RefCell};
 use std::io;
 use std::rc::Rc;
 use std::time::Duration;
@@ -21,6 +22,21 @@ const STEP_MIN: u64 = 8 << 20;
 /// Without an explicit limit, all shards together preallocate about one part in this many of the volume.
 const VOLUME_PARTS: u64 = 20;
 
+/// The space that is allocated ahead of the log.
+#[derive(Debug, Default)]
+pub(super) struct Allocation {
+    /// Space is allocated up to this position.
+    pub(super) prepared: Cell<u64>,
+    /// An append was refused because space was not allocated up to this position.
+    wanted: Cell<u64>,
+    /// Why the last allocation failed. The next successful one clears it.
+    pub(super) failure: RefCell<Option<AppendError>>,
+    /// Notified when more space is needed.
+    pub(super) requested: Notify,
+    /// Notified when an allocation has succeeded or failed.
+    done: Notify,
+}
+
 /// The allocation step for a store; `None` for whole segments.
 pub(crate) fn allocation_step(limit: Option<u64>, volume_bytes: u64, shards: u8, segment_size: u64) -> Option<u64> {
     let step = limit.unwrap_or(volume_bytes / VOLUME_PARTS / 2 / u64::from(shards));
@@ -29,35 +45,45 @@ pub(crate) fn allocation_step(limit: Option<u64>, volume_bytes: u64, shards: u8,
 }
 
 /// Keeps space allocated ahead of the log.
-pub(crate) async fn run_preparer(inner: Rc<Inner>) {
-    while !inner.stopping() {
-        let prepared = inner.prepare_ahead().await;
-        inner.note_outcome(Activity::Allocate, &prepared);
+pub(crate) async fn run_preparer(writer: Rc<Writer>) {
+    while !writer.log.stopping() {
+        let prepared = writer.prepare_ahead().await;
+        writer.log.note_outcome(Activity::Allocate, &prepared);
         if let Err(error) = prepared {
-            let refusal = inner.no_segment_error(&error).await;
-            if inner.no_segment.replace(Some(refusal)).is_none() {
-                inner.wakes.retention.notify_one();
+            let refusal = writer.no_segment_error(&error).await;
+            if writer.allocation.failure.replace(Some(refusal)).is_none() {
+                writer.retention_signal.wake();
             }
-            inner.wakes.prepared.notify_waiters();
-            race(runtime::sleep(RETRY), inner.stopped()).await;
+            writer.allocation.done.notify_waiters();
+            race(runtime::sleep(RETRY), writer.log.stopped()).await;
         } else {
-            inner.no_segment.replace(None);
-            race(inner.wakes.preparer.notified(), inner.stopped()).await;
+            writer.allocation.failure.replace(None);
+            race(writer.allocation.requested.notified(), writer.log.stopped()).await;
         }
     }
 }
 
-impl Inner {
+impl Writer {
+    /// Whether the last allocation failed.
+    pub(crate) fn allocation_failed(&self) -> bool {
+        self.allocation.failure.borrow().is_some()
+    }
+
+    #[cfg(test)]
+    pub(crate) fn allocated_to(&self) -> u64 {
+        self.allocation.prepared.get()
+    }
+
     /// Checks that space is allocated up to `end`, and requests it otherwise.
     pub(crate) fn check_allocated(&self, end: u64) -> Result<(), AppendError> {
-        let prepared = self.positions.prepared.get();
+        let prepared = self.allocation.prepared.get();
         if end <= prepared {
             return Ok(());
         }
-        self.positions.wanted.set(self.positions.wanted.get().max(end));
-        self.wakes.preparer.notify_one();
+        self.allocation.wanted.set(self.allocation.wanted.get().max(end));
+        self.allocation.requested.notify_one();
         runtime::mark!("append refused: no segment is ready");
-        Err(self.no_segment.borrow().clone().unwrap_or(AppendError::Busy {
+        Err(self.allocation.failure.borrow().clone().unwrap_or(AppendError::Busy {
             resource: "allocated commitlog space",
             used: end,
             limit: prepared,
@@ -67,46 +93,47 @@ impl Inner {
     /// Waits while the allocated space would not hold what may be appended before the next commit. On a busy disk, allocation can
     /// take longer than filling the space: producers that wait for their responses are then slowed down instead of refused.
     pub(crate) async fn await_allocation(&self) {
-        if self.positions.prepared.get() < self.allocation_target() && self.no_segment.borrow().is_none() {
-            self.wakes.preparer.notify_one();
+        if self.allocation.prepared.get() < self.allocation_target() && self.allocation.failure.borrow().is_none() {
+            self.allocation.requested.notify_one();
         }
-        let staged_max = self.options().staged_bytes_max as u64;
-        let room = match self.layout.allocation_step() {
+        let staged_max = self.log.options().staged_bytes_max as u64;
+        let room = match self.log.layout().allocation_step() {
             Some(step) => staged_max.min(step / 2),
             // So much may never be allocated.
-            None if staged_max > self.layout.segment_size() => return,
+            None if staged_max > self.log.layout().segment_size() => return,
             None => staged_max,
         };
-        let is_late = || self.end() + room > self.positions.prepared.get() && self.no_segment.borrow().is_none();
-        while is_late() && !self.stopping() {
-            self.wakes.preparer.notify_one();
-            race(self.wakes.prepared.notified(), self.stopped()).await;
+        let is_late =
+            || self.end() + room > self.allocation.prepared.get() && self.allocation.failure.borrow().is_none();
+        while is_late() && !self.log.stopping() {
+            self.allocation.requested.notify_one();
+            race(self.allocation.done.notified(), self.log.stopped()).await;
         }
     }
 
     /// Waits until the log has a segment. A new slave must not record where its log begins before one exists there.
     pub(crate) async fn await_first_segment(&self) -> Result<(), Error> {
-        while self.log.first_from(self.positions.min.get()).is_none() {
-            if self.stopping() || self.no_segment.borrow().is_some() {
+        while self.log.segments().first_from(self.log.min()).is_none() {
+            if self.log.stopping() || self.allocation.failure.borrow().is_some() {
                 let missing = io::Error::from(io::ErrorKind::NotFound);
-                return Err(Error::io("find a segment in", self.log.directory())(missing));
+                return Err(Error::io("find a segment in", self.log.segments().directory())(missing));
             }
-            race(self.wakes.prepared.notified(), self.stopped()).await;
+            race(self.allocation.done.notified(), self.log.stopped()).await;
         }
         Ok(())
     }
 
     /// The position up to which space should be allocated.
     fn allocation_target(&self) -> u64 {
-        let (end, segment_size) = (self.end(), self.layout.segment_size());
-        match self.layout.allocation_step() {
-            Some(step) => (end + step).max(self.positions.wanted.get()),
+        let (end, segment_size) = (self.end(), self.log.layout().segment_size());
+        match self.log.layout().allocation_step() {
+            Some(step) => (end + step).max(self.allocation.wanted.get()),
             None => self.log.end_of(end) + AHEAD.clamp(segment_size, SEGMENTS_AHEAD_MAX * segment_size),
         }
     }
 
     pub(crate) async fn prepare_ahead(&self) -> Result<(), Error> {
-        while self.positions.prepared.get() < self.allocation_target() {
+        while self.allocation.prepared.get() < self.allocation_target() {
             self.allocate_next().await?;
         }
         Ok(())
@@ -114,44 +141,44 @@ impl Inner {
 
     /// Allocates space at the log's end, which is all that a start has to wait for.
     pub(crate) async fn prepare_current(&self) -> Result<(), Error> {
-        while self.positions.prepared.get() <= self.end() {
+        while self.allocation.prepared.get() <= self.end() {
             self.allocate_next().await?;
         }
         Ok(())
     }
 
     async fn allocate_next(&self) -> Result<(), Error> {
-        let from = self.positions.prepared.get().max(self.end());
-        let (base, segment_size) = (self.log.base_of(from), self.layout.segment_size());
-        let size = self.layout.allocation_step().map_or(segment_size, |step| {
+        let from = self.allocation.prepared.get().max(self.end());
+        let (base, segment_size) = (self.log.base_of(from), self.log.layout().segment_size());
+        let size = self.log.layout().allocation_step().map_or(segment_size, |step| {
             (from - base + step)
                 .next_multiple_of(BLOCK_SIZE as u64)
                 .min(segment_size)
         });
-        let allocated = self.log.get(base).map_or(0, |segment| segment.allocated());
+        let allocated = self.log.segments().get(base).map_or(0, |segment| segment.allocated());
         if size > allocated {
             self.check_reserve(size - allocated).await?;
         }
-        self.log.prepare(base, size).await?;
+        self.log.segments().prepare(base, size).await?;
         // A slave may have moved the log's end in the meantime.
-        let prepared = self.positions.prepared.get().max(base + size);
-        self.positions.prepared.set(prepared);
-        self.wakes.prepared.notify_waiters();
-        self.wakes.zeros.notify_one();
+        let prepared = self.allocation.prepared.get().max(base + size);
+        self.allocation.prepared.set(prepared);
+        self.allocation.done.notify_waiters();
+        self.zeros_ahead.wake();
         if size > allocated {
             // The disk may be over a threshold now.
-            self.wakes.retention.notify_one();
+            self.retention_signal.wake();
         }
         Ok(())
     }
 
     /// Refuses space that would come out of the reserve for a full disk. A commitlog on its own disk takes nothing from it.
     async fn check_reserve(&self, bytes: u64) -> Result<(), Error> {
-        if self.options().commitlog_dir.is_some() || self.reserve.is_left_by(bytes).await {
+        if self.log.options().commitlog_dir.is_some() || self.reserve.is_left_by(bytes).await {
             return Ok(());
         }
         let full = io::Error::from(io::ErrorKind::StorageFull);
-        Err(Error::io("allocate space in", self.log.directory())(full))
+        Err(Error::io("allocate space in", self.log.segments().directory())(full))
     }
 
     async fn no_segment_error(&self, error: &Error) -> AppendError {
@@ -166,9 +193,9 @@ impl Inner {
         if !is_out_of_space(error) {
             return self.retrying();
         }
-        match self.exhausted_inodes() {
+        match self.log.exhausted_inodes() {
             Some(refusal) => refusal,
-            None => self.disk_full(self.log.disk_space().await.ok()),
+            None => self.log.disk_full(self.log.segments().disk_space().await.ok()),
         }
     }
 
@@ -176,7 +203,7 @@ impl Inner {
         AppendError::Busy {
             resource: "commitlog (a system error is being retried, see the broker's log)",
             used: self.end(),
-            limit: self.positions.written.get(),
+            limit: self.log.written(),
         }
     }
 }

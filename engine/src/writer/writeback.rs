@@ -4,25 +4,46 @@
 //! as they are full, one after the other: the disk is busy from the first MiB on, and syncs find little to do. What it cannot take in time:
 //! [`crate::writer::pace`].
 
-use crate::inner::Inner;
-use runtime::sync::race;
+use crate::writer::Writer;
+use runtime::sync::{Notify, race};
+use std::cell::Cell;
 use std::rc::Rc;
 
 /// Bytes that go to the disk at once.
 pub(super) const PART_SIZE: u64 = 4 << 20;
 
+/// The progress of early writeback.
+#[derive(Debug, Default)]
+pub(super) struct Writeback {
+    /// Writeback has been started up to this position.
+    position: Cell<u64>,
+    wake: Notify,
+}
+
+impl Writeback {
+    pub(super) fn move_to(&self, position: u64) {
+        self.position.set(position);
+    }
+
+    /// Reports that more data was written.
+    pub(super) fn wake(&self) {
+        self.wake.notify_one();
+    }
+}
+
 /// Sends full parts of the log to the disk.
-pub(crate) async fn run_writeback(inner: Rc<Inner>) {
-    let positions = &inner.positions;
-    while !inner.stopping() {
-        let from = positions.writeback.get();
-        let to = inner.end_of_part(from);
-        if to > positions.written.get() {
-            race(inner.wakes.writeback.notified(), inner.stopped()).await;
+pub(crate) async fn run_writeback(writer: Rc<Writer>) {
+    while !writer.log.stopping() {
+        let from = writer.writeback.position.get();
+        let to = writer.end_of_part(from);
+        if to > writer.log.written() {
+            race(writer.writeback.wake.notified(), writer.log.stopped()).await;
             continue;
         }
-        positions.writeback.set(to);
-        let Some(segment) = inner.log.get(from) else { continue };
+        writer.writeback.position.set(to);
+        let Some(segment) = writer.log.segments().get(from) else {
+            continue;
+        };
         let begun = match segment.file().await {
             Ok(file) => file.start_writeback(from - segment.base, to - from).await,
             Err(error) => Err(error),
@@ -33,7 +54,7 @@ pub(crate) async fn run_writeback(inner: Rc<Inner>) {
     }
 }
 
-impl Inner {
+impl Writer {
     /// Where the part ends that `position` is in.
     pub(super) fn end_of_part(&self, position: u64) -> u64 {
         let base = self.log.base_of(position);

@@ -9,10 +9,10 @@
 //! A write of zeros begins at the end of all that has been appended, rounded up to a block, or behind it, and holds the turn of
 //! the log's own writes until it has ended: the two never meet.
 
-use crate::inner::Inner;
 use crate::log::segmented_log::Segment;
+use crate::writer::Writer;
 use bytes::Bytes;
-use runtime::sync::race;
+use runtime::sync::{Notify, race};
 use runtime::{BLOCK_SIZE, Instant};
 use std::cell::Cell;
 use std::collections::VecDeque;
@@ -35,38 +35,47 @@ struct Zeros([u8; SIZE]);
 
 static ZEROS: Zeros = Zeros([0; SIZE]);
 
-/// Up to where the log's space has been looked at.
+/// The progress of zero filling.
 #[derive(Debug, Default)]
-pub(crate) struct ZerosAhead(Cell<u64>);
+pub(super) struct ZerosAhead {
+    /// The space up to this position has been inspected.
+    position: Cell<u64>,
+    wake: Notify,
+}
 
 impl ZerosAhead {
+    /// Reports that the log's end or the allocated space has advanced.
+    pub(super) fn wake(&self) {
+        self.wake.notify_one();
+    }
+
     /// Whether a log that has been written up to `end` wants more.
     pub(crate) fn wanted(&self, end: u64) -> bool {
-        self.0.get() < end + AHEAD / 2
+        self.position.get() < end + AHEAD / 2
     }
 }
 
 /// Keeps zeros ahead of the log's end.
-pub(crate) async fn run_zeros_ahead(inner: Rc<Inner>) {
+pub(crate) async fn run_zeros_ahead(writer: Rc<Writer>) {
     let mut space = Space::default();
-    let (mut end, mut writes) = (inner.end(), inner.counters.syncs.get());
-    while !inner.stopping() {
+    let (mut end, mut writes) = (writer.end(), writer.counters.syncs.get());
+    while !writer.log.stopping() {
         let (last_end, last_writes) = (end, writes);
-        (end, writes) = (inner.end(), inner.counters.syncs.get());
+        (end, writes) = (writer.end(), writer.counters.syncs.get());
         let done = if (end - last_end) / (writes - last_writes).max(1) >= LARGE_WRITE {
-            inner.zeros_ahead.0.set(end + AHEAD);
+            writer.zeros_ahead.position.set(end + AHEAD);
             Ok(())
         } else {
-            inner.write_zeros_ahead(&mut space).await
+            writer.write_zeros_ahead(&mut space).await
         };
         if let Err(error) = done {
             tracing::warn!(
-                shard = inner.id.get(), %error,
+                shard = writer.log.id().get(), %error,
                 "failed to write zeros ahead of the log; durable writes may be slower until a retry succeeds"
             );
-            race(runtime::sleep(RETRY), inner.stopped()).await;
+            race(runtime::sleep(RETRY), writer.log.stopped()).await;
         }
-        race(inner.wakes.zeros.notified(), inner.stopped()).await;
+        race(writer.zeros_ahead.wake.notified(), writer.log.stopped()).await;
     }
 }
 
@@ -77,14 +86,14 @@ struct Space {
     unwritten: VecDeque<Range<u64>>,
 }
 
-impl Inner {
+impl Writer {
     async fn write_zeros_ahead(&self, space: &mut Space) -> io::Result<()> {
-        while !self.stopping() {
-            let from = self.zeros_ahead.0.get().max(self.end());
-            if from >= (self.end() + AHEAD).min(self.positions.prepared.get()) {
+        while !self.log.stopping() {
+            let from = self.zeros_ahead.position.get().max(self.end());
+            if from >= (self.end() + AHEAD).min(self.allocation.prepared.get()) {
                 return Ok(());
             }
-            let Some(segment) = self.log.get(from) else {
+            let Some(segment) = self.log.segments().get(from) else {
                 return Ok(());
             };
             if space.segment.as_ref().is_none_or(|known| known.base != segment.base) {
@@ -94,7 +103,7 @@ impl Inner {
             let began = Instant::now();
             if self.write_zeros(&segment, space).await? {
                 // At most half of the disk's time is for this.
-                race(runtime::sleep(began.elapsed()), self.stopped()).await;
+                race(runtime::sleep(began.elapsed()), self.log.stopped()).await;
             }
         }
         Ok(())
@@ -102,20 +111,20 @@ impl Inner {
 
     /// Writes zeros once, if something of the segment is unwritten and near; says whether it has.
     async fn write_zeros(&self, segment: &Segment, space: &mut Space) -> io::Result<bool> {
-        let _turn = self.wakes.write_turn.acquire().await;
+        let _turn = self.write_lock.acquire().await;
         // Nothing that is appended later is written before the turn ends.
-        let from = self.zeros_ahead.0.get().max(self.end());
+        let from = self.zeros_ahead.position.get().max(self.end());
         let limit = (self.end() + AHEAD)
             .min(self.log.end_of(segment.base))
-            .min(self.positions.prepared.get());
+            .min(self.allocation.prepared.get());
         let Some(range) = next_blocks(&mut space.unwritten, from..limit) else {
-            self.zeros_ahead.0.set(limit);
+            self.zeros_ahead.position.set(limit);
             return Ok(false);
         };
         let size = usize::try_from(range.end - range.start).unwrap_or(SIZE);
         let zeros = Bytes::from_static(&ZEROS.0).slice(..size);
         segment.write_ahead(range.start, vec![zeros]).await?;
-        self.zeros_ahead.0.set(range.end);
+        self.zeros_ahead.position.set(range.end);
         Ok(true)
     }
 }

@@ -4,8 +4,8 @@
 //! large, each reads and checks all blocks for itself. So the cache grows by what had to be read again, as far as memory is free, and shrinks when
 //! that has ended. A reader that passes once takes no memory.
 
-use crate::inner::Inner;
 use crate::log::tail_size::size_max;
+use crate::reader::Reader;
 use crate::reader::cold::BLOCK_SIZE;
 use runtime::sync::{Notify, race};
 use runtime::{Instant, machine};
@@ -53,23 +53,26 @@ impl Rereads {
 }
 
 /// Lets the cache of older blocks grow and shrink.
-pub(crate) async fn run_cold_sizer(inner: Rc<Inner>) {
-    let (least, shards) = (inner.options().cold_cache_bytes, inner.layout.shards().get().into());
+pub(crate) async fn run_cold_sizer(reader: Rc<Reader>) {
+    let (least, shards) = (
+        reader.log.options().cold_cache_bytes,
+        reader.log.layout().shards().get().into(),
+    );
     let (mut size, mut wanted_at) = (least, Instant::now());
-    while !inner.stopping() {
+    while !reader.log.stopping() {
         if size == least {
-            race(inner.rereads.noticed.notified(), inner.stopped()).await;
+            race(reader.rereads.noticed.notified(), reader.log.stopped()).await;
         }
-        let again = inner.rereads.bytes.take();
+        let again = reader.rereads.bytes.take();
         if again > 0 {
             (size, wanted_at) = ((size + again).min(least + GROWTH_MAX), Instant::now());
         } else if wanted_at.elapsed() > LATELY {
             size = size.saturating_sub(STEP);
         }
-        let used = inner.cold.borrow().bytes();
+        let used = reader.cold.borrow().bytes();
         size = size.clamp(least, size_max(least, used, machine::free_memory(), shards));
-        inner.cold.borrow_mut().resize(size);
-        race(runtime::sleep(PAUSE), inner.stopped()).await;
+        reader.cold.borrow_mut().resize(size);
+        race(runtime::sleep(PAUSE), reader.log.stopped()).await;
     }
 }
 

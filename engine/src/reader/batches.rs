@@ -1,0 +1,236 @@
+//! Reads whole batches and their seals, for replication and for comparing two logs.
+
+use crate::error::ReadError;
+use crate::log::batches::{LogPosition, LogSpan, first_seal, for_each_seal, sound_batches, whole_batches};
+use crate::log::control_record::{SEAL_SIZE, Seal};
+use crate::log::health::Activity;
+use crate::read_failure::ReadFailure;
+use crate::reader::Reader;
+use bytes::Bytes;
+use std::io;
+
+/// Bytes that a scan reads at once.
+const LOOK_SIZE: usize = 1 << 20;
+
+impl Reader {
+    pub(crate) async fn span_from(&self, position: u64) -> Option<LogSpan> {
+        let segment_end = self.log.end_of(position);
+        let in_memory = self.log.tail().start().unwrap_or(self.log.confirmed());
+        let corrupt = {
+            let damage = &self.log.damage();
+            damage
+                .iter()
+                .filter(|range| range.to > position)
+                .map(|range| range.from)
+                .min()
+        };
+        let end = segment_end.min(in_memory).min(corrupt.unwrap_or(u64::MAX));
+        if end <= position || position < self.log.min() || self.log.segments().is_direct() {
+            return None;
+        }
+        let segment = self.log.segments().get(position)?;
+        Some(LogSpan {
+            file: segment.file().await.ok()?,
+            base: segment.base,
+            end,
+            ends_segment: end == segment_end,
+        })
+    }
+
+    pub(crate) async fn behind_damage(&self, position: u64) -> Option<LogPosition> {
+        let mut to = position;
+        while to < self.log.confirmed() {
+            let unproven = self
+                .log
+                .damage()
+                .iter()
+                .any(|range| range.is_unproven() && (range.from..range.to).contains(&to));
+            match self.batches_from(to, 1).await.map_err(ReadError::classify) {
+                Err(ReadFailure::Unavailable(_)) => return None,
+                Err(ReadFailure::Corrupt(_)) if unproven || self.log.quarantined(to).is_none() => {
+                    let (further, marked) = self.scrub_again(to).await.ok()?;
+                    if !marked {
+                        break;
+                    }
+                    to = further;
+                }
+                Ok(_) if unproven => break,
+                Ok(_) | Err(ReadFailure::Corrupt(_)) => match self.log.quarantined(to) {
+                    Some(further) => to = further,
+                    None => break,
+                },
+            }
+        }
+        if to == position {
+            return None;
+        }
+        let chain = self.chain_at(to).await.ok()??;
+        Some(LogPosition { position: to, chain })
+    }
+
+    pub(crate) async fn batches_from(&self, position: u64, bytes_max: usize) -> Result<Vec<(Bytes, u64)>, ReadError> {
+        let mut parts = self.batches_in_memory(position, bytes_max);
+        if parts.is_empty() && position < self.log.confirmed() {
+            let batches = self.batches_on_disk(position, bytes_max).await?;
+            let next = self.behind(position, &batches);
+            parts.push((batches, next));
+        }
+        Ok(parts)
+    }
+
+    fn batches_in_memory(&self, position: u64, bytes_max: usize) -> Vec<(Bytes, u64)> {
+        let tail = self.log.tail();
+        let (mut parts, mut bytes, mut next) = (Vec::new(), 0, position);
+        while bytes < bytes_max && next < self.log.confirmed() {
+            let Some(batch) = tail.batch(next) else { break };
+            bytes += batch.len();
+            next = self.behind(next, &batch);
+            parts.push((batch, next));
+        }
+        parts
+    }
+
+    /// Where the next batch begins behind these, which begin at `position`.
+    fn behind(&self, position: u64, batch: &[u8]) -> u64 {
+        let last = batch.len().checked_sub(SEAL_SIZE).and_then(|at| batch.get(at..));
+        match last.and_then(Seal::decode) {
+            Some(seal) => seal.end(),
+            // A blank record follows the seal: the segment ends.
+            None => self.log.end_of(position),
+        }
+    }
+
+    async fn batches_on_disk(&self, position: u64, bytes_max: usize) -> Result<Bytes, ReadError> {
+        let committed = self.log.confirmed().min(self.log.end_of(position));
+        if position >= committed {
+            // What lies there is in memory alone, which knows of no batch that begins at this place.
+            return Err(ReadError::Damaged {
+                physical_offset: self.log.physical(position),
+                reason: "no batch begins there".to_owned(),
+                next: None,
+            });
+        }
+        let mut wanted = bytes_max.max(SEAL_SIZE);
+        loop {
+            let size = usize::try_from(committed - position).unwrap_or(usize::MAX).min(wanted);
+            let read = self.log.segments().read(position, size).await;
+            if position < self.log.min() {
+                let deleted = io::Error::other("retention has deleted the segment");
+                return Err(self.unreadable(position, size, &deleted));
+            }
+            let read = read.map_err(|error| self.unreadable(position, size, &error));
+            self.log.note_outcome(Activity::Read, &read);
+            let bytes = read?;
+            let whole = sound_batches(&bytes);
+            if whole > 0 {
+                return Ok(bytes.slice(..whole));
+            }
+            if size < wanted || bytes.len() < size || whole_batches(&bytes) > 0 {
+                return Err(ReadError::Damaged {
+                    physical_offset: self.log.physical(position),
+                    reason: "no batch begins there, or not as it was sealed".to_owned(),
+                    next: None,
+                });
+            }
+            // One batch is longer than all that was asked for.
+            wanted = wanted.saturating_mul(4);
+        }
+    }
+
+    fn unreadable(&self, position: u64, size: usize, error: &io::Error) -> ReadError {
+        ReadError::Io {
+            physical_offset: self.log.physical(position),
+            size,
+            path: self.log.segments().directory().to_owned(),
+            reason: error.to_string(),
+        }
+    }
+
+    pub(crate) async fn chain_at(&self, position: u64) -> Result<Option<u32>, ReadError> {
+        let end = self.log.confirmed();
+        if position == end {
+            return Ok(Some(self.log.confirmed_crc()));
+        }
+        if position > end || position < self.log.min() {
+            return Ok(None);
+        }
+        let parts = match self.batches_from(position, 1).await {
+            // The batch there says nothing any more, but the one before it may.
+            Err(ReadError::Damaged { .. }) => return self.seal_that_ends_at(position).await,
+            parts => parts?,
+        };
+        let first = parts.first().map_or(&[][..], |(bytes, _next)| &bytes[..]);
+        Ok(first_seal(first)
+            .filter(|seal| seal.start == position)
+            .map(|seal| seal.previous))
+    }
+
+    /// The checksum of the seal of the batch that ends at a position, unless that batch is corrupt.
+    async fn seal_that_ends_at(&self, position: u64) -> Result<Option<u32>, ReadError> {
+        let Some(before) = position.checked_sub(1) else {
+            return Ok(None);
+        };
+        let base = self.log.base_of(before).max(self.log.min());
+        let mut at = self
+            .log
+            .boundary_below(before)
+            .map_or(base, |(start, _)| start.max(base));
+        let mut found = None;
+        while at < position && found.is_none() {
+            let parts = match self.batches_from(at, LOOK_SIZE).await {
+                Err(ReadError::Damaged { .. }) => return Ok(None),
+                parts => parts?,
+            };
+            for (batches, next) in parts {
+                for_each_seal(&batches, |seal| {
+                    let end = if seal.ends_segment {
+                        self.log.end_of(seal.start)
+                    } else {
+                        seal.end()
+                    };
+                    if end == position {
+                        found = Some(seal.crc);
+                    }
+                });
+                at = next;
+            }
+        }
+        Ok(found)
+    }
+
+    pub(crate) async fn batch_begins(&self, from: u64, to: u64) -> Result<Vec<LogPosition>, ReadError> {
+        let mut begins = Vec::new();
+        self.for_each_seal(from, to, |seal| {
+            begins.push(LogPosition {
+                position: seal.start,
+                chain: seal.previous,
+            });
+        })
+        .await?;
+        if to >= self.log.confirmed() {
+            begins.push(LogPosition {
+                position: self.log.confirmed(),
+                chain: self.log.confirmed_crc(),
+            });
+        }
+        Ok(begins)
+    }
+
+    pub(crate) async fn called_synced_from(&self, from: u64) -> Result<u64, ReadError> {
+        let mut synced = 0;
+        self.for_each_seal(from, u64::MAX, |seal| synced = seal.synced_to.max(synced))
+            .await?;
+        Ok(synced)
+    }
+
+    async fn for_each_seal(&self, from: u64, to: u64, mut visit: impl FnMut(&Seal)) -> Result<(), ReadError> {
+        let mut position = from;
+        while position < to.min(self.log.confirmed()) {
+            for (batches, next) in self.batches_from(position, LOOK_SIZE).await? {
+                for_each_seal(&batches, &mut visit);
+                position = next;
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,117 @@
+//! Narrow handles through which lower components notify the checkpointer and retention without depending on them.
+
+use runtime::sync::Notify;
+use std::cell::Cell;
+use std::ops::Range;
+
+/// The changes since the last checkpoint, and the wake-up of the checkpointer's task.
+#[derive(Debug, Default)]
+pub(crate) struct CheckpointSignal {
+    /// The committed position when the last checkpoint was taken.
+    taken_at: Cell<u64>,
+    /// The last checkpoint is out of date.
+    dirty: Cell<bool>,
+    /// A batch was committed since the shard was opened, so the broker has applied the recovered metadata.
+    has_committed: Cell<bool>,
+    wake: Notify,
+}
+
+impl CheckpointSignal {
+    pub(crate) fn taken_at(&self) -> u64 {
+        self.taken_at.get()
+    }
+
+    pub(crate) fn set_taken_at(&self, position: u64) {
+        self.taken_at.set(position);
+    }
+
+    pub(crate) fn is_dirty(&self) -> bool {
+        self.dirty.get()
+    }
+
+    pub(crate) fn set_dirty(&self, dirty: bool) {
+        self.dirty.set(dirty);
+    }
+
+    pub(crate) fn has_committed(&self) -> bool {
+        self.has_committed.get()
+    }
+
+    /// Makes checkpoints take a new snapshot of the broker's metadata from now on.
+    pub(crate) fn require_snapshot(&self) {
+        self.has_committed.set(true);
+    }
+
+    /// Records a commit up to `confirmed`. Returns whether the checkpointer must take or schedule a checkpoint.
+    pub(crate) fn note_commit(&self, confirmed: u64, checkpoint_bytes: u64) -> bool {
+        self.has_committed.set(true);
+        confirmed - self.taken_at.get() >= checkpoint_bytes || !self.dirty.replace(true)
+    }
+
+    pub(crate) fn wake(&self) {
+        self.wake.notify_one();
+    }
+
+    pub(crate) fn woken(&self) -> impl Future<Output = ()> {
+        self.wake.notified()
+    }
+}
+
+/// The progress of carry-forward, which the writer and retention share, and the wake-up of the retention task.
+#[derive(Debug, Default)]
+pub(crate) struct RetentionSignal {
+    /// In the last retention round a watermark kept a segment from being deleted.
+    blocking: Cell<bool>,
+    pass: Cell<Pass>,
+    wake: Notify,
+}
+
+/// One pass of retention over the log, to notice that it only moves live records in circles.
+#[derive(Clone, Copy, Debug, Default)]
+struct Pass {
+    /// The pass is complete when the log begins here. It starts with the first record that is carried.
+    end: u64,
+    deleted_bytes: u64,
+    carried_bytes: u64,
+}
+
+impl RetentionSignal {
+    pub(crate) fn is_blocking(&self) -> bool {
+        self.blocking.get()
+    }
+
+    pub(crate) fn set_blocking(&self, blocking: bool) {
+        self.blocking.set(blocking);
+    }
+
+    /// Notes bytes that were carried forward while the log's last segment began at `last_base`.
+    pub(crate) fn note_carried(&self, bytes: u64, last_base: u64) {
+        let mut pass = self.pass.get();
+        if pass.carried_bytes == 0 {
+            pass.end = last_base;
+        }
+        pass.carried_bytes += bytes;
+        self.pass.set(pass);
+    }
+
+    /// Notes that a range of the log was deleted. Returns whether it completes a pass that freed almost nothing.
+    pub(crate) fn note_deletion(&self, deleted: Range<u64>) -> bool {
+        let mut pass = self.pass.take();
+        pass.deleted_bytes += deleted.end - deleted.start;
+        if deleted.end < pass.end {
+            self.pass.set(pass);
+            return false;
+        }
+        // Seals and the unused ends of segments are not counted as carried.
+        pass.carried_bytes > pass.deleted_bytes / 5 * 4
+    }
+
+    /// Requests a retention round, because free space has shrunk or the rules have changed.
+    pub(crate) fn wake(&self) {
+        self.wake.notify_one();
+    }
+
+    pub(crate) fn woken(&self) -> impl Future<Output = ()> {
+        self.wake.notified()
+    }
+}

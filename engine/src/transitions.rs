@@ -1,0 +1,104 @@
+//! Changes that involve both the writer and a checkpoint: role changes, and jumps in a slave's log.
+
+use crate::IndexError;
+use crate::checkpoint::DamagedRange;
+use crate::checkpointer::Checkpointer;
+use crate::error::Error;
+use crate::log::CommitLog;
+use crate::log::batches::LogPosition;
+use crate::log::health::Backoff;
+use crate::planted::{self, Bug};
+use crate::role::Role;
+use crate::writer::Writer;
+use crate::writer::copied_log::CopyError;
+use std::rc::Rc;
+
+/// Orders the steps of each change. It has no state of its own.
+pub(crate) struct Transitions {
+    checkpointer: Rc<Checkpointer>,
+    writer: Rc<Writer>,
+    log: Rc<CommitLog>,
+}
+
+impl Transitions {
+    pub(crate) fn new(log: Rc<CommitLog>, writer: Rc<Writer>, checkpointer: Rc<Checkpointer>) -> Transitions {
+        Transitions {
+            checkpointer,
+            writer,
+            log,
+        }
+    }
+
+    pub(crate) fn begin_at(&self, begin: LogPosition) -> Result<(), CopyError> {
+        self.writer.begin_at(begin)?;
+        self.checkpointer.begin_at(begin.position);
+        Ok(())
+    }
+
+    pub(crate) async fn lead(&self, epoch: u32) -> Result<(), Error> {
+        if self.writer.follows() && !planted::is(Bug::LeadsBeforeCommit) {
+            // Copies are indexed by a follower's rules, and say which queue offsets are taken.
+            self.writer.all_committed().await?;
+        }
+        self.log.check_fence()?;
+        let last = self.writer.epoch();
+        if epoch < last {
+            return Err(Error::OldEpoch {
+                shard: self.log.id(),
+                epoch,
+                last,
+            });
+        }
+        if self.writer.follows() {
+            self.checkpointer.persist_replica_flag(false).await?;
+            self.writer.forget_next_offsets();
+        } else if epoch > last {
+            self.writer.end_batch();
+        }
+        self.writer.set_role(Role::Leader { epoch });
+        Ok(())
+    }
+
+    pub(crate) async fn follow(&self) -> Result<(), Error> {
+        self.writer.end_batch();
+        self.writer.set_role(Role::Follower);
+        self.writer.all_committed().await?;
+        self.checkpointer.persist_replica_flag(true).await
+    }
+
+    pub(crate) async fn skip_to(&self, to: LogPosition) -> Result<(), CopyError> {
+        self.writer.all_committed().await?;
+        let end = self.writer.end();
+        if to.position <= end {
+            return Err(CopyError::NotNext {
+                found: to.position,
+                end,
+                reason: "a part that is lost there is here",
+            });
+        }
+        self.writer.sync_to(end).await?;
+        {
+            // A checkpoint under way would write over what is noted now.
+            let _turn = self.log.lock_checkpoints().await;
+            self.log.damage_mut().push(DamagedRange {
+                from: end,
+                to: to.position,
+                reason: "it was damaged where it was copied from".to_owned(),
+            });
+            self.writer.pause_after_gap(to);
+        }
+        // Durable before anything is written behind it: a start would take the hole for the log's end.
+        let mut backoff = Backoff::default();
+        while let Err(error) = self.checkpointer.take_checkpoint().await {
+            if self.log.stopping() || matches!(error, Error::Index(IndexError::Fenced { .. })) {
+                return Err(self
+                    .log
+                    .fence_with("note damage of", self.log.segments().directory().to_owned(), &error)
+                    .into());
+            }
+            runtime::sleep(backoff.next_pause()).await;
+        }
+        self.writer.resume_after_gap();
+        Ok(())
+    }
+}
