@@ -1,8 +1,8 @@
-//! What a shard does beside its messages: index files and checkpoints.
+//! Writes index files and checkpoints in the background.
 //!
-//! Order of a checkpoint at position P, the confirm offset when it begins: snapshot of the broker's metadata, sync of the log to
-//! P, indexes made durable, then the file. Tails of queues that were in no page at the checkpoint before are written now, so a
-//! restart walks over two intervals at most.
+//! A checkpoint at the committed position P takes a snapshot of the broker's metadata, syncs the log to P, makes the
+//! indexes durable, and then writes its file. It also writes the queue tails that were in no page at the previous
+//! checkpoint, so recovery reads at most two intervals.
 
 pub(crate) mod ages;
 
@@ -26,7 +26,7 @@ use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::time::Duration;
 
-/// How long after a failure it is tried again.
+/// The pause before a retry.
 const RETRY: Duration = Duration::from_secs(1);
 
 /// Writes the indexes, the queue floors and checkpoints.
@@ -59,8 +59,8 @@ pub(crate) struct CheckpointerStart {
 
 /// Writes index pages as they fill, and takes checkpoints.
 pub(crate) async fn run_upkeep(checkpointer: Rc<Checkpointer>) {
-    // What this start had to read the next one would read again, and more: a broker that never lives for long would start ever
-    // later.
+    // Take a checkpoint at once after a long recovery. Otherwise a broker that restarts often would read more each
+    // time.
     let walked = checkpointer.signal.taken_at() - checkpointer.last.borrow().start;
     let mut checkpoint_due = (walked >= checkpointer.log.options().checkpoint_bytes).then(Instant::now);
     while !checkpointer.log.stopping() {
@@ -87,7 +87,7 @@ pub(crate) async fn run_upkeep(checkpointer: Rc<Checkpointer>) {
         };
         let woken = race(checkpointer.signal.woken(), checkpointer.log.stopped());
         match wait {
-            // After a failure not even a full page is a reason to hurry.
+            // After a failure, even a full page does not shorten the pause.
             Some(delay) if retry => race(runtime::sleep(delay), checkpointer.log.stopped())
                 .await
                 .into_unit(),
@@ -97,7 +97,7 @@ pub(crate) async fn run_upkeep(checkpointer: Rc<Checkpointer>) {
     }
 }
 
-/// Either way it is time to look again.
+/// Discards the result of a race whose winner does not matter.
 trait IntoUnit {
     fn into_unit(self);
 }
@@ -182,7 +182,7 @@ impl Checkpointer {
         self.checkpoint_at_least(self.log.confirmed(), true).await
     }
 
-    /// Writes full pages and tables. While the disk refuses, what waits is bounded by refusing appends.
+    /// Writes full pages and tables. While writes fail, refusing appends bounds the pending data.
     async fn write_indexes(&self) -> Result<(), Error> {
         let written = self.indexes.try_write_indexes().await;
         self.log.note_outcome(Activity::Index, &written);
@@ -208,13 +208,13 @@ impl Checkpointer {
         self.checkpoint_at_least(self.signal.taken_at(), false).await
     }
 
-    /// Takes a checkpoint; no index needs to be fed from below `target`.
+    /// Takes a checkpoint after which no index needs a replay from below `target`.
     async fn checkpoint_at_least(&self, target: u64, clean: bool) -> Result<(), Error> {
         let _turn = self.log.lock_checkpoints().await;
         self.log.check_fence()?;
         self.signal.set_dirty(false);
         let position = self.log.confirmed();
-        // Until more is known, a walk may begin where the confirmed batches end.
+        // The fallback start for recovery is the end of the committed batches.
         let end = (position, self.log.confirmed_crc());
         let mut next = self.last.borrow().clone();
         next.damage.clone_from(&self.log.damage());
@@ -224,12 +224,13 @@ impl Checkpointer {
                 .extend(self.writer.source_position().map(imported::position_record));
             // In this order the file holds no record twice.
             next.metadata.sort_by_key(is_later);
-            // It may say what is appended and not committed: a crash must not leave that without the rest of its batch.
+            // The snapshot may reflect uncommitted records, so their batches must be durable before the checkpoint is.
             let said = self.writer.end();
             self.writer.committed_to(said).await?;
             self.writer.sync_to(said).await?;
         }
-        // Who waited for a commit may be about to note it: what came since the last checkpoint is taken from the log as well.
+        // A task that waited for a commit may not have applied it yet, so recovery also replays the records since the
+        // last checkpoint.
         next.snapshot_position = if clean { position } else { self.signal.taken_at() };
         let taken = self.make_checkpoint(&mut next, end, target.min(position), clean).await;
         self.log.note_outcome(Activity::Checkpoint, &taken);
@@ -243,7 +244,7 @@ impl Checkpointer {
         self.deletable_to.set(self.last.borrow().start.min(next.start));
         self.log.drop_boundaries_below(next.start);
         if self.signal.has_committed() {
-            // The next snapshot is the broker's again.
+            // The next checkpoint takes a new snapshot from the broker.
             next.metadata = Vec::new();
         }
         *self.log.damage_mut() = std::mem::take(&mut next.damage);
@@ -326,7 +327,8 @@ impl Checkpointer {
         Ok(())
     }
 
-    /// A start must know whose disk the seals speak of that it finds behind the last checkpoint.
+    /// Records in a checkpoint whether the log is a replica. Recovery must know whether the synced positions in later
+    /// seals refer to this disk or the master's.
     pub(crate) async fn persist_replica_flag(&self, copies: bool) -> Result<(), Error> {
         if self.copies.replace(copies) == copies {
             return Ok(());

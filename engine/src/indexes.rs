@@ -95,7 +95,7 @@ impl Indexes {
         let start = usize::try_from(entry.position - batch.start).expect("a batch is in memory");
         let entry = StoredEntry::of_record(entry, &batch.bytes[start..][..arrival.size as usize]);
         match self.queues.append_stored(arrival.queue, arrival.queue_offset.0, entry) {
-            // Messages before it went with the other log's older segments, or with damage there.
+            // The preceding messages were in segments that the source log had deleted, or in a corrupt range there.
             Err(IndexError::NotNext { expected, .. })
                 if matches!(role, Role::Follower | Role::Importer { .. }) && arrival.queue_offset.0 > expected =>
             {
@@ -109,7 +109,8 @@ impl Indexes {
                     .append_in_skipped_stored(arrival.queue, arrival.queue_offset.0, entry)
             }
             Err(IndexError::NotNext { topic, queue_id, .. }) => {
-                // Its topic was deleted after the handle was made; this is the first message of the topic's next life.
+                // The topic was deleted after the slot was obtained, so this is the first message of the recreated
+                // topic.
                 self.queues.queue(&topic, queue_id)?;
                 self.queues.append_stored(arrival.queue, arrival.queue_offset.0, entry)
             }
@@ -121,7 +122,7 @@ impl Indexes {
         self.log.layout().shard_dir(self.log.id()).join("consumequeue")
     }
 
-    /// Entries of a queue; where they are damaged they are made again from the log.
+    /// Reads entries of a queue, and rebuilds corrupt ones from the log.
     pub(crate) async fn stored_entries(
         &self,
         queue: QueueSlot,
@@ -150,7 +151,7 @@ impl Indexes {
         }
     }
 
-    /// Puts the entries of a hole in place, from the records of the log.
+    /// Rebuilds the entries of a hole from the log.
     async fn fill(&self, hole: &crate::consume_queue::Hole) -> Result<(), ReadError> {
         tracing::warn!(shard = self.log.id().get(), %hole, "consume queue entries are made again from the log");
         let from = hole.positions.start.max(self.log.min());
@@ -217,7 +218,7 @@ impl Indexes {
     }
 }
 
-/// Merges runs of the key index, slowly. Ends at once when the shard closes: half a merge is as good as none.
+/// Merges runs of the key index at a limited rate. Abandons a merge in progress when the shard closes.
 pub(crate) async fn run_merger(indexes: Rc<Indexes>) {
     let Some(keys) = &indexes.keys else { return };
     while !indexes.log.stopping() {

@@ -246,7 +246,7 @@ impl CommitLog {
         self.layout.options()
     }
 
-    /// For whoever has moved a position: the order at the head of this file holds, or nothing that is decided by it can be trusted.
+    /// Asserts the order of the positions, given the `end` of the appended data. Call it after moving a position.
     pub(crate) fn check_positions(&self, end: u64) {
         let positions = &self.positions;
         let (min, synced, written) = (positions.min.get(), positions.synced.get(), positions.written.get());
@@ -266,12 +266,12 @@ impl CommitLog {
         self.layout.offset_form().offset(self.id, position)
     }
 
-    /// Where in the shard's log a record of its lies.
+    /// The position in this log that a physical offset refers to.
     pub(crate) fn position(&self, physical_offset: PhysicalOffset) -> u64 {
         self.layout.offset_form().position(physical_offset)
     }
 
-    /// Why the shard takes no more data, if so.
+    /// Why the shard is fenced, if it is.
     pub(crate) fn fenced(&self) -> Option<FenceReason> {
         self.fence.borrow().clone()
     }
@@ -280,7 +280,7 @@ impl CommitLog {
         self.fenced().map_or(Ok(()), Err)
     }
 
-    /// Takes no more data from now on; the first reason stays. The writer fails what was appended and not committed.
+    /// Fences the shard and returns the first reason recorded. The writer then fails all uncommitted batches.
     pub(crate) fn fence_with(&self, action: &'static str, path: PathBuf, answer: &dyn fmt::Display) -> FenceReason {
         let reason = FenceReason {
             action,
@@ -298,7 +298,7 @@ impl CommitLog {
         reason
     }
 
-    /// One in every MiB is enough: a walk that starts a little too early only reads a little more.
+    /// Records about one boundary per MiB, since a walk that starts slightly early only reads slightly more.
     pub(crate) fn note_boundary(&self, start: u64, previous_crc: u32) {
         let distance = BOUNDARY_DISTANCE.min(self.layout.segment_size() / 4);
         let mut boundaries = self.boundaries.borrow_mut();
@@ -307,19 +307,19 @@ impl CommitLog {
         }
     }
 
-    /// The last known begin of a batch that is not above `position`, with the CRC of the seal before.
+    /// The last known start of a batch at or before `position`, with the CRC of the previous seal.
     pub(crate) fn boundary_below(&self, position: u64) -> Option<(u64, u32)> {
         let boundaries = self.boundaries.borrow();
         let after = boundaries.partition_point(|(start, _)| *start <= position);
         boundaries.get(after.checked_sub(1)?).copied()
     }
 
-    /// Whether the tasks should end.
+    /// Whether the tasks must exit.
     pub(crate) fn stopping(&self) -> bool {
         self.closing.get() || self.fence.borrow().is_some()
     }
 
-    /// Waits until the tasks should end.
+    /// Waits until the tasks must exit.
     pub(crate) async fn stopped(&self) {
         loop {
             let woken = self.stop.notified();
@@ -369,13 +369,13 @@ impl CommitLog {
                 }
             }
             position = batch.next;
-            // A long walk shares the core with everybody else.
+            // A long walk must not starve the other tasks on this core.
             runtime::yield_now().await;
         }
         Ok(whole)
     }
 
-    /// Where the marked range at `position` ends.
+    /// The end of the corrupt range that contains `position`, if any.
     pub(crate) fn quarantined(&self, position: u64) -> Option<u64> {
         known_damage(&self.damage(), position)
     }
@@ -419,7 +419,7 @@ impl fmt::Debug for CommitLog {
     }
 }
 
-/// What a log says of itself in each of its records and seals.
+/// The identity that a log stores in its records and seals.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct LogIdentity {
     pub(crate) shard: ShardId,
@@ -428,7 +428,7 @@ pub(crate) struct LogIdentity {
 }
 
 impl LogIdentity {
-    /// The physical offset of what lies at a position.
+    /// The physical offset of a position.
     pub(crate) fn physical(&self, position: u64) -> PhysicalOffset {
         self.offsets.offset(self.shard, position)
     }

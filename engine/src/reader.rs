@@ -55,12 +55,12 @@ pub(crate) struct Reader {
     log: Rc<CommitLog>,
 }
 
-/// Whether a read takes more.
+/// Whether a read can take more records.
 #[derive(PartialEq, Eq)]
 enum Step {
     More,
     Full,
-    /// The message's segment was deleted after the queue was asked.
+    /// The message's segment was deleted after its entry was read.
     Removed,
 }
 
@@ -108,7 +108,7 @@ impl Reader {
         stats.cold_cache_bytes = self.cached_bytes();
     }
 
-    /// All from memory, or `None`.
+    /// Serves a read from memory, or returns `None`.
     pub(crate) fn read_hot(&self, request: &ReadRequest) -> Option<ReadResult> {
         let mut gathering = match self.begin_read(request) {
             Ok(gathering) => gathering,
@@ -261,13 +261,13 @@ impl Reader {
         Ok(Some((buffer, within)))
     }
 
-    /// Status of what cannot be read at all, or a read that can begin.
+    /// Starts a read, or returns its final result if the offset is out of range.
     fn begin_read(&self, request: &ReadRequest) -> Result<Gathering, ReadResult> {
         let bounds = self.indexes.readable_bounds(request.queue);
         let (min, max, from) = (bounds.start, bounds.end, request.from.0);
         let none = |status, next| Err(ReadResult::none(status, next, min, max));
         if from > max && from <= self.indexes.queues().bounds(request.queue).end {
-            // A group was told of these before the start that hides them. It waits, and is not sent back.
+            // A consumer group read these messages before the restart that hid them. It waits instead of being reset.
             return none(ReadStatus::OffsetOverflowOne, from);
         }
         if max == 0 {
@@ -298,8 +298,8 @@ impl Reader {
         ))
     }
 
-    /// Leads a reader on when the deletion is over. Until then the queue's bounds say that the message is there, and of a compacted topic the reader
-    /// would be led past its copy as well.
+    /// Returns the next offset once the deletion has finished. Until then the queue's bounds still include the message,
+    /// and a consumer of a compacted topic would skip its copy as well.
     async fn behind_removed(&self, queue: QueueSlot, removed: QueueOffset) -> ReadResult {
         drop(self.log.lock_checkpoints().await);
         let bounds = self.indexes.readable_bounds(queue);
@@ -307,7 +307,7 @@ impl Reader {
         ReadResult::none(ReadStatus::MessageWasRemoving, next, bounds.start, bounds.end)
     }
 
-    /// The queue said that it has this message, and then had no entry for it.
+    /// The result for a message that was within the queue's bounds but has no entry.
     fn vanished(&self, request: &ReadRequest, gathering: Gathering) -> ReadResult {
         if gathering.result.count > 0 {
             return self.finish(gathering);
@@ -321,7 +321,7 @@ impl Reader {
         ReadResult::none(status, next, bounds.start, bounds.end)
     }
 
-    /// Checks what came from the disk, of a batch that matches its seal.
+    /// Checks that a record from a verified batch is the expected one.
     fn check(&self, position: u64, bytes: &[u8], is_it: impl FnOnce(&RecordView<'_>) -> bool) -> Result<(), ReadError> {
         let physical_offset = self.log.physical(position);
         let damaged = |reason: String| ReadError::Damaged {

@@ -1,4 +1,4 @@
-//! A shard at rest gives back the memory of its caches, and then wakes up for nothing.
+//! Releases the memory of an idle shard's caches, and then sleeps until they fill again.
 
 use crate::log::{CommitLog, TRICKLE};
 use crate::reader::Reader;
@@ -8,7 +8,7 @@ use runtime::sync::race;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// Between two looks: what the page cache has is soon read again, what only the disk has is not.
+/// The polling interval. It is longer for direct I/O, where evicted data must be read from the disk again.
 const PERIOD: Duration = Duration::from_secs(30);
 const PERIOD_DIRECT: Duration = Duration::from_secs(300);
 

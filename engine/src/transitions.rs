@@ -37,7 +37,7 @@ impl Transitions {
 
     pub(crate) async fn lead(&self, epoch: u32) -> Result<(), Error> {
         if self.writer.follows() && !planted::is(Bug::LeadsBeforeCommit) {
-            // Copies are indexed by a follower's rules, and say which queue offsets are taken.
+            // Replicated batches must be indexed by a slave's rules, and they determine the next queue offsets.
             self.writer.all_committed().await?;
         }
         self.log.check_fence()?;
@@ -78,7 +78,7 @@ impl Transitions {
         }
         self.writer.sync_to(end).await?;
         {
-            // A checkpoint under way would write over what is noted now.
+            // A checkpoint in progress would overwrite the new range.
             let _turn = self.log.lock_checkpoints().await;
             self.log.damage_mut().push(DamagedRange {
                 from: end,
@@ -87,7 +87,8 @@ impl Transitions {
             });
             self.writer.pause_after_gap(to);
         }
-        // Durable before anything is written behind it: a start would take the hole for the log's end.
+        // The gap must be durable before anything is written after it, or recovery would treat it as the end of the
+        // log.
         let mut backoff = Backoff::default();
         while let Err(error) = self.checkpointer.take_checkpoint().await {
             if self.log.stopping() || matches!(error, Error::Index(IndexError::Fenced { .. })) {

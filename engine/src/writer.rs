@@ -1,8 +1,8 @@
-//! The writer of a shard's log: many appends, one write, one sync.
+//! The writer of a shard's commitlog, which groups many appends into one write and one sync.
 //!
-//! The first append after a pause wakes the writer, which runs after the tasks that were ready in that turn of the event loop:
-//! what they all append is one batch, without a timer. While a batch is on its way to the disk, the next one gathers. One
-//! commit is in flight at a time: two cost more than one larger.
+//! The first append after a pause wakes the writer, which runs after the tasks that are ready in that iteration of the
+//! event loop. Their appends form one batch, without a timer. The next batch fills while this one is written. Only one
+//! commit is in flight at a time, since two cost more than a single larger one.
 //!
 //! Async flush: write, commit; the flusher syncs in the background, once an interval or after [`SYNC_SIZE`], and only when there is
 //! something to sync. Sync flush: write, sync, commit. Where the log is written directly (see [`crate::log::log_writer`]) a write is a
@@ -49,7 +49,7 @@ use std::time::Duration;
 use writeback::Writeback;
 use zeros_ahead::ZerosAhead;
 
-/// Bytes after which the flusher does not wait for its interval to end: a start after a kill writes again what was not synced.
+/// Unsynced bytes at which the flusher syncs before its interval ends, since recovery must rewrite unsynced data.
 const SYNC_SIZE: u64 = 64 << 20;
 
 /// Accepts appends, writes them to the commitlog and commits them.
@@ -117,7 +117,7 @@ struct WriteCounters {
     commit_time_max_recent: Cell<Duration>,
 }
 
-/// Writes what is appended until the shard closes or is fenced.
+/// Writes appended batches until the shard closes or is fenced.
 pub(crate) async fn run_writer(writer: Rc<Writer>) {
     loop {
         writer.woken.set(false);
@@ -133,14 +133,14 @@ pub(crate) async fn run_writer(writer: Rc<Writer>) {
             continue;
         }
         if let Err(reason) = writer.write_and_commit(batches).await {
-            // What was appended meanwhile fails as well, in order.
+            // Batches that were appended in the meantime fail too, in order.
             let rest = writer.staging.borrow_mut().take(writer.marks());
             return writer.fail(rest, &reason);
         }
     }
 }
 
-/// Makes what is written durable in the background, one interval after it came.
+/// Syncs written data in the background, one interval after the write.
 pub(crate) async fn run_flusher(writer: Rc<Writer>) {
     while !writer.log.stopping() {
         if writer.log.synced() == writer.log.written() {
@@ -282,7 +282,7 @@ impl Writer {
                 (self.hooks.on_written)(batch.id);
             }
         }
-        // The consume queues forget a topic for ever, so its deletion must be there after any crash.
+        // The consume queues delete a topic permanently, so the deletion record must survive any crash.
         if (in_sync_mode && !planted::is(Bug::AckBeforeSync)) || batches.iter().any(|batch| !batch.deletions.is_empty())
         {
             self.sync_to(written).await?;
@@ -290,7 +290,7 @@ impl Writer {
         self.log.check_fence()
     }
 
-    /// Parts that follow each other, those of one segment together: where they begin, where the next one does, their bytes.
+    /// Groups consecutive parts by segment. Returns the start, end and bytes of each group.
     fn by_segment(&self, parts: &[LogPart]) -> Vec<(u64, u64, Vec<Bytes>)> {
         let same_segment =
             |one: &LogPart, other: &LogPart| self.log.base_of(one.start) == self.log.base_of(other.start);
@@ -303,11 +303,11 @@ impl Writer {
         .collect()
     }
 
-    /// Writes parts that follow each other.
+    /// Writes consecutive parts.
     async fn write(&self, parts: &[LogPart]) -> Result<(), FenceReason> {
         let behind = self.log.written() - self.log.synced();
         if behind > self.log.options().unsynced_bytes_max {
-            // A start after a crash counts on the bound.
+            // Recovery relies on this bound.
             self.sync_to(self.log.written()).await?;
         }
         if self.log.options().flush == FlushMode::Async && !self.log_writer.is_direct() {
@@ -380,7 +380,8 @@ impl Writer {
         })
     }
 
-    /// Makes everything up to `target`, which is written, durable. One at a time; who comes meanwhile is served by the next.
+    /// Makes the written data durable up to `target`. One sync runs at a time, and the next one covers all waiting
+    /// callers.
     pub(crate) async fn sync_to(&self, target: u64) -> Result<(), FenceReason> {
         let _turn = self.sync_lock.acquire().await;
         if self.log.synced() >= target {

@@ -1,8 +1,8 @@
-//! What readers see of a queue: all that is committed, or less, while others must have a message before it is acknowledged. One that a
-//! consumer has seen and that is lost with its master would leave the consumer behind messages that it never got.
+//! Hides committed messages from consumers until the replicas have them. A consumer that read a message which is then
+//! lost with its master would have an offset beyond messages that it never received.
 //!
-//! A queue that readers see only a part of is noted with its first hidden message. The broker hides what it is told of commits, one by one, and shows
-//! it again; a start that finds such messages at the end of its log, from before, hides them all at once.
+//! Each queue records its first hidden message. The broker hides and shows messages one by one. After a restart, the
+//! unconfirmed end of the log is hidden as a whole.
 
 use super::Indexes;
 use crate::QueueSlot;
@@ -10,32 +10,32 @@ use crate::message::Arrival;
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-/// What readers do not see.
+/// The messages that consumers cannot read yet.
 #[derive(Debug, Default)]
 pub(super) struct Hidden {
-    /// From this position on; `None`: nothing.
+    /// The first hidden position; `None` if nothing is hidden.
     from: Option<u64>,
     /// Queues with hidden messages.
     queues: BTreeMap<QueueSlot, HiddenPart>,
-    /// What a start has found.
+    /// The unconfirmed end of the log after a restart.
     found: Option<FoundEnd>,
 }
 
-/// The end of a queue that readers do not see.
+/// The hidden end of a queue.
 #[derive(Clone, Copy, Debug)]
 struct HiddenPart {
-    /// Its first message.
+    /// The queue offset of the first hidden message.
     first: i64,
-    /// How often something was hidden, less how often it was shown.
+    /// The number of calls to `hide` minus the number of calls to `show`.
     times: usize,
 }
 
-/// The end of the log that a start has found.
+/// The unconfirmed end of the log after a restart.
 #[derive(Debug)]
 struct FoundEnd {
     /// Where the log ended.
     end: u64,
-    /// Queues with messages in it, and the last one of each.
+    /// The last queue offset of each queue that has messages in this range.
     last: BTreeMap<QueueSlot, i64>,
 }
 
@@ -45,12 +45,12 @@ impl Hidden {
             first: offset,
             times: 0,
         });
-        // A topic that was deleted and made again begins at 0.
+        // A recreated topic restarts at offset 0.
         part.first = part.first.min(offset);
         part.times += 1;
     }
 
-    /// Shows a queue up to this message, where all before it are shown.
+    /// Shows these offsets, provided that all earlier ones are visible.
     fn show(&mut self, queue: QueueSlot, offsets: Range<i64>) {
         let Some(part) = self.queues.get_mut(&queue) else {
             return;
@@ -108,7 +108,7 @@ impl Indexes {
             })
             .await;
         if !whole.is_ok_and(|whole| whole) {
-            // What cannot be read now may be of any queue, and may be read a moment later.
+            // The unreadable part may belong to any queue, and may become readable later.
             self.queues.for_each(|queue, _topic, _queue_id, bounds| {
                 if !bounds.is_empty() {
                     last.insert(queue, bounds.start..bounds.end - 1);
@@ -131,7 +131,7 @@ impl Indexes {
         self.hidden.borrow().from
     }
 
-    /// The oldest queue offset, and the one behind the last that readers may see.
+    /// The range of queue offsets that consumers may read.
     pub(crate) fn readable_bounds(&self, queue: QueueSlot) -> Range<i64> {
         let all = self.queues.bounds(queue);
         match self.hidden.borrow().queues.get(&queue) {

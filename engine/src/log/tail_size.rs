@@ -1,7 +1,7 @@
-//! How many of the newest batches stay in memory where the page cache holds none of them: as many as memory is free for.
+//! Sizes the tail cache of a log that bypasses the page cache.
 //!
-//! A log that is written past the page cache would be read from the disk by every consumer that is a little behind. So its tail cache grows
-//! into memory that nobody uses, up to half of it, and gives back what somebody else wants. At rest all of it goes: [`crate::rest`].
+//! Every slightly lagging consumer would read such a log from the disk. The tail cache therefore grows into up to half
+//! of the free memory, and shrinks when other processes need it. An idle shard releases it all: see [`crate::rest`].
 
 use crate::log::CommitLog;
 use runtime::sync::race;
@@ -9,9 +9,9 @@ use runtime::{allocator, machine};
 use std::rc::Rc;
 use std::time::Duration;
 
-/// It grows by so much before memory is looked at again.
+/// The maximum growth between two checks of free memory.
 const STEP: usize = 64 << 20;
-/// Memory is looked at no more often than this, and at least as often as that while any of it is in use.
+/// The minimum and, while the cache has grown, the maximum time between two checks of free memory.
 const PAUSE: Duration = Duration::from_millis(100);
 const INTERVAL: Duration = Duration::from_secs(1);
 
@@ -36,7 +36,7 @@ pub(crate) async fn run_tail_sizer(log: Rc<CommitLog>) {
     }
 }
 
-/// What a cache of `used` bytes may have, where `free` bytes of memory are left beside it and `shards` do the same.
+/// The size limit of a cache that holds `used` bytes, when `shards` caches share `free` bytes of memory.
 pub(crate) fn size_max(least: usize, used: usize, free: Option<u64>, shards: usize) -> usize {
     let free = free.map_or(0, |free| usize::try_from(free).unwrap_or(usize::MAX));
     let share = (free / shards).saturating_add(used) / 2;

@@ -90,7 +90,7 @@ impl Reader {
         parts
     }
 
-    /// Where the next batch begins behind these, which begin at `position`.
+    /// The position after these batches, which start at `position`.
     fn behind(&self, position: u64, batch: &[u8]) -> u64 {
         let last = batch.len().checked_sub(SEAL_SIZE).and_then(|at| batch.get(at..));
         match last.and_then(Seal::decode) {
@@ -103,7 +103,7 @@ impl Reader {
     async fn batches_on_disk(&self, position: u64, bytes_max: usize) -> Result<Bytes, ReadError> {
         let committed = self.log.confirmed().min(self.log.end_of(position));
         if position >= committed {
-            // What lies there is in memory alone, which knows of no batch that begins at this place.
+            // The position is not committed, so no batch can be read there.
             return Err(ReadError::Damaged {
                 physical_offset: self.log.physical(position),
                 reason: "no batch begins there".to_owned(),
@@ -132,7 +132,7 @@ impl Reader {
                     next: None,
                 });
             }
-            // One batch is longer than all that was asked for.
+            // The first batch is larger than the requested size.
             wanted = wanted.saturating_mul(4);
         }
     }
@@ -155,7 +155,7 @@ impl Reader {
             return Ok(None);
         }
         let parts = match self.batches_from(position, 1).await {
-            // The batch there says nothing any more, but the one before it may.
+            // The batch is corrupt, but the seal of the previous one may be intact.
             Err(ReadError::Damaged { .. }) => return self.seal_that_ends_at(position).await,
             parts => parts?,
         };

@@ -19,11 +19,11 @@ use std::cell::Cell;
 use std::ops::Range;
 use std::rc::Rc;
 
-/// Bytes of a block; they are counted from the begin of their segment.
+/// The size of a block. Blocks are aligned to the start of their segment.
 const BLOCK_SIZE: u64 = 128 << 10;
-/// Read at once past the page cache: the best rate of a disk.
+/// Blocks per direct read, chosen for the best disk throughput.
 const BLOCKS_AT_ONCE: u64 = 8;
-/// What the kernel is asked for at once, each time that so much was read.
+/// The step of read-ahead requests to the kernel.
 const AHEAD: u64 = 4 << 20;
 
 /// A part of the log in memory.
@@ -34,7 +34,7 @@ pub(crate) struct Block(Rc<Loaded>);
 struct Loaded {
     start: u64,
     bytes: Bytes,
-    /// From where to where it matches the seals of its batches.
+    /// The range that has been verified against its seals.
     checked: Cell<(u64, u64)>,
 }
 
@@ -57,7 +57,7 @@ impl Block {
         self.0.start + self.0.bytes.len() as u64
     }
 
-    /// What lies here of a part of the log.
+    /// The intersection of a range of the log with this block.
     fn part(&self, from: u64, to: u64) -> Bytes {
         let within = |position: u64| {
             let position = position.clamp(self.0.start, self.end());
@@ -66,13 +66,14 @@ impl Block {
         self.0.bytes.slice(within(from)..within(to.max(from)))
     }
 
-    /// Whether what lies here of a part of the log was checked.
+    /// Whether the intersection of a range with this block has been verified.
     fn is_checked(&self, from: u64, to: u64) -> bool {
         let (checked_from, checked_to) = self.0.checked.get();
         checked_from <= from.max(self.0.start) && to.min(self.end()) <= checked_to
     }
 
-    /// Batches are checked up to the end of the block, so parts that do not touch come from readers that jump: the last one counts.
+    /// Batches are verified up to the end of the block, so disjoint ranges come from random reads. The latest one is
+    /// kept.
     fn note_checked(&self, from: u64, to: u64) {
         let (from, to) = (from.max(self.0.start), to.min(self.end()));
         let (begin, end) = self.0.checked.get();
@@ -102,7 +103,7 @@ fn joined(blocks: &[Block], from: u64, to: u64) -> Bytes {
     whole.freeze()
 }
 
-/// Blocks that are being read; others wait for them. It ends with this, however the reader ends.
+/// Marks blocks as being read, so that other readers wait. Dropping it wakes them, even if the read is cancelled.
 struct UnderWay<'a> {
     reader: &'a Reader,
     blocks: &'a [u64],
@@ -172,8 +173,8 @@ impl Reader {
         self.blocks(from, to).await
     }
 
-    /// Checks the batch that the record from `position` to `end` is in, and gives its blocks: the very bytes that were checked, whether
-    /// the cache has room for all of them or not. `None` when the log has been deleted there.
+    /// Verifies the batch of the record at `position..end`. Returns the blocks that were verified, even if the cache
+    /// cannot hold them all, or `None` if the segment was deleted.
     async fn check_batch(&self, position: u64, end: u64) -> Result<Option<Vec<Block>>, ReadError> {
         let damaged = |to: u64, reason: String| Err(self.damaged(position, position..to, reason));
         let segment_end = self.log.end_of(position).min(self.log.confirmed());
@@ -229,7 +230,7 @@ impl Reader {
         Ok(Some(blocks))
     }
 
-    /// Checks the whole batches that follow in a block, up to the first that is not sound: who reads that one is told.
+    /// Verifies the following whole batches in a block. Stops at a corrupt one, which is reported when it is read.
     fn check_on(&self, block: &Block, from: u64) {
         let mut at = from;
         while let Some(seal) = first_seal(&block.part(at, u64::MAX)) {
@@ -246,7 +247,7 @@ impl Reader {
         (seal.shard, seal.store_id, seal.position()) == (self.log.id(), self.log.layout().store_id(), position)
     }
 
-    /// What was read wrongly must not be believed for as long as it stays in memory.
+    /// Reports a corrupt batch and evicts its blocks, so that a bad read does not stay cached.
     fn damaged(&self, position: u64, batch: Range<u64>, reason: String) -> ReadError {
         tracing::error!(shard = self.log.id().get(), position, %reason, "a batch of the log is damaged");
         self.cold
@@ -278,7 +279,7 @@ impl Reader {
         position - (position - self.log.base_of(position)) % BLOCK_SIZE
     }
 
-    /// Bytes of a block that can be read by now.
+    /// The number of committed bytes in a block.
     fn block_size(&self, start: u64) -> usize {
         let end = (start + BLOCK_SIZE)
             .min(self.log.end_of(start))
@@ -302,7 +303,7 @@ impl Reader {
         }
     }
 
-    /// Reads the block at `start`, and what else is worth it.
+    /// Reads the block at `start`, with read-ahead if the access is sequential.
     async fn read_block(&self, start: u64) -> Result<Option<Block>, ReadError> {
         let Some(segment) = self.log.segments().get(start) else {
             return Ok(None);
@@ -321,7 +322,7 @@ impl Reader {
             .map(|start| self.log.segments().read(*start, self.block_size(*start)));
         let reads = join_all(reads).await;
         if self.log.segments().get(start).is_none() {
-            // Its segment went meanwhile: it could not be opened, or its file has become another segment.
+            // The segment was deleted in the meantime, so its file was missing or has been recycled.
             return Ok(None);
         }
         let mut wanted = None;
@@ -346,7 +347,7 @@ impl Reader {
                     self.log.note_failure(Activity::Read, &error);
                     return Err(error);
                 }
-                // Who wants that one is told.
+                // The error is reported when a reader needs that block.
                 Err(_) => {}
             }
         }
@@ -355,7 +356,7 @@ impl Reader {
         Ok(wanted)
     }
 
-    /// Blocks that follow in the same segment and are neither here nor on their way.
+    /// The following blocks of the segment that are neither cached nor being read.
     fn blocks_behind(&self, start: u64) -> impl Iterator<Item = u64> {
         let end = self.log.end_of(start).min(self.log.confirmed());
         (1..BLOCKS_AT_ONCE)
@@ -365,7 +366,7 @@ impl Reader {
             })
     }
 
-    /// Tells the kernel that what follows will be wanted.
+    /// Requests read-ahead of a range from the kernel.
     pub(crate) fn read_ahead(&self, Range { start, end }: Range<u64>) {
         let Some(segment) = self.log.segments().get(start) else {
             return;
@@ -393,7 +394,7 @@ impl Reader {
     }
 }
 
-/// Bytes of the records that `bytes` begin with, up to the first header that is a seal's, none, or cut off.
+/// The size of the records at the start of `bytes`, up to the first seal or invalid or incomplete header.
 fn size_of_records(bytes: &[u8]) -> u64 {
     let mut at = 0;
     while let Some((Kind::Message | Kind::Metadata, size)) = bytes.get(at..).and_then(kind_and_size) {

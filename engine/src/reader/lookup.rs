@@ -13,7 +13,7 @@ use crate::reader::Reader;
 use bytes::Bytes;
 use protocol::message::record::{self, RecordView};
 
-/// Positions that one look into the key index gives.
+/// The most positions that one query of the key index returns.
 const CANDIDATES_MAX: usize = 256;
 /// Bytes read at once in search of the first seal of a segment.
 const SEAL_SEARCH_SIZE: usize = 64 << 10;
@@ -49,7 +49,7 @@ impl Reader {
         else {
             return Ok(None);
         };
-        // The asker may have made the position up: what does not say that it lies here is no record.
+        // The position comes from a client, so accept only a record that stores it as its own offset.
         let own = crate::log::control_record::own_offset(crate::log::control_record::Kind::Message, &header);
         if own != Some(self.log.physical(position)) || size > record_size_max(self.log.layout().segment_size()) {
             return Ok(None);
@@ -172,7 +172,7 @@ impl Reader {
         }
     }
 
-    /// When the first record of a segment was stored; `None` while there is none, or it cannot be made out.
+    /// When the first record of a segment was stored; `None` if there is none or the time cannot be determined.
     pub(crate) async fn first_store_time(
         &self,
         segment: &crate::log::segmented_log::Segment,
@@ -188,7 +188,7 @@ impl Reader {
             self.log.layout().log_identity(self.log.id()),
             SEAL_SEARCH_SIZE,
         );
-        // The seal's time is that of the batch, the same to the millisecond as its records'. Behind damage any later one will do.
+        // The seal has the same time as its records, to the millisecond. After a corrupt range, any later seal will do.
         let time = walk.next_seal(segment.base).await?.map(|seal| seal.wall_clock_ms);
         segment.first_store_time.set(time);
         Ok(time)

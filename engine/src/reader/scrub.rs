@@ -15,7 +15,7 @@ use std::time::Duration;
 
 /// Bytes read at once: small, since a window is checked in one go on the shard's core.
 const WINDOW_SIZE: usize = 256 << 10;
-/// Between two rounds, and before the first: a broker that starts has better things to read.
+/// The pause between rounds. It also precedes the first round, to leave the disk to a broker that is starting.
 const PAUSE: Duration = Duration::from_secs(600);
 /// Attempts to read one position before the rest of its segment is left to the next round.
 const READ_ATTEMPTS: u32 = 8;

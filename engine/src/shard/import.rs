@@ -7,15 +7,14 @@ use protocol::model::QueueOffset;
 use std::ops::Range;
 
 impl Shard {
-    /// Up to which position of the other broker's log its records are here, as far as that is committed; `None` if nothing was ever
-    /// imported.
+    /// The committed position up to which the source log has been imported; `None` if nothing was ever imported.
     #[must_use]
     pub fn source_position(&self) -> Option<u64> {
         self.0.writer.source_position()
     }
 
-    /// A queue that has no messages here, since the other broker has deleted all that it had, goes on at `next`. Nothing happens to a queue that has
-    /// messages, or is as far: `None`.
+    /// Makes an empty queue continue at `next`, because the source broker has deleted all of its messages. Returns
+    /// `None` and changes nothing if the queue has messages or has already reached `next`.
     ///
     /// # Errors
     /// [`ImportError::Refused`]
@@ -27,8 +26,9 @@ impl Shard {
         self.0.writer.begin_queue(topic, queue_id, next.0)
     }
 
-    /// Takes the records of a part of another broker's log, in its order, and notes that all below the part's end are here. There may be none: then
-    /// only that is noted. The first part begins at 0, or wherever; each other one where the one before ended, committed or not.
+    /// Appends the records of a part of the source log, in order, and records the end of the part as imported.
+    /// `records` may be empty. The first part may start anywhere. Each later part must start where the previous one
+    /// ended, committed or not.
     ///
     /// # Errors
     /// [`ImportError`]

@@ -16,13 +16,13 @@ impl Shard {
         self.0.reader.span_from(position).await
     }
 
-    /// Where the log ends, counting what is appended and not committed: the next copied batch must begin here.
+    /// The end of the log, including uncommitted appends. The next replicated batch must start here.
     #[must_use]
     pub fn log_end(&self) -> LogPosition {
         self.0.writer.log_end()
     }
 
-    /// Bytes up to here are written; what a follower may be given.
+    /// The locally committed position, up to which the log may be sent to a slave.
     #[must_use]
     pub fn committed_position(&self) -> u64 {
         self.0.log.confirmed()
@@ -34,8 +34,8 @@ impl Shard {
         self.0.log.synced()
     }
 
-    /// Committed batches from `position` on, a batch's begin: about `bytes_max` bytes, at least one batch, none at the end of what
-    /// is committed. With each part comes the position behind it, where the next one begins.
+    /// Reads about `bytes_max` bytes of committed batches from `position`, which must be the start of a batch. Returns
+    /// at least one batch, or none at the committed end. Each part is paired with the position of the next one.
     ///
     /// # Errors
     /// [`ReadError`]; there is no batch at this position.
@@ -43,14 +43,15 @@ impl Shard {
         self.0.reader.batches_from(position, bytes_max).await
     }
 
-    /// Where one that copies this log goes on, when what lies at `position` is damaged. The damage is noted, if nobody knew of it; `None` when
-    /// there is none after all, or a system error prevents finding its end: the caller must then retry instead of skipping.
+    /// The position at which a slave continues if the data at `position` is corrupt. Marks the range if it was not
+    /// known. `None` if the data is intact, or a system error prevents finding the end of the range: the caller must
+    /// then retry instead of skipping.
     pub async fn behind_damage(&self, position: u64) -> Option<LogPosition> {
         self.0.reader.behind_damage(position).await
     }
 
-    /// The checksum of the seal before a position: what [`LogPosition::chain`] of a log that is the same up to there must be.
-    /// `None` where no batch begins, or none that is there still.
+    /// The checksum of the seal before a position, which equals [`LogPosition::chain`] of any log that is identical up
+    /// to there. `None` if no retained batch starts there.
     ///
     /// # Errors
     /// [`ReadError`]
@@ -63,19 +64,21 @@ impl Shard {
         self.0.writer.grown_beyond(position).await;
     }
 
-    /// Whether the shard takes nothing more: it is closing or fenced.
+    /// Whether the shard is closing or fenced.
     #[must_use]
     pub fn is_stopping(&self) -> bool {
         self.0.log.stopping()
     }
 
-    /// Places where this log can be compared with another one, in order: begins of segments and of some batches.
+    /// The positions at which this log can be compared with another one, in order: the starts of segments and of some
+    /// batches.
     #[must_use]
     pub fn places_to_compare(&self) -> Vec<u64> {
         self.0.log.places_to_compare()
     }
 
-    /// Where batches begin from `from`, which is such a place, to `to`, with the end if that is `to`.
+    /// The starts of the batches between `from`, a position from [`Shard::places_to_compare`], and `to`. Includes the
+    /// end of the log if `to` reaches it.
     ///
     /// # Errors
     /// [`ReadError`]
@@ -83,7 +86,7 @@ impl Shard {
         self.0.reader.batch_begins(from, to).await
     }
 
-    /// Up to where the log was known to be durable, by whoever wrote it, when its batches from `from` on were written.
+    /// The highest synced position recorded in the seals from `from` on, by the broker that wrote them.
     ///
     /// # Errors
     /// [`ReadError`]
@@ -91,13 +94,13 @@ impl Shard {
         self.0.reader.called_synced_from(from).await
     }
 
-    /// Whether all metadata must come from the master anew, since the log was cut or begins late. Also true if that cannot
-    /// be determined.
+    /// Whether all metadata must be fetched from the master again, because the log was truncated or starts late. Also
+    /// true if that cannot be determined.
     pub async fn metadata_wanted(&self) -> bool {
         cut::is_metadata_wanted(&self.0.log.layout().shard_dir(self.id())).await
     }
 
-    /// Notes that it must.
+    /// Records that all metadata must be fetched from the master again.
     ///
     /// # Errors
     /// The file system's.
@@ -105,7 +108,7 @@ impl Shard {
         cut::want_metadata(&self.0.log.layout().shard_dir(self.id())).await
     }
 
-    /// The metadata has come and the broker has taken it: keeps it, and forgets the note.
+    /// Saves the metadata that the broker has received and applied, and clears [`Shard::metadata_wanted`].
     ///
     /// # Errors
     /// The file system's; [`Error::Fenced`].
@@ -116,27 +119,27 @@ impl Shard {
         cut::clear_metadata_wanted(&self.0.log.layout().shard_dir(self.id())).await
     }
 
-    /// Makes an empty log begin where another one does now, since that one's older segments are gone.
+    /// Makes an empty log start at `begin`, because the master has deleted its older segments.
     ///
     /// # Errors
-    /// [`CopyError::NotNext`] when the log is not empty or the position is no begin of a segment.
+    /// [`CopyError::NotNext`] if the log is not empty or the position is not the start of a segment.
     pub fn begin_at(&self, begin: LogPosition) -> Result<(), CopyError> {
         self.0.transitions.begin_at(begin)
     }
 
-    /// Takes copied batches, one or more, that begin where the log ends, and leaves in `batches` what was not taken. They are written
-    /// and indexed as the shard's own.
+    /// Appends replicated batches that start at the end of the log, and leaves the rejected ones in `batches`. They are
+    /// written and indexed like local batches.
     ///
     /// # Errors
-    /// [`CopyError`], of the first one that was not taken. [`AppendError::Busy`] passes: try again with the rest.
+    /// The [`CopyError`] of the first rejected batch. [`crate::AppendError::Busy`] is temporary: retry with the rest.
     pub fn append_copied(&self, batches: &mut Bytes) -> Result<(), CopyError> {
         self.0.writer.append_copied(batches)
     }
 
-    /// Leaves a part of the log out, which the log that is copied has lost; readers get it as damaged. Waits for what is under way.
+    /// Skips a range that the master has lost, and marks it as corrupt. Waits for the batches in flight.
     ///
     /// # Errors
-    /// [`CopyError`]: nothing is left out then.
+    /// [`CopyError`]; nothing is skipped then.
     pub async fn skip_to(&self, to: LogPosition) -> Result<(), CopyError> {
         self.0.transitions.skip_to(to).await
     }

@@ -5,48 +5,49 @@ use crate::error::Error;
 use crate::role::{EpochStart, Role};
 
 impl Shard {
-    /// What the log takes now. A shard that was opened leads, in the epoch in which its log ends.
+    /// The current role. A newly opened shard is a master in the last epoch of its log.
     #[must_use]
     pub fn role(&self) -> Role {
         self.0.writer.role()
     }
 
-    /// Whether the log follows another.
+    /// Whether the shard is a slave.
     #[must_use]
     pub fn follows(&self) -> bool {
         self.role() == Role::Follower
     }
 
-    /// From now on the log takes appends of its own, in this epoch. Waits until what was copied is committed and durable.
+    /// Makes the shard a master in this epoch. Waits until the replicated batches are committed and durable.
     ///
     /// # Errors
-    /// [`Error::OldEpoch`] when the log has a later one; the file system's; [`Error::Fenced`]. The role is what it was.
+    /// [`Error::OldEpoch`] if the log has a later epoch; the file system's; [`Error::Fenced`]. The role is then
+    /// unchanged.
     pub async fn lead(&self, epoch: u32) -> Result<(), Error> {
         self.0.transitions.lead(epoch).await
     }
 
-    /// From now on the log takes no appends of its own, and when this returns copies of another's batches. What was appended is committed
-    /// and durable then.
+    /// Makes the shard a slave. It refuses local appends at once. On return, earlier appends are committed and durable,
+    /// and it accepts replicated batches.
     ///
     /// # Errors
-    /// The file system's; [`Error::Fenced`]. The log takes no appends of its own all the same.
+    /// The file system's; [`Error::Fenced`]. The shard still refuses local appends.
     pub async fn follow(&self) -> Result<(), Error> {
         self.0.transitions.follow().await
     }
 
-    /// From now on, or no longer, messages come from another broker's log by [`Shard::append_imported`] alone.
+    /// Starts or stops an import, during which messages are accepted only through [`Shard::append_imported`].
     pub fn set_importing(&self, importing: bool) {
         self.0.writer.set_importing(importing);
     }
 
-    /// The last epoch of the log: that of its last batch, or the one in which it leads.
+    /// The current epoch of a master, or the epoch of a slave's last batch.
     #[must_use]
     pub fn epoch(&self) -> u32 {
         self.0.writer.epoch()
     }
 
-    /// The epochs of the log and where each begins, from the one that holds its oldest batch on. Two logs are the same up to the
-    /// lesser end of the last epoch that both have.
+    /// The epochs of the log and their starts, from the epoch of the oldest batch on. Two logs are identical up to the
+    /// lower end of their last common epoch.
     #[must_use]
     pub fn epochs(&self) -> Vec<EpochStart> {
         self.0.writer.epochs().0.clone()

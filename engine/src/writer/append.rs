@@ -1,4 +1,5 @@
-//! How messages and metadata get their places: checks first, then offsets, so that a refused one uses none up. No I/O.
+//! Appends messages and metadata, without I/O. All checks run before offsets are assigned, so a refused append uses
+//! none.
 
 use crate::QueueSlot;
 use crate::error::AppendError;
@@ -93,7 +94,7 @@ impl Writer {
         Ok(batch)
     }
 
-    /// The queues of a topic that is deleted begin at offset 0 again.
+    /// Restarts the queues of a deleted topic at offset 0.
     pub(crate) fn begin_offsets_again(&self, topic: &str) {
         let mut slots: Vec<QueueSlot> = Vec::new();
         self.indexes.queues().for_each(|slot, name, _queue_id, _bounds| {
@@ -106,7 +107,7 @@ impl Writer {
         }
     }
 
-    /// A log that takes another broker's messages gives out no queue offsets.
+    /// Refuses local messages during an import, because the source broker assigns the queue offsets.
     fn check_own_messages(&self) -> Result<(), AppendError> {
         if self.imports() {
             Err(AppendError::Follows)
@@ -115,7 +116,7 @@ impl Writer {
         }
     }
 
-    /// Sees to it that records of `size` bytes can be placed one behind the other, in one batch.
+    /// Ensures that `size` bytes of records fit contiguously into one batch.
     pub(crate) fn make_room(&self, size: usize) -> Result<(), AppendError> {
         self.make_room_as(size, Admission::Ordinary)
     }
@@ -174,7 +175,7 @@ impl Writer {
         Ok(())
     }
 
-    /// Gives a message its offsets and encodes it. There is room.
+    /// Assigns offsets to a message and encodes it. The caller has made room.
     fn place(&self, message: &NewMessage<'_>, store_timestamp: i64) -> Result<Appended, AppendError> {
         // Half messages are in no queue; RocketMQ stores 0 for them.
         let adds = MessageAdds::of_new(message, store_timestamp);
@@ -239,7 +240,7 @@ impl Writer {
 }
 
 fn encoded_size(message: &NewMessage<'_>) -> Result<usize, AppendError> {
-    // Offsets and times have the same size whatever they are.
+    // Offsets and timestamps have a fixed size.
     Ok(message
         .record((QueueOffset(0), PhysicalOffset::default()), 0)
         .encoded_size()?)

@@ -8,7 +8,8 @@ use crate::stats::add;
 use crate::writer::Writer;
 
 impl Writer {
-    /// Makes the batch visible: its bytes, its entries, then the confirm offset; then tells the broker.
+    /// Publishes the batch's bytes, its index entries and the committed position, in that order, then notifies the
+    /// broker.
     pub(super) fn commit(&self, mut batch: Batch) -> Result<(), FenceReason> {
         self.assert_is_next(&batch);
         self.log.cache_batch(batch.start, batch.bytes.clone());
@@ -63,7 +64,7 @@ impl Writer {
         );
     }
 
-    /// Tells that these batches were not committed.
+    /// Reports to the broker that these batches failed.
     pub(super) fn fail(&self, batches: impl IntoIterator<Item = Batch>, reason: &FenceReason) {
         let error = AppendError::Fenced(reason.clone());
         for batch in batches {
@@ -109,7 +110,7 @@ impl Writer {
         }
     }
 
-    /// Waits until all is committed that is appended, meanwhile too.
+    /// Waits until every append is committed, including those made while waiting.
     pub(crate) async fn all_committed(&self) -> Result<(), FenceReason> {
         while self.log.confirmed() < self.end() {
             self.committed_to(self.end()).await?;
@@ -117,7 +118,7 @@ impl Writer {
         Ok(())
     }
 
-    /// Waits until all below `end`, which is appended, is committed.
+    /// Waits until the log is committed up to `end`, which must already be appended.
     pub(crate) async fn committed_to(&self, end: u64) -> Result<(), FenceReason> {
         self.wake_writer();
         while self.log.confirmed() < end {

@@ -1,7 +1,7 @@
-//! A log that follows another: it takes whole batches, byte for byte (see [`crate::log::batches`]), each only if it is the next one. It
-//! begins where the log ends, its seal names the seal before it, and its checksum covers the bytes.
+//! Appends replicated batches, byte for byte (see [`crate::log::batches`]). A batch is accepted only if it starts at
+//! the end of the log, its seal refers to the previous seal, and its checksum matches.
 //!
-//! They go through the same writer as a leader's own, and are indexed at their commit.
+//! Replicated batches use the same write path as a master's batches, and are indexed when they are committed.
 
 use crate::error::{AppendError, FenceReason};
 use crate::indexed::{MessageAdds, MetadataAdds};
@@ -14,28 +14,28 @@ use bytes::{Buf as _, Bytes};
 use protocol::message::record::{self, RecordView};
 use runtime::Instant;
 
-/// Why a batch of another log was not taken.
+/// Why a replicated batch was rejected.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum CopyError {
-    /// It does not follow what is there.
+    /// The batch does not continue this log.
     #[error("the copied batch at {found} does not follow the log, which ends at {end}: {reason}")]
     NotNext {
         /// Where the batch begins.
         found: u64,
         /// Where the log ends.
         end: u64,
-        /// What does not fit.
+        /// The mismatch.
         reason: &'static str,
     },
-    /// The bytes are not what was sealed.
+    /// The bytes do not match their seal.
     #[error("a copied batch for position {position} is damaged: {reason}")]
     Damaged {
-        /// Where it would begin.
+        /// The expected start of the batch.
         position: u64,
-        /// What is wrong.
+        /// The check that failed.
         reason: String,
     },
-    /// The store has no room for it now, or no more at all.
+    /// The store refuses appends, temporarily or permanently.
     #[error(transparent)]
     Refused(#[from] AppendError),
 }
@@ -77,7 +77,7 @@ impl Writer {
         self.commit_done.notify_waiters();
     }
 
-    /// The log goes on here, with nothing under way.
+    /// Moves the end of the log to `place`. Nothing may be in flight.
     fn stand_at(&self, place: LogPosition) {
         self.log_writer.skip_to(self.end(), place.position);
         self.staging.borrow_mut().begin_at(place);
@@ -146,7 +146,7 @@ impl Writer {
         self.check_allocated(end + 1)
     }
 
-    /// The seal of the batch that `bytes` begin with, if the batch is sound and the next one.
+    /// Verifies that the first batch in `bytes` is intact and continues the log, and returns its seal.
     fn check_copied(&self, bytes: &Bytes, end: LogPosition) -> Result<Seal, CopyError> {
         let damaged = |reason: String| CopyError::Damaged {
             position: end.position,
@@ -200,7 +200,7 @@ impl Writer {
         }
     }
 
-    /// A checked batch as the writer takes it, with what its commit makes visible.
+    /// Builds a [`Batch`] from verified bytes, with the changes that its commit will publish.
     fn copied_batch(&self, seal: &Seal, bytes: Bytes) -> Result<Batch, CopyError> {
         let mut batch = Batch {
             id: BatchId(0),

@@ -82,7 +82,7 @@ impl Writer {
         Ok(Some(batch))
     }
 
-    /// The records, their queues, and bytes that suffice for all that they may become.
+    /// Decodes the records and finds their queues. Also returns an upper bound on the bytes to append.
     fn look_at<'a>(&self, records: &[&'a [u8]]) -> Result<(Vec<Incoming<'a>>, usize), ImportError> {
         let mut incoming = Vec::with_capacity(records.len());
         let mut size = META_HEADER_SIZE + size_of::<u64>();
@@ -96,7 +96,7 @@ impl Writer {
             let adds = MessageAdds::of_record(&view, &self.hooks);
             size = size.saturating_add(view.bytes.len());
             if adds.tag_hash.is_some() && view.queue_offset.0 == 0 {
-                // It may have to be deleted first.
+                // The queue may need a deletion record first.
                 size = size.saturating_add(META_HEADER_SIZE + size_of::<u32>() + view.topic.len());
             }
             incoming.push(Incoming { view, queue, adds });
@@ -104,7 +104,7 @@ impl Writer {
         Ok((incoming, size))
     }
 
-    /// Makes the queue ready for the record's offset; false if it has passed that.
+    /// Prepares the queue for the record's offset. Returns false if the queue is already past it.
     fn settle_offset(&self, record: &Incoming<'_>, done: &mut Imported) -> bool {
         if record.adds.tag_hash.is_none() {
             return true;
@@ -153,7 +153,7 @@ impl Writer {
         add(&self.counters.put_bytes, view.bytes.len() as u64);
     }
 
-    /// There is room.
+    /// Appends a metadata record of the engine. The caller has made room.
     fn push_engine_meta(&self, kind: u16, payload: &[u8]) -> BatchId {
         let now = runtime::wall_clock_ms();
         self.staging.borrow_mut().push_meta(kind, payload, now)

@@ -1,8 +1,8 @@
-//! How far a log that is written through the page cache may be ahead of its disk.
+//! The write throttle, which limits how far a buffered log may run ahead of its disk.
 //!
-//! Memory takes a burst, and bridges a disk that stands still for a moment. But whatever else needs the disk waits behind all that: the file system's
-//! journal, and with it the next write into the page cache. So producers that stay faster than the disk may be ahead by what it takes in one flush
-//! interval, and from there on go part by part as it does.
+//! The page cache absorbs bursts and short disk stalls. However, all other I/O queues up after that data, including the
+//! file system's journal and therefore the next buffered write. Producers may therefore run ahead by what the disk
+//! writes in one flush interval, and are then limited to the speed of the disk.
 
 use crate::writer::Writer;
 use crate::writer::writeback::PART_SIZE;
@@ -13,23 +13,23 @@ use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// So much keeps a disk busy. One that is less behind is not watched.
+/// This backlog keeps a disk busy. A smaller one is not monitored.
 const WINDOW_MIN: u64 = 8 * PART_SIZE;
-/// The time for a part is a mean over about so many.
+/// The approximate number of samples in the moving average of the time per part.
 const SAMPLES: u32 = 16;
 
-/// What is known of the disk's speed.
+/// The measured speed of the disk.
 #[derive(Debug)]
 pub(super) struct Pace {
-    /// How long a part was waited for; next to nothing while the disk keeps up.
+    /// The average wait for one part, which is almost zero while the disk keeps up.
     part_time: Cell<Duration>,
     /// Bytes that the log may be ahead.
     window: Cell<u64>,
     /// Writeback is known to have completed up to this position.
     written_back: Cell<u64>,
-    /// The disk is so far behind that it is watched.
+    /// Notified when the backlog is large enough to be monitored.
     behind: Notify,
-    /// The disk has taken a part.
+    /// Notified when the disk has written a part.
     taken: Notify,
 }
 
@@ -50,12 +50,12 @@ impl Pace {
         self.written_back.set(position);
     }
 
-    /// The disk has taken a part, while the log was so far `ahead`.
+    /// Records that the disk wrote a part while the log was `ahead` bytes ahead of it.
     fn note(&self, waited: Duration, ahead: u64, interval: Duration) {
         let part_time = (self.part_time.get() * (SAMPLES - 1) + waited) / SAMPLES;
         self.part_time.set(part_time);
         let fits = u128::from(PART_SIZE) * interval.as_nanos() / part_time.as_nanos().max(1);
-        // A window that is too wide is worked off with producers at half of the disk's speed, not with none.
+        // An oversized window shrinks gradually, so that producers continue at half of the disk's speed.
         let least = self
             .window
             .get()
@@ -66,7 +66,7 @@ impl Pace {
     }
 }
 
-/// Follows a disk that is behind, part by part.
+/// Tracks the progress of a lagging disk, part by part.
 pub(crate) async fn run_pacer(writer: Rc<Writer>) {
     while !writer.log.stopping() {
         if !writer.is_disk_behind() {
@@ -78,7 +78,7 @@ pub(crate) async fn run_pacer(writer: Rc<Writer>) {
         let (from, begin) = (writer.taken(), Instant::now());
         let to = writer.end_of_part(from).min(writer.log.written());
         if let Some(segment) = writer.log.segments().get(from) {
-            // A failed write is told once to each opening of the file, and the flusher's sync must hear of it too.
+            // A write error is reported once per open file, and the flusher's sync must receive it too.
             let file = match File::open(segment.path(), OpenOptions::existing()).await {
                 Ok(own) => Ok(Rc::new(own)),
                 Err(_no_room_for_it) => segment.file().await,
@@ -125,7 +125,7 @@ impl Writer {
         self.log.written().saturating_sub(self.taken())
     }
 
-    /// Syncs take their time, and as much again may be written meanwhile: all of it has to stay below the bound.
+    /// The log keeps growing during a sync, and the total must stay below the bound on unsynced bytes.
     fn window(&self) -> u64 {
         self.pace.window.get().min(self.log.options().unsynced_bytes_max / 4)
     }

@@ -99,7 +99,7 @@ impl Writer {
         let staged_max = self.log.options().staged_bytes_max as u64;
         let room = match self.log.layout().allocation_step() {
             Some(step) => staged_max.min(step / 2),
-            // So much may never be allocated.
+            // This much space may never be allocated ahead.
             None if staged_max > self.log.layout().segment_size() => return,
             None => staged_max,
         };
@@ -139,7 +139,7 @@ impl Writer {
         Ok(())
     }
 
-    /// Allocates space at the log's end, which is all that a start has to wait for.
+    /// Allocates space at the end of the log, which is all that opening a shard must wait for.
     pub(crate) async fn prepare_current(&self) -> Result<(), Error> {
         while self.allocation.prepared.get() <= self.end() {
             self.allocate_next().await?;

@@ -46,7 +46,7 @@ impl Writer {
         self.role.get() == Role::Follower
     }
 
-    /// Why the log takes nothing of its own, if it follows another.
+    /// Refuses local appends on a slave.
     pub(crate) fn check_follows(&self) -> Result<(), AppendError> {
         if self.follows() {
             Err(AppendError::Follows)
@@ -55,7 +55,7 @@ impl Writer {
         }
     }
 
-    /// What comes next belongs to another batch than what was appended.
+    /// Closes the open batch, so that later appends start a new one.
     pub(crate) fn end_batch(&self) {
         self.staging.borrow_mut().end_batch(self.marks());
     }

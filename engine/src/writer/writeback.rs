@@ -1,15 +1,15 @@
-//! The way from the page cache to the disk, for a log that is written through the page cache.
+//! Starts writeback early for a log that is written through the page cache.
 //!
-//! The kernel by itself begins late and then stops whoever writes, at times for tenths of a second. So parts are sent to the disk as soon
-//! as they are full, one after the other: the disk is busy from the first MiB on, and syncs find little to do. What it cannot take in time:
-//! [`crate::writer::pace`].
+//! The kernel starts writeback late and then blocks writers, sometimes for tenths of a second. Submitting each part as
+//! soon as it is full keeps the disk busy and leaves little work for syncs. [`crate::writer::pace`] handles a disk that
+//! cannot keep up.
 
 use crate::writer::Writer;
 use runtime::sync::{Notify, race};
 use std::cell::Cell;
 use std::rc::Rc;
 
-/// Bytes that go to the disk at once.
+/// Bytes submitted for writeback at once.
 pub(super) const PART_SIZE: u64 = 4 << 20;
 
 /// The progress of early writeback.
@@ -55,7 +55,7 @@ pub(crate) async fn run_writeback(writer: Rc<Writer>) {
 }
 
 impl Writer {
-    /// Where the part ends that `position` is in.
+    /// The end of the part that contains `position`.
     pub(super) fn end_of_part(&self, position: u64) -> u64 {
         let base = self.log.base_of(position);
         let end = base + (position - base) / PART_SIZE * PART_SIZE + PART_SIZE;

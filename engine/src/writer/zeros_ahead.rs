@@ -1,13 +1,13 @@
-//! Zeros ahead of a log that is written directly.
+//! Fills the space ahead of a log that uses direct I/O with zeros.
 //!
-//! The first write into space that was only allocated changes the file's extents: each durable write of the log then takes the
-//! file system's metadata along (a journal commit; without a journal, the inode in two more writes). Blocks that have been
-//! written once are written again without any of that. So a task writes zeros into what is allocated and was never written, a
-//! little ahead of the log's end; what a recycled segment has, or an earlier life has written, is left alone. Nothing depends on
-//! it: where the log comes first, its write is slower and that is all.
+//! The first write into allocated space changes the file's extents, so a durable write must also update the file
+//! system's metadata (a journal commit or, without a journal, two more writes for the inode). Overwriting a block
+//! avoids this cost. A task therefore writes zeros into unwritten space shortly ahead of the log's end, and skips
+//! blocks that were written before, as in a recycled segment. This is only an optimization: if the log overtakes the
+//! zeros, its writes are slower.
 //!
-//! A write of zeros begins at the end of all that has been appended, rounded up to a block, or behind it, and holds the turn of
-//! the log's own writes until it has ended: the two never meet.
+//! A write of zeros starts at or after the first block boundary after all appended data. It holds the write lock until
+//! it completes, so it never overlaps a write of the log.
 
 use crate::log::segmented_log::Segment;
 use crate::writer::Writer;
@@ -21,15 +21,15 @@ use std::ops::Range;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// Bytes ahead of the log's end; when half of it is used up, more is written.
+/// Bytes to fill ahead of the log's end. Filling resumes when half of them are used.
 const AHEAD: u64 = 16 << 20;
 const RETRY: Duration = Duration::from_secs(60);
-/// Bytes of one write: the log's own may have to wait for it.
+/// Bytes per write, kept small because writes of the log may have to wait for it.
 const SIZE: usize = 256 << 10;
-/// A log that writes so many bytes at a time hardly feels what the zeros would save, and would feel their writes.
+/// At this average write size, zero filling costs more than it saves.
 const LARGE_WRITE: u64 = SIZE as u64;
 
-/// From a page's begin on, as they are on the disk: so nobody copies them.
+/// Aligned to a page, so that direct writes need no copy.
 #[repr(align(4096))]
 struct Zeros([u8; SIZE]);
 
@@ -49,7 +49,7 @@ impl ZerosAhead {
         self.wake.notify_one();
     }
 
-    /// Whether a log that has been written up to `end` wants more.
+    /// Whether a log that is written up to `end` needs more zeros.
     pub(crate) fn wanted(&self, end: u64) -> bool {
         self.position.get() < end + AHEAD / 2
     }
@@ -79,7 +79,7 @@ pub(crate) async fn run_zeros_ahead(writer: Rc<Writer>) {
     }
 }
 
-/// What was never written of one segment, from the log's end on.
+/// The unwritten ranges of one segment, from the log's end on.
 #[derive(Default)]
 struct Space {
     segment: Option<Rc<Segment>>,
@@ -102,17 +102,17 @@ impl Writer {
             }
             let began = Instant::now();
             if self.write_zeros(&segment, space).await? {
-                // At most half of the disk's time is for this.
+                // Zero filling uses at most half of the disk's time.
                 race(runtime::sleep(began.elapsed()), self.log.stopped()).await;
             }
         }
         Ok(())
     }
 
-    /// Writes zeros once, if something of the segment is unwritten and near; says whether it has.
+    /// Writes zeros once if the segment has unwritten space near the log's end. Returns whether it wrote any.
     async fn write_zeros(&self, segment: &Segment, space: &mut Space) -> io::Result<bool> {
         let _turn = self.write_lock.acquire().await;
-        // Nothing that is appended later is written before the turn ends.
+        // Later appends cannot be written until the lock is released.
         let from = self.zeros_ahead.position.get().max(self.end());
         let limit = (self.end() + AHEAD)
             .min(self.log.end_of(segment.base))
@@ -129,7 +129,7 @@ impl Writer {
     }
 }
 
-/// The parts of a range of a segment that were never written, as far as the file system tells.
+/// The unwritten parts of a range of a segment, as reported by the file system.
 async fn holes(segment: &Segment, within: Range<u64>) -> VecDeque<Range<u64>> {
     let mut holes = VecDeque::new();
     let mut at = within.start;
@@ -145,7 +145,7 @@ async fn holes(segment: &Segment, within: Range<u64>) -> VecDeque<Range<u64>> {
     holes
 }
 
-/// The first whole blocks of what is unwritten within a range, as many as one write takes. What lies before it is forgotten.
+/// The first whole unwritten blocks in a range, up to the size of one write. Discards earlier holes.
 fn next_blocks(unwritten: &mut VecDeque<Range<u64>>, within: Range<u64>) -> Option<Range<u64>> {
     const BLOCK: u64 = BLOCK_SIZE as u64;
     while let Some(hole) = unwritten.front() {

@@ -1,8 +1,8 @@
-//! How many older blocks stay in memory: as many as lie between the readers that share them.
+//! Sizes the block cache to cover the distance between readers that share blocks.
 //!
-//! Queues share the blocks of a log, and the queues of a consumer that catches up drift apart. Once they are further apart than the cache is
-//! large, each reads and checks all blocks for itself. So the cache grows by what had to be read again, as far as memory is free, and shrinks when
-//! that has ended. A reader that passes once takes no memory.
+//! Queues share the blocks of a log, and the queues of a lagging consumer drift apart. Once their distance exceeds the
+//! cache, each reads and verifies every block again. The cache therefore grows by the amount that was reread, if memory
+//! is free, and shrinks afterward. A single pass does not grow it.
 
 use crate::log::tail_size::size_max;
 use crate::reader::Reader;
@@ -14,17 +14,17 @@ use std::collections::{BTreeSet, VecDeque};
 use std::rc::Rc;
 use std::time::Duration;
 
-/// A block that is wanted again within this time was worth keeping.
+/// A block that is reread within this time was worth keeping.
 const LATELY: Duration = Duration::from_secs(10);
-/// It grows by so much at most, and not for readers that are further apart: fresh memory costs several times what a copy from the page cache does, so
-/// keeping a whole backlog for a second consumer would slow both.
+/// The maximum growth. Readers that are further apart do not grow the cache: fresh memory costs several times as much
+/// as a copy from the page cache, so caching a whole backlog for a second consumer would slow both.
 const GROWTH_MAX: usize = 512 << 20;
 /// Between two changes of the size.
 const PAUSE: Duration = Duration::from_millis(50);
-/// It shrinks by so much at a time: memory is freed on the core.
+/// The cache shrinks in small steps, because freeing memory blocks the core.
 const STEP: usize = 4 << 20;
 
-/// Blocks that were read lately, and how much of them was read again.
+/// Recently read blocks, and the amount that was reread.
 #[derive(Debug, Default)]
 pub(crate) struct Rereads {
     starts: RefCell<BTreeSet<u64>>,
@@ -36,7 +36,7 @@ pub(crate) struct Rereads {
 }
 
 impl Rereads {
-    /// A block was read that the cache does not have.
+    /// Records a read of a block that was not cached.
     pub(super) fn note(&self, start: u64, size: usize, now: Instant) {
         let (mut starts, mut order) = (self.starts.borrow_mut(), self.order.borrow_mut());
         let is_far = |blocks: usize| blocks as u64 * BLOCK_SIZE > GROWTH_MAX as u64;
