@@ -129,11 +129,13 @@ impl CommitLog {
     }
 
     /// The start of the segment that contains `position`.
+    #[inline]
     pub(crate) fn base_of(&self, position: u64) -> u64 {
         self.segments.base_of(position)
     }
 
     /// The end of the segment that contains `position`.
+    #[inline]
     pub(crate) fn end_of(&self, position: u64) -> u64 {
         self.segments.end_of(position)
     }
@@ -179,10 +181,12 @@ impl CommitLog {
         self.confirmed_crc.set(crc);
     }
 
+    #[inline]
     pub(crate) fn tail(&self) -> Ref<'_, TailCache> {
         self.tail.borrow()
     }
 
+    #[inline]
     pub(crate) fn tail_mut(&self) -> RefMut<'_, TailCache> {
         self.tail.borrow_mut()
     }
@@ -208,6 +212,7 @@ impl CommitLog {
     }
 
     /// The known corrupt ranges.
+    #[inline]
     pub(crate) fn damage(&self) -> Ref<'_, Vec<DamagedRange>> {
         self.damage.borrow()
     }
@@ -242,6 +247,7 @@ impl CommitLog {
         places
     }
 
+    #[inline]
     pub(crate) fn options(&self) -> &StoreOptions {
         self.layout.options()
     }
