@@ -167,18 +167,40 @@ pub fn choose(
     }
 }
 
-/// A live member of the SyncStateSet with a longer log than that of a restarted broker, whose store may be an old copy. If the
-/// controllers have no SyncStateSet, the one that the brokers have persisted counts.
+/// Why an operator may not elect a broker that has not replicated since its start, and whose store may thus be an old copy.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Objection {
+    /// This live member of the SyncStateSet has a longer log.
+    Longer(i64),
+    /// This member has not been heard since the broker's start, and may only be starting too.
+    Unheard(i64),
+}
+
+/// Checks an operator's election of broker `id`. If the controllers have no SyncStateSet, the one that the brokers have
+/// persisted counts.
 #[must_use]
-pub fn longer_member(name: &str, group: &Group, liveness: &Liveness, restarted: &Sign, now: Instant) -> Option<i64> {
+pub fn objection(name: &str, group: &Group, liveness: &Liveness, id: i64, now: Instant) -> Option<Objection> {
+    let restarted = liveness.alive(name, id, now).filter(|sign| !sign.is_verified())?;
     let in_sync = match group.in_sync.is_empty() {
         true => last_in_sync(name, liveness, now),
         false => group.in_sync.clone(),
     };
     let mut longer = members(name, group, liveness, now);
-    longer.retain(|(id, sign)| in_sync.contains(id) && sign.max_offset > restarted.max_offset);
-    let (id, _sign) = longest_log(longer).filter(|_longest| !restarted.is_verified())?;
-    Some(id)
+    longer.retain(|(other, sign)| in_sync.contains(other) && sign.max_offset > restarted.max_offset);
+    if let Some((other, _sign)) = longest_log(longer) {
+        return Some(Objection::Longer(other));
+    }
+    // A reported obstacle names this command and the loss that it accepts.
+    let admitted_at = liveness.admitted_at(name, id)?;
+    if now - admitted_at >= COMPARISON_WAIT || liveness.obstacle(name).is_some() {
+        return None;
+    }
+    let is_heard = |other: i64| {
+        let sign = liveness.alive(name, other, now);
+        sign.is_some_and(|sign| sign.heard >= admitted_at)
+    };
+    let unheard = in_sync.into_iter().find(|other| !is_heard(*other));
+    unheard.map(Objection::Unheard)
 }
 
 /// The logs of a group none of whose candidates has replicated since its start.

@@ -1,6 +1,6 @@
 //! The leading controller's watch over the masters: holds elections and notifies brokers of the results.
 
-use crate::election::{self, Obstacle};
+use crate::election::{self, Objection, Obstacle};
 use crate::groups::{Command, Group, Refused, next_epoch};
 use crate::server::Controller;
 use bytes::Bytes;
@@ -63,16 +63,24 @@ impl Controller {
                      restart it without asyncLearner"
                 ),
             )),
-            Some(sign) => match election::longer_member(name, group, &liveness, sign, Instant::now()) {
-                None => Ok(Some(group.master_epoch)),
-                Some(other) => Err(Refused::new(
-                    ResponseCode::CONTROLLER_ELECT_MASTER_FAILED,
-                    format!(
-                        "broker {id} of {name} has not replicated since its start, and broker {other} has a longer log; fix: name \
-                         that one, or wait until this one is in sync; to give up the other's messages, stop it first"
+            Some(_sign) => {
+                let cause = match election::objection(name, group, &liveness, id, Instant::now()) {
+                    None => return Ok(Some(group.master_epoch)),
+                    Some(Objection::Longer(other)) => format!(
+                        "broker {other} has a longer log; fix: name that one, or wait until this one is in sync; to give up the \
+                         other's messages, stop it first"
                     ),
-                )),
-            },
+                    Some(Objection::Unheard(other)) => format!(
+                        "its log has not been compared with that of broker {other}; fix: start that broker; or retry in {} s to \
+                         give up the messages that only it has",
+                        election::COMPARISON_WAIT.as_secs()
+                    ),
+                };
+                Err(Refused::new(
+                    ResponseCode::CONTROLLER_ELECT_MASTER_FAILED,
+                    format!("broker {id} of {name} has not replicated since its start, and {cause}"),
+                ))
+            }
         }
     }
 

@@ -124,6 +124,10 @@ impl Watched {
     fn choose(&self) -> Result<Option<i64>, Obstacle> {
         choose("a", &self.group, &self.liveness, self.now, self.start)
     }
+
+    fn objection(&self, id: i64) -> Option<Objection> {
+        objection("a", &self.group, &self.liveness, id, self.now)
+    }
 }
 
 fn started(incarnation: i64) -> Report {
@@ -228,11 +232,31 @@ fn an_operator_cannot_elect_an_empty_broker_over_one_that_the_controllers_have_f
     let mut forgotten = Watched::new(&[]);
     forgotten.hear(2, 900, &started(8)).unwrap();
     let empty = Sign {
+        heard: forgotten.now,
         report: Some(started(9)),
         ..sign((0, 0), &[], 0)
     };
-    let longer = longer_member("a", &forgotten.group, &forgotten.liveness, &empty, forgotten.now);
-    assert_eq!(longer, Some(2));
+    forgotten.liveness.admit("a", &forgotten.group, 1, empty).unwrap();
+    assert_eq!(forgotten.objection(1), Some(Objection::Longer(2)));
+}
+
+#[test]
+fn an_operator_cannot_elect_a_restarted_broker_while_another_member_may_be_starting() {
+    let mut pair = Watched::new(&[1, 2]);
+    pair.hear(2, 500, &started(7)).unwrap();
+    assert_eq!(pair.objection(2), Some(Objection::Unheard(1)));
+    pair.hear_for_a_while(2, 500, &started(7));
+    assert_eq!(pair.objection(2), None);
+
+    let mut told = Watched::new(&[1, 2]);
+    told.hear(2, 500, &started(7)).unwrap();
+    told.liveness.set_obstacle("a", Some("broker 1 is down".to_owned()));
+    assert_eq!(told.objection(2), None);
+
+    let mut compared = Watched::new(&[1, 2]);
+    compared.hear(2, 500, &started(7)).unwrap();
+    compared.hear(1, 500, &started(8)).unwrap();
+    assert_eq!(compared.objection(2), None);
 }
 
 #[test]
