@@ -14,7 +14,8 @@ use std::time::Duration;
 
 /// The time that the cluster gets to recover by itself before the operator helps.
 const PATIENCE: Duration = Duration::from_secs(4);
-const ROUNDS: usize = 8;
+/// The rounds outlast one registration period of 30 s, for which a name server that lost power knows no master.
+const ROUNDS: usize = 10;
 
 /// What a broker reports about its replication.
 #[derive(Debug)]
