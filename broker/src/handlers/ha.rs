@@ -169,6 +169,7 @@ pub(crate) async fn put_figures(core: &Core, table: &mut BTreeMap<String, String
         table.insert("electedAs".to_owned(), role.to_owned());
         table.insert("masterEpoch".to_owned(), group.master_epoch.to_string());
         table.insert("inSync".to_owned(), group.in_sync.contains(&own_id).to_string());
+        table.insert("syncStateSetSize".to_owned(), group.in_sync.len().to_string());
     }
     let figures = gather(core).await;
     if core.is_slave() {

@@ -199,6 +199,16 @@ fn broker_groups(seen: &Seen, limits: &Limits) -> Vec<Finding> {
             continue;
         };
         let Ok(of_master) = &master.said else { continue };
+        let number = |text: Option<&String>| text?.parse::<usize>().ok();
+        if let Some(size) = number(of_master.figures.get("syncStateSetSize"))
+            && let Some(minimum) = number(of_master.config.get("minInSyncReplicas"))
+            && size < minimum
+        {
+            let cause =
+                format!("it rejects sends: its SyncStateSet has size {size}, below minInSyncReplicas={minimum}");
+            let fix = "start the slaves that are down, or wait until they have caught up; getSyncStateSet lists them";
+            findings.push(error(name_of(master), cause, fix));
+        }
         for slave in members.iter().filter(|broker| broker.id != 0) {
             let Ok(of_slave) = &slave.said else { continue };
             for key in ["minInSyncReplicas", "inSyncReplicas"] {

@@ -87,6 +87,18 @@ fn a_slave_that_would_require_fewer_copies_after_a_failover_is_found() {
 }
 
 #[test]
+fn a_sync_state_set_below_the_minimum_is_found() {
+    let master = |size| {
+        let mut master = broker("a", 0, &[("syncStateSetSize", size)]);
+        let config = &mut said(&mut master).config;
+        config.insert("minInSyncReplicas".to_owned(), "2".to_owned());
+        master
+    };
+    assert_eq!(found(vec![master("2")]), []);
+    only(vec![master("1")], "a master", "rejects sends");
+}
+
+#[test]
 fn each_trouble_of_a_broker_is_found() {
     only(
         vec![broker("a", 0, &[("commitLogDiskRatio", "0.81")])],
