@@ -5,6 +5,7 @@
 //! compared with those of the other members and with what is known to be acknowledged.
 
 use crate::groups::Group;
+use crate::incarnation::Report;
 use crate::liveness::{Liveness, Sign};
 use runtime::Instant;
 use runtime::planted::{self, Bug};
@@ -116,15 +117,10 @@ pub fn choose(
         return match absent.is_empty() {
             // A new, empty broker must not win before a broker with the group's messages could be heard.
             true if !settled && last_in_sync(name, liveness, now).is_empty() => Ok(None),
-            true => {
-                // A restarted broker may run on a backup, whose persisted SyncStateSet lacks the members that joined later.
-                let is_trusted = |id: &i64| {
-                    last_in_sync(name, liveness, now).is_empty()
-                        || liveness.alive(name, *id, now).is_some_and(Sign::is_verified)
-                };
-                let waited = now - leads_since >= COMPARISON_WAIT;
-                Ok(first(name, group, liveness, now).filter(|id| waited || is_trusted(id)))
-            }
+            true => match first(name, group, liveness, now) {
+                Some(id) => confirm_first(name, liveness, id, now, leads_since),
+                None => Ok(None),
+            },
             false => Err(Obstacle::Forgotten(absent)),
         };
     }
@@ -245,7 +241,7 @@ impl Comparison<'_> {
         let reports = self.alive.iter().filter_map(|(_id, sign)| sign.report.as_ref());
         let known = reports.map(|report| report.acknowledged).max().max(self.acknowledged);
         // Asynchronous flush allows a power cut to take the tail from the whole SyncStateSet.
-        let power_cut = !trusted && best.reports(|report| report.lost_tail && !report.restored && !report.duplicate);
+        let power_cut = !trusted && best.reports(Report::only_lost_power);
         if Some(best.max_offset) < known && !power_cut {
             return Err(Obstacle::Behind(id));
         }
@@ -305,6 +301,28 @@ fn first(name: &str, group: &Group, liveness: &Liveness, now: Instant) -> Option
         false => last.contains(id) && sign.max_offset == longest,
     });
     longest_log(candidates).map(|(id, _sign)| id)
+}
+
+/// A restarted broker may run on a backup. Its persisted SyncStateSet then proves nothing, so the other brokers get time to
+/// register and to report what was acknowledged.
+fn confirm_first(
+    name: &str,
+    liveness: &Liveness,
+    id: i64,
+    now: Instant,
+    leads_since: Instant,
+) -> Result<Option<i64>, Obstacle> {
+    let is_new_group = last_in_sync(name, liveness, now).is_empty();
+    let sign = liveness.alive(name, id, now);
+    let Some(restarted) = sign.filter(|sign| !is_new_group && !sign.is_verified()) else {
+        return Ok(Some(id));
+    };
+    let is_ahead = |(_other, sign): Candidate<'_>| sign.reports(|report| report.acknowledged > restarted.max_offset);
+    if liveness.all_alive(name, now).any(is_ahead) && !restarted.reports(Report::only_lost_power) {
+        return Err(Obstacle::Behind(id));
+    }
+    let since = leads_since.max(liveness.admitted_at(name, id).unwrap_or(now));
+    Ok(Some(id).filter(|_id| now - since >= COMPARISON_WAIT))
 }
 
 /// Who had all that was acknowledged, as the broker knows that heard of it last.

@@ -47,6 +47,11 @@ pub struct Report {
 }
 
 impl Report {
+    /// Whether a power cut explains a short log, and nothing suggests an old copy of the store.
+    pub(crate) fn only_lost_power(&self) -> bool {
+        self.lost_tail && !self.restored && !self.duplicate
+    }
+
     /// Adds the fields to a heartbeat.
     pub fn encode(&self, out: &mut HeaderWriter<'_>) {
         out.put_i64(INCARNATION, self.incarnation);

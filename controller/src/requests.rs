@@ -358,7 +358,7 @@ async fn forget(controller: &Controller, request: &Frame) -> Result<Answer, Refu
         });
         match living {
             Some(id) if !header.is_clean_living_broker => Err(invalid(format!(
-                "broker {id} of {} lives; fix: stop it first, or give -l",
+                "broker {id} of {} is alive; fix: stop it and retry after a few seconds, or give -l",
                 header.broker_name
             ))),
             _ => Ok(()),

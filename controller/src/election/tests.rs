@@ -2,7 +2,6 @@
 
 use super::*;
 use crate::groups::Member;
-use crate::incarnation::Report;
 
 fn sign(last_epochs: (i32, i32), last_in_sync: &[i64], max_offset: i64) -> Sign {
     Sign {
@@ -198,8 +197,9 @@ fn a_restarted_master_is_not_compared_with_a_heartbeat_from_before_its_restart()
 fn controllers_without_state_wait_before_they_elect_a_restarted_broker_that_was_alone() {
     let mut forgotten = Watched::new(&[]);
     forgotten.group.master = None;
-    for (wait, chosen) in [(Duration::ZERO, None), (COMPARISON_WAIT, Some(1))] {
-        forgotten.now = forgotten.now + wait;
+    let admitted = forgotten.now;
+    while forgotten.now - admitted <= COMPARISON_WAIT {
+        let chosen = Some(1).filter(|_id| forgotten.now - admitted == COMPARISON_WAIT);
         let alone = Sign {
             heard: forgotten.now,
             report: Some(started(7)),
@@ -207,6 +207,7 @@ fn controllers_without_state_wait_before_they_elect_a_restarted_broker_that_was_
         };
         forgotten.liveness.admit("a", &forgotten.group, 1, alone).unwrap();
         assert_eq!(forgotten.choose(), Ok(chosen));
+        forgotten.pass(250);
     }
 }
 
@@ -257,6 +258,28 @@ fn an_operator_cannot_elect_a_restarted_broker_while_another_member_may_be_start
     compared.hear(2, 500, &started(7)).unwrap();
     compared.hear(1, 500, &started(8)).unwrap();
     assert_eq!(compared.objection(2), None);
+}
+
+#[test]
+fn a_restored_master_does_not_win_after_the_operator_has_deleted_its_group() {
+    let mut forgotten = Watched::new(&[]);
+    forgotten.group.master = None;
+    forgotten.pass(60_000);
+    let mut hear = |id, max_offset, acknowledged| {
+        let sign = Sign {
+            heard: forgotten.now,
+            report: Some(Report {
+                acknowledged,
+                ..started(id)
+            }),
+            ..sign((4, 2), &[1], max_offset)
+        };
+        forgotten.liveness.admit("a", &forgotten.group, id, sign).unwrap();
+        forgotten.choose()
+    };
+    assert_eq!(hear(1, 500, 500), Ok(None));
+    assert_eq!(hear(2, 900, 900), Err(Obstacle::Behind(1)));
+    assert_eq!(forgotten.objection(2), None);
 }
 
 #[test]
