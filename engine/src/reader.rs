@@ -26,7 +26,7 @@ use bytes::Bytes;
 use cold::Block;
 use cold::size::Rereads;
 use coverage::Coverage;
-use exact::Exact;
+use exact::{Exact, Route};
 use gathering::{Gathering, Limits};
 use protocol::message::record::RecordView;
 use protocol::model::QueueOffset;
@@ -190,7 +190,7 @@ impl Reader {
         if planned == 0 {
             return Ok(Step::Full);
         }
-        let mut exact: Exact = self.read_exactly(&old).await;
+        let mut exact: Exact = self.read_exactly(&old, Route::Cheapest).await;
         for entry in &entries[..planned] {
             if !request.wants(entry.tag_hash) {
                 gathering.skip();
@@ -250,7 +250,14 @@ impl Reader {
         queue: QueueSlot,
         queue_offset: QueueOffset,
     ) -> Result<Option<(Bytes, std::ops::Range<usize>)>, ReadError> {
-        let Some((buffer, within)) = self.checked_on_disk(entry.position, entry.record_size as usize).await? else {
+        let checked = self.checked_on_disk(entry.position, entry.record_size as usize).await;
+        if let Err(ReadError::Damaged { .. }) = checked {
+            let mut alone = self.read_exactly(&[*entry], Route::Exact).await;
+            if let Some(within) = alone.verified(entry) {
+                return Ok(Some((alone.bytes().clone(), within)));
+            }
+        }
+        let Some((buffer, within)) = checked? else {
             return Ok(None);
         };
         let (topic, queue_id) = self.indexes.queues().name(queue);

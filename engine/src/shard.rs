@@ -277,12 +277,16 @@ impl Shard {
             .map(QueueOffset)
     }
 
-    /// When a message was stored, in milliseconds since 1970; `None` if it is not there.
+    /// When a message was stored, in milliseconds since 1970; `None` if it is not there or is corrupt.
     ///
     /// # Errors
     /// [`ReadError`]
     pub async fn store_time_of(&self, queue: QueueSlot, queue_offset: QueueOffset) -> Result<Option<i64>, ReadError> {
-        self.0.reader.store_time_of(queue, queue_offset.0).await
+        let time = self.0.reader.store_time_of(queue, queue_offset.0).await;
+        time.or_else(|error| match error.classify() {
+            crate::ReadFailure::Corrupt(_) => Ok(None),
+            unavailable => Err(unavailable.into()),
+        })
     }
 
     /// Consume queue entries from a queue offset on; fewer than `count` at the end or before damage.

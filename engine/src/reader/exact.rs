@@ -1,7 +1,8 @@
 //! Reads exactly the records that a reader needs, and verifies each against the checksum in its consume queue entry.
 //!
 //! This path only ever returns verified records. If an entry has no checksum, or a read or a check fails, the caller reads the
-//! record's batch instead ([`crate::reader::cold`]), which finds out what is wrong and reports it.
+//! record's batch instead ([`crate::reader::cold`]), which finds out what is wrong and reports it. Intact records of a
+//! corrupt batch are still served.
 
 use super::coverage::REGION_SIZE;
 use crate::consume_queue::StoredEntry;
@@ -17,6 +18,15 @@ use std::task::Poll;
 
 /// A dense scan that waits for the disk requests so many regions ahead.
 const REGIONS_AHEAD: u64 = 8;
+
+/// Whether an exact read may leave its records to the block path.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Route {
+    /// Yes, where blocks are cheaper.
+    Cheapest,
+    /// No: their batch is corrupt, but they may be intact.
+    Exact,
+}
 
 /// Records that were read together, in one buffer.
 #[derive(Debug, Default)]
@@ -55,7 +65,7 @@ fn is_intact(entry: &StoredEntry, record: &[u8]) -> bool {
 
 impl Reader {
     /// Reads the records of these entries, which lie in one segment, in order.
-    pub(super) async fn read_exactly(&self, entries: &[StoredEntry]) -> Exact {
+    pub(super) async fn read_exactly(&self, entries: &[StoredEntry], route: Route) -> Exact {
         // A direct read fetches whole blocks anyway. Otherwise only the seal between two batches is worth reading along.
         let gap_max = if self.log.segments().is_direct() {
             runtime::BLOCK_SIZE
@@ -73,7 +83,7 @@ impl Reader {
             }
             end = entry.end();
         }
-        let bytes = self.read_ranges(&ranges).await;
+        let bytes = self.read_ranges(&ranges, route).await;
         bytes.map_or_else(Exact::default, |bytes| Exact {
             bytes,
             ranges,
@@ -82,9 +92,9 @@ impl Reader {
     }
 
     /// The message at a position that a client or the key index has named. The record itself leads to its entry.
-    pub(super) async fn exact_record_at(&self, position: u64) -> Option<Bytes> {
+    pub(super) async fn exact_record_at(&self, position: u64, route: Route) -> Option<Bytes> {
         let header = self
-            .read_ranges(&[(position, protocol::message::record::PHYSICAL_OFFSET_AT + 8)])
+            .read_ranges(&[(position, protocol::message::record::PHYSICAL_OFFSET_AT + 8)], route)
             .await?;
         let (kind, size) = kind_and_size(&header)?;
         let own_offset = crate::log::control_record::own_offset(kind, &header);
@@ -94,7 +104,7 @@ impl Reader {
         {
             return None;
         }
-        let record = self.read_ranges(&[(position, size)]).await?;
+        let record = self.read_ranges(&[(position, size)], route).await?;
         let view = RecordView::decode(&record).ok()?;
         let queue = self.indexes.queues().find(view.topic, view.queue_id.get())?;
         let mut entries = Vec::with_capacity(1);
@@ -108,24 +118,21 @@ impl Reader {
     }
 
     /// `None` if the ranges are better read in blocks, or cannot be read.
-    async fn read_ranges(&self, ranges: &[(u64, usize)]) -> Option<Bytes> {
+    async fn read_ranges(&self, ranges: &[(u64, usize)], route: Route) -> Option<Bytes> {
         let (&(start, _), &(last, last_size)) = (ranges.first()?, ranges.last()?);
         let end = last + last_size as u64;
         let segment = self.log.segments().get(start)?;
         let is_readable = start >= self.log.min() && end <= self.log.confirmed().min(self.log.end_of(start));
-        let overlaps = |damage: &crate::checkpoint::DamagedRange| {
-            ranges
-                .iter()
-                .any(|&(position, size)| damage.from < position + size as u64 && position < damage.to)
-        };
-        if !is_readable || self.log.damage().iter().any(overlaps) {
+        if !is_readable {
             return None;
         }
-        for &(position, size) in ranges {
-            self.coverage.borrow_mut().note(position..position + size as u64);
-        }
-        if self.log.segments().is_direct() && self.coverage.borrow().is_dense(start) {
-            return None;
+        if route == Route::Cheapest {
+            for &(position, size) in ranges {
+                self.coverage.borrow_mut().note(position..position + size as u64);
+            }
+            if self.log.segments().is_direct() && self.coverage.borrow().is_dense(start) {
+                return None;
+            }
         }
         let mut read = pin!(segment.read_ranges(ranges));
         let read = match std::future::poll_fn(|context| Poll::Ready(read.as_mut().poll(context))).await {

@@ -10,6 +10,7 @@ use crate::message::Arrival;
 use crate::read::{Boundary, KeyRequest, KeyResult};
 use crate::read_failure::ReadFailure;
 use crate::reader::Reader;
+use crate::reader::exact::Route;
 use bytes::Bytes;
 use protocol::message::record::{self, RecordView};
 
@@ -38,9 +39,19 @@ impl Reader {
             let is_here = whole.filter(|(_, own)| *own == self.log.physical(position));
             return Ok(is_here.map(|(size, _)| rest.slice(..size)));
         }
-        if let Some(record) = self.exact_record_at(position).await {
+        if let Some(record) = self.exact_record_at(position, Route::Cheapest).await {
             return Ok(Some(record));
         }
+        let read = self.record_with_batch_at(position).await;
+        if let Err(ReadError::Damaged { .. }) = read
+            && let Some(record) = self.exact_record_at(position, Route::Exact).await
+        {
+            return Ok(Some(record));
+        }
+        read
+    }
+
+    async fn record_with_batch_at(&self, position: u64) -> Result<Option<Bytes>, ReadError> {
         let Some(header) = self.on_disk(position, record::PHYSICAL_OFFSET_AT + 8).await? else {
             return Ok(None);
         };
@@ -87,11 +98,14 @@ impl Reader {
         // `low` becomes the first message that is late enough: stored at `timestamp` or later, or, for `Upper`, after it.
         while low < high {
             let middle = low + (high - low) / 2;
-            let is_before = match self.store_time_of(queue, middle).await? {
-                Some(time) if boundary == Boundary::Lower => time < timestamp,
-                Some(time) => time <= timestamp,
+            let is_before = match self.store_time_of(queue, middle).await.map_err(ReadError::classify) {
+                Ok(Some(time)) if boundary == Boundary::Lower => time < timestamp,
+                Ok(Some(time)) => time <= timestamp,
                 // Deleted meanwhile: older than all that is kept.
-                None => true,
+                Ok(None) => true,
+                // An offset that is too low redelivers messages; one that is too high would skip them.
+                Err(ReadFailure::Corrupt(_)) => false,
+                Err(unavailable) => return Err(unavailable.into()),
             };
             if is_before {
                 low = middle + 1;

@@ -67,6 +67,41 @@ fn one_queue_among_many_is_read_without_the_others_also_after_its_index_was_rebu
 }
 
 #[test]
+fn intact_records_of_a_corrupt_batch_are_served_in_both_flush_modes_and_after_a_scrub() {
+    for mode in [FlushMode::Async, FlushMode::Sync] {
+        let directory = tempfile::tempdir().unwrap();
+        let options = uncached(directory.path(), mode);
+        let test = async {
+            let (shard, _) = open(&options).await;
+            let mut messages = interleave(&shard, 1).await;
+            messages.truncate(600);
+            shard.flush().await.unwrap();
+            let corrupt = messages.len() / 2;
+            assert_eq!(messages[corrupt].batch, messages[corrupt + 1].batch);
+            let path = directory.path().join(format!("shard-00/commitlog/{:020}", 0));
+            let file = std::fs::OpenOptions::new().write(true).open(path).unwrap();
+            let at = shard.position(messages[corrupt].physical_offset) + 200;
+            std::os::unix::fs::FileExt::write_all_at(&file, b"corrupt", at).unwrap();
+            file.sync_all().unwrap();
+            for scrubbed in [false, true] {
+                let mut refused = Vec::new();
+                for (offset, message) in (0..).zip(&messages) {
+                    let mut one = request(&shard, "t", 0, offset);
+                    one.max_messages = 1;
+                    let served = shard.read(&one).await.is_ok_and(|read| read.count == 1);
+                    let found = matches!(shard.record_at(message.physical_offset).await, Ok(Some(_)));
+                    assert_eq!(served, found, "offset {offset}");
+                    refused.extend((!served).then_some(offset));
+                }
+                assert_eq!(refused, [i64::try_from(corrupt).unwrap()], "{mode:?}, {scrubbed}");
+                shard.scrub().await;
+            }
+        };
+        runtime::core::run_here(&runtime::probe::probe(), test).unwrap();
+    }
+}
+
+#[test]
 fn a_corrupt_record_is_never_served_and_its_intact_neighbours_are() {
     let directory = tempfile::tempdir().unwrap();
     let options = uncached(directory.path(), FlushMode::Async);

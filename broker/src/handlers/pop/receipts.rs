@@ -14,7 +14,7 @@ use crate::requests::{Call, Json};
 use crate::serving::core::Core;
 use crate::serving::shard::CoreShard;
 use crate::tables::meta::pop::PopEvent;
-use engine::{QueueSlot, ReadError, ReadFailure};
+use engine::QueueSlot;
 use protocol::body::pop::{BatchAck, BatchAckMessageRequestBody};
 use protocol::header::pop::{AckMessageRequest, ChangeInvisibleTimeRequest, ChangeInvisibleTimeResponse};
 use protocol::lite_topic;
@@ -303,11 +303,11 @@ impl<'a> Place<'a> {
             return Ok(claim);
         }
         let stored = self.shard.engine.store_time_of(self.slot, QueueOffset(queue_offset));
-        match stored.await.map_err(ReadError::classify) {
+        match stored.await {
             Ok(stored_ms) if stored_ms > Some(popped.at_ms) => Ok(Claim::Done),
             // The ledger may have changed during the read.
-            Ok(_) | Err(ReadFailure::Corrupt(_)) => Ok(self.claim(queue_offset, popped)),
-            Err(ReadFailure::Unavailable(error)) => Err(Error::store("verifying the receipt", &error)),
+            Ok(_) => Ok(self.claim(queue_offset, popped)),
+            Err(error) => Err(Error::store("verifying the receipt", &error)),
         }
     }
 }
