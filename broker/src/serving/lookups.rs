@@ -66,16 +66,20 @@ impl Core {
         asked.await.unwrap_or(false)
     }
 
-    /// Makes the retry or dead letter topic of a group, if it is not there.
+    /// Creates the retry or dead letter topic for a message that is about to be stored, if it does not exist.
     ///
     /// # Errors
-    /// When it cannot be made.
+    /// When it cannot be created, or this broker is a slave.
     pub async fn ensure_topic(&self, topic: &str, queues: u32) -> Result<(), Error> {
         if self.tables.borrow().topic(topic).is_some() {
             return Ok(());
         }
         let topic = topic.to_owned();
         self.with_control(move |core, control| async move {
+            // A slave would create it in memory only, and never log it after its election.
+            if core.is_slave() {
+                return Err(Error::NotAvailable(engine::AppendError::Follows.to_string()));
+            }
             control.ensure_group_topic(&core, GroupTopic::new(&topic, queues)).await
         })
         .await
