@@ -13,6 +13,7 @@ pub mod agree;
 pub mod apache;
 pub mod follower;
 pub mod followers;
+mod gaps;
 mod join;
 pub mod known_slaves;
 pub mod leader;

@@ -2,6 +2,7 @@
 //!
 //! The indexes are derived from the commitlog, so corrupt parts are rebuilt from it.
 
+mod gaps;
 mod readable;
 
 use crate::consume_queue::{ConsumeQueues, StoredEntry};

@@ -2,6 +2,7 @@
 
 use crate::replication::agree::{Comparison, NotTruncated};
 use crate::replication::followers::Speed;
+use crate::replication::gaps::{self, Unconfirmed};
 use crate::replication::leader::{ALIVE_INTERVAL, SILENCE_MAX};
 use crate::replication::reassembly::Reassembly;
 use crate::replication::wire::{Hello, Part, Progress, Purpose, Receiver, Sender, Verdict, Word};
@@ -10,7 +11,7 @@ use crate::serving::core::{CONTROL_CORE, Core};
 use crate::serving::shard::CoreShard;
 use crate::tables::meta::{Meta, OffsetChanges};
 use bytes::Bytes;
-use engine::{AppendError, CopyError, MetaRecord, Renumbering, StoreIdentity};
+use engine::{AppendError, CopyError, LogPosition, MetaRecord, Renumbering, StoreIdentity};
 use runtime::Instant;
 use runtime::sync::{Either, Notify, race};
 use std::cell::{Cell, RefCell};
@@ -217,12 +218,16 @@ async fn copy(core: &Rc<Core>, shard: &Rc<CoreShard>, store_id: u64, address: &s
     shard.copying.connected.set(true);
     let offsets = OffsetsSent::default();
     let begin = Begin::default();
+    if metadata_comes {
+        begin.unconfirmed.replace(Unconfirmed::of(core, shard));
+    }
     let answers = async {
         if metadata_comes {
             // Who says how far it is may be master next, and must know the topics then, after a kill too.
             begin.is_over().await;
             shard.engine.metadata_came().await.map_err(io::Error::other)?;
         }
+        begin.saved.notify_one();
         tell(shard, sender, &offsets).await
     };
     let ended = race(
@@ -232,8 +237,30 @@ async fn copy(core: &Rc<Core>, shard: &Rc<CoreShard>, store_id: u64, address: &s
     .await;
     shard.copying.connected.set(false);
     match ended {
-        Either::First(ended) | Either::Second(ended) => ended,
+        Either::First(gap_end) => skip_gap(shard, gap_end?).await,
+        Either::Second(ended) => ended,
     }
+}
+
+/// Skips a range that is corrupt at the master. Only the next connection reports the new position, after it has brought the
+/// [`gaps`] effects, so this slave cannot be elected without them.
+async fn skip_gap(shard: &Rc<CoreShard>, to: LogPosition) -> io::Result<()> {
+    tracing::error!(
+        shard = shard.id.get(),
+        from = shard.engine.log_end().position,
+        to = to.position,
+        "the master has lost a part of its log, which is not copied"
+    );
+    shard.engine.want_metadata().await.map_err(io::Error::other)?;
+    // A change of master must not interrupt this halfway.
+    let skipping = Rc::clone(shard);
+    shard.copying.enter();
+    let skipped = runtime::spawn(async move {
+        let skipped = skipping.engine.skip_to(to).await;
+        skipping.copying.leave();
+        skipped
+    });
+    skipped.await.transpose().map(drop).map_err(io::Error::other)
 }
 
 /// What a master says first: that it is alive, then all metadata if that is wanted.
@@ -242,12 +269,18 @@ struct Begin {
     /// Parts that were no metadata: the second one comes after all of it.
     others: Cell<u8>,
     over: Notify,
+    /// Notified once, when the metadata is durable.
+    saved: Notify,
+    unconfirmed: RefCell<Unconfirmed>,
 }
 
 impl Begin {
-    fn note(&self, part: &Part) {
+    fn note(&self, core: &Rc<Core>, shard: &CoreShard, part: &Part) {
         if !matches!(part, Part::Metadata { .. }) && self.others.get() < 2 {
             self.others.set(self.others.get() + 1);
+            if self.others.get() == 2 {
+                self.unconfirmed.borrow_mut().delete(core, shard);
+            }
             self.over.notify_one();
         }
     }
@@ -259,13 +292,14 @@ impl Begin {
     }
 }
 
+/// Returns the end of a gap that the slave must skip.
 async fn take_all(
     core: &Rc<Core>,
     shard: &Rc<CoreShard>,
     receiver: &mut Receiver<'_>,
     master: StoreIdentity,
     (offsets, begin): (&OffsetsSent, &Begin),
-) -> io::Result<()> {
+) -> io::Result<LogPosition> {
     let mut reassembly = Reassembly::default();
     loop {
         let part = runtime::timeout(SILENCE_MAX, receiver.part()).await;
@@ -273,7 +307,7 @@ async fn take_all(
         let copying = &shard.copying;
         copying.master_end.set(marks.committed);
         copying.last_read_ms.set(runtime::wall_clock_ms());
-        begin.note(&part);
+        begin.note(core, shard, &part);
         let is_metadata = matches!(part, Part::Metadata { .. });
         let note_acknowledged = || {
             let end = shard.engine.log_end().position;
@@ -291,21 +325,9 @@ async fn take_all(
                 .is_unreported
                 .set(marks.acknowledged == 0 && marks.committed > 0),
             Part::Hole(to) => {
-                tracing::error!(
-                    shard = shard.id.get(),
-                    from = shard.engine.log_end().position,
-                    to = to.position,
-                    "the master has lost a part of its log, which is not copied"
-                );
-                // Not given up halfway, whatever becomes of the connection.
-                let skipping = Rc::clone(shard);
-                shard.copying.enter();
-                let skipped = runtime::spawn(async move {
-                    let skipped = skipping.engine.skip_to(to).await;
-                    skipping.copying.leave();
-                    skipped
-                });
-                skipped.await.transpose().map_err(io::Error::other)?;
+                // Saving the metadata clears the request for it, which the gap is about to set again.
+                begin.saved.notified().await;
+                return Ok(to);
             }
             Part::OffsetsTaken(number) => offsets.taken(shard, number),
             Part::Batches(batches) => take_or_reconnect(shard, master, batches).await?,
@@ -318,11 +340,15 @@ async fn take_all(
             Part::Metadata { kind, payload } if kind == super::queue_floors::KIND => {
                 shard.engine.raise_queue_floors(&payload).map_err(io::Error::other)?;
             }
+            Part::Metadata { kind, payload } if kind == gaps::KIND => {
+                shard.engine.apply_gap_effect(&payload).map_err(io::Error::other)?;
+            }
             Part::Metadata { kind, payload } => {
                 let record = MetaRecord {
                     kind,
                     payload: payload.to_vec(),
                 };
+                begin.unconfirmed.borrow_mut().confirm(&record);
                 crate::tables::shard_metadata::take_copied(core, shard, &record);
             }
         }

@@ -155,7 +155,9 @@ async fn serve_shard(
     let mut metadata = if begin == hello.end && hello.purpose == Purpose::Copy {
         Vec::new()
     } else {
-        committed_snapshot(core, &shard).await?
+        let mut snapshot = committed_snapshot(core, &shard).await?;
+        snapshot.extend(super::gaps::records(&shard.engine, begin.position).await?);
+        snapshot
     };
     metadata.extend(super::queue_floors::records(&shard.engine).await);
     let mut renumbering = None;
@@ -234,15 +236,21 @@ async fn begin(shard: &CoreShard, hello: &Hello) -> Result<LogPosition, (Verdict
     let (min, confirmed) = shard.engine.log_bounds();
     let chain = |position| shard.engine.chain_at(position);
     let unreadable = |error: engine::ReadError| refused(format!("this master cannot read its log there: {error}"));
-    if end == LogPosition::default() && hello.purpose != Purpose::Compare {
-        // A new slave begins where the log does.
-        let chain = chain(min).await.map_err(unreadable)?;
-        let chain = chain.ok_or_else(|| refused(format!("this master's log cannot be read at its begin, {min}")))?;
-        // The very first batch follows nothing.
-        return Ok(LogPosition {
-            position: min,
-            chain: if min == 0 { 0 } else { chain },
-        });
+    let is_new = end == LogPosition::default();
+    if (is_new || end.position == min) && hello.purpose != Purpose::Compare {
+        let known = if min == 0 {
+            Some(0)
+        } else {
+            chain(min).await.map_err(unreadable)?
+        };
+        match known {
+            // A new slave begins where the log does.
+            Some(chain) if is_new => return Ok(LogPosition { position: min, chain }),
+            Some(_chain) => {}
+            // The slave skips the corrupt first batch, and gets the checksum with the end of the gap.
+            None if shard.engine.behind_damage(min).await.is_some() => return Ok(LogPosition { position: min, ..end }),
+            None => return Err(refused(format!("this master's log cannot be read at its begin, {min}"))),
+        }
     }
     if end.position < min {
         return Err(refused(format!(

@@ -59,6 +59,11 @@ pub(crate) fn min_offset(world: &World, topic: &str, queue_id: i32) -> i64 {
     world.ask(RequestCode::GET_MIN_OFFSET, &fields, b"").number("offset")
 }
 
+pub(crate) fn max_offset(world: &World, topic: &str, queue_id: i32) -> i64 {
+    let fields = [("topic", topic), ("queueId", &queue_id.to_string())];
+    world.ask(RequestCode::GET_MAX_OFFSET, &fields, b"").number("offset")
+}
+
 /// Tells every broker that registers where the master is.
 struct NameServer;
 

@@ -14,6 +14,7 @@ mod deletion;
 mod disk_full;
 mod elected;
 mod filters;
+mod gaps;
 mod imported_transactions;
 mod kinds_of_topics;
 mod lite;

@@ -14,7 +14,7 @@ fn ha_status(world: &World) -> String {
 }
 
 /// Waits until the slave copies and has everything.
-fn await_slave(world: &World) {
+pub(crate) fn await_slave(world: &World) {
     world.await_that("the slave has everything", |world| {
         let status = ha_status(world);
         status.contains("\"diff\":0") && status.contains("\"inSyncSlaveNums\":1")

@@ -24,6 +24,34 @@ impl ConsumeQueues {
         }
     }
 
+    /// Visits the last deletion of each topic and queue, with its position. `visit` must not call back.
+    pub(crate) fn for_each_deletion(&self, mut visit: impl FnMut(&str, Option<u32>, u64)) {
+        let state = self.state.borrow();
+        for topic in state.topics.iter().filter(|topic| topic.deleted_below > 0) {
+            visit(&topic.name, None, topic.deleted_below);
+        }
+        for (&(topic, queue_id), &position) in &state.queues_deleted_below {
+            visit(&state.topic(topic).name, Some(queue_id), position);
+        }
+    }
+
+    /// Makes a queue continue at `end`, unless it is further already; the offsets in between are lost. Durable with the next
+    /// checkpoint. The log ends at `log_end`.
+    pub(crate) fn extend(&self, end: &Floor<'_>, log_end: u64) -> Result<(), IndexError> {
+        self.log.check_numbers()?;
+        let slot = self.queue(end.topic, end.queue_id)?;
+        let mut state = self.state.borrow_mut();
+        if end.queue_offset > state.queue(slot).max() {
+            state.stage_deletions(&self.log);
+            state.write_tail(slot, &self.log);
+            state.queue_mut(slot).raise_max(end.queue_offset);
+            let mut pages = Floors::new(self.log.shard, log_end);
+            pages.add(&mut state, slot, &self.log);
+            pages.finish(&mut state, &self.log);
+        }
+        Ok(())
+    }
+
     /// Makes queues without entries continue at their floors, unless they were deleted at or after `as_of`. The log begins at
     /// `log_min`. Returns how many queues were raised.
     pub(crate) fn raise_floors(&self, floors: &[Floor<'_>], as_of: u64, log_min: u64) -> Result<usize, IndexError> {

@@ -144,6 +144,23 @@ impl Shard {
         self.0.transitions.skip_to(to).await
     }
 
+    /// What the records in corrupt ranges below `position` did to the queues, for [`Shard::apply_gap_effect`] on a replica whose log
+    /// ends there.
+    ///
+    /// # Errors
+    /// [`ReadError`]
+    pub async fn gap_effects(&self, position: u64) -> Result<Vec<Vec<u8>>, ReadError> {
+        self.0.indexes.gap_effects(position).await
+    }
+
+    /// Applies one of the master's [`Shard::gap_effects`], before any later batch. Durable with [`Shard::metadata_came`].
+    ///
+    /// # Errors
+    /// If the effect is malformed or names a queue that cannot exist.
+    pub fn apply_gap_effect(&self, effect: &[u8]) -> Result<(), InvalidFloors> {
+        self.0.indexes.apply_gap_effect(effect)
+    }
+
     /// The offsets at which queues stand where this log begins, in chunks for [`Shard::raise_queue_floors`] on a replica.
     pub async fn queue_floors(&self) -> Vec<Vec<u8>> {
         self.0.indexes.encode_floors().await
