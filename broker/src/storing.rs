@@ -13,6 +13,7 @@ pub mod incoming;
 pub mod light_queues;
 pub mod lite_expiration;
 pub mod moved_queues;
+pub mod orphan_queues;
 pub mod pending;
 pub mod recall;
 pub mod replies;

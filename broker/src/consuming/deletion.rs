@@ -10,6 +10,7 @@ use crate::storing::not_appended;
 use crate::tables::meta::{Meta, OffsetsRemoved};
 use engine::BatchId;
 use protocol::lite_topic;
+use protocol::model::names;
 use runtime::collections::hash_set;
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -40,6 +41,13 @@ fn belongs_to(topic: &str, name: &str) -> bool {
     name == topic || lite_topic::of_light_queue(name).is_some_and(|(parent, _lite_topic)| parent == topic)
 }
 
+/// Whether queues of this name belong to no topic. LMQs and system topics need no entry in the table.
+#[must_use]
+pub fn is_unused(core: &Core, topic: &str) -> bool {
+    let is_exempt = topic.starts_with(names::LMQ_PREFIX) || names::is_system_topic(topic);
+    !is_exempt && core.tables.borrow().topic(topic).is_none()
+}
+
 /// Deletes the queues of a topic and its lite topics on this core, with all consumer progress in them.
 ///
 /// # Errors
@@ -47,10 +55,10 @@ fn belongs_to(topic: &str, name: &str) -> bool {
 pub fn delete_topic(core: &Core, topic: &str) -> Result<Deletion, Error> {
     let mut batches = Vec::new();
     for shard in core.own_shards() {
-        let mut names = BTreeSet::from([topic.to_owned()]);
+        let mut deleted = BTreeSet::from([topic.to_owned()]);
         let mut note = |name: &str| {
             if belongs_to(topic, name) {
-                names.insert(name.to_owned());
+                deleted.insert(name.to_owned());
             }
         };
         shard
@@ -58,7 +66,7 @@ pub fn delete_topic(core: &Core, topic: &str) -> Result<Deletion, Error> {
             .for_each_queue(|_slot, name, _queue_id, _bounds| note(name));
         // A lite topic without messages has offsets but no queue after a restart.
         shard.consumer_offsets.borrow().topics().for_each(&mut note);
-        for name in names {
+        for name in deleted {
             batches.push((Rc::clone(shard), delete_queues(shard, &name)?));
         }
     }

@@ -386,15 +386,14 @@ pub async fn clean_expired(core: Rc<Core>, _call: Call<Nothing>) -> Outcome {
     Ok(Answer::done())
 }
 
-/// CLEAN_UNUSED_TOPIC: deletes the queues of topics that no longer exist. LMQs and system topics need no entry in the table.
+/// CLEAN_UNUSED_TOPIC: deletes the queues of topics that no longer exist.
 pub async fn clean_unused_topics(core: Rc<Core>, _call: Call<Nothing>) -> Outcome {
     let cleaned = core
         .ask_all(|core| async move {
             for shard in core.own_shards() {
                 let mut unused = std::collections::BTreeSet::new();
                 shard.engine.for_each_queue(|_slot, topic, _queue_id, _bounds| {
-                    let is_exempt = topic.starts_with(names::LMQ_PREFIX) || names::is_system_topic(topic);
-                    if !is_exempt && core.tables.borrow().topic(topic).is_none() {
+                    if deletion::is_unused(&core, topic) {
                         unused.insert(topic.to_owned());
                     }
                 });

@@ -19,7 +19,7 @@ use crate::serving::settings::Settings;
 use crate::serving::shard::CoreShard;
 use crate::serving::{plan, registration};
 use crate::storing::watermarks::{self, Holder};
-use crate::storing::{self, delayed_messages, lite_expiration};
+use crate::storing::{self, delayed_messages, lite_expiration, orphan_queues};
 use crate::tables::control::Control;
 use crate::tables::copies::TableCopies;
 use crate::tables::table_files::{TableFiles, import};
@@ -283,6 +283,9 @@ impl Broker {
         runtime::spawn(pop::expire_held_pops(Rc::clone(core)));
         runtime::spawn(pop::lite::forget_silent_clients(Rc::clone(core)));
         runtime::spawn(lite_expiration::run(Rc::clone(core)));
+        for shard in core.own_shards() {
+            runtime::spawn(orphan_queues::run(Rc::clone(core), Rc::clone(shard)));
+        }
         Arc::clone(&self).start_role(core)?;
         watermarks::start(core);
         if let Some(control) = control {

@@ -1,6 +1,7 @@
 //! A deleted topic or group leaves no state behind, and nothing that was waiting brings it back.
 
-use crate::admin::{create_group, create_topic, delete_group, delete_topic, lists, ok};
+use crate::admin::{create_group, create_topic, delete_group, delete_topic, lists, max_offset, ok};
+use crate::live_records::{SMALL_SEGMENTS, fill};
 use crate::pop::pop;
 use crate::world::World;
 use protocol::request_code::RequestCode;
@@ -119,4 +120,18 @@ fn a_topic_takes_its_pop_retry_topics_along_but_not_the_retry_topic_of_another_g
     delete_topic(&world, "T");
     assert!(!lists(&world, RequestCode::GET_ALL_TOPIC_CONFIG, "%RETRY%g+T"));
     assert!(lists(&world, RequestCode::GET_ALL_TOPIC_CONFIG, "%RETRY%g_T"));
+}
+
+#[test]
+fn a_queue_that_a_late_timer_has_created_again_is_deleted_when_its_message_expires() {
+    let world = World::new(&format!("{SMALL_SEGMENTS}fileReservedTime=1\n"), &[]);
+    ok(world.send("kept", 0, b"body"));
+    ok(world.send_with("gone", 0, "TIMER_DELAY_SEC\u{1}5\u{2}", b"late"));
+    delete_topic(&world, "gone");
+    world.run_for(60);
+    assert_eq!(max_offset(&world, "gone", 0), 1);
+    fill(&world);
+    fill(&world);
+    world.run_for(2 * 3600);
+    assert_eq!((max_offset(&world, "gone", 0), max_offset(&world, "kept", 0)), (0, 1));
 }

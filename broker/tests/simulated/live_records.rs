@@ -7,12 +7,12 @@ use crate::world::{Answer, World};
 use protocol::request_code::RequestCode;
 use protocol::response_code::ResponseCode;
 
-const SMALL_SEGMENTS: &str = "mappedFileSizeCommitLog=1048576\nmaxMessageSize=500000\nmessageDelayLevel=1s 3h\n\
+pub(crate) const SMALL_SEGMENTS: &str = "mappedFileSizeCommitLog=1048576\nmaxMessageSize=500000\nmessageDelayLevel=1s 3h\n\
                               deleteWhen=0;1;2;3;4;5;6;7;8;9;10;11;12;13;14;15;16;17;18;19;20;21;22;23\n";
 const FOUR_HOURS_MS: &str = "14400000";
 
 /// Sends more than a segment to each shard. A full disk may refuse some of it.
-fn fill(world: &World) {
+pub(crate) fn fill(world: &World) {
     for number in 0..8 {
         world.send("filling", number % 4, &[7; 400_000]);
     }

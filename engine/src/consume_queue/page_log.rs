@@ -228,7 +228,10 @@ impl PageLog {
                 Some(*number),
                 "pages are written in order"
             );
-            cache.insert(u64::from(*number), page.clone());
+            // Pages with only deletions and floors are not read again before the next start.
+            if page::runs(page).any(|run| matches!(run.content, page::Content::Entries(_))) {
+                cache.insert(u64::from(*number), page.clone());
+            }
         }
     }
 
