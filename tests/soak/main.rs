@@ -18,11 +18,12 @@ use usage::Usage;
 const SAMPLES: u32 = 30;
 /// Sessions that run at the same time in one round.
 const SESSIONS: u64 = 4;
-const DISK_SIZE: usize = 256 << 20;
+/// Each shard keeps a reserve of 28 MiB and up to two consume queue files of 16 MiB.
+const DISK_SIZE: usize = 384 << 20;
 /// With the defaults, the workload fills the space between forced cleaning and a full disk before the next retention pass.
 const RETENTION: &str = "cleanResourceInterval=500\ndiskMaxUsedSpaceRatio=60\ndiskSpaceCleanForciblyRatio=70\n";
 /// Enough to fill the disks, so that a long run samples the steady state however fast the machine is.
-const WARM_UP_ROUNDS: u64 = 300;
+const WARM_UP_ROUNDS: u64 = 400;
 const MIB: u64 = 1 << 20;
 
 struct Broker {
@@ -38,7 +39,7 @@ impl Broker {
         let conf = format!(
             "brokerName=soak\nbrokerId={id}\nbrokerRole={role}\nlistenPort={}\nbindAddress=127.0.0.1\nbrokerIP1=127.0.0.1\n\
              brokerIP2=127.0.0.1\nnamesrvAddr={namesrv}\nstorePathRootDir={}\ncores=2\ntransactionCheckInterval=2000\nmaxMessageSize=65536\n\
-             mappedFileSizeCommitLog=1048576\nmetricsExporterType=PROM\nmetricsPromExporterPort={}\n{RETENTION}",
+             mappedFileSizeCommitLog=1048576\ntailCacheBytes=8388608\nmetricsExporterType=PROM\nmetricsPromExporterPort={}\n{RETENTION}",
             ports.broker,
             disk.path().join("store").display(),
             ports.grpc
