@@ -78,14 +78,23 @@ impl RealFile {
 
     /// Reads all ranges with one submission; `None` if they have to be read one by one.
     pub(crate) async fn read_together(&self, ranges: &[(u64, usize)]) -> Option<Bytes> {
-        if !self.is_random.replace(true)
-            && let Err(error) = rustix::fs::fadvise(&self.file, 0, None, rustix::fs::Advice::Random)
-        {
-            tracing::debug!(%error, "failed to switch off read-ahead");
+        if !self.is_random.replace(true) {
+            self.prepare_scattered_reads();
         }
         let ring = self.ring.as_ref().filter(|_ring| ranges.len() > 1)?;
         // Ordinary reads repeat what was short or failed, and report the error.
         ring.read_all(&self.file, ranges).await.ok().map(Bytes::from)
+    }
+
+    /// Both settings only save work, so a failure is harmless. `O_NOATIME` is refused unless this user owns the file.
+    fn prepare_scattered_reads(&self) {
+        use rustix::fs::{Advice, OFlags, fadvise, fcntl_getfl, fcntl_setfl};
+        let no_read_ahead = fadvise(&self.file, 0, None, Advice::Random);
+        let no_access_times =
+            fcntl_getfl(&self.file).and_then(|flags| fcntl_setfl(&self.file, flags | OFlags::NOATIME));
+        if let Err(error) = no_read_ahead.and(no_access_times) {
+            tracing::debug!(%error, "failed to switch off read-ahead or access times");
+        }
     }
 
     pub(crate) fn shared(&self) -> Arc<OpenFile> {
