@@ -60,6 +60,8 @@ impl Session {
 
     fn start(&self, block: &str) -> Process {
         let script = format!("{}{block}", self.exports).replace("127.0.0.1:9876", &self.ports.namesrv_address());
+        // How full the host's disk is says nothing about the quick start.
+        let script = script.replace("mqadmin doctor", "mqadmin doctor --disk 100");
         Process::start(block, &mut shell(self.dir.path(), &script))
     }
 
