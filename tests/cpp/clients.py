@@ -108,6 +108,7 @@ def ok(code, what):
 class World:
     def __init__(self, namesrv, scenario):
         self.namesrv, self.scenario, self.endings = namesrv.encode(), scenario, []
+        self.connected = False
 
     def name(self, suffix=""):
         return f"it_cpp_{self.scenario}_{RUN}{suffix}".encode()
@@ -137,12 +138,21 @@ class World:
             LIB.SetMessageTags(message, tag)
         return message
 
-    def send(self, producer, body, tag=None, prepare=None):
-        message, result = self.message(body, tag), SendResult()
-        if prepare:
-            prepare(message)
-        ok(LIB.SendMessageSync(producer, message, ctypes.byref(result)), f"send of {body[:20]}")
-        LIB.DestroyMessage(message)
+    def send(self, producer, body, tag=None, prepare=None, call=LIB.SendMessageSync):
+        # The library's first heartbeat races with the first send. While the heartbeat connects, the send uses up
+        # its five attempts within a millisecond, without reaching the broker, and reports a missing route.
+        end = time.time() + 10
+        while True:
+            message, result = self.message(body, tag), SendResult()
+            if prepare:
+                prepare(message)
+            code = call(producer, message, ctypes.byref(result))
+            LIB.DestroyMessage(message)
+            if code == 0 or self.connected or time.time() > end or b"No route info" not in LIB.GetLatestErrorMessage():
+                break
+            time.sleep(0.02)
+        ok(code, f"send of {body[:20]}")
+        self.connected = True
         if result.status != 0 or not result.message_id:
             raise Failed(f"send result {result.status}, id {result.message_id}")
         return result
@@ -272,10 +282,9 @@ def transactions(world):
     check = DECIDER(lambda _producer, message, _data: decisions.get(LIB.GetMessageBody(message).decode().partition("-")[2], UNKNOWN))
     producer = world.producer(check)
     for body, decision in decisions.items():
-        message, result = world.message(body), SendResult()
         decide = DECIDER(lambda *_arguments, decision=decision: decision)
-        ok(LIB.SendMessageTransaction(producer, message, decide, None, ctypes.byref(result)), f"transaction {body}")
-        LIB.DestroyMessage(message)
+        world.send(producer, body, call=lambda producer, message, result, decide=decide: LIB.SendMessageTransaction(
+            producer, message, decide, None, result))
     world.consume(["commit", "asked-commit"])
 
 
