@@ -229,8 +229,8 @@ impl Bank {
         state
     }
 
-    /// Its pending work still completes.
-    async fn finish(&self) {
+    /// Checks that its queue lock holds, and renews it: a lock expires after a minute, and the test can take longer.
+    async fn keep_lock(&self) {
         let lock = must(
             &self.speaker,
             Code::LOCK_BATCH_MQ,
@@ -241,6 +241,12 @@ impl Bank {
             !String::from_utf8_lossy(lock.body()).contains("queueId"),
             "the lock was released"
         );
+        must(&self.speaker, Code::LOCK_BATCH_MQ, header("bank")).await;
+    }
+
+    /// Its pending work still completes.
+    async fn finish(&self) {
+        self.keep_lock().await;
         let extend = with(header("bank"), &[("extraInfo", &self.receipt), ("liteTopic", "")]);
         must(&self.speaker, Code::CHANGE_MESSAGE_INVISIBLETIME, extend).await;
         let commit = [
@@ -289,6 +295,7 @@ async fn try_the_broker(shop: &[Speaker], bank: &Bank) {
         for reference in &references {
             call(&shop[0], code, changed(&[reference])).await;
         }
+        bank.keep_lock().await;
     }
     let mut random = Waits::new(seed());
     let mut below = |bound: usize| usize::try_from(random.below(bound as u64)).expect("it is small");
@@ -300,6 +307,7 @@ async fn try_the_broker(shop: &[Speaker], bank: &Bank) {
         fields.insert(below(2) * fields.len(), own[below(own.len())].clone());
         call(&shop[below(shop.len())], codes[below(codes.len())], fields).await;
     }
+    bank.keep_lock().await;
     for reference in &references {
         for &code in &deletions {
             let changes: Vec<_> = reference.iter().map(|(name, value)| (*name, value.as_str())).collect();
@@ -412,6 +420,8 @@ fn try_the_ha_port(master: PortBlock) {
 
 #[test]
 fn a_tenant_cannot_read_or_change_what_is_anothers_on_any_port() {
+    // Installing the client can take longer than the bank's lock holds.
+    let grpc = Client::python_grpc_script("tenants.py");
     let spare = PortBlock::free();
     let (controller, http_port) = (spare.namesrv_address(), spare.grpc);
     let directory = tempfile::tempdir().expect("a temporary directory");
@@ -423,7 +433,8 @@ fn a_tenant_cannot_read_or_change_what_is_anothers_on_any_port() {
     ));
     let servers = Separate::with(&setup.line(&format!(
         "authorizationEnabled=true\ncores=2\nshards=4\nenableLmq=true\nenableMultiDispatch=true\ntransactionTimeOut=100\n\
-         transactionCheckInterval=100\ntransactionCheckMax=100000\nmetricsExporterType=PROM\nmetricsPromExporterPort={http_port}\n\
+         transactionCheckInterval=100\ntransactionCheckMax=100000\nchannelExpiredTimeout=600000\n\
+         metricsExporterType=PROM\nmetricsPromExporterPort={http_port}\n\
          metricsAuthenticationEnabled=true\nenableControllerMode=true\ncontrollerAddr={controller}"
     )));
     let ports = servers.ports;
@@ -464,7 +475,7 @@ fn a_tenant_cannot_read_or_change_what_is_anothers_on_any_port() {
         try_the_ha_port(ports);
         let offsets: Vec<String> = bank.ids.iter().map(|id| offset_of(id)).collect();
         let arguments = [&proxy.endpoints, &offsets.join(","), &bank.receipt, &bank.recall_handle];
-        let grpc = Client::python_grpc_script("tenants.py");
+        bank.keep_lock().await;
         grpc.run_with(&arguments.map(String::as_str)).assert_all_passed(1);
 
         assert_eq!(Bank::state(&root).await, before);
