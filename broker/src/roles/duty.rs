@@ -296,10 +296,13 @@ impl Duty {
     /// have elected another master.
     async fn check_for_rollback(&self, outdated: &GroupState) {
         let known = self.known.borrow().clone();
+        if self.core.is_slave() {
+            return self.check_for_new_history(outdated, &known).await;
+        }
         let same_epoch =
             |state: &GroupState| state.history == known.history && state.master_epoch == known.master_epoch;
         let other_master = |state: &GroupState| state.master.is_some_and(|master| master != self.own_id());
-        if self.core.is_slave() || self.stops.get() || !same_epoch(outdated) && !other_master(outdated) {
+        if self.stops.get() || !same_epoch(outdated) && !other_master(outdated) {
             return;
         }
         let Some(current) = self
@@ -322,6 +325,18 @@ impl Duty {
         }
         if same_epoch(&current) || other_master(&current) {
             self.step_down("the controllers have lost their state");
+        }
+    }
+
+    /// Wiped controllers that elect a master without hearing from this slave count epochs from the start. The slave would ignore
+    /// that master for ever, so it restarts, and then either replicates or logs why it cannot.
+    async fn check_for_new_history(&self, outdated: &GroupState, known: &GroupState) {
+        let is_new = |state: &GroupState| {
+            state.history != known.history && state.master.is_some() && state.epochs() < known.epochs()
+        };
+        if is_new(outdated) && self.ask_group().await.is_some_and(|state| is_new(&state)) && !self.stops.replace(true) {
+            tracing::warn!("the controllers have lost their state and elected a master; this slave restarts");
+            self.broker.start_again();
         }
     }
 

@@ -1,7 +1,11 @@
 //! Seeds that once failed, with what they found. They are played whenever tests run.
 
 /// Seeds of `--operator`, by what each found.
-pub const OPERATOR_SEEDS: [(u64, &str); 9] = [
+pub const OPERATOR_SEEDS: [(u64, &str); 10] = [
+    (
+        2064,
+        "a slave silently ignored the master that wiped controllers had elected in a lower epoch",
+    ),
     (
         258,
         "an operator could elect a restored copy beside a live member with a longer log",

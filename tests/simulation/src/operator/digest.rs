@@ -128,6 +128,16 @@ impl Site {
 
     /// Waits until all members have the same digest, and returns it.
     pub(super) fn verify_replicas_agree(&mut self) -> Result<Digest, Stop> {
+        let agreed = self.await_agreement();
+        // On a half-open connection a slave seems in sync, and learns only later that retention has overtaken it.
+        if agreed.is_err() && self.members().into_iter().any(|index| self.prints_remedy(index)) {
+            self.await_healthy()?;
+            return self.await_agreement();
+        }
+        agreed
+    }
+
+    fn await_agreement(&mut self) -> Result<Digest, Stop> {
         let agreed = self.eventually(CONVERGENCE_LIMIT, |site| {
             let expected = site.digest(site.master)?;
             for index in site.members().into_iter().filter(|index| *index != site.master) {

@@ -58,7 +58,7 @@ impl Site {
         Err(Stop::Failed(format!("no recovery: {problem}; last warning: {last}")))
     }
 
-    fn prints_remedy(&self, index: usize) -> bool {
+    pub(super) fn prints_remedy(&self, index: usize) -> bool {
         let machine = &self.machines[index];
 
         self.logs
@@ -197,23 +197,37 @@ impl Site {
             .into_iter()
             .map(|index| (index, self.replica(index).ok()))
             .collect();
-        if !replicas.iter().any(|(_index, replica)| {
-            replica
-                .as_ref()
-                .is_some_and(|replica| replica.is_master && replica.in_sync)
-        }) {
+        let is_serving = |replica: &Replica| replica.is_master && replica.in_sync;
+        let serving = replicas
+            .iter()
+            .find(|(_index, replica)| replica.as_ref().is_some_and(is_serving));
+        let Some(&(master, _)) = serving else {
             return;
-        }
+        };
         for (index, replica) in replicas {
             let is_refused = replica.is_none_or(|replica| !replica.is_master && !replica.in_sync);
             // The remedy leaves it to the operator which log to give up, and they keep the one with the messages.
-            if is_refused && self.prints_remedy(index) && self.first_lost(Some(index)).is_none() {
+            if is_refused
+                && self.prints_remedy(index)
+                && self.first_lost(Some(index)).is_none()
+                && !self.has_the_only_log(index, master)
+            {
                 self.note(format!("(empty refused {})", self.machines[index].name));
                 self.mark("refused slave emptied");
                 self.note_queue_starts();
                 self.replace_disk(index, self.empty_disk.clone());
             }
         }
+    }
+
+    /// Whether the master has started an empty store of its own. The slave's tables then exist nowhere else, even if all of its
+    /// messages may expire.
+    fn has_the_only_log(&self, slave: usize, master: usize) -> bool {
+        let machine = &self.machines[slave];
+        let is_other_store = |line: &Line| line.node == machine.name && line.text.contains("they are different logs");
+        self.logs.find(machine.disturbed, is_other_store).is_some()
+            && self.stored_messages(master).is_empty()
+            && !self.stored_messages(slave).is_empty()
     }
 
     /// The controllers wait for a broker that the operator has wiped, and name the command that elects the remaining one.
