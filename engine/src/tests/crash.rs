@@ -402,11 +402,11 @@ fn a_restart_reads_what_came_after_the_checkpoint_not_the_whole_log() {
     };
     run(async {
         let (shard, _) = open(&options).await;
-        for _ in 0..4_000 {
+        for _ in 1..4_000 {
             append(&shard, "t", 0, &[7; 10_000]).await;
             runtime::yield_now().await;
         }
-        shard.committed(shard.append_metadata(1, b"").unwrap()).await.unwrap();
+        send(&shard, "t", 0, &[7; 10_000]).await;
         shard.checkpoint().await.unwrap();
         shard.checkpoint().await.unwrap();
         send(&shard, "t", 0, b"after").await;
