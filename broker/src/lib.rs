@@ -1,15 +1,9 @@
-//! The broker process.
+//! The broker process: startup, the request table, request handlers and metrics. It wires together the crates in the subdirectories.
 
-pub mod clients;
-pub mod config;
-pub mod consuming;
-pub mod handlers;
+mod core;
+mod handlers;
 pub mod metrics;
-pub mod preflight;
-pub mod replication;
-pub mod requests;
-pub mod roles;
 pub mod serving;
-pub mod stats;
-pub mod storing;
-pub mod tables;
+pub mod startup;
+
+pub use {config, metadata, replication, shard};

@@ -1,18 +1,6 @@
-//! What a core is made of, and how a broker comes to life: program, plan, start, registration.
+//! Routes each request to its core and handler.
 
-pub mod admission;
-pub mod broker;
-pub mod checked_engine;
-pub mod core;
-pub mod dispatch;
-mod lookups;
-mod other_brokers;
-pub mod plan;
-pub mod program;
-pub mod registration;
+mod admission;
+pub(crate) mod dispatch;
+mod forwarding;
 pub mod request_table;
-pub mod resources;
-pub mod settings;
-pub mod shard;
-pub mod start;
-pub mod static_topics;

@@ -1,13 +1,9 @@
 //! Users and their rights: making, changing, deleting, listing. On core 0.
 
-use crate::handlers::{Answer, Outcome};
-use crate::requests::error::Error;
-use crate::requests::{Call, Request};
-use crate::serving::admission::is_operator;
-use crate::serving::core::Core;
-use crate::tables::control::Control;
-use crate::tables::meta::Meta;
+use crate::core::Core;
 use auth::{Account, Invalid};
+use metadata::error::Error;
+use metadata::meta::Meta;
 use protocol::body::access::{AclInfo, UserInfo};
 use protocol::body::lenient::from_request;
 use protocol::body::to_java_json;
@@ -16,6 +12,10 @@ use protocol::header::access::{
 };
 use remoting::access::OLD_PASSWORD;
 use serde::de::DeserializeOwned;
+use shard::admission::is_operator;
+use shard::answer::{Answer, Outcome};
+use shard::control::Control;
+use shard::requests::{Call, Request};
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -34,7 +34,7 @@ pub async fn create_user(core: Rc<Core>, control: Rc<Control>, call: Call<UserRe
         return Err(Error::InvalidParameter(text));
     }
     needs_operator(&core, &call.request, &account)?;
-    keep(&core, &control, account).await
+    keep(&control, account).await
 }
 
 /// AUTH_UPDATE_USER.
@@ -52,7 +52,7 @@ pub async fn update_user(core: Rc<Core>, control: Rc<Control>, call: Call<Rotate
         (false, _) => {}
     }
     needs_operator(&core, &call.request, &account)?;
-    keep(&core, &control, account).await
+    keep(&control, account).await
 }
 
 /// AUTH_DELETE_USER, and its rights.
@@ -65,7 +65,7 @@ pub async fn delete_user(core: Rc<Core>, control: Rc<Control>, call: Call<UserRe
     needs_operator(&core, &call.request, &account)?;
     control.accounts.borrow().check_change()?;
     control.accounts.borrow_mut().apply_gone(&username);
-    control.record_and_wait(&core, &Meta::AccountGone(username)).await?;
+    control.record_and_wait(&Meta::AccountGone(username)).await?;
     Ok(Answer::done())
 }
 
@@ -98,7 +98,7 @@ pub async fn update_acl(core: Rc<Core>, control: Rc<Control>, call: Call<AclRequ
     let subject = call.parameters.subject.or_else(|| info.subject.clone());
     let mut account = account_of(&control, subject.as_deref())?;
     account.set_rules(&info.policies).map_err(invalid)?;
-    keep(&core, &control, account).await
+    keep(&control, account).await
 }
 
 /// AUTH_DELETE_ACL: one rule, or all.
@@ -110,7 +110,7 @@ pub async fn delete_acl(core: Rc<Core>, control: Rc<Control>, call: Call<DeleteA
     }
     let removed = account.remove_rules(header.policy_type.as_deref(), header.resource.as_deref());
     removed.map_err(invalid)?;
-    keep(&core, &control, account).await
+    keep(&control, account).await
 }
 
 /// AUTH_GET_ACL.
@@ -137,11 +137,11 @@ pub async fn list_acls(_core: Rc<Core>, control: Rc<Control>, call: Call<ListAcl
     Ok(Answer::body(to_java_json(&acls)))
 }
 
-async fn keep(core: &Core, control: &Control, account: Account) -> Outcome {
+async fn keep(control: &Control, account: Account) -> Outcome {
     control.accounts.borrow().check_change()?;
     let account = Arc::new(account);
     control.accounts.borrow_mut().apply(&account);
-    control.record_and_wait(core, &Meta::Account(account)).await?;
+    control.record_and_wait(&Meta::Account(account)).await?;
     Ok(Answer::done())
 }
 

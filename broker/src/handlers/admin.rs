@@ -1,15 +1,8 @@
 //! Running a broker: its figures, its configuration, upkeep on demand. On core 0.
 
-use crate::consuming::deletion;
-use crate::handlers::{Answer, Outcome};
-use crate::replication::apache::VERSION_KEY;
-use crate::requests::error::Error;
-use crate::requests::{Call, Nothing};
-use crate::serving::core::Core;
-use crate::stats::StatName;
-use crate::tables::control::Control;
-use crate::tables::table_files::DelayOffsetsFile;
+use crate::core::Core;
 use engine::ShardStats;
+use metadata::error::Error;
 use protocol::body::json::to_java_json;
 use protocol::body::stats::{BrokerStatsData, BrokerStatsItem, KvTable};
 use protocol::body::topic::TopicList;
@@ -17,7 +10,15 @@ use protocol::header::admin::{GetBrokerConfigResponse, ViewBrokerStatsDataReques
 use protocol::lite_topic;
 use protocol::model::names;
 use protocol::version::Version;
+use replication::apache::VERSION_KEY;
+use replication::table_files::DelayOffsetsFile;
 use runtime::Instant;
+use shard::answer::{Answer, Outcome};
+use shard::context::PerCore;
+use shard::control::Control;
+use shard::deletion;
+use shard::requests::{Call, Nothing};
+use stats::StatName;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::rc::Rc;
@@ -64,7 +65,7 @@ pub async fn runtime_info(core: Rc<Core>, control: Rc<Control>, _call: Call<Noth
 }
 
 /// The keys whose live changes are kept in the store because the configuration file is read-only.
-async fn put_overrides(config: &crate::config::BrokerConfig, table: &mut BTreeMap<String, String>) {
+async fn put_overrides(config: &config::BrokerConfig, table: &mut BTreeMap<String, String>) {
     let Some(file) = config.file() else { return };
     let keys = match file.read_overrides().await {
         Ok(overrides) => overrides.keys().collect::<Vec<_>>().join(", "),
@@ -81,12 +82,14 @@ fn put(table: &mut BTreeMap<String, String>, key: &str, value: impl ToString) {
 
 /// How much waits for its time and for its producer's word.
 async fn put_waiting_figures(core: &Rc<Core>, table: &mut BTreeMap<String, String>) {
-    let waiting = core.ask_all(|core| async move {
+    let waiting = core.call_all(|core| async move {
         let shards = || core.own_shards();
-        let timers = shards().map(|shard| shard.timers.waiting());
+        let timers = shards().map(|shard| core.delivery.of(shard).timers.waiting());
         let (timers, more) = timers.fold((0, false), |(sum, any), (count, more)| (sum + count, any || more));
-        let next = shards().filter_map(|shard| shard.timers.next_due_ms()).min();
-        let open: usize = shards().map(|shard| shard.transactions.count()).sum();
+        let next = shards()
+            .filter_map(|shard| core.delivery.of(shard).timers.next_due_ms())
+            .min();
+        let open: usize = shards().map(|shard| core.delivery.of(shard).transactions.count()).sum();
         (timers, more, next, open)
     });
     let waiting = waiting.await;
@@ -122,7 +125,7 @@ struct CoreFigures {
 
 async fn put_store_figures(core: &Rc<Core>, table: &mut BTreeMap<String, String>) {
     let figures = core
-        .ask_all(|core| async move {
+        .call_all(|core| async move {
             let mut earliest_ms: Option<i64> = None;
             let mut shards = Vec::new();
             for shard in core.own_shards() {
@@ -234,10 +237,8 @@ fn readable(bytes: u64) -> String {
 }
 
 async fn put_delay_figures(core: &Rc<Core>, table: &mut BTreeMap<String, String>) {
-    let levels = core
-        .ask_all(|core| async move { crate::storing::delayed_messages::figures(&core) })
-        .await;
-    for (level, progress, max) in levels.into_iter().flatten() {
+    let levels = core.delivery.delay_backlog().await;
+    for (level, progress, max) in levels {
         put(
             table,
             &format!("scheduleMessageOffset_{level}"),
@@ -248,7 +249,7 @@ async fn put_delay_figures(core: &Rc<Core>, table: &mut BTreeMap<String, String>
 
 /// Takes over what every core has counted since the last time. Says whether there was anything.
 pub async fn gather_stats(core: &Rc<Core>, control: &Control) -> bool {
-    let mut deltas = core.ask_all(|core| async move { core.stats.take() }).await;
+    let mut deltas = core.call_all(|core| async move { core.stats.take() }).await;
     // Counts that arrive after a deletion must not bring its series back. Lite topics come and go, and count under their parent.
     let is_topic = |topic: &str| {
         let exists = core.tables.borrow().topic(topic).is_some();
@@ -269,7 +270,7 @@ pub async fn gather_stats(core: &Rc<Core>, control: &Control) -> bool {
 
 /// Samples the statistics for ever: once a second, and less and less often while nothing is counted.
 pub async fn sample_stats(core: Rc<Core>, control: Rc<Control>) {
-    let mut pace = crate::stats::SamplingPace::default();
+    let mut pace = stats::SamplingPace::default();
     loop {
         runtime::sleep(pace.pause()).await;
         pace.sampled(gather_stats(&core, &control).await);
@@ -292,7 +293,7 @@ pub async fn stats_data(core: Rc<Core>, control: Rc<Control>, call: Call<ViewBro
             header.stats_name, header.stats_key
         ))
     })?;
-    let item = |window: &crate::stats::items::Window| BrokerStatsItem {
+    let item = |window: &stats::items::Window| BrokerStatsItem {
         avgpt: window.avgpt,
         sum: i64::try_from(window.sum).unwrap_or(i64::MAX),
         tps: window.tps,
@@ -330,16 +331,16 @@ pub async fn update_config(core: Rc<Core>, call: Call<Nothing>) -> Outcome {
         let value = updated.config.settings.shown(key, value);
         tracing::info!(key, value, peer = %call.request.origin.peer, "the configuration was changed");
     }
-    core.ask_all(move |core| {
+    core.call_all(move |core| {
         let settings = Arc::clone(&settings);
         async move {
-            let retention = crate::serving::plan::retention(&settings.config);
+            let retention = config::plan::retention(&settings.config);
             for shard in core.own_shards() {
                 shard.engine.set_retention(retention.clone());
                 let config = &settings.config;
                 shard.engine.set_limits(
-                    crate::serving::plan::limit_in_memory(config),
-                    crate::serving::plan::limit_on_disk(config),
+                    config::plan::limit_in_memory(config),
+                    config::plan::limit_on_disk(config),
                 );
             }
             if let Some(control) = core.control() {
@@ -369,7 +370,7 @@ pub async fn system_topics(core: Rc<Core>, control: Rc<Control>, _call: Call<Not
 /// CLEAN_EXPIRED_CONSUMEQUEUE and DELETE_EXPIRED_COMMITLOG: what is past its time goes now.
 pub async fn clean_expired(core: Rc<Core>, _call: Call<Nothing>) -> Outcome {
     let cleaned = core
-        .ask_all(|core| async move {
+        .call_all(|core| async move {
             for shard in core.own_shards() {
                 shard
                     .engine
@@ -389,7 +390,7 @@ pub async fn clean_expired(core: Rc<Core>, _call: Call<Nothing>) -> Outcome {
 /// CLEAN_UNUSED_TOPIC: deletes the queues of topics that no longer exist.
 pub async fn clean_unused_topics(core: Rc<Core>, _call: Call<Nothing>) -> Outcome {
     let cleaned = core
-        .ask_all(|core| async move {
+        .call_all(|core| async move {
             for shard in core.own_shards() {
                 let mut unused = std::collections::BTreeSet::new();
                 shard.engine.for_each_queue(|_slot, topic, _queue_id, _bounds| {
@@ -412,5 +413,7 @@ pub async fn clean_unused_topics(core: Rc<Core>, _call: Call<Nothing>) -> Outcom
 
 /// GET_ALL_DELAY_OFFSET: how far every delay level is, in the layout of delayOffset.json.
 pub async fn delay_offsets(core: Rc<Core>, _call: Call<Nothing>) -> Outcome {
-    Ok(Answer::body(to_java_json(&DelayOffsetsFile::gather(&core).await)))
+    Ok(Answer::body(to_java_json(
+        &DelayOffsetsFile::gather(&core.replica).await,
+    )))
 }

@@ -1,12 +1,9 @@
 //! Consumers that leave it to the broker which queues they consume, and how: QUERY_ASSIGNMENT and the request mode of a group.
 
-use crate::clients::assignment::{assign, assign_shared};
-use crate::handlers::{Answer, Outcome};
-use crate::requests::error::Error;
-use crate::requests::{Call, Json, Nothing};
-use crate::serving::core::Core;
-use crate::tables::control::Control;
-use crate::tables::meta::Meta;
+use crate::core::Core;
+use metadata::clients::assignment::{assign, assign_shared};
+use metadata::error::Error;
+use metadata::meta::Meta;
 use protocol::body::assignment::{
     MessageQueueAssignment, QueryAssignmentRequestBody, QueryAssignmentResponseBody, RequestMode,
     SetMessageRequestModeRequestBody,
@@ -15,6 +12,9 @@ use protocol::body::heartbeat::MessageModel;
 use protocol::body::json::to_java_json;
 use protocol::body::queue::WireQueue;
 use protocol::model::names;
+use shard::answer::{Answer, Outcome};
+use shard::control::Control;
+use shard::requests::{Call, Json, Nothing};
 use std::rc::Rc;
 
 /// QUERY_ASSIGNMENT: the queues of one member of a group.
@@ -122,9 +122,9 @@ pub async fn set_mode(
     if core.tables.borrow().topic(&mode.topic).is_none() {
         return Err(Error::TopicNotExist(mode.topic));
     }
-    core.subscription_group(&mode.consumer_group)?;
+    core.store.subscription_group(&mode.consumer_group)?;
     control.request_modes.borrow_mut().set(mode.clone());
-    control.record_and_wait(&core, &Meta::RequestMode(mode)).await?;
+    control.record_and_wait(&Meta::RequestMode(mode)).await?;
     Ok(Answer::done())
 }
 

@@ -1,16 +1,13 @@
 //! Who is connected: heartbeats, unregistering, members of groups, and telling them of each other. On core 0.
 
-use crate::clients::consumer_groups::{Beat, Changes};
-use crate::clients::{Channel, Client};
-use crate::handlers::pull::{self, filters};
-use crate::handlers::{Answer, Outcome};
-use crate::requests::error::Error;
-use crate::requests::{Call, Json};
-use crate::serving::core::Core;
-use crate::tables::control::{Control, publish};
-use crate::tables::copies::TableUpdate;
-use crate::tables::topics::GroupTopic;
+use crate::core::Core;
+use delivery::filters::allowed;
 use filter::Filter;
+use metadata::clients::consumer_groups::{Beat, Changes};
+use metadata::clients::{Channel, Client};
+use metadata::copies::TableUpdate;
+use metadata::error::Error;
+use metadata::topics::GroupTopic;
 use protocol::body::group::GetConsumerListByGroupResponseBody;
 use protocol::body::heartbeat::{CheckClientRequestBody, ConsumeType, ConsumerData, HeartbeatData};
 use protocol::body::json::to_java_json;
@@ -23,6 +20,10 @@ use protocol::model::{check_group, names as topics};
 use protocol::request_code::RequestCode;
 use remoting::ConnectionId;
 use runtime::Instant;
+use shard::answer::{Answer, Outcome};
+use shard::context::PerCore;
+use shard::control::Control;
+use shard::requests::{Call, Json};
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -86,7 +87,7 @@ pub async fn heartbeat(core: Rc<Core>, control: Rc<Control>, call: Call<Json<Hea
 /// Makes a consumer's group and its retry topic if they are not there. Whether its members are told of each other.
 async fn prepare_group(core: &Rc<Core>, control: &Control, data: &ConsumerData) -> Result<bool, Error> {
     check_group(&data.group_name)?;
-    let config = control.group_of_use(core, &data.group_name).await?;
+    let config = control.group_of_use(&data.group_name).await?;
     if config.retry_queue_nums > 0 {
         let retry_topic = topics::retry_topic(&data.group_name);
         let queues = u32::try_from(config.retry_queue_nums).unwrap_or(1);
@@ -101,7 +102,7 @@ async fn prepare_group(core: &Rc<Core>, control: &Control, data: &ConsumerData) 
             sys_flag: if data.unit_mode { topic_flag::UNIT_SUB } else { 0 },
             ..GroupTopic::new(&retry_topic, queues)
         };
-        control.ensure_group_topic(core, wanted).await?;
+        control.ensure_group_topic(wanted).await?;
     }
     Ok(config.notify_consumer_ids_changed_enable && core.settings().config.notify_consumer_ids_changed_enable)
 }
@@ -139,7 +140,7 @@ pub async fn members(_core: Rc<Core>, control: Rc<Control>, call: Call<GetConsum
 pub async fn check(core: Rc<Core>, call: Call<Json<CheckClientRequestBody>>) -> Outcome {
     let Json(body) = call.parameters;
     if let Some(data) = &body.subscription_data {
-        filters::allowed(&core.settings().config, Filter::of(data).map(Arc::new))?;
+        allowed(&core.settings().config, Filter::of(data).map(Arc::new))?;
     }
     Ok(Answer::done())
 }
@@ -169,18 +170,18 @@ pub async fn expire(core: Rc<Core>, control: Rc<Control>) {
         for client in silent.iter().chain(&producers) {
             tracing::warn!(client = %client.client_id, address = %client.address, "a client has been silent for too long");
         }
-        control.queue_locks.borrow_mut().forget_expired(now);
+        core.delivery.locks.table.borrow_mut().forget_expired(now);
     }
 }
 
 /// Does what follows from a change of members: tables, then notices.
 fn follow(core: &Core, changes: Changes<Channel>) {
     for update in &changes.updates {
-        publish(core, update);
+        core.publish(update);
         if let TableUpdate::Subscriptions(group, _all) = update {
             for other in 0..core.map.cores() {
                 let group = Arc::clone(group);
-                core.run_on(other, move |core| pull::on_subscriptions(core, &group));
+                core.run_on(other, move |core| core.delivery.long_polling.on_subscriptions(&group));
             }
         }
     }

@@ -1,21 +1,22 @@
 //! How much consumer groups may read of old messages: the four commands of Apache's cold data flow control. On core 0.
 
-use crate::handlers::{Answer, Outcome};
-use crate::requests::error::Error;
-use crate::requests::{Call, Nothing};
-use crate::serving::core::Core;
-use crate::tables::control::Control;
-use crate::tables::meta::{ColdReadLimit, Meta};
+use crate::core::Core;
+use metadata::error::Error;
+use metadata::meta::{ColdReadLimit, Meta};
 use protocol::body::stats::{ColdReadInfo, GroupColdReads};
 use protocol::body::{properties_text, to_java_json};
 use protocol::header::admin::SetCommitlogReadModeRequest;
 use protocol::model::check_group;
 use protocol::response_code::ResponseCode;
+use shard::answer::{Answer, Outcome};
+use shard::context::PerCore;
+use shard::control::Control;
+use shard::requests::{Call, Nothing};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
 /// UPDATE_COLD_DATA_FLOW_CTR_CONFIG: `group=bytes` a line, for five seconds. All lines count, or none.
-pub async fn limit(core: Rc<Core>, control: Rc<Control>, call: Call<Nothing>) -> Outcome {
+pub async fn limit(_core: Rc<Core>, control: Rc<Control>, call: Call<Nothing>) -> Outcome {
     let text = text_of(&call)?;
     let mut limits = Vec::new();
     for property in properties_text::parse(text) {
@@ -36,19 +37,18 @@ pub async fn limit(core: Rc<Core>, control: Rc<Control>, call: Call<Nothing>) ->
         return Err(Error::InvalidParameter("no group is named".to_owned()));
     }
     for limit in limits {
-        set(&core, &control, limit).await?;
+        set(&control, limit).await?;
     }
     Ok(Answer::done())
 }
 
 /// REMOVE_COLD_DATA_FLOW_CTR_CONFIG: a group has no limit of its own any more.
-pub async fn lift(core: Rc<Core>, control: Rc<Control>, call: Call<Nothing>) -> Outcome {
+pub async fn lift(_core: Rc<Core>, control: Rc<Control>, call: Call<Nothing>) -> Outcome {
     let consumer_group = text_of(&call)?.trim().to_owned();
     if !control.cold_read_limits.borrow().contains_key(&consumer_group) {
         return Ok(Answer::done());
     }
     set(
-        &core,
         &control,
         ColdReadLimit {
             consumer_group,
@@ -59,10 +59,10 @@ pub async fn lift(core: Rc<Core>, control: Rc<Control>, call: Call<Nothing>) -> 
     Ok(Answer::done())
 }
 
-async fn set(core: &Core, control: &Control, limit: ColdReadLimit) -> Result<(), Error> {
+async fn set(control: &Control, limit: ColdReadLimit) -> Result<(), Error> {
     let change = Meta::ColdReadLimit(limit);
     control.take_back(change.clone());
-    control.record_and_wait(core, &change).await
+    control.record_and_wait(&change).await
 }
 
 fn text_of(call: &Call<Nothing>) -> Result<&str, Error> {
@@ -71,7 +71,9 @@ fn text_of(call: &Call<Nothing>) -> Result<&str, Error> {
 
 /// GET_COLD_DATA_FLOW_CTR_INFO: what groups have read of old messages lately, and their limits.
 pub async fn info(core: Rc<Core>, control: Rc<Control>, _call: Call<Nothing>) -> Outcome {
-    let of_cores = core.ask_all(|core| async move { core.cold_reads.groups() }).await;
+    let of_cores = core
+        .call_all(|core| async move { core.delivery.cold_reads.groups() })
+        .await;
     let mut groups: BTreeMap<String, GroupColdReads> = BTreeMap::new();
     for (name, reads) in of_cores.into_iter().flatten() {
         let group = groups.entry(name.to_string()).or_insert(GroupColdReads {

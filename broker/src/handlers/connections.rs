@@ -1,14 +1,10 @@
 //! Who is connected, for people and tools; and asking a consumer itself. On core 0.
 
-use crate::clients::{Channel, Client};
-use crate::handlers::{Answer, Outcome};
-use crate::requests::error::Error;
-use crate::requests::{Call, Nothing};
-use crate::serving::admission;
-use crate::serving::core::Core;
-use crate::tables::control::Control;
+use crate::core::Core;
 use auth::Need;
 use bytes::Bytes;
+use metadata::clients::{Channel, Client};
+use metadata::error::Error;
 use protocol::access::Action;
 use protocol::body::group::QuerySubscriptionResponseBody;
 use protocol::body::json::to_java_json;
@@ -27,6 +23,11 @@ use protocol::message::id::OffsetMessageId;
 use protocol::request_code::RequestCode;
 use protocol::response_code::ResponseCode;
 use runtime::Instant;
+use shard::admission;
+use shard::answer::{Answer, Outcome};
+use shard::context::PerCore;
+use shard::control::Control;
+use shard::requests::{Call, Nothing};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
@@ -166,7 +167,7 @@ pub async fn consume_directly(core: Rc<Core>, call: Call<ConsumeMessageDirectlyR
     let missing = move || Error::System(format!("can not find message by the offset, {place}"));
     let home = core.map.shard_at(place).ok_or_else(missing)?;
     let record = core
-        .ask(core.map.core_of(home), move |core| async move {
+        .call(core.map.core_of(home), move |core| async move {
             let shard = core.shard_at(place).ok_or_else(Error::stopping)?;
             if shard.engine.is_hidden(place) {
                 return Ok(None);
@@ -219,7 +220,7 @@ pub(super) async fn invoke(
     body: Bytes,
 ) -> Result<Frame, Error> {
     let (id, connection) = (client.client_id.clone(), client.channel.connection);
-    let asked = core.ask(client.channel.core, move |core| async move {
+    let asked = core.call(client.channel.core, move |core| async move {
         let connection = core.connections.get(connection)?;
         Some(
             connection

@@ -1,35 +1,37 @@
 //! Subscription groups: making, changing, deleting, listing. On core 0.
 
-use crate::consuming::deletion;
-use crate::handlers::{Answer, Outcome};
-use crate::requests::error::Error;
-use crate::requests::{Call, Json};
-use crate::serving::core::Core;
-use crate::tables::control::Control;
-use crate::tables::meta::Meta;
+use crate::core::Core;
+use metadata::error::Error;
+use metadata::meta::Meta;
 use protocol::body::group::{SubscriptionGroupConfig, SubscriptionGroupList};
 use protocol::body::json::to_java_json;
 use protocol::header::group::{
     DeleteSubscriptionGroupRequest, GetAllSubscriptionGroupRequest, GetAllSubscriptionGroupResponse,
     GetSubscriptionGroupConfigRequest, UpdateGroupForbiddenRequest,
 };
+use shard::answer::{Answer, Outcome};
+use shard::context::PerCore;
+use shard::control::Control;
+use shard::deletion;
+use shard::feature::Deleted;
+use shard::requests::{Call, Json};
 use std::rc::Rc;
 
 /// UPDATE_AND_CREATE_SUBSCRIPTIONGROUP.
-pub async fn update(core: Rc<Core>, control: Rc<Control>, call: Call<Json<SubscriptionGroupConfig>>) -> Outcome {
+pub async fn update(_core: Rc<Core>, control: Rc<Control>, call: Call<Json<SubscriptionGroupConfig>>) -> Outcome {
     let Json(wanted) = call.parameters;
     let change = control
         .subscription_groups
         .borrow_mut()
         .update(wanted, runtime::wall_clock_ms())?;
     if let Some(change) = change {
-        control.record_and_wait(&core, &Meta::SubscriptionGroup(change)).await?;
+        control.record_and_wait(&Meta::SubscriptionGroup(change)).await?;
     }
     Ok(Answer::done())
 }
 
 /// UPDATE_AND_CREATE_SUBSCRIPTIONGROUP_LIST.
-pub async fn update_all(core: Rc<Core>, control: Rc<Control>, call: Call<Json<SubscriptionGroupList>>) -> Outcome {
+pub async fn update_all(_core: Rc<Core>, control: Rc<Control>, call: Call<Json<SubscriptionGroupList>>) -> Outcome {
     let Json(list) = call.parameters;
     let now_ms = runtime::wall_clock_ms();
     let changes = control
@@ -37,7 +39,7 @@ pub async fn update_all(core: Rc<Core>, control: Rc<Control>, call: Call<Json<Su
         .borrow_mut()
         .update_all(list.group_config_list, now_ms)?;
     for change in changes {
-        control.record_and_wait(&core, &Meta::SubscriptionGroup(change)).await?;
+        control.record_and_wait(&Meta::SubscriptionGroup(change)).await?;
     }
     Ok(Answer::done())
 }
@@ -51,31 +53,32 @@ pub async fn delete(core: Rc<Core>, control: Rc<Control>, call: Call<DeleteSubsc
         .subscription_groups
         .borrow_mut()
         .delete(&header.group_name, runtime::wall_clock_ms());
-    let batch = gone.map(|gone| control.record(&core, &Meta::SubscriptionGroupGone(gone)));
+    let batch = gone.map(|gone| control.record(&Meta::SubscriptionGroupGone(gone)));
     let batch = batch.transpose()?.flatten();
     // Without waiting for that record, so that a group recreated meanwhile keeps its new offsets.
     let name = header.group_name.clone();
-    let deleted = core.ask_all(move |core| {
+    let deleted = core.call_all(move |core| {
         // An LMQ group is in no table, so no record removes its state.
-        deletion::forget_group(&core, &name);
+        core.own_shards()
+            .for_each(|shard| shard.on_deleted(Deleted::Group(&name)));
         let deletion = clean_offsets.then(|| deletion::delete_group_progress(&core, &name));
         async move {
             match deletion {
-                Some(deletion) => deletion?.stored(&core).await,
+                Some(deletion) => deletion?.stored().await,
                 None => Ok(()),
             }
         }
     });
     deleted.await.into_iter().collect::<Result<(), Error>>()?;
-    control.await_recorded(&core, batch).await?;
+    control.await_recorded(batch).await?;
     super::admin::gather_stats(&core, &control).await;
     control.stats.borrow_mut().forget_group(&header.group_name);
     Ok(Answer::done())
 }
 
 /// GET_SUBSCRIPTIONGROUP_CONFIG: proxies ask for it before a group's first consumer comes, so it is a use that makes the group.
-pub async fn get(core: Rc<Core>, control: Rc<Control>, call: Call<GetSubscriptionGroupConfigRequest>) -> Outcome {
-    let group = control.group_of_use(&core, &call.parameters.group).await?;
+pub async fn get(_core: Rc<Core>, control: Rc<Control>, call: Call<GetSubscriptionGroupConfigRequest>) -> Outcome {
+    let group = control.group_of_use(&call.parameters.group).await?;
     Ok(Answer::body(to_java_json(&*group)))
 }
 
@@ -92,7 +95,7 @@ pub async fn get_all(core: Rc<Core>, control: Rc<Control>, call: Call<GetAllSubs
 }
 
 /// UPDATE_AND_GET_GROUP_FORBIDDEN: a group may (not) read a topic.
-pub async fn forbid(core: Rc<Core>, control: Rc<Control>, call: Call<UpdateGroupForbiddenRequest>) -> Outcome {
+pub async fn forbid(_core: Rc<Core>, control: Rc<Control>, call: Call<UpdateGroupForbiddenRequest>) -> Outcome {
     let header = call.parameters;
     if let Some(readable) = header.readable {
         let now_ms = runtime::wall_clock_ms();
@@ -102,7 +105,7 @@ pub async fn forbid(core: Rc<Core>, control: Rc<Control>, call: Call<UpdateGroup
                 .borrow_mut()
                 .set_readable(&header.group, &header.topic, readable, now_ms)?;
         if let Some(change) = change {
-            control.record_and_wait(&core, &Meta::GroupForbidden(change)).await?;
+            control.record_and_wait(&Meta::GroupForbidden(change)).await?;
         }
     }
     let readable = control

@@ -2,13 +2,14 @@
 //!
 //! RocketMQ has one log a broker, and positions in it; here bytes of all shards are added up, so that differences are what they are there.
 
-use crate::handlers::{Answer, Outcome};
-use crate::requests::{Call, Nothing};
-use crate::serving::core::Core;
-use crate::tables::control::Control;
+use crate::core::Core;
 use protocol::body::ha::{HaClientRuntimeInfo, HaConnectionRuntimeInfo, HaRuntimeInfo};
 use protocol::body::json::to_java_json;
 use runtime::Instant;
+use shard::answer::{Answer, Outcome};
+use shard::context::PerCore;
+use shard::control::Control;
+use shard::requests::{Call, Nothing};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::rc::Rc;
@@ -101,7 +102,7 @@ async fn gather(core: &Core) -> Figures {
         connected: true,
         ..Figures::default()
     };
-    for figures in core.ask_all(|core| async move { Figures::of(&core) }).await {
+    for figures in core.call_all(|core| async move { Figures::of(&core) }).await {
         sum.add(figures);
     }
     sum
@@ -116,7 +117,7 @@ pub async fn status(core: Rc<Core>, _call: Call<Nothing>) -> Outcome {
     let (settings, figures) = (core.settings(), gather(&core).await);
     if core.is_slave() {
         let client = HaClientRuntimeInfo {
-            master_addr: core.master_ha_address(),
+            master_addr: core.replica.master_ha_address(),
             transferred_byte_in_second: number(figures.bytes_per_second),
             max_offset: number(figures.end),
             last_read_timestamp: figures.last_read_ms,
@@ -163,7 +164,7 @@ pub async fn group_changed(_core: Rc<Core>, control: Rc<Control>, _call: Call<No
 
 /// Lines of the runtime info: how far slaves are behind, and with controllers what this broker is in its group.
 pub(crate) async fn put_figures(core: &Core, table: &mut BTreeMap<String, String>) {
-    if let Some(group) = &*core.standing.group.borrow() {
+    if let Some(group) = &*core.replica.group.borrow() {
         let own_id = core.settings().broker_id();
         let role = if core.is_slave() { "slave" } else { "master" };
         table.insert("electedAs".to_owned(), role.to_owned());
@@ -173,7 +174,7 @@ pub(crate) async fn put_figures(core: &Core, table: &mut BTreeMap<String, String
     }
     let figures = gather(core).await;
     if core.is_slave() {
-        table.insert("fenced".to_owned(), core.standing.is_fenced().to_string());
+        table.insert("fenced".to_owned(), core.replica.is_fenced().to_string());
         table.insert("truncationRefused".to_owned(), figures.conflicts.to_string());
         table.insert("asyncLearner".to_owned(), core.settings().is_learner().to_string());
         let behind = figures.master_end.saturating_sub(figures.end);

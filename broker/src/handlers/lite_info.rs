@@ -1,14 +1,10 @@
 //! What tools ask about lite topics. Their messages are on all cores, their subscribers on the home core of the parent.
 
-use crate::handlers::pop::lite::{home_of, light_queues_of};
-use crate::handlers::{Answer, Outcome, pop};
-use crate::requests::error::Error;
-use crate::requests::{Call, Nothing};
-use crate::serving::core::Core;
-use crate::serving::shard::CoreShard;
-use crate::tables::control::Control;
-use crate::tables::copies::LiteGroup;
+use crate::core::Core;
+use delivery::pop::requests::lite::{self, home_of, light_queues_of};
 use engine::QueueSlot;
+use metadata::copies::LiteGroup;
+use metadata::error::Error;
 use protocol::body::lite::{
     ClientGroup, GetBrokerLiteInfoResponseBody, GetLiteClientInfoResponseBody, GetLiteGroupInfoResponseBody,
     GetLiteTopicInfoResponseBody, GetParentTopicInfoResponseBody, LiteLagInfo,
@@ -22,6 +18,11 @@ use protocol::header::lite::{
 };
 use protocol::lite_topic;
 use protocol::model::{QueueId, QueueOffset, names};
+use shard::answer::{Answer, Outcome};
+use shard::context::PerCore;
+use shard::control::Control;
+use shard::core_shard::CoreShard;
+use shard::requests::{Call, Nothing};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;
@@ -42,7 +43,7 @@ struct Counts {
 
 /// GET_BROKER_LITE_INFO.
 pub async fn broker(core: Rc<Core>, control: Rc<Control>, _call: Call<Nothing>) -> Outcome {
-    let counts = core.ask_all(|core| async move { count(&core) }).await;
+    let counts = core.call_all(|core| async move { count(&core) }).await;
     let sum = |of: fn(&Counts) -> usize| shown(counts.iter().map(of).sum());
     let config = &core.settings().config;
     let parents = control.topics.borrow();
@@ -81,7 +82,15 @@ fn count(core: &Core) -> Counts {
             counts.light_queues += usize::from(topic.starts_with(names::LMQ_PREFIX) && max.0 > 0);
         });
         let is_lite = |topic: &&str| lite_topic::of_light_queue(topic).is_some();
-        counts.in_hand += shard.pop_ledger.borrow().topics().filter(is_lite).count();
+        counts.in_hand += core
+            .delivery
+            .of(shard)
+            .pop
+            .pop_ledger
+            .borrow()
+            .topics()
+            .filter(is_lite)
+            .count();
         counts.offsets += shard
             .consumer_offsets
             .borrow()
@@ -90,7 +99,7 @@ fn count(core: &Core) -> Counts {
             .map(BTreeSet::len)
             .sum::<usize>();
     }
-    for (_key, client) in core.lite_topics.borrow().clients() {
+    for (_key, client) in core.delivery.pops.lite_topics.borrow().clients() {
         counts.clients += 1;
         counts.subscriptions += client.light_queues.len();
     }
@@ -123,10 +132,10 @@ fn check_parent(core: &Core, topic: &str) -> Result<i32, Error> {
 pub async fn parent(core: Rc<Core>, control: Rc<Control>, call: Call<GetParentTopicInfoRequest>) -> Outcome {
     let topic = call.parameters.topic;
     let ttl = check_parent(&core, &topic)?;
-    let counts = core.ask_all(|core| async move { count(&core) }).await;
+    let counts = core.call_all(|core| async move { count(&core) }).await;
     Ok(Answer::body(to_java_json(&GetParentTopicInfoResponseBody {
         groups: groups_by_parent(&core, &control).remove(&topic).unwrap_or_default(),
-        lite_topic_count: shown(light_queues_of(&core, &topic).await.len()),
+        lite_topic_count: shown(light_queues_of(&core.delivery.pops, &topic).await.len()),
         lmq_num: shown(counts.iter().map(|core| core.light_queues).sum()),
         topic,
         ttl,
@@ -139,18 +148,21 @@ pub async fn topic(core: Rc<Core>, call: Call<GetLiteTopicInfoRequest>) -> Outco
     check_parent(&core, &header.parent_topic)?;
     let light_queue: Arc<str> = lite_topic::light_queue(&header.parent_topic, &header.lite_topic).into();
     let offsets = offsets_of(&core, Arc::clone(&light_queue)).await?;
-    let asked = core.ask(home_of(&core, &header.parent_topic), move |core| async move {
-        let lite_topics = core.lite_topics.borrow();
-        let takers = lite_topics.takers_of(&light_queue).iter();
-        let subscriber = takers.map(|taker| ClientGroup {
-            client_id: match taker.lite_client.as_deref() {
-                None | Some("") => "*".to_owned(),
-                Some(client_id) => client_id.to_owned(),
-            },
-            group: taker.consumer_group.to_string(),
-        });
-        subscriber.collect::<BTreeSet<_>>()
-    });
+    let asked = core.call(
+        home_of(&core.delivery.pops, &header.parent_topic),
+        move |core| async move {
+            let lite_topics = core.delivery.pops.lite_topics.borrow();
+            let takers = lite_topics.takers_of(&light_queue).iter();
+            let subscriber = takers.map(|taker| ClientGroup {
+                client_id: match taker.lite_client.as_deref() {
+                    None | Some("") => "*".to_owned(),
+                    Some(client_id) => client_id.to_owned(),
+                },
+                group: taker.consumer_group.to_string(),
+            });
+            subscriber.collect::<BTreeSet<_>>()
+        },
+    );
     Ok(Answer::body(to_java_json(&GetLiteTopicInfoResponseBody {
         subscriber: asked.await.ok_or_else(Error::stopping)?,
         // Producers know which broker has which lite topic; messages that came are the sign of it here.
@@ -163,7 +175,7 @@ pub async fn topic(core: Rc<Core>, call: Call<GetLiteTopicInfoRequest>) -> Outco
 
 async fn offsets_of(core: &Rc<Core>, light_queue: Arc<str>) -> Result<TopicOffset, Error> {
     let home = core.map.home(&light_queue, QueueId::ZERO);
-    let asked = core.ask(core.map.core_of(home), move |core| async move {
+    let asked = core.call(core.map.core_of(home), move |core| async move {
         let shard = core.shard(home).cloned().ok_or_else(Error::stopping)?;
         let Some(queue) = shard.engine.find_queue(&light_queue, 0) else {
             return Ok(TopicOffset::default());
@@ -200,24 +212,27 @@ pub async fn client(core: Rc<Core>, call: Call<GetLiteClientInfoRequest>) -> Out
     }
     let names_max = usize::try_from(header.max_count).unwrap_or(0).min(NAMES_MAX);
     let key = (header.parent_topic.as_str().into(), header.client_id.as_str().into());
-    let asked = core.ask(home_of(&core, &header.parent_topic), move |core| async move {
-        let lite_topics = core.lite_topics.borrow();
-        let Some(client) = lite_topics.client(&key) else {
-            return GetLiteClientInfoResponseBody {
-                last_access_time: -1,
-                lite_topic_count: -1,
-                ..GetLiteClientInfoResponseBody::default()
+    let asked = core.call(
+        home_of(&core.delivery.pops, &header.parent_topic),
+        move |core| async move {
+            let lite_topics = core.delivery.pops.lite_topics.borrow();
+            let Some(client) = lite_topics.client(&key) else {
+                return GetLiteClientInfoResponseBody {
+                    last_access_time: -1,
+                    lite_topic_count: -1,
+                    ..GetLiteClientInfoResponseBody::default()
+                };
             };
-        };
-        let names = client.light_queues.iter().take(names_max);
-        GetLiteClientInfoResponseBody {
-            last_access_time: client.asked_ms.unwrap_or(-1),
-            last_consume_time: client.got_ms.unwrap_or(0),
-            lite_topic_count: shown(client.light_queues.len()),
-            lite_topic_set: names.map(|name| name.to_string()).collect(),
-            ..GetLiteClientInfoResponseBody::default()
-        }
-    });
+            let names = client.light_queues.iter().take(names_max);
+            GetLiteClientInfoResponseBody {
+                last_access_time: client.asked_ms.unwrap_or(-1),
+                last_consume_time: client.got_ms.unwrap_or(0),
+                lite_topic_count: shown(client.light_queues.len()),
+                lite_topic_set: names.map(|name| name.to_string()).collect(),
+                ..GetLiteClientInfoResponseBody::default()
+            }
+        },
+    );
     Ok(Answer::body(to_java_json(&GetLiteClientInfoResponseBody {
         client_id: header.client_id,
         group: header.group,
@@ -248,7 +263,7 @@ pub async fn group(core: Rc<Core>, call: Call<GetLiteGroupInfoRequest>) -> Outco
         .as_deref()
         .map(|name| lite_topic::light_queue(&lite.parent, name));
     let (parent, group) = (Arc::clone(&lite.parent), Arc::<str>::from(header.group));
-    let asked = core.ask_all(move |core| {
+    let asked = core.call_all(move |core| {
         let (parent, group, one) = (Arc::clone(&parent), Arc::clone(&group), one.clone());
         async move { lags_here(&core, &parent, &group, one.as_deref()).await }
     });
@@ -327,9 +342,9 @@ async fn lags_here(
 pub async fn dispatch(core: Rc<Core>, call: Call<TriggerLiteDispatchRequest>) -> Outcome {
     let header = call.parameters;
     let parent = Arc::clone(&lite_group(&core, &header.group)?.parent);
-    let asked = core.ask(home_of(&core, &parent), move |core| async move {
+    let asked = core.call(home_of(&core.delivery.pops, &parent), move |core| async move {
         let client_id = header.client_id.filter(|id| !id.is_empty());
-        pop::lite::look_everywhere_again(&core, &parent, &header.group, client_id.as_deref());
+        lite::look_everywhere_again(&core.delivery.pops, &parent, &header.group, client_id.as_deref());
     });
     asked.await.ok_or_else(Error::stopping)?;
     Ok(Answer::done())

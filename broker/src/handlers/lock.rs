@@ -1,17 +1,17 @@
 //! Queue locks of orderly consumers, on core 0.
 
-use crate::consuming::queue_locks::records;
-use crate::handlers::{Answer, Outcome};
-use crate::requests::error::Error;
-use crate::requests::{Call, Json};
-use crate::serving::core::Core;
-use crate::tables::control::Control;
-use crate::tables::meta::Meta;
+use crate::core::Core;
+use delivery::locks::queue_locks::records;
+use metadata::error::Error;
+use metadata::meta::Meta;
 use protocol::body::group::{LockBatchRequestBody, LockBatchResponseBody};
 use protocol::body::json::to_java_json;
 use protocol::body::queue::WireQueue;
 use protocol::model::{MessageQueue, ShardId};
 use runtime::Instant;
+use shard::answer::{Answer, Outcome};
+use shard::control::Control;
+use shard::requests::{Call, Json};
 use std::rc::Rc;
 
 /// Bytes of a name in a lock that goes into the log.
@@ -22,8 +22,10 @@ pub async fn lock(core: Rc<Core>, control: Rc<Control>, call: Call<Json<LockBatc
     let Json(body) = call.parameters;
     check_can_be_shared(&core, &body)?;
     let (group, client_id, queues) = (&body.consumer_group, &body.client_id, checked(body.mq_set)?);
-    let granted = control
-        .queue_locks
+    let granted = core
+        .delivery
+        .locks
+        .table
         .borrow_mut()
         .lock(group, client_id, queues, Instant::now());
     share(
@@ -41,7 +43,7 @@ pub async fn unlock(core: Rc<Core>, control: Rc<Control>, call: Call<Json<LockBa
     let Json(body) = call.parameters;
     check_can_be_shared(&core, &body)?;
     let (group, client_id, queues) = (&body.consumer_group, &body.client_id, checked(body.mq_set)?);
-    control.queue_locks.borrow_mut().unlock(group, client_id, &queues);
+    core.delivery.locks.table.borrow_mut().unlock(group, client_id, &queues);
     share(
         &core,
         &control,
@@ -74,17 +76,17 @@ fn check_can_be_shared(core: &Core, body: &LockBatchRequestBody) -> Result<(), E
 
 /// Waits until all know of a change who may be elected. A master that is none any more waits in vain, and so grants nothing.
 async fn share(core: &Core, control: &Control, mut changes: impl Iterator<Item = Meta>) -> Result<(), Error> {
-    let Some(others) = core.standing.in_sync() else {
+    let Some(others) = core.in_sync() else {
         return Ok(());
     };
-    let recorded = changes.try_for_each(|change| control.record(core, &change).map(drop));
+    let recorded = changes.try_for_each(|change| control.record(&change).map(drop));
     if others.is_empty() {
         // Nobody can take over, and consumers are to go on where the disk is full.
         return Ok(());
     }
     recorded?;
     let shard = core.shard(ShardId::ZERO).ok_or_else(Error::stopping)?;
-    if shard.on_slaves(core, shard.engine.log_end().position).await {
+    if shard.on_slaves(shard.engine.log_end().position).await {
         return Ok(());
     }
     Err(Error::NotAvailable(

@@ -1,12 +1,8 @@
 //! Offsets of queues and of consumer groups in them; all on the home core of the queue.
 
-use crate::consuming::consumer_offsets::{OffsetAnswer, QueueStart};
-use crate::handlers::{Answer, Outcome};
-use crate::requests::Call;
-use crate::requests::error::Error;
-use crate::serving::core::Core;
-use crate::serving::shard::CoreShard;
+use crate::core::Core;
 use engine::{Boundary, QueueSlot};
+use metadata::error::Error;
 use protocol::header::offset::{
     GetEarliestMsgStoretimeRequest, GetEarliestMsgStoretimeResponse, GetMaxOffsetRequest, GetMaxOffsetResponse,
     GetMinOffsetRequest, GetMinOffsetResponse, QueryConsumerOffsetRequest, QueryConsumerOffsetResponse,
@@ -14,6 +10,10 @@ use protocol::header::offset::{
 };
 use protocol::model::{QueueId, QueueOffset, check_group, check_topic};
 use protocol::response_code::ResponseCode;
+use shard::answer::{Answer, Outcome};
+use shard::consumer_offsets::{OffsetAnswer, QueueStart};
+use shard::core_shard::CoreShard;
+use shard::requests::Call;
 use std::rc::Rc;
 
 /// UPDATE_CONSUMER_OFFSET: a group says how far it is. A two-way request is answered when that lasts.
@@ -27,13 +27,7 @@ pub async fn update(core: Rc<Core>, call: Call<UpdateConsumerOffsetRequest>) -> 
         return Err(Error::TopicNotExist(header.topic));
     }
     let (shard, queue_id) = queue_of(&core, &header.topic, header.queue_id)?;
-    core.commit_consumer_offset(
-        &shard,
-        &header.consumer_group,
-        &header.topic,
-        queue_id,
-        header.commit_offset,
-    );
+    shard.commit_consumer_offset(&header.consumer_group, &header.topic, queue_id, header.commit_offset);
     if !call.request.frame.is_oneway() {
         shard.save_consumer_offsets().await?;
     }

@@ -1,13 +1,9 @@
 //! How far consumers are, for people and tools: gathered from all shards by core 0.
 
-use crate::handlers::{Answer, Outcome};
-use crate::requests::error::Error;
-use crate::requests::{Call, Nothing};
-use crate::serving::admission;
-use crate::serving::core::Core;
-use crate::serving::shard::CoreShard;
-use crate::tables::control::Control;
+use crate::core::Core;
 use auth::Need;
+use delivery::pop::PopShard;
+use metadata::error::Error;
 use protocol::access::Action;
 use protocol::body::group::GroupList;
 use protocol::body::json::to_java_json;
@@ -23,6 +19,12 @@ use protocol::header::group::{
 };
 use protocol::header::topic::GetTopicStatsInfoRequest;
 use protocol::model::{QueueId, QueueOffset};
+use shard::admission;
+use shard::answer::{Answer, Outcome};
+use shard::context::PerCore;
+use shard::control::Control;
+use shard::core_shard::CoreShard;
+use shard::requests::{Call, Nothing};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;
@@ -177,7 +179,7 @@ pub async fn groups_of_topic(
         .collect();
     let topic: Arc<str> = header.topic.into();
     let offline = core
-        .ask_all(move |core| {
+        .call_all(move |core| {
             let topic = Arc::clone(&topic);
             async move {
                 let mut groups: BTreeSet<String> = BTreeSet::new();
@@ -232,7 +234,7 @@ pub async fn time_span(core: Rc<Core>, control: Rc<Control>, call: Call<QueryCon
 async fn oldest_ms(core: &Rc<Core>, topic: &str, queue_id: QueueId) -> Result<i64, Error> {
     let home = core.map.home(topic, queue_id);
     let topic = topic.to_owned();
-    let asked = core.ask(core.map.core_of(home), move |core| async move {
+    let asked = core.call(core.map.core_of(home), move |core| async move {
         let shard = core.shard(home).cloned().ok_or_else(Error::stopping)?;
         let Some(queue) = shard.engine.find_queue(&topic, queue_id.get()) else {
             return Ok(0);
@@ -248,7 +250,7 @@ async fn oldest_ms(core: &Rc<Core>, topic: &str, queue_id: QueueId) -> Result<i6
 /// GET_ALL_CONSUMER_OFFSET: every consumer offset, in the layout of consumerOffset.json.
 pub async fn all_offsets(core: Rc<Core>, _call: Call<Nothing>) -> Outcome {
     let tables = core
-        .ask_all(|core| async move {
+        .call_all(|core| async move {
             let mut table = BTreeMap::new();
             for shard in core.own_shards() {
                 shard.consumer_offsets.borrow().export_into(&mut table);
@@ -275,7 +277,7 @@ pub async fn clone_group(core: Rc<Core>, call: Call<CloneGroupOffsetRequest>) ->
     let (from, to): (Arc<str>, Arc<str>) = (header.src_group.into(), header.dest_group.into());
     let topics: Arc<[String]> = topics.into();
     let done = core
-        .ask_all(move |core| {
+        .call_all(move |core| {
             let (from, to, topics) = (Arc::clone(&from), Arc::clone(&to), Arc::clone(&topics));
             async move {
                 for shard in core.own_shards() {
@@ -307,7 +309,7 @@ pub async fn correction(core: Rc<Core>, call: Call<QueryCorrectionOffsetRequest>
     let (topic, compare): (Arc<str>, Arc<str>) = (header.topic.into(), header.compare_group.into());
     let filters = Arc::new(filters);
     let found = core
-        .ask_all(move |core| {
+        .call_all(move |core| {
             let (topic, compare, filters) = (Arc::clone(&topic), Arc::clone(&compare), Arc::clone(&filters));
             async move {
                 let mut least: BTreeMap<i32, i64> = BTreeMap::new();
@@ -339,7 +341,7 @@ pub async fn correction(core: Rc<Core>, call: Call<QueryCorrectionOffsetRequest>
 pub async fn topics_of_group(core: &Rc<Core>, group: &str) -> Vec<String> {
     let group: Arc<str> = group.into();
     let topics = core
-        .ask_all(move |core| {
+        .call_all(move |core| {
             let group = Arc::clone(&group);
             async move {
                 let mut topics: BTreeSet<String> = BTreeSet::new();
@@ -357,7 +359,7 @@ pub async fn topics_of_group(core: &Rc<Core>, group: &str) -> Vec<String> {
 async fn queues_of(core: &Rc<Core>, topic: &str, queues: i32) -> Result<Vec<QueueState>, Error> {
     let topic: Arc<str> = topic.into();
     let states = core
-        .ask_all(move |core| {
+        .call_all(move |core| {
             let topic = Arc::clone(&topic);
             async move {
                 let mut states = Vec::new();
@@ -375,12 +377,12 @@ async fn queues_of(core: &Rc<Core>, topic: &str, queues: i32) -> Result<Vec<Queu
 async fn group_states(core: &Rc<Core>, group: &str, topic: &str, queues: i32) -> Result<Vec<GroupState>, Error> {
     let (group, topic): (Arc<str>, Arc<str>) = (group.into(), topic.into());
     let states = core
-        .ask_all(move |core| {
+        .call_all(move |core| {
             let (group, topic) = (Arc::clone(&group), Arc::clone(&topic));
             async move {
                 let mut states = Vec::new();
                 for (shard, queue_id) in own_queues(&core, &topic, queues) {
-                    states.push(group_state(&shard, &group, &topic, queue_id).await?);
+                    states.push(group_state(&core.delivery.of(&shard).pop, &group, &topic, queue_id).await?);
                 }
                 Ok::<_, Error>(states)
             }
@@ -427,7 +429,7 @@ async fn queue_state(shard: &CoreShard, topic: &str, queue_id: QueueId) -> Resul
     })
 }
 
-async fn group_state(shard: &CoreShard, group: &str, topic: &str, queue_id: QueueId) -> Result<GroupState, Error> {
+async fn group_state(shard: &PopShard, group: &str, topic: &str, queue_id: QueueId) -> Result<GroupState, Error> {
     let state = queue_state(shard, topic, queue_id).await?;
     let consumer_offset = shard
         .consumer_offsets

@@ -1,29 +1,31 @@
 //! Pulling: PULL_MESSAGE and LITE_PULL_MESSAGE, with long polling.
 //!
 //! Runs on the home core of the queue. What lies in the tail cache is answered in the same turn; colder messages are read
-//! by a task. A pull that finds nothing new and may wait is held ([`crate::consuming::held_pulls`]) until a message arrives that
+//! by a task. A pull that finds nothing new and may wait is held ([`delivery::long_polling::held_pulls`]) until a message arrives that
 //! passes its filter, or its time is up.
 
-pub mod filters;
+mod filters;
 
-use crate::consuming::held_pulls::QueueKey;
-use crate::requests::Request;
-use crate::requests::error::Error;
-use crate::serving::admission;
-use crate::serving::checked_engine::PermittedRead;
-use crate::serving::core::Core;
-use crate::serving::settings::Settings;
-use crate::serving::shard::CoreShard;
-use crate::serving::static_topics::{self, LogicalPart, Read};
-use crate::tables::copies::{SubscriptionGroup, Subscriptions, Topic};
-use engine::{Arrival, ReadError, ReadRequest, ReadResult, ReadStatus};
+use crate::core::Core;
+use crate::handlers::static_topics::MOVE_PAUSE;
+use config::resources::HELD_PULLS_MAX;
+use config::settings::Settings;
+use delivery::long_polling::HeldPull;
+use engine::{ReadError, ReadRequest, ReadResult, ReadStatus};
 use filter::Filter;
+use metadata::copies::{SubscriptionGroup, Topic};
+use metadata::error::Error;
 use protocol::header::pull::{PullHeader, pull_flag};
-use protocol::message::record::RecordView;
 use protocol::model::{QueueId, QueueOffset};
 use protocol::request_code::RequestCode;
 use protocol::response_code::ResponseCode;
 use runtime::Instant;
+use shard::admission;
+use shard::checked_engine::PermittedRead;
+use shard::core_shard::CoreShard;
+use shard::map::QueueKey;
+use shard::requests::Request;
+use shard::requests::logical_part::{LogicalPart, Read, put_read};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -43,39 +45,6 @@ const MASTER_ID: i64 = 0;
 
 /// Messages asked for at most, whatever the client says: RocketMQ's clients allow 1 to 1024.
 const MESSAGES_MAX: usize = 1024;
-
-/// Pulls that one core holds at most, so that nobody fills its memory with pulls. A client that is refused one waits a few seconds
-/// and tries again.
-pub const HELD_PULLS_MAX: usize = 65_536;
-
-/// A pull that waits.
-#[derive(Debug)]
-pub struct HeldPull {
-    request: Request,
-    group: Arc<str>,
-    filter: Arc<Filter>,
-}
-
-impl HeldPull {
-    /// Whether it wants a message that has arrived. `record` reads it; one that is not in memory any more may be wanted.
-    pub fn wants<'a>(&self, arrival: &Arrival, record: impl FnOnce() -> Option<&'a RecordView<'a>>) -> bool {
-        self.filter.wants_tag(arrival.tag_hash)
-            && (!self.filter.reads_properties() || record().is_none_or(|record| self.filter.wants(record)))
-    }
-
-    /// Whether its group has registered another filter than the one that it took from there.
-    fn is_outdated(&self, group: &str, registered: &Subscriptions) -> bool {
-        PullHeader::decode(self.request.frame.ext()).is_ok_and(|header| {
-            let subscription = registered.topics.get(&*header.topic);
-            header.consumer_group == group
-                && header.sys_flag & pull_flag::SUBSCRIPTION == 0
-                && subscription.is_some_and(|subscription| {
-                    let registered = subscription.filter.as_deref();
-                    registered != Ok(self.filter.asked_for())
-                })
-        })
-    }
-}
 
 /// A pull that was let in.
 struct Accepted {
@@ -196,55 +165,10 @@ fn resume(core: &Rc<Core>, request: Request, group: &Arc<str>) {
 }
 
 /// Serves a pull that has waited for something else than a message.
-pub(crate) fn pull_again(core: &Rc<Core>, request: Request) {
+fn pull_again(core: &Rc<Core>, request: Request) {
     let group = request.frame.ext().get("consumerGroup");
     let group = group.map_or_else(Arc::default, |group| Arc::from(&*group.to_cow()));
     resume(core, request, &group);
-}
-
-/// The consumers of a group have told what they want: pulls that are held for something else are answered, and their clients ask anew.
-pub fn on_subscriptions(core: &Rc<Core>, group: &str) {
-    let outdated = {
-        let tables = core.tables.borrow();
-        let Some(registered) = tables.subscriptions(group) else {
-            return;
-        };
-        let mut held = core.held_pulls.borrow_mut();
-        held.take_of_all(|pull| pull.is_outdated(group, registered))
-    };
-    for held in outdated {
-        run_again(core, held);
-    }
-}
-
-/// A queue of a static topic was moved away: consumers that wait here are answered, and go on where it is now.
-pub fn on_move(core: &Rc<Core>, topic: &str) {
-    let is_of_topic = |pull: &HeldPull| {
-        let asked = pull.request.frame.ext().get("topic");
-        asked.is_some_and(|asked| asked.to_cow() == topic)
-    };
-    let waiting = core.held_pulls.borrow_mut().take_of_all(is_of_topic);
-    for held in waiting {
-        run_again(core, held);
-    }
-}
-
-/// Answers held pulls when their time is up. One task a core; it sleeps until the first deadline.
-pub async fn expire_held_pulls(core: Rc<Core>) {
-    loop {
-        let first = core.held_pulls.borrow().first_deadline();
-        let changed = core.held_pulls_changed.notified();
-        match first {
-            None => changed.await,
-            Some(deadline) => {
-                runtime::sync::race(changed, runtime::sleep_until(deadline)).await;
-            }
-        }
-        let expired = core.held_pulls.borrow_mut().expire(Instant::now());
-        for held in expired {
-            run_again(&core, held);
-        }
-    }
 }
 
 fn run(core: &Rc<Core>, request: Request, first_time: bool) {
@@ -303,7 +227,7 @@ fn accept(core: &Rc<Core>, request: Request, first_time: bool) -> Result<Accepte
         let remark = "lite pull is switched off here: litePullMessageEnable=false".to_owned();
         return Err(Refused::Forbidden(Forbidden::Broker, remark));
     }
-    let group = core.subscription_group(&header.consumer_group)?;
+    let group = core.store.subscription_group(&header.consumer_group)?;
     if !group.consume_enable {
         let remark = format!("subscription group no permission, {}", header.consumer_group);
         return Err(Refused::Forbidden(Forbidden::Group, remark));
@@ -331,13 +255,7 @@ fn accept(core: &Rc<Core>, request: Request, first_time: bool) -> Result<Accepte
         .cloned()
         .ok_or_else(|| Error::System(format!("shard {} is not here", home.get())))?;
     if first_time && header.sys_flag & pull_flag::COMMIT_OFFSET != 0 && header.commit_offset >= 0 {
-        core.commit_consumer_offset(
-            &shard,
-            &header.consumer_group,
-            &header.topic,
-            queue_id,
-            header.commit_offset,
-        );
+        shard.commit_consumer_offset(&header.consumer_group, &header.topic, queue_id, header.commit_offset);
     }
     let may_hold = first_time && header.sys_flag & pull_flag::SUSPEND != 0;
     let hold = may_hold.then(|| {
@@ -403,12 +321,14 @@ fn serve(core: &Rc<Core>, accepted: Accepted) {
     }
     let core = Rc::clone(core);
     runtime::spawn(async move {
-        core.may_read_cold(&accepted.group.name).await;
+        core.delivery.cold_reads.may_read_cold(&accepted.group.name).await;
         let shard = &accepted.shard;
         shard.read_turns.wait(shard.engine.log_end().position).await;
         match shard.engine.read(&accepted.read).await {
             Ok(result) => {
-                core.note_cold_read(&accepted.group.name, result.size);
+                core.delivery
+                    .cold_reads
+                    .note_cold_read(&accepted.group.name, result.size);
                 answer(&core, accepted, result);
             }
             Err(error) => match accepted.behind_damage(&error) {
@@ -460,14 +380,14 @@ fn answer(core: &Rc<Core>, accepted: Accepted, mut result: ReadResult) {
     if let Some(logical) = &logical {
         let at_end = accepted.is_at_end(logical, &result);
         if at_end && logical.is_moving() && !accepted.request.was_held {
-            return static_topics::wait_for_move(core, accepted.request);
+            return wait_for_move(core, accepted.request);
         }
         read = logical.read(read, at_end);
         code = read.code;
     }
     let fill = |header: &mut protocol::header_writer::HeaderWriter<'_>| {
         header.put_i64("suggestWhichBrokerId", suggested);
-        static_topics::put_read(header, &read, logical.as_ref());
+        put_read(header, &read, logical.as_ref());
         header.put_i64("topicSysFlag", i64::from(accepted.topic.sys_flag));
         header.put_i64("groupSysFlag", i64::from(accepted.group.sys_flag));
         if code != ResponseCode::SUCCESS {
@@ -483,7 +403,7 @@ fn hold(core: &Rc<Core>, mut accepted: Accepted, time: Duration) {
         // A message came while this pull was read from the disk.
         return resume(core, accepted.request, &accepted.group.name);
     }
-    if core.held_pulls.borrow().len() >= HELD_PULLS_MAX {
+    if core.delivery.long_polling.count() >= HELD_PULLS_MAX {
         let remark = format!(
             "[OVERLOAD]system busy, start flow control for a while: core {} holds {HELD_PULLS_MAX} pulls",
             core.index
@@ -500,10 +420,7 @@ fn hold(core: &Rc<Core>, mut accepted: Accepted, time: Duration) {
         group: Arc::clone(&accepted.group.name),
         filter: accepted.filter,
     };
-    let is_first = core.held_pulls.borrow_mut().hold(queue, Instant::now() + time, held);
-    if is_first {
-        core.held_pulls_changed.notify_one();
-    }
+    core.delivery.long_polling.hold(queue, Instant::now() + time, held);
 }
 
 /// RocketMQ's answer to each outcome of a read.
@@ -535,4 +452,14 @@ fn remark(status: ReadStatus) -> &'static str {
         ReadStatus::OffsetFoundNull => "OFFSET_FOUND_NULL",
         ReadStatus::OffsetTooSmall => "OFFSET_TOO_SMALL",
     }
+}
+
+/// A pull has read all before a move that goes on: it looks once more a moment later, and is answered then.
+fn wait_for_move(core: &Rc<Core>, mut request: Request) {
+    let core = Rc::clone(core);
+    request.was_held = true;
+    runtime::spawn(async move {
+        runtime::sleep(MOVE_PAUSE).await;
+        pull_again(&core, request);
+    });
 }

@@ -1,17 +1,13 @@
 //! Finding single messages: by physical offset on the shard's core, by key on every core.
 
+use crate::core::Core;
 use crate::handlers::offset::queue_of;
-use crate::handlers::pull::filters;
-use crate::handlers::{Answer, Outcome};
-use crate::requests::Call;
-use crate::requests::error::Error;
-use crate::serving::admission;
-use crate::serving::core::Core;
-use crate::serving::shard::CoreShard;
 use auth::{Need, Permit};
 use bytes::Bytes;
+use delivery::filters::allowed;
 use engine::KeyResult;
 use filter::Filter;
+use metadata::error::Error;
 use protocol::access::Action;
 use protocol::body::stats::{ConsumeQueueData, QueryConsumeQueueResponseBody};
 use protocol::body::subscription::SubscriptionData;
@@ -20,6 +16,11 @@ use protocol::header::query::{
 };
 use protocol::message::record::RecordView;
 use protocol::model::{PhysicalOffset, QueueOffset};
+use shard::admission;
+use shard::answer::{Answer, Outcome};
+use shard::context::PerCore;
+use shard::core_shard::CoreShard;
+use shard::requests::Call;
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -60,7 +61,7 @@ pub async fn query(core: Rc<Core>, call: Call<QueryMessageRequest>) -> Outcome {
     let store_time_ms = (header.begin_timestamp, header.end_timestamp);
     // A topic's queues are spread over all shards, and so are its keys.
     let found = core
-        .ask_all(move |core| {
+        .call_all(move |core| {
             let (topic, key) = (topic.clone(), Arc::clone(&key));
             async move { query_core(&core, &topic, &key, store_time_ms, max).await }
         })
@@ -144,7 +145,7 @@ pub async fn consume_queue(core: Rc<Core>, call: Call<QueryConsumeQueueRequest>)
             .map(|data| Filter::of(data).map(Arc::new))
         {
             Some(wanted) => {
-                filter = filters::allowed(&core.settings().config, wanted)?;
+                filter = allowed(&core.settings().config, wanted)?;
                 body.filter_data = Some("null".to_owned());
             }
             None => body.filter_data = Some(format!("{group}@{topic} is not online!")),
@@ -168,7 +169,7 @@ pub async fn consume_queue(core: Rc<Core>, call: Call<QueryConsumeQueueRequest>)
 
 async fn subscription_of(core: &Core, group: &str, topic: &str) -> Result<Option<SubscriptionData>, Error> {
     let (group, topic) = (group.to_owned(), topic.to_owned());
-    core.with_control(move |_core, control| async move {
+    core.with_control(move |control| async move {
         let groups = control.consumer_groups.borrow();
         Ok(groups.subscription(&group, &topic).map(|data| (**data).clone()))
     })

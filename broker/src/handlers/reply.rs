@@ -2,16 +2,17 @@
 //!
 //! The producer must be connected to the broker that the reply comes to; its client sends the reply elsewhere if this one refuses it.
 
-use crate::handlers::{Answer, connections, send};
-use crate::requests::Request;
-use crate::requests::error::Error;
-use crate::serving::admission;
-use crate::serving::core::Core;
+use crate::core::Core;
+use crate::handlers::{connections, send};
+use metadata::error::Error;
 use protocol::header::Header;
 use protocol::header::send::{ReplyMessageRequest, SendHeader};
 use protocol::header_writer::HeaderWriter;
 use protocol::message::properties::{self, names};
 use protocol::request_code::RequestCode;
+use shard::admission;
+use shard::answer::Answer;
+use shard::requests::Request;
 use std::rc::Rc;
 
 /// SEND_REPLY_MESSAGE, in both forms: pushed to who asked and then, if storeReplyMessageEnable says so, stored as any message.
@@ -76,7 +77,7 @@ async fn push(core: &Rc<Core>, request: &Request) -> Result<i32, Error> {
     })?;
     let id = client_id.clone();
     let client = core
-        .with_control(move |_core, control| async move { Ok(control.producer_groups.borrow().client(&id).cloned()) })
+        .with_control(move |control| async move { Ok(control.producer_groups.borrow().client(&id).cloned()) })
         .await?;
     let client =
         client.ok_or_else(|| Error::System(format!("push reply message fail, channel of <{client_id}> not found.")))?;

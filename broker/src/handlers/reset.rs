@@ -3,18 +3,19 @@
 //! The target is kept with the group's offset until its next pull, which is answered with it; so it reaches consumers of
 //! every language, online or not.
 
-use crate::handlers::{Answer, Outcome};
-use crate::requests::Call;
-use crate::requests::error::Error;
-use crate::serving::core::Core;
-use crate::tables::control::Control;
+use crate::core::Core;
 use engine::Boundary;
+use metadata::error::Error;
 use protocol::body::json::to_java_json;
 use protocol::body::offset::{ResetOffsetBody, ResetOffsetBodyForC};
 use protocol::body::queue::WireQueue;
 use protocol::header::offset::ResetOffsetRequest;
 use protocol::language::Language;
 use protocol::model::QueueId;
+use shard::answer::{Answer, Outcome};
+use shard::context::PerCore;
+use shard::control::Control;
+use shard::requests::Call;
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -79,7 +80,7 @@ async fn reset_queue(
     target: Target,
 ) -> Result<i64, Error> {
     let home = core.map.home(&topic, queue_id);
-    let done = core.ask(core.map.core_of(home), move |core| async move {
+    let done = core.call(core.map.core_of(home), move |core| async move {
         let shard = core.shard(home).cloned().ok_or_else(Error::stopping)?;
         let queue = shard.engine.find_queue(&topic, queue_id.get());
         let (min, max) = queue.map_or((0, 0), |queue| {

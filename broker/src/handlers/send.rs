@@ -1,25 +1,19 @@
 //! Sending: SEND_MESSAGE (V1 and V2), SEND_BATCH_MESSAGE, oneway.
 //!
 //! Runs on the home core of the queue. Nothing here waits: the record is encoded into the shard's tail block at once, and
-//! the answer follows when its group commit has ended ([`crate::storing::commits`]).
+//! the answer follows when its group commit has ended ([`shard::core_shard::commits`]).
 
-use crate::requests::Request;
-use crate::requests::error::Error;
-use crate::serving::admission;
-use crate::serving::core::Core;
-use crate::serving::settings::Settings;
-use crate::serving::shard::CoreShard;
-use crate::serving::static_topics;
-use crate::storing::delayed_messages;
-use crate::storing::destination::{Destination, retry_or_give_up};
-use crate::storing::incoming::Incoming;
-use crate::storing::light_queues;
-use crate::storing::replies::{Notice, Told};
-use crate::storing::transactions;
-use crate::storing::{OwnedMessage, Sender};
-use crate::tables::copies::Topic;
+use crate::core::Core;
+use crate::handlers::static_topics;
 use auth::{Need, Permit};
+use config::settings::Settings;
+use delivery::destination::{Destination, retry_or_give_up};
+use delivery::incoming::Incoming;
+use delivery::timers::Timers;
+use delivery::{delayed_messages, light_queues, transactions};
 use engine::{NewMessage, QueueSlot};
+use metadata::copies::Topic;
+use metadata::error::Error;
 use protocol::access::Action;
 use protocol::header::send::SendHeader;
 use protocol::lite_topic;
@@ -29,6 +23,11 @@ use protocol::message::sys_flag;
 use protocol::model::{QueueId, names as topics};
 use protocol::request_code::RequestCode;
 use protocol::version::Version;
+use shard::admission;
+use shard::message::OwnedMessage;
+use shard::replies::{Notice, Told};
+use shard::requests::Request;
+use shard::store::Sender;
 use smallvec::SmallVec;
 use std::rc::Rc;
 
@@ -60,7 +59,7 @@ pub fn serve(core: &Rc<Core>, mut request: Request) {
         }
         Err(Error::TopicNotExist(topic)) if core.tables.borrow().topic(&topic).is_none() => {
             drop(incoming);
-            core.create_topic_and_send(request);
+            create_topic_and_send(core, request);
         }
         Err(error) => {
             core.stats.put_refused();
@@ -168,21 +167,21 @@ fn send(core: &Rc<Core>, request: &Request, incoming: &mut Incoming) -> Result<O
     if let Some(lite_queue) = &lite_queue {
         message.set_property(names::INNER_MULTI_DISPATCH, lite_queue);
     }
-    let shard = core.home_shard(&message.topic, message.queue_id)?;
+    let features = core.delivery.of(core.home_shard(&message.topic, message.queue_id)?);
     match destination {
         Destination::Queue => {
-            core.store_everywhere_and_answer(message, sent.sender());
+            light_queues::store_everywhere_and_answer(&core.store, message, sent.sender());
             return Ok(None);
         }
         Destination::DelayLevel(level) => delayed_messages::delay(settings, &mut message, level),
-        Destination::Timer(due_ms) if !shard.timers.accepts(due_ms) => {
-            sent.store_in_reopened_lane(shard, message, due_ms);
+        Destination::Timer(due_ms) if !features.timers.accepts(due_ms) => {
+            sent.store_in_reopened_lane(&features.timers, message, due_ms);
             return Ok(None);
         }
-        Destination::Timer(due_ms) => drop(shard.wait_until(core, &mut message, due_ms)),
+        Destination::Timer(due_ms) => drop(features.timers.wait_until(&mut message, due_ms)),
         Destination::Half => {
-            shard.transactions.check_room()?;
-            transactions::prepare(core, &mut message);
+            features.transactions.check_room()?;
+            transactions::prepare(&core.map, &mut message);
         }
         Destination::Retry(group) => {
             // A consumer may have copied the properties of a transactional message.
@@ -191,7 +190,7 @@ fn send(core: &Rc<Core>, request: &Request, incoming: &mut Incoming) -> Result<O
             return Ok(None);
         }
     }
-    core.store_and_answer(message, sent.sender());
+    core.store.store_and_answer(message, sent.sender());
     Ok(None)
 }
 
@@ -256,9 +255,9 @@ impl Sent<'_> {
             keys: &keys,
             ..self.message(shard.queue(&self.header.topic, self.queue_id)?)
         };
-        let appended = shard.append(self.core, &self.permit, &message, incoming.wait())?;
+        let appended = shard.append(&self.permit, &message, incoming.wait())?;
         let notice = self.notice(incoming.wait(), incoming.unique_id());
-        shard.tell_when_stored(self.core, std::slice::from_ref(&appended), notice);
+        shard.tell_when_stored(std::slice::from_ref(&appended), notice);
         Ok(())
     }
 
@@ -323,10 +322,10 @@ impl Sent<'_> {
                 ..common
             })
             .collect();
-        let stored = shard.append_all(self.core, &self.permit, &messages)?;
+        let stored = shard.append_all(&self.permit, &messages)?;
         let sent = self.header.properties.as_ref().map(|sent| sent.to_cow());
         let unique_id = sent.as_deref().and_then(|sent| properties::get(sent, names::UNIQ_KEY));
-        shard.tell_when_stored(self.core, &stored, self.notice(true, unique_id.unwrap_or_default()));
+        shard.tell_when_stored(&stored, self.notice(true, unique_id.unwrap_or_default()));
         Ok(())
     }
 
@@ -390,16 +389,15 @@ impl Sent<'_> {
     }
 
     /// Stores a timer message after the wall clock has stepped back so far that no lane accepts its time.
-    fn store_in_reopened_lane(&self, shard: &Rc<CoreShard>, mut message: OwnedMessage, due_ms: i64) {
-        let (core, shard, to) = (Rc::clone(self.core), Rc::clone(shard), self.request.reply_to());
+    fn store_in_reopened_lane(&self, timers: &Rc<Timers>, mut message: OwnedMessage, due_ms: i64) {
+        let (store, timers) = (Rc::clone(&self.core.store), Rc::clone(timers));
         let sender = self.sender();
         runtime::spawn(async move {
-            if let Err(error) = crate::storing::timers::open_lane(&core, &shard, due_ms).await {
-                core.stats.put_refused();
-                return core.refuse(&to, &error);
+            if let Err(error) = timers.open_lane(due_ms).await {
+                return store.refuse_send(&sender, &error);
             }
-            shard.wait_until(&core, &mut message, due_ms);
-            core.store_and_answer(message, sender);
+            timers.wait_until(&mut message, due_ms);
+            store.store_and_answer(message, sender);
         });
     }
 
@@ -410,8 +408,8 @@ impl Sent<'_> {
         let max = self.header.max_reconsume_times;
         let max = max.filter(|_max| self.request.frame.version() >= Version::V3_4_9);
         runtime::spawn(async move {
-            match retry_or_give_up(&core, &group, max, message).await {
-                Ok(message) => core.store_and_answer(message, sender),
+            match retry_or_give_up(&core.store, &core.delivery.locks, &group, max, message).await {
+                Ok(message) => core.store.store_and_answer(message, sender),
                 Err(error) => core.refuse(&to, &error),
             }
         });
@@ -455,4 +453,20 @@ fn queue_of(header: &SendHeader<'_>, topic: &Topic, request: &Request) -> Result
                 header.queue_id, header.topic
             ))
         })
+}
+
+/// Makes the topic of a send that found none, and sends again; the send is refused if the topic may not be made.
+fn create_topic_and_send(core: &Rc<Core>, request: Request) {
+    let core = Rc::clone(core);
+    runtime::spawn(async move {
+        let to = request.reply_to();
+        match core.create_topic_of(&request).await {
+            // The replica of this core had the topic before the answer came.
+            Ok(()) => core.reroute(request),
+            Err(error) => {
+                core.stats.put_refused();
+                core.refuse(&to, &error);
+            }
+        }
+    });
 }

@@ -3,14 +3,10 @@
 //! The message is read at its physical offset, so this runs on the core of that shard; the retry goes through the delay
 //! level's queue to the group's retry topic, or, after the last try, to its dead letter queue.
 
-use crate::handlers::{Answer, Outcome};
-use crate::requests::error::Error;
-use crate::requests::{Call, Request};
-use crate::serving::core::Core;
-use crate::storing::OwnedMessage;
-use crate::storing::delayed_messages;
-use crate::storing::destination::dead_letter;
-use crate::storing::pending::decode;
+use crate::core::Core;
+use delivery::delayed_messages;
+use delivery::destination::dead_letter;
+use metadata::error::Error;
 use protocol::access::Action;
 use protocol::header::send::SendBackRequest;
 use protocol::lite_topic;
@@ -20,6 +16,9 @@ use protocol::message::record::RecordView;
 use protocol::model::{PhysicalOffset, QueueId, names as topics};
 use protocol::response_code::ResponseCode;
 use protocol::version::Version;
+use shard::answer::{Answer, Outcome};
+use shard::message::{OwnedMessage, decode};
+use shard::requests::{Call, Request};
 use std::rc::Rc;
 
 /// Level of the first retry when the consumer leaves it to the broker: 10 s.
@@ -28,7 +27,7 @@ const FIRST_RETRY_LEVEL: i32 = 3;
 /// Stores the message again for later.
 pub async fn send_back(core: Rc<Core>, call: Call<SendBackRequest>) -> Outcome {
     let header = call.parameters;
-    let group = core.subscription_group(&header.group)?;
+    let group = core.store.subscription_group(&header.group)?;
     if !core.settings().writable() {
         return Err(Error::NoPermission(format!(
             "the broker[{}] is not writable",
@@ -50,7 +49,7 @@ pub async fn send_back(core: Rc<Core>, call: Call<SendBackRequest>) -> Outcome {
     }
     message.reconsume_times = retries.saturating_add(1);
     if retries >= max_retries || header.delay_level < 0 {
-        let message = dead_letter(&core, &header.group, message).await?;
+        let message = dead_letter(&core.store, &header.group, message).await?;
         store(&core, message).await?;
     } else {
         let level = match header.delay_level {

@@ -1,14 +1,10 @@
 //! RECALL_MESSAGE: a producer calls a message back that waits for its time. What tools ask about timers.
 
-use crate::handlers::{Answer, Outcome, transaction};
-use crate::requests::error::Error;
-use crate::requests::{Call, Nothing};
-use crate::serving::core::Core;
-use crate::serving::shard::CoreShard;
-use crate::storing::recall::Handle;
-use crate::storing::{OwnedMessage, not_appended};
+use crate::core::Core;
+use crate::handlers::transaction;
 use bytes::Bytes;
 use engine::KeyRequest;
+use metadata::error::Error;
 use protocol::body::stats::{TimerMetrics, TopicTimers};
 use protocol::body::to_java_json;
 use protocol::header::transaction::{RecallMessageRequest, RecallMessageResponse};
@@ -16,6 +12,12 @@ use protocol::message::properties::{self, names};
 use protocol::message::record::RecordView;
 use protocol::model::names as topics;
 use protocol::response_code::ResponseCode;
+use shard::answer::{Answer, Outcome};
+use shard::context::PerCore;
+use shard::core_shard::{CoreShard, not_appended};
+use shard::message::OwnedMessage;
+use shard::message::recall::Handle;
+use shard::requests::{Call, Nothing};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::rc::Rc;
@@ -56,7 +58,7 @@ pub async fn recall(core: Rc<Core>, call: Call<RecallMessageRequest>) -> Outcome
     let unique_id = handle.unique_id.clone();
     let peer = call.request.origin.peer;
     let home = core.map.home(&handle.topic, handle.queue_id);
-    let recalled = core.ask(core.map.core_of(home), move |core| async move {
+    let recalled = core.call(core.map.core_of(home), move |core| async move {
         let shard = core.shard(home).cloned().ok_or_else(Error::stopping)?;
         recall_here(&core, &shard, handle, peer).await
     });
@@ -103,22 +105,24 @@ async fn recall_here(core: &Rc<Core>, shard: &Rc<CoreShard>, handle: Handle, pee
         tag_hash: 0,
     };
     properties::push(&mut message.properties, names::TIMER_DEL_UNIQKEY, &handle.unique_id);
-    if shard.wait_until(core, &mut message, handle.due_ms) != handle.due_ms {
+    if core.delivery.of(shard).timers.wait_until(&mut message, handle.due_ms) != handle.due_ms {
         // Its time is just being delivered.
         return Ok(false);
     }
-    let batch = shard.append_together(core, &[message], &[])?;
+    let batch = shard.append_together(&[message], &[])?;
     let end = shard.engine.log_end().position;
     let committed = shard.engine.committed(batch).await;
     committed.map_err(|error| not_appended(&error))?;
-    shard.replicated(core, end).await?;
+    shard.replicated(end).await?;
     Ok(true)
 }
 
 /// GET_TIMER_CHECK_POINT: up to when messages have been delivered, in the layout of Apache's file.
 pub async fn checkpoint(core: Rc<Core>, _call: Call<Nothing>) -> Outcome {
-    let next = core.ask_all(|core| async move {
-        let next = core.own_shards().filter_map(|shard| shard.timers.next_due_ms());
+    let next = core.call_all(|core| async move {
+        let next = core
+            .own_shards()
+            .filter_map(|shard| core.delivery.of(shard).timers.next_due_ms());
         next.min()
     });
     let now_ms = runtime::wall_clock_ms();
@@ -131,10 +135,10 @@ pub async fn checkpoint(core: Rc<Core>, _call: Call<Nothing>) -> Outcome {
 
 /// GET_TIMER_METRICS: how many messages wait, by the topic they are for. Counted are the next ones of each shard, [`COUNTED`] at most.
 pub async fn metrics(core: Rc<Core>, _call: Call<Nothing>) -> Outcome {
-    let counted = core.ask_all(|core| async move {
+    let counted = core.call_all(|core| async move {
         let mut topics: BTreeMap<String, u64> = BTreeMap::new();
         for shard in core.own_shards() {
-            for position in shard.timers.next_positions(COUNTED) {
+            for position in core.delivery.of(shard).timers.next_positions(COUNTED) {
                 let place = shard.engine.physical_offset(position);
                 let record = shard.engine.unchecked().record_at(place).await.ok().flatten();
                 let view = record.as_ref().and_then(|record| RecordView::decode(record).ok());

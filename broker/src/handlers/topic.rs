@@ -1,13 +1,9 @@
 //! Topics: making, changing, deleting, listing. On core 0.
 
-use crate::consuming::{added_queues, carried_pops, deletion};
-use crate::handlers::{Answer, Outcome};
-use crate::requests::error::Error;
-use crate::requests::{Call, Json};
-use crate::serving::core::Core;
-use crate::storing::moved_queues;
-use crate::tables::control::Control;
-use crate::tables::meta::Meta;
+use crate::core::Core;
+use delivery::moved_queues;
+use metadata::error::Error;
+use metadata::meta::Meta;
 use protocol::body::json::to_java_json;
 use protocol::body::lenient;
 use protocol::body::route::QueueMapping;
@@ -20,19 +16,24 @@ use protocol::header::topic::{
 use protocol::message::receipt::PopTopic;
 use protocol::message::waiting;
 use protocol::model::names;
+use shard::answer::{Answer, Outcome};
+use shard::context::PerCore;
+use shard::control::Control;
+use shard::requests::{Call, Json};
+use shard::{added_queues, deletion, in_flight_copies};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
 /// UPDATE_AND_CREATE_TOPIC.
 pub async fn update(core: Rc<Core>, control: Rc<Control>, call: Call<CreateTopicRequest>) -> Outcome {
     let header = call.parameters;
-    let attributes = crate::tables::attributes::parse_edits(header.attributes.as_deref().unwrap_or_default())?;
+    let attributes = metadata::attributes::parse_edits(header.attributes.as_deref().unwrap_or_default())?;
     let wanted = wanted(&header, attributes);
     added_queues::prepare(&core, &wanted).await?;
-    control.check_writable(&core)?;
+    control.check_writable()?;
     let change = control.topics.borrow_mut().update(wanted, runtime::wall_clock_ms())?;
     if let Some(change) = change {
-        control.record_and_tell(&core, &Meta::Topic(change)).await?;
+        control.record_and_tell(&Meta::Topic(change)).await?;
     }
     Ok(Answer::done())
 }
@@ -57,7 +58,7 @@ pub async fn update_all(core: Rc<Core>, control: Rc<Control>, call: Call<Json<Cr
     for wanted in &body.topic_config_list {
         added_queues::prepare(&core, wanted).await?;
     }
-    control.check_writable(&core)?;
+    control.check_writable()?;
     let changes = control
         .topics
         .borrow_mut()
@@ -65,11 +66,11 @@ pub async fn update_all(core: Rc<Core>, control: Rc<Control>, call: Call<Json<Cr
     let mut changes = changes.into_iter().map(Meta::Topic);
     let last = changes.next_back();
     for change in changes {
-        control.record(&core, &change)?;
+        control.record(&change)?;
     }
     // What lasts, lasts with all that came before it. A wait for each would register a table with the name servers that grows by one each time.
     if let Some(last) = last {
-        control.record_and_tell(&core, &last).await?;
+        control.record_and_tell(&last).await?;
     }
     Ok(Answer::done())
 }
@@ -87,17 +88,17 @@ pub async fn update_static(core: Rc<Core>, control: Rc<Control>, call: Call<Crea
         .borrow_mut()
         .update_static(wanted, mapping, force, now_ms)?;
     if let Some(topic) = topic {
-        control.record(&core, &Meta::Topic(topic))?;
+        control.record(&Meta::Topic(topic))?;
     }
-    control.record_and_tell(&core, &Meta::QueueMapping(queues)).await?;
-    moved_queues::end_moved(&core, &control, &header.topic).await?;
+    control.record_and_tell(&Meta::QueueMapping(queues)).await?;
+    moved_queues::end_moved(&core.delivery.moved_queues, &control, &header.topic).await?;
     Ok(Answer::done())
 }
 
 /// DELETE_TOPIC_IN_BROKER: the topic, its queues on every shard, what groups had consumed of it, and its pop retry topics.
 pub async fn delete(core: Rc<Core>, control: Rc<Control>, call: Call<DeleteTopicRequest>) -> Outcome {
     let topic = call.parameters.topic;
-    if waiting::has_numbers(&topic) || topic == carried_pops::TOPIC {
+    if waiting::has_numbers(&topic) || topic == in_flight_copies::TOPIC {
         return Err(Error::InvalidParameter(format!(
             "The topic[{topic}] is conflict with system topic. It holds pending messages and cannot be deleted."
         )));
@@ -128,18 +129,16 @@ async fn pop_retry_topics(core: &Core, control: &Control, topic: &str) -> Vec<St
 
 async fn delete_one(core: &Rc<Core>, control: &Control, topic: &str) -> Result<(), Error> {
     let gone = control.topics.borrow_mut().delete(topic, runtime::wall_clock_ms())?;
-    let batch = gone
-        .map(|gone| control.record(core, &Meta::TopicGone(gone)))
-        .transpose()?;
+    let batch = gone.map(|gone| control.record(&Meta::TopicGone(gone))).transpose()?;
     // The queues are deleted without waiting for that record. A send could otherwise recreate the topic meanwhile, and lose its
     // acknowledged message to this deletion.
     let name = topic.to_owned();
-    let deleted = core.ask_all(move |core| {
+    let deleted = core.call_all(move |core| {
         let deletion = deletion::delete_topic(&core, &name);
-        async move { deletion?.stored(&core).await }
+        async move { deletion?.stored().await }
     });
     deleted.await.into_iter().collect::<Result<(), Error>>()?;
-    control.await_recorded(core, batch.flatten()).await?;
+    control.await_recorded(batch.flatten()).await?;
     if topic.starts_with(names::LMQ_PREFIX) {
         // An LMQ is in no table, so no record has removed its statistics.
         super::admin::gather_stats(core, control).await;

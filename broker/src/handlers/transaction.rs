@@ -1,11 +1,8 @@
 //! END_TRANSACTION: a producer commits or rolls back. RESUME_CHECK_HALF_MESSAGE: an operator has a transaction asked about again that was given up.
 
-use crate::handlers::{Answer, Outcome};
-use crate::requests::Call;
-use crate::requests::error::Error;
-use crate::serving::checked_engine::LockedRecord;
-use crate::serving::core::Core;
-use crate::storing::{OwnedMessage, not_appended, transactions};
+use crate::core::Core;
+use delivery::transactions;
+use metadata::error::Error;
 use protocol::access::Action;
 use protocol::header::transaction::{EndTransactionRequest, ONLY_TOPIC, ResumeCheckHalfMessageRequest};
 use protocol::message::id::OffsetMessageId;
@@ -14,6 +11,12 @@ use protocol::message::record::RecordView;
 use protocol::message::sys_flag;
 use protocol::model::{PhysicalOffset, ShardId, names as topics};
 use protocol::response_code::ResponseCode;
+use shard::answer::{Answer, Outcome};
+use shard::checked_engine::LockedRecord;
+use shard::context::PerCore;
+use shard::core_shard::not_appended;
+use shard::message::OwnedMessage;
+use shard::requests::Call;
 use std::rc::Rc;
 
 /// Ends a transaction. One that has ended before stays as it is, and that is no error.
@@ -38,7 +41,12 @@ pub async fn end(core: Rc<Core>, call: Call<EndTransactionRequest>) -> Outcome {
     let shard = core.shard_at(place).ok_or_else(not_found)?;
     // Retention may have carried the half message forward since the producer sent it.
     let sent = (shard.engine.position(place), header.tran_state_table_offset);
-    let (position, queue_offset) = shard.transactions.find(sent.0, sent.1).unwrap_or(sent);
+    let (position, queue_offset) = core
+        .delivery
+        .of(&shard)
+        .transactions
+        .find(sent.0, sent.1)
+        .unwrap_or(sent);
     let place = if position == sent.0 {
         place
     } else {
@@ -62,7 +70,12 @@ pub async fn end(core: Rc<Core>, call: Call<EndTransactionRequest>) -> Outcome {
         let remark = "the transaction's own time is over: its producer is asked, and that answer counts";
         return Ok(Answer::done().with_code(ResponseCode::ILLEGAL_OPERATION, remark));
     }
-    let batch = shard.end_transaction(&core, &half, commit).await?;
+    let batch = core
+        .delivery
+        .of(&shard)
+        .transactions
+        .end_transaction(&half, commit)
+        .await?;
     if batch.is_none() {
         tracing::debug!(%place, commit, "a transaction that has ended was ended again");
     }
@@ -73,7 +86,7 @@ pub async fn end(core: Rc<Core>, call: Call<EndTransactionRequest>) -> Outcome {
             let committed = shard.engine.committed(batch).await;
             committed.map_err(|error| not_appended(&error))?;
         }
-        shard.replicated(&core, end).await?;
+        shard.replicated(end).await?;
     }
     Ok(Answer::done())
 }
@@ -99,7 +112,7 @@ pub async fn resume_check(core: Rc<Core>, call: Call<ResumeCheckHalfMessageReque
         .map_err(|error| Error::InvalidParameter(format!("msgId {id:?}: {error}")))?
         .physical_offset;
     let home = core.map.shard_at(place).unwrap_or(ShardId::ZERO);
-    let read = core.ask(core.map.core_of(home), move |core| async move {
+    let read = core.call(core.map.core_of(home), move |core| async move {
         let Some(shard) = core.shard_at(place) else {
             return Ok(None);
         };
@@ -120,7 +133,7 @@ pub async fn resume_check(core: Rc<Core>, call: Call<ResumeCheckHalfMessageReque
     if !message.go_home() {
         return Err(Error::System(format!("{id} does not say where it belongs")));
     }
-    transactions::prepare(&core, &mut message);
+    transactions::prepare(&core.map, &mut message);
     core.store(message).await?;
     Ok(Answer::done())
 }

@@ -2,19 +2,19 @@
 //!
 //! The names are those of Apache RocketMQ 5.5.0 as its page for Prometheus has them, with their units behind them. Ours begin with `ringmq_`.
 
-use super::lag::Lag;
-use super::page::{Form, Kind, Label, Page, Series};
-use super::text::Text;
-use super::{Figures, Wanted};
-use crate::stats::answers::ANSWER_BOUNDS_US;
-use crate::stats::counters::{COMMIT_BOUNDS_S, GroupCounters, SIZE_BOUNDS};
-use crate::stats::histogram::Histogram;
-use crate::stats::stages::STAGE_BOUNDS_US;
+use crate::metrics::lag::Lag;
+use crate::metrics::page::{Form, Kind, Label, Page, Series};
+use crate::metrics::text::Text;
+use crate::metrics::{Figures, Wanted};
 use protocol::model::names::{
     DLQ_PREFIX, RETRY_PREFIX, SCHEDULE_TOPIC, SYSTEM_GROUP_PREFIX, TIMER_TOPIC, TRANS_HALF_TOPIC, is_system_topic,
 };
 use protocol::request_code::RequestCode;
 use protocol::response_code::ResponseCode;
+use stats::answers::ANSWER_BOUNDS_US;
+use stats::counters::{COMMIT_BOUNDS_S, GroupCounters, SIZE_BOUNDS};
+use stats::histogram::Histogram;
+use stats::stages::STAGE_BOUNDS_US;
 use std::collections::BTreeMap;
 
 const US_IN_MS: f64 = 1_000.0;
@@ -46,7 +46,7 @@ impl Figures {
             label("node_type", "broker"),
         ];
         // Checked when the configuration was read.
-        common.extend(crate::config::parse_labels(&config.metrics_label).unwrap_or_default());
+        common.extend(config::parse_labels(&config.metrics_label).unwrap_or_default());
         common
     }
 

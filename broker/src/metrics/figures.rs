@@ -1,19 +1,20 @@
 //! What a broker knows of itself, put together on core 0 for one page of metrics.
 
-use super::lag::{self, Lag};
-use super::{Slices, Wanted};
+use crate::core::Core;
 use crate::handlers::{admin, ha};
-use crate::serving::core::Core;
-use crate::serving::settings::Settings;
-use crate::stats::answers::Answers;
-use crate::stats::counters::TopicCounters;
-use crate::stats::stages::Stages;
-use crate::tables::control::Control;
+use crate::metrics::lag::{self, Lag};
+use crate::metrics::{Slices, Wanted};
+use config::settings::Settings;
 use protocol::body::heartbeat::ConsumeType;
 use protocol::body::topic::TopicConfig;
 use protocol::language::Language;
 use protocol::version::Version;
 use runtime::file::DiskSpace;
+use shard::context::PerCore;
+use shard::control::Control;
+use stats::answers::Answers;
+use stats::counters::TopicCounters;
+use stats::stages::Stages;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;
@@ -129,17 +130,17 @@ pub(super) async fn gather(core: &Rc<Core>, control: &Control, wanted: &Wanted) 
     }
     if of_consumers && figures.settings.config.enable_lag_and_dlq_metrics {
         let topics = every_topic(control).await;
-        let found = core.ask_all(move |core| lag::of_core(core, Arc::clone(&topics))).await;
+        let found = core.call_all(move |core| lag::of_core(core, Arc::clone(&topics))).await;
         figures.lag = found.into_iter().flatten().collect();
     }
-    for answers in core.ask_all(|core| async move { core.stats.answers() }).await {
+    for answers in core.call_all(|core| async move { core.stats.answers() }).await {
         figures.answers.merge(&answers);
     }
     let config = &figures.settings.config;
     let directory = config.commitlog_directory();
     let directory = directory.unwrap_or_else(|| config.store_path_root_dir.clone());
     figures.disk = runtime::file::disk_space(&directory).await.ok();
-    for store in core.ask_all(of_stores).await {
+    for store in core.call_all(of_stores).await {
         figures.store.add(&store);
     }
     let mut table = BTreeMap::new();
@@ -247,9 +248,9 @@ async fn of_stores(core: Rc<Core>) -> StoreFigures {
             lost: shard.lost.count(),
             expired_pops: shard.lost.expired_pops(),
             connections: 0,
-            timers: shard.timers.waiting().0,
-            next_due_ms: shard.timers.next_due_ms(),
-            open_transactions: shard.transactions.count(),
+            timers: core.delivery.of(shard).timers.waiting().0,
+            next_due_ms: core.delivery.of(shard).timers.next_due_ms(),
+            open_transactions: core.delivery.of(shard).transactions.count(),
         });
     }
     sum

@@ -1,14 +1,14 @@
 //! How far consumer groups are behind. Each core looks at its own queues.
 
-use super::Slices;
-use crate::serving::core::Core;
-use crate::serving::shard::CoreShard;
-use crate::stats::StoredAt;
+use crate::core::Core;
+use crate::metrics::Slices;
+use delivery::pop::PopShard;
 use engine::QueueSlot;
 use protocol::body::topic::TopicConfig;
 use protocol::model::{QueueId, QueueOffset};
 use runtime::Instant;
 use runtime::collections::{HashMap, hash_map};
+use stats::StoredAt;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -65,7 +65,7 @@ pub(super) async fn of_core(core: Rc<Core>, topics: Arc<Vec<Arc<TopicConfig>>>) 
         read: hash_map(),
     };
     let mut found = Vec::new();
-    for shard in core.own_shards() {
+    for shard in core.delivery.shards().map(|features| &*features.pop) {
         for topic in topics.iter().map(|topic| topic.topic_name.as_str()) {
             look.slices.did(1).await;
             let groups = groups_of(shard, topic);
@@ -79,17 +79,17 @@ pub(super) async fn of_core(core: Rc<Core>, topics: Arc<Vec<Arc<TopicConfig>>>) 
     found
 }
 
-fn groups_of(shard: &CoreShard, topic: &str) -> Vec<String> {
+fn groups_of(shard: &PopShard, topic: &str) -> Vec<String> {
     let offsets = shard.consumer_offsets.borrow();
     offsets.groups_of(topic).map(str::to_owned).collect()
 }
 
-fn offsets_of(shard: &CoreShard, topic: &str, group: &str) -> Vec<(QueueId, i64)> {
+fn offsets_of(shard: &PopShard, topic: &str, group: &str) -> Vec<(QueueId, i64)> {
     shard.consumer_offsets.borrow().offsets_of(topic, group).collect()
 }
 
 impl Look {
-    async fn at_group(&mut self, shard: &CoreShard, (topic, group): (&str, &str), queues: &[(QueueId, i64)]) -> Lag {
+    async fn at_group(&mut self, shard: &PopShard, (topic, group): (&str, &str), queues: &[(QueueId, i64)]) -> Lag {
         let mut lag = Lag {
             topic: topic.to_owned(),
             group: group.to_owned(),
@@ -116,7 +116,7 @@ impl Look {
     }
 
     /// When a message was stored; `None` as well if there was no time left to read it.
-    async fn store_time(&mut self, shard: &CoreShard, slot: QueueSlot, queue_offset: i64) -> Option<i64> {
+    async fn store_time(&mut self, shard: &PopShard, slot: QueueSlot, queue_offset: i64) -> Option<i64> {
         let place = (shard.id.get(), slot.index(), queue_offset);
         let known = self.read.get(&place).or_else(|| self.known.get(&place)).copied();
         let time = match known {
@@ -134,7 +134,7 @@ impl Look {
 
 /// The first message that a group was not given, and how many it has in hand.
 fn given(
-    shard: &CoreShard,
+    shard: &PopShard,
     (topic, group): (&str, &str),
     (queue_id, slot): (QueueId, QueueSlot),
     next: i64,

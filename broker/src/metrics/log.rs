@@ -1,7 +1,7 @@
 //! Metrics as lines of the log: `metricsExporterType=LOG`.
 
-use super::{Questions, Wanted};
-use crate::config::{BrokerConfig, ExporterType};
+use crate::metrics::{Questions, Wanted};
+use config::{BrokerConfig, ExporterType};
 use runtime::beside::Beside;
 use runtime::sync::{Either, race};
 use std::time::Duration;

@@ -3,7 +3,7 @@
 //! Instruments have the names that RocketMQ's have there: units stand beside them, and collectors that write for Prometheus put them behind the
 //! names again.
 
-use super::page::{Form, Kind, Label, Number, Sizes};
+use crate::metrics::page::{Form, Kind, Label, Number, Sizes};
 use bytes::{BufMut as _, Bytes, BytesMut};
 
 /// As RocketMQ's instruments are grouped.
@@ -360,8 +360,8 @@ fn framed(message: &impl prost::Message) -> Bytes {
 mod tests {
     use super::super::page::{Page, Wanted};
     use super::*;
-    use crate::stats::histogram::Histogram as Counted;
     use prost::Message as _;
+    use stats::histogram::Histogram as Counted;
 
     fn decoded(request: &Bytes) -> Vec<Metric> {
         let request = ExportRequest::decode(&request[5..]).unwrap();

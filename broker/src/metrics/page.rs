@@ -1,6 +1,6 @@
 //! What a page of metrics holds, however it is written: the metrics that are asked for, and no more series of one than it may have.
 
-use crate::stats::histogram::Histogram;
+use stats::histogram::Histogram;
 use std::fmt;
 
 /// Which metrics are asked for; all, if none is named.

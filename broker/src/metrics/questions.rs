@@ -2,12 +2,13 @@
 //!
 //! The questions outlive the broker: one that starts again within its process answers them from then on.
 
-use super::{Figures, Wanted, figures};
-use crate::serving::core::Core;
-use crate::tables::control::Control;
+use crate::core::Core;
+use crate::metrics::{Figures, Wanted, figures};
 use auth::Credentials;
 use protocol::access::Access;
 use runtime::sync::{Semaphore, mpsc, oneshot};
+use shard::context::PerCore;
+use shard::control::Control;
 use std::fmt;
 use std::net::IpAddr;
 use std::rc::Rc;
@@ -118,7 +119,7 @@ async fn health(core: &Rc<Core>) -> Health {
         .map(|other| {
             let core = Rc::clone(core);
             runtime::spawn(async move {
-                let said = core.ask(other, |core| async move { troubles_of(&core) });
+                let said = core.call(other, |core| async move { troubles_of(&core) });
                 runtime::timeout(STANDSTILL, said).await
             })
         })
@@ -138,7 +139,7 @@ async fn health(core: &Rc<Core>) -> Health {
 
 fn troubles_of(core: &Core) -> Vec<String> {
     let mut troubles = Vec::new();
-    if core.index == 0 && core.standing.is_fenced() {
+    if core.index == 0 && core.replica.is_fenced() {
         troubles.push("this broker is fenced: another live broker has its identity".to_owned());
     }
     for shard in core.own_shards() {

@@ -1,6 +1,6 @@
 //! Prometheus' text format, version 0.0.4.
 
-use super::page::{Form, Kind, Label, Number, Sizes};
+use crate::metrics::page::{Form, Kind, Label, Number, Sizes};
 use std::fmt::{Display, Write as _};
 
 /// A page as text.
@@ -121,7 +121,7 @@ fn push_label(out: &mut String, name: &str, value: &str) {
 mod tests {
     use super::super::page::{Page, Wanted};
     use super::*;
-    use crate::stats::histogram::Histogram;
+    use stats::histogram::Histogram;
 
     fn page(series_max: usize, wanted: &[&str], fill: impl FnOnce(&mut Page<'_>)) -> String {
         let wanted = Wanted(wanted.iter().map(|name| (*name).to_owned()).collect());

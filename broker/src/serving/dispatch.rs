@@ -1,20 +1,22 @@
 //! A request from its connection to its home core, and there to its handler: what [`request_table`] says of its code.
 
-use crate::handlers::{self, Answer};
-use crate::requests::error::Error;
-use crate::requests::{Origin, Request};
-use crate::roles::forwarding;
-use crate::serving::admission;
-use crate::serving::core::{CONTROL_CORE, Core};
+use crate::core::Core;
+use crate::handlers::{self, static_topics};
 use crate::serving::request_table::{self, Home, Row};
-use crate::serving::static_topics;
+use crate::serving::{admission, forwarding};
 use auth::{Peer, Principal};
+use metadata::error::Error;
+use protocol::access::Access;
 use protocol::frame::Frame;
 use protocol::model::{PhysicalOffset, QueueId, ShardId};
 use protocol::request_code::RequestCode;
 use remoting::{CloseReason, Connection, ConnectionId, Handler};
 use runtime::Instant;
 use runtime::collections::{HashMap, hash_map};
+use shard::answer::Answer;
+use shard::context::PerCore;
+use shard::map::CONTROL_CORE;
+use shard::requests::{Origin, Request};
 use std::cell::RefCell;
 use std::rc::Rc;
 
@@ -67,6 +69,7 @@ impl Handler for Service {
             chosen_queue: None,
             logical: None,
             principal: Principal::anonymous(connection.peer().ip()),
+            access: row.map_or(&Access::Open, |row| &row.access),
             was_held: false,
         };
         if held {
@@ -113,7 +116,7 @@ pub fn send_home(core: &Rc<Core>, request: Request) {
 
 fn send_to(core: &Rc<Core>, row: &Row, mut request: Request) {
     if core.tables.borrow().has_static_topics() {
-        match static_topics::take(core, row, request) {
+        match static_topics::take(core, request, row.action(), row.check) {
             Some(as_any_other) => request = as_any_other,
             None => return,
         }

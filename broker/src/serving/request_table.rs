@@ -1,21 +1,23 @@
 //! Every request that the broker serves, one row each: what it needs the right to, where it runs, what a slave does with it, and
 //! who handles it. Dispatch, authorization and docs/reference/broker-requests.md read this table and no other.
 
+use crate::core::Core;
 use crate::handlers::{
-    Outcome, access, admin, assignment, clients, cold_reads, connections, group, ha, lite_info, lock, offset, pop,
-    progress, pull, query, reply, reset, send, send_back, timer, topic, transaction,
+    access, admin, assignment, clients, cold_reads, connections, epochs, group, ha, lite_info, lock, offset, progress,
+    pull, query, reply, reset, send, send_back, timer, topic, transaction,
 };
-use crate::requests::error::Error;
-use crate::requests::{Call, Parameters, Request};
-use crate::roles::epochs;
-use crate::serving::admission;
-use crate::serving::core::Core;
-use crate::tables::control::Control;
+use crate::serving::admission::audit;
+use delivery::pop::requests as pop;
+use metadata::error::Error;
 use protocol::access::Access::{self, Cluster, Group, GroupIfNamed, Groups, InBody, Topic, TopicAndGroup, Topics};
 use protocol::access::Action::{self, Create, Delete, Get, List, Pub, Sub, SubOrGet, SubOrUpdate, Update};
 use protocol::header::lite::PopLiteMessageRequest;
 use protocol::header::pop::{NotificationRequest, PopMessageRequest};
 use protocol::request_code::RequestCode as Code;
+use shard::admission;
+use shard::answer::Outcome;
+use shard::control::Control;
+use shard::requests::{Call, Parameters, Request};
 use std::fmt::Write as _;
 use std::future::Future;
 use std::rc::Rc;
@@ -52,9 +54,9 @@ pub struct Row {
     /// and the fast port (listenPort - 2) does not serve it, as in RocketMQ.
     pub held: bool,
     /// Decodes, authorizes and handles it, on its home core.
-    pub serve: Serve,
+    pub(crate) serve: Serve,
     /// Only decodes and authorizes it, before it is passed on in the broker's name.
-    pub check: Check,
+    pub(crate) check: Check,
 }
 
 type Serve = fn(&Rc<Core>, Request);
@@ -103,11 +105,18 @@ impl Row {
 
 /// A handler that may wait.
 macro_rules! task {
-    ($handler:path) => {
+    ($handler:expr) => {
         (
             |core, request| run(core, request, $handler),
             |core, request| check_for(core, request, $handler),
         )
+    };
+}
+
+/// As `task!`, for a handler of the pop feature.
+macro_rules! pop_task {
+    ($handler:path) => {
+        task!(|core: Rc<Core>, call| $handler(Rc::clone(&core.delivery.pops), call))
     };
 }
 
@@ -132,9 +141,9 @@ macro_rules! control {
 macro_rules! change {
     ($handler:path) => {
         control!($handler, |core: Rc<Core>, control: Rc<Control>, call| async move {
-            control.check_writable(&core)?;
+            control.check_writable()?;
             let answer = $handler(Rc::clone(&core), Rc::clone(&control), call).await?;
-            control.await_committed(&core).await?;
+            control.await_committed().await?;
             Ok(answer)
         })
     };
@@ -143,9 +152,18 @@ macro_rules! change {
 const SEND: (Serve, Check) = (send::serve, send::check);
 const REPLY: (Serve, Check) = (reply::serve, send::check);
 const PULL: (Serve, Check) = (pull::pull, pull::check);
-const POP: (Serve, Check) = (pop::pop, check::<PopMessageRequest>);
-const POP_LITE: (Serve, Check) = (pop::lite::pop, check::<PopLiteMessageRequest>);
-const NOTIFY: (Serve, Check) = (pop::notify, check::<NotificationRequest>);
+const POP: (Serve, Check) = (
+    |core, request| pop::pop(&core.delivery.pops, request),
+    check::<PopMessageRequest>,
+);
+const POP_LITE: (Serve, Check) = (
+    |core, request| pop::lite::pop(&core.delivery.pops, request),
+    check::<PopLiteMessageRequest>,
+);
+const NOTIFY: (Serve, Check) = (
+    |core, request| pop::notify(&core.delivery.pops, request),
+    check::<NotificationRequest>,
+);
 
 const QUEUE: Home = Home::Queue("topic", "queueId");
 const SHORT_QUEUE: Home = Home::Queue("b", "e");
@@ -242,21 +260,21 @@ pub const REQUESTS: &[Row] = &[
     row(Code::AUTH_LIST_ACL, Cluster(Get), CONTROL, control!(access::list_acls)),
     row(Code::SWITCH_TIMER_ENGINE, Cluster(Update), CONTROL, task!(timer::switch_engine)),
     row(Code::POP_MESSAGE, TopicAndGroup(Sub, "topic", "consumerGroup"), Home::AnyQueue, POP).masters_only().held(),
-    row(Code::ACK_MESSAGE, TopicAndGroup(Sub, "topic", "consumerGroup"), QUEUE, task!(pop::acknowledge)).masters_only(),
-    row(Code::PEEK_MESSAGE, TopicAndGroup(Sub, "topic", "consumerGroup"), Home::AnyQueue, task!(pop::peek)).masters_only(),
-    row(Code::CHANGE_MESSAGE_INVISIBLETIME, TopicAndGroup(Sub, "topic", "consumerGroup"), QUEUE, task!(pop::change_invisible_time)).masters_only(),
+    row(Code::ACK_MESSAGE, TopicAndGroup(Sub, "topic", "consumerGroup"), QUEUE, pop_task!(pop::acknowledge)).masters_only(),
+    row(Code::PEEK_MESSAGE, TopicAndGroup(Sub, "topic", "consumerGroup"), Home::AnyQueue, pop_task!(pop::peek)).masters_only(),
+    row(Code::CHANGE_MESSAGE_INVISIBLETIME, TopicAndGroup(Sub, "topic", "consumerGroup"), QUEUE, pop_task!(pop::change_invisible_time)).masters_only(),
     row(Code::NOTIFICATION, TopicAndGroup(Sub, "topic", "consumerGroup"), Home::AnyQueue, NOTIFY).masters_only().held(),
-    row(Code::POLLING_INFO, TopicAndGroup(Get, "topic", "consumerGroup"), Home::AnyQueue, task!(pop::polling_info)).masters_only(),
-    row(Code::POP_ROLLBACK, Cluster(Update), CONTROL, task!(pop::roll_back)),
+    row(Code::POLLING_INFO, TopicAndGroup(Get, "topic", "consumerGroup"), Home::AnyQueue, pop_task!(pop::polling_info)).masters_only(),
+    row(Code::POP_ROLLBACK, Cluster(Update), CONTROL, pop_task!(pop::roll_back)),
     row(Code::POP_LITE_MESSAGE, TopicAndGroup(Sub, "topic", "consumerGroup"), Home::FirstQueue("topic"), POP_LITE).masters_only().held(),
-    row(Code::LITE_SUBSCRIPTION_CTL, InBody(Sub), Home::Here, task!(pop::lite::subscribe)).masters_only(),
+    row(Code::LITE_SUBSCRIPTION_CTL, InBody(Sub), Home::Here, pop_task!(pop::lite::subscribe)).masters_only(),
     row(Code::GET_BROKER_LITE_INFO, Cluster(Get), CONTROL, control!(lite_info::broker)),
     row(Code::GET_PARENT_TOPIC_INFO, Topic(Get, "topic"), CONTROL, control!(lite_info::parent)),
     row(Code::GET_LITE_TOPIC_INFO, Topic(Get, "parentTopic"), CONTROL, task!(lite_info::topic)),
     row(Code::GET_LITE_CLIENT_INFO, TopicAndGroup(Get, "parentTopic", "group"), CONTROL, task!(lite_info::client)),
     row(Code::GET_LITE_GROUP_INFO, Group(Get, "group"), CONTROL, task!(lite_info::group)),
     row(Code::TRIGGER_LITE_DISPATCH, Group(Update, "group"), CONTROL, task!(lite_info::dispatch)).masters_only(),
-    row(Code::BATCH_ACK_MESSAGE, InBody(Sub), Home::Here, task!(pop::acknowledge_batch)).masters_only(),
+    row(Code::BATCH_ACK_MESSAGE, InBody(Sub), Home::Here, pop_task!(pop::acknowledge_batch)).masters_only(),
 ];
 
 /// Codes below this are found without a search: each send looks for its own.
@@ -298,11 +316,11 @@ where
     F: Future<Output = Outcome> + 'static,
 {
     let to = request.reply_to();
-    let parameters = match admission::decode::<P>(core, &request) {
-        Ok(parameters) => parameters,
+    let (row, parameters) = match decode::<P>(core, &request) {
+        Ok(decoded) => decoded,
         Err(error) => return core.refuse(&to, &error),
     };
-    admission::audit(&request, &parameters);
+    audit(row, &request, &parameters);
     let work = handler(Rc::clone(core), Call { request, parameters });
     let core = Rc::clone(core);
     runtime::spawn(async move {
@@ -314,7 +332,17 @@ where
 }
 
 fn check<P: Parameters>(core: &Core, request: &Request) -> Result<(), Error> {
-    admission::decode::<P>(core, request).map(drop)
+    decode::<P>(core, request).map(drop)
+}
+
+fn decode<P: Parameters>(core: &Core, request: &Request) -> Result<(&'static Row, P), Error> {
+    let row = row_of(request.code()).ok_or(Error::NotSupported(request.code()))?;
+    let parameters = if row.is_authorized_by_record() {
+        P::read(request).map_err(|error| admission::malformed(core, request, error))?
+    } else {
+        admission::decode(core, request)?
+    };
+    Ok((row, parameters))
 }
 
 /// The handler only selects the type of the parameters.

@@ -1,32 +1,15 @@
 //! Which messages a pull wants: by its own expression, or by the one that its group registered with a heartbeat.
 
-use super::{Forbidden, Refused};
-use crate::config::BrokerConfig;
-use crate::requests::error::Error;
-use crate::serving::core::Core;
-use crate::tables::copies::{SubscriptionGroup, Subscriptions};
+use crate::core::Core;
+use crate::handlers::pull::{Forbidden, Refused};
+use delivery::filters::allowed;
 use filter::Filter;
+use metadata::copies::{SubscriptionGroup, Subscriptions};
+use metadata::error::Error;
 use protocol::body::subscription::is_tag_type;
 use protocol::header::pull::{PullHeader, pull_flag};
 use protocol::model::names::RETRY_PREFIX;
 use std::sync::Arc;
-
-/// A filter, if this broker may use it.
-///
-/// # Errors
-/// An expression that cannot be read, or a filter by properties without enablePropertyFilter.
-pub fn allowed(config: &BrokerConfig, filter: Result<Arc<Filter>, filter::Error>) -> Result<Arc<Filter>, Error> {
-    let by_properties = match &filter {
-        Ok(filter) => filter.reads_properties(),
-        Err(error) => !matches!(error, filter::Error::Tags(_)),
-    };
-    if by_properties && !config.enable_property_filter {
-        return Err(Error::System(
-            "The broker does not support consumer to filter message by SQL92: enablePropertyFilter=false".to_owned(),
-        ));
-    }
-    filter.map_err(|error| Error::SubscriptionParse(error.to_string()))
-}
 
 pub(super) fn of_pull(core: &Core, header: &PullHeader<'_>, group: &SubscriptionGroup) -> Result<Arc<Filter>, Refused> {
     let config = &core.settings().config;

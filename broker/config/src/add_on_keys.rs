@@ -1,0 +1,58 @@
+//! Keys that RocketMQ reads for parts that can be added to its broker: tiered storage, a container of brokers.
+
+use crate::instead::CLIENTS;
+use remoting::config_table::{Key, Kind};
+
+const TIERED: &str = "Read only by tiered storage (messageStorePlugIn), which is not built yet.";
+
+/// Accepted and without effect.
+pub(super) const ACCEPTED: &[Key] = &[
+    Key::accepted(
+        "inBrokerContainer",
+        Kind::Text,
+        "",
+        "This is one broker in one process, not a container of brokers.",
+    ),
+    Key::accepted("scanAvailableNameSrv", Kind::Text, "", CLIENTS),
+    Key::accepted("commitLogRollingInterval", Kind::Text, "", TIERED),
+    Key::accepted("commitLogRollingMinimumSize", Kind::Text, "", TIERED),
+    Key::accepted("maxCommitJitter", Kind::Text, "", TIERED),
+    Key::accepted("ossAccessKey", Kind::Text, "", TIERED).secret(),
+    Key::accepted("ossBucket", Kind::Text, "", TIERED),
+    Key::accepted("ossEndpoint", Kind::Text, "", TIERED),
+    Key::accepted("ossSecretKey", Kind::Text, "", TIERED).secret(),
+    Key::accepted("readAheadBatchSizeFactorThreshold", Kind::Text, "", TIERED),
+    Key::accepted("readAheadCacheExpireDuration", Kind::Text, "", TIERED),
+    Key::accepted("readAheadCacheSizeThresholdRate", Kind::Text, "", TIERED),
+    Key::accepted("readAheadMaxFactor", Kind::Text, "", TIERED),
+    Key::accepted("readAheadMessageCountThreshold", Kind::Text, "", TIERED),
+    Key::accepted("readAheadMessageSizeThreshold", Kind::Text, "", TIERED),
+    Key::accepted("readAheadMinFactor", Kind::Text, "", TIERED),
+    Key::accepted("tieredBackendServiceProvider", Kind::Text, "", TIERED),
+    Key::accepted("tieredMetadataServiceProvider", Kind::Text, "", TIERED),
+    Key::accepted("tieredStorageLevel", Kind::Text, "", TIERED),
+    Key::accepted("tieredStoreCommitLogMaxSize", Kind::Text, "", TIERED),
+    Key::accepted("tieredStoreConsumeQueueMaxSize", Kind::Text, "", TIERED),
+    Key::accepted("tieredStoreFileReservedTime", Kind::Text, "", TIERED),
+    Key::accepted("tieredStoreFilepath", Kind::Text, "", TIERED),
+    Key::accepted("tieredStoreGroupCommitCount", Kind::Text, "", TIERED),
+    Key::accepted("tieredStoreGroupCommitSize", Kind::Text, "", TIERED),
+    Key::accepted("tieredStoreIndexFileMaxHashSlotNum", Kind::Text, "", TIERED),
+    Key::accepted("tieredStoreIndexFileMaxIndexNum", Kind::Text, "", TIERED),
+    Key::accepted("tieredStoreIndexFileRollingIdleInterval", Kind::Text, "", TIERED),
+    Key::accepted("tieredStoreMaxGroupCommitCount", Kind::Text, "", TIERED),
+    Key::accepted("objectStoreAccessKey", Kind::Text, "", TIERED).secret(),
+    Key::accepted("objectStoreBucket", Kind::Text, "", TIERED),
+    Key::accepted("objectStoreEndpoint", Kind::Text, "", TIERED),
+    Key::accepted("objectStoreSecretKey", Kind::Text, "", TIERED).secret(),
+    Key::accepted("tieredStoreFilePath", Kind::Text, "", TIERED),
+    Key::accepted("recordGetMessageResult", Kind::Text, "", TIERED),
+    Key::accepted("readAheadCacheEnable", Kind::Text, "", TIERED),
+    Key::accepted("tieredStoreCrcCheckEnable", Kind::Text, "", TIERED),
+    Key::accepted("tieredStoreGroupCommit", Kind::Text, "", TIERED),
+    Key::accepted("tieredStoreGroupCommitTimeout", Kind::Text, "", TIERED),
+    Key::accepted("tieredStoreMaxFallBehindSize", Kind::Text, "", TIERED),
+    Key::accepted("tieredStoreMaxPendingLimit", Kind::Text, "", TIERED),
+    Key::accepted("tieredStoreDeleteFileEnable", Kind::Text, "", TIERED),
+    Key::accepted("tieredStoreDeleteFileInterval", Kind::Text, "", TIERED),
+];

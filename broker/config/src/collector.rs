@@ -1,0 +1,76 @@
+//! The address and request headers of an OpenTelemetry collector, as the configuration gives them.
+
+use http::{HeaderMap, HeaderName, HeaderValue, Uri};
+
+const METHOD: &str = "/opentelemetry.proto.collector.metrics.v1.MetricsService/Export";
+
+/// Where a collector is.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Target {
+    pub uri: Uri,
+    pub host: String,
+    pub port: u16,
+    pub is_secure: bool,
+}
+
+impl Target {
+    /// `host:port` stands for `https://host:port`, as in RocketMQ; `http://` is without TLS.
+    ///
+    /// # Errors
+    /// What is wrong, to be put behind `key=value`.
+    pub fn parse(text: &str) -> Result<Target, String> {
+        let text = text.trim().trim_end_matches('/');
+        let address = if text.contains("://") {
+            text.to_owned()
+        } else {
+            format!("https://{text}")
+        };
+        let uri: Uri = format!("{address}{METHOD}")
+            .parse()
+            .map_err(|error| format!("is no address: {error}"))?;
+        let is_secure = match uri.scheme_str() {
+            Some("https") => true,
+            Some("http") => false,
+            _ => return Err("is neither http:// nor https://".to_owned()),
+        };
+        let host = uri.host().unwrap_or_default().to_owned();
+        if host.is_empty() || uri.path() != METHOD {
+            return Err("is no host and port".to_owned());
+        }
+        let port = match uri.port_u16() {
+            Some(port) => port,
+            None if uri
+                .authority()
+                .is_none_or(|authority| !authority.as_str().ends_with(&host)) =>
+            {
+                return Err("has no port from 1 to 65535".to_owned());
+            }
+            None if is_secure => 443,
+            None => 80,
+        };
+        Ok(Target {
+            uri,
+            host,
+            port,
+            is_secure,
+        })
+    }
+}
+
+/// The header lines of `name:value,name:value`.
+///
+/// # Errors
+/// What is wrong, without the values: they may be secret.
+pub fn parse_headers(text: &str) -> Result<HeaderMap, String> {
+    let header = |part: &str| {
+        let (name, value) = part.split_once(':')?;
+        let mut value = HeaderValue::from_str(value.trim()).ok()?;
+        value.set_sensitive(true);
+        Some((HeaderName::from_bytes(name.trim().as_bytes()).ok()?, value))
+    };
+    let parts = text.split(',').map(str::trim).filter(|part| !part.is_empty());
+    let headers = parts
+        .enumerate()
+        .map(|(number, part)| header(part).ok_or_else(|| format!("has no name:value in part {}", number + 1)));
+    headers.collect()
+}

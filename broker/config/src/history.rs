@@ -1,0 +1,22 @@
+//! The state of live configuration changes.
+
+use remoting::config_table::Settings;
+use runtime::sync::Semaphore;
+use std::sync::Mutex;
+
+/// The state of live changes that outlasts each version of the configuration.
+#[derive(Debug)]
+pub(super) struct History {
+    pub(crate) updating: Semaphore,
+    /// The last version that was saved.
+    pub(crate) latest: Mutex<Option<Settings>>,
+}
+
+impl Default for History {
+    fn default() -> History {
+        History {
+            updating: Semaphore::new(1),
+            latest: Mutex::default(),
+        }
+    }
+}

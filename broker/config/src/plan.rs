@@ -1,0 +1,260 @@
+//! What a configuration means for the engine and the event loops.
+
+use crate::{BrokerConfig, BrokerRole, FlushDiskType, IoPathChoice, LogWriterChoice, WritePathChoice};
+use engine::{FlushMode, Retention, StoreOptions, TransferLimit, WritePath};
+use runtime::core::CoreOptions;
+use runtime::log_io::LogIo;
+use runtime::probe::{IoPath, Refusal};
+use std::time::Duration;
+
+/// Full size of the tail cache and of the cold cache, before they grow into free memory.
+pub(super) const CACHE_BYTES: usize = 32 << 20;
+
+/// A store has at most so many shards, a broker at most so many cores.
+const SHARDS_MAX: usize = 64;
+
+/// How the event loops run.
+///
+/// # Errors
+/// When `ioPath=io_uring` and io_uring is refused: why, and the fix.
+pub fn core_options(config: &BrokerConfig, cores: usize) -> Result<CoreOptions, String> {
+    let io = match config.io_path {
+        IoPathChoice::Blocking => IoPath::Blocking(Refusal::Configured),
+        IoPathChoice::Auto => runtime::probe::probe(),
+        IoPathChoice::Ring => match runtime::probe::probe_rings(cores) {
+            IoPath::Blocking(refusal) => return Err(format!("ioPath=io_uring cannot be had: {refusal}")),
+            IoPath::Ring => IoPath::Ring,
+        },
+    };
+    Ok(CoreOptions {
+        cores,
+        pin: config.pin_cores,
+        io,
+    })
+}
+
+/// What performs writes to the commitlog.
+#[must_use]
+pub fn log_io(config: &BrokerConfig) -> LogIo {
+    match config.commit_log_writer {
+        LogWriterChoice::Auto => LogIo::Auto,
+        LogWriterChoice::Ring => LogIo::Ring,
+        LogWriterChoice::Thread => LogIo::Thread,
+    }
+}
+
+/// How many cores serve requests on a machine that has so many CPUs for them.
+///
+/// One of two CPUs is left to the kernel, the disk's thread and the machine's other processes: on two, half of all requests
+/// change the core, which costs more than a second core brings. Measured with `mqbench` beside the broker, 64 connections, one
+/// core for two: CPU a message 0.83 and rate 1.13 with one message in flight on each, 0.86 and 1.06 with 64; with SYNC_FLUSH, where
+/// a commit of the one log holds more messages, 0.75 to 0.88 at 0.92 to 1.24 of the rate.
+#[must_use]
+pub fn cores(config: &BrokerConfig, cpus: usize) -> usize {
+    let wanted = match (usize::from(config.cores), cpus) {
+        (0, 2) => 1,
+        (0, cpus) => cpus,
+        (chosen, _) => chosen,
+    };
+    wanted.clamp(1, SHARDS_MAX)
+}
+
+/// Store options without a resource plan, for simulated hosts: a shard per core unless configured, and full buffers.
+#[must_use]
+pub fn store_options(config: &BrokerConfig, cores: usize) -> StoreOptions {
+    let shards = match usize::from(config.shards) {
+        0 => cores,
+        chosen => chosen,
+    };
+    let shards = u8::try_from(shards.clamp(1, SHARDS_MAX)).unwrap_or(1);
+    full_store_options(config, shards, memory())
+}
+
+/// Store options as configured, before the resource plan scales the defaults.
+pub(super) fn full_store_options(config: &BrokerConfig, shards: u8, memory: u64) -> StoreOptions {
+    StoreOptions {
+        commitlog_dir: config.commitlog_directory(),
+        segment_size: config.mapped_file_size_commit_log,
+        flush: match config.flush_disk_type {
+            FlushDiskType::AsyncFlush => FlushMode::Async,
+            FlushDiskType::SyncFlush => FlushMode::Sync,
+        },
+        write_path: match config.write_path {
+            WritePathChoice::Auto => WritePath::Auto,
+            WritePathChoice::Buffered => WritePath::Buffered,
+            WritePathChoice::Direct => WritePath::Direct,
+        },
+        unsynced_bytes_max: unsynced_bytes_max(shards, memory),
+        copies: config.broker_role == BrokerRole::Slave || config.enable_controller_mode,
+        flush_interval: Duration::from_millis(config.flush_interval_commit_log_ms),
+        retention: retention(config),
+        tail_cache_bytes: match config.tail_cache_bytes {
+            0 => CACHE_BYTES,
+            chosen => chosen,
+        },
+        tail_cache_grows: config.tail_cache_bytes == 0,
+        cold_cache_bytes: match config.cold_cache_bytes {
+            0 => CACHE_BYTES,
+            chosen => chosen,
+        },
+        cold_cache_grows: config.cold_cache_bytes == 0
+            && config.tail_cache_bytes == 0
+            && runtime::machine::free_memory().is_some(),
+        key_index: config.message_index_enable,
+        in_memory_distance: in_memory_distance(config, shards, memory),
+        limit_in_memory: limit_in_memory(config),
+        limit_on_disk: limit_on_disk(config),
+        ..StoreOptions::new(&config.store_path_root_dir, shards)
+    }
+}
+
+/// What a shard may have written and not synced, with ASYNC_FLUSH. A quarter of it may wait for the disk: together a sixteenth of the memory, where
+/// the kernel begins to slow writers down at 15% of what is free.
+fn unsynced_bytes_max(shards: u8, memory: u64) -> u64 {
+    const MIN: u64 = 64 << 20;
+    const MAX: u64 = 16 << 30;
+    (memory / 4 / u64::from(shards)).clamp(MIN, MAX)
+}
+
+/// Limit of a pull of messages that count as in memory.
+#[must_use]
+pub fn limit_in_memory(config: &BrokerConfig) -> TransferLimit {
+    TransferLimit {
+        bytes: size(config.max_transfer_bytes_on_message_in_memory),
+        messages: size(config.max_transfer_count_on_message_in_memory),
+    }
+}
+
+/// Limit of a pull of other messages.
+#[must_use]
+pub fn limit_on_disk(config: &BrokerConfig) -> TransferLimit {
+    TransferLimit {
+        bytes: size(config.max_transfer_bytes_on_message_in_disk),
+        messages: size(config.max_transfer_count_on_message_in_disk),
+    }
+}
+
+/// When old segments go.
+#[must_use]
+pub fn retention(config: &BrokerConfig) -> Retention {
+    let ratio = |percent: u32| f64::from(percent) / 100.0;
+    Retention {
+        reserved: Duration::from_secs(config.file_reserved_time_hours.saturating_mul(3600)),
+        delete_hours: config.delete_hours(),
+        utc_offset_minutes: runtime::machine::utc_offset_minutes(),
+        clean_ratio: ratio(config.disk_max_used_space_ratio),
+        force_ratio: config
+            .clean_file_forcibly_enable
+            .then(|| ratio(config.disk_space_clean_forcibly_ratio)),
+        stop_ratio: ratio(config.disk_space_warning_level_ratio),
+        interval: Duration::from_millis(config.clean_resource_interval_ms),
+        batch_max: size(config.delete_file_batch_max),
+    }
+}
+
+/// Limits on the connections of one of `cores` cores, lowered on a host with little `memory`.
+#[must_use]
+pub fn connection_limits(memory: u64, cores: usize) -> remoting::Limits {
+    /// Enough for a response of the largest size on top of what pauses a client's requests.
+    const OUTPUT_MIN: usize = 64 << 20;
+    /// A frame larger than a core's room is still read, alone.
+    const FRAMES_MIN: usize = 4 << 20;
+    let (full, memory) = (
+        remoting::Limits::default(),
+        usize::try_from(memory).unwrap_or(usize::MAX),
+    );
+    let frames = (memory / 8 / cores).max(FRAMES_MIN);
+    remoting::Limits {
+        output_max: full.output_max.min((memory / 4).max(OUTPUT_MIN)),
+        large_frames_max: full.large_frames_max.min(frames),
+        strangers_frames_max: full.strangers_frames_max.min(frames / 4),
+        ..full
+    }
+}
+
+/// Bytes from the end of each shard's log within which records count as in memory.
+fn in_memory_distance(config: &BrokerConfig, shards: u8, memory: u64) -> u64 {
+    memory / 100 * u64::from(config.access_message_in_memory_max_ratio) / u64::from(shards)
+}
+
+/// Bytes of memory that the broker may use.
+pub fn memory() -> u64 {
+    /// Memory size assumed when it cannot be detected.
+    const UNKNOWN: u64 = 2 << 30;
+    runtime::machine::memory().unwrap_or(UNKNOWN)
+}
+
+fn size(number: u32) -> usize {
+    usize::try_from(number).unwrap_or(usize::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::tests::load;
+    use std::path::Path;
+
+    fn config(text: &str) -> BrokerConfig {
+        load(text).0
+    }
+
+    #[test]
+    fn a_store_has_a_shard_for_each_core_unless_told_otherwise() {
+        assert_eq!(store_options(&config(""), 3).shards, 3);
+        assert_eq!(store_options(&config("shards=8"), 3).shards, 8);
+        assert_eq!(store_options(&config(""), 1000).shards, 64);
+    }
+
+    #[test]
+    fn keys_of_the_store_reach_the_engine_in_its_units() {
+        let text = "storePathRootDir=/data/a\nstorePathCommitLog=/fast/a\nflushDiskType=SYNC_FLUSH\nfileReservedTime=48\n\
+                    deleteWhen=03;15\ndiskMaxUsedSpaceRatio=70\nflushIntervalCommitLog=250\nmappedFileSizeCommitLog=67108864\n\
+                    messageIndexEnable=false\nmaxTransferCountOnMessageInDisk=9\ndeleteFileBatchMax=3";
+        let options = store_options(&config(text), 1);
+        assert_eq!(options.root, Path::new("/data/a"));
+        assert_eq!(options.commitlog_dir.as_deref(), Some(Path::new("/fast/a")));
+        assert_eq!(options.flush, FlushMode::Sync);
+        assert_eq!(options.flush_interval, Duration::from_millis(250));
+        assert_eq!(options.segment_size, 64 << 20);
+        assert!(!options.key_index);
+        assert_eq!(
+            options.limit_on_disk,
+            TransferLimit {
+                bytes: 1_048_576,
+                messages: 9
+            }
+        );
+        let retention = &options.retention;
+        assert_eq!(retention.reserved, Duration::from_secs(48 * 3600));
+        assert_eq!(retention.delete_hours, [3, 15]);
+        assert!((retention.clean_ratio - 0.7).abs() < 1e-9 && retention.force_ratio == Some(0.85));
+        assert_eq!(retention.batch_max, 3);
+        let keep = store_options(&config("cleanFileForciblyEnable=false"), 1).retention;
+        assert_eq!(keep.force_ratio, None);
+    }
+
+    #[test]
+    fn the_write_path_is_what_was_chosen() {
+        let chosen = |text| store_options(&config(text), 1).write_path;
+        assert_eq!(chosen(""), WritePath::Auto);
+        assert_eq!(chosen("writePath=buffered"), WritePath::Buffered);
+        assert_eq!(chosen("writePath=direct\nflushDiskType=SYNC_FLUSH"), WritePath::Direct);
+    }
+
+    #[test]
+    fn the_io_path_is_what_was_chosen() {
+        let options = core_options(&config("ioPath=blocking\npinCores=true"), 3).unwrap();
+        assert_eq!(
+            (options.io, options.cores, options.pin),
+            (IoPath::Blocking(Refusal::Configured), 3, true)
+        );
+        assert_eq!(core_options(&config(""), 1).unwrap().io, runtime::probe::probe());
+    }
+
+    #[test]
+    fn every_cpu_has_a_core_but_one_of_two() {
+        let on_cpus = |text| [1, 2, 3, 4, 100].map(|cpus| cores(&config(text), cpus));
+        assert_eq!(on_cpus(""), [1, 1, 3, 4, SHARDS_MAX]);
+        assert_eq!(on_cpus("cores=2"), [2; 5]);
+    }
+}

@@ -1,0 +1,398 @@
+//! The resource plan: how a broker divides the host's memory, disk and file descriptors.
+//!
+//! Defaults shrink to fit. Explicit settings are never changed; those that cannot fit are refused. The shard count and segment
+//! size of an existing store, or of the master that a new slave replicates, are fixed and never refused.
+
+use crate::{BrokerConfig, Finding, Severity, plan};
+use engine::{ResourceLimits, StoreOptions};
+use remoting::config_table::Origin;
+use runtime::descriptors::{Peers, Reserve};
+use runtime::file::{self, DiskSpace};
+use runtime::machine::{self, DirectoryState};
+use std::io;
+
+/// Pulls that one core holds at most, so that nobody fills its memory with pulls. A client that is refused one waits a few seconds
+/// and tries again.
+pub const HELD_PULLS_MAX: usize = 65_536;
+
+const MIB: u64 = 1 << 20;
+
+/// Memory of the process apart from its cores and shards: code, tables, metrics.
+const PROCESS_MEMORY: u64 = 32 * MIB;
+/// Stacks, ring, mailboxes and write buffer of one core.
+const CORE_MEMORY: u64 = 2 * MIB;
+/// By default a core is started only if the host has this much memory for it.
+const HOST_MEMORY_PER_CORE: u64 = 64 * MIB;
+/// A shard's buffers are scaled in steps of 1/`FULL_SHARE` of their full size.
+const FULL_SHARE: u64 = 16;
+/// By default a new store has no more shards than can have this share.
+const NEW_SHARD_SHARE: u64 = 4;
+/// Memory of one buffered key index entry.
+const KEY_ENTRY_BYTES: usize = 32;
+
+/// The smallest default segment holds the largest frame, whatever `maxMessageSize` is changed to.
+const SEGMENT_MIN: u64 = 32 * MIB;
+/// Retention deletes whole segments and never the current one, so each shard should have room for this many.
+const SEGMENTS_PER_SHARD: u64 = 16;
+/// The same for an explicit segment size, where only the shard count can adapt.
+const EXPLICIT_SEGMENTS_PER_SHARD: u64 = 4;
+/// At most this fraction of the volume is preallocated.
+const PREALLOCATED_FRACTION: u64 = 20;
+/// The engine allocates no less at a time.
+const ALLOCATION_STEP_MIN: u64 = 8 * MIB;
+
+/// Event loop, ring and listeners of one core.
+const CORE_DESCRIPTORS: u64 = 12;
+/// Name servers, controllers, configuration and table files.
+const PROCESS_DESCRIPTORS: u64 = 48;
+/// Files that a shard is writing.
+const SHARD_WRITE_DESCRIPTORS: u64 = 12;
+/// Replication connections of one shard.
+const SHARD_CLUSTER_DESCRIPTORS: u64 = 4;
+/// The commitlog and two indexes each keep files open for reading.
+const READ_CACHES: u64 = 3;
+const OPEN_FILES_MIN: u64 = 2;
+const SHARD_DESCRIPTORS_MIN: u64 = SHARD_WRITE_DESCRIPTORS + SHARD_CLUSTER_DESCRIPTORS + READ_CACHES * OPEN_FILES_MIN;
+
+/// What the host provides.
+#[derive(Clone, Copy, Debug)]
+pub struct Host {
+    /// CPUs, within the affinity mask and the cgroup's quota.
+    pub cpus: usize,
+    /// Bytes of memory, within the cgroup's limit.
+    pub memory: u64,
+    /// The hard RLIMIT_NOFILE.
+    pub open_files: u64,
+    /// The volume of the commitlog, if it can be measured.
+    pub volume: Option<DiskSpace>,
+}
+
+/// What is fixed when a store is created.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct StoreShape {
+    /// Number of shards.
+    pub shards: u8,
+    /// Bytes of a segment.
+    pub segment_size: u64,
+}
+
+/// The broker's use of one host.
+#[derive(Clone, Debug)]
+pub struct ResourcePlan {
+    /// Number of event loops.
+    pub cores: usize,
+    /// Options of the store.
+    pub store: StoreOptions,
+    /// Limits of each shard.
+    pub limits: ResourceLimits,
+    /// Descriptors that clients cannot take.
+    pub reserve: Reserve,
+    host: Host,
+    /// The store exists, or replicates one that does.
+    is_fixed: bool,
+}
+
+impl Host {
+    /// Measures this host.
+    pub async fn detect(config: &BrokerConfig) -> Host {
+        let directory = config.commitlog_directory();
+        let directory = directory.unwrap_or_else(|| config.store_path_root_dir.clone());
+        let existing = match machine::directory_state(&directory) {
+            DirectoryState::Missing(above) => above,
+            _ => directory,
+        };
+        Host {
+            cpus: machine::cpus(),
+            memory: plan::memory(),
+            open_files: machine::open_files_max(),
+            volume: file::disk_space(&existing).await.ok(),
+        }
+    }
+
+    /// Half of the memory; the rest is for connections, tables and the page cache.
+    fn shard_memory(&self) -> u64 {
+        self.memory / 2
+    }
+
+    /// Half of the descriptors; the rest is for cores and clients.
+    fn shard_descriptors(&self) -> u64 {
+        (self.open_files / 2).saturating_sub(PROCESS_DESCRIPTORS)
+    }
+}
+
+impl StoreShape {
+    /// The shape of the configured store; `None` if it has not been created.
+    ///
+    /// # Errors
+    /// When `store.json` cannot be read or is corrupt.
+    pub async fn read(config: &BrokerConfig) -> Result<Option<StoreShape>, String> {
+        let path = config.store_path_root_dir.join("store.json");
+        let description = match file::read(&path).await {
+            Ok(text) => engine::inspect::Description::decode(&text),
+            Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => {
+                return Ok(None);
+            }
+            Err(error) => Err(error.to_string()),
+        };
+        let description = description.map_err(|cause| format!("failed to read {}: {cause}", path.display()))?;
+        Ok(Some(StoreShape {
+            shards: description.shards.get(),
+            segment_size: description.segment_size,
+        }))
+    }
+
+    /// Whether `config` explicitly asks for another shape.
+    #[must_use]
+    pub fn contradicts(self, config: &BrokerConfig) -> bool {
+        (config.shards > 0 && config.shards != u16::from(self.shards))
+            || explicit_segment_size(config).is_some_and(|size| size != self.segment_size)
+    }
+
+    fn choose(config: &BrokerConfig, host: &Host, cores: usize) -> StoreShape {
+        // A volume that other data has nearly filled counts as a smaller one, so that two segments per shard still fit.
+        let volume = host.volume.map_or(u64::MAX, |space| {
+            space.total.min(space.available.saturating_mul(SEGMENTS_PER_SHARD / 2))
+        });
+        let explicit_size = explicit_segment_size(config);
+        let shards = match u64::from(config.shards) {
+            0 => {
+                let by_memory = host.shard_memory() / shard_memory(config, NEW_SHARD_SHARE);
+                let by_descriptors = host.shard_descriptors() / SHARD_DESCRIPTORS_MIN;
+                let by_disk = match explicit_size {
+                    Some(size) => volume / (size * EXPLICIT_SEGMENTS_PER_SHARD),
+                    None => volume / (SEGMENT_MIN * SEGMENTS_PER_SHARD),
+                };
+                (cores as u64).min(by_memory).min(by_descriptors).min(by_disk).max(1)
+            }
+            explicit => explicit,
+        };
+        let fitting = power_of_two_below(volume / (shards * SEGMENTS_PER_SHARD)).max(SEGMENT_MIN);
+        StoreShape {
+            shards: u8::try_from(shards).expect("shards and cores are at most 64"),
+            segment_size: explicit_size.unwrap_or(fitting.min(config.mapped_file_size_commit_log)),
+        }
+    }
+}
+
+impl ResourcePlan {
+    /// Plans for `host`. `fixed` is the shape of the existing store, or of the master's.
+    #[must_use]
+    pub fn new(config: &BrokerConfig, host: Host, fixed: Option<StoreShape>) -> ResourcePlan {
+        let cores = cores(config, &host);
+        let shape = fixed.unwrap_or_else(|| StoreShape::choose(config, &host, cores));
+        let shards = u64::from(shape.shards);
+        let fits = |share: &u64| shards * shard_memory(config, *share) <= host.shard_memory();
+        let share = (1..=FULL_SHARE).rev().find(fits).unwrap_or(1);
+        let (mut store, mut limits) = buffers(config, shape.shards, host.memory, share);
+        store.segment_size = shape.segment_size;
+        // A shard allocates up to two steps ahead.
+        let step = host
+            .volume
+            .map_or(u64::MAX, |volume| volume.total / PREALLOCATED_FRACTION / shards / 2);
+        limits.preallocation_bytes = Some(if step < shape.segment_size {
+            power_of_two_below(step)
+                .max(ALLOCATION_STEP_MIN)
+                .min(shape.segment_size)
+        } else {
+            shape.segment_size
+        });
+        let fixed_descriptors = SHARD_WRITE_DESCRIPTORS + SHARD_CLUSTER_DESCRIPTORS;
+        let open_files = (host.shard_descriptors() / shards).saturating_sub(fixed_descriptors) / READ_CACHES;
+        let open_files = usize::try_from(open_files.max(OPEN_FILES_MIN)).unwrap_or(usize::MAX);
+        limits.open_segments_max = limits.open_segments_max.min(open_files);
+        limits.open_index_files_max = limits.open_index_files_max.min(open_files);
+        let reading = (limits.open_segments_max + 2 * limits.open_index_files_max) as u64;
+        let reserve = Reserve {
+            internal: PROCESS_DESCRIPTORS + shards * (SHARD_WRITE_DESCRIPTORS + reading),
+            cluster: shards * SHARD_CLUSTER_DESCRIPTORS,
+        };
+        ResourcePlan {
+            cores,
+            store,
+            limits,
+            reserve,
+            host,
+            is_fixed: fixed.is_some(),
+        }
+    }
+
+    /// What does not fit. It stops the start if a setting can resolve it, and is a warning otherwise.
+    #[must_use]
+    pub fn findings(&self, config: &BrokerConfig) -> Vec<Finding> {
+        let findings = [self.memory_finding(config), self.descriptor_finding(config)];
+        findings.into_iter().flatten().collect()
+    }
+
+    fn memory_finding(&self, config: &BrokerConfig) -> Option<Finding> {
+        let (shards, each) = (self.shards(), memory_of(&self.store, &self.limits));
+        let base = PROCESS_MEMORY + self.cores as u64 * CORE_MEMORY;
+        let needed = base + shards * each;
+        if needed <= self.host.memory {
+            return None;
+        }
+        let problem = format!(
+            "{shards} shards of {} MiB and {} cores need {} MiB of memory, but the limit is {} MiB",
+            mib(each),
+            self.cores,
+            mib(needed),
+            mib(self.host.memory)
+        );
+        let (tail, cold) = (config.tail_cache_bytes as u64, config.cold_cache_bytes as u64);
+        let caches_decide = tail + cold > 0 && needed - shards * (tail + cold) <= self.host.memory;
+        let key = match caches_decide {
+            true if tail >= cold => Some("tailCacheBytes"),
+            true => Some("coldCacheBytes"),
+            false => self.explicit_count(config, base > self.host.memory),
+        };
+        Some(misfit(config, key, &problem, "raise the memory limit"))
+    }
+
+    fn descriptor_finding(&self, config: &BrokerConfig) -> Option<Finding> {
+        let (shards, cores) = (self.shards(), self.cores as u64 * CORE_DESCRIPTORS);
+        let needed = cores + self.reserve.internal + self.reserve.cluster;
+        if needed < self.host.open_files {
+            return None;
+        }
+        let problem = format!(
+            "{shards} shards and {} cores need {needed} file descriptors before any client, but RLIMIT_NOFILE is {}",
+            self.cores, self.host.open_files
+        );
+        let key = self.explicit_count(config, cores + PROCESS_DESCRIPTORS >= self.host.open_files);
+        Some(misfit(config, key, &problem, "raise LimitNOFILE or ulimit -Hn"))
+    }
+
+    /// The explicit setting to blame. `cores_decide`: the cores would not fit even without shards.
+    fn explicit_count(&self, config: &BrokerConfig, cores_decide: bool) -> Option<&'static str> {
+        if !self.is_fixed && config.shards > 1 && !cores_decide {
+            return Some("shards");
+        }
+        (config.cores > 1 && (cores_decide || !self.is_fixed)).then_some("cores")
+    }
+
+    /// The plan, for the log and for `--check`.
+    #[must_use]
+    pub fn lines(&self) -> [String; 4] {
+        let (shards, host) = (self.shards(), &self.host);
+        let each = memory_of(&self.store, &self.limits);
+        let connections = plan::connection_limits(host.memory, self.cores);
+        let growth = if self.store.tail_cache_grows {
+            "; caches may grow into half of the free memory"
+        } else {
+            ""
+        };
+        let segment = self.store.segment_size;
+        // The engine allocates up to eight small segments ahead.
+        let whole_segments = segment + (16_u64 << 20).clamp(segment, 8 * segment);
+        let preallocated = shards * self.limits.preallocation_bytes.map_or(whole_segments, |step| 2 * step);
+        let volume = host.volume.map_or_else(
+            || "volume of unknown size".to_owned(),
+            |space| format!("{} MiB volume, {} MiB free", mib(space.total), mib(space.available)),
+        );
+        let reserved = host.open_files - self.reserve.ceiling(host.open_files, Peers::Clients);
+        [
+            format!(
+                "resource plan: {} cores on {} CPUs, {shards} shards ({})",
+                self.cores,
+                host.cpus,
+                if self.is_fixed {
+                    "fixed by the store"
+                } else {
+                    "new store"
+                }
+            ),
+            format!(
+                "memory: at most {} MiB for messages ({shards} shards of {} MiB) of {} MiB{growth}; {} MiB of unread responses per client; \
+                 {} MiB of incomplete requests and {} held pulls per core",
+                shards * mib(each),
+                mib(each),
+                mib(host.memory),
+                mib(connections.output_max as u64),
+                mib(connections.large_frames_max as u64),
+                HELD_PULLS_MAX
+            ),
+            format!(
+                "disk: segments of {} MiB, at most {} MiB preallocated; {volume}",
+                mib(segment),
+                mib(preallocated)
+            ),
+            format!(
+                "descriptors: {reserved} of {} reserved for the store, replication and controllers; {} open segments per shard",
+                host.open_files, self.limits.open_segments_max
+            ),
+        ]
+    }
+
+    fn shards(&self) -> u64 {
+        u64::from(self.store.shards)
+    }
+}
+
+fn misfit(config: &BrokerConfig, key: Option<&str>, problem: &str, fix: &str) -> Finding {
+    match key {
+        Some(key) => Finding::about(
+            &config.settings,
+            Severity::Stop,
+            key,
+            format_args!("does not fit: {problem}"),
+            format_args!("lower or remove {key}, or {fix}"),
+        ),
+        None => Finding::new(Severity::Warning, format_args!("under full load {problem}; fix: {fix}")),
+    }
+}
+
+fn explicit_segment_size(config: &BrokerConfig) -> Option<u64> {
+    (*config.settings.origin("mappedFileSizeCommitLog") != Origin::Default)
+        .then_some(config.mapped_file_size_commit_log)
+}
+
+fn cores(config: &BrokerConfig, host: &Host) -> usize {
+    let wanted = plan::cores(config, host.cpus);
+    if config.cores > 0 {
+        return wanted;
+    }
+    let fitting = (host.memory / HOST_MEMORY_PER_CORE).min(host.open_files / 4 / CORE_DESCRIPTORS);
+    wanted.min(usize::try_from(fitting).unwrap_or(usize::MAX)).max(1)
+}
+
+/// A shard's options with every default buffer at `share` of its full size.
+fn buffers(config: &BrokerConfig, shards: u8, memory: u64, share: u64) -> (StoreOptions, ResourceLimits) {
+    let scale = |size: &mut usize| *size = usize::try_from(*size as u64 / FULL_SHARE * share).unwrap_or(*size);
+    let (mut store, mut limits) = (
+        plan::full_store_options(config, shards, memory),
+        ResourceLimits::default(),
+    );
+    if config.tail_cache_bytes == 0 {
+        scale(&mut store.tail_cache_bytes);
+    }
+    if config.cold_cache_bytes == 0 {
+        scale(&mut store.cold_cache_bytes);
+    }
+    scale(&mut store.queue_cache_bytes);
+    scale(&mut store.staged_bytes_max);
+    scale(&mut limits.key_cache_bytes);
+    scale(&mut limits.key_table_entries);
+    scale(&mut limits.unwritten_pages_max);
+    (store, limits)
+}
+
+fn shard_memory(config: &BrokerConfig, share: u64) -> u64 {
+    let (store, limits) = buffers(config, 1, 0, share);
+    memory_of(&store, &limits)
+}
+
+fn memory_of(store: &StoreOptions, limits: &ResourceLimits) -> u64 {
+    let caches = store.tail_cache_bytes + store.cold_cache_bytes + store.queue_cache_bytes + limits.key_cache_bytes;
+    let pending = store.staged_bytes_max + limits.unwritten_pages_max + limits.key_table_entries * KEY_ENTRY_BYTES;
+    (caches + pending) as u64
+}
+
+fn power_of_two_below(number: u64) -> u64 {
+    number.checked_ilog2().map_or(0, |exponent| 1 << exponent)
+}
+
+fn mib(bytes: u64) -> u64 {
+    bytes.div_ceil(MIB)
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,169 @@
+//! What consumer groups read of messages that are not in memory any more, and how much they may: a consumer that goes through old messages must not take the
+//! disk from all others. Each core counts for itself; what a group with a limit reads is counted by the core that its name says, so that the limit is one whichever
+//! cores its queues are on.
+//!
+//! A group that has read more than it may waits with its next read until its mean is right again. Apache's broker answers its pulls SYSTEM_BUSY.
+
+use protocol::model::java_hash;
+use runtime::Instant;
+use runtime::collections::{HashMap, hash_map};
+use shard::context::{Context, PerCore};
+use std::cell::RefCell;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Limits are in bytes for this time, as in RocketMQ.
+const PERIOD: Duration = Duration::from_secs(5);
+/// A pull waits no longer, whatever the limit: its client gives it up after half a minute.
+const WAIT_MAX: Duration = Duration::from_secs(10);
+/// A group that has read nothing old for so long is forgotten.
+const FORGOTTEN_AFTER: Duration = Duration::from_secs(60);
+
+/// What one core has counted.
+#[derive(Debug)]
+pub struct ColdReads {
+    context: Rc<Context>,
+    groups: RefCell<HashMap<Arc<str>, GroupReads>>,
+}
+
+impl PerCore for ColdReads {
+    fn context(&self) -> &Context {
+        &self.context
+    }
+}
+
+/// What a group has read.
+#[derive(Clone, Copy, Debug)]
+pub struct GroupReads {
+    /// Bytes of the period that runs.
+    pub bytes: u64,
+    /// When it began, milliseconds since 1970.
+    pub first_ms: i64,
+    /// When it read last.
+    pub last_ms: i64,
+    period_began: Instant,
+    /// It may read again from then on.
+    next: Instant,
+}
+
+impl ColdReads {
+    pub(crate) fn new(context: Rc<Context>) -> Rc<ColdReads> {
+        Rc::new(ColdReads {
+            context,
+            groups: RefCell::new(hash_map()),
+        })
+        .register()
+    }
+
+    /// How long a group waits before it reads from the disk.
+    fn wait(&self, consumer_group: &str, now: Instant) -> Duration {
+        let groups = self.groups.borrow();
+        let next = groups.get(consumer_group).map_or(now, |group| group.next);
+        (next - now).min(WAIT_MAX)
+    }
+
+    /// A group has read from the disk; `limit` is what it may in [`PERIOD`].
+    fn note(&self, consumer_group: &Arc<str>, bytes: u64, limit: Option<u64>, now: Instant) {
+        let mut groups = self.groups.borrow_mut();
+        let now_ms = runtime::wall_clock_ms();
+        groups.retain(|_name, group| now - group.period_began < FORGOTTEN_AFTER + PERIOD);
+        let group = groups.entry(Arc::clone(consumer_group)).or_insert(GroupReads {
+            bytes: 0,
+            first_ms: now_ms,
+            last_ms: now_ms,
+            period_began: now,
+            next: now,
+        });
+        if now - group.period_began >= PERIOD {
+            (group.bytes, group.period_began) = (0, now);
+        }
+        group.bytes += bytes;
+        group.last_ms = now_ms;
+        if let Some(limit) = limit {
+            let takes = PERIOD.as_micros().saturating_mul(u128::from(bytes)) / u128::from(limit.max(1));
+            let takes = Duration::from_micros(u64::try_from(takes).unwrap_or(u64::MAX)).min(WAIT_MAX);
+            group.next = group.next.max(now) + takes;
+        }
+    }
+
+    /// What groups have read lately.
+    #[must_use]
+    pub fn groups(&self) -> Vec<(Arc<str>, GroupReads)> {
+        let groups = self.groups.borrow();
+        groups.iter().map(|(name, group)| (Arc::clone(name), *group)).collect()
+    }
+
+    /// Waits until a group may read from the disk.
+    pub async fn may_read_cold(&self, consumer_group: &str) {
+        if self.cold_read_limit(consumer_group).is_none() {
+            return;
+        }
+        let group = consumer_group.to_owned();
+        let counted = self.call(self.counts_reads_of(consumer_group), |reads| async move {
+            reads.wait(&group, Instant::now())
+        });
+        let wait = counted.await.unwrap_or_default();
+        if !wait.is_zero() {
+            runtime::mark!("a cold read waited for its turn");
+            runtime::sleep(wait).await;
+        }
+    }
+
+    /// A group has read so many bytes from the disk.
+    pub fn note_cold_read(&self, consumer_group: &Arc<str>, bytes: usize) {
+        if bytes == 0 {
+            return;
+        }
+        let limit = self.cold_read_limit(consumer_group);
+        if limit.is_none() {
+            return self.note(consumer_group, bytes as u64, None, Instant::now());
+        }
+        let group = Arc::clone(consumer_group);
+        self.run_on(self.counts_reads_of(consumer_group), move |reads| {
+            reads.note(&group, bytes as u64, limit, Instant::now());
+        });
+    }
+
+    /// How many bytes a group may read in [`PERIOD`].
+    fn cold_read_limit(&self, consumer_group: &str) -> Option<u64> {
+        let config = &self.context.settings().config;
+        let own = self.context.tables.borrow().cold_read_limit(consumer_group);
+        let all = || u64::try_from(config.cg_cold_read_threshold).unwrap_or(1);
+        own.or_else(|| config.cold_data_flow_control_enable.then(all))
+    }
+
+    fn counts_reads_of(&self, consumer_group: &str) -> usize {
+        let hash = java_hash(consumer_group).unsigned_abs();
+        usize::try_from(hash).unwrap_or(0) % self.context.map.cores()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn who_reads_more_than_it_may_waits_until_its_mean_is_right() {
+        let reads = ColdReads::default();
+        let (slow, free): (Arc<str>, Arc<str>) = ("slow".into(), "free".into());
+        let now = Instant::now();
+        reads.note(&slow, 1_000, Some(10_000), now);
+        reads.note(&free, 1_000_000, None, now);
+        assert_eq!(reads.wait("slow", now), Duration::from_millis(500));
+        assert_eq!(reads.wait("slow", now + Duration::from_millis(500)), Duration::ZERO);
+        assert_eq!(reads.wait("free", now), Duration::ZERO);
+        reads.note(&slow, 1 << 40, Some(1), now);
+        assert_eq!(reads.wait("slow", now), WAIT_MAX);
+    }
+
+    #[test]
+    fn a_group_that_reads_nothing_old_any_more_is_forgotten() {
+        let reads = ColdReads::default();
+        let now = Instant::now();
+        reads.note(&"a".into(), 5, None, now);
+        reads.note(&"b".into(), 5, None, now + FORGOTTEN_AFTER + PERIOD);
+        let names: Vec<_> = reads.groups().into_iter().map(|(name, _group)| name).collect();
+        assert_eq!(names, ["b".into()]);
+    }
+}

@@ -1,0 +1,295 @@
+//! Topics with `cleanup.policy=COMPACTION`: of each key the newest message stays, however old it is.
+//!
+//! Their messages lie in the commitlog like all others. Before retention takes a segment, each message in it that is still the newest of its key in its
+//! queue is stored again at the queue's end. The key index says which those are, so nothing about keys is held in memory. The log position up to which
+//! that is done is a metadata record, from which slaves take their low watermark. A message without a body ends its key.
+//!
+//! What is stored again says where it was ([`KEPT_FROM`]). As long as that place is there, readers are led past the copy: they have had the message.
+//!
+//! What comes while the index is asked is noted ([`shard::key_watch`]), and looked at in the same turn in which the old messages get their places: an old value
+//! never stands behind a newer one.
+
+use bytes::Bytes;
+use engine::{Boundary, Entry, KeyRequest, QueueSlot};
+use filter::KEPT_FROM;
+use metadata::error::Error;
+use metadata::meta::Meta;
+use protocol::message::properties::{self, names};
+use protocol::message::record::RecordView;
+use protocol::model::QueueId;
+use shard::core_shard::CoreShard;
+use shard::feature::{BoxFuture, Deleted, Feature, LiveRecords, Source, Watermark};
+use shard::message::OwnedMessage;
+use std::cell::Cell;
+use std::rc::Rc;
+use std::time::Duration;
+
+pub(crate) const HOLDER: &str = "compacted values";
+/// How often values are checked for their age.
+const AGING_INTERVAL: Duration = Duration::from_secs(600);
+/// Messages that are looked at before the survivors are stored.
+const LOOKED_AT_ONCE: usize = 256;
+
+#[derive(Debug)]
+pub(crate) struct Compaction {
+    shard: Rc<CoreShard>,
+    watermark: Watermark,
+    /// Every value that was the newest of its key below this log position has been carried.
+    carried_to: Cell<u64>,
+    /// Counts deletions, so that a pass notices one that happened while it was reading.
+    deletions: Cell<u64>,
+}
+
+impl Feature for Compaction {
+    fn apply(&self, record: &Meta, _source: Source) {
+        if let Meta::CompactedTo(position) = record {
+            self.carried_to.set(*position);
+        }
+    }
+
+    fn snapshot(&self, records: &mut Vec<Meta>) {
+        let carried_to = self.carried_to.get();
+        records.extend((carried_to > 0).then_some(Meta::CompactedTo(carried_to)));
+    }
+
+    fn live_records(self: Rc<Self>) -> Option<Rc<dyn LiveRecords>> {
+        Some(self)
+    }
+
+    /// All work is driven by retention.
+    fn on_master(self: Rc<Self>) {}
+
+    fn on_deleted(&self, deleted: Deleted<'_>) {
+        if matches!(deleted, Deleted::Progress(_)) {
+            self.deletions.update(|count| count + 1);
+        }
+    }
+}
+
+impl LiveRecords for Compaction {
+    fn watermark(&self) -> &Watermark {
+        &self.watermark
+    }
+
+    fn low_watermark(&self) -> BoxFuture<'_, Result<Option<u64>, Error>> {
+        Box::pin(self.oldest_live_position())
+    }
+
+    fn carry(&self, below: u64) -> BoxFuture<'_, Result<(), Error>> {
+        Box::pin(self.carry_below(below))
+    }
+
+    fn early_request(&self) -> BoxFuture<'_, u64> {
+        Box::pin(self.aging_values())
+    }
+
+    fn depends_on_control_tables(&self) -> bool {
+        true
+    }
+}
+
+/// One pass over the old messages of one queue.
+struct Pass<'a> {
+    compaction: &'a Compaction,
+    shard: &'a CoreShard,
+    queue: QueueSlot,
+    below: u64,
+}
+
+impl Pass<'_> {
+    /// Stores again what is old and the newest of its key.
+    async fn keep_newest(&self) -> Result<(), Error> {
+        let (shard, mut next) = (self.shard, 0);
+        loop {
+            let removals = self.compaction.deletions.get();
+            let (first, mut entries) = shard.entries_from(self.queue, next, LOOKED_AT_ONCE).await?;
+            entries.retain(|entry| entry.position < self.below);
+            if entries.is_empty() {
+                return Ok(());
+            }
+            let (mut newest, inspected) = self.newest_of(&entries).await?;
+            if self.compaction.deletions.get() != removals {
+                // The topic may have been deleted, and a copy would bring its queue back.
+                return Err(Error::Busy("a topic or group was deleted meanwhile".to_owned()));
+            }
+            // From here to the append nothing else comes.
+            newest.retain(|message| {
+                !shard
+                    .key_watch
+                    .has_seen(message.property(names::KEYS).unwrap_or_default())
+            });
+            if !newest.is_empty() {
+                runtime::mark!("newest messages of keys stored again");
+                shard.append_carried(&newest, &[])?;
+            }
+            next = first.saturating_add_unsigned(inspected as u64);
+            runtime::yield_now().await;
+        }
+    }
+
+    /// The messages that are the newest of their keys among the first entries, and how many entries were inspected.
+    async fn newest_of(&self, entries: &[Entry]) -> Result<(Vec<OwnedMessage>, usize), Error> {
+        let shard = self.shard;
+        let mut inspected = entries.partition_point(|entry| entry.position < self.compaction.carried_to.get());
+        let (mut newest, mut room) = (Vec::new(), shard.batch_room());
+        if inspected == entries.len() {
+            return Ok((newest, inspected));
+        }
+        shard.key_watch.watch(Some(self.queue));
+        // A message that is appended but not committed cannot be found by its key.
+        let barrier = shard.append_carried(&[], &[Meta::DelayProgress(Vec::new())])?;
+        shard.await_commit(barrier).await?;
+        while let Some(entry) = entries.get(inspected) {
+            let record = shard.read_pending(entry.position).await?;
+            if let Some(message) = self.if_newest(record.as_ref()).await? {
+                if !room.take(message.size()) {
+                    break;
+                }
+                newest.push(message);
+            }
+            inspected += 1;
+        }
+        Ok((newest, inspected))
+    }
+
+    /// The message of a record, unless it says that its key has ended, or the queue has a newer one with the same `KEYS`. One without a key is
+    /// nobody's newest: it was sent before its topic was compacted.
+    async fn if_newest(&self, record: Option<&Bytes>) -> Result<Option<OwnedMessage>, Error> {
+        let Some(record) = record else { return Ok(None) };
+        let message = RecordView::decode(record).map_err(|error| failed(&error))?;
+        let keys = message.property(names::KEYS).unwrap_or_default();
+        let key = keys.split(properties::KEY_SEPARATOR).find(|key| !key.is_empty());
+        let Some(key) = key.filter(|_key| !message.body.is_empty()) else {
+            return Ok(None);
+        };
+        let mut max = 1;
+        loop {
+            let request = KeyRequest {
+                topic: message.topic,
+                key,
+                store_time_ms: (0, i64::MAX),
+                max,
+            };
+            let found = self
+                .shard
+                .engine
+                .unchecked()
+                .query(&request)
+                .await
+                .map_err(|error| failed(&error))?;
+            let in_queue = found.records.iter().find_map(|record| {
+                let found = RecordView::decode(record).ok()?;
+                let is_same = found.queue_id == message.queue_id && found.property(names::KEYS) == Some(keys);
+                is_same.then_some(found.queue_offset)
+            });
+            match in_queue {
+                Some(newest) if newest > message.queue_offset => return Ok(None),
+                // Others with the key are of other queues, or have more keys: nearly never, as the key says which queue it is.
+                None if found.records.len() == max => max *= 8,
+                _ => {
+                    let mut kept = OwnedMessage::of_record(&message);
+                    kept.set_property(KEPT_FROM, &message.queue_offset.0.to_string());
+                    return Ok(Some(kept));
+                }
+            }
+        }
+    }
+}
+
+fn failed(error: &impl std::fmt::Display) -> Error {
+    Error::store("reading a compacted topic", error)
+}
+
+impl Compaction {
+    pub(crate) fn new(shard: &Rc<CoreShard>) -> Rc<Compaction> {
+        Rc::new(Compaction {
+            shard: Rc::clone(shard),
+            watermark: Watermark::new(HOLDER),
+            carried_to: Cell::new(0),
+            deletions: Cell::new(0),
+        })
+    }
+
+    /// The position from which compacted values have not been carried yet.
+    ///
+    /// # Errors
+    /// When a consume queue cannot be read.
+    pub(crate) async fn oldest_live_position(&self) -> Result<Option<u64>, Error> {
+        let carried_to = self.carried_to.get();
+        let mut positions = Vec::new();
+        for queue in self.compacted_queues() {
+            positions.extend(self.shard.first_position(queue, 0).await?);
+        }
+        Ok(positions.into_iter().min().map(|oldest| oldest.max(carried_to)))
+    }
+
+    /// Carries the values below a log position that are the newest of their key.
+    ///
+    /// # Errors
+    /// When a value cannot be read or appended.
+    pub(crate) async fn carry_below(&self, below: u64) -> Result<(), Error> {
+        let below = below.min(self.shard.engine.log_bounds().1);
+        let queues = self.compacted_queues();
+        if queues.is_empty() || below <= self.carried_to.get() {
+            return Ok(());
+        }
+        for queue in queues {
+            let pass = Pass {
+                compaction: self,
+                shard: &self.shard,
+                queue,
+                below,
+            };
+            let kept = pass.keep_newest().await;
+            self.shard.key_watch.watch(None);
+            kept?;
+        }
+        self.shard.append_carried(&[], &[Meta::CompactedTo(below)])?;
+        self.carried_to.set(below);
+        Ok(())
+    }
+
+    /// Waits until some values are three quarters of the retention period old, and returns the position below which they lie.
+    ///
+    /// Readers skip a copy only while its original exists, so values are carried well before retention asks. That merely spares
+    /// up-to-date consumers a duplicate: no value depends on it.
+    pub(crate) async fn aging_values(&self) -> u64 {
+        loop {
+            runtime::sleep(AGING_INTERVAL).await;
+            match self.first_young_position().await {
+                Ok(Some(below)) if below > self.carried_to.get() => return below,
+                Ok(_) => {}
+                Err(error) => tracing::warn!(%error, "failed to find the age of compacted values; will retry"),
+            }
+        }
+    }
+
+    /// `None` if no value is old.
+    async fn first_young_position(&self) -> Result<Option<u64>, Error> {
+        let old_ms = runtime::wall_clock_ms().saturating_sub(self.shard.context.settings().retention_ms() / 4 * 3);
+        let (mut position, mut any_old) = (self.shard.engine.log_bounds().1, false);
+        for queue in self.compacted_queues() {
+            let young = self.shard.engine.offset_by_time(queue, old_ms, Boundary::Lower).await;
+            let young = young.map_err(|error| failed(&error))?;
+            any_old |= young > self.shard.engine.committed_bounds(queue).0;
+            position = position.min(self.shard.first_position(queue, young.0).await?.unwrap_or(position));
+        }
+        Ok(any_old.then_some(position))
+    }
+
+    fn compacted_queues(&self) -> Vec<QueueSlot> {
+        let tables = self.shard.context.tables.borrow();
+        let mut queues = Vec::new();
+        self.shard.engine.for_each_queue(|queue, topic, queue_id, (min, end)| {
+            // Earlier releases committed imported transactions into shards where no consumer reads them.
+            let is_home = || {
+                QueueId::new(queue_id)
+                    .is_some_and(|queue_id| self.shard.context.map.home(topic, queue_id) == self.shard.id)
+            };
+            if min < end && tables.topic(topic).is_some_and(|topic| topic.keeps_newest) && is_home() {
+                queues.push(queue);
+            }
+        });
+        queues
+    }
+}

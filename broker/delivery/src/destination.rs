@@ -1,0 +1,188 @@
+//! Where a message goes: into its own queue, or somewhere else first.
+
+use crate::delayed_messages;
+use crate::incoming::Incoming;
+use crate::locks::Locks;
+use config::settings::Settings;
+use metadata::error::Error;
+use protocol::message::properties::{self, names};
+use protocol::model::{QueueId, names as topics};
+use shard::context::PerCore;
+use shard::map::CONTROL_CORE;
+use shard::message::OwnedMessage;
+use shard::store::MessageStore;
+use std::rc::Rc;
+
+/// Where a message goes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Destination<'a> {
+    /// The queue that it names.
+    Queue,
+    /// The same, once this delay level is over.
+    DelayLevel(i32),
+    /// The same, at this time in milliseconds since 1970.
+    Timer(i64),
+    /// The same, if its producer commits its transaction.
+    Half,
+    /// A consumer of this group sends it to its retry topic itself: there, or to the dead letters.
+    Retry(&'a str),
+}
+
+impl<'a> Destination<'a> {
+    /// Where a message goes that a client sends to `topic`.
+    ///
+    /// # Errors
+    /// When this broker takes no such message, or it would wait longer than it may.
+    pub fn of(topic: &'a str, message: &Incoming, settings: &Settings) -> Result<Destination<'a>, Error> {
+        if let Some(group) = topic.strip_prefix(topics::RETRY_PREFIX) {
+            return Ok(Destination::Retry(group));
+        }
+        let timing = message.timing();
+        if timing.is_default() && !message.transaction_half() {
+            return Ok(Destination::Queue);
+        }
+        let now_ms = runtime::wall_clock_ms();
+        let due_ms = timing.due_ms(now_ms).filter(|&due_ms| due_ms > now_ms);
+        if let Some(due_ms) = due_ms {
+            check_time(settings, due_ms.saturating_sub(now_ms))?;
+        }
+        if message.transaction_half() {
+            if settings.config.reject_transaction_message {
+                return Err(Error::NoPermission(format!(
+                    "the broker[{}] sending transaction message is forbidden: rejectTransactionMessage=true",
+                    settings.store_host.ip()
+                )));
+            }
+            return Ok(Destination::Half);
+        }
+        if let Some(level) = timing.delay_level() {
+            return Ok(Destination::DelayLevel(level));
+        }
+        // A time that is over is no reason to wait.
+        Ok(due_ms.map_or(Destination::Queue, Destination::Timer))
+    }
+}
+
+fn check_time(settings: &Settings, wait_ms: i64) -> Result<(), Error> {
+    if !settings.config.timer_wheel_enable {
+        return Err(Error::System(
+            "accurate timer message is not enabled, timerWheelEnable is false".to_owned(),
+        ));
+    }
+    let max_s = settings.config.timer_max_delay_seconds;
+    if wait_ms > max_s.saturating_mul(1000) {
+        return Err(Error::MessageIllegal(format!(
+            "timer message illegal, it would wait {wait_ms} ms, longer than timerMaxDelaySec={max_s} allows"
+        )));
+    }
+    Ok(())
+}
+
+/// What a consumer sends to its retry topic goes there, after its delay level; after too many tries, or from an orderly consumer (its group
+/// holds queue locks then), to the dead letters.
+///
+/// # Errors
+/// When there is no such group, or the topic of its dead letters cannot be made.
+pub async fn retry_or_give_up(
+    store: &Rc<MessageStore>,
+    locks: &Locks,
+    group: &str,
+    max_from_client: Option<i32>,
+    mut message: OwnedMessage,
+) -> Result<OwnedMessage, Error> {
+    let max = max_from_client.unwrap_or(store.subscription_group(group)?.retry_max_times);
+    let name = group.to_owned();
+    let locked = locks.call(CONTROL_CORE, |locks| async move { locks.is_locked(&name) });
+    if message.reconsume_times > max || locked.await.ok_or_else(Error::stopping)? {
+        return dead_letter(store, group, message).await;
+    }
+    let level = message.property(names::DELAY).and_then(|level| level.parse().ok());
+    if let Some(level) = level.filter(|&level| level > 0) {
+        delayed_messages::delay(&store.settings(), &mut message, level);
+    }
+    Ok(message)
+}
+
+/// Turns a message into one for the dead letter queue of a group, whose topic is made: nobody consumes it unless an operator does.
+///
+/// # Errors
+/// When the topic cannot be made.
+pub async fn dead_letter(
+    store: &Rc<MessageStore>,
+    group: &str,
+    mut message: OwnedMessage,
+) -> Result<OwnedMessage, Error> {
+    let origin = message
+        .property(names::RETRY_TOPIC)
+        .unwrap_or(&message.topic)
+        .to_owned();
+    store.stats.dead_lettered(&origin, group);
+    message.set_property(names::DLQ_ORIGIN_TOPIC, &origin);
+    if let Some(id) = message.property(names::ORIGIN_MESSAGE_ID).map(str::to_owned) {
+        message.set_property(names::DLQ_ORIGIN_MESSAGE_ID, &id);
+    }
+    message.properties = properties::without(&message.properties, &[names::DELAY]);
+    message.topic = topics::dlq_topic(group);
+    message.queue_id = QueueId::ZERO;
+    store.ensure_topic(&message.topic, 1).await?;
+    Ok(message)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use config::settings::AddedProperties;
+    use config::{BrokerConfig, Machine, Sources};
+    use std::path::Path;
+
+    fn of_with(lines: &str, topic: &str, sent: &str) -> Result<Destination<'static>, Error> {
+        let mut message = Incoming::default();
+        let added = AddedProperties::new("R", true, "C");
+        message.read(|text| text.push_str(sent), &added, |id| id.push('U'))?;
+        Destination::of(topic.to_owned().leak(), &message, &settings(lines))
+    }
+
+    fn settings(lines: &str) -> Settings {
+        let machine = Machine {
+            cpus: 1,
+            host_name: "host".to_owned(),
+            home: "/home/mq".into(),
+            address: Some("10.0.0.1".parse().expect("it is one")),
+            namesrv_addr: None,
+            rocketmq_home: None,
+        };
+        let sources = Sources {
+            file: Some((Path::new("broker.conf"), lines.as_bytes())),
+            options: &[],
+            machine: &machine,
+        };
+        Settings::new(BrokerConfig::load(&sources).expect("these lines are good").0).expect("these too")
+    }
+
+    fn of(topic: &str, sent: &str) -> Result<Destination<'static>, Error> {
+        of_with("", topic, sent)
+    }
+
+    #[test]
+    fn topic_and_properties_say_where_a_message_goes() {
+        assert_eq!(of("T", "").unwrap(), Destination::Queue);
+        assert_eq!(of("T", "DELAY\u{1}0\u{2}").unwrap(), Destination::Queue);
+        assert_eq!(of("T", "DELAY\u{1}3\u{2}").unwrap(), Destination::DelayLevel(3));
+        assert_eq!(of("%RETRY%g", "DELAY\u{1}3\u{2}").unwrap(), Destination::Retry("g"));
+        assert_eq!(of("T", "TRAN_MSG\u{1}true\u{2}").unwrap(), Destination::Half);
+        let due_ms = runtime::wall_clock_ms() + 100_000;
+        let timer = format!("TIMER_DELIVER_MS\u{1}{due_ms}\u{2}");
+        assert_eq!(of("T", &timer).unwrap(), Destination::Timer(due_ms));
+        assert_eq!(of("T", "TIMER_DELIVER_MS\u{1}5\u{2}").unwrap(), Destination::Queue);
+    }
+
+    #[test]
+    fn what_the_configuration_does_not_want_is_refused_and_says_by_which_key() {
+        let refusal = |lines, sent| of_with(lines, "T", sent).expect_err(sent).to_string();
+        let waits = "TIMER_DELAY_SEC\u{1}11\u{2}";
+        assert!(refusal("timerMaxDelaySec=10", waits).contains("timerMaxDelaySec=10"));
+        assert!(refusal("timerWheelEnable=false", waits).contains("timerWheelEnable"));
+        let half = "TRAN_MSG\u{1}true\u{2}";
+        assert!(refusal("rejectTransactionMessage=true", half).contains("rejectTransactionMessage"));
+    }
+}

@@ -1,0 +1,206 @@
+//! The delivery features: pop, timers, delay levels, transactions, compaction, LMQs, long polling and queue locks.
+//!
+//! Each feature owns its state and implements [`Feature`], through which its shard reports every life-cycle event.
+//! [`Delivery::attach`] is the only place that lists the features.
+
+pub mod cold_reads;
+mod compaction;
+pub mod delayed_messages;
+pub mod destination;
+pub mod filters;
+pub mod incoming;
+pub mod light_queues;
+pub mod locks;
+pub mod long_polling;
+pub mod moved_queues;
+pub mod pop;
+pub mod timers;
+pub mod transactions;
+
+use crate::locks::Locks;
+use crate::timers::Timers;
+use cold_reads::ColdReads;
+use compaction::Compaction;
+use config::settings::Settings;
+use delayed_messages::DelayedMessages;
+use long_polling::{HeldPull, LongPolling};
+use moved_queues::MovedQueues;
+use pop::{PopShard, Pops};
+use protocol::message::record::RecordView;
+use protocol::message::waiting;
+use protocol::model::{ShardId, names as topics};
+use shard::context::{Context, PerCore};
+use shard::core_shard::CoreShard;
+use shard::feature::Feature;
+use shard::other_brokers::OtherBrokers;
+use shard::store::MessageStore;
+use std::cell::OnceCell;
+use std::collections::BTreeMap;
+use std::fmt;
+use std::rc::Rc;
+use transactions::Transactions;
+
+/// The names of all watermarks. The engine needs them before it opens a shard, so that retention waits for each.
+pub const WATERMARK_HOLDERS: [&str; 5] = [
+    timers::HOLDER,
+    delayed_messages::HOLDER,
+    transactions::HOLDER,
+    pop::HOLDER,
+    compaction::HOLDER,
+];
+
+/// The features of one core.
+#[derive(Debug)]
+pub struct Delivery {
+    store: Rc<MessageStore>,
+    pub long_polling: Rc<LongPolling>,
+    pub pops: Rc<Pops>,
+    /// Used only on core 0.
+    pub locks: Rc<Locks>,
+    pub moved_queues: Rc<MovedQueues>,
+    pub cold_reads: Rc<ColdReads>,
+    /// By shard number; empty for the shards of other cores.
+    shards: Vec<OnceCell<ShardFeatures>>,
+}
+
+/// The features of one shard.
+pub struct ShardFeatures {
+    pub timers: Rc<Timers>,
+    pub delayed: Rc<DelayedMessages>,
+    pub transactions: Rc<Transactions>,
+    pub pop: Rc<PopShard>,
+    /// Keeps alive those that only the shard refers to.
+    _attached: Vec<Rc<dyn Feature>>,
+}
+
+impl PerCore for Delivery {
+    fn context(&self) -> &Context {
+        &self.store
+    }
+}
+
+impl Delivery {
+    /// `resume_pull` runs a held pull again.
+    #[must_use]
+    pub fn new(
+        store: &Rc<MessageStore>,
+        other_brokers: &Rc<OtherBrokers>,
+        resume_pull: Box<dyn Fn(HeldPull)>,
+    ) -> Rc<Delivery> {
+        let long_polling = LongPolling::new(Rc::clone(&store.context), resume_pull);
+        Rc::new(Delivery {
+            store: Rc::clone(store),
+            pops: Pops::new(store),
+            locks: Locks::new(Rc::clone(&store.context)),
+            moved_queues: MovedQueues::new(store, other_brokers, &long_polling),
+            cold_reads: ColdReads::new(Rc::clone(&store.context)),
+            long_polling,
+            shards: store.map.shards().shards().map(|_shard| OnceCell::new()).collect(),
+        })
+        .register()
+    }
+
+    /// Creates the features of a shard that was just opened, before its metadata is recovered.
+    pub fn attach(&self, shard: &Rc<CoreShard>) {
+        let timers = Timers::new(&self.store, shard);
+        let delayed = DelayedMessages::new(&self.store, shard, &timers);
+        let transactions = Transactions::new(&self.store, shard, &timers);
+        let pop = self.pops.add_shard(shard);
+        // On promotion, transactions must repair their consumer offsets before pop repairs all others.
+        let mut attached: Vec<Rc<dyn Feature>> = vec![
+            delayed.clone(),
+            timers.clone(),
+            transactions.clone(),
+            self.long_polling.clone(),
+            pop.clone(),
+            Compaction::new(shard),
+        ];
+        if self.store.map.shards_of(self.store.index).next() == Some(shard.id) {
+            attached.push(self.moved_queues.clone());
+        }
+        if shard.id == ShardId::ZERO {
+            attached.push(self.locks.clone());
+        }
+        for feature in &attached {
+            let holder = Rc::clone(feature).live_records().map(|live| live.watermark().holder());
+            assert!(
+                holder.is_none_or(|holder| WATERMARK_HOLDERS.contains(&holder)),
+                "retention does not know the watermark {holder:?}"
+            );
+            shard.attach(feature);
+        }
+        let features = ShardFeatures {
+            timers,
+            delayed,
+            transactions,
+            pop,
+            _attached: attached,
+        };
+        let first = self.shards[shard.id.index()].set(features);
+        assert!(first.is_ok(), "shard {} was attached twice", shard.id);
+    }
+
+    /// Starts the tasks that run in any role.
+    pub fn start(&self) {
+        runtime::spawn(Rc::clone(&self.long_polling).expire());
+        self.pops.start();
+    }
+
+    #[must_use]
+    pub fn of(&self, shard: &CoreShard) -> &ShardFeatures {
+        self.shards[shard.id.index()]
+            .get()
+            .expect("a shard is attached before it is used")
+    }
+
+    pub fn shards(&self) -> impl Iterator<Item = &ShardFeatures> {
+        self.shards.iter().filter_map(OnceCell::get)
+    }
+
+    /// The [`DelayedMessages::backlog`] of all shards on all cores.
+    pub async fn delay_backlog(&self) -> Vec<(i32, i64, i64)> {
+        let of_cores = self.call_all(|delivery| async move {
+            delivery
+                .shards()
+                .flat_map(|shard| shard.delayed.backlog())
+                .collect::<Vec<_>>()
+        });
+        of_cores.await.concat()
+    }
+
+    /// Adopts an Apache broker's progress of delay levels, on all cores.
+    pub async fn advance_delay_levels(&self, levels: BTreeMap<i32, i64>) {
+        self.call_all(move |delivery| {
+            delivery.shards().for_each(|shard| shard.delayed.advance(&levels));
+            std::future::ready(())
+        })
+        .await;
+    }
+
+    /// Adopts the time up to which an Apache broker has delivered its timers, on all cores.
+    pub async fn advance_timers(&self, delivered_to: i64) {
+        self.call_all(move |delivery| async move {
+            delivery.shards().for_each(|shard| shard.timers.advance(delivered_to));
+        })
+        .await;
+    }
+}
+
+impl fmt::Debug for ShardFeatures {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("ShardFeatures").finish_non_exhaustive()
+    }
+}
+
+/// What stands in place of the tag hash for a record of the log, when consume queues are made again: for what waits, until when.
+#[must_use]
+pub fn tag_hash_of(settings: &Settings, record: &RecordView<'_>) -> i64 {
+    match record.topic {
+        topics::TIMER_TOPIC => waiting::key_of(record),
+        topics::TRANS_HALF_TOPIC | topics::TRANS_OP_HALF_TOPIC => transactions::number_of(record),
+        _ => settings
+            .delay_levels
+            .due_ms(record)
+            .unwrap_or_else(|| engine::tag_hash_of(record)),
+    }
+}

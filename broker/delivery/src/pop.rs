@@ -1,0 +1,241 @@
+//! Pop consumption: the broker tracks each delivered message, and redelivers it unless it is acknowledged in time.
+//!
+//! [`Pops`] is the state of a core: held requests and lite topic subscriptions. [`PopShard`] is the logged state of one shard.
+
+mod carried_pops;
+pub mod held_pops;
+mod lite_expiration;
+pub mod lite_topics;
+pub mod pop_ledger;
+mod popping;
+mod progress_repair;
+pub mod requests;
+
+use engine::BatchId;
+use held_pops::{HeldPops, Interests};
+use lite_topics::LiteTopics;
+use metadata::copies::TableUpdate;
+use metadata::error::Error;
+use metadata::meta::Meta;
+use metadata::meta::pop::PopChange;
+use pop_ledger::PopLedger;
+use protocol::model::ShardId;
+use requests::Pop;
+use runtime::collections::{HashMap, hash_map};
+use runtime::sync::Notify;
+use shard::context::{Context, PerCore};
+use shard::core_shard::CoreShard;
+use shard::feature::{BoxFuture, Deleted, Feature, LiveRecords, Source, Visible, Watermark, belongs_to};
+use shard::map::QueueKey;
+use shard::store::MessageStore;
+use std::cell::{Cell, OnceCell, RefCell};
+use std::collections::BTreeMap;
+use std::ops::Deref;
+use std::rc::{Rc, Weak};
+use std::sync::Arc;
+
+pub(crate) const HOLDER: &str = "in-flight messages";
+
+#[derive(Debug)]
+pub struct Pops {
+    store: Rc<MessageStore>,
+    /// By shard number; empty for the shards of other cores.
+    shards: Vec<OnceCell<Rc<PopShard>>>,
+    /// The pops that wait on this core, whichever cores have their queues.
+    held_pops: RefCell<HeldPops<Pop>>,
+    /// Notified when the first timer of `held_pops` changes.
+    held_pops_changed: Notify,
+    /// The cores to notify when one of this core's queues gets a message.
+    interests: RefCell<Interests>,
+    /// Queues that a group reads from now, and whether another pop of it was sent away meanwhile.
+    reading: RefCell<HashMap<(QueueKey, Arc<str>), bool>>,
+    /// Subscriptions to the lite topics whose parent has its home on this core.
+    pub lite_topics: RefCell<LiteTopics>,
+}
+
+impl Deref for Pops {
+    type Target = MessageStore;
+
+    fn deref(&self) -> &MessageStore {
+        &self.store
+    }
+}
+
+impl PerCore for Pops {
+    fn context(&self) -> &Context {
+        &self.store
+    }
+}
+
+impl Pops {
+    pub(crate) fn new(store: &Rc<MessageStore>) -> Rc<Pops> {
+        Rc::new(Pops {
+            store: Rc::clone(store),
+            shards: store.map.shards().shards().map(|_shard| OnceCell::new()).collect(),
+            held_pops: RefCell::default(),
+            held_pops_changed: Notify::new(),
+            interests: RefCell::default(),
+            reading: RefCell::new(hash_map()),
+            lite_topics: RefCell::default(),
+        })
+        .register()
+    }
+
+    pub(crate) fn add_shard(self: &Rc<Self>, shard: &Rc<CoreShard>) -> Rc<PopShard> {
+        let mut ledger = PopLedger::default();
+        ledger.know_since(runtime::wall_clock_ms());
+        let create = || {
+            Rc::new(PopShard {
+                shard: Rc::clone(shard),
+                pops: Rc::downgrade(self),
+                pop_ledger: RefCell::new(ledger),
+                pop_batch: Cell::default(),
+                watermark: Watermark::new(HOLDER),
+            })
+        };
+        Rc::clone(self.shards[shard.id.index()].get_or_init(create))
+    }
+
+    pub(crate) fn start(self: &Rc<Self>) {
+        runtime::spawn(requests::expire_held_pops(Rc::clone(self)));
+        runtime::spawn(requests::lite::forget_silent_clients(Rc::clone(self)));
+        runtime::spawn(lite_expiration::run(Rc::clone(self)));
+    }
+
+    fn pop_shard(&self, shard: ShardId) -> Option<&Rc<PopShard>> {
+        self.shards.get(shard.index())?.get()
+    }
+
+    fn pop_shards(&self) -> impl Iterator<Item = &Rc<PopShard>> {
+        self.shards.iter().filter_map(OnceCell::get)
+    }
+}
+
+/// A shard with the in-flight messages of its queues.
+#[derive(Debug)]
+pub struct PopShard {
+    shard: Rc<CoreShard>,
+    pops: Weak<Pops>,
+    pub pop_ledger: RefCell<PopLedger>,
+    /// The group commit of the ledger's newest record.
+    pop_batch: Cell<BatchId>,
+    watermark: Watermark,
+}
+
+impl Deref for PopShard {
+    type Target = CoreShard;
+
+    fn deref(&self) -> &CoreShard {
+        &self.shard
+    }
+}
+
+impl PopShard {
+    /// Applies a change of the ledger, and the consumer offset that follows from it.
+    fn apply_change(&self, change: &PopChange) {
+        let mut ledger = self.pop_ledger.borrow_mut();
+        if let Some(queue_offset) = ledger.apply(change).filter(|_offset| !change.is_carry()) {
+            let mut offsets = self.consumer_offsets.borrow_mut();
+            offsets.follow(&change.topic, &change.consumer_group, change.queue_id, queue_offset);
+        }
+        if self.engine.follows() {
+            // If this slave is promoted, it does not know the deliveries after its last record.
+            ledger.know_since(runtime::wall_clock_ms());
+            self.watermark.invalidate();
+        }
+    }
+
+    /// Keeps queues poppable that have in-flight messages but lie beyond their topic's reduced queue count.
+    fn announce_retired_queues(&self) {
+        let mut counts: BTreeMap<Arc<str>, u32> = BTreeMap::new();
+        for (topic, _group, queue_id, _queue) in self.pop_ledger.borrow().queues() {
+            let topic = self.context.tables.borrow().topic(topic);
+            if let Some(topic) = topic.filter(|topic| queue_id.get() >= topic.read_queues) {
+                let count = counts.entry(Arc::clone(&topic.name)).or_default();
+                *count = (queue_id.get() + 1).max(*count);
+            }
+        }
+        for (topic, count) in counts {
+            self.context.publish(&TableUpdate::FormerQueues(topic, count));
+        }
+    }
+}
+
+impl Feature for PopShard {
+    fn apply(&self, record: &Meta, _source: Source) {
+        if let Meta::Pop(change) = record {
+            self.apply_change(change);
+        }
+    }
+
+    fn snapshot(&self, records: &mut Vec<Meta>) {
+        records.extend(self.pop_ledger.borrow().snapshot().into_iter().map(Meta::Pop));
+    }
+
+    fn live_records(self: Rc<Self>) -> Option<Rc<dyn LiveRecords>> {
+        Some(self)
+    }
+
+    fn on_master(self: Rc<Self>) {
+        progress_repair::repair_consumers(&self);
+        self.announce_retired_queues();
+    }
+
+    fn on_deleted(&self, deleted: Deleted<'_>) {
+        let Some(pops) = self.pops.upgrade() else { return };
+        match deleted {
+            Deleted::Progress(removed) => {
+                let (topic, group) = (removed.topic.as_deref(), removed.consumer_group.as_deref());
+                self.pop_ledger.borrow_mut().remove(topic, group);
+            }
+            Deleted::Topic(topic) => {
+                pops.interests
+                    .borrow_mut()
+                    .retain(|wanted| !belongs_to(topic, &wanted.topic));
+                pops.lite_topics
+                    .borrow_mut()
+                    .remove_clients(|taker| *taker.topic == *topic);
+            }
+            Deleted::Group(group) => {
+                pops.interests
+                    .borrow_mut()
+                    .retain(|wanted| *wanted.consumer_group != *group);
+                pops.lite_topics
+                    .borrow_mut()
+                    .remove_clients(|taker| *taker.consumer_group == *group);
+            }
+        }
+    }
+
+    fn on_visible(&self, shard: &engine::Shard, visible: Visible<'_>) {
+        let Some(pops) = self.pops.upgrade() else { return };
+        for queue in visible.queues() {
+            requests::ring(
+                &pops,
+                QueueKey {
+                    shard: self.id,
+                    slot: queue.index(),
+                },
+            );
+        }
+        if let Visible::Messages(arrivals) = visible {
+            for first in arrivals.iter().filter(|arrival| arrival.queue_offset.0 == 0) {
+                requests::lite::born(&pops, &shard.queue_name(first.queue).0);
+            }
+        }
+    }
+}
+
+impl LiveRecords for PopShard {
+    fn watermark(&self) -> &Watermark {
+        &self.watermark
+    }
+
+    fn low_watermark(&self) -> BoxFuture<'_, Result<Option<u64>, Error>> {
+        Box::pin(carried_pops::oldest_live_position(self))
+    }
+
+    fn carry(&self, below: u64) -> BoxFuture<'_, Result<(), Error>> {
+        Box::pin(carried_pops::carry_below(self, below))
+    }
+}

@@ -1,0 +1,230 @@
+//! Keeps in-flight messages deliverable after retention has deleted their segment.
+//!
+//! An in-flight message is carried by appending its whole record as the body of a message of [`TOPIC`] in the same shard. The ledger
+//! notes where the copy is in the same group commit. The message keeps its queue offset, so receipts, order and delivery counts are
+//! unaffected. A message that has been available for redelivery for a whole retention period expires instead.
+
+use crate::pop::PopShard;
+use crate::pop::popping::apply_appended;
+use bytes::Bytes;
+use metadata::error::Error;
+use metadata::meta::Meta;
+use metadata::meta::pop::{PopChange, PopEvent};
+use protocol::model::QueueId;
+use shard::in_flight_copies::{TOPIC, original_of};
+use shard::message::{OwnedMessage, decode};
+
+/// Queues that are inspected before other tasks may run.
+const QUEUES_PER_YIELD: usize = 512;
+
+/// The position of the oldest record that an in-flight message needs.
+///
+/// # Errors
+/// When a consume queue cannot be read.
+pub(super) async fn oldest_live_position(shard: &PopShard) -> Result<Option<u64>, Error> {
+    let mut oldest = Vec::new();
+    let mut oldest_copy = None;
+    for (topic, _group, queue_id, queue) in shard.pop_ledger.borrow().queues() {
+        oldest.extend(
+            shard
+                .engine
+                .find_queue(topic, queue_id.get())
+                .zip(queue.first_not_carried()),
+        );
+        oldest_copy = oldest_copy.into_iter().chain(queue.oldest_copy()).min();
+    }
+    let copies = shard.engine.find_queue(TOPIC, copy_queue(shard).get());
+    oldest.extend(copies.zip(oldest_copy));
+    let mut lowest = None;
+    for (number, (queue, queue_offset)) in oldest.into_iter().enumerate() {
+        let position = shard.first_position(queue, queue_offset).await?;
+        lowest = lowest.into_iter().chain(position).min();
+        if number % QUEUES_PER_YIELD == 0 {
+            runtime::yield_now().await;
+        }
+    }
+    Ok(lowest)
+}
+
+/// Carries or expires the in-flight messages whose records lie below a log position.
+///
+/// # Errors
+/// When a message cannot be read or appended.
+pub(super) async fn carry_below(shard: &PopShard, below: u64) -> Result<(), Error> {
+    let queues: Vec<(String, String, QueueId)> = {
+        let ledger = shard.pop_ledger.borrow();
+        let names = ledger.queues();
+        names
+            .map(|(topic, group, queue_id, _queue)| (topic.to_owned(), group.to_owned(), queue_id))
+            .collect()
+    };
+    for (topic, group, queue_id) in &queues {
+        let queue = GroupQueue {
+            shard,
+            topic,
+            group,
+            queue_id: *queue_id,
+        };
+        queue.carry(below).await?;
+        runtime::yield_now().await;
+    }
+    Ok(())
+}
+
+fn copy_queue(shard: &PopShard) -> QueueId {
+    shard.context.map.queue_at_home(TOPIC, shard.id, 0)
+}
+
+/// One consumer group in one queue.
+#[derive(Clone, Copy)]
+pub(super) struct GroupQueue<'a> {
+    pub(super) shard: &'a PopShard,
+    pub(super) topic: &'a str,
+    pub(super) group: &'a str,
+    pub(super) queue_id: QueueId,
+}
+
+/// An in-flight message whose record is about to be deleted.
+struct Endangered {
+    queue_offset: i64,
+    /// `None` if the message is lost or has expired.
+    record: Option<Bytes>,
+}
+
+impl GroupQueue<'_> {
+    /// Reads an in-flight message, from its copy if it has one; `None` if it is lost.
+    pub(super) async fn read(&self, queue_offset: i64, copy: Option<i64>) -> Result<Option<Bytes>, Error> {
+        let Some(position) = self.position_of(queue_offset, copy).await? else {
+            return Ok(None);
+        };
+        let record = self.shard.read_pending(position).await?;
+        let (Some(record), Some(_copy)) = (&record, copy) else {
+            return Ok(record);
+        };
+        // An earlier release does not know the topic of the copies, and may have deleted and so renumbered its queue.
+        let is_wanted = |original: &Bytes| {
+            let wanted = (self.topic, self.queue_id, queue_offset);
+            decode(original).is_ok_and(|view| (view.topic, view.queue_id, view.queue_offset.0) == wanted)
+        };
+        Ok(original_of(&decode(record)?).filter(is_wanted))
+    }
+
+    async fn position_of(&self, queue_offset: i64, copy: Option<i64>) -> Result<Option<u64>, Error> {
+        let (topic, queue_id, offset) = match copy {
+            Some(copy) => (TOPIC, copy_queue(self.shard), copy),
+            None => (self.topic, self.queue_id, queue_offset),
+        };
+        let Some(queue) = self.shard.engine.find_queue(topic, queue_id.get()) else {
+            return Ok(None);
+        };
+        if offset >= self.shard.engine.committed_bounds(queue).1.0 {
+            // The ledger names a copy as soon as it is appended. Until its commit it would look like a lost message.
+            self.shard.await_commit(self.shard.delivery_batch.get()).await?;
+        }
+        let (first, entries) = self.shard.entries_from(queue, offset, 1).await?;
+        Ok(entries.first().filter(|_| first == offset).map(|entry| entry.position))
+    }
+
+    async fn carry(&self, below: u64) -> Result<(), Error> {
+        let ledger = &self.shard.pop_ledger;
+        let removals = ledger.borrow().removals();
+        let in_flight = ledger
+            .borrow()
+            .queue(self.topic, self.group, self.queue_id)
+            .map(|queue| queue.in_flight().collect::<Vec<_>>());
+        let (mut batch, mut room, mut originals_are_safe) = (Vec::new(), self.shard.batch_room(), false);
+        for (queue_offset, copy) in in_flight.unwrap_or_default() {
+            if copy.is_none() && originals_are_safe {
+                continue;
+            }
+            if self.position_of(queue_offset, copy).await? >= Some(below) {
+                originals_are_safe |= copy.is_none();
+                continue;
+            }
+            let record = if self.has_expired(queue_offset) {
+                None
+            } else {
+                self.read(queue_offset, copy).await?
+            };
+            while !room.take(record.as_ref().map_or(0, Bytes::len)) {
+                self.store(std::mem::take(&mut batch), removals).await?;
+                room = self.shard.batch_room();
+            }
+            batch.push(Endangered { queue_offset, record });
+        }
+        self.store(batch, removals).await
+    }
+
+    fn has_expired(&self, queue_offset: i64) -> bool {
+        let ledger = self.shard.pop_ledger.borrow();
+        let queue = ledger.queue(self.topic, self.group, self.queue_id);
+        let visible_ms = queue.and_then(|queue| queue.visible_at_ms(queue_offset));
+        let oldest_ms = runtime::wall_clock_ms().saturating_sub(self.shard.context.settings().retention_ms());
+        visible_ms.is_some_and(|visible_ms| visible_ms <= oldest_ms)
+    }
+
+    /// Appends the copies with the ledger's record of them. `removals` is the ledger's count from before they were read.
+    async fn store(&self, mut batch: Vec<Endangered>, removals: u64) -> Result<(), Error> {
+        let shard = self.shard;
+        if batch.is_empty() {
+            return Ok(());
+        }
+        {
+            let ledger = shard.pop_ledger.borrow();
+            if ledger.removals() != removals {
+                return Err(Error::Busy("a topic or group was deleted meanwhile".to_owned()));
+            }
+            let queue = ledger.queue(self.topic, self.group, self.queue_id);
+            batch.retain(|message| queue.is_some_and(|queue| queue.is_out(message.queue_offset)));
+        }
+        let queue_id = copy_queue(shard);
+        let mut next = shard.engine.next_queue_offset(shard.queue(TOPIC, queue_id)?).0;
+        let (mut messages, mut copies, mut dropped) = (Vec::new(), Vec::new(), Vec::new());
+        for Endangered { queue_offset, record } in batch {
+            let Some(record) = record else {
+                dropped.push(queue_offset);
+                continue;
+            };
+            messages.push(OwnedMessage::internal(&shard.context, TOPIC, queue_id, record));
+            copies.push((queue_offset, next));
+            next += 1;
+        }
+        let expired = dropped.iter().filter(|&&offset| self.has_expired(offset)).count();
+        let carried = (!copies.is_empty()).then_some(PopEvent::Carried { copies });
+        let done = (!dropped.is_empty()).then_some(PopEvent::Done { queue_offsets: dropped });
+        let changes: Vec<PopChange> = carried
+            .into_iter()
+            .chain(done)
+            .map(|event| self.change(event))
+            .collect();
+        if changes.is_empty() {
+            return Ok(());
+        }
+        let records: Vec<Meta> = changes.iter().cloned().map(Meta::Pop).collect();
+        let appended = shard.append_carried(&messages, &records)?;
+        for change in &changes {
+            apply_appended(shard, change, appended);
+        }
+        runtime::mark!("in-flight messages carried forward");
+        if expired > 0 {
+            shard.lost.note_expired_pops(expired);
+            tracing::warn!(
+                topic = self.topic,
+                group = self.group,
+                queue_id = self.queue_id.get(),
+                messages = expired,
+                "unacknowledged pop messages expired: the group did not fetch them again within fileReservedTime"
+            );
+        }
+        shard.await_commit(appended).await
+    }
+
+    fn change(&self, event: PopEvent) -> PopChange {
+        PopChange {
+            topic: self.topic.to_owned(),
+            consumer_group: self.group.to_owned(),
+            queue_id: self.queue_id,
+            events: vec![event],
+        }
+    }
+}

@@ -1,0 +1,87 @@
+//! Lite topics whose time is over are deleted: so many minutes after their last message, as their parent says (`lite.topic.expiration`).
+
+use crate::pop::{PopShard, Pops};
+use engine::QueueSlot;
+use metadata::error::Error;
+use protocol::lite_topic;
+use protocol::model::QueueOffset;
+use runtime::Instant;
+use shard::deletion::delete_queues;
+use std::rc::Rc;
+use std::time::Duration;
+
+/// A lite topic that may be over.
+struct Candidate {
+    queue: QueueSlot,
+    light_queue: String,
+    end: QueueOffset,
+    /// Milliseconds after its last message.
+    expires_ms: u64,
+}
+
+/// Looks for them now and then, for ever. One task a core.
+pub(super) async fn run(pops: Rc<Pops>) {
+    let started = Instant::now();
+    loop {
+        let config = pops.settings();
+        runtime::sleep(Duration::from_millis(config.config.lite_ttl_check_interval_ms)).await;
+        let min = Duration::from_millis(pops.settings().config.min_lite_ttl_ms);
+        if pops.is_slave() || started.elapsed() < min {
+            continue;
+        }
+        for shard in pops.pop_shards() {
+            if let Err(error) = delete_expired(shard).await {
+                tracing::warn!(shard = shard.id.get(), %error, "lite topics whose time is over are not deleted yet");
+            }
+        }
+    }
+}
+
+async fn delete_expired(shard: &PopShard) -> Result<(), Error> {
+    let min_ms = shard.context.settings().config.min_lite_ttl_ms;
+    let mut candidates = Vec::new();
+    shard.engine.for_each_queue(|queue, topic, _queue_id, (_min, end)| {
+        let Some((parent, _lite_topic)) = lite_topic::of_light_queue(topic).filter(|_names| end.0 > 0) else {
+            return;
+        };
+        let parent = shard
+            .context
+            .tables
+            .borrow()
+            .topic(parent)
+            .and_then(|parent| parent.lite);
+        if let Some(minutes) = parent.and_then(|parent| parent.expiration_minutes) {
+            candidates.push(Candidate {
+                queue,
+                light_queue: topic.to_owned(),
+                end,
+                expires_ms: min_ms.max(u64::from(minutes) * 60_000),
+            });
+        }
+    });
+    for candidate in candidates {
+        let last = QueueOffset(candidate.end.0 - 1);
+        let stored = shard.engine.store_time_of(candidate.queue, last).await;
+        let stored = stored.map_err(|error| Error::store("reading a message's time", &error))?;
+        let age_ms = stored.map(|stored| runtime::wall_clock_ms().saturating_sub(stored));
+        let is_over = match age_ms {
+            Some(age_ms) => u64::try_from(age_ms).is_ok_and(|age_ms| age_ms > candidate.expires_ms),
+            // Retention has deleted its messages, but carried copies of in-flight ones may remain.
+            None => {
+                let (min, end) = shard.engine.committed_bounds(candidate.queue);
+                min == end && !shard.pop_ledger.borrow().has_in_flight(&candidate.light_queue)
+            }
+        };
+        // A message may have come while the disk was read.
+        if is_over && shard.engine.next_queue_offset(candidate.queue) == candidate.end {
+            shard
+                .await_commit(delete_queues(shard, &candidate.light_queue)?)
+                .await?;
+            tracing::info!(
+                light_queue = candidate.light_queue,
+                "a lite topic was deleted: its time is over"
+            );
+        }
+    }
+    Ok(())
+}

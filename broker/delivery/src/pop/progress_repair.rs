@@ -1,0 +1,54 @@
+//! Detects and repairs progress that lies beyond the end of its queue, when a broker becomes master.
+//!
+//! Earlier releases restarted a fully expired queue at offset 0 on a new slave, while the progress in it was replicated unchanged.
+//! Left alone, that progress skips every message until the queue has caught up with it.
+
+use crate::pop::PopShard;
+use crate::pop::popping::happen;
+use metadata::meta::pop::PopEvent;
+use protocol::model::QueueId;
+use shard::core_shard::report_rewind;
+use std::collections::BTreeMap;
+
+pub(super) fn repair_consumers(shard: &PopShard) {
+    let mut beyond: BTreeMap<(String, String, QueueId), i64> = BTreeMap::new();
+    let mut check = |topic: &str, group: &str, queue_id, progress| {
+        // The offsets of a static topic are logical, and not comparable with the queue's.
+        if progress > shard.appended_bounds(topic, queue_id).1
+            && shard.context.tables.borrow().static_topic(topic).is_none()
+        {
+            beyond.insert((topic.to_owned(), group.to_owned(), queue_id), progress);
+        }
+    };
+    for (topic, group, queue_id, queue_offset) in shard.consumer_offsets.borrow().committed() {
+        check(topic, group, queue_id, queue_offset);
+    }
+    for (topic, group, queue_id, queue) in shard.pop_ledger.borrow().queues() {
+        check(topic, group, queue_id, queue.next());
+    }
+    for ((topic, group, queue_id), progress) in beyond {
+        // A consumer may also be ahead because it read a tail that was lost. Only a queue that starts at 0 can have restarted, and
+        // there redelivery is safer than skipping.
+        let (min, end) = shard.appended_bounds(&topic, queue_id);
+        let ledger_first = {
+            let ledger = shard.pop_ledger.borrow();
+            ledger
+                .queue(&topic, &group, queue_id)
+                .map(|queue| queue.first_not_done())
+        };
+        let queue_offset = if min == 0 {
+            0
+        } else {
+            ledger_first.unwrap_or(end).min(end)
+        };
+        report_rewind(&topic, &group, queue_id, (progress, end, queue_offset));
+        shard.commit_consumer_offset(&group, &topic, queue_id, queue_offset);
+        if ledger_first.is_some() {
+            let since_ms = runtime::wall_clock_ms();
+            let begin = PopEvent::Begin { queue_offset, since_ms };
+            if let Err(error) = happen(shard, (&topic, &group, queue_id), vec![begin]) {
+                tracing::warn!(topic, group, %error, "failed to reset in-flight messages; the next start will retry");
+            }
+        }
+    }
+}

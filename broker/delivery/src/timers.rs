@@ -1,0 +1,655 @@
+//! Timers: messages that wait until a time of their own, to the millisecond, and are then stored where they belong.
+//!
+//! A message waits in the shard in which it will be delivered, in one of four queues of `rmq_sys_wheel_timer` ([`lane`]): short and long waits lie apart,
+//! so that a start and a look for the next ones pass few that are over. A fifth queue is for what another broker has left in its own. A message is stored with `REAL_TOPIC`, `REAL_QID` and `TIMER_OUT_MS`; the consume
+//! queue has its time. Messages that are due and the word that they are done are one group commit: a crash leaves both or none.
+//! Pending timers are carried to the end of the log when retention wants their segment.
+
+mod ahead;
+mod carry;
+pub mod lane;
+
+use crate::light_queues;
+use crate::timers::ahead::{Ahead, Place};
+use crate::timers::lane::Lane;
+use engine::{Appended, BatchId, Entry, QueueSlot};
+use metadata::error::Error;
+use metadata::meta::{DelayProgress, Meta};
+use protocol::message::properties::names;
+use protocol::message::waiting::{self, Done, Turn, is_key, key, key_of};
+use protocol::model::{QueueOffset, names as topics};
+use runtime::sync::{Notify, Semaphore, race};
+use shard::core_shard::CoreShard;
+use shard::feature::{BoxFuture, Deleted, Feature, LiveRecords, Source, Watermark};
+use shard::message::{OwnedMessage, decode};
+use shard::retry::Retry;
+use shard::store::MessageStore;
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
+use std::io;
+use std::rc::Rc;
+use std::time::Duration;
+
+pub(crate) const HOLDER: &str = "timer messages";
+/// Queues of a shard: the first has what an Apache broker left, the others ours.
+const LANES: usize = 5;
+/// The longest wait of the messages that enter each: none, ten minutes, a day, thirty days, any.
+const WAITS_MS: [i64; LANES] = [i64::MIN, 600_000, 86_400_000, 30 * 86_400_000, i64::MAX];
+/// Messages that are delivered with one group commit.
+const DELIVERED_AT_ONCE: usize = 512;
+/// Entries of a consume queue that are read at once.
+const ENTRIES_AT_ONCE: usize = 4096;
+/// Messages that are read ahead before others have their turn.
+const READ_IN_A_TURN: usize = 16;
+/// Longest sleep while something waits: the wall clock may be set forward meanwhile, and a message must not be late by as much.
+const SLEEP_MAX: Duration = Duration::from_secs(10);
+/// How far an Apache broker was with its timers, as it leaves it beside its store: the first 8 bytes are a time.
+const APACHE_CHECKPOINT: &str = "config/timercheck";
+/// How much a timer may be postponed so that a lane accepts it. Beyond that a lane is reopened.
+const POSTPONE_MAX_MS: i64 = 100;
+
+/// The timers of one shard.
+#[derive(Debug)]
+pub struct Timers {
+    shard: Rc<CoreShard>,
+    store: Rc<MessageStore>,
+    watermark: Watermark,
+    /// Held while a lane's progress changes, by delivery or by a carry. It has no permit until the lanes are loaded.
+    lock: Semaphore,
+    lanes: [RefCell<Lane>; LANES],
+    ahead: RefCell<Ahead>,
+    /// Rung when a message comes that is due before all others.
+    changed: Notify,
+    /// The group commit of the newest one.
+    newest: Cell<BatchId>,
+    /// When the task wakes up, in milliseconds since 1970.
+    wakes_at: Cell<i64>,
+}
+
+impl Feature for Timers {
+    fn apply(&self, record: &Meta, _source: Source) {
+        if let Meta::DelayProgress(progress) = record {
+            self.apply_progress(progress);
+        }
+    }
+
+    fn snapshot(&self, records: &mut Vec<Meta>) {
+        records.push(Meta::DelayProgress(self.progress()));
+    }
+
+    fn live_records(self: Rc<Self>) -> Option<Rc<dyn LiveRecords>> {
+        Some(self)
+    }
+
+    fn on_master(self: Rc<Self>) {
+        self.repair_progress();
+        runtime::spawn(self.run());
+    }
+
+    /// A timer of a deleted topic is still delivered, and its queue is then removed as an orphan.
+    fn on_deleted(&self, _deleted: Deleted<'_>) {}
+
+    /// A timer is scheduled as soon as it has its position, so that no later one overtakes it.
+    fn on_append(&self, message: &OwnedMessage, appended: &Appended) {
+        if message.topic == topics::TIMER_TOPIC {
+            let shards = u32::from(self.store.map.shards().get());
+            let lane = usize::try_from(message.queue_id.get() / shards).unwrap_or(usize::MAX);
+            let position = self.shard.engine.position(appended.physical_offset);
+            self.add(lane, message.tag_hash, appended, position);
+        }
+    }
+}
+
+impl LiveRecords for Timers {
+    fn watermark(&self) -> &Watermark {
+        &self.watermark
+    }
+
+    fn low_watermark(&self) -> BoxFuture<'_, Result<Option<u64>, Error>> {
+        Box::pin(self.oldest_live_position())
+    }
+
+    fn carry(&self, below: u64) -> BoxFuture<'_, Result<(), Error>> {
+        Box::pin(self.carry_below(below))
+    }
+}
+
+impl Timers {
+    pub(crate) fn new(store: &Rc<MessageStore>, shard: &Rc<CoreShard>) -> Rc<Timers> {
+        Rc::new(Timers {
+            shard: Rc::clone(shard),
+            store: Rc::clone(store),
+            watermark: Watermark::new(HOLDER),
+            lock: Semaphore::new(0),
+            lanes: Default::default(),
+            ahead: RefCell::default(),
+            changed: Notify::new(),
+            newest: Cell::default(),
+            wakes_at: Cell::default(),
+        })
+    }
+
+    /// Turns a message into one that waits in this shard, which is its home, until `due_ms`. Gives the time at which it will be due.
+    pub fn wait_until(&self, message: &mut OwnedMessage, due_ms: i64) -> i64 {
+        let (number, due_ms) = self.lane_for(due_ms, runtime::wall_clock_ms());
+        message.set_property(names::REAL_TOPIC, &message.topic.clone());
+        message.set_property(names::REAL_QID, &message.queue_id.get().to_string());
+        message.set_property(names::TIMER_OUT_MS, &due_ms.to_string());
+        topics::TIMER_TOPIC.clone_into(&mut message.topic);
+        message.queue_id = self.store.map.queue_at_home(topics::TIMER_TOPIC, self.shard.id, number);
+        message.tag_hash = key(due_ms, message.property(names::TIMER_DEL_UNIQKEY).is_some());
+        due_ms
+    }
+
+    /// Takes over what a metadata record says.
+    fn apply_progress(&self, figures: &[DelayProgress]) {
+        for figure in figures {
+            let Some((lane, place)) = waiting::lane_of(figure.delay_level) else {
+                continue;
+            };
+            if let Some(lane) = self.lanes.get(lane) {
+                let mut lane = lane.borrow_mut();
+                let mut done = lane.done();
+                done.set_figure(place, figure.queue_offset);
+                lane.set_done(done);
+            }
+        }
+    }
+
+    /// What has been delivered, for a snapshot.
+    #[must_use]
+    fn progress(&self) -> Vec<DelayProgress> {
+        let lanes = self.lanes.iter().enumerate();
+        let used = lanes.filter_map(|(number, lane)| {
+            let done = lane.borrow().done();
+            (done != Done::default()).then(|| progress_of(number, done))
+        });
+        used.flatten().collect()
+    }
+
+    /// How many are known to wait, and whether there are more.
+    #[must_use]
+    pub fn waiting(&self) -> (usize, bool) {
+        let lanes = || self.lanes.iter().map(RefCell::borrow);
+        (
+            lanes().map(|lane| lane.count()).sum(),
+            lanes().any(|lane| lane.has_far()),
+        )
+    }
+
+    /// Where the next ones lie in the log.
+    #[must_use]
+    pub fn next_positions(&self, count: usize) -> Vec<u64> {
+        let mut next: Vec<(Turn, u64)> = Vec::new();
+        for lane in &self.lanes {
+            next.extend(lane.borrow().due(i64::MAX).take(count));
+        }
+        next.sort_unstable();
+        next.into_iter().take(count).map(|(_turn, position)| position).collect()
+    }
+
+    /// When the next one is due, in milliseconds since 1970.
+    #[must_use]
+    pub fn next_due_ms(&self) -> Option<i64> {
+        let first = self.lanes.iter().filter_map(|lane| lane.borrow().first());
+        first.map(|(turn, _position)| turn.due_ms()).min()
+    }
+
+    /// A message that waits has got its place.
+    fn add(&self, lane: usize, key: i64, appended: &Appended, position: u64) {
+        let Some(lane) = self.lanes.get(lane) else { return };
+        let turn = Turn {
+            key,
+            queue_offset: appended.queue_offset.0,
+        };
+        self.newest.set(appended.batch);
+        lane.borrow_mut().add(turn, position);
+        if turn.due_ms() < self.wakes_at.get() {
+            self.changed.notify_one();
+        }
+    }
+
+    /// Whether a timer due at this time can be stored without a call of [`open_lane`].
+    #[must_use]
+    pub fn accepts(&self, due_ms: i64) -> bool {
+        let latest_ms = due_ms.saturating_add(POSTPONE_MAX_MS);
+        self.lanes.iter().skip(1).any(|lane| lane.borrow().takes(latest_ms))
+    }
+
+    /// The lane for a message of this time, and the time itself, postponed if no lane takes it.
+    fn lane_for(&self, due_ms: i64, now_ms: i64) -> (usize, i64) {
+        let wait_ms = due_ms.saturating_sub(now_ms);
+        let wanted = WAITS_MS
+            .iter()
+            .position(|&max| wait_ms <= max)
+            .unwrap_or(LANES - 1)
+            .max(1);
+        let takes = |&number: &usize| self.lanes.get(number).is_some_and(|lane| lane.borrow().takes(due_ms));
+        match (wanted..LANES).chain(1..wanted).find(takes) {
+            Some(lane) => (lane, due_ms),
+            None => {
+                let own_lanes = self.lanes.iter().enumerate().skip(1);
+                let closed = own_lanes.map(|(number, lane)| (lane.borrow().closed_until_ms(), number));
+                let (closed_until_ms, number) = closed.min().expect("there are several lanes");
+                (number, closed_until_ms.saturating_add(1))
+            }
+        }
+    }
+}
+
+fn progress_of(lane: usize, done: Done) -> [DelayProgress; 3] {
+    done.figures(lane).map(|(delay_level, queue_offset)| DelayProgress {
+        delay_level,
+        queue_offset,
+    })
+}
+
+/// Unique ids of the messages of one millisecond that are called back.
+#[derive(Debug, Default)]
+struct Recalled {
+    due_ms: i64,
+    ids: BTreeSet<String>,
+}
+
+/// A due message that is read: as it will be stored, or nothing where there is none to deliver.
+type Due = (usize, Turn, Option<OwnedMessage>);
+
+impl Recalled {
+    /// Whether a recall names it: by its unique id or, as Apache's do, by topic and id.
+    fn calls_back(&self, message: &OwnedMessage) -> bool {
+        let id = message.property(names::UNIQ_KEY).unwrap_or_default();
+        let topic = message.property(names::REAL_TOPIC).unwrap_or_default();
+        self.ids.contains(&format!("{topic} {id}")) || self.ids.contains(&format!("{topic} {topic}+{id}"))
+    }
+
+    /// Notes a recall, or gives the message as it is to be stored if it is not called back.
+    fn pass(&mut self, turn: Turn, mut message: OwnedMessage) -> Option<OwnedMessage> {
+        if self.due_ms != turn.due_ms() {
+            self.due_ms = turn.due_ms();
+            self.ids.clear();
+        }
+        if let Some(id) = message.property(names::TIMER_DEL_UNIQKEY) {
+            // Its sender was authorized for one topic, so it recalls nothing in another.
+            let topic = message.property(names::REAL_TOPIC).unwrap_or_default();
+            self.ids.insert(format!("{topic} {id}"));
+            return None;
+        }
+        if !self.ids.is_empty() && self.calls_back(&message) {
+            runtime::mark!("timer called back");
+            return None;
+        }
+        if !message.go_home() {
+            tracing::error!(
+                due_ms = turn.due_ms(),
+                "a timer message does not say where it belongs and is left out"
+            );
+            return None;
+        }
+        Some(message)
+    }
+}
+
+impl Timers {
+    /// Rewinds the lanes whose base lies beyond the end of their queue.
+    pub fn repair_progress(&self) {
+        for (number, lane) in self.lanes.iter().enumerate() {
+            let queue_id = self.store.map.queue_at_home(topics::TIMER_TOPIC, self.shard.id, number);
+            let done = lane.borrow().done();
+            let Some(base) = self.shard.rewound(topics::TIMER_TOPIC, queue_id, done.base) else {
+                continue;
+            };
+            let done = Done { base, ..done };
+            lane.borrow_mut().set_done(done);
+            if let Err(error) = self
+                .shard
+                .append_carried(&[], &[Meta::DelayProgress(progress_of(number, done).to_vec())])
+            {
+                tracing::warn!(lane = number, %error, "failed to save the progress of a timer lane");
+            }
+        }
+    }
+
+    async fn run(self: Rc<Self>) {
+        let mut retry = Retry::new(&self.shard, "delivery of timer messages");
+        while let Err(error) = self.take_over().await {
+            retry.back_off(&error).await;
+        }
+        for (number, lane) in self.lanes.iter().enumerate() {
+            let found = lane.borrow_mut().begin_reading();
+            self.read_queue(number, found).await;
+        }
+        let mut recalled = Recalled::default();
+        self.lock.add_permits(1);
+        loop {
+            let changed = self.changed.notified();
+            for (number, lane) in self.lanes.iter().enumerate() {
+                let mut lane = lane.borrow_mut();
+                if lane.wants_reading() {
+                    let (this, found) = (Rc::clone(&self), lane.begin_reading());
+                    runtime::spawn(async move { this.read_queue(number, found).await });
+                }
+            }
+            let now_ms = runtime::wall_clock_ms();
+            self.read_ahead(now_ms);
+            match self.deliver(&mut recalled, now_ms).await {
+                Ok(delivered) => {
+                    retry.reset();
+                    if delivered {
+                        continue;
+                    }
+                }
+                Err(error) => {
+                    retry.back_off(&error).await;
+                    continue;
+                }
+            }
+            let Some(next_ms) = self.next_due_ms() else {
+                self.wakes_at.set(i64::MAX);
+                changed.await;
+                continue;
+            };
+            let now_ms = runtime::wall_clock_ms();
+            let wakes_at = self.ahead.borrow().wakes_for(next_ms, now_ms);
+            self.wakes_at.set(wakes_at);
+            let wait = Duration::from_millis(u64::try_from(wakes_at - now_ms).unwrap_or(0));
+            let _woken = race(runtime::sleep(wait.min(SLEEP_MAX)), changed).await;
+        }
+    }
+
+    /// Begins to read what is due soon, if it is time to.
+    fn read_ahead(self: &Rc<Self>, now_ms: i64) {
+        if !self.ahead.borrow().wants_reading(now_ms) {
+            return;
+        }
+        // What is not committed yet is read when it is due.
+        let committed = self.shard.engine.committed_position();
+        let mut due: Vec<Place> = Vec::new();
+        for lane in &self.lanes {
+            let lane = lane.borrow();
+            let soon = lane.due(Ahead::end(now_ms));
+            due.extend(soon.map(|(turn, position)| (turn.due_ms(), position)));
+        }
+        let mut places = self.ahead.borrow_mut().begin(now_ms, due);
+        places.retain(|&(_due_ms, position)| position < committed);
+        if places.is_empty() {
+            return self.ahead.borrow_mut().end_reading();
+        }
+        let this = Rc::clone(self);
+        runtime::spawn(async move {
+            for (number, &place) in places.iter().enumerate() {
+                if number % READ_IN_A_TURN == 0 {
+                    runtime::yield_now().await;
+                }
+                // Who delivers it tries again, and says what is wrong.
+                let Ok(message) = this.shard.read_pending_message(place.1).await else {
+                    continue;
+                };
+                if !this.ahead.borrow_mut().keep(place, message) {
+                    break;
+                }
+            }
+            this.ahead.borrow_mut().end_reading();
+        });
+    }
+
+    /// Stores what is due at `now_ms` where it belongs. False if nothing is.
+    async fn deliver(&self, recalled: &mut Recalled, now_ms: i64) -> Result<bool, Error> {
+        let _lock = self.lock.acquire().await;
+        let mut due: Vec<(usize, Turn, u64)> = Vec::new();
+        for (number, lane) in self.lanes.iter().enumerate() {
+            let lane = lane.borrow();
+            let next = lane.due(now_ms).take(DELIVERED_AT_ONCE);
+            due.extend(next.map(|(turn, position)| (number, turn, position)));
+        }
+        if due.is_empty() {
+            return Ok(false);
+        }
+        due.sort_unstable_by_key(|&(number, turn, _position)| (turn.key, number, turn.queue_offset));
+        due.truncate(DELIVERED_AT_ONCE);
+        for &(number, turn, _position) in &due {
+            if let Some(lane) = self.lanes.get(number) {
+                lane.borrow_mut().take(turn.due_ms());
+            }
+        }
+        // What is not committed yet cannot be read, and what comes behind it must not overtake it.
+        let committed = self.shard.engine.committed_position();
+        if due.iter().any(|&(_number, _turn, position)| position >= committed) {
+            self.shard.await_commit(self.newest.get()).await?;
+        }
+        let reads: Vec<_> = due
+            .iter()
+            .map(|&(_number, turn, position)| {
+                let known = self.ahead.borrow_mut().take((turn.due_ms(), position));
+                known.ok_or_else(|| {
+                    let reader = Rc::clone(&self.shard);
+                    runtime::spawn(async move { reader.read_pending_message(position).await })
+                })
+            })
+            .collect();
+        let mut batch: Vec<Due> = Vec::new();
+        let mut room = self.shard.batch_room();
+        for ((number, turn, _position), reading) in due.into_iter().zip(reads) {
+            let message = match reading {
+                Ok(known) => known,
+                Err(reading) => reading.await.ok_or_else(Error::stopping)??,
+            };
+            let message = message.and_then(|message| recalled.pass(turn, message));
+            let size = message.as_ref().map_or(0, OwnedMessage::size);
+            while !room.take(size) {
+                self.store_due(std::mem::take(&mut batch)).await?;
+                room = self.shard.batch_room();
+            }
+            batch.push((number, turn, message));
+        }
+        self.store_due(batch).await?;
+        Ok(true)
+    }
+
+    /// Stores messages together with the word that they are done.
+    async fn store_due(&self, batch: Vec<Due>) -> Result<(), Error> {
+        let mut messages = Vec::with_capacity(batch.len());
+        let mut turns: [Vec<Turn>; LANES] = Default::default();
+        for (number, turn, message) in batch {
+            messages.extend(message);
+            if let Some(turns) = turns.get_mut(number) {
+                turns.push(turn);
+            }
+        }
+        let settings = self.store.settings();
+        let copies = messages
+            .iter()
+            .flat_map(|message| light_queues::copies_of(&settings, message));
+        let copies: Vec<OwnedMessage> = copies.collect();
+        messages.extend(copies);
+        self.store
+            .store_at_home(self.shard.take_separate(&mut messages))
+            .await?;
+        let last_ms = turns
+            .iter()
+            .filter_map(|turns| turns.last())
+            .map(|last| last.due_ms())
+            .max();
+        let over = self.lanes.iter().zip(&turns).all(|(lane, turns)| {
+            let lane = lane.borrow();
+            let next = match turns.last() {
+                Some(&last) => lane.next_after(last),
+                None => lane.first().map(|(first, _position)| first),
+            };
+            next.is_none_or(|next| Some(next.due_ms()) > last_ms)
+        });
+        let mut done: [Option<Done>; LANES] = Default::default();
+        for (number, turns) in turns.iter().enumerate() {
+            let (Some(&last), Some(lane)) = (turns.last(), self.lanes.get(number)) else {
+                continue;
+            };
+            let mut will_be = lane.borrow().done_with(last, over);
+            let is_late = last.due_ms() < lane.borrow().done().last.due_ms();
+            assert!(!is_late, "lane {number} delivers {last:?} after a later timer");
+            if turns.iter().any(|turn| turn.queue_offset == will_be.base) {
+                will_be.base = self.next_base(number, will_be).await;
+            }
+            if let Some(place) = done.get_mut(number) {
+                *place = Some(will_be);
+            }
+        }
+        let said = done
+            .iter()
+            .enumerate()
+            .filter_map(|(number, done)| Some(progress_of(number, (*done)?)));
+        self.shard
+            .append_together(&messages, &[Meta::DelayProgress(said.flatten().collect())])?;
+        for ((lane, turns), done) in self.lanes.iter().zip(turns).zip(done) {
+            if let Some(done) = done {
+                lane.borrow_mut().remove(turns, done);
+            }
+        }
+        Ok(())
+    }
+
+    /// The first queue offset of a lane at which something waits once so much is done, as far as a look at the next entries tells.
+    async fn next_base(&self, number: usize, done: Done) -> i64 {
+        let Some(queue) = self.queue_of(number) else {
+            return done.base;
+        };
+        let entries = self
+            .shard
+            .engine
+            .entries(queue, QueueOffset(done.base), ENTRIES_AT_ONCE)
+            .await;
+        let over = |(queue_offset, entry): (i64, &Entry)| {
+            let turn = Turn {
+                key: entry.tag_hash,
+                queue_offset,
+            };
+            is_key(turn.key) && !done.leaves(turn)
+        };
+        let entries = entries.unwrap_or_default();
+        let passed = (done.base..).zip(&entries).take_while(|&entry| over(entry)).count();
+        done.base.saturating_add(i64::try_from(passed).unwrap_or(0))
+    }
+
+    fn queue_of(&self, number: usize) -> Option<QueueSlot> {
+        let queue_id = self.store.map.queue_at_home(topics::TIMER_TOPIC, self.shard.id, number);
+        self.shard.engine.find_queue(topics::TIMER_TOPIC, queue_id.get())
+    }
+
+    /// Finds in a lane's consume queue what waits, and keeps the next ones in memory.
+    async fn read_queue(&self, number: usize, mut found: Lane) {
+        let Some(lane) = self.lanes.get(number) else {
+            return;
+        };
+        let Some(queue) = self.queue_of(number) else {
+            return lane.borrow_mut().end_reading(found, 0);
+        };
+        let mut retry = Retry::new(&self.shard, format!("loading of timer lane {number}"));
+        // What was appended before this moment and is too far for memory can be read after its commit.
+        while let Err(error) = self.shard.await_commit(self.newest.get()).await {
+            retry.back_off(&error).await;
+        }
+        let (mut next, mut base) = (found.done().base, None);
+        loop {
+            let (first, keyed) = match self.keys_from(queue, next).await {
+                Ok(read) => read,
+                Err(error) => {
+                    retry.back_off(&error).await;
+                    continue;
+                }
+            };
+            retry.reset();
+            next = first;
+            if keyed.is_empty() {
+                break;
+            }
+            for (key, position) in keyed {
+                if found.read(
+                    Turn {
+                        key,
+                        queue_offset: next,
+                    },
+                    position,
+                ) {
+                    base.get_or_insert(next);
+                }
+                next += 1;
+            }
+            runtime::yield_now().await;
+        }
+        lane.borrow_mut().end_reading(found, base.unwrap_or(next));
+        self.changed.notify_one();
+    }
+
+    /// As [`CoreShard::entries_from`], with the key and position of each timer.
+    async fn keys_from(&self, queue: QueueSlot, from: i64) -> Result<(i64, Vec<(i64, u64)>), Error> {
+        let (first, entries) = self.shard.entries_from(queue, from, ENTRIES_AT_ONCE).await?;
+        let mut keyed = Vec::with_capacity(entries.len());
+        for entry in &entries {
+            keyed.push((self.key_of_entry(entry).await?, entry.position));
+        }
+        Ok((first, keyed))
+    }
+
+    /// A queue that another broker filled: its file says up to when it has delivered. Without one that is when its last message came.
+    async fn take_over(&self) -> Result<(), Error> {
+        let (Some(queue), [lane, ..]) = (self.queue_of(0), &self.lanes) else {
+            return Ok(());
+        };
+        let (min, end) = self.shard.engine.committed_bounds(queue);
+        if min == end || lane.borrow().done() != Done::default() {
+            return Ok(());
+        }
+        let path = self.store.settings().config.store_path_root_dir.join(APACHE_CHECKPOINT);
+        let checkpoint = match runtime::file::read(&path).await {
+            Ok(checkpoint) => checkpoint,
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
+            Err(error) => return Err(Error::store(&format!("reading {}", path.display()), &error)),
+        };
+        let delivered_to = match (
+            checkpoint.first_chunk(),
+            self.shard.first_position(queue, end.0 - 1).await?,
+        ) {
+            (Some(time_ms), _) => i64::from_be_bytes(*time_ms),
+            (None, None) => return Ok(()),
+            (None, Some(last)) => match self.shard.read_pending(last).await? {
+                Some(record) => decode(&record)?.store_timestamp.saturating_add(1),
+                None => return Ok(()),
+            },
+        };
+        let done = Done {
+            base: min.0,
+            ..Done::before(delivered_to)
+        };
+        // Slaves need it for their low watermark, and do not have the file.
+        self.shard
+            .append_carried(&[], &[Meta::DelayProgress(progress_of(0, done).to_vec())])?;
+        lane.borrow_mut().set_done(done);
+        Ok(())
+    }
+
+    async fn key_of_entry(&self, entry: &Entry) -> Result<i64, Error> {
+        if is_key(entry.tag_hash) {
+            return Ok(entry.tag_hash);
+        }
+        match self.shard.read_pending(entry.position).await? {
+            Some(record) => Ok(key_of(&decode(&record)?)),
+            None => Ok(0),
+        }
+    }
+
+    /// Records that an Apache master has delivered its timers up to a time, if that is later than what is known here.
+    pub(crate) fn advance(&self, delivered_to: i64) {
+        let is_empty = |queue| {
+            let (min, end) = self.shard.engine.committed_bounds(queue);
+            min == end
+        };
+        let done = Done::before(delivered_to);
+        let [lane, ..] = &self.lanes;
+        if self.queue_of(0).is_none_or(is_empty) || done.last <= lane.borrow().done().last {
+            return;
+        }
+        let record = Meta::DelayProgress(progress_of(0, done).to_vec()).to_record();
+        match self.shard.engine.append_metadata(record.kind, &record.payload) {
+            Ok(_batch) => lane.borrow_mut().set_done(done),
+            Err(error) => tracing::warn!(%error, "failed to record the master's timer progress; will retry"),
+        }
+    }
+}

@@ -1,0 +1,770 @@
+//! Transactions: half messages, which nobody sees until their producer commits them.
+//!
+//! A half message lies in `RMQ_SYS_TRANS_HALF_TOPIC`, in the shard in which its message will be delivered. Its end is a record of
+//! `RMQ_SYS_TRANS_OP_HALF_TOPIC`, as Apache's, with the half's queue offset in its body; the message itself comes in the same group commit: a crash
+//! leaves both or none, and an end that comes twice finds the first. Which halves are open is held in memory and read from the two queues at a
+//! start, from where the group `CID_RMQ_SYS_TRANS` is. A producer of the group is asked about what stays open; the half stays where it is
+//! until retention wants its segment. Checks are scheduled by the monotonic clock.
+
+mod carry;
+
+use crate::incoming::Timing;
+use crate::light_queues;
+use crate::timers::Timers;
+use auth::Need;
+use bytes::{Bytes, BytesMut};
+use carry::{ORIGIN, Origin};
+use engine::{Appended, BatchId, Entry, QueueSlot};
+use metadata::clients::Client;
+use metadata::error::Error;
+use metadata::meta::Meta;
+use protocol::access::Action;
+use protocol::header::Header;
+use protocol::header::transaction::CheckTransactionStateRequest;
+use protocol::header_writer::HeaderWriter;
+use protocol::message::id::OffsetMessageId;
+use protocol::message::properties::{self, names};
+use protocol::message::record::{RecordFields, RecordView};
+use protocol::message::sys_flag;
+use protocol::message::waiting::ended_halves;
+use protocol::model::{PhysicalOffset, QueueId, names as topics};
+use protocol::request_code::RequestCode;
+use runtime::Instant;
+use runtime::sync::{Notify, race};
+use shard::admission;
+use shard::context::PerCore;
+use shard::core_shard::CoreShard;
+use shard::feature::{BoxFuture, Deleted, Feature, LiveRecords, Source, Watermark};
+use shard::map::ShardMap;
+use shard::message::{OwnedMessage, decode};
+use shard::retry::Retry;
+use shard::store::MessageStore;
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+use std::time::Duration;
+
+pub(crate) const HOLDER: &str = "half messages";
+/// Whose consumer offsets say how far both queues are done, as in RocketMQ.
+const GROUP: &str = "CID_RMQ_SYS_TRANS";
+/// Open transactions of a shard, at most.
+const OPEN_MAX: usize = 1 << 18;
+/// Added to a number that the consume queue has in place of a tag hash: those have 32 bits.
+const NUMBER: i64 = 1 << 40;
+/// Entries of a consume queue that are read at once.
+const ENTRIES_AT_ONCE: usize = 4096;
+/// Producers that are asked at once.
+const ASKED_AT_ONCE: usize = 64;
+/// How often it is saved how far the queues are done.
+const SAVE_INTERVAL: Duration = Duration::from_secs(5);
+
+/// A half message whose transaction is open.
+#[derive(Clone, Copy, Debug)]
+struct Half {
+    position: u64,
+    /// When its producer is asked.
+    check_at: Instant,
+    /// How often one was.
+    checks: u32,
+    /// Its end lies behind this offset of the other queue.
+    ends_from: i64,
+    /// Log position and queue offset of the original, if this is known to be a carried copy.
+    origin: Option<(u64, i64)>,
+}
+
+#[derive(Debug, Default)]
+struct Open {
+    /// By queue offset.
+    halves: BTreeMap<i64, Half>,
+    by_time: BTreeSet<(Instant, i64)>,
+    /// Queue offsets of carried copies, by [`Half::origin`].
+    by_origin: BTreeMap<(u64, i64), i64>,
+}
+
+impl Open {
+    fn insert(&mut self, queue_offset: i64, half: Half) {
+        let before = self.halves.insert(queue_offset, half);
+        assert!(before.is_none(), "half message {queue_offset} was opened twice");
+        self.by_origin.extend(half.origin.map(|origin| (origin, queue_offset)));
+        self.by_time.insert((half.check_at, queue_offset));
+    }
+
+    fn remove(&mut self, queue_offset: i64) -> Option<Half> {
+        let half = self.halves.remove(&queue_offset)?;
+        self.by_time.remove(&(half.check_at, queue_offset));
+        if let Some(origin) = half.origin {
+            self.by_origin.remove(&origin);
+        }
+        Some(half)
+    }
+
+    /// Position and queue offset of the open half message that was stored, or first stored, at these.
+    fn find(&self, (position, queue_offset): (u64, i64)) -> Option<(u64, i64)> {
+        if let Some(&copy) = self.by_origin.get(&(position, queue_offset)) {
+            return Some((self.halves.get(&copy)?.position, copy));
+        }
+        let half = self.halves.get(&queue_offset)?;
+        (half.position == position).then_some((position, queue_offset))
+    }
+}
+
+/// The transactions of one shard.
+#[derive(Debug)]
+pub struct Transactions {
+    shard: Rc<CoreShard>,
+    store: Rc<MessageStore>,
+    /// Takes committed messages that have a delay.
+    timers: Rc<Timers>,
+    watermark: Watermark,
+    open: RefCell<Open>,
+    /// Queue offsets of halves whose message is being stored in light queues of other shards.
+    ending: RefCell<BTreeSet<i64>>,
+    /// What the log said at the start has been read.
+    ready: Cell<bool>,
+    became_ready: Notify,
+    /// Something has ended since it was last saved how far the queues are done.
+    moved: Cell<bool>,
+    /// Rung when the task has something to do before it wakes up by itself.
+    changed: Notify,
+    /// `None` while the task has no deadline.
+    wakes_at: Cell<Option<Instant>>,
+}
+
+impl Feature for Transactions {
+    /// The state is in the half and op queues and in their consumer offsets, and is loaded on promotion.
+    fn apply(&self, _record: &Meta, _source: Source) {}
+
+    fn snapshot(&self, _records: &mut Vec<Meta>) {}
+
+    fn live_records(self: Rc<Self>) -> Option<Rc<dyn LiveRecords>> {
+        Some(self)
+    }
+
+    fn on_master(self: Rc<Self>) {
+        self.repair_progress();
+        runtime::spawn(self.run());
+    }
+
+    /// A transaction of a deleted topic ends after `transactionCheckMax` checks.
+    fn on_deleted(&self, _deleted: Deleted<'_>) {}
+
+    fn on_append(&self, message: &OwnedMessage, appended: &Appended) {
+        if message.topic == topics::TRANS_HALF_TOPIC {
+            self.add(message.tag_hash, appended);
+        }
+    }
+}
+
+impl LiveRecords for Transactions {
+    fn watermark(&self) -> &Watermark {
+        &self.watermark
+    }
+
+    fn low_watermark(&self) -> BoxFuture<'_, Result<Option<u64>, Error>> {
+        Box::pin(self.oldest_live_position())
+    }
+
+    fn carry(&self, below: u64) -> BoxFuture<'_, Result<(), Error>> {
+        Box::pin(self.carry_below(below))
+    }
+}
+
+impl Transactions {
+    pub(crate) fn new(store: &Rc<MessageStore>, shard: &Rc<CoreShard>, timers: &Rc<Timers>) -> Rc<Transactions> {
+        Rc::new(Transactions {
+            shard: Rc::clone(shard),
+            store: Rc::clone(store),
+            timers: Rc::clone(timers),
+            watermark: Watermark::new(HOLDER),
+            open: RefCell::default(),
+            ending: RefCell::default(),
+            ready: Cell::new(false),
+            became_ready: Notify::new(),
+            moved: Cell::new(false),
+            changed: Notify::new(),
+            wakes_at: Cell::default(),
+        })
+    }
+
+    /// How many are open.
+    #[must_use]
+    pub fn count(&self) -> usize {
+        self.open.borrow().halves.len()
+    }
+
+    /// Refuses a half message where too many transactions are open.
+    ///
+    /// # Errors
+    /// SYSTEM_BUSY, on which producers wait.
+    pub fn check_room(&self) -> Result<(), Error> {
+        if self.count() < OPEN_MAX {
+            return Ok(());
+        }
+        Err(Error::Busy(format!(
+            "[PCBUSY_CLEAN_QUEUE]{OPEN_MAX} transactions are open here; their producers must commit or roll back"
+        )))
+    }
+
+    /// The current position and queue offset of an open half message, which differ from the given ones if it was carried.
+    #[must_use]
+    pub fn find(&self, position: u64, queue_offset: i64) -> Option<(u64, i64)> {
+        self.open.borrow().find((position, queue_offset))
+    }
+
+    async fn loaded(&self) {
+        while !self.ready.get() {
+            self.became_ready.notified().await;
+        }
+    }
+
+    fn note_end(&self) {
+        if !self.moved.replace(true) {
+            self.changed.notify_one();
+        }
+    }
+}
+
+fn millis(time_ms: i64) -> Duration {
+    Duration::from_millis(u64::try_from(time_ms).unwrap_or(0))
+}
+
+/// Turns a message into a half one, in the shard of the queue that it is for.
+pub fn prepare(map: &ShardMap, message: &mut OwnedMessage) {
+    let home = map.home(&message.topic, message.queue_id);
+    if message.property(ORIGIN).is_some() {
+        message.properties = properties::without(&message.properties, &[ORIGIN]);
+    }
+    message.set_property(names::REAL_TOPIC, &message.topic.clone());
+    message.set_property(names::REAL_QID, &message.queue_id.get().to_string());
+    if let Some(id) = message.property(names::UNIQ_KEY).map(str::to_owned) {
+        message.set_property(names::TRANSACTION_ID, &id);
+    }
+    message.tag_hash = number_of_half(message.property(names::CHECK_IMMUNITY_TIME_IN_SECONDS));
+    message.sys_flag = sys_flag::with_transaction(message.sys_flag, sys_flag::TRANSACTION_NONE);
+    topics::TRANS_HALF_TOPIC.clone_into(&mut message.topic);
+    message.queue_id = map.queue_at_home(topics::TRANS_HALF_TOPIC, home, 0);
+}
+
+fn number_of_half(immunity_seconds: Option<&str>) -> i64 {
+    let seconds = immunity_seconds.and_then(|seconds| seconds.parse::<i64>().ok());
+    match seconds.filter(|&seconds| seconds >= 0) {
+        Some(seconds) => NUMBER.saturating_add(seconds.saturating_mul(1000)),
+        None => 0,
+    }
+}
+
+/// What the consume queue has in place of the tag hash for a record of one of the two topics: for a half how long its producer has until it is
+/// asked, if the message says so, for an end the half's queue offset.
+#[must_use]
+pub fn number_of(record: &RecordView<'_>) -> i64 {
+    if record.topic == topics::TRANS_HALF_TOPIC {
+        return number_of_half(record.property(names::CHECK_IMMUNITY_TIME_IN_SECONDS));
+    }
+    match *ended_halves(record.body) {
+        [queue_offset] => NUMBER.saturating_add(queue_offset),
+        _ => 0,
+    }
+}
+
+/// The message of a half, as it is stored at its commit.
+fn committed_message(half: &RecordView<'_>) -> Result<OwnedMessage, Error> {
+    let mut message = OwnedMessage::of_record(half);
+    if !message.go_home() {
+        return Err(Error::System(
+            "the half message does not say where it belongs".to_owned(),
+        ));
+    }
+    let internal = [names::TRAN_MSG, names::REAL_TOPIC, names::REAL_QID, ORIGIN];
+    message.properties = properties::without(&message.properties, &internal);
+    message.sys_flag = sys_flag::with_transaction(message.sys_flag, sys_flag::TRANSACTION_COMMIT);
+    message.prepared_transaction_offset = half.physical_offset.to_wire();
+    Ok(message)
+}
+
+/// Which halves from some queue offset on have ended: a bit each.
+#[derive(Debug, Default)]
+struct Ended {
+    from: i64,
+    bits: Vec<u64>,
+}
+
+impl Ended {
+    fn place(&self, queue_offset: i64) -> Option<(usize, u64)> {
+        let number = usize::try_from(queue_offset.checked_sub(self.from)?).ok()?;
+        Some((number / 64, 1 << (number % 64)))
+    }
+
+    /// Notes an end; one of a half behind `end` cannot be.
+    fn insert(&mut self, queue_offset: i64, end: i64) {
+        if let Some((word, bit)) = self.place(queue_offset).filter(|_place| queue_offset < end) {
+            if word >= self.bits.len() {
+                self.bits.resize(word + 1, 0);
+            }
+            if let Some(word) = self.bits.get_mut(word) {
+                *word |= bit;
+            }
+        }
+    }
+
+    fn contains(&self, queue_offset: i64) -> bool {
+        let place = self.place(queue_offset);
+        place.is_some_and(|(word, bit)| self.bits.get(word).is_some_and(|word| word & bit != 0))
+    }
+}
+
+/// Queue offsets of halves from `halves_from` on that a queue says have ended.
+async fn ends(shard: &Rc<CoreShard>, queue_id: QueueId, from: i64, halves_from: i64) -> Result<Vec<i64>, Error> {
+    let Some(queue) = shard.engine.find_queue(topics::TRANS_OP_HALF_TOPIC, queue_id.get()) else {
+        return Ok(Vec::new());
+    };
+    let (min, end) = shard.engine.committed_bounds(queue);
+    let (mut ended, mut unread) = (Vec::new(), Vec::new());
+    each_entry(shard, queue, from.max(min.0), end.0, |_queue_offset, entry| {
+        if entry.tag_hash >= NUMBER {
+            ended.push(entry.tag_hash - NUMBER);
+        } else {
+            unread.push(entry.position);
+        }
+    })
+    .await?;
+    for position in unread {
+        if let Some(record) = shard.read_pending(position).await? {
+            ended.extend(ended_halves(decode(&record)?.body));
+        }
+    }
+    ended.retain(|&queue_offset| queue_offset >= halves_from);
+    Ok(ended)
+}
+
+async fn each_entry(
+    shard: &CoreShard,
+    queue: QueueSlot,
+    from: i64,
+    end: i64,
+    mut visit: impl FnMut(i64, &Entry),
+) -> Result<(), Error> {
+    let mut next = from;
+    while next < end {
+        let (first, entries) = shard.entries_from(queue, next, ENTRIES_AT_ONCE).await?;
+        if entries.is_empty() {
+            break;
+        }
+        for (queue_offset, entry) in (first..end).zip(&entries) {
+            visit(queue_offset, entry);
+        }
+        next = first.saturating_add_unsigned(entries.len() as u64);
+        runtime::yield_now().await;
+    }
+    Ok(())
+}
+
+/// The half message as its producer knows it: in its own topic and queue.
+fn body_of_question(half: &RecordView<'_>) -> Option<Bytes> {
+    let topic = half.property(names::REAL_TOPIC)?;
+    let queue_id = half.property(names::REAL_QID)?.parse().ok().and_then(QueueId::new)?;
+    let properties = half.properties_text();
+    let fields = RecordFields {
+        queue_id,
+        topic,
+        ..half.fields(&properties)
+    };
+    let mut out = BytesMut::new();
+    fields.encode(&mut out).ok()?;
+    Some(out.freeze())
+}
+
+impl Transactions {
+    /// How long a producer has until it is asked, by the number that its half message has in the consume queue.
+    fn patience(&self, number: i64) -> Duration {
+        if number >= NUMBER {
+            millis(number - NUMBER)
+        } else {
+            millis(self.store.settings().config.transaction_timeout_ms)
+        }
+    }
+
+    fn next_offset(&self, topic: &str, queue_id: QueueId) -> i64 {
+        let queue = self.shard.engine.find_queue(topic, queue_id.get());
+        queue.map_or(0, |queue| self.shard.engine.next_queue_offset(queue).0)
+    }
+
+    /// The halves' queue in a shard.
+    fn half_queue(&self) -> QueueId {
+        self.store.map.queue_at_home(topics::TRANS_HALF_TOPIC, self.shard.id, 0)
+    }
+
+    /// The queue of their ends. Queue 0 is Apache's, whose ends mean halves of another shard, perhaps.
+    fn end_queue(&self) -> QueueId {
+        self.store
+            .map
+            .queue_at_home(topics::TRANS_OP_HALF_TOPIC, self.shard.id, 1)
+    }
+
+    /// When the message of a half is due if it is committed now; `None` if at once. Its delay counts from the commit.
+    fn due_at_commit(&self, half: &RecordView<'_>) -> Option<i64> {
+        let now_ms = runtime::wall_clock_ms();
+        let timing = Timing::of(&half.properties_text());
+        let due_ms = match timing.delay_level() {
+            Some(level) => {
+                let delay = self.store.settings().delay_levels.delay(level);
+                now_ms.saturating_add(i64::try_from(delay.as_millis()).unwrap_or(i64::MAX))
+            }
+            None => timing.due_ms(now_ms)?,
+        };
+        (due_ms > now_ms).then_some(due_ms)
+    }
+
+    /// The record that ends the transaction of a half message.
+    fn end_of(&self, queue_offset: i64) -> OwnedMessage {
+        let body = Bytes::from(format!("{queue_offset},"));
+        OwnedMessage {
+            properties: "TAGS\u{1}d\u{2}".to_owned(),
+            tag_hash: NUMBER.saturating_add(queue_offset),
+            ..OwnedMessage::internal(&self.shard.context, topics::TRANS_OP_HALF_TOPIC, self.end_queue(), body)
+        }
+    }
+
+    /// Rewinds the progress in both queues if either lies beyond its queue's end: halves read again need their ends read again too.
+    pub fn repair_progress(&self) {
+        let queues = [
+            (topics::TRANS_HALF_TOPIC, self.half_queue()),
+            (topics::TRANS_OP_HALF_TOPIC, self.end_queue()),
+        ];
+        let is_beyond = |&(topic, queue_id): &(&str, QueueId)| {
+            let progress = self.shard.consumer_offsets.borrow().offset(topic, GROUP, queue_id);
+            progress.is_some_and(|progress| self.shard.rewound(topic, queue_id, progress).is_some())
+        };
+        if is_beyond(&queues[0]) {
+            self.shard.commit_consumer_offset(GROUP, queues[0].0, queues[0].1, 0);
+        } else if !is_beyond(&queues[1]) {
+            return;
+        }
+        self.shard.commit_consumer_offset(GROUP, queues[1].0, queues[1].1, 0);
+    }
+
+    async fn run(self: Rc<Self>) {
+        let mut retry = Retry::new(&self.shard, "checking of transactions");
+        while let Err(error) = self.load().await {
+            retry.back_off(&error).await;
+        }
+        retry.reset();
+        self.ready.set(true);
+        self.became_ready.notify_waiters();
+        let mut save_at = Instant::now();
+        loop {
+            let changed = self.changed.notified();
+            let now = Instant::now();
+            if self.moved.get() && save_at <= now {
+                self.moved.set(false);
+                save_at = now + SAVE_INTERVAL;
+                self.save();
+            }
+            let due: Vec<i64> = {
+                let open = self.open.borrow();
+                let due = open
+                    .by_time
+                    .iter()
+                    .take_while(|(check_at, _queue_offset)| *check_at <= now);
+                due.map(|&(_check_at, queue_offset)| queue_offset)
+                    .take(ASKED_AT_ONCE)
+                    .collect()
+            };
+            for &queue_offset in &due {
+                match self.check(queue_offset).await {
+                    Ok(()) => retry.reset(),
+                    Err(error) => retry.back_off(&error).await,
+                }
+            }
+            if !due.is_empty() {
+                continue;
+            }
+            if self.count() == 0 {
+                retry.reset();
+            }
+            let next = self
+                .open
+                .borrow()
+                .by_time
+                .first()
+                .map(|&(check_at, _queue_offset)| check_at);
+            let save = self.moved.get().then_some(save_at);
+            let Some(wake_at) = next.into_iter().chain(save).min() else {
+                self.wakes_at.set(None);
+                changed.await;
+                continue;
+            };
+            self.wakes_at.set(Some(wake_at));
+            let _woken = race(runtime::sleep_until(wake_at), changed).await;
+        }
+    }
+
+    /// Saves from where on a start has to read the two queues.
+    fn save(&self) {
+        let (half_id, end_id) = (self.half_queue(), self.end_queue());
+        if self
+            .shard
+            .engine
+            .find_queue(topics::TRANS_HALF_TOPIC, half_id.get())
+            .is_none()
+        {
+            return;
+        }
+        let next = |topic, queue_id| self.next_offset(topic, queue_id);
+        let oldest = self
+            .open
+            .borrow()
+            .halves
+            .first_key_value()
+            .map(|(&offset, &half)| (offset, half));
+        let (half, end) = oldest.map_or_else(
+            || {
+                (
+                    next(topics::TRANS_HALF_TOPIC, half_id),
+                    next(topics::TRANS_OP_HALF_TOPIC, end_id),
+                )
+            },
+            |(queue_offset, half)| (queue_offset, half.ends_from),
+        );
+        self.shard
+            .commit_consumer_offset(GROUP, topics::TRANS_HALF_TOPIC, half_id, half);
+        self.shard
+            .commit_consumer_offset(GROUP, topics::TRANS_OP_HALF_TOPIC, end_id, end);
+    }
+
+    /// Finds the open transactions in the two queues.
+    async fn load(&self) -> Result<(), Error> {
+        let (half_id, end_id) = (self.half_queue(), self.end_queue());
+        let Some(halves) = self.shard.engine.find_queue(topics::TRANS_HALF_TOPIC, half_id.get()) else {
+            return Ok(());
+        };
+        let done = |topic, queue_id| {
+            self.shard
+                .consumer_offsets
+                .borrow()
+                .offset(topic, GROUP, queue_id)
+                .unwrap_or(0)
+        };
+        let (min, end) = self.shard.engine.committed_bounds(halves);
+        let from = done(topics::TRANS_HALF_TOPIC, half_id).max(min.0);
+        let ends_from = done(topics::TRANS_OP_HALF_TOPIC, end_id);
+        let mut ended = Ended {
+            from,
+            ..Ended::default()
+        };
+        for queue_offset in ends(&self.shard, end_id, ends_from, from).await? {
+            ended.insert(queue_offset, end.0);
+        }
+        if half_id == QueueId::ZERO {
+            // What another broker has ended lies in its own queue, whose home may be another shard.
+            let home = self.store.map.home(topics::TRANS_OP_HALF_TOPIC, QueueId::ZERO);
+            let asked = self.store.call(self.store.map.core_of(home), move |store| async move {
+                let other = store.shard(home).cloned().ok_or_else(Error::stopping)?;
+                let offsets = other
+                    .consumer_offsets
+                    .borrow()
+                    .offset(topics::TRANS_OP_HALF_TOPIC, GROUP, QueueId::ZERO);
+                ends(&other, QueueId::ZERO, offsets.unwrap_or(0), from).await
+            });
+            for queue_offset in asked.await.ok_or_else(Error::stopping)?? {
+                ended.insert(queue_offset, end.0);
+            }
+        }
+        // Producers have as long again as at first.
+        let now = Instant::now();
+        each_entry(&self.shard, halves, from, end.0, |queue_offset, entry| {
+            let mut open = self.open.borrow_mut();
+            if !ended.contains(queue_offset) && !open.halves.contains_key(&queue_offset) {
+                let half = Half {
+                    position: entry.position,
+                    check_at: now + self.patience(entry.tag_hash),
+                    checks: 0,
+                    origin: None,
+                    ends_from,
+                };
+                open.insert(queue_offset, half);
+            }
+        })
+        .await
+    }
+
+    /// Asks a producer what became of a transaction, or gives it up.
+    async fn check(&self, queue_offset: i64) -> Result<(), Error> {
+        let open = &self.open;
+        let update = |change: &dyn Fn(&mut Half)| {
+            let mut open = open.borrow_mut();
+            let mut half = open.remove(queue_offset)?;
+            change(&mut half);
+            open.insert(queue_offset, half);
+            Some(half)
+        };
+        // The transaction stays open and is checked again later, whatever happens here.
+        let settings = self.store.settings();
+        let check_at = Instant::now() + millis(settings.config.transaction_check_interval_ms);
+        let Some(half) = update(&|half| half.check_at = check_at) else {
+            return Ok(());
+        };
+        let Some(record) = self.shard.read_pending(half.position).await? else {
+            open.borrow_mut().remove(queue_offset);
+            self.note_end();
+            return Ok(());
+        };
+        let view = decode(&record)?;
+        let origin = Origin::of(&view);
+        // After a restart this is the first time that the record is read.
+        update(&|half| half.origin = origin.map(|origin| origin.place));
+        let stored_ms = origin.map_or(view.store_timestamp, |origin| origin.stored_ms);
+        let is_too_old = runtime::wall_clock_ms().saturating_sub(stored_ms) > self.store.settings().retention_ms();
+        if half.checks >= settings.config.transaction_check_max || is_too_old {
+            return self.give_up(&view).await;
+        }
+        // No producer will come for a deleted topic, so its transactions must not wait for one.
+        let topic = view.property(names::REAL_TOPIC).unwrap_or_default();
+        if self.ask_producer(&view, view.physical_offset).await || self.store.tables.borrow().topic(topic).is_none() {
+            update(&|half| half.checks += 1);
+        }
+        Ok(())
+    }
+
+    /// Moves the message of a transaction that nobody ends to where an operator finds it. RESUME_CHECK_HALF_MESSAGE brings it back.
+    async fn give_up(&self, half: &RecordView<'_>) -> Result<(), Error> {
+        let mut message = OwnedMessage::of_record(half);
+        topics::TRANS_CHECK_MAX_TIME_TOPIC.clone_into(&mut message.topic);
+        message.queue_id = QueueId::ZERO;
+        self.store.ensure_topic(&message.topic, 1).await?;
+        // First there, then the end: a crash in between leaves it in both places, never in none.
+        self.store.store_at_home(vec![message]).await?;
+        if self.end_transaction(half, false).await?.is_some() {
+            let group = half.property(names::PGROUP).unwrap_or_default();
+            let topic = half.property(names::REAL_TOPIC).unwrap_or_default();
+            tracing::warn!(
+                group,
+                topic,
+                "a transaction was never ended: its message is in TRANS_CHECK_MAX_TIME_TOPIC"
+            );
+        }
+        Ok(())
+    }
+
+    /// Asks a producer of the group. False if none is connected.
+    async fn ask_producer(&self, half: &RecordView<'_>, place: PhysicalOffset) -> bool {
+        let (Some(group), Some(topic), Some(body)) = (
+            half.property(names::PGROUP).map(str::to_owned),
+            half.property(names::REAL_TOPIC).map(str::to_owned),
+            body_of_question(half),
+        ) else {
+            return false;
+        };
+        let unique_id = half.property(names::UNIQ_KEY).map(str::to_owned);
+        let question = CheckTransactionStateRequest {
+            topic: Some(topic.clone()),
+            tran_state_table_offset: half.queue_offset.0,
+            commit_log_offset: place.to_wire(),
+            msg_id: unique_id.clone(),
+            transaction_id: unique_id,
+            offset_msg_id: Some(
+                OffsetMessageId {
+                    store_host: half.store_host,
+                    physical_offset: place,
+                }
+                .to_string(),
+            ),
+        };
+        let asked = self.store.with_control(move |control| async move {
+            // Anyone can join a producer group, and a check contains the message.
+            let may_send = |client: &Client| {
+                admission::allows(&control.store, &client.principal, Need::Topic(Action::Pub, &topic))
+            };
+            let producer = control.producer_groups.borrow_mut().pick(&group, may_send).cloned();
+            let Some(producer) = producer else { return Ok(false) };
+            control.store.run_on(producer.channel.core, move |store| {
+                let Some(connection) = store.connections.get(producer.channel.connection) else {
+                    return;
+                };
+                let fill = |out: &mut HeaderWriter<'_>| question.encode(out);
+                if let Err(error) = connection.notify(RequestCode::CHECK_TRANSACTION_STATE, fill, body) {
+                    tracing::debug!(%error, group, "a producer was not asked about its transaction");
+                }
+            });
+            Ok(true)
+        });
+        asked.await.unwrap_or(false)
+    }
+
+    /// Ends a transaction: its message is stored where it belongs, or is not. `None` if it had ended before.
+    ///
+    /// # Errors
+    /// When the log takes no messages now: the transaction stays open.
+    pub async fn end_transaction(&self, half: &RecordView<'_>, commit: bool) -> Result<Option<BatchId>, Error> {
+        self.loaded().await;
+        let due_ms = if commit { self.due_at_commit(half) } else { None };
+        if let Some(due_ms) = due_ms {
+            self.timers.open_lane(due_ms).await?;
+        }
+        let position = self.shard.engine.position(half.physical_offset);
+        let open = self.find(position, half.queue_offset.0);
+        let is_ending = |queue_offset| self.ending.borrow().contains(&queue_offset);
+        let Some((_position, queue_offset)) = open.filter(|&(_position, queue_offset)| !is_ending(queue_offset)) else {
+            return Ok(None);
+        };
+        let mut messages = Vec::with_capacity(2);
+        if commit {
+            let mut message = committed_message(half)?;
+            if let Some(due_ms) = due_ms {
+                self.timers.wait_until(&mut message, due_ms);
+            }
+            messages = light_queues::copies_of(&self.store.settings(), &message);
+            messages.push(message);
+            // LMQs may have other home shards, and so may the queue itself if the half message was imported.
+            let separate = self.shard.take_separate(&mut messages);
+            if !separate.is_empty() {
+                self.ending.borrow_mut().insert(queue_offset);
+                let stored = self.store.store_at_home(separate).await;
+                self.ending.borrow_mut().remove(&queue_offset);
+                stored?;
+            }
+        }
+        messages.push(self.end_of(queue_offset));
+        let batch = self.shard.append_together(&messages, &[])?;
+        self.open.borrow_mut().remove(queue_offset);
+        self.note_end();
+        let age_ms = runtime::wall_clock_ms().saturating_sub(half.born_timestamp);
+        let committed_after_s = commit.then(|| u64::try_from(age_ms / 1000).unwrap_or(0));
+        let topic = half.property(names::REAL_TOPIC).unwrap_or_default();
+        self.store.stats.transaction_ended(topic, committed_after_s);
+        Ok(Some(batch))
+    }
+
+    /// A half message has got its place.
+    fn add(&self, tag_hash: i64, appended: &Appended) {
+        let half = Half {
+            position: self.shard.engine.position(appended.physical_offset),
+            check_at: Instant::now() + self.patience(tag_hash),
+            checks: 0,
+            origin: None,
+            ends_from: self.next_offset(topics::TRANS_OP_HALF_TOPIC, self.end_queue()),
+        };
+        self.open.borrow_mut().insert(appended.queue_offset.0, half);
+        if self.wakes_at.get().is_none_or(|wakes_at| half.check_at < wakes_at) {
+            self.changed.notify_one();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn ends_are_noted_by_a_bit_and_only_for_halves_that_there_can_be() {
+        let mut ended = Ended {
+            from: 100,
+            ..Ended::default()
+        };
+        for queue_offset in [i64::MIN, -1, 99, 100, 163, 164, 200, i64::MAX] {
+            ended.insert(queue_offset, 200);
+        }
+        let found: Vec<i64> = (0..300).filter(|&queue_offset| ended.contains(queue_offset)).collect();
+        assert_eq!(found, [100, 163, 164]);
+        assert_eq!(ended.bits.len(), 2);
+    }
+}

@@ -1,0 +1,106 @@
+//! Carries half messages forward for retention.
+//!
+//! The copy is a new half message, appended in one group commit with the end of the old one. Its property [`ORIGIN`] names the
+//! original, because the producer ends the transaction by the original's offsets and the transaction's age counts from there.
+
+use crate::transactions::{GROUP, Half, Transactions};
+use metadata::error::Error;
+use protocol::message::record::RecordView;
+use protocol::model::names as topics;
+use shard::message::{OwnedMessage, decode};
+
+/// Log position, queue offset and store time of the original half message, separated by spaces.
+pub(super) const ORIGIN: &str = "HALF_CARRIED_FROM";
+
+/// Where and when a transaction's first half message was stored.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Origin {
+    /// Log position and queue offset.
+    pub(super) place: (u64, i64),
+    pub(super) stored_ms: i64,
+}
+
+impl Origin {
+    /// The origin of a carried half message; `None` for an original.
+    pub(super) fn of(half: &RecordView<'_>) -> Option<Origin> {
+        let mut fields = half.property(ORIGIN)?.split(' ');
+        Some(Origin {
+            place: (fields.next()?.parse().ok()?, fields.next()?.parse().ok()?),
+            stored_ms: fields.next()?.parse().ok()?,
+        })
+    }
+}
+
+impl Transactions {
+    /// The position of the oldest half message that a start or a new master would inspect.
+    ///
+    /// # Errors
+    /// When the queue cannot be read.
+    pub async fn oldest_live_position(&self) -> Result<Option<u64>, Error> {
+        let queue_id = self.half_queue();
+        let Some(queue) = self.shard.engine.find_queue(topics::TRANS_HALF_TOPIC, queue_id.get()) else {
+            return Ok(None);
+        };
+        let offsets = &self.shard.consumer_offsets;
+        let oldest_open = offsets.borrow().offset(topics::TRANS_HALF_TOPIC, GROUP, queue_id);
+        self.shard.first_position(queue, oldest_open.unwrap_or(0)).await
+    }
+
+    /// Carries the open half messages below a log position.
+    ///
+    /// # Errors
+    /// When a half message cannot be read or appended.
+    pub async fn carry_below(&self, below: u64) -> Result<(), Error> {
+        self.loaded().await;
+        let old: Vec<(i64, u64)> = {
+            let open = self.open.borrow();
+            let places = open.halves.iter().map(|(&offset, half)| (offset, half.position));
+            places.take_while(|&(_offset, position)| position < below).collect()
+        };
+        let carried = async {
+            for (queue_offset, position) in old {
+                self.carry_one(queue_offset, position).await?;
+                runtime::yield_now().await;
+            }
+            Ok(())
+        };
+        let carried = carried.await;
+        self.save();
+        carried
+    }
+
+    async fn carry_one(&self, queue_offset: i64, position: u64) -> Result<(), Error> {
+        let record = self.shard.read_pending(position).await?;
+        let still_open = self.open.borrow().halves.get(&queue_offset).copied();
+        let Some(half) = still_open.filter(|_half| !self.ending.borrow().contains(&queue_offset)) else {
+            return Ok(());
+        };
+        let Some(record) = record else {
+            self.open.borrow_mut().remove(queue_offset);
+            return Ok(());
+        };
+        let view = decode(&record)?;
+        let origin = Origin::of(&view).unwrap_or(Origin {
+            place: (position, queue_offset),
+            stored_ms: view.store_timestamp,
+        });
+        let mut copy = OwnedMessage::of_record(&view);
+        copy.tag_hash = super::number_of(&view);
+        let text = format!("{} {} {}", origin.place.0, origin.place.1, origin.stored_ms);
+        copy.set_property(ORIGIN, &text);
+        let copy_offset = self.next_offset(topics::TRANS_HALF_TOPIC, copy.queue_id);
+        self.shard.append_carried(&[copy, self.end_of(queue_offset)], &[])?;
+        runtime::mark!("half message carried forward");
+        let mut open = self.open.borrow_mut();
+        open.remove(queue_offset);
+        let appended = open.remove(copy_offset).expect("appending a half message opens it");
+        let copy = Half {
+            check_at: half.check_at,
+            checks: half.checks,
+            origin: Some(origin.place),
+            ..appended
+        };
+        open.insert(copy_offset, copy);
+        Ok(())
+    }
+}

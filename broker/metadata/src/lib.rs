@@ -1,0 +1,15 @@
+//! Topics, subscription groups, users and connected clients: their tables, log records and files.
+//!
+//! The tables only decide and do no I/O. `shard::control` logs their changes and distributes them to the cores.
+
+pub mod accounts;
+pub mod attributes;
+pub mod clients;
+pub mod copies;
+pub mod error;
+pub mod meta;
+pub mod news;
+pub mod request_modes;
+pub mod static_topics;
+pub mod subscription_groups;
+pub mod topics;

@@ -1,0 +1,255 @@
+//! Refuses to copy an Apache master, or to take over from it, when that would lose state that `migrationAcceptLoss` does not name.
+//!
+//! The master's configuration and topics are checked before each connection. Pops are in flight as long as consumers run, so they are checked
+//! at the takeover, in the copied log.
+
+use crate::apache::{ask, empty_queues};
+use crate::replica::Replica;
+use bytes::Bytes;
+use engine::{ReadError, ReadRequest};
+use protocol::body::lenient;
+use protocol::body::topic::TopicConfigAndMappingSerializeWrapper;
+use protocol::message::properties::names;
+use protocol::message::record::{RecordView, Records};
+use protocol::migration::{InFlightPops, Loss, REVIVE_GROUP, REVIVE_TOPIC_PREFIX, Refusal};
+use protocol::model::names::TIMER_TOPIC;
+use protocol::model::{QueueId, QueueOffset};
+use protocol::request_code::RequestCode;
+use remoting::RpcClient;
+use runtime::file;
+use shard::context::PerCore;
+use std::collections::BTreeMap;
+use std::io;
+use std::ops::Range;
+use std::path::PathBuf;
+use std::rc::Rc;
+
+const KEY: &str = "migrationAcceptLoss=";
+/// Holds the reason while the copy is refused, so that a takeover does not start a master on an incomplete store.
+const REFUSED: &str = "apache-copy-refused";
+/// Apache's timer delivers in order of due time, but with several threads: a copy may overtake others by less than this.
+const TIMER_REORDERING_MS: i64 = 60_000;
+const MESSAGES_PER_READ: usize = 1024;
+
+/// Settings of the master that keep state where the copy cannot read it.
+const SETTINGS: [(&str, &str, Loss); 5] = [
+    ("storeType", "defaultRocksDB", Loss::RocksDbMetadata),
+    ("configManagerVersion", "v2", Loss::RocksDbMetadata),
+    ("transRocksDBEnable", "true", Loss::RocksDbTransactions),
+    ("timerRocksDBEnable", "true", Loss::RocksDbTimers),
+    ("popConsumerKVServiceEnable", "true", Loss::RocksDbPops),
+];
+
+fn accepted(replica: &Replica) -> Result<Vec<Loss>, String> {
+    let settings = replica.settings();
+    let names = settings.config.migration_accept_loss.as_deref().unwrap_or_default();
+    Loss::parse_list(names).map_err(|problem| format!("{KEY}{names}: {problem}"))
+}
+
+fn refusal_file(replica: &Replica) -> PathBuf {
+    replica.settings().config.store_path_root_dir.join(REFUSED)
+}
+
+/// Checks a master before its log is copied. `log_has_gap`: it has deleted a part of its log that is not here.
+pub(super) async fn check_master(
+    replica: &Replica,
+    rpc: &RpcClient,
+    master: &str,
+    log_has_gap: bool,
+) -> Result<(), String> {
+    let config = ask(rpc, master, RequestCode::GET_BROKER_CONFIG).await?;
+    let mut found = losses_by_settings(&String::from_utf8_lossy(&config));
+    if log_has_gap {
+        found.extend(expired_compacted_topics(rpc, master).await?);
+    }
+    let checked = accepted(replica)
+        .and_then(|accepted| Refusal::check(found, &accepted, KEY).map_err(|refusal| refusal.to_string()));
+    let path = refusal_file(replica);
+    let recorded = match &checked {
+        Err(refusal) => file::replace(&path, refusal.clone().into_bytes()).await,
+        Ok(()) => file::remove(&path).await,
+    };
+    match recorded {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(format!("{}: {error}", path.display())),
+        _ => checked,
+    }
+}
+
+/// Apache writes one unescaped `key=value` per line.
+fn losses_by_settings(config: &str) -> Vec<(Loss, String)> {
+    let mut found: BTreeMap<Loss, String> = BTreeMap::new();
+    for (key, value) in config.lines().filter_map(|line| line.split_once('=')) {
+        let is_set =
+            |(name, risky, _): &&(&str, &str, Loss)| *name == key.trim() && value.trim().eq_ignore_ascii_case(risky);
+        if let Some((name, risky, loss)) = SETTINGS.iter().find(is_set) {
+            found.insert(*loss, format!("the master has {name}={risky}"));
+        }
+    }
+    found.into_iter().collect()
+}
+
+async fn expired_compacted_topics(rpc: &RpcClient, master: &str) -> Result<Option<(Loss, String)>, String> {
+    let body = ask(rpc, master, RequestCode::GET_ALL_TOPIC_CONFIG).await?;
+    let topics: TopicConfigAndMappingSerializeWrapper =
+        lenient::from_slice(&body).map_err(|error| format!("the topics of {master}: {error}"))?;
+    let mut expired = Vec::new();
+    for (topic, config) in topics.topic_config_table {
+        let policy = config.attributes.get("cleanup.policy");
+        if policy.is_some_and(|policy| policy.eq_ignore_ascii_case("COMPACTION"))
+            && let Some(stats) = empty_queues::stats_of(rpc, master, &topic).await?
+            && stats
+                .offset_table
+                .into_iter()
+                .any(|(_queue, offsets)| offsets.min_offset > 0)
+        {
+            expired.push(topic);
+        }
+    }
+    let found = format!(
+        "the master's commitlog no longer has the oldest messages of the compacted topics {}",
+        expired.join(", ")
+    );
+    Ok((!expired.is_empty()).then_some((Loss::CompactedTopics, found)))
+}
+
+/// Checks the store before this broker becomes master.
+pub(super) async fn check_takeover(replica: &Rc<Replica>) -> Result<(), String> {
+    let path = refusal_file(replica);
+    match file::read(&path).await {
+        Ok(reason) => {
+            return Err(format!(
+                "this store is not a complete copy of the Apache master; fix: start it as a slave again and let it catch up, or delete {} \
+                 to take over with what it has. The copy had stopped with: {}",
+                path.display(),
+                String::from_utf8_lossy(&reason)
+            ));
+        }
+        Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+        Err(error) => return Err(format!("{}: {error}", path.display())),
+    }
+    let accepted = accepted(replica)?;
+    if accepted.contains(&Loss::InFlightPops) {
+        return Ok(());
+    }
+    let found = in_flight_pops(replica).await?.map(|found| (Loss::InFlightPops, found));
+    Refusal::check(found.into_iter().collect(), &accepted, KEY).map_err(|refusal| refusal.to_string())
+}
+
+/// A queue of the timer topic or of a revive topic.
+#[derive(Clone, Debug)]
+struct PopQueue {
+    topic: String,
+    id: QueueId,
+    offsets: Range<i64>,
+    revived: Option<i64>,
+}
+
+async fn in_flight_pops(replica: &Rc<Replica>) -> Result<Option<String>, String> {
+    let (timers, revives): (Vec<_>, Vec<_>) = pop_queues(replica)
+        .await
+        .into_iter()
+        .partition(|queue| queue.topic == TIMER_TOPIC);
+    let due_ms = |record: &RecordView<'_>| {
+        record
+            .property(names::TIMER_OUT_MS)
+            .and_then(|due| due.parse::<i64>().ok())
+    };
+    let mut revived: BTreeMap<String, BTreeMap<i32, i64>> = BTreeMap::new();
+    let mut delivered_to = None;
+    for queue in &revives {
+        let row = revived.entry(format!("{}@{REVIVE_GROUP}", queue.topic)).or_default();
+        row.extend(queue.revived.map(|offset| (queue.id.to_wire(), offset)));
+        let last = queue.offsets.start.max(queue.offsets.end - 1);
+        scan(replica, queue, last, |record| {
+            delivered_to = delivered_to.max(due_ms(record))
+        })
+        .await?;
+    }
+    // Timer messages that were due earlier have a copy in the revive topic. Skipping them bounds the memory.
+    let horizon = delivered_to.map_or(i64::MIN, |due| due.saturating_sub(TIMER_REORDERING_MS));
+    let mut pops = InFlightPops::new(revived);
+    for queue in timers.iter().chain(&revives) {
+        let observe = |record: &RecordView<'_>| {
+            if record.topic != TIMER_TOPIC || due_ms(record).is_none_or(|due| due >= horizon) {
+                pops.observe(record);
+            }
+        };
+        scan(replica, queue, queue.offsets.start, observe).await?;
+    }
+    Ok(pops.describe())
+}
+
+async fn pop_queues(replica: &Replica) -> Vec<PopQueue> {
+    let of_cores = replica.call_all(|replica| async move {
+        let mut found = Vec::new();
+        for shard in replica.own_shards() {
+            shard.engine.for_each_queue(|_slot, topic, id, (min, max)| {
+                if let Some(id) =
+                    QueueId::new(id).filter(|_id| topic == TIMER_TOPIC || topic.starts_with(REVIVE_TOPIC_PREFIX))
+                {
+                    found.push(PopQueue {
+                        topic: topic.to_owned(),
+                        id,
+                        offsets: min.0..max.0,
+                        revived: shard.consumer_offsets.borrow().offset(topic, REVIVE_GROUP, id),
+                    });
+                }
+            });
+        }
+        found
+    });
+    of_cores.await.into_iter().flatten().collect()
+}
+
+/// Visits the records of a queue from `from` to its end.
+async fn scan(
+    replica: &Rc<Replica>,
+    queue: &PopQueue,
+    mut from: i64,
+    mut visit: impl FnMut(&RecordView<'_>),
+) -> Result<(), String> {
+    let home = replica.map.core_of(replica.map.home(&queue.topic, queue.id));
+    while from < queue.offsets.end {
+        let failed = |cause: String| {
+            format!(
+                "failed to read {} at offset {from} to find in-flight pops: {cause}",
+                queue.topic
+            )
+        };
+        let wanted = queue.clone();
+        let batch = replica
+            .call(home, move |replica| async move { read(&replica, &wanted, from).await })
+            .await;
+        let (parts, next) = batch.ok_or("the broker is stopping")?.map_err(failed)?;
+        for record in parts.iter().flat_map(|part| Records::new(part)) {
+            visit(&record.map_err(|error| failed(error.to_string()))?);
+        }
+        if next <= from {
+            return Err(failed("the queue ends early".to_owned()));
+        }
+        from = next;
+    }
+    Ok(())
+}
+
+async fn read(replica: &Replica, queue: &PopQueue, from: i64) -> Result<(Vec<Bytes>, i64), String> {
+    let shard = replica
+        .home_shard(&queue.topic, queue.id)
+        .map_err(|error| error.to_string())?;
+    let request = ReadRequest {
+        queue: shard
+            .engine
+            .find_queue(&queue.topic, queue.id.get())
+            .ok_or("the queue was deleted")?,
+        from: QueueOffset(from),
+        max_messages: MESSAGES_PER_READ,
+        max_bytes: None,
+        filter: None,
+    };
+    match shard.engine.unchecked().read(&request).await {
+        Ok(read) => Ok((read.records, read.next.0)),
+        // A hole that the master's log had too.
+        Err(ReadError::Lost { queue_offsets, .. }) => Ok((Vec::new(), queue_offsets.end)),
+        Err(error) => Err(error.to_string()),
+    }
+}

@@ -1,0 +1,91 @@
+//! Replicating the effects of a corrupt range of the master's log, whose records a slave cannot get.
+//!
+//! After skipping such a range, the slave reconnects and requests the master's metadata. With it come the queue offsets and
+//! deletions that the range held. Earlier releases ignore those records.
+
+use engine::{MetaRecord, Shard};
+use metadata::meta::{Gone, Meta};
+use protocol::model::ShardId;
+use shard::control::Control;
+use shard::core_shard::CoreShard;
+use std::collections::BTreeMap;
+use std::io;
+
+/// The metadata kind on the wire. It never appears in a log.
+pub(crate) const KIND: u16 = u16::MAX - 1;
+
+/// The records for a slave whose log ends at `position`.
+pub(crate) async fn records(engine: &Shard, position: u64) -> io::Result<impl Iterator<Item = MetaRecord> + use<>> {
+    let effects = engine.gap_effects(position).await.map_err(io::Error::other)?;
+    Ok(effects.into_iter().map(|payload| MetaRecord { kind: KIND, payload }))
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Table {
+    Topics,
+    Groups,
+    Accounts,
+}
+
+/// The slave's topics, groups and accounts that the master's snapshot has not named so far, each with the record that deletes it.
+///
+/// A snapshot only adds and updates, so it does not replace a deletion that was lost in a gap.
+#[derive(Debug, Default)]
+pub(crate) struct Unconfirmed(BTreeMap<(Table, String), Meta>);
+
+impl Unconfirmed {
+    /// All entries of the control tables, if this shard holds them and its log has a gap.
+    pub(crate) fn of(shard: &CoreShard) -> Unconfirmed {
+        let has_gap = shard.id == ShardId::ZERO && !shard.engine.damage().is_empty();
+        let snapshot = shard
+            .context
+            .local::<Control>()
+            .filter(|_control| has_gap)
+            .map(|control| control.records());
+        Unconfirmed(snapshot.iter().flatten().filter_map(deletion_of).collect())
+    }
+
+    pub(crate) fn confirm(&mut self, record: &MetaRecord) {
+        if !self.0.is_empty()
+            && let Ok(Some(meta)) = Meta::decode_known(record)
+            && let Some((key, _deletion)) = deletion_of(&meta)
+        {
+            self.0.remove(&key);
+        }
+    }
+
+    /// Call when the snapshot is complete.
+    pub(crate) fn delete(&mut self, shard: &CoreShard) {
+        for ((table, name), deletion) in std::mem::take(&mut self.0) {
+            tracing::warn!(?table, name, "deleted an entry that the master does not have");
+            shard.apply_replicated(&deletion.to_record());
+        }
+    }
+}
+
+fn deletion_of(meta: &Meta) -> Option<((Table, String), Meta)> {
+    let gone = |version, name: &String| Gone {
+        version,
+        name: name.clone(),
+    };
+    let (table, name, deletion) = match meta {
+        Meta::Topic(topic) => {
+            let name = &topic.config.topic_name;
+            (Table::Topics, name, Meta::TopicGone(gone(topic.version, name)))
+        }
+        Meta::SubscriptionGroup(group) => {
+            let name = &group.config.group_name;
+            (
+                Table::Groups,
+                name,
+                Meta::SubscriptionGroupGone(gone(group.version, name)),
+            )
+        }
+        Meta::Account(account) => {
+            let name = &account.username;
+            (Table::Accounts, name, Meta::AccountGone(name.clone()))
+        }
+        _ => return None,
+    };
+    Some(((table, name.clone()), deletion))
+}

@@ -1,0 +1,15 @@
+//! Replicating the offsets of queues whose messages have expired, which no remaining batch of the log mentions.
+//!
+//! The master sends them with the initial metadata of every connection, so a slave that joined under an earlier release is
+//! corrected too. Earlier releases ignore the record.
+
+use engine::{MetaRecord, Shard};
+
+/// The metadata kind on the wire. It never appears in a log.
+pub(crate) const KIND: u16 = u16::MAX;
+
+/// The records to send to a slave.
+pub(crate) async fn records(engine: &Shard) -> impl Iterator<Item = MetaRecord> + use<> {
+    let chunks = engine.queue_floors().await;
+    chunks.into_iter().map(|payload| MetaRecord { kind: KIND, payload })
+}

@@ -1,0 +1,169 @@
+//! What a broker remembers about its own log across restarts, in `replicaState.json`: how much of it is known to be
+//! acknowledged, and whether it may be out of date.
+//!
+//! The positions are lower bounds, written once a second off the send path. They forbid truncation and never permit it.
+
+use crate::replica::Replica;
+use crate::state_files;
+use config::settings::Settings;
+use protocol::model::ShardId;
+use runtime::file;
+use runtime::sync::Semaphore;
+use serde::{Deserialize, Serialize};
+use shard::context::PerCore;
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::io;
+use std::path::PathBuf;
+use std::rc::Rc;
+use std::time::Duration;
+
+const SAVE_INTERVAL: Duration = Duration::from_secs(1);
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+struct Stored {
+    /// By shard.
+    acknowledged: BTreeMap<u8, u64>,
+    /// The file identity of `store.json` when the log was last known to be current. Copying the files changes it.
+    store_file: Option<String>,
+    /// A later start can no longer tell from the store itself that the tail was lost.
+    lost_tail: bool,
+}
+
+/// The state of this replica. Every core reads it at the start; core 0 maintains it.
+#[derive(Debug)]
+pub struct ReplicaState {
+    path: PathBuf,
+    stored: RefCell<Stored>,
+    store_file: String,
+    restored: Cell<bool>,
+    lost_tail: Cell<bool>,
+    save_failed: Cell<bool>,
+    saving: Semaphore,
+}
+
+impl ReplicaState {
+    /// Reads the state of an existing store.
+    ///
+    /// # Errors
+    /// A file that is corrupt or stays unreadable.
+    pub async fn read(settings: &Settings) -> Result<ReplicaState, String> {
+        let root = &settings.config.store_path_root_dir;
+        let (path, store_json) = (root.join("replicaState.json"), root.join("store.json"));
+        let stored: Option<Stored> = state_files::read(&path).await.map_err(|error| {
+            format!(
+                "failed to read {}: {error}; fix: repair the disk, or delete the file if it is corrupt",
+                path.display()
+            )
+        })?;
+        let stored = stored.unwrap_or_default();
+        let store_file = state_files::retry(|| runtime::file_identity::of(&store_json)).await;
+        let store_file = store_file.map_err(|error| format!("failed to inspect {}: {error}", store_json.display()))?;
+        Ok(ReplicaState {
+            path,
+            restored: Cell::new(stored.store_file.as_ref().is_some_and(|before| *before != store_file)),
+            lost_tail: Cell::new(stored.lost_tail),
+            stored: RefCell::new(stored),
+            store_file,
+            save_failed: Cell::new(false),
+            saving: Semaphore::new(1),
+        })
+    }
+
+    /// The persisted position below which a shard's log is known to be acknowledged.
+    #[must_use]
+    pub fn acknowledged(&self, shard: ShardId) -> u64 {
+        self.stored
+            .borrow()
+            .acknowledged
+            .get(&shard.get())
+            .copied()
+            .unwrap_or(0)
+    }
+
+    /// Whether the store was copied or restored and has not been compared with another replica since.
+    #[must_use]
+    pub fn is_restored(&self) -> bool {
+        self.restored.get()
+    }
+
+    /// Whether the log may lack acknowledged messages that it once had.
+    #[must_use]
+    pub fn has_lost_tail(&self) -> bool {
+        self.lost_tail.get()
+    }
+
+    /// Whether a restart would still know that.
+    #[must_use]
+    pub fn has_recorded_lost_tail(&self) -> bool {
+        self.lost_tail.get() && self.stored.borrow().lost_tail
+    }
+
+    pub fn set_lost_tail(&self, lost: bool) {
+        self.lost_tail.set(lost);
+    }
+
+    /// Saves the state now and, for a broker that `replicates`, whenever it has changed. A master without controllers is
+    /// never asked to truncate, so it does not pay for that.
+    pub fn start(self: &Rc<Self>, replica: &Rc<Replica>, replicates: bool) {
+        let (this, replica) = (Rc::clone(self), Rc::clone(replica));
+        runtime::spawn(async move {
+            this.save(&replica).await;
+            while replicates || this.save_failed.get() {
+                runtime::sleep(SAVE_INTERVAL).await;
+                this.save(&replica).await;
+            }
+        });
+    }
+
+    /// As [`ReplicaState::save`]; a stalled disk does not hold up the exit.
+    pub async fn save_before_exit(&self, replica: &Replica) {
+        let _late = runtime::timeout(SAVE_INTERVAL, self.save(replica)).await;
+    }
+
+    /// Saves the state if it has changed. A failure is logged; the earlier content stays valid.
+    pub(crate) async fn save(&self, replica: &Replica) {
+        let _permit = self.saving.acquire().await;
+        let of_core = |replica: Rc<Replica>| async move {
+            let shards = replica.own_shards();
+            let positions = shards.map(|shard| (shard.id.get(), shard.acknowledged_position()));
+            (positions.collect::<Vec<_>>(), is_current(&replica))
+        };
+        let cores = replica.call_all(of_core).await;
+        if cores.len() < replica.map.cores() {
+            return;
+        }
+        if cores.iter().all(|(_positions, current)| *current) {
+            self.restored.set(false);
+        }
+        let before = self.stored.borrow().clone();
+        let stored = Stored {
+            acknowledged: cores.into_iter().flat_map(|(positions, _current)| positions).collect(),
+            store_file: match self.restored.get() {
+                true => before.store_file.clone(),
+                false => Some(self.store_file.clone()),
+            },
+            lost_tail: self.lost_tail.get(),
+        };
+        if stored == before {
+            return;
+        }
+        let written = self.write(&stored).await;
+        let failed_before = self.save_failed.replace(written.is_err());
+        match written {
+            Ok(()) => *self.stored.borrow_mut() = stored,
+            Err(_again) if failed_before => {}
+            Err(error) => tracing::warn!(path = %self.path.display(), %error, "failed to save the replica state"),
+        }
+    }
+
+    async fn write(&self, stored: &Stored) -> io::Result<()> {
+        file::replace(&self.path, serde_json::to_vec(stored)?).await
+    }
+}
+
+/// Whether the logs of a core are the master's, or have caught up with the master's since the start.
+pub(crate) fn is_current(replica: &Replica) -> bool {
+    !replica.is_slave() || replica.own_shards().all(|shard| shard.copying.caught_up.get())
+}

@@ -1,0 +1,68 @@
+//! Gives a topic's consumer groups an offset in the queues that are added to it.
+//!
+//! A group without an offset counts as new, and may start at the newest message. It would skip what was sent to an added queue
+//! before its first request there.
+
+use crate::context::PerCore;
+use crate::store::MessageStore;
+use metadata::error::Error;
+use protocol::body::topic::TopicConfig;
+use protocol::model::QueueId;
+use std::collections::BTreeSet;
+use std::ops::Range;
+use std::sync::Arc;
+
+/// Commits the offsets for an update of a topic. Runs before the update, so that no send can come first.
+///
+/// # Errors
+/// When a log refuses the offsets.
+pub async fn prepare(store: &MessageStore, wanted: &TopicConfig) -> Result<(), Error> {
+    let Some(queues) = added(store, wanted) else {
+        return Ok(());
+    };
+    let topic: Arc<str> = wanted.topic_name.as_str().into();
+    let groups = Arc::new(store.groups_with_offsets(&topic).await);
+    let committed = store.call_all(move |store| {
+        commit_starts(&store, &topic, queues.clone(), &groups);
+        async move {
+            for shard in store.own_shards() {
+                shard.save_consumer_offsets().await?;
+            }
+            Ok(())
+        }
+    });
+    committed.await.into_iter().collect()
+}
+
+/// The queues that become readable or writable. `None` also for counts that the update will refuse.
+fn added(store: &MessageStore, wanted: &TopicConfig) -> Option<Range<u32>> {
+    let tables = store.tables.borrow();
+    let current = tables.topic(&wanted.topic_name)?;
+    let count = |count: i32| {
+        u32::try_from(count)
+            .ok()
+            .filter(|_count| count <= metadata::topics::QUEUES_MAX)
+    };
+    let (read, write) = (count(wanted.read_queue_nums)?, count(wanted.write_queue_nums)?);
+    let grows = read > current.read_queues || write > current.write_queues;
+    // The offsets of a static topic are logical.
+    (grows && tables.static_topic(&wanted.topic_name).is_none())
+        .then(|| current.read_queues.min(current.write_queues)..read.max(write))
+}
+
+fn commit_starts(store: &MessageStore, topic: &str, queues: Range<u32>, groups: &BTreeSet<String>) {
+    for queue_id in queues.filter_map(QueueId::new) {
+        let Some(shard) = store.shard(store.map.home(topic, queue_id)) else {
+            continue;
+        };
+        let queue = shard.engine.find_queue(topic, queue_id.get());
+        let bounds = queue.map(|queue| (shard.engine.bounds(queue).0.0, shard.engine.next_queue_offset(queue).0));
+        let (min, end) = bounds.unwrap_or((0, 0));
+        // A queue that returns with old messages leaves the start to each group's own setting.
+        for group in groups.iter().filter(|_group| min == end) {
+            if shard.consumer_offsets.borrow().offset(topic, group, queue_id).is_none() {
+                shard.commit_consumer_offset(group, topic, queue_id, end);
+            }
+        }
+    }
+}

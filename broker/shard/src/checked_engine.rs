@@ -1,0 +1,183 @@
+//! A shard's engine, with the methods that read or append messages replaced by ones that need a [`Permit`].
+//!
+//! So a handler that forgets to authorize does not compile. The broker's own work, such as timers and replication, goes through
+//! [`CheckedEngine::unchecked`].
+
+use crate::context::Context;
+use crate::message::decode;
+use crate::requests::Request;
+use crate::{admission, in_flight_copies};
+use auth::Permit;
+use bytes::Bytes;
+use engine::{AppendError, Appended, KeyRequest, KeyResult, NewMessage, ReadError, ReadRequest, ReadResult};
+use metadata::error::Error;
+use protocol::access::Action;
+use protocol::message::properties::names;
+use protocol::model::{PhysicalOffset, QueueId, names as topics};
+use std::ops::Deref;
+
+/// The engine of a shard. Everything but access to messages is that of [`engine::Shard`].
+#[derive(Debug)]
+pub struct CheckedEngine(engine::Shard);
+
+/// A read of a permitted topic.
+#[derive(Debug)]
+pub struct PermittedRead(ReadRequest);
+
+/// A record that was found by its offset, so that its topic is still to be authorized.
+#[derive(Debug)]
+pub struct LockedRecord {
+    record: Bytes,
+    topic: String,
+}
+
+impl From<engine::Shard> for CheckedEngine {
+    fn from(engine: engine::Shard) -> CheckedEngine {
+        CheckedEngine(engine)
+    }
+}
+
+impl Deref for CheckedEngine {
+    type Target = engine::Shard;
+
+    fn deref(&self) -> &engine::Shard {
+        &self.0
+    }
+}
+
+impl Deref for PermittedRead {
+    type Target = ReadRequest;
+
+    fn deref(&self) -> &ReadRequest {
+        &self.0
+    }
+}
+
+impl CheckedEngine {
+    /// For work that no client has requested, or whose request is authorized on the whole cluster.
+    #[must_use]
+    pub fn unchecked(&self) -> &engine::Shard {
+        &self.0
+    }
+
+    /// Binds a read to the permit for its queue.
+    ///
+    /// # Panics
+    /// The read is of another queue.
+    #[must_use]
+    pub fn permit_read(&self, permit: &Permit<&str>, queue_id: QueueId, read: ReadRequest) -> PermittedRead {
+        let permitted = self.0.find_queue(permit.topic(), queue_id.get());
+        assert_eq!(permitted, Some(read.queue), "the permit is for another queue");
+        PermittedRead(read)
+    }
+
+    /// As [`engine::Shard::read_hot`].
+    #[must_use]
+    pub fn read_hot(&self, read: &PermittedRead) -> Option<ReadResult> {
+        self.0.read_hot(read)
+    }
+
+    /// As [`engine::Shard::read`].
+    ///
+    /// # Errors
+    /// The store cannot be read.
+    pub async fn read(&self, read: &PermittedRead) -> Result<ReadResult, ReadError> {
+        self.0.read(read).await
+    }
+
+    /// The messages of the permitted topic that have a key.
+    ///
+    /// # Errors
+    /// The store cannot be read.
+    pub async fn query(
+        &self,
+        permit: &Permit<impl Deref<Target = str>>,
+        key: &str,
+        store_time_ms: (i64, i64),
+        max: usize,
+    ) -> Result<KeyResult, Error> {
+        let request = KeyRequest {
+            topic: permit.topic(),
+            key,
+            store_time_ms,
+            max,
+        };
+        let found = self.0.query(&request).await;
+        found.map_err(|error| Error::store("searching by key", &error))
+    }
+
+    /// The record at an offset that a client has named.
+    ///
+    /// # Errors
+    /// The store cannot be read.
+    pub async fn record_at(&self, offset: PhysicalOffset) -> Result<Option<LockedRecord>, Error> {
+        let record = self.0.record_at(offset).await;
+        let record = record.map_err(|error| Error::store("reading the message", &error))?;
+        record.map(LockedRecord::new).transpose()
+    }
+
+    /// As [`engine::Shard::append`].
+    ///
+    /// # Errors
+    /// The store rejects it.
+    ///
+    /// # Panics
+    /// The message is of another topic.
+    #[inline]
+    pub fn append(&self, permit: &Permit<&str>, message: &NewMessage<'_>) -> Result<Appended, AppendError> {
+        assert_eq!(message.topic, permit.topic(), "the permit is for another topic");
+        self.0.append(message)
+    }
+
+    /// As [`engine::Shard::append_all`].
+    ///
+    /// # Errors
+    /// The store rejects them.
+    ///
+    /// # Panics
+    /// A message is of another topic.
+    pub fn append_all(&self, permit: &Permit<&str>, messages: &[NewMessage<'_>]) -> Result<Vec<Appended>, AppendError> {
+        let is_permitted = messages.iter().all(|message| message.topic == permit.topic());
+        assert!(is_permitted, "the permit is for another topic");
+        self.0.append_all(messages)
+    }
+}
+
+impl LockedRecord {
+    fn new(record: Bytes) -> Result<LockedRecord, Error> {
+        let topic = decode(&record)?.topic.to_owned();
+        Ok(LockedRecord { record, topic })
+    }
+
+    /// The original message, if this is the copy of one that was in flight when its segment expired.
+    ///
+    /// # Errors
+    /// The record is corrupt.
+    pub fn into_original(self) -> Result<LockedRecord, Error> {
+        let original = in_flight_copies::original_of(&decode(&self.record)?);
+        original.map_or(Ok(self), LockedRecord::new)
+    }
+
+    /// The record, if it is a half message. It then belongs to the topic that it was sent to.
+    #[must_use]
+    pub fn into_half(self) -> Option<LockedRecord> {
+        let view = decode(&self.record).ok()?;
+        let topic = view.property(names::REAL_TOPIC)?.to_owned();
+        (self.topic == topics::TRANS_HALF_TOPIC).then_some(LockedRecord { topic, ..self })
+    }
+
+    /// The topic whose permissions apply.
+    #[must_use]
+    pub fn topic(&self) -> &str {
+        &self.topic
+    }
+
+    /// The record.
+    ///
+    /// # Errors
+    /// The sender of the request lacks the permission on its topic.
+    pub fn unlock(self, context: &Context, request: &Request, action: Action) -> Result<Bytes, Error> {
+        admission::permit(context, request, action, self.topic()).map(drop)?;
+        Ok(self.record)
+    }
+}

@@ -1,0 +1,174 @@
+//! The state of a core that every layer uses: settings, table copies, role, statistics, connections and the mailbox.
+//!
+//! A context refers to no shard and no feature, and never leaves its thread.
+
+mod mailbox;
+mod responses;
+
+pub use mailbox::{CoreMessage, PerCore};
+
+use crate::map::ShardMap;
+use config::settings::Settings;
+use metadata::copies::{TableCopies, TableUpdate};
+use protocol::message::id::UniqueIdMaker;
+use protocol::model::names as topics;
+use remoting::Connections;
+use remoting::access::Refusals;
+use runtime::mailbox::Post;
+use stats::CoreStats;
+use std::any::{Any, TypeId};
+use std::cell::{Cell, RefCell};
+use std::fmt;
+use std::rc::{Rc, Weak};
+use std::sync::Arc;
+
+/// Master or slave.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Role {
+    /// It takes messages.
+    Master {
+        /// Since this epoch; 0 without a controller.
+        epoch: i32,
+    },
+    /// It copies its master, or waits for one.
+    Slave,
+}
+
+pub struct Context {
+    /// The number of this core.
+    pub index: usize,
+    pub map: ShardMap,
+    pub connections: Connections,
+    /// This core's copy of the control tables.
+    pub tables: RefCell<TableCopies>,
+    pub stats: CoreStats,
+    /// Counts and logs requests that failed authentication or authorization.
+    pub refusals: Refusals,
+    /// Replaced as a whole when the configuration changes. Each core has its own copy, because every request clones the `Arc`, and a
+    /// shared reference count would move between CPU caches.
+    settings: RefCell<Arc<Settings>>,
+    role: Cell<Role>,
+    in_sync: RefCell<Option<Rc<[u32]>>>,
+    unique_ids: RefCell<UniqueIdMaker>,
+    post: Post<CoreMessage>,
+    /// The [`PerCore`] values of this core. They own the context, so the references are weak.
+    layers: RefCell<Vec<(TypeId, Weak<dyn Any>)>>,
+}
+
+impl Context {
+    #[must_use]
+    pub fn new(map: ShardMap, settings: &Settings, post: Post<CoreMessage>, connections: Connections) -> Rc<Context> {
+        let maker = u32::try_from(post.core()).unwrap_or(u32::MAX);
+        let mut tables = TableCopies::default();
+        tables.light_queues = settings.config.enable_lmq;
+        let role = if settings.starts_as_slave() {
+            Role::Slave
+        } else {
+            Role::Master { epoch: 0 }
+        };
+        let context = Context {
+            index: post.core(),
+            map,
+            connections,
+            tables: RefCell::new(tables),
+            stats: CoreStats::default(),
+            refusals: Refusals::default(),
+            settings: RefCell::new(Arc::new(settings.clone())),
+            role: Cell::new(role),
+            in_sync: RefCell::default(),
+            unique_ids: RefCell::new(UniqueIdMaker::new(settings.store_host.ip(), std::process::id(), maker)),
+            post,
+            layers: RefCell::default(),
+        };
+        Rc::new(context).register()
+    }
+
+    /// The configuration as it is now.
+    #[must_use]
+    pub fn settings(&self) -> Arc<Settings> {
+        Arc::clone(&self.settings.borrow())
+    }
+
+    /// Replaces the configuration of this core with the result of [`Settings::reconfigured`].
+    pub fn set_settings(&self, settings: &Settings) {
+        assert!(
+            self.settings.borrow().enlisted == settings.enlisted,
+            "a configuration change must not change the broker's identity"
+        );
+        *self.settings.borrow_mut() = Arc::new(settings.clone());
+        self.tables.borrow_mut().light_queues = settings.config.enable_lmq;
+    }
+
+    #[must_use]
+    pub fn role(&self) -> Role {
+        self.role.get()
+    }
+
+    /// Changes the role, and returns the previous one.
+    pub fn set_role(&self, role: Role) -> Role {
+        self.role.replace(role)
+    }
+
+    /// Whether this broker copies a master now.
+    #[must_use]
+    pub fn is_slave(&self) -> bool {
+        self.role() == Role::Slave
+    }
+
+    /// brokerId as clients and name servers know it: 0 for whoever is master.
+    #[must_use]
+    pub fn shown_id(&self) -> i64 {
+        match self.role() {
+            Role::Master { .. } => 0,
+            Role::Slave => self.settings().broker_id(),
+        }
+    }
+
+    /// The other members of the SyncStateSet, which must replicate a message before it is acknowledged. `None` unless this broker is
+    /// an elected master.
+    #[must_use]
+    pub fn in_sync(&self) -> Option<Rc<[u32]>> {
+        self.in_sync.borrow().clone()
+    }
+
+    pub(crate) fn set_in_sync(&self, others: &[u32]) {
+        let own_id = self.settings().broker_id();
+        assert!(
+            others.iter().all(|id| i64::from(*id) != own_id),
+            "broker {own_id} would count itself as a replica"
+        );
+        *self.in_sync.borrow_mut() = Some(others.into());
+    }
+
+    /// Applies a change to every core's copy of the tables; to this core's at once.
+    pub fn publish(&self, update: &TableUpdate) {
+        for other in 0..self.map.cores() {
+            if other == self.index {
+                self.tables.borrow_mut().apply(update.clone());
+            } else {
+                let update = update.clone();
+                self.run_on(other, move |context| context.tables.borrow_mut().apply(update));
+            }
+        }
+    }
+
+    /// Whether a consumer group exists according to this core's copy of the tables. LMQ groups are in no table.
+    #[must_use]
+    pub fn knows_group(&self, group: &str) -> bool {
+        self.tables.borrow().group(group).is_some()
+            || (group.starts_with(topics::LMQ_PREFIX) && self.settings().config.enable_lmq)
+    }
+
+    /// Appends a new unique id: for a message whose producer gave none.
+    pub fn make_unique_id(&self, out: &mut String) {
+        self.unique_ids.borrow_mut().make(runtime::wall_clock_ms()).push_to(out);
+    }
+}
+
+impl fmt::Debug for Context {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Context")
+            .field("index", &self.index)
+            .finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,174 @@
+//! Messaging between cores. One mailbox carries the messages of all layers, so they arrive in the order in which a core sent them.
+
+use crate::context::Context;
+use crate::requests::{Origin, Request};
+use bytes::Bytes;
+use protocol::response_code::ResponseCode;
+use runtime::sync::oneshot;
+use std::any::TypeId;
+use std::fmt;
+use std::future::Future;
+use std::rc::{Rc, Weak};
+
+type Work = Box<dyn FnOnce(&Context) + Send>;
+
+/// What cores send each other.
+#[expect(
+    clippy::large_enum_variant,
+    reason = "most messages are requests: boxing them would cost an allocation each"
+)]
+pub enum CoreMessage {
+    /// A request whose home is the receiving core.
+    Request(Request),
+    /// An answer to a request that came by the receiving core.
+    Reply {
+        /// How the request came.
+        origin: Origin,
+        /// The frame, in parts.
+        parts: Vec<Bytes>,
+    },
+    /// Answers to the sends of one group commit.
+    SendReplies {
+        /// The frames, one after the other.
+        frames: Bytes,
+        /// Whose they are, and the length of each.
+        lengths: Vec<(Origin, usize)>,
+    },
+    /// Work for the receiving core.
+    Run(Work),
+}
+
+impl fmt::Debug for CoreMessage {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            CoreMessage::Request(_) => "Request",
+            CoreMessage::Reply { .. } => "Reply",
+            CoreMessage::SendReplies { .. } => "SendReplies",
+            CoreMessage::Run(_) => "Run",
+        })
+    }
+}
+
+/// State of which each core has one instance. Work that it sends to another core runs there on the instance of the same type, so a
+/// layer reaches its own state on other cores and nothing above it.
+pub trait PerCore: Sized + 'static {
+    fn context(&self) -> &Context;
+
+    /// Makes this instance reachable. Must be called before the core receives messages.
+    #[must_use]
+    fn register(self: Rc<Self>) -> Rc<Self> {
+        let weak: Weak<Self> = Rc::downgrade(&self);
+        self.context().layers.borrow_mut().push((TypeId::of::<Self>(), weak));
+        self
+    }
+
+    /// Runs `work` on a core, which may be this one.
+    fn run_on(&self, core: usize, work: impl FnOnce(&Rc<Self>) + Send + 'static) {
+        self.context().send_work(core, work);
+    }
+
+    /// Runs `work` as a task on a core, and returns its result. `None` if the broker is stopping.
+    fn call<T, F>(
+        &self,
+        core: usize,
+        work: impl FnOnce(Rc<Self>) -> F + Send + 'static,
+    ) -> impl Future<Output = Option<T>>
+    where
+        T: Send + 'static,
+        F: Future<Output = T> + 'static,
+    {
+        async move { self.context().spawn_on(core, work).await.ok() }
+    }
+
+    /// Runs `work` on all cores concurrently, and returns the results in the order of the cores.
+    fn call_all<T, F>(&self, work: impl Fn(Rc<Self>) -> F + Clone + Send + 'static) -> impl Future<Output = Vec<T>>
+    where
+        T: Send + 'static,
+        F: Future<Output = T> + 'static,
+    {
+        async move {
+            let context = self.context();
+            let calls: Vec<_> = (0..context.map.cores())
+                .map(|core| context.spawn_on(core, work.clone()))
+                .collect();
+            let mut results = Vec::with_capacity(calls.len());
+            for call in calls {
+                results.extend(call.await.ok());
+            }
+            results
+        }
+    }
+}
+
+impl PerCore for Context {
+    fn context(&self) -> &Context {
+        self
+    }
+}
+
+impl Context {
+    /// Delivers the messages that each loop iteration sends to other cores. Never returns.
+    pub async fn run_outbox(self: Rc<Self>) {
+        self.post.run_flusher().await;
+    }
+
+    /// Handles the messages from other cores, and passes forwarded requests to `serve`. Never returns.
+    pub async fn run_inbox(self: Rc<Self>, serve: impl Fn(Request)) {
+        let mut messages = Vec::new();
+        loop {
+            self.post.receive(&mut messages).await;
+            for message in messages.drain(..) {
+                match message {
+                    CoreMessage::Request(request) => serve(request),
+                    CoreMessage::Reply { origin, parts } => self.answer(&origin, |_out| {}, parts),
+                    CoreMessage::SendReplies { frames, lengths } => self.answer_sends(&frames, &lengths),
+                    CoreMessage::Run(work) => work(&self),
+                }
+            }
+        }
+    }
+
+    /// Forwards a request to its home core, or says `[OVERLOAD]` when that core is too far behind.
+    pub fn forward(&self, core: usize, request: Request) {
+        if let Err(CoreMessage::Request(refused)) = self.post.try_send(core, CoreMessage::Request(request)) {
+            self.stats.put_refused();
+            let remark =
+                format!("[OVERLOAD]system busy, start flow control for a while: the mailbox of core {core} is full");
+            self.refuse_with(&refused.reply_to(), ResponseCode::SYSTEM_BUSY, &remark);
+        }
+    }
+
+    /// This core's instance of `L`, if it has one.
+    #[must_use]
+    pub fn local<L: PerCore>(&self) -> Option<Rc<L>> {
+        let layers = self.layers.borrow();
+        let (_type, layer) = layers.iter().find(|(known, _layer)| *known == TypeId::of::<L>())?;
+        layer.upgrade()?.downcast().ok()
+    }
+
+    fn send_work<L: PerCore>(&self, core: usize, work: impl FnOnce(&Rc<L>) + Send + 'static) {
+        let work =
+            move |context: &Context| work(&context.local().expect("layers are registered before messages arrive"));
+        self.post.send(core, CoreMessage::Run(Box::new(work)));
+    }
+
+    pub(crate) fn spawn_on<L, T, F>(
+        &self,
+        core: usize,
+        work: impl FnOnce(Rc<L>) -> F + Send + 'static,
+    ) -> oneshot::Receiver<T>
+    where
+        L: PerCore,
+        T: Send + 'static,
+        F: Future<Output = T> + 'static,
+    {
+        let (sender, receiver) = oneshot::channel();
+        self.send_work(core, move |layer: &Rc<L>| {
+            let work = work(Rc::clone(layer));
+            runtime::spawn(async move {
+                let _caller_may_be_gone = sender.send(work.await);
+            });
+        });
+        receiver
+    }
+}

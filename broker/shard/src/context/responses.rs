@@ -1,0 +1,114 @@
+//! Writes responses to the connection of their request, which may belong to another core.
+
+use crate::context::{Context, CoreMessage, PerCore};
+use crate::requests::{Origin, ReplyTo};
+use bytes::{Bytes, BytesMut};
+use metadata::error::Error;
+use protocol::header_writer::HeaderWriter;
+use protocol::response_code::ResponseCode;
+
+impl Context {
+    /// Answers a request: a header that `fill` adds fields to and, behind it, `body`.
+    pub fn reply(&self, to: &ReplyTo, code: ResponseCode, fill: impl FnOnce(&mut HeaderWriter<'_>), body: Vec<Bytes>) {
+        self.stats.answered(to.kind(code), to.arrived.elapsed());
+        if to.oneway {
+            return self.finish(&to.origin);
+        }
+        let body_size = body.iter().map(Bytes::len).sum();
+        let write = |out: &mut BytesMut| write_reply(to, code, fill, body_size, out);
+        if to.origin.core == self.index {
+            return self.answer(&to.origin, write, body);
+        }
+        let mut header = BytesMut::with_capacity(256);
+        write(&mut header);
+        let mut parts = Vec::with_capacity(1 + body.len());
+        parts.push(header.freeze());
+        parts.extend(body);
+        self.post.send(
+            to.origin.core,
+            CoreMessage::Reply {
+                origin: to.origin,
+                parts,
+            },
+        );
+    }
+
+    /// Answers a request with an error.
+    pub fn refuse(&self, to: &ReplyTo, error: &Error) {
+        self.refuse_with(to, error.response_code(), &error.to_string());
+    }
+
+    /// Answers a request with an error that has a code of its own.
+    pub fn refuse_with(&self, to: &ReplyTo, code: ResponseCode, remark: &str) {
+        self.reply(to, code, |header| header.set_remark(remark), Vec::new());
+    }
+
+    /// Sends the answers of one group commit that belong to another core.
+    pub fn send_replies(&self, core: usize, frames: Bytes, lengths: Vec<(Origin, usize)>) {
+        self.post.send(core, CoreMessage::SendReplies { frames, lengths });
+    }
+
+    /// Answers by a connection of this core; nothing happens if it has gone.
+    pub fn answer(&self, origin: &Origin, write: impl FnOnce(&mut BytesMut), parts: Vec<Bytes>) {
+        let Some(connection) = self.connections.get(origin.connection) else {
+            return;
+        };
+        if origin.counted {
+            connection.reply_parts(write, parts);
+        } else {
+            connection.send_parts(write, parts);
+        }
+    }
+
+    pub(super) fn answer_sends(&self, frames: &Bytes, lengths: &[(Origin, usize)]) {
+        let mut rest = &frames[..];
+        for (origin, length) in lengths {
+            let Some((frame, after)) = rest.split_at_checked(*length) else {
+                return;
+            };
+            rest = after;
+            self.answer(origin, |out| out.extend_from_slice(frame), Vec::new());
+        }
+    }
+
+    /// A oneway request has been done.
+    pub fn finish_unanswered(&self, to: &ReplyTo) {
+        self.stats
+            .answered(to.kind(ResponseCode::SUCCESS), to.arrived.elapsed());
+        self.finish(&to.origin);
+    }
+
+    /// A request needs no answer.
+    pub(crate) fn finish(&self, origin: &Origin) {
+        if !origin.counted {
+            return;
+        }
+        let (connection, core) = (origin.connection, origin.core);
+        let finish = move |context: &Context| {
+            if let Some(connection) = context.connections.get(connection) {
+                connection.finish_request();
+            }
+        };
+        if core == self.index {
+            finish(self);
+        } else {
+            self.run_on(core, move |context| finish(context));
+        }
+    }
+}
+
+/// Appends the header of an answer. A body that no frame can hold is answered by an error, so that the client does not
+/// wait for nothing.
+fn write_reply(
+    to: &ReplyTo,
+    code: ResponseCode,
+    fill: impl FnOnce(&mut HeaderWriter<'_>),
+    body_size: usize,
+    out: &mut BytesMut,
+) {
+    let mut header = HeaderWriter::response(out, to.serialize, code, to.opaque);
+    fill(&mut header);
+    if let Err(error) = header.finish(body_size) {
+        tracing::error!(%error, peer = %to.origin.peer, opaque = to.opaque, "an answer fits into no frame");
+    }
+}

@@ -1,0 +1,121 @@
+//! Lookups from any core that create a topic or consumer group on first use.
+
+use crate::requests::Request;
+use crate::store::MessageStore;
+use metadata::copies::SubscriptionGroup;
+use metadata::error::Error;
+use metadata::topics::{GroupTopic, SendHint};
+use protocol::header::send::SendHeader;
+use protocol::model::{check_group, check_new_group, names as topics};
+use std::rc::Rc;
+use std::sync::Arc;
+
+impl MessageStore {
+    /// The settings of a consumer group. A group that is not known yet is served as a new one, and made, if groups may be
+    /// made by use.
+    ///
+    /// # Errors
+    /// A bad name, or a group that is not there and may not be made.
+    pub fn subscription_group(self: &Rc<Self>, group: &str) -> Result<Arc<SubscriptionGroup>, Error> {
+        if let Some(known) = self.tables.borrow().group(group) {
+            return Ok(known);
+        }
+        let config = &self.settings().config;
+        if config.enable_lmq && group.starts_with(topics::LMQ_PREFIX) {
+            // There may be one a client: they are no more than their offsets.
+            check_group(group)?;
+            return Ok(new_group(group));
+        }
+        check_new_group(group)?;
+        let is_system = group.starts_with(topics::SYSTEM_GROUP_PREFIX) && config.enable_create_sys_group;
+        if !config.auto_create_subscription_group && !is_system {
+            return Err(Error::SubscriptionGroupNotExist(group.to_owned()));
+        }
+        let (store, name) = (Rc::clone(self), group.to_owned());
+        runtime::spawn(async move {
+            let made = store.with_control(|control| async move { control.group_of_use(&name).await.map(drop) });
+            if let Err(error) = made.await {
+                tracing::warn!(%error, "a consumer group could not be made");
+            }
+        });
+        Ok(new_group(group))
+    }
+
+    /// Whether there is a consumer group of this name: in this core's replica or, if a pull that makes it is still on its way,
+    /// in the table.
+    pub async fn is_group(&self, group: &str) -> bool {
+        if self.knows_group(group) {
+            return true;
+        }
+        let name = group.to_owned();
+        let asked = self
+            .with_control(move |control| async move { Ok(control.subscription_groups.borrow().get(&name).is_some()) });
+        asked.await.unwrap_or(false)
+    }
+
+    /// Creates the retry or dead letter topic for a message that is about to be stored, if it does not exist.
+    ///
+    /// # Errors
+    /// When it cannot be created, or this broker is a slave.
+    pub async fn ensure_topic(&self, topic: &str, queues: u32) -> Result<(), Error> {
+        if self.tables.borrow().topic(topic).is_some() {
+            return Ok(());
+        }
+        let topic = topic.to_owned();
+        self.with_control(move |control| async move {
+            // A slave would create it in memory only, and never log it after its election.
+            if control.store.is_slave() {
+                return Err(Error::NotAvailable(engine::AppendError::Follows.to_string()));
+            }
+            control.ensure_group_topic(GroupTopic::new(&topic, queues)).await
+        })
+        .await
+    }
+
+    /// Makes the topic of a send, if it is not there and may be made.
+    ///
+    /// # Errors
+    /// When it cannot be made.
+    pub async fn ensure_topic_of(&self, request: &Request) -> Result<(), Error> {
+        let is_there = {
+            let header = SendHeader::decode(request.frame.ext())?;
+            self.tables.borrow().topic(&header.topic).is_some()
+        };
+        if is_there {
+            return Ok(());
+        }
+        self.create_topic_of(request).await
+    }
+
+    pub async fn create_topic_of(&self, request: &Request) -> Result<(), Error> {
+        let header = SendHeader::decode(request.frame.ext())?;
+        let (topic, template) = (header.topic.to_string(), header.default_topic.to_string());
+        let (queues, unit_mode) = (header.default_topic_queue_nums, header.unit_mode);
+        self.with_control(move |control| async move {
+            let hint = SendHint {
+                topic: &topic,
+                default_topic: &template,
+                queues,
+                unit_mode,
+            };
+            control.ensure_topic_of_send(hint).await
+        })
+        .await
+    }
+}
+
+/// What holds for a group of which nobody has said anything.
+fn new_group(group: &str) -> Arc<SubscriptionGroup> {
+    Arc::new(SubscriptionGroup {
+        name: Arc::from(group),
+        consume_enable: true,
+        consume_broadcast_enable: true,
+        broker_id: 0,
+        slow_broker_id: 1,
+        retry_queues: 1,
+        retry_max_times: 16,
+        priority_factor: 100,
+        sys_flag: 0,
+        lite: None,
+    })
+}

@@ -1,0 +1,130 @@
+//! Appends messages and metadata records to a shard.
+
+use crate::core_shard::CoreShard;
+use crate::message::OwnedMessage;
+use auth::Permit;
+use engine::{AppendError, Appended, BatchId, MetaRecord, NewMessage, NewMetadata};
+use metadata::error::Error;
+use metadata::meta::Meta;
+use protocol::model::names as topics;
+
+pub(crate) type EngineAppend =
+    fn(&engine::Shard, &[NewMessage<'_>], &[NewMetadata<'_>]) -> Result<(BatchId, Vec<Appended>), AppendError>;
+
+impl CoreShard {
+    /// Gives a message its place in the log.
+    ///
+    /// # Errors
+    /// When it is refused; no offset is used up then.
+    pub fn append(&self, permit: &Permit<&str>, message: &NewMessage<'_>, wait: bool) -> Result<Appended, Error> {
+        self.check_slaves(wait)?;
+        self.count_appended(message, self.engine.append(permit, message))
+    }
+
+    #[inline]
+    pub(crate) fn count_appended(
+        &self,
+        message: &NewMessage<'_>,
+        appended: Result<Appended, AppendError>,
+    ) -> Result<Appended, Error> {
+        let appended = appended.map_err(|error| not_appended(&error))?;
+        self.key_watch.note(message);
+        self.context.stats.put_accepted(message.topic, appended.size);
+        Ok(appended)
+    }
+
+    /// Gives several messages their places, in one group commit: all of them are stored, or none.
+    ///
+    /// # Errors
+    /// As [`CoreShard::append`], for all of them together.
+    pub fn append_all(&self, permit: &Permit<&str>, messages: &[NewMessage<'_>]) -> Result<Vec<Appended>, Error> {
+        self.check_slaves(true)?;
+        let appended = self
+            .engine
+            .append_all(permit, messages)
+            .map_err(|error| not_appended(&error))?;
+        for (message, one) in messages.iter().zip(&appended) {
+            self.key_watch.note(message);
+            self.context.stats.put_accepted(message.topic, one.size);
+        }
+        Ok(appended)
+    }
+
+    /// Gives messages of this shard's queues and metadata records their places, in one group commit: all of them are stored, or none.
+    ///
+    /// # Errors
+    /// As [`CoreShard::append`], for all of them together.
+    pub fn append_together(&self, messages: &[OwnedMessage], metadata: &[Meta]) -> Result<BatchId, Error> {
+        let (batch, appended) = self.append_with(messages, metadata, engine::Shard::append_together)?;
+        for (message, one) in messages.iter().zip(&appended) {
+            if message.topic != topics::TRANS_OP_HALF_TOPIC {
+                self.context.stats.put_accepted(&message.topic, one.size);
+            }
+        }
+        Ok(batch)
+    }
+
+    /// As [`CoreShard::append_together`], for records that are carried forward. They may use the space that sends may not, and are
+    /// not counted as new messages.
+    ///
+    /// # Errors
+    /// As there.
+    pub fn append_carried(&self, messages: &[OwnedMessage], metadata: &[Meta]) -> Result<BatchId, Error> {
+        let appended = self.append_with(messages, metadata, engine::Shard::append_carried);
+        appended.map(|(batch, _appended)| batch)
+    }
+
+    /// Waits for a group commit.
+    ///
+    /// # Errors
+    /// When it fails.
+    pub async fn await_commit(&self, batch: BatchId) -> Result<(), Error> {
+        self.engine.committed(batch).await.map_err(|error| not_appended(&error))
+    }
+
+    fn append_with(
+        &self,
+        messages: &[OwnedMessage],
+        metadata: &[Meta],
+        append: EngineAppend,
+    ) -> Result<(BatchId, Vec<Appended>), Error> {
+        let store_host = self.context.settings().store_host;
+        let keys: Vec<_> = messages.iter().map(OwnedMessage::keys).collect();
+        let mut new = Vec::with_capacity(messages.len());
+        for (message, keys) in messages.iter().zip(&keys) {
+            let (topic, queue_id) = (&message.topic, message.queue_id);
+            let home = self.context.map.home(topic, queue_id);
+            assert_eq!(home, self.id, "queue {queue_id} of {topic} has another home shard");
+            let queue = self.queue(topic, queue_id)?;
+            new.push(message.as_new(queue, store_host, keys));
+        }
+        let records: Vec<MetaRecord> = metadata.iter().map(Meta::to_record).collect();
+        let records: Vec<NewMetadata<'_>> = records
+            .iter()
+            .map(|record| NewMetadata {
+                kind: record.kind,
+                payload: &record.payload,
+            })
+            .collect();
+        let appended = append(&self.engine, &new, &records);
+        let (batch, appended) = appended.map_err(|error| not_appended(&error))?;
+        new.iter().for_each(|message| self.key_watch.note(message));
+        for (message, one) in messages.iter().zip(&appended) {
+            self.on_append(message, one);
+        }
+        self.delivery_batch.set(batch);
+        Ok((batch, appended))
+    }
+}
+
+/// What a failed append is to the client.
+#[must_use]
+pub fn not_appended(error: &AppendError) -> Error {
+    match error {
+        AppendError::TooLarge { .. } | AppendError::Unfit(_) => Error::MessageIllegal(error.to_string()),
+        AppendError::Busy { .. } => Error::Busy(format!(
+            "[PCBUSY_CLEAN_QUEUE]broker busy, start flow control for a while: {error}"
+        )),
+        _ => Error::NotAvailable(error.to_string()),
+    }
+}

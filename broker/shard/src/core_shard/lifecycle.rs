@@ -1,0 +1,117 @@
+//! Passes the events of a shard to its own state and to its [`Feature`]s.
+
+use crate::core_shard::CoreShard;
+use crate::feature::{Deleted, Feature, Source, Visible, belongs_to};
+use crate::message::OwnedMessage;
+use engine::{Appended, MetaRecord};
+use metadata::meta::{Meta, MetaError};
+use protocol::model::ShardId;
+use runtime::collections::hash_set;
+use std::rc::Rc;
+
+/// Why the recovered metadata of a shard cannot be applied.
+#[derive(Debug, thiserror::Error)]
+pub enum RecoverError {
+    #[error(transparent)]
+    Unreadable(#[from] MetaError),
+    #[error("it has a record of the control tables, which belong in shard 0")]
+    Misplaced,
+}
+
+impl CoreShard {
+    /// Adds a feature. Must be called before [`CoreShard::recover`].
+    pub fn attach(&self, feature: &Rc<dyn Feature>) {
+        self.features.borrow_mut().push(Rc::downgrade(feature));
+    }
+
+    pub(crate) fn each_feature(&self, mut visit: impl FnMut(Rc<dyn Feature>)) {
+        for feature in self.features.borrow().iter() {
+            // Skipping one would write a checkpoint without its state.
+            visit(feature.upgrade().expect("features live as long as their core runs"));
+        }
+    }
+
+    /// The shard's metadata as records, for a checkpoint or a new slave.
+    #[must_use]
+    pub fn snapshot(&self) -> Vec<MetaRecord> {
+        let offsets = self.consumer_offsets.borrow().snapshot();
+        let mut records: Vec<Meta> = offsets.into_iter().map(Meta::ConsumerOffsets).collect();
+        self.each_feature(|feature| feature.snapshot(&mut records));
+        records.iter().map(Meta::to_record).collect()
+    }
+
+    /// Applies the records that recovery found, in their order.
+    ///
+    /// # Errors
+    /// When a record is invalid.
+    pub fn recover(&self, records: &[MetaRecord]) -> Result<(), RecoverError> {
+        for record in records {
+            match Meta::decode_known(record)? {
+                Some(meta) if meta.is_control() && self.id != ShardId::ZERO => return Err(RecoverError::Misplaced),
+                Some(meta) => self.apply(&meta, Source::Recovery),
+                None => {}
+            }
+        }
+        Ok(())
+    }
+
+    /// Applies a record that was just replicated from the master.
+    pub fn apply_replicated(&self, record: &MetaRecord) {
+        match Meta::decode_known(record) {
+            Ok(Some(meta)) => self.apply(&meta, Source::Master),
+            Ok(None) => {}
+            Err(error) => {
+                tracing::error!(shard = self.id.get(), %error, "failed to decode a metadata record from the master, which may run a newer version; skipping it");
+            }
+        }
+    }
+
+    fn apply(&self, record: &Meta, source: Source) {
+        match record {
+            Meta::ConsumerOffsets(changes) if self.engine.follows() => {
+                self.consumer_offsets.borrow_mut().apply_of_master(changes);
+            }
+            Meta::ConsumerOffsets(changes) => self.consumer_offsets.borrow_mut().apply(changes),
+            Meta::ConsumerOffsetsRemoved(removed) => self.on_deleted(Deleted::Progress(removed)),
+            _ => {}
+        }
+        self.each_feature(|feature| feature.apply(record, source));
+    }
+
+    pub(crate) fn on_master(self: &Rc<Self>) {
+        assert!(!self.delivers.replace(true), "shard {} was promoted twice", self.id);
+        self.each_feature(Feature::on_master);
+        runtime::spawn(Rc::clone(self).keep_consumer_offsets());
+    }
+
+    /// Drops what the shard and its features hold about something deleted.
+    pub fn on_deleted(&self, deleted: Deleted<'_>) {
+        match deleted {
+            Deleted::Progress(removed) => self.consumer_offsets.borrow_mut().apply_removed(removed),
+            Deleted::Group(group) => self.pull_offsets.borrow_mut().forget(group),
+            Deleted::Topic(topic) => {
+                // On a slave the topic's queues may be gone already, so the remaining ones are collected.
+                let mut remaining = hash_set();
+                self.engine.for_each_queue(|slot, name, _queue_id, _bounds| {
+                    if !belongs_to(topic, name) {
+                        remaining.insert(slot.index());
+                    }
+                });
+                self.pull_offsets
+                    .borrow_mut()
+                    .retain_queues(|slot| remaining.contains(&slot));
+            }
+        }
+        self.each_feature(|feature| feature.on_deleted(deleted));
+    }
+
+    pub(crate) fn on_append(&self, message: &OwnedMessage, appended: &Appended) {
+        self.each_feature(|feature| feature.on_append(message, appended));
+    }
+
+    pub(super) fn on_visible(&self, visible: Visible<'_>) {
+        if !matches!(visible, Visible::Messages([])) {
+            self.each_feature(|feature| feature.on_visible(&self.engine, visible));
+        }
+    }
+}

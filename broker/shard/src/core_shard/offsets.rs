@@ -1,0 +1,133 @@
+//! Commits consumer offsets and logs them in batches.
+
+use crate::consumer_offsets::Committed;
+use crate::core_shard::CoreShard;
+use crate::core_shard::append::EngineAppend;
+use engine::{AppendError, BatchId, NewMetadata};
+use metadata::error::Error;
+use metadata::meta::Meta;
+use protocol::model::QueueId;
+use std::rc::Rc;
+use std::time::Duration;
+
+/// Consumer offsets that change within this time share a record.
+const OFFSETS_GATHER: Duration = Duration::from_millis(50);
+
+/// Pause after the log took no record.
+const OFFSETS_RETRY: Duration = Duration::from_secs(1);
+
+impl CoreShard {
+    /// A group says how far it is in a queue of a shard of this core. Saved a moment later, with what else changes.
+    pub fn commit_consumer_offset(&self, group: &str, topic: &str, queue_id: QueueId, queue_offset: i64) {
+        let committed = self
+            .consumer_offsets
+            .borrow_mut()
+            .commit(topic, group, queue_id, queue_offset);
+        if let Committed::Backward { from } = committed {
+            tracing::info!(
+                group,
+                topic,
+                queue_id = queue_id.get(),
+                from,
+                to = queue_offset,
+                "a consumer offset moved back"
+            );
+        }
+        self.offsets_changed.notify_one();
+    }
+
+    /// Saves consumer offsets a moment after they have changed, for ever.
+    pub async fn keep_consumer_offsets(self: Rc<Self>) {
+        loop {
+            self.offsets_changed.notified().await;
+            // What changes together is saved together.
+            runtime::sleep(OFFSETS_GATHER).await;
+            if let Err(error) = self.append_consumer_offsets(engine::Shard::append_together) {
+                tracing::warn!(shard = self.id.get(), %error, "consumer offsets are not saved; trying again");
+                runtime::sleep(OFFSETS_RETRY).await;
+                self.offsets_changed.notify_one();
+            }
+        }
+    }
+
+    /// Saves the consumer offsets that have changed and waits until that lasts.
+    ///
+    /// # Errors
+    /// When the log takes no records now; the offsets are saved later then.
+    pub async fn save_consumer_offsets(&self) -> Result<(), Error> {
+        if self.engine.follows() {
+            // What consumers tell a slave holds in memory: it counts while the master is away.
+            return Ok(());
+        }
+        let failed = |error: AppendError| Error::NotAvailable(format!("consumer offsets are not saved: {error}"));
+        if let Some(batch) = self
+            .append_consumer_offsets(engine::Shard::append_together)
+            .map_err(failed)?
+        {
+            self.engine.committed(batch).await.map_err(failed)?;
+            runtime::mark!("consumer offsets saved");
+        }
+        Ok(())
+    }
+
+    /// Appends the changed consumer offsets ahead of a checkpoint. After a restart they would no longer count as changed, and the
+    /// slaves would never get them, so they may use the space that a full disk keeps in reserve.
+    pub fn log_consumer_offsets(&self) {
+        if !self.engine.follows()
+            && let Err(error) = self.append_consumer_offsets(engine::Shard::append_carried)
+        {
+            tracing::debug!(shard = self.id.get(), %error, "the checkpoint holds consumer offsets that are not logged");
+        }
+    }
+
+    fn append_consumer_offsets(&self, append: EngineAppend) -> Result<Option<BatchId>, AppendError> {
+        let changes = self.consumer_offsets.borrow_mut().take_changes();
+        let mut last = None;
+        for (index, change) in changes.iter().enumerate() {
+            let record = Meta::ConsumerOffsets(change.clone()).to_record();
+            let (kind, payload) = (record.kind, &*record.payload);
+            match append(&self.engine, &[], &[NewMetadata { kind, payload }]) {
+                Ok((batch, _no_messages)) => last = Some(batch),
+                Err(error) => {
+                    let mut offsets = self.consumer_offsets.borrow_mut();
+                    for unsaved in changes.iter().skip(index) {
+                        offsets.put_back(unsaved);
+                    }
+                    return Err(error);
+                }
+            }
+        }
+        Ok(last)
+    }
+
+    /// The first offset of a queue if `progress` lies beyond its end. For the broker's own progress, which never gets there legitimately.
+    #[must_use]
+    pub fn rewound(&self, topic: &str, queue_id: QueueId, progress: i64) -> Option<i64> {
+        let (min, end) = self.appended_bounds(topic, queue_id);
+        (progress > end).then(|| {
+            report_rewind(topic, "", queue_id, (progress, end, min));
+            min
+        })
+    }
+
+    #[must_use]
+    pub fn appended_bounds(&self, topic: &str, queue_id: QueueId) -> (i64, i64) {
+        self.engine.find_queue(topic, queue_id.get()).map_or((0, 0), |queue| {
+            let (min, end) = self.engine.committed_bounds(queue);
+            (min.0, end.max(self.engine.next_queue_offset(queue)).0)
+        })
+    }
+}
+
+pub fn report_rewind(topic: &str, group: &str, queue_id: QueueId, (progress, queue_end, rewound_to): (i64, i64, i64)) {
+    runtime::mark!("progress beyond a queue's end rewound");
+    tracing::warn!(
+        topic,
+        group,
+        queue_id = queue_id.get(),
+        progress,
+        queue_end,
+        rewound_to,
+        "progress lies beyond the end of its queue; rewound so that no message is skipped"
+    );
+}

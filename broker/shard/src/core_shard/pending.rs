@@ -1,0 +1,136 @@
+//! Reads of pending records: timers, delayed messages, half messages, in-flight pops and compacted values.
+//!
+//! These functions step over data only if it is corrupt or was deleted, and count it as lost. Any other failure is an error, which
+//! the caller retries.
+
+use crate::core_shard::CoreShard;
+use crate::message::{OwnedMessage, decode};
+use bytes::Bytes;
+use engine::{Entry, QueueSlot, ReadError, ReadFailure};
+use metadata::error::Error;
+use protocol::model::{QueueId, QueueOffset};
+
+impl CoreShard {
+    /// The record at a position taken from a consume queue; `None` if it is lost for good.
+    ///
+    /// # Errors
+    /// When the record is unavailable or not committed yet.
+    pub async fn read_pending(&self, position: u64) -> Result<Option<Bytes>, Error> {
+        if position >= self.engine.log_bounds().1 {
+            return Err(Error::Busy("the message is not committed yet".to_owned()));
+        }
+        let physical_offset = self.engine.physical_offset(position);
+        let cause = match self.engine.unchecked().record_at(physical_offset).await {
+            Ok(Some(record)) => return Ok(Some(record)),
+            Ok(None) if position < self.engine.log_bounds().0 => "its segment was deleted".to_owned(),
+            Ok(None) => "no valid record starts there".to_owned(),
+            Err(error) => match error.classify() {
+                ReadFailure::Corrupt(corrupt) => corrupt.to_string(),
+                ReadFailure::Unavailable(error) => return Err(Error::store("reading a pending message", &error)),
+            },
+        };
+        // After a failed sync a restart may still find the record intact.
+        if position >= self.engine.synced_position() {
+            return Err(Error::store("reading a pending message", &cause));
+        }
+        if self.lost.note_record(position) {
+            tracing::error!(%physical_offset, cause, "a pending message is lost and is skipped");
+        }
+        Ok(None)
+    }
+
+    /// As [`CoreShard::read_pending`], decoded.
+    ///
+    /// # Errors
+    /// As there.
+    pub async fn read_pending_message(&self, position: u64) -> Result<Option<OwnedMessage>, Error> {
+        let Some(record) = self.read_pending(position).await? else {
+            return Ok(None);
+        };
+        Ok(Some(OwnedMessage::of_record(&decode(&record)?)))
+    }
+
+    /// Up to `count` committed entries, starting with the first readable one at or after `from`, and that entry's queue offset. No
+    /// entries means that the queue ends there.
+    ///
+    /// # Errors
+    /// When the consume queue is unavailable.
+    pub async fn entries_from(&self, queue: QueueSlot, from: i64, count: usize) -> Result<(i64, Vec<Entry>), Error> {
+        let mut from = QueueOffset(from);
+        loop {
+            let (min, end) = self.engine.committed_bounds(queue);
+            from = from.max(min);
+            if from >= end {
+                return Ok((from.0, Vec::new()));
+            }
+            match self.engine.entries(queue, from, count).await {
+                Ok(entries) if !entries.is_empty() => return Ok((from.0, entries)),
+                Ok(_none) if self.engine.committed_bounds(queue) != (min, end) => {}
+                Ok(_none) => return Err(Error::store("reading a consume queue", &"it returned no entry")),
+                Err(error) => {
+                    let resume_at = self.behind_damage(queue, from, &error);
+                    from = resume_at.ok_or_else(|| Error::store("reading a consume queue", &error))?;
+                }
+            }
+        }
+    }
+
+    /// The log position of the first readable message at or after `from`; `None` if the queue has none.
+    ///
+    /// # Errors
+    /// As [`CoreShard::entries_from`].
+    pub async fn first_position(&self, queue: QueueSlot, from: i64) -> Result<Option<u64>, Error> {
+        let (_first, entries) = self.entries_from(queue, from, 1).await?;
+        Ok(entries.first().map(|entry| entry.position))
+    }
+
+    /// Whether a message is young enough to count as held in memory.
+    ///
+    /// # Errors
+    /// When the consume queue is unavailable. A new group's first offset depends on the result, so it is never guessed.
+    pub async fn is_in_memory(&self, topic: &str, queue_id: QueueId, queue_offset: QueueOffset) -> Result<bool, Error> {
+        let Some(queue) = self.engine.find_queue(topic, queue_id.get()) else {
+            return Ok(true);
+        };
+        let position = self.first_position(queue, queue_offset.0).await?;
+        let end = self.engine.log_end().position;
+        Ok(position.is_none_or(|position| end.saturating_sub(position) <= self.in_memory_distance))
+    }
+    /// A read of a queue from `from` on has failed. Where the reader can go on if these messages are lost for good; `None` if the
+    /// error says nothing of that kind, and trying again may help.
+    #[must_use]
+    pub fn behind_damage(&self, queue: QueueSlot, from: QueueOffset, error: &ReadError) -> Option<QueueOffset> {
+        let ReadFailure::Corrupt(corrupt) = error.clone().classify() else {
+            return None;
+        };
+        let next = corrupt.resume_at()?.0;
+        let (lost, physical_offset) = match error {
+            ReadError::Damaged { physical_offset, .. } => {
+                // What is not durable is not lost for good: after a failed sync a restart may find it, or end the log before it.
+                if self.engine.position(*physical_offset) >= self.engine.synced_position() {
+                    return None;
+                }
+                (next.saturating_sub(1)..next, physical_offset.to_wire())
+            }
+            // Nobody knows where they were.
+            ReadError::Lost { queue_offsets, .. } => (queue_offsets.clone(), -1),
+            ReadError::Io { .. } | ReadError::Index(_) => return None,
+        };
+        if lost.end <= from.0 {
+            return None;
+        }
+        if self.lost.note(queue.index(), &lost) {
+            let (topic, queue_id) = self.engine.queue_name(queue);
+            tracing::error!(
+                %topic,
+                queue_id,
+                first_queue_offset = lost.start,
+                next_queue_offset = lost.end,
+                physical_offset,
+                %error,
+                "messages are lost: consumers are sent to the next queue offset"
+            );
+        }
+        Some(QueueOffset(lost.end))
+    }
+}

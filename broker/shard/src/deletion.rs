@@ -1,0 +1,105 @@
+//! Deletes the logged state of a topic or consumer group.
+//!
+//! These functions run on the master and append their records without yielding. The deletion reaches slaves through the log.
+
+use crate::context::Context;
+use crate::core_shard::{CoreShard, not_appended};
+use crate::feature::{Deleted, belongs_to};
+use crate::store::MessageStore;
+use engine::BatchId;
+use metadata::error::Error;
+use metadata::meta::{Meta, OffsetsRemoved};
+use protocol::model::names;
+use std::collections::BTreeSet;
+use std::rc::Rc;
+
+/// Deletion records that have been appended to the logs of one core.
+#[derive(Debug)]
+#[must_use = "the deletion is not durable yet"]
+pub struct Deletion(Vec<(Rc<CoreShard>, BatchId)>);
+
+impl Deletion {
+    /// Waits until the records are committed and, like messages, replicated.
+    ///
+    /// # Errors
+    /// When a group commit fails.
+    pub async fn stored(self) -> Result<(), Error> {
+        for (shard, batch) in self.0 {
+            shard.await_commit(batch).await?;
+            if !shard.on_slaves(shard.engine.committed_position()).await {
+                tracing::warn!(shard = shard.id.get(), "slaves have not replicated a deletion yet");
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Whether queues of this name belong to no topic. LMQs and system topics need no entry in the table.
+#[must_use]
+pub fn is_unused(context: &Context, topic: &str) -> bool {
+    let is_exempt = topic.starts_with(names::LMQ_PREFIX) || names::is_system_topic(topic);
+    !is_exempt && context.tables.borrow().topic(topic).is_none()
+}
+
+/// Deletes the queues of a topic and its lite topics on this core, with all consumer progress in them.
+///
+/// # Errors
+/// When a log refuses the records.
+pub fn delete_topic(store: &MessageStore, topic: &str) -> Result<Deletion, Error> {
+    let mut batches = Vec::new();
+    for shard in store.own_shards() {
+        let mut deleted = BTreeSet::from([topic.to_owned()]);
+        let mut note = |name: &str| {
+            if belongs_to(topic, name) {
+                deleted.insert(name.to_owned());
+            }
+        };
+        shard
+            .engine
+            .for_each_queue(|_slot, name, _queue_id, _bounds| note(name));
+        // A lite topic without messages has offsets but no queue after a restart.
+        shard.consumer_offsets.borrow().topics().for_each(&mut note);
+        for name in deleted {
+            batches.push((Rc::clone(shard), delete_queues(shard, &name)?));
+        }
+    }
+    Ok(Deletion(batches))
+}
+
+/// Deletes the queues of one topic in one shard, with all consumer progress in them.
+///
+/// # Errors
+/// When the log refuses the records.
+pub fn delete_queues(shard: &CoreShard, topic: &str) -> Result<BatchId, Error> {
+    let removed = OffsetsRemoved {
+        topic: Some(topic.to_owned()),
+        consumer_group: None,
+    };
+    remove_progress(shard, removed)?;
+    shard.engine.delete_queues(topic).map_err(|error| not_appended(&error))
+}
+
+/// Deletes the offsets and in-flight messages of a group on this core.
+///
+/// # Errors
+/// When a log refuses the records.
+pub fn delete_group_progress(store: &MessageStore, group: &str) -> Result<Deletion, Error> {
+    let mut batches = Vec::new();
+    for shard in store.own_shards() {
+        let removed = OffsetsRemoved {
+            topic: None,
+            consumer_group: Some(group.to_owned()),
+        };
+        batches.push((Rc::clone(shard), remove_progress(shard, removed)?));
+    }
+    Ok(Deletion(batches))
+}
+
+/// The record is written even if the master has nothing to remove: a slave may hold offsets that consumers committed there.
+fn remove_progress(shard: &CoreShard, removed: OffsetsRemoved) -> Result<BatchId, Error> {
+    let record = Meta::ConsumerOffsetsRemoved(removed.clone()).to_record();
+    let appended = shard.engine.append_metadata(record.kind, &record.payload);
+    let batch = appended.map_err(|error| not_appended(&error))?;
+    shard.on_deleted(Deleted::Progress(&removed));
+    Ok(batch)
+}

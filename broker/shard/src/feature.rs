@@ -1,0 +1,152 @@
+//! The life cycle of everything that keeps state on top of a shard.
+//!
+//! The life-cycle methods of [`Feature`] have no defaults, so a new feature does not compile until it handles each event.
+
+use crate::message::OwnedMessage;
+use engine::{Appended, Arrival, QueueSlot};
+use metadata::error::Error;
+use metadata::meta::{Meta, OffsetsRemoved};
+use protocol::lite_topic;
+use runtime::sync::Notify;
+use std::cell::Cell;
+use std::pin::Pin;
+use std::rc::Rc;
+
+/// A shard calls its features in the order in which they were attached.
+pub trait Feature {
+    /// Applies a metadata record that this broker did not just append itself. Every feature receives every record of its shard, and
+    /// a record may repeat what a snapshot already held.
+    fn apply(&self, record: &Meta, source: Source);
+
+    /// Adds the records from which [`Feature::apply`] rebuilds the current state, for a checkpoint or a new slave.
+    fn snapshot(&self, records: &mut Vec<Meta>);
+
+    /// The feature's claim on old commitlog records, or `None` if retention may delete any.
+    fn live_records(self: Rc<Self>) -> Option<Rc<dyn LiveRecords>>;
+
+    /// The broker starts as master or was promoted. A master that is demoted restarts, so there is no opposite event.
+    fn on_master(self: Rc<Self>);
+
+    /// Drops the state that belongs to something deleted, in any role.
+    fn on_deleted(&self, deleted: Deleted<'_>);
+
+    /// A message that the broker redirected or created has its position in the log, but is not committed yet.
+    fn on_append(&self, _message: &OwnedMessage, _appended: &Appended) {}
+
+    /// Consumers can now read more messages of the shard.
+    fn on_visible(&self, _shard: &engine::Shard, _visible: Visible<'_>) {}
+}
+
+/// Where a metadata record comes from.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Source {
+    /// The local checkpoint or log, during startup.
+    Recovery,
+    Master,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub enum Deleted<'a> {
+    /// A topic, with its lite topics. Reported shortly after the change of the control tables.
+    Topic(&'a str),
+    /// A consumer group. Reported shortly after the change of the control tables.
+    Group(&'a str),
+    /// The progress of a group or in a topic. Reported in log order, so logged state must be dropped here.
+    Progress(&'a OffsetsRemoved),
+}
+
+#[derive(Clone, Copy, Debug)]
+pub enum Visible<'a> {
+    /// The messages of one group commit.
+    Messages(&'a [Arrival]),
+    /// Messages of a queue that were stored before the last restart.
+    Queue(QueueSlot),
+}
+
+impl Visible<'_> {
+    /// The queues that have new messages. A queue may occur more than once.
+    pub fn queues(self) -> impl Iterator<Item = QueueSlot> {
+        let (arrivals, queue) = match self {
+            Visible::Messages(arrivals) => (arrivals, None),
+            Visible::Queue(queue) => (&[][..], Some(queue)),
+        };
+        let runs = arrivals.chunk_by(|before, after| before.queue == after.queue);
+        runs.map(|run| run[0].queue).chain(queue)
+    }
+}
+
+pub type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + 'a>>;
+
+/// Records that must outlive their segment. [`crate::retention`] drives these methods.
+pub trait LiveRecords {
+    fn watermark(&self) -> &Watermark;
+
+    /// Finds the position of the oldest live record. It uses only replicated state, so a master and its slaves agree.
+    fn low_watermark(&self) -> BoxFuture<'_, Result<Option<u64>, Error>>;
+
+    /// Copies the live records below a position to the end of the log. Runs only on the master.
+    fn carry(&self, below: u64) -> BoxFuture<'_, Result<(), Error>>;
+
+    /// Waits until the feature itself wants to carry the records below a position, ahead of retention.
+    fn early_request(&self) -> BoxFuture<'_, u64> {
+        Box::pin(std::future::pending())
+    }
+
+    /// Whether liveness depends on the control tables. A slave may replicate a shard's records before shard 0's, so it then releases
+    /// only what retention requests.
+    fn depends_on_control_tables(&self) -> bool {
+        false
+    }
+}
+
+/// The position from which retention keeps the log for one feature.
+#[derive(Debug)]
+pub struct Watermark {
+    /// The name that the engine and the logs use.
+    pub(crate) holder: &'static str,
+    pub(crate) published: Cell<u64>,
+    /// The running computation may not publish more than this.
+    pub(crate) ceiling: Cell<u64>,
+    pub(crate) invalidated: Notify,
+}
+
+impl Watermark {
+    #[must_use]
+    pub fn new(holder: &'static str) -> Watermark {
+        Watermark {
+            holder,
+            published: Cell::new(0),
+            ceiling: Cell::new(0),
+            invalidated: Notify::new(),
+        }
+    }
+
+    #[must_use]
+    pub fn holder(&self) -> &'static str {
+        self.holder
+    }
+
+    /// An old record has become live, so retention must keep the log from its position on.
+    pub fn lower(&self, engine: &engine::Shard, position: u64) {
+        self.ceiling.set(self.ceiling.get().min(position));
+        if position < self.published.get() {
+            self.publish(engine, position);
+        }
+    }
+
+    /// Schedules a recomputation: an old record at an unknown position has become live.
+    pub fn invalidate(&self) {
+        self.invalidated.notify_one();
+    }
+
+    pub(crate) fn publish(&self, engine: &engine::Shard, position: u64) {
+        self.published.set(position);
+        engine.publish_low_watermark(self.holder, position);
+    }
+}
+
+/// Whether a queue named `name` is deleted with `topic`: its own queues and those of its lite topics are.
+#[must_use]
+pub fn belongs_to(topic: &str, name: &str) -> bool {
+    name == topic || lite_topic::of_light_queue(name).is_some_and(|(parent, _lite_topic)| parent == topic)
+}

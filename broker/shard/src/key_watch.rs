@@ -1,0 +1,43 @@
+//! Records the keys of the messages that are appended to one queue, so that compaction never carries a value past a newer one.
+
+use engine::{NewMessage, QueueSlot};
+use protocol::message::properties::{self, names};
+use runtime::collections::{HashSet, hash_set};
+use std::cell::{Cell, RefCell};
+
+#[derive(Debug)]
+pub struct KeyWatch {
+    queue: Cell<Option<usize>>,
+    appended: RefCell<HashSet<String>>,
+}
+
+impl Default for KeyWatch {
+    fn default() -> KeyWatch {
+        KeyWatch {
+            queue: Cell::default(),
+            appended: RefCell::new(hash_set()),
+        }
+    }
+}
+
+impl KeyWatch {
+    /// Forgets the recorded keys, and watches `queue` from now on.
+    pub fn watch(&self, queue: Option<QueueSlot>) {
+        self.appended.borrow_mut().clear();
+        self.queue.set(queue.map(QueueSlot::index));
+    }
+
+    /// Whether a message with these keys was appended since [`KeyWatch::watch`].
+    #[must_use]
+    pub fn has_seen(&self, keys: &str) -> bool {
+        self.appended.borrow().contains(keys)
+    }
+
+    pub(crate) fn note(&self, message: &NewMessage<'_>) {
+        if self.queue.get() == Some(message.queue.index())
+            && let Some(keys) = properties::get(message.properties, names::KEYS)
+        {
+            self.appended.borrow_mut().insert(keys.to_owned());
+        }
+    }
+}

@@ -1,0 +1,84 @@
+//! The assignment of queues to shards, and of shards to cores.
+
+use protocol::model::{OffsetForm, PhysicalOffset, QueueId, ShardCount, ShardId, home_shard};
+
+/// The core that owns the control tables.
+pub const CONTROL_CORE: usize = 0;
+
+/// Which core drives which shard.
+#[derive(Clone, Copy, Debug)]
+pub struct ShardMap {
+    shards: ShardCount,
+    cores: usize,
+    offsets: OffsetForm,
+}
+
+impl ShardMap {
+    /// Shards dealt out to cores in turn.
+    #[must_use]
+    pub fn new(shards: ShardCount, cores: usize, offsets: OffsetForm) -> ShardMap {
+        assert!(cores > 0, "a broker has at least one core");
+        ShardMap { shards, cores, offsets }
+    }
+
+    /// The shard that has the record at a physical offset, if the store has that shard.
+    #[must_use]
+    pub fn shard_at(&self, physical_offset: PhysicalOffset) -> Option<ShardId> {
+        let shard = self.offsets.shard(physical_offset);
+        (shard.get() < self.shards.get()).then_some(shard)
+    }
+
+    /// How physical offsets say where a record is.
+    #[must_use]
+    pub fn offsets(&self) -> OffsetForm {
+        self.offsets
+    }
+
+    /// How many shards there are.
+    #[must_use]
+    pub fn shards(&self) -> ShardCount {
+        self.shards
+    }
+
+    /// How many cores there are.
+    #[must_use]
+    pub fn cores(&self) -> usize {
+        self.cores
+    }
+
+    /// The core that drives a shard.
+    #[must_use]
+    pub fn core_of(&self, shard: ShardId) -> usize {
+        shard.index() % self.cores
+    }
+
+    /// The home shard of a queue.
+    #[must_use]
+    pub fn home(&self, topic: &str, queue_id: QueueId) -> ShardId {
+        home_shard(topic, queue_id, self.shards)
+    }
+
+    /// The queue of a system topic whose home is this shard: the first, or the `number`th after it.
+    #[must_use]
+    pub fn queue_at_home(&self, topic: &str, shard: ShardId, number: usize) -> QueueId {
+        let count = u32::from(self.shards.get());
+        let queue = |queue_id: u32| QueueId::new(queue_id).unwrap_or(QueueId::ZERO);
+        let first = (0..count).find(|&queue_id| self.home(topic, queue(queue_id)) == shard);
+        let before = u32::try_from(number).unwrap_or(0).saturating_mul(count);
+        queue(first.unwrap_or(0).saturating_add(before))
+    }
+
+    /// The shards that a core drives.
+    pub fn shards_of(self, core: usize) -> impl Iterator<Item = ShardId> {
+        self.shards.shards().filter(move |&shard| self.core_of(shard) == core)
+    }
+}
+
+/// A queue of one of this core's shards.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub struct QueueKey {
+    /// The shard.
+    pub shard: ShardId,
+    /// The engine's handle of the queue in that shard.
+    pub slot: usize,
+}

@@ -1,0 +1,151 @@
+//! A message that owns its contents, so that it can move to the core of its home shard.
+
+pub mod recall;
+
+use crate::context::Context;
+use bytes::Bytes;
+use engine::{NewMessage, QueueSlot};
+use metadata::error::Error;
+use protocol::message::properties::{self, names};
+use protocol::message::record::RecordView;
+use protocol::model::{QueueId, tag_hash};
+use smallvec::SmallVec;
+use std::net::SocketAddr;
+
+/// A message that may go to any core.
+#[derive(Clone, Debug)]
+pub struct OwnedMessage {
+    /// Its topic.
+    pub topic: String,
+    /// Its queue.
+    pub queue_id: QueueId,
+    /// The user's own number.
+    pub flag: i32,
+    /// See [`protocol::message::sys_flag`].
+    pub sys_flag: i32,
+    /// Milliseconds since 1970 on the producer's clock.
+    pub born_timestamp: i64,
+    /// The producer.
+    pub born_host: SocketAddr,
+    /// How often it has been given back.
+    pub reconsume_times: i32,
+    /// Physical offset of the half message that it was; 0 if none.
+    pub prepared_transaction_offset: i64,
+    /// What was sent.
+    pub body: Bytes,
+    /// Its properties, as they will be stored.
+    pub properties: String,
+    /// What tag filters compare. What waits has a number of its own there, which says until when.
+    pub tag_hash: i64,
+}
+
+impl OwnedMessage {
+    /// A copy of a stored message, still in its own topic and queue.
+    #[must_use]
+    pub fn of_record(record: &RecordView<'_>) -> OwnedMessage {
+        OwnedMessage {
+            topic: record.topic.to_owned(),
+            queue_id: record.queue_id,
+            flag: record.flag,
+            sys_flag: record.sys_flag,
+            born_timestamp: record.born_timestamp,
+            born_host: record.born_host,
+            reconsume_times: record.reconsume_times,
+            prepared_transaction_offset: record.prepared_transaction_offset,
+            body: Bytes::copy_from_slice(record.body),
+            properties: record.properties_text().into_owned(),
+            tag_hash: tag_hash(record.property(names::TAGS)),
+        }
+    }
+
+    /// A message that the broker creates for one of its system topics.
+    #[must_use]
+    pub fn internal(context: &Context, topic: &str, queue_id: QueueId, body: Bytes) -> OwnedMessage {
+        OwnedMessage {
+            topic: topic.to_owned(),
+            queue_id,
+            flag: 0,
+            sys_flag: 0,
+            born_timestamp: runtime::wall_clock_ms(),
+            born_host: context.settings().store_host,
+            reconsume_times: 0,
+            prepared_transaction_offset: 0,
+            body,
+            properties: String::new(),
+            tag_hash: tag_hash(None),
+        }
+    }
+
+    /// Sets a property.
+    pub fn set_property(&mut self, name: &str, value: &str) {
+        self.properties = properties::with(&self.properties, name, value);
+    }
+
+    /// A property.
+    #[must_use]
+    pub fn property(&self, name: &str) -> Option<&str> {
+        properties::get(&self.properties, name)
+    }
+
+    /// Bytes of it that count, for the size of a group commit.
+    #[must_use]
+    pub fn size(&self) -> usize {
+        self.body.len() + self.properties.len()
+    }
+
+    /// Gives a message that waited the topic and queue that it is for. False if it does not say.
+    pub fn go_home(&mut self) -> bool {
+        let queue_id = self
+            .property(names::REAL_QID)
+            .and_then(|queue_id| queue_id.parse().ok());
+        let queue_id = queue_id.and_then(QueueId::new);
+        let topic = properties::get(&self.properties, names::REAL_TOPIC).map(str::to_owned);
+        let (Some(topic), Some(queue_id)) = (topic, queue_id) else {
+            return false;
+        };
+        (self.topic, self.queue_id) = (topic, queue_id);
+        true
+    }
+
+    /// Its unique id and the words of its keys.
+    pub(crate) fn keys(&self) -> SmallVec<[&str; 8]> {
+        let unique_id = self.property(names::UNIQ_KEY).filter(|id| !id.is_empty());
+        unique_id
+            .into_iter()
+            .chain(properties::keys(&self.properties))
+            .collect()
+    }
+
+    pub(crate) fn as_new<'a>(
+        &'a self,
+        queue: QueueSlot,
+        store_host: SocketAddr,
+        keys: &'a [&'a str],
+    ) -> NewMessage<'a> {
+        NewMessage {
+            queue,
+            topic: &self.topic,
+            queue_id: self.queue_id,
+            flag: self.flag,
+            sys_flag: self.sys_flag,
+            born_timestamp: self.born_timestamp,
+            born_host: self.born_host,
+            store_host,
+            reconsume_times: self.reconsume_times,
+            prepared_transaction_offset: self.prepared_transaction_offset,
+            body: &self.body,
+            properties: &self.properties,
+            tag_hash: self.tag_hash,
+            keys,
+            in_consume_queue: true,
+        }
+    }
+}
+
+/// Decodes a record that the engine has verified.
+///
+/// # Errors
+/// When it is not a message.
+pub fn decode(record: &[u8]) -> Result<RecordView<'_>, Error> {
+    RecordView::decode(record).map_err(|error| Error::store("decoding a pending message", &error))
+}

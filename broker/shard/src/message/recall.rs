@@ -1,0 +1,103 @@
+//! The handle by which a producer calls a message back: RocketMQ's `v1 topic broker time uniqueKey` in base64, with the queue behind it, which says
+//! where the message waits.
+
+use crate::message::OwnedMessage;
+use base64::Engine as _;
+use base64::alphabet::URL_SAFE;
+use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
+use protocol::message::properties::names;
+use protocol::model::{QueueId, names as topics};
+
+const BASE64: GeneralPurpose = GeneralPurpose::new(
+    &URL_SAFE,
+    GeneralPurposeConfig::new().with_decode_padding_mode(DecodePaddingMode::Indifferent),
+);
+
+/// Names a message that waits.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Handle {
+    /// The topic it is for.
+    pub topic: String,
+    /// The broker that has it.
+    pub broker_name: String,
+    /// When it is due, in milliseconds since 1970.
+    pub due_ms: i64,
+    /// The id by which the producer knows it.
+    pub unique_id: String,
+    /// The queue it is for.
+    pub queue_id: QueueId,
+}
+
+impl Handle {
+    /// As clients get it.
+    #[must_use]
+    pub fn encode(&self) -> String {
+        BASE64.encode(format!(
+            "v1 {} {} {} {} {}",
+            self.topic,
+            self.broker_name,
+            self.due_ms,
+            self.unique_id,
+            self.queue_id.get()
+        ))
+    }
+
+    /// Reads one; `None` if it was not made here.
+    #[must_use]
+    pub fn decode(text: &str) -> Option<Handle> {
+        let text = String::from_utf8(BASE64.decode(text).ok()?).ok()?;
+        let mut parts = text.split(' ');
+        let mut next = || parts.next().filter(|part| !part.is_empty());
+        if next()? != "v1" {
+            return None;
+        }
+        Some(Handle {
+            topic: next()?.to_owned(),
+            broker_name: next()?.to_owned(),
+            due_ms: next()?.parse().ok()?,
+            unique_id: next()?.to_owned(),
+            queue_id: next()?.parse().ok().and_then(QueueId::new)?,
+        })
+    }
+}
+
+impl OwnedMessage {
+    /// The handle by which it can be called back; `None` if it does not wait for a time.
+    #[must_use]
+    pub fn recall_handle(&self, broker_name: &str) -> Option<String> {
+        if self.topic != topics::TIMER_TOPIC {
+            return None;
+        }
+        let handle = Handle {
+            topic: self.property(names::REAL_TOPIC)?.to_owned(),
+            broker_name: broker_name.to_owned(),
+            due_ms: self.property(names::TIMER_OUT_MS)?.parse().ok()?,
+            unique_id: self.property(names::UNIQ_KEY)?.to_owned(),
+            queue_id: self.property(names::REAL_QID)?.parse().ok().and_then(QueueId::new)?,
+        };
+        Some(handle.encode())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_handle_is_read_as_it_was_written_and_rubbish_is_not() {
+        let handle = Handle {
+            topic: "T".to_owned(),
+            broker_name: "broker-a".to_owned(),
+            due_ms: 1_700_000_000_123,
+            unique_id: "0A000001000118B4AAC20000000000AA".to_owned(),
+            queue_id: QueueId::ZERO,
+        };
+        assert_eq!(Handle::decode(&handle.encode()), Some(handle.clone()));
+        assert_eq!(Handle::decode(handle.encode().trim_end_matches('=')), Some(handle));
+        let made = |text: &str| Handle::decode(&BASE64.encode(text));
+        for text in ["", "v1", "v2 T b 1 U 0", "v1 T b 1 U", "v1 T b x U 0", "v1 T b 1 U -1"] {
+            assert_eq!(made(text), None, "{text}");
+        }
+        assert_eq!(Handle::decode("no base64!"), None);
+    }
+}

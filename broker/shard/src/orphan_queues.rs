@@ -1,0 +1,49 @@
+//! Deletes the queues of topics that no longer exist, once retention has removed their messages.
+//!
+//! A delayed message that becomes due after its topic was deleted creates its queue again. Without this task the offsets of such
+//! queues would be kept, written and replicated for ever.
+
+use crate::core_shard::CoreShard;
+use crate::deletion::{delete_queues, is_unused};
+use metadata::error::Error;
+use std::collections::BTreeSet;
+use std::rc::Rc;
+use std::time::Duration;
+
+const INTERVAL: Duration = Duration::from_secs(30);
+
+/// One task per shard. It visits the queues only after the start of the log has moved.
+pub async fn run(shard: Rc<CoreShard>) {
+    let mut swept_at = 0;
+    loop {
+        runtime::sleep(INTERVAL).await;
+        let (log_start, _end) = shard.engine.log_bounds();
+        if log_start == swept_at || shard.context.is_slave() {
+            continue;
+        }
+        match sweep(&shard) {
+            Ok(()) => swept_at = log_start,
+            Err(error) => {
+                tracing::debug!(shard = shard.id.get(), %error, "failed to delete the queues of deleted topics; will retry");
+            }
+        }
+    }
+}
+
+fn sweep(shard: &CoreShard) -> Result<(), Error> {
+    let mut unused = Vec::new();
+    shard.engine.for_each_queue(|slot, topic, _queue_id, _bounds| {
+        if is_unused(&shard.context, topic) {
+            unused.push((slot, topic.to_owned()));
+        }
+    });
+    let (expired, retained): (Vec<_>, Vec<_>) = unused.into_iter().partition(|(slot, _topic)| {
+        let (min, end) = shard.engine.committed_bounds(*slot);
+        min == end
+    });
+    let topics = |queues: Vec<(_, String)>| queues.into_iter().map(|(_slot, topic)| topic).collect::<BTreeSet<_>>();
+    for topic in topics(expired).difference(&topics(retained)) {
+        delete_queues(shard, topic)?;
+    }
+    Ok(())
+}

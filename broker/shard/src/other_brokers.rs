@@ -1,0 +1,83 @@
+//! What this broker asks others of its cluster: name servers say where they are.
+
+use crate::context::Context;
+use bytes::Bytes;
+use metadata::error::Error;
+use protocol::frame::Frame;
+use protocol::header_writer::HeaderWriter;
+use protocol::request_code::RequestCode;
+use remoting::{NoRequests, RpcClient};
+use runtime::Instant;
+use std::cell::{OnceCell, RefCell};
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::time::Duration;
+
+/// An address is asked for again after this time.
+const ADDRESS_AGE_MAX: Duration = Duration::from_secs(30);
+
+/// A core's ways to other brokers.
+#[derive(Debug)]
+pub struct OtherBrokers {
+    context: Rc<Context>,
+    rpc: OnceCell<RpcClient>,
+    /// Of masters, by broker name.
+    addresses: RefCell<BTreeMap<String, (Instant, String)>>,
+}
+
+impl OtherBrokers {
+    #[must_use]
+    pub fn new(context: Rc<Context>) -> OtherBrokers {
+        OtherBrokers {
+            context,
+            rpc: OnceCell::new(),
+            addresses: RefCell::default(),
+        }
+    }
+
+    /// Asks the master of that broker name, which has the topic.
+    ///
+    /// # Errors
+    /// When nobody knows where it is, or it does not answer in time.
+    pub async fn request(
+        &self,
+        (broker_name, topic): (&str, &str),
+        code: RequestCode,
+        header: impl FnOnce(&mut HeaderWriter<'_>),
+        body: Bytes,
+        limit: Duration,
+    ) -> Result<Frame, Error> {
+        let address = self.address_of_broker(broker_name, topic).await?;
+        let rpc = self.rpc.get_or_init(|| {
+            // Connections of this core, as those of its clients are.
+            RpcClient::new(self.context.connections.clone(), Rc::new(NoRequests))
+        });
+        let answer = rpc.invoke(&address, code, header, body, limit).await;
+        answer.map_err(|error| {
+            // Another broker of its group may be the master now.
+            self.addresses.borrow_mut().remove(broker_name);
+            Error::NotAvailable(format!("broker {broker_name} at {address} did not answer: {error}"))
+        })
+    }
+
+    async fn address_of_broker(&self, broker_name: &str, topic: &str) -> Result<String, Error> {
+        let known = self.addresses.borrow().get(broker_name).cloned();
+        if let Some((_since, address)) = known.filter(|(since, _address)| since.elapsed() < ADDRESS_AGE_MAX) {
+            return Ok(address);
+        }
+        let (name, topic) = (broker_name.to_owned(), topic.to_owned());
+        let asked = self.context.with_control(move |control| async move {
+            let name_servers = control.store.settings().config.name_servers().join(";");
+            let client = control.routes.client(&name_servers);
+            let client = client.ok_or_else(|| Error::NotAvailable("no name server is configured".to_owned()))?;
+            let route = client.fresh_route(&topic).await;
+            let route = route.map_err(|error| Error::NotAvailable(format!("the route of {topic}: {error}")))?;
+            let master = route.master(&name).map(str::to_owned);
+            master.ok_or_else(|| Error::NotAvailable(format!("no name server knows a master of broker {name}")))
+        });
+        let address = asked.await?;
+        let entry = (Instant::now(), address.clone());
+        self.addresses.borrow_mut().insert(broker_name.to_owned(), entry);
+        Ok(address)
+    }
+}

@@ -1,0 +1,272 @@
+//! The message store as one core sees it: its own shards, and appends to the home shard of any queue.
+
+use crate::context::{Context, PerCore};
+use crate::core_shard::{CoreShard, Receipt};
+use crate::message::OwnedMessage;
+use crate::replies::{Notice, Told};
+use crate::requests::{ReplyTo, Request};
+use auth::Permit;
+use engine::BatchId;
+use metadata::error::Error;
+use protocol::message::properties::names;
+use protocol::model::{PhysicalOffset, QueueId, ShardId};
+use protocol::response_code::ResponseCode;
+use runtime::Instant;
+use std::cell::OnceCell;
+use std::collections::BTreeMap;
+use std::ops::Deref;
+use std::rc::Rc;
+
+/// A client that may send a message, and waits for the response.
+#[derive(Clone, Copy, Debug)]
+pub struct Sender {
+    to: ReplyTo,
+    arrived: Instant,
+    /// The queue as the client knows it.
+    queue_id: QueueId,
+}
+
+impl Sender {
+    /// The permit is demanded so that no client's message is stored without one.
+    #[must_use]
+    pub fn new(_permit: &Permit<&str>, request: &Request, queue_id: QueueId) -> Sender {
+        Sender {
+            to: request.reply_to(),
+            arrived: request.arrived,
+            queue_id,
+        }
+    }
+}
+
+#[derive(Debug)]
+pub struct MessageStore {
+    pub context: Rc<Context>,
+    /// By shard number; `None` for the shards of other cores. Set once, when the shards are open.
+    shards: OnceCell<Vec<Option<Rc<CoreShard>>>>,
+}
+
+impl Deref for MessageStore {
+    type Target = Context;
+
+    fn deref(&self) -> &Context {
+        &self.context
+    }
+}
+
+impl PerCore for MessageStore {
+    fn context(&self) -> &Context {
+        self
+    }
+}
+
+impl MessageStore {
+    #[must_use]
+    pub fn new(context: Rc<Context>) -> Rc<MessageStore> {
+        Rc::new(MessageStore {
+            context,
+            shards: OnceCell::new(),
+        })
+        .register()
+    }
+
+    /// Gives the core its shards. Requests are served only after that.
+    pub fn set_shards(&self, shards: Vec<Option<Rc<CoreShard>>>) {
+        let first = self.shards.set(shards);
+        assert!(first.is_ok(), "the shards of core {} were set twice", self.index);
+    }
+
+    /// A shard that this core drives.
+    #[must_use]
+    pub fn shard(&self, shard: ShardId) -> Option<&Rc<CoreShard>> {
+        self.shards.get()?.get(shard.index())?.as_ref()
+    }
+
+    /// The shard of the record at a physical offset, if this core drives it.
+    #[must_use]
+    pub fn shard_at(&self, physical_offset: PhysicalOffset) -> Option<Rc<CoreShard>> {
+        self.shard(self.map.shard_at(physical_offset)?).cloned()
+    }
+
+    /// The shards that this core drives.
+    pub fn own_shards(&self) -> impl Iterator<Item = &Rc<CoreShard>> {
+        self.shards.get().into_iter().flatten().flatten()
+    }
+
+    /// Starts the master's tasks: after the start of a master, or when a slave is promoted.
+    pub fn start_as_master(&self) {
+        for shard in self.own_shards() {
+            shard.on_master();
+        }
+    }
+
+    /// Changes the slaves that must replicate a message, and sends the responses that waited only for others.
+    pub fn set_in_sync(&self, others: &[u32]) {
+        self.context.set_in_sync(others);
+        for shard in self.own_shards() {
+            shard.followers.look_again();
+            shard.on_slave_progress();
+        }
+    }
+
+    /// Rejects a client's send.
+    pub fn refuse_send(&self, sender: &Sender, error: &Error) {
+        self.stats.put_refused();
+        self.refuse(&sender.to, error);
+    }
+
+    /// The groups that have an offset in a topic, on any core.
+    pub async fn groups_with_offsets(&self, topic: &str) -> std::collections::BTreeSet<String> {
+        let topic = topic.to_owned();
+        let groups = self.call_all(move |store| {
+            let mut groups = Vec::new();
+            for shard in store.own_shards() {
+                groups.extend(shard.consumer_offsets.borrow().groups_of(&topic).map(str::to_owned));
+            }
+            std::future::ready(groups)
+        });
+        groups.await.into_iter().flatten().collect()
+    }
+
+    /// Stores a client's message in its home shard, wherever that is, and has the client answered as for any send, with the queue that it
+    /// sent to.
+    pub fn store_and_answer(self: &Rc<Self>, message: OwnedMessage, sender: Sender) {
+        let Sender { to, arrived, queue_id } = sender;
+        let home = self.home_of(&message);
+        let work = move |store: &Rc<MessageStore>| {
+            let told = (Told::Client(to), arrived, queue_id);
+            if let Err(error) = store.append_owned(&message, told) {
+                store.refuse_send(&sender, &error);
+            }
+        };
+        if home == self.index {
+            work(self);
+        } else {
+            self.run_on(home, work);
+        }
+    }
+
+    /// Stores a message in its home shard, wherever that is, and waits until it is committed and, in a SYNC_MASTER, with its slaves. Says
+    /// what a send would be answered: that it is stored, but slaves are late, perhaps.
+    ///
+    /// # Errors
+    /// When it is refused or its group commit fails.
+    pub async fn store(&self, message: OwnedMessage) -> Result<ResponseCode, Error> {
+        let stored = self.call(self.home_of(&message), move |store| async move {
+            store.append_for_task(&message)?.outcome().await
+        });
+        stored.await.unwrap_or_else(|| Err(Error::stopping()))
+    }
+
+    /// Stores messages that all have this core's home in the order given, in few group commits, and waits until they are committed. What comes
+    /// after one that is refused is refused with it, so that none overtakes another.
+    pub async fn store_in_order(&self, home: usize, messages: Vec<OwnedMessage>) -> Vec<Result<(), Error>> {
+        let count = messages.len();
+        let stored = self.call(home, move |store| async move {
+            let mut refused: Option<String> = None;
+            let mut receipts = Vec::with_capacity(messages.len());
+            for message in &messages {
+                let receipt = match &refused {
+                    None => store.append_for_task(message),
+                    Some(cause) => Err(Error::System(format!("the message before it was refused: {cause}"))),
+                };
+                if let (None, Err(error)) = (&refused, &receipt) {
+                    refused = Some(error.to_string());
+                }
+                receipts.push(receipt);
+            }
+            let mut outcomes = Vec::with_capacity(receipts.len());
+            let shards = receipts.iter().flatten().map(|receipt| &receipt.shard);
+            let shards: BTreeMap<_, _> = shards.map(|shard| (shard.id.get(), Rc::clone(shard))).collect();
+            for receipt in receipts {
+                outcomes.push(match receipt {
+                    Ok(receipt) => receipt.committed().await,
+                    Err(error) => Err(error),
+                });
+            }
+            // The caller logs its progress in another shard, which a new master must not have without these messages.
+            for shard in shards.values() {
+                let end = shard.engine.committed_position();
+                let replicated = || shard.followers.acknowledged_by(&store.in_sync().unwrap_or_default()) >= end;
+                shard.followers.until(replicated).await;
+            }
+            outcomes
+        });
+        let outcomes = stored.await;
+        outcomes.unwrap_or_else(|| (0..count).map(|_message| Err(Error::stopping())).collect())
+    }
+
+    /// Stores messages in their home shards as [`MessageStore::store_in_order`] does, before the caller records them as delivered.
+    ///
+    /// # Errors
+    /// The first failure; other messages may be stored.
+    pub async fn store_at_home(self: &Rc<Self>, messages: Vec<OwnedMessage>) -> Result<(), Error> {
+        self.store_each_at_home(messages).await.into_iter().collect()
+    }
+
+    /// As [`MessageStore::store_at_home`], with one outcome per message.
+    pub async fn store_each_at_home(self: &Rc<Self>, messages: Vec<OwnedMessage>) -> Vec<Result<(), Error>> {
+        let mut outcomes: Vec<_> = messages.iter().map(|_message| Err(Error::stopping())).collect();
+        let mut by_home: BTreeMap<usize, (Vec<usize>, Vec<OwnedMessage>)> = BTreeMap::new();
+        for (number, message) in messages.into_iter().enumerate() {
+            let (numbers, messages) = by_home.entry(self.home_of(&message)).or_default();
+            numbers.push(number);
+            messages.push(message);
+        }
+        let spawn = |(home, (numbers, messages))| {
+            let store = Rc::clone(self);
+            runtime::spawn(async move { (numbers, store.store_in_order(home, messages).await) })
+        };
+        for stored in by_home.into_iter().map(spawn).collect::<Vec<_>>() {
+            let (numbers, stored): (Vec<usize>, _) = stored.await.unwrap_or_default();
+            for (number, outcome) in numbers.into_iter().zip(stored) {
+                outcomes[number] = outcome;
+            }
+        }
+        outcomes
+    }
+
+    fn home_of(&self, message: &OwnedMessage) -> usize {
+        self.map.core_of(self.map.home(&message.topic, message.queue_id))
+    }
+
+    fn append_for_task(self: &Rc<Self>, message: &OwnedMessage) -> Result<Receipt, Error> {
+        let (told, outcome) = Told::task();
+        let (shard, batch) = self.append_owned(message, (told, Instant::now(), message.queue_id))?;
+        Ok(Receipt { shard, batch, outcome })
+    }
+
+    fn append_owned(
+        self: &Rc<Self>,
+        message: &OwnedMessage,
+        (told, accepted, queue_id): (Told, Instant, QueueId),
+    ) -> Result<(Rc<CoreShard>, BatchId), Error> {
+        let shard = self.home_shard(&message.topic, message.queue_id)?;
+        let keys = message.keys();
+        let queue = shard.queue(&message.topic, message.queue_id)?;
+        let new = message.as_new(queue, self.settings().store_host, &keys);
+        shard.check_slaves(true)?;
+        let appended = shard.count_appended(&new, shard.engine.unchecked().append(&new))?;
+        shard.on_append(message, &appended);
+        let notice = Notice {
+            told,
+            queue_id,
+            offset_delta: 0,
+            accepted,
+            wait: true,
+            unique_id: message.property(names::UNIQ_KEY).unwrap_or_default(),
+            recall_handle: message.recall_handle(&self.settings().config.broker_name),
+        };
+        shard.tell_when_stored(&[appended], notice);
+        Ok((Rc::clone(shard), appended.batch))
+    }
+
+    /// The home shard of a queue, which is one of this core.
+    ///
+    /// # Errors
+    /// When it is not.
+    pub fn home_shard(&self, topic: &str, queue_id: QueueId) -> Result<&Rc<CoreShard>, Error> {
+        let home = self.map.home(topic, queue_id);
+        self.shard(home)
+            .ok_or_else(|| Error::System(format!("shard {} is not on this core", home.get())))
+    }
+}

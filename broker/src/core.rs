@@ -1,0 +1,98 @@
+//! One core of the broker: the layers that request handlers use.
+
+use delivery::Delivery;
+use delivery::incoming::Incoming;
+use delivery::long_polling::HeldPull;
+use remoting::RpcClient;
+use replication::replica::Replica;
+use replication::stop::StopSignal;
+use shard::context::{Context, PerCore};
+use shard::control::Control;
+use shard::map::CONTROL_CORE;
+use shard::other_brokers::OtherBrokers;
+use shard::requests::Request;
+use shard::store::MessageStore;
+use std::cell::{OnceCell, RefCell};
+use std::fmt;
+use std::ops::Deref;
+use std::rc::{Rc, Weak};
+use std::sync::Arc;
+
+/// Only this crate sees it. It never leaves its thread.
+pub(crate) struct Core {
+    pub(crate) store: Rc<MessageStore>,
+    pub(crate) delivery: Rc<Delivery>,
+    pub(crate) replica: Rc<Replica>,
+    pub(crate) other_brokers: Rc<OtherBrokers>,
+    /// Reused buffers for the properties of the message that is being decoded.
+    pub(crate) incoming: RefCell<Incoming>,
+    /// Forwards the requests that clients still send to a former master. Created on first use.
+    pub(crate) master_client: OnceCell<RpcClient>,
+    control: Option<Rc<Control>>,
+    route: fn(&Rc<Core>, Request),
+}
+
+impl Deref for Core {
+    type Target = MessageStore;
+
+    fn deref(&self) -> &MessageStore {
+        &self.store
+    }
+}
+
+impl PerCore for Core {
+    fn context(&self) -> &Context {
+        &self.store
+    }
+}
+
+impl Core {
+    /// Creates a core without shards. `route` sends a request to its home core, and `resume_pull` runs a held pull again.
+    pub(crate) fn new(
+        context: Rc<Context>,
+        stop: &Arc<StopSignal>,
+        route: fn(&Rc<Core>, Request),
+        resume_pull: fn(&Rc<Core>, HeldPull),
+    ) -> Rc<Core> {
+        let other_brokers = Rc::new(OtherBrokers::new(Rc::clone(&context)));
+        let store = MessageStore::new(context);
+        let core = Rc::new_cyclic(|core: &Weak<Core>| {
+            let core = core.clone();
+            let resume_pull = move |pull| {
+                if let Some(core) = core.upgrade() {
+                    resume_pull(&core, pull);
+                }
+            };
+            let delivery = Delivery::new(&store, &other_brokers, Box::new(resume_pull));
+            Core {
+                replica: Replica::new(&store, &delivery, stop),
+                control: (store.index == CONTROL_CORE).then(|| Control::new(&store)),
+                store,
+                delivery,
+                other_brokers,
+                incoming: RefCell::default(),
+                master_client: OnceCell::new(),
+                route,
+            }
+        });
+        core.register()
+    }
+
+    /// The control tables, on core 0.
+    pub(crate) fn control(&self) -> Option<&Rc<Control>> {
+        self.control.as_ref()
+    }
+
+    /// Routes a request again, after its topic was created or its queue has moved.
+    pub(crate) fn reroute(self: &Rc<Self>, request: Request) {
+        (self.route)(self, request);
+    }
+}
+
+impl fmt::Debug for Core {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Core")
+            .field("index", &self.index)
+            .finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,83 @@
+//! GET_BROKER_EPOCH_CACHE (`mqadmin getBrokerEpoch`): the epochs of this broker's log. Positions are sums over the shards, as controllers see
+//! them, since each shard has a log of its own.
+
+use crate::core::Core;
+use engine::EpochStart;
+use protocol::body::ha::{EpochEntry, EpochEntryCache};
+use protocol::body::to_java_json;
+use shard::answer::{Answer, Outcome};
+use shard::context::{PerCore, Role};
+use shard::requests::{Call, Nothing};
+use std::collections::BTreeSet;
+use std::rc::Rc;
+
+/// A shard's epochs, and where its log ends.
+type OfShard = (Vec<EpochStart>, u64);
+
+/// GET_BROKER_EPOCH_CACHE.
+pub async fn list(core: Rc<Core>, _call: Call<Nothing>) -> Outcome {
+    let of = |core: Rc<Core>| async move {
+        let shards = core.own_shards();
+        shards
+            .map(|shard| (shard.engine.epochs(), shard.engine.log_end().position))
+            .collect::<Vec<OfShard>>()
+    };
+    let shards: Vec<OfShard> = core.call_all(of).await.into_iter().flatten().collect();
+    let settings = core.settings();
+    let is_master = matches!(core.role(), Role::Master { .. });
+    Ok(Answer::body(to_java_json(&EpochEntryCache {
+        broker_id: if is_master { 0 } else { settings.broker_id() },
+        broker_name: settings.config.broker_name.clone(),
+        cluster_name: settings.config.broker_cluster_name.clone(),
+        epoch_list: summed(&shards),
+        max_offset: number(shards.iter().map(|(_epochs, end)| end).sum()),
+    })))
+}
+
+fn summed(shards: &[OfShard]) -> Vec<EpochEntry> {
+    let epochs = shards
+        .iter()
+        .flat_map(|(epochs, _end)| epochs.iter().map(|start| start.epoch));
+    let epochs: BTreeSet<u32> = epochs.collect();
+    // A shard without batches of an epoch goes on with the next one that it has.
+    let begin = |epoch: u32| {
+        let of_shard = |(epochs, end): &OfShard| {
+            let first = epochs.iter().find(|start| start.epoch >= epoch);
+            first.map_or(*end, |start| start.position)
+        };
+        number(shards.iter().map(of_shard).sum())
+    };
+    let ends = epochs.iter().skip(1).map(|next| begin(*next));
+    let log_end = number(shards.iter().map(|(_epochs, end)| end).sum());
+    let ends = ends.chain([log_end]);
+    let entry = |(epoch, end_offset): (&u32, i64)| EpochEntry {
+        epoch: i32::try_from(*epoch).unwrap_or(i32::MAX),
+        start_offset: begin(*epoch),
+        end_offset,
+    };
+    epochs.iter().zip(ends).map(entry).collect()
+}
+
+fn number(bytes: u64) -> i64 {
+    i64::try_from(bytes).unwrap_or(i64::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_epoch_ends_where_the_next_one_begins_in_all_shards_together() {
+        let start = |epoch, position| EpochStart { epoch, position };
+        let shards = [
+            (vec![start(1, 0), start(3, 100)], 150),
+            (vec![start(1, 0), start(2, 10), start(3, 20)], 30),
+        ];
+        let found: Vec<(i32, i64, i64)> = summed(&shards)
+            .iter()
+            .map(|entry| (entry.epoch, entry.start_offset, entry.end_offset))
+            .collect();
+        assert_eq!(found, [(1, 0, 110), (2, 110, 120), (3, 120, 180)]);
+        assert!(summed(&[(Vec::new(), 0)]).is_empty());
+    }
+}
