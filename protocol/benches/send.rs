@@ -1,4 +1,5 @@
-//! What one send costs in this crate: its header read, its properties unescaped, its answer written. `cargo bench -p protocol`.
+//! The cost of one send in this crate: decoding the header, unescaping the properties and encoding the response. Run
+//! with `cargo bench -p protocol`.
 
 use bytes::{Bytes, BytesMut};
 use criterion::{Criterion, criterion_group, criterion_main};
@@ -11,7 +12,7 @@ use protocol::request_code::RequestCode;
 use protocol::response_code::ResponseCode;
 use std::hint::black_box;
 
-/// As Java's client sends them: five properties, among them its unique id.
+/// Five properties, including the unique ID, as the Java client sends them.
 const PROPERTIES: &str = "KEYS\u{1}order-4711\u{2}UNIQ_KEY\u{1}7F00000100012A139A55000000000000\u{2}WAIT\u{1}true\u{2}TAGS\u{1}paid\u{2}region\u{1}north\u{2}";
 
 fn send(serialize: Serialize) -> Bytes {
@@ -43,7 +44,7 @@ fn send(serialize: Serialize) -> Bytes {
 fn frame(bytes: &Bytes) -> Frame {
     let mut buffer = BytesMut::from(&bytes[..]);
     let split = split_frame(&mut buffer);
-    assert!(matches!(split, Ok(Some(_))), "a whole frame lies here: {split:?}");
+    assert!(matches!(split, Ok(Some(_))), "expected a complete frame: {split:?}");
     split.ok().flatten().unwrap_or_else(|| unreachable!("checked above"))
 }
 
@@ -93,7 +94,7 @@ fn read(criterion: &mut Criterion) {
 fn write(criterion: &mut Criterion) {
     for serialize in [Serialize::Json, Serialize::Binary] {
         let mut out = BytesMut::with_capacity(4096);
-        criterion.bench_function(&format!("{serialize:?} answer written"), |bencher| {
+        criterion.bench_function(&format!("{serialize:?} response written"), |bencher| {
             bencher.iter(|| {
                 out.clear();
                 let mut header = HeaderWriter::response(&mut out, serialize, ResponseCode::SUCCESS, black_box(4711));

@@ -1,6 +1,10 @@
-//! Writes golden data again by our own types, for Apache's classes to read: `golden_out DIR`.
+//! Re-encodes the golden data with this crate's types, for Apache's classes to read: `golden_out DIR`.
 
-#![expect(clippy::unwrap_used, clippy::panic, reason = "a program for tests fails by a panic")]
+#![expect(
+    clippy::unwrap_used,
+    clippy::panic,
+    reason = "a test program reports failure by panicking"
+)]
 
 use std::fs;
 use std::path::Path;
@@ -11,7 +15,7 @@ use protocol::frame::Serialize;
 use protocol::message::batch::{BatchItems, put_item};
 use protocol::message::record::RecordView;
 
-#[expect(dead_code, reason = "the tests read more of it")]
+#[expect(dead_code, reason = "only the tests use the rest")]
 #[path = "../tests/common/golden_data.rs"]
 mod golden_data;
 

@@ -1,34 +1,34 @@
-//! What a caller must be allowed to do for a request: an action of RocketMQ's Auth 2.0 on a resource that the request names.
+//! The permission that a request requires: a RocketMQ Auth 2.0 action on a resource named in the request.
 //!
-//! Each server's table of requests has one [`Access`] a row, so that no request can be served without a decision.
+//! Every row of a server's request table has an [`Access`], so no request can skip authorization.
 
-/// What is done to a resource, in the words of Auth 2.0.
+/// An Auth 2.0 action on a resource.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Action {
     /// Sending to a topic.
     Pub,
     /// Consuming from a topic, or with a group.
     Sub,
-    /// Making it.
+    /// Creating the resource.
     Create,
-    /// Changing it.
+    /// Changing the resource.
     Update,
-    /// Deleting it.
+    /// Deleting the resource.
     Delete,
-    /// Looking at it.
+    /// Reading the resource's configuration or state.
     Get,
-    /// Listing all of its kind.
+    /// Listing all resources of a type.
     List,
-    /// Consuming, or looking at it: either will do.
+    /// Either `Sub` or `Get`.
     SubOrGet,
-    /// Consuming, or changing it: either will do.
+    /// Either `Sub` or `Update`.
     SubOrUpdate,
-    /// Sending, consuming or looking at it: any of them will do.
+    /// Any of `Pub`, `Sub` and `Get`.
     Use,
 }
 
 impl Action {
-    /// RocketMQ's name of it.
+    /// RocketMQ's name for the action.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -45,7 +45,7 @@ impl Action {
         }
     }
 
-    /// The actions of which one must be allowed.
+    /// The basic actions, at least one of which must be allowed.
     #[must_use]
     pub const fn any_of(self) -> &'static [Action] {
         match self {
@@ -63,19 +63,19 @@ impl Action {
     }
 }
 
-/// The right that a request needs. Fields are names of ext fields that hold the resource's name. The retry and dead letter topics of a group
-/// stand for the group.
+/// The permission that a request requires. Each string is the name of the ext field that holds the resource name. A
+/// group's retry and dead letter topics are authorized as the group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Access {
-    /// None: whoever may connect.
+    /// No permission is required.
     Open,
     /// On the topic that a field names.
     Topic(Action, &'static str),
     /// On the group that a field names.
     Group(Action, &'static str),
-    /// On the group that a field names, if there is one: producers have none.
+    /// On the group that a field names, if the field is present. Producers omit it.
     GroupIfNamed(Action, &'static str),
-    /// On a topic and on a group: both.
+    /// On both a topic and a group.
     TopicAndGroup(Action, &'static str, &'static str),
     /// On each topic and group that the body names.
     InBody(Action),
@@ -83,7 +83,7 @@ pub enum Access {
     Topics(Action),
     /// On all groups.
     Groups(Action),
-    /// On the cluster: what only its operators and its own servers do.
+    /// On the cluster: for operators and the cluster's own servers.
     Cluster(Action),
 }
 
@@ -101,7 +101,7 @@ impl std::fmt::Display for Access {
                     action.name()
                 )
             }
-            Access::InBody(action) => write!(f, "{} on what the body names", action.name()),
+            Access::InBody(action) => write!(f, "{} on each resource in the body", action.name()),
             Access::Topics(action) => write!(f, "{} on all topics", action.name()),
             Access::Groups(action) => write!(f, "{} on all groups", action.name()),
             Access::Cluster(action) => write!(f, "{} on the cluster", action.name()),

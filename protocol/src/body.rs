@@ -1,8 +1,8 @@
-//! Bodies of requests and responses that are JSON, and the two ways to read and write it.
+//! JSON bodies of requests and responses, in standard JSON and in Java's dialect.
 //!
-//! Java writes fields sorted by name, leaves out nulls, writes numeric map keys without quotes and object map keys as they are, none
-//! of which JSON knows; [`json`] writes that, [`lenient`] reads it. Bodies that brokers only relay (a client's running info, a
-//! message to be consumed directly) stay bytes there.
+//! Java sorts fields by name and omits nulls. It also writes unquoted numbers and objects as map keys, which is not
+//! valid JSON. [`json`] writes that dialect and [`lenient`] reads it. Brokers do not decode bodies that they only
+//! relay, such as a client's running info or a message to consume directly.
 
 pub mod access;
 pub mod assignment;

@@ -1,4 +1,5 @@
-//! The macro behind request and response codes: a newtype over the wire's number, a constant a code, a name for logs.
+//! The macro that defines request and response codes: a newtype over the wire value, with a constant and a name per
+//! code.
 
 macro_rules! codes {
     ($(#[$meta:meta])* $name:ident $($code:ident = $value:literal;)*) => {

@@ -1,4 +1,4 @@
-//! Ext fields of a header, read in place: name and value, with no allocation unless an escape or broken UTF-8 needs one.
+//! Zero-copy access to a header's ext fields. Allocates only for escapes or invalid UTF-8.
 
 use std::borrow::Cow;
 use std::str::FromStr;
@@ -11,14 +11,14 @@ use crate::header_json::JsonExt;
 
 pub(crate) mod raw;
 
-/// One value (or the remark) of a header, as it lies in the header.
+/// An ext field value or a remark, in its wire form.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ExtText<'a> {
-    /// The text itself.
+    /// Text without escapes.
     Plain(&'a str),
-    /// The inside of a JSON string that has escapes, each of them well-formed.
+    /// The contents of a JSON string with escapes, all of which are well-formed.
     Escaped(&'a str),
-    /// Text whose bytes were not UTF-8: replacement characters stand for them, as Java has it.
+    /// Text that was invalid UTF-8. Invalid bytes became replacement characters, as in Java.
     Repaired(String),
 }
 
@@ -48,7 +48,7 @@ impl<'a> ExtText<'a> {
         }
     }
 
-    /// Appends the text, with escapes resolved, to a buffer of the caller.
+    /// Appends the unescaped text to a buffer.
     pub fn write_to(&self, out: &mut impl BufMut) {
         match self {
             Self::Plain(text) => out.put_slice(text.as_bytes()),
@@ -57,16 +57,16 @@ impl<'a> ExtText<'a> {
         }
     }
 
-    /// Gives the text piece by piece, with escapes resolved and nothing allocated.
-    pub fn each_piece(&self, mut give: impl FnMut(&str)) {
+    /// Passes the unescaped text to a callback in pieces, without allocating.
+    pub fn each_piece(&self, mut emit: impl FnMut(&str)) {
         match self {
-            Self::Plain(text) => give(text),
-            Self::Repaired(text) => give(text),
-            Self::Escaped(raw) => unescape(raw, give),
+            Self::Plain(text) => emit(text),
+            Self::Repaired(text) => emit(text),
+            Self::Escaped(raw) => unescape(raw, emit),
         }
     }
 
-    /// Appends the text, with escapes resolved, to a string of the caller.
+    /// Appends the unescaped text to a string.
     pub fn push_to(&self, out: &mut String) {
         match self {
             Self::Plain(text) => out.push_str(text),
@@ -75,7 +75,8 @@ impl<'a> ExtText<'a> {
         }
     }
 
-    /// Bytes that the text takes at most (exactly, if it has no escape): room to reserve, and a bound to check first.
+    /// An upper bound on the unescaped length in bytes, exact if there are no escapes. Use it to reserve space or check
+    /// a limit.
     #[must_use]
     pub fn length_max(&self) -> usize {
         match self {
@@ -91,17 +92,17 @@ impl<'a> ExtText<'a> {
     }
 }
 
-/// Resolves the escapes of a JSON string's inside, giving the text piece by piece.
+/// Unescapes the contents of a JSON string and passes the result to a callback in pieces.
 ///
-/// A surrogate without its partner becomes U+FFFD. The scan that made the span has checked every escape; should one be broken
-/// none the less, it is given as it is.
-pub(crate) fn unescape(raw: &str, mut give: impl FnMut(&str)) {
+/// An unpaired surrogate becomes U+FFFD. The header scan has already validated every escape, but an invalid one is
+/// tolerated.
+pub(crate) fn unescape(raw: &str, mut emit: impl FnMut(&str)) {
     let mut rest = raw;
     let mut utf8 = [0_u8; 4];
     while let Some((plain, escape)) = split_at_backslash(rest) {
-        give(plain);
+        emit(plain);
         if let Some((c, after)) = control_escape(escape) {
-            give(c.encode_utf8(&mut utf8));
+            emit(c.encode_utf8(&mut utf8));
             rest = after;
             continue;
         }
@@ -117,26 +118,26 @@ pub(crate) fn unescape(raw: &str, mut give: impl FnMut(&str)) {
             None => return,
         };
         if let Some(c) = simple {
-            give(c.encode_utf8(&mut utf8));
+            emit(c.encode_utf8(&mut utf8));
             rest = chars.as_str();
             continue;
         }
         let (c, after) = unicode_escape(chars.as_str());
-        give(c.encode_utf8(&mut utf8));
+        emit(c.encode_utf8(&mut utf8));
         rest = after;
     }
-    give(rest);
+    emit(rest);
 }
 
-/// The text before the first backslash and that behind it. Pieces between escapes are mostly shorter than what a search by
-/// machine words is good for.
+/// Splits the text at the first backslash. Pieces between escapes are usually too short for a word-at-a-time search to
+/// pay off.
 #[inline]
 fn split_at_backslash(text: &str) -> Option<(&str, &str)> {
     let at = memchr::memchr(b'\\', text.as_bytes())?;
     Some((text.get(..at)?, text.get(at + 1..)?))
 }
 
-/// `u0000` to `u000f` at the front: the separators of properties, a dozen in each send, are escaped so.
+/// Fast path for a leading `u0000` to `u000f`. Property separators are escaped this way, about a dozen times per send.
 #[inline]
 fn control_escape(escape: &str) -> Option<(char, &str)> {
     let digits = escape.as_bytes().first_chunk::<5>()?;
@@ -147,7 +148,7 @@ fn control_escape(escape: &str) -> Option<(char, &str)> {
     Some((char::from_u32(value)?, escape.get(5..)?))
 }
 
-/// Reads what follows `\u`: four digits, or a pair of surrogates.
+/// Decodes the text after `\u`: four hex digits, or a surrogate pair.
 fn unicode_escape(text: &str) -> (char, &str) {
     let Some((unit, after)) = four_hex_digits(text) else {
         return (char::REPLACEMENT_CHARACTER, text);
@@ -171,25 +172,25 @@ fn four_hex_digits(text: &str) -> Option<(u32, &str)> {
     Some((u32::from_str_radix(digits, 16).ok()?, text.get(4..)?))
 }
 
-/// The ext fields of one frame, in the order of the wire. A name may come twice: the last one holds, as in Java's map.
+/// The ext fields of one frame, in wire order. For duplicate names, the last one wins, as in Java's map.
 #[derive(Debug, Clone)]
 pub enum ExtFields<'a> {
-    /// There are none.
+    /// The header has no ext fields.
     Empty,
-    /// Of a JSON header.
+    /// The fields of a JSON header.
     Json(JsonExt<'a>),
-    /// Of a binary header.
+    /// The fields of a binary header.
     Binary(BinaryExt<'a>),
 }
 
 impl<'a> ExtFields<'a> {
-    /// The value under a name; the last, if there are several.
+    /// Returns the value of the last field with this name.
     #[must_use]
     pub fn get(self, name: &str) -> Option<ExtText<'a>> {
         self.last_named(name).map(RawText::text)
     }
 
-    /// The number under a name, the last if there are several, read as Java's parsers do.
+    /// Parses the last field with this name as a number, following Java's rules.
     #[must_use]
     pub fn number<T: FromStr + TryFrom<i64>>(self, name: &str) -> Option<T> {
         self.last_named(name)?.number()
@@ -206,15 +207,15 @@ impl<'a> ExtFields<'a> {
         last
     }
 
-    /// The fields as they lie in the header, for who wants few of them or numbers.
+    /// Iterates over the undecoded fields. Faster for callers that need only a few fields, or numbers.
     #[must_use]
     #[inline]
     pub fn raw(self) -> RawFields<'a> {
         RawFields(self)
     }
 
-    /// Gives each field to `take`, in order. Fields stay in registers on their way, which an iterator over several kinds of
-    /// headers does not achieve: half of the time of reading a send went into that.
+    /// Calls `take` for each field, in order. This keeps the fields in registers, unlike an iterator over several
+    /// header kinds, whose overhead was half the time of decoding a send.
     #[inline(always)]
     pub(crate) fn each_raw(self, mut take: impl FnMut(RawText<'a>, RawText<'a>)) {
         match self {
@@ -228,7 +229,8 @@ impl<'a> ExtFields<'a> {
         }
     }
 
-    /// Picks out the fields whose place among `N` a name has, the last of each. `place_of` gives `N` or more for other names.
+    /// Collects up to `N` known fields, keeping the last of any duplicates. `place_of` maps a name to its slot, or to
+    /// `N` or more for an unknown name.
     #[inline]
     pub(crate) fn pick<const N: usize>(self, place_of: impl Fn(RawText<'a>) -> usize) -> Picked<'a, N> {
         let numbers = match &self {
@@ -259,17 +261,17 @@ impl<'a> ExtFields<'a> {
     }
 }
 
-/// Fields of a header, found by place. Of a JSON header only their numbers are kept: values that were written to memory and read
-/// back took a fifth of the time of reading a send.
+/// Header fields by slot. For a JSON header only the field indexes are stored: writing the values to memory and reading
+/// them back took a fifth of the time of decoding a send.
 #[derive(Debug)]
 pub(crate) enum Picked<'a, const N: usize> {
-    /// Numbers in the index, counted from 1.
+    /// Positions in the header's index, counted from 1.
     Indexed(JsonExt<'a>, [u8; N]),
     Read([Option<RawText<'a>>; N]),
 }
 
 impl<'a, const N: usize> Picked<'a, N> {
-    /// The value at a place, if the header has it.
+    /// Returns the value in a slot, if the header has that field.
     #[inline]
     pub(crate) fn get(&self, place: usize) -> Option<RawText<'a>> {
         match self {
@@ -289,7 +291,7 @@ impl<'a> Iterator for ExtFields<'a> {
     }
 }
 
-/// [`ExtFields`], unread.
+/// An iterator over undecoded [`ExtFields`].
 #[derive(Debug, Clone)]
 pub struct RawFields<'a>(ExtFields<'a>);
 

@@ -4,8 +4,8 @@
 //! length i32 (of all that follows) | serialize u8, header length u24 | header | body
 //! ```
 //!
-//! [`split_frame`] takes a frame off a connection's bytes without copying them and checks its header once;
-//! [`crate::header_writer::HeaderWriter`] writes one.
+//! [`split_frame`] splits a frame off a connection's buffer without copying and validates its header once.
+//! [`crate::header_writer::HeaderWriter`] writes frames.
 
 use core::ops::Range;
 use std::borrow::Cow;
@@ -21,86 +21,77 @@ use crate::request_code::RequestCode;
 use crate::response_code::ResponseCode;
 use crate::version::Version;
 
-/// Longest frame, in bytes without its own length field: RocketMQ's `com.rocketmq.remoting.frameMaxLength`.
+/// Maximum frame size in bytes, excluding the length field: RocketMQ's `com.rocketmq.remoting.frameMaxLength`.
 pub const FRAME_LENGTH_MAX: u32 = 16_777_216;
 /// Bit of `flag`: the frame is a response.
 pub const FLAG_RESPONSE: i32 = 1;
-/// Bit of `flag`: no response is wanted.
+/// Bit of `flag`: the sender expects no response.
 pub const FLAG_ONEWAY: i32 = 2;
 
 const LENGTH_SIZE: usize = 4;
 
-/// How a header is written.
+/// The encoding of a header.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Serialize {
     /// 0 on the wire.
     #[default]
     Json,
-    /// 1 on the wire; RocketMQ's own.
+    /// 1 on the wire: RocketMQ's binary encoding.
     Binary,
 }
 
-/// Why bytes are no frame. After any of them the connection cannot be read on and must be closed.
+/// An invalid frame. After any of these errors, the connection is unreadable and must be closed.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum FrameError {
     /// Longer than [`FRAME_LENGTH_MAX`].
-    #[error(
-        "a frame of {length} bytes is longer than the limit of {FRAME_LENGTH_MAX}; is it RocketMQ's remoting protocol?"
-    )]
+    #[error("a frame of {length} bytes exceeds the limit of {FRAME_LENGTH_MAX}; is it RocketMQ's remoting protocol?")]
     TooLong {
-        /// The frame's own length, or what one to be written would have.
+        /// The length of the received frame, or of the frame being written.
         length: u64,
     },
-    /// Negative, or no room for the header's length.
-    #[error("a frame's length of {length} leaves no room for a header; is it RocketMQ's remoting protocol?")]
+    /// The frame length is negative, or too small for the header length field.
+    #[error("frame length {length} is too small for a header; is it RocketMQ's remoting protocol?")]
     TooShort {
-        /// The frame's own length.
+        /// The value of the length field.
         length: i32,
     },
-    /// The header's length points past the frame.
-    #[error("a header of {header_length} bytes does not fit a frame of {frame_length}")]
-    HeaderTooLong {
-        /// What the frame says of its header.
-        header_length: u32,
-        /// What the frame says of itself.
-        frame_length: u32,
-    },
-    /// A header of no bytes.
+    /// The header length exceeds the frame.
+    #[error("a header of {header_length} bytes does not fit in a frame of {frame_length} bytes")]
+    HeaderTooLong { header_length: u32, frame_length: u32 },
+    /// The header is empty.
     #[error("a frame has no header")]
     NoHeader,
-    /// Neither JSON nor RocketMQ's.
+    /// The serialize type is neither JSON nor binary.
     #[error("serialize type {serialize} is neither JSON (0) nor ROCKETMQ (1)")]
     UnknownSerialize {
         /// The type on the wire.
         serialize: u8,
     },
-    /// A JSON header that is not well-formed, or beyond a bound.
-    #[error("the JSON header is wrong at byte {at}: {problem}")]
+    /// A JSON header is malformed or exceeds a limit.
+    #[error("invalid JSON header at byte {at}: {problem}")]
     Json {
-        /// Byte of the header.
+        /// Byte offset in the header.
         at: usize,
-        /// What is wrong there.
         problem: &'static str,
     },
     /// A binary header with a length that is negative or points past its end.
-    #[error("the binary header ends before its {field} at byte {at} allows, or that is negative")]
+    #[error("invalid binary header at byte {at}: {field} is negative or extends past the end of the header")]
     Binary {
-        /// Byte of the header.
+        /// Byte offset in the header.
         at: usize,
         /// The field that does not fit.
         field: &'static str,
     },
-    /// One of the header's own numbers is none.
-    #[error("the header's {field} is {value:?}, which is no 32-bit number")]
+    /// The header's code, opaque, flag or version is not a valid number.
+    #[error("the header's {field} is {value:?}, which is not a 32-bit number")]
     HeaderNumber {
-        /// The field.
         field: &'static str,
-        /// What stands there, shortened.
+        /// The value, truncated.
         value: String,
     },
 }
 
-/// What the scan of a header finds; spans are bytes of the header.
+/// The result of scanning a header. Ranges are byte offsets in the header.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct HeaderInfo {
     pub(crate) code: i32,
@@ -110,11 +101,11 @@ pub(crate) struct HeaderInfo {
     pub(crate) flag: i32,
     pub(crate) remark: Option<Range<usize>>,
     pub(crate) ext: Option<Range<usize>>,
-    /// Of a JSON header.
+    /// Used only for JSON headers.
     pub(crate) index: ExtIndex,
 }
 
-/// A frame whose header has been checked.
+/// A frame with a validated header.
 #[derive(Debug, Clone)]
 pub struct Frame {
     info: HeaderInfo,
@@ -124,7 +115,7 @@ pub struct Frame {
 }
 
 impl Frame {
-    /// Request or response code, as the response bit says.
+    /// The request or response code, depending on the response bit.
     #[must_use]
     #[inline]
     pub fn code(&self) -> i32 {
@@ -145,7 +136,7 @@ impl Frame {
         ResponseCode(self.info.code)
     }
 
-    /// Number that ties a response to its request.
+    /// The ID that matches a response to its request.
     #[must_use]
     #[inline]
     pub fn opaque(&self) -> i32 {
@@ -159,14 +150,14 @@ impl Frame {
         self.info.flag
     }
 
-    /// Whether this answers a request.
+    /// Whether this frame is a response.
     #[must_use]
     #[inline]
     pub fn is_response(&self) -> bool {
         self.info.flag & FLAG_RESPONSE != 0
     }
 
-    /// Whether the sender wants no answer.
+    /// Whether the sender expects no response.
     #[must_use]
     #[inline]
     pub fn is_oneway(&self) -> bool {
@@ -187,14 +178,14 @@ impl Frame {
         self.info.language
     }
 
-    /// How the header is written; an answer is best written alike.
+    /// The header's encoding. A response should use the same encoding as its request.
     #[must_use]
     #[inline]
     pub fn serialize(&self) -> Serialize {
         self.serialize
     }
 
-    /// Free text, in responses mostly why a request failed.
+    /// Free text. In a response, usually the reason for a failure.
     #[must_use]
     #[inline]
     pub fn remark(&self) -> Option<Cow<'_, str>> {
@@ -205,7 +196,7 @@ impl Frame {
         })
     }
 
-    /// The fields of this code's header.
+    /// The code-specific header fields.
     #[must_use]
     #[inline]
     pub fn ext(&self) -> ExtFields<'_> {
@@ -225,27 +216,27 @@ impl Frame {
         &self.body
     }
 
-    /// The body alone; the header is let go.
+    /// Returns the body and drops the header.
     #[must_use]
     #[inline]
     pub fn into_body(self) -> Bytes {
         self.body
     }
 
-    /// Appends all of the frame that stands before its body, as it came: for who passes it on.
+    /// Appends the length fields and the header exactly as received, for forwarding the frame.
     pub fn put_head(&self, out: &mut BytesMut) {
         let header_length = u32::try_from(self.header.len()).unwrap_or(0);
         let serialize: u32 = match self.serialize {
             Serialize::Json => 0,
             Serialize::Binary => 1,
         };
-        // What was read fits: the lengths are those of a frame.
+        // The lengths came from a valid frame, so they fit.
         out.put_u32(u32::try_from(4 + self.size()).unwrap_or(0));
         out.put_u32(serialize << 24 | header_length);
         out.put_slice(&self.header);
     }
 
-    /// Bytes of header and body: what the frame holds of memory.
+    /// The size of header and body in bytes, which is the memory that the frame holds.
     #[must_use]
     #[inline]
     pub fn size(&self) -> usize {
@@ -253,14 +244,15 @@ impl Frame {
     }
 }
 
-/// The two words in front of a header.
+/// The two length words before a header.
 struct Preamble {
     serialize: Serialize,
     header_length: usize,
     frame_length: usize,
 }
 
-/// Checks the lengths of a frame as soon as they are there, before its bytes are waited for. `None`: too few bytes yet.
+/// Validates a frame's lengths as soon as they arrive, without waiting for the rest. Returns `None` if more bytes are
+/// needed.
 fn read_preamble(bytes: &[u8]) -> Result<Option<Preamble>, FrameError> {
     let Some((length, rest)) = bytes.split_first_chunk() else {
         return Ok(None);
@@ -299,19 +291,19 @@ fn read_preamble(bytes: &[u8]) -> Result<Option<Preamble>, FrameError> {
     }))
 }
 
-/// Bytes of the whole frame, its length field included, that starts here; `None` while fewer than 8 bytes are there. Tells a
-/// reader how much room to make, after the lengths have been checked.
+/// Returns the total size of the first frame, including its length field, or `None` until 8 bytes have arrived. The
+/// lengths are validated, so a reader can safely reserve this much space.
 ///
 /// # Errors
-/// Those of [`split_frame`] that concern lengths and serialize type.
+/// The length and serialize type errors of [`split_frame`].
 pub fn frame_size(bytes: &[u8]) -> Result<Option<usize>, FrameError> {
     Ok(read_preamble(bytes)?.map(|preamble| preamble.frame_length + LENGTH_SIZE))
 }
 
-/// Takes the first frame off a connection's bytes; `None` while it is not complete. Header and body share the bytes.
+/// Splits the first frame off a connection's buffer without copying. Returns `None` if the frame is incomplete.
 ///
 /// # Errors
-/// A length beyond its bound, an unknown serialize type, or a header that is not well-formed. The bytes are then worth nothing.
+/// An invalid length, an unknown serialize type or a malformed header. The buffer is then unusable.
 pub fn split_frame(bytes: &mut BytesMut) -> Result<Option<Frame>, FrameError> {
     let Some(preamble) = read_preamble(bytes)? else {
         return Ok(None);
@@ -390,7 +382,7 @@ mod tests {
     }
 
     #[test]
-    fn names_that_are_written_often_are_written_as_others_are() {
+    fn precomputed_names_encode_like_ordinary_names() {
         for serialize in [Serialize::Json, Serialize::Binary] {
             let (mut often, mut seldom) = (BytesMut::new(), BytesMut::new());
             let mut header = HeaderWriter::response(&mut often, serialize, ResponseCode::SUCCESS, 7);
@@ -444,7 +436,7 @@ mod tests {
     }
 
     #[test]
-    fn lengths_that_cannot_be_are_refused_before_the_bytes_are_waited_for() {
+    fn invalid_lengths_are_rejected_before_the_frame_is_complete() {
         let split = |bytes: &[u8]| split_frame(&mut BytesMut::from(bytes)).map(|frame| frame.is_some());
         assert_eq!(
             split(&[0xff, 0xff, 0xff, 0xff]),
@@ -478,7 +470,7 @@ mod tests {
         assert_eq!(
             (frame.code(), frame.opaque(), frame.flag()),
             (11, -3, 1),
-            "the last of equal keys holds"
+            "the last duplicate key wins"
         );
         assert_eq!(
             (frame.language(), frame.version(), frame.remark()),
@@ -541,7 +533,7 @@ mod tests {
     }
 
     #[test]
-    fn a_request_code_that_a_binary_header_cut_is_whole_again() {
+    fn a_request_code_truncated_by_a_binary_header_is_restored() {
         for (written, meant) in [(3442, RequestCode::POP_MESSAGE), (10, RequestCode::SEND_MESSAGE)] {
             let mut out = BytesMut::new();
             let writer = HeaderWriter::request(&mut out, Serialize::Binary, RequestCode(written), 1, 0);
@@ -571,7 +563,7 @@ mod tests {
         for length in 1..header.len() {
             assert!(
                 split_frame(&mut frame_of(1, &header[..length], b"")).is_err(),
-                "cut to {length}"
+                "truncated to {length}"
             );
         }
     }

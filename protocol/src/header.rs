@@ -1,7 +1,7 @@
-//! Fields of requests and responses, one file a family. Client and broker use the same types, both ways.
+//! Request and response headers, one module per family. Clients and brokers use the same types to encode and decode.
 //!
-//! The hot ones ([`send::SendHeader`], [`pull::PullHeader`] and their responses) borrow from the frame; the others own what they
-//! hold. A field that is absent takes Java's default; one that Java marks not-null and is absent is an error.
+//! Hot-path headers ([`send::SendHeader`], [`pull::PullHeader`] and their responses) borrow from the frame; the others
+//! own their data. An absent field takes Java's default, unless Java marks it not-null, in which case it is an error.
 
 use std::borrow::Cow;
 
@@ -24,38 +24,38 @@ pub mod send;
 pub mod topic;
 pub mod transaction;
 
-/// What is wrong with the ext fields of a request or response.
+/// An invalid ext field in a request or response.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum HeaderError {
-    /// A field that must be there is not.
-    #[error("the header field {field} is missing; the request needs it")]
+    /// A required field is missing.
+    #[error("the required header field {field} is missing")]
     Missing {
         /// Its name on the wire.
         field: &'static str,
     },
-    /// A value that does not read as its type.
-    #[error("the header field {field} is {value:?}, which is no {expected}")]
+    /// A value cannot be parsed as its type.
+    #[error("the header field {field} is {value:?}, which is not a {expected}")]
     Unparsable {
         /// Its name on the wire.
         field: &'static str,
         /// The value, shortened to 64 characters.
         value: String,
-        /// What it must be.
+        /// The expected type.
         expected: &'static str,
     },
 }
 
-/// Ext fields as a type.
+/// A header type that is encoded as ext fields.
 pub trait Header {
-    /// Reads the fields it knows, skipping all others.
+    /// Decodes the known fields and ignores all others.
     ///
     /// # Errors
-    /// A field that must be there and is not, or a value that does not read as its type.
+    /// A required field is missing, or a value cannot be parsed as its type.
     fn decode(ext: ExtFields<'_>) -> Result<Self, HeaderError>
     where
         Self: Sized;
 
-    /// Writes its fields; those that are `None` are left out.
+    /// Encodes the fields, omitting those that are `None`.
     fn encode(&self, writer: &mut HeaderWriter<'_>);
 }
 
@@ -155,7 +155,7 @@ pub(crate) fn parse_i64(field: &'static str, value: RawText<'_>) -> Result<i64, 
     number(field, value, "64-bit number")
 }
 
-/// Reads a boolean as Java's `Boolean.parseBoolean` does: `true` in any case of letters, all else is false.
+/// Parses a boolean like Java's `Boolean.parseBoolean`: `true` in any letter case is true, and anything else is false.
 #[inline]
 pub(crate) fn parse_bool(value: RawText<'_>) -> bool {
     match value.plain() {
@@ -182,14 +182,14 @@ pub(crate) fn unparsable(field: &'static str, value: RawText<'_>, expected: &'st
     }
 }
 
-/// The value of a borrowed field that must be there.
+/// Unwraps a required field of a borrowed header.
 #[inline]
 pub(crate) fn required<T>(field: &'static str, value: Option<T>) -> Result<T, HeaderError> {
     value.ok_or(HeaderError::Missing { field })
 }
 
-/// Declares headers: `field "wireName": Type`, and `= default` for what an absent field means. A type that is an `Option` may
-/// be absent, any other may not.
+/// Declares headers. Each field is `field "wireName": Type`, optionally with `= default` for when it is absent. A field
+/// without a default is required unless its type is an `Option`.
 macro_rules! headers {
     ($($(#[$meta:meta])* $name:ident { $($(#[$field_meta:meta])* $field:ident $wire:literal: $ty:ty $(= $default:expr)?,)* })*) => { $(
         $(#[$meta])*
@@ -245,22 +245,23 @@ macro_rules! headers {
 pub(crate) use headers;
 
 headers! {
-    /// Fields that any request may carry beside its own (RocketMQ's `RpcRequestHeader` and `TopicRequestHeader`).
+    /// Fields that any request may carry in addition to its own (RocketMQ's `RpcRequestHeader` and
+    /// `TopicRequestHeader`).
     CommonHeader {
         /// Namespace of the resources that the request names.
         namespace "ns": Option<String>,
-        /// Whether the names have the namespace in them already.
+        /// Whether the resource names already include the namespace.
         namespaced "nsd": Option<bool>,
         /// Broker that the request is meant for.
         broker_name "bname": Option<String>,
-        /// A hint that no answer is wanted.
+        /// A hint that the sender expects no response.
         oneway "oway": Option<bool>,
-        /// Whether queue ids are those of a static topic.
+        /// Whether queue IDs are the logical IDs of a static topic.
         logical "lo": Option<bool>,
     }
 }
 
-/// Text of a header whose value is borrowed where it can be.
+/// A header string, borrowed from the frame where possible.
 pub type Text<'a> = Cow<'a, str>;
 
 #[cfg(test)]
@@ -285,7 +286,7 @@ mod tests {
     }
 
     #[test]
-    fn a_missing_field_and_a_number_that_is_none_are_named() {
+    fn missing_fields_and_invalid_numbers_are_reported_by_name() {
         let decode = |ext| GetMaxOffsetRequest::decode(frame(ext).ext());
         assert_eq!(
             decode(&[("queueId", "1")]),
@@ -294,7 +295,7 @@ mod tests {
         let error = decode(&[("topic", "t"), ("queueId", "1 ")]).unwrap_err();
         assert_eq!(
             error.to_string(),
-            "the header field queueId is \"1 \", which is no 32-bit number"
+            "the header field queueId is \"1 \", which is not a 32-bit number"
         );
         let header = decode(&[("topic", "t"), ("queueId", "1"), ("queueId", "2"), ("other", "x")]).unwrap();
         assert_eq!(

@@ -1,11 +1,11 @@
-//! Header encoding 2 of 2, RocketMQ's own, big-endian:
+//! RocketMQ's binary header encoding, big-endian:
 //!
 //! ```text
 //! code i16 | language u8 | version i16 | opaque i32 | flag i32 | remark length i32, remark | ext length i32, ext
-//! ext: key length i16, key | value length i32, value; again and again
+//! ext: key length i16, key | value length i32, value; repeated
 //! ```
 //!
-//! Bytes that are no UTF-8 read as replacement characters, as Java does. What follows the ext is skipped.
+//! Invalid UTF-8 reads as replacement characters, as in Java. Bytes after the ext fields are ignored.
 
 use core::ops::Range;
 
@@ -14,7 +14,7 @@ use crate::frame::{FLAG_RESPONSE, FrameError, HeaderInfo};
 use crate::language::Language;
 use crate::request_code::RequestCode;
 
-/// Checks every length of a header and finds its parts.
+/// Validates every length in a header and locates its parts.
 pub(crate) fn scan(header: &[u8]) -> Result<HeaderInfo, FrameError> {
     let mut reader = Reader { bytes: header, at: 0 };
     let code = i32::from(reader.i16("code")?);
@@ -25,7 +25,7 @@ pub(crate) fn scan(header: &[u8]) -> Result<HeaderInfo, FrameError> {
     let remark = reader.sized("remark length")?;
     let ext = reader.sized("ext length")?;
     let code = if flag & FLAG_RESPONSE == 0 {
-        whole_code(code)
+        untruncated_code(code)
     } else {
         code
     };
@@ -45,13 +45,13 @@ pub(crate) fn scan(header: &[u8]) -> Result<HeaderInfo, FrameError> {
     })
 }
 
-/// The code of a request whose upper half found no place: Java writes the lower 16 bits of 200050, and reads them back as 3442. No code that
-/// fits begins so, thus a pop with this header is understood here, which it is not by Apache's broker.
-fn whole_code(code: i32) -> i32 {
-    let is_cut = |whole: &&RequestCode| whole.0 > i32::from(i16::MAX) && whole.0 & 0xffff == code;
+/// Restores a request code that was truncated to 16 bits: Java writes 200050 as 3442. No 16-bit code collides with a
+/// truncated one, so pops with a binary header work here, although they fail on Apache's broker.
+fn untruncated_code(code: i32) -> i32 {
+    let is_truncated = |whole: &&RequestCode| whole.0 > i32::from(i16::MAX) && whole.0 & 0xffff == code;
     match RequestCode(code).name() {
         Some(_name) => code,
-        None => RequestCode::ALL.iter().find(is_cut).map_or(code, |whole| whole.0),
+        None => RequestCode::ALL.iter().find(is_truncated).map_or(code, |whole| whole.0),
     }
 }
 
@@ -95,14 +95,14 @@ impl<'a> Reader<'a> {
         self.array(field).map(i32::from_be_bytes)
     }
 
-    /// Something behind its 32-bit length.
+    /// Reads a field with a 32-bit length prefix.
     #[inline]
     fn sized(&mut self, field: &'static str) -> Result<Range<usize>, FrameError> {
         let length = usize::try_from(self.i32(field)?);
         self.span(length.ok(), field)
     }
 
-    /// Something behind its 16-bit length.
+    /// Reads a field with a 16-bit length prefix.
     #[inline]
     fn short_sized(&mut self, field: &'static str) -> Result<Range<usize>, FrameError> {
         let length = usize::try_from(self.i16(field)?);
@@ -120,7 +120,7 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// Walks the ext fields of a header that [`scan`] has passed.
+/// Iterates over the ext fields of a header that [`scan`] has validated.
 #[derive(Debug, Clone)]
 pub struct BinaryExt<'a> {
     reader: Reader<'a>,

@@ -1,7 +1,8 @@
-//! Header encoding 1 of 2: one JSON object with `code`, `language`, `version`, `opaque`, `flag`, `remark` and `extFields`.
+//! The JSON header encoding: one object with `code`, `language`, `version`, `opaque`, `flag`, `remark` and `extFields`.
 //!
-//! One pass checks the whole header and notes where the remark and each ext field are; [`JsonExt`] then gives the fields without
-//! looking for them again. Keys come in any order, unknown ones are skipped, the last of equal ones holds, numbers may be quoted.
+//! One pass validates the whole header and indexes the remark and each ext field, so that [`JsonExt`] need not search
+//! for them again. Keys may be in any order, unknown keys are ignored, the last duplicate wins, and numbers may be
+//! quoted.
 
 mod compact;
 
@@ -14,17 +15,18 @@ use crate::frame::{FrameError, HeaderInfo};
 use crate::language::Language;
 use wide::u8x16;
 
-/// How deep a header's JSON may nest.
+/// Maximum nesting depth of a header.
 pub(crate) const DEPTH_MAX: u32 = 32;
-/// How many keys a header may have, in all its objects together.
+/// Maximum total number of keys in a header.
 pub(crate) const KEYS_MAX: u32 = 256;
-/// How many ext fields the index of a frame holds. A send has 14 and an ACL's 3; a header with more is walked a second time.
+/// Capacity of a frame's ext field index. A send has 14 fields and ACL adds 3. A header with more is scanned a second
+/// time.
 const INDEXED_MAX: usize = 20;
 
-/// What is wrong; the cursor knows where.
+/// A syntax error message. The cursor holds its position.
 type Problem = &'static str;
 
-/// Checks a header and finds its parts.
+/// Validates a header and locates its parts.
 pub(crate) fn scan(header: &[u8]) -> Result<HeaderInfo, FrameError> {
     let text = simdutf8::basic::from_utf8(header).map_err(|_invalid| FrameError::Json {
         at: core::str::from_utf8(header).map_or_else(|error| error.valid_up_to(), str::len),
@@ -41,33 +43,34 @@ pub(crate) fn scan(header: &[u8]) -> Result<HeaderInfo, FrameError> {
 
 #[inline(always)]
 fn scan_header(cursor: &mut Cursor<'_>, info: &mut HeaderInfo) -> Result<Option<FrameError>, Problem> {
-    cursor.skip_blanks();
-    cursor.expect(b'{', "a header is a JSON object")?;
-    cursor.skip_blanks();
+    cursor.skip_whitespace();
+    cursor.expect(b'{', "expected a JSON object")?;
+    cursor.skip_whitespace();
     if !cursor.take(b'}') {
         loop {
             if let Some(error) = scan_member(cursor, info)? {
                 return Ok(Some(error));
             }
-            cursor.skip_blanks();
+            cursor.skip_whitespace();
             if cursor.take(b'}') {
                 break;
             }
             cursor.expect(b',', COMMA_OR_END)?;
-            cursor.skip_blanks();
+            cursor.skip_whitespace();
         }
     }
-    cursor.skip_blanks();
+    cursor.skip_whitespace();
     if cursor.at == cursor.text.len() {
         Ok(None)
     } else {
-        Err("something follows the header's object")
+        Err("unexpected data after the header object")
     }
 }
 
-const COMMA_OR_END: Problem = "a comma or the end must follow a value";
+const COMMA_OR_END: Problem = "expected a comma or a closing bracket after the value";
 
-/// One `"key": value` of the header's object. A number that is none is not a matter of JSON, so it has an error of its own.
+/// Scans one `"key": value` of the header object. An invalid number is not a JSON syntax error, so it is returned
+/// separately.
 #[inline(always)]
 fn scan_member(cursor: &mut Cursor<'_>, info: &mut HeaderInfo) -> Result<Option<FrameError>, Problem> {
     let key = cursor.key()?;
@@ -91,7 +94,7 @@ fn scan_member(cursor: &mut Cursor<'_>, info: &mut HeaderInfo) -> Result<Option<
             info.index = ExtIndex::default();
             if cursor.peek() == Some(b'{') {
                 let start = cursor.at;
-                cursor.by_copy(|copy| copy.ext_object(&mut info.index))?;
+                cursor.with_copy(|copy| copy.ext_object(&mut info.index))?;
                 info.ext = Some(start..cursor.at);
             } else if cursor.value(1)?.kind != Kind::Null {
                 return Err("extFields must be an object or null");
@@ -128,7 +131,7 @@ fn language(text: &str, kind: Kind) -> Language {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Kind {
     Text,
-    /// Text with an escape in it.
+    /// A string that contains an escape.
     Escaped,
     Number,
     Boolean,
@@ -136,7 +139,7 @@ enum Kind {
     Container,
 }
 
-/// A value's kind and where it is; the place of a text is what its quotes hold.
+/// A value's kind and byte range. The range of a string excludes its quotes.
 #[derive(Debug, Clone, Copy)]
 struct Value {
     kind: Kind,
@@ -150,16 +153,16 @@ impl Value {
     }
 }
 
-/// A place in a JSON text.
+/// A position in a JSON text.
 ///
-/// The header's members and those of the ext fields are read by functions that are inlined; others get a copy, so that nobody has
-/// the address of the place and it stays in registers: half of the time of a scan went into writing it to memory and reading it back.
+/// Header members and ext fields are parsed by inlined functions. All other functions get a copy, so that the cursor's
+/// address never escapes and it stays in registers. Spilling it to memory took half the time of a scan.
 #[derive(Debug, Clone, Copy)]
 struct Cursor<'a> {
     text: &'a str,
     at: usize,
     keys: u32,
-    /// Start of the 64 bytes whose quotes and backslashes `marks` has a bit for.
+    /// Start of the 64-byte block for which `marks` has one bit per quote or backslash.
     block: usize,
     marks: u64,
 }
@@ -176,7 +179,7 @@ impl<'a> Cursor<'a> {
         }
     }
 
-    /// Goes to the next quote or backslash.
+    /// Advances to the next quote or backslash.
     #[inline(always)]
     fn seek_mark(&mut self) -> Result<(), Problem> {
         if self.at >= self.block + 64 {
@@ -187,7 +190,7 @@ impl<'a> Cursor<'a> {
         while marks == 0 {
             self.block += 64;
             if self.block >= self.text.len() {
-                return Err("a string has no end");
+                return Err("unterminated string");
             }
             self.marks = marks_of_block(self.text, self.block);
             marks = self.marks;
@@ -207,7 +210,7 @@ impl<'a> Cursor<'a> {
     }
 
     #[inline(always)]
-    fn skip_blanks(&mut self) {
+    fn skip_whitespace(&mut self) {
         while let Some(b' ' | b'\t' | b'\n' | b'\r') = self.peek() {
             self.at += 1;
         }
@@ -225,29 +228,29 @@ impl<'a> Cursor<'a> {
         if self.take(byte) { Ok(()) } else { Err(problem) }
     }
 
-    /// A key, its colon and the blanks around it.
+    /// Parses a key, its colon and the whitespace around the colon.
     #[inline(always)]
     fn key(&mut self) -> Result<Value, Problem> {
         self.keys += 1;
         if self.keys > KEYS_MAX {
-            return Err("a header may have no more than 256 keys");
+            return Err("more than 256 keys");
         }
         let key = self.string()?;
         if self.rest().starts_with(b":\"") {
-            // So most peers write it: no blank, and a string.
+            // The common case: a string value with no whitespace before it.
             self.at += 1;
             return Ok(key);
         }
-        self.skip_blanks();
-        self.expect(b':', "a colon must follow a key")?;
-        self.skip_blanks();
+        self.skip_whitespace();
+        self.expect(b':', "expected a colon after the key")?;
+        self.skip_whitespace();
         Ok(key)
     }
 
-    /// A string, from its opening quote to behind its closing one.
+    /// Parses a string, including both quotes.
     #[inline(always)]
     fn string(&mut self) -> Result<Value, Problem> {
-        self.expect(b'"', "a string must begin here")?;
+        self.expect(b'"', "expected a string")?;
         let start = self.at;
         let mut kind = Kind::Text;
         loop {
@@ -264,21 +267,21 @@ impl<'a> Cursor<'a> {
         }
     }
 
-    /// Any value, at a depth of containers.
+    /// Parses any value at the given nesting depth.
     #[inline(always)]
     fn value(&mut self, depth: u32) -> Result<Value, Problem> {
         if self.peek() == Some(b'"') {
             self.string()
         } else {
-            self.by_copy(|copy| copy.value_without_quotes(depth))
+            self.with_copy(|copy| copy.value_without_quotes(depth))
         }
     }
 
-    /// Goes on by a function that is not inlined.
+    /// Runs a non-inlined function on a copy of the cursor, then continues from the copy's position.
     #[inline(always)]
-    fn by_copy<T>(&mut self, go_on: impl FnOnce(&mut Self) -> T) -> T {
+    fn with_copy<T>(&mut self, parse: impl FnOnce(&mut Self) -> T) -> T {
         let mut copy = *self;
-        let result = go_on(&mut copy);
+        let result = parse(&mut copy);
         *self = copy;
         result
     }
@@ -320,15 +323,15 @@ impl<'a> Cursor<'a> {
                 return Ok(kind);
             }
         }
-        Err("a value must begin here")
+        Err("expected a value")
     }
 
     fn enter(&mut self, depth: u32) -> Result<(), Problem> {
         if depth >= DEPTH_MAX {
-            return Err("a header may nest no deeper than 32");
+            return Err("nested more than 32 levels deep");
         }
         self.at += 1;
-        self.skip_blanks();
+        self.skip_whitespace();
         Ok(())
     }
 
@@ -340,12 +343,12 @@ impl<'a> Cursor<'a> {
         loop {
             self.key()?;
             self.value(depth + 1)?;
-            self.skip_blanks();
+            self.skip_whitespace();
             if self.take(b'}') {
                 return Ok(());
             }
             self.expect(b',', COMMA_OR_END)?;
-            self.skip_blanks();
+            self.skip_whitespace();
         }
     }
 
@@ -356,16 +359,16 @@ impl<'a> Cursor<'a> {
         }
         loop {
             self.value(depth + 1)?;
-            self.skip_blanks();
+            self.skip_whitespace();
             if self.take(b']') {
                 return Ok(());
             }
             self.expect(b',', COMMA_OR_END)?;
-            self.skip_blanks();
+            self.skip_whitespace();
         }
     }
 
-    /// The object of the ext fields, each noted in the index.
+    /// Parses the ext fields object and adds each field to the index.
     fn ext_object(&mut self, index: &mut ExtIndex) -> Result<(), Problem> {
         if let Some(end) = compact::fields(self.text, self.at, index)
             && self.keys + index.count_u32() <= KEYS_MAX
@@ -376,7 +379,7 @@ impl<'a> Cursor<'a> {
         }
         *index = ExtIndex::default();
         self.enter(1)?;
-        self.by_copy(|copy| copy.ext_members(index))
+        self.with_copy(|copy| copy.ext_members(index))
     }
 
     #[inline(always)]
@@ -392,12 +395,12 @@ impl<'a> Cursor<'a> {
                 self.at += 1;
                 continue;
             }
-            self.skip_blanks();
+            self.skip_whitespace();
             if self.take(b'}') {
                 return Ok(());
             }
             self.expect(b',', COMMA_OR_END)?;
-            self.skip_blanks();
+            self.skip_whitespace();
         }
     }
 
@@ -406,23 +409,23 @@ impl<'a> Cursor<'a> {
         self.text.get(value.span()).unwrap_or("")
     }
 
-    /// A value, unread; a container's text is its JSON.
+    /// Returns an undecoded value. For an object or array, this is its JSON text.
     #[inline]
     fn raw_text(&self, value: Value) -> RawText<'a> {
         RawText::json(self.raw(value), value.kind == Kind::Escaped)
     }
 }
 
-/// Bytes of an escape that begins with its backslash here.
+/// Returns the length of the escape sequence at the start of `rest`, including its backslash.
 fn escape_length(rest: &[u8]) -> Result<usize, Problem> {
     match rest {
         [b'\\', b'u', a, b, c, d, ..] if [a, b, c, d].iter().all(|digit| digit.is_ascii_hexdigit()) => Ok(6),
         [b'\\', b'"' | b'\\' | b'/' | b'b' | b'f' | b'n' | b'r' | b't', ..] => Ok(2),
-        _ => Err("a string holds an escape that JSON does not have"),
+        _ => Err("invalid escape sequence"),
     }
 }
 
-/// Marks of the 64 bytes from `block` on; those past the end have none.
+/// Returns the quote and backslash bitmask of the 64 bytes at `block`. Bits past the end of the text are zero.
 #[inline]
 fn marks_of_block(text: &str, block: usize) -> u64 {
     let rest = text.as_bytes().get(block..).unwrap_or_default();
@@ -434,7 +437,8 @@ fn marks_of_block(text: &str, block: usize) -> u64 {
     mark_quotes_and_backslashes(&bytes)
 }
 
-/// One bit for each byte that is a quote or a backslash, the first byte's lowest: 16 bytes at a time.
+/// Returns one bit per byte that is a quote or a backslash, with the first byte in the lowest bit. Compares 16 bytes at
+/// a time.
 #[inline]
 fn mark_quotes_and_backslashes(bytes: &[u8; 64]) -> u64 {
     let (quotes, backslashes) = (u8x16::splat(b'"'), u8x16::splat(b'\\'));
@@ -446,7 +450,7 @@ fn mark_quotes_and_backslashes(bytes: &[u8; 64]) -> u64 {
     })
 }
 
-/// The marked places of a text, one after the other.
+/// Iterates over the positions of quotes and backslashes in a text.
 struct Marks<'a> {
     text: &'a str,
     block: usize,
@@ -454,7 +458,7 @@ struct Marks<'a> {
 }
 
 impl<'a> Marks<'a> {
-    /// Those from `at` on.
+    /// Starts at byte `at`.
     #[inline]
     fn from(text: &'a str, at: usize) -> Marks<'a> {
         let block = at - at % 64;
@@ -477,10 +481,10 @@ impl<'a> Marks<'a> {
     }
 }
 
-/// Where one ext field is: starts and lengths of key and value in the header.
+/// The start and length of an ext field's key and of its value, within the header.
 type FieldPlace = [u16; 4];
 
-/// Where the ext fields are, as far as they fit; those that are null are left out, as in Java.
+/// The positions of the ext fields, up to the index's capacity. Null fields are omitted, as in Java.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(crate) struct ExtIndex {
     places: [FieldPlace; INDEXED_MAX],
@@ -490,8 +494,8 @@ pub(crate) struct ExtIndex {
     values_escaped: u32,
     /// Number of fields.
     count: usize,
-    /// Whether a field did not fit, by its number or its place: the index is of no use then.
-    overflown: bool,
+    /// Whether the field count or a position exceeded the index's capacity, which makes the index unusable.
+    overflowed: bool,
 }
 
 impl ExtIndex {
@@ -509,7 +513,7 @@ impl ExtIndex {
         if value.kind == Kind::Null {
             return;
         }
-        // Lengths are no greater than where they end.
+        // A length never exceeds its end position, so one check is enough.
         let fits = value.end <= usize::from(u16::MAX);
         match self.places.get_mut(self.count) {
             Some(place) if fits => {
@@ -519,43 +523,41 @@ impl ExtIndex {
                 self.values_escaped |= u32::from(value.kind == Kind::Escaped) << self.count;
                 self.count += 1;
             }
-            _ => self.overflown = true,
+            _ => self.overflowed = true,
         }
     }
 }
 
-/// A number that is known to fit.
+/// Narrows a number that is known to fit in 16 bits.
 #[inline]
-#[expect(
-    clippy::cast_possible_truncation,
-    reason = "the caller has compared it with the greatest"
-)]
+#[expect(clippy::cast_possible_truncation, reason = "the caller has checked the range")]
 fn low_half(number: usize) -> u16 {
     number as u16
 }
 
-/// The ext fields of a header that [`scan`] has passed. A number, a boolean or a container reads as its text.
+/// The ext fields of a header that [`scan`] has validated. Numbers, booleans, objects and arrays read as their JSON
+/// text.
 #[derive(Debug, Clone)]
 pub struct JsonExt<'a> {
     header: &'a str,
     index: &'a ExtIndex,
-    /// Field of the index that comes next.
+    /// Index of the next field.
     next: usize,
-    /// Walks the fields that the index does not hold.
+    /// Set if the index overflowed and the fields must be parsed again.
     cursor: Option<Cursor<'a>>,
 }
 
 impl<'a> JsonExt<'a> {
-    /// Over the fields of this header; `start` is the opening brace of the ext object.
+    /// `start` is the position of the ext object's opening brace in `header`.
     pub(crate) fn new(header: &'a [u8], index: &'a ExtIndex, start: usize) -> Self {
-        // The scan has passed it. To check the whole once more costs less than to check each text that is read.
+        // Already validated by the scan, but validating the whole header again is cheaper than validating each field.
         let header = simdutf8::basic::from_utf8(header).unwrap_or_default();
         let walked = || Cursor::new(header, start.saturating_add(1));
         Self {
             header,
             index,
             next: 0,
-            cursor: index.overflown.then(walked),
+            cursor: index.overflowed.then(walked),
         }
     }
 
@@ -570,7 +572,7 @@ impl<'a> JsonExt<'a> {
         Some(field)
     }
 
-    /// Gives each field to `take`.
+    /// Calls `take` for each field.
     #[inline(always)]
     pub(crate) fn each_raw(mut self, mut take: impl FnMut(RawText<'a>, RawText<'a>)) {
         if self.cursor.is_none() {
@@ -585,7 +587,8 @@ impl<'a> JsonExt<'a> {
         }
     }
 
-    /// Number of the last field of each name that `place_of` knows, counted from 1; `None` where the index does not hold all fields.
+    /// Returns, for each slot of `place_of`, the 1-based index of its last field. Returns `None` if the index
+    /// overflowed.
     #[inline]
     pub(crate) fn numbers<const N: usize>(&self, place_of: impl Fn(RawText<'a>) -> usize) -> Option<[u8; N]> {
         if self.cursor.is_some() {
@@ -601,7 +604,7 @@ impl<'a> JsonExt<'a> {
         Some(numbers)
     }
 
-    /// The value of a field by its number in the index.
+    /// Returns the value of the field at a position in the index.
     #[inline]
     pub(crate) fn value(&self, number: usize) -> Option<RawText<'a>> {
         let [_, _, start, length] = *self.index.places().get(number)?;
@@ -633,12 +636,12 @@ impl<'a> JsonExt<'a> {
     }
 }
 
-/// The next field of a header with many.
+/// Parses the next field of a header whose index overflowed.
 fn walk<'a>(cursor: &mut Cursor<'a>) -> Option<(RawText<'a>, RawText<'a>)> {
     loop {
-        cursor.skip_blanks();
+        cursor.skip_whitespace();
         if cursor.take(b',') {
-            cursor.skip_blanks();
+            cursor.skip_whitespace();
         }
         if cursor.peek() != Some(b'"') {
             return None;
@@ -651,7 +654,7 @@ fn walk<'a>(cursor: &mut Cursor<'a>) -> Option<(RawText<'a>, RawText<'a>)> {
     }
 }
 
-/// The remark whose span the scan noted.
+/// Decodes the remark located by the scan.
 pub(crate) fn remark_text(raw: &[u8]) -> Cow<'_, str> {
     let raw = core::str::from_utf8(raw).unwrap_or("");
     if !raw.contains('\\') {
@@ -698,7 +701,7 @@ mod tests {
         let long = "v".repeat(70_000);
         let header = format!("{{\"extFields\":{{\"a\":\"{long}\",\"b\":\"1\\n\",\"c\":null}}}}");
         let info = scan(header.as_bytes()).unwrap();
-        assert!(info.index.overflown);
+        assert!(info.index.overflowed);
         let fields = ExtFields::Json(JsonExt::new(header.as_bytes(), &info.index, info.ext.unwrap().start));
         let expected = [
             ("a".into(), ExtText::Plain(&long)),

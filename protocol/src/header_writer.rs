@@ -1,7 +1,7 @@
-//! Writes a frame's lengths and header in one go, straight into the connection's buffer, without an allocation of its own.
+//! Writes a frame's lengths and header in one pass, directly into the connection's buffer, without allocating.
 //!
-//! The order of calls is free: a remark that comes after ext fields is moved in front of them, where the binary form wants it.
-//! The ext map is there even if empty: Java's send path reads it without a check for null.
+//! Calls may be in any order: a remark set after ext fields is moved before them, as the binary form requires. The ext
+//! map is written even if empty, because Java's send path reads it without a null check.
 
 use bytes::{BufMut, BytesMut};
 
@@ -11,18 +11,18 @@ use crate::request_code::RequestCode;
 use crate::response_code::ResponseCode;
 use crate::version::Version;
 
-/// Language that we give as ours: clients of every language know Java's name.
+/// The language that RingMQ reports. Clients in every language recognize `JAVA`.
 const LANGUAGE: Language = Language::Java;
 
-/// What is the same in each JSON header, in as few pieces as can be: a send's answer is written a million times where a text is added once.
+/// The constant parts of a JSON header, in as few pieces as possible, because they are written for every send response.
 const JSON_LANGUAGE: &[u8] = b",\"language\":\"JAVA\",\"opaque\":";
 const JSON_VERSION: &[u8] = b",\"serializeTypeCurrentRPC\":\"JSON\",\"version\":513";
 const _: () = assert!(
     matches!(LANGUAGE, Language::Java) && Version::CURRENT.0 == 513,
-    "they say what the binary form says"
+    "the JSON constants must match the binary header"
 );
 
-/// Name of an ext field that is written with each answer to a send, and what stands around it in JSON: made by [`field_name`].
+/// The name of a frequently written ext field, with its surrounding JSON precomputed. Created by [`field_name`].
 #[derive(Clone, Copy, Debug)]
 pub struct FieldName {
     name: &'static str,
@@ -38,7 +38,7 @@ impl FieldName {
     }
 }
 
-/// A [`FieldName`] of a literal that has nothing to escape.
+/// Creates a [`FieldName`] from a literal that needs no escaping.
 #[macro_export]
 macro_rules! field_name {
     ($name:literal) => {
@@ -46,26 +46,27 @@ macro_rules! field_name {
     };
 }
 
-/// Bytes of JSON that end the value before a field.
+/// Length of the JSON that terminates the previous field's value.
 const VALUE_END: usize = "\",".len();
 
-/// A header in the making; [`HeaderWriter::finish`] completes it, and dropping it takes the bytes back.
+/// A header being written. [`HeaderWriter::finish`] completes it; dropping it earlier removes its bytes from the
+/// buffer.
 #[derive(Debug)]
 pub struct HeaderWriter<'a> {
     out: &'a mut BytesMut,
     serialize: Serialize,
-    /// Where the frame's length stands.
+    /// Buffer offset of the frame length.
     start: usize,
-    /// Where the remark belongs (JSON), or where its length stands (binary).
+    /// Buffer offset of the remark (JSON), or of its length (binary).
     remark_at: usize,
-    /// Where the length of the ext fields stands (binary only).
+    /// Buffer offset of the ext fields' length (binary only).
     ext_length_at: usize,
     fields: usize,
     finished: bool,
 }
 
 impl<'a> HeaderWriter<'a> {
-    /// Starts a request. A code that needs more than 16 bits makes it a JSON header, whatever `serialize` says.
+    /// Starts a request. A code that needs more than 16 bits forces a JSON header, regardless of `serialize`.
     pub fn request(out: &'a mut BytesMut, serialize: Serialize, code: RequestCode, opaque: i32, flag: i32) -> Self {
         Self::start(out, serialize, code.0, opaque, flag)
     }
@@ -114,14 +115,14 @@ impl<'a> HeaderWriter<'a> {
         }
     }
 
-    /// Sets the free text; at most once.
+    /// Sets the remark. Call at most once.
     #[must_use]
     pub fn remark(mut self, remark: &str) -> Self {
         self.set_remark(remark);
         self
     }
 
-    /// Sets the free text; at most once.
+    /// Sets the remark. Call at most once.
     pub fn set_remark(&mut self, remark: &str) {
         let end = self.out.len();
         let at = match self.serialize {
@@ -138,7 +139,7 @@ impl<'a> HeaderWriter<'a> {
                 self.remark_at + 4
             }
         };
-        // The text stands at the end now; it belongs in front of all that was written from `at` on.
+        // The remark is now at the end of the buffer. Rotate it into place at `at`.
         let added = self.out.len() - end;
         if let Some(tail) = self.out.get_mut(at..) {
             tail.rotate_right(added);
@@ -166,7 +167,7 @@ impl<'a> HeaderWriter<'a> {
         self
     }
 
-    /// As [`Self::ext`], in place.
+    /// Same as [`Self::ext`], in place.
     pub fn put(&mut self, key: &str, value: &str) {
         match self.serialize {
             Serialize::Json => {
@@ -177,7 +178,7 @@ impl<'a> HeaderWriter<'a> {
         }
     }
 
-    /// As [`Self::put`], for a name that is written often.
+    /// Like [`Self::put`], with a precomputed name.
     #[inline]
     pub fn put_named(&mut self, name: FieldName, value: &str) {
         match self.serialize {
@@ -189,7 +190,7 @@ impl<'a> HeaderWriter<'a> {
         }
     }
 
-    /// As [`Self::put_i64`], for a name that is written often.
+    /// Like [`Self::put_i64`], with a precomputed name.
     #[inline]
     pub fn put_named_i64(&mut self, name: FieldName, value: i64) {
         match self.serialize {
@@ -201,22 +202,21 @@ impl<'a> HeaderWriter<'a> {
         }
     }
 
-    /// As [`Self::put_bool`], for a name that is written often.
+    /// Like [`Self::put_bool`], with a precomputed name.
     #[inline]
     pub fn put_named_bool(&mut self, name: FieldName, value: bool) {
         self.put_named(name, word(value));
     }
 
-    /// As [`Self::json_key`].
+    /// Like [`Self::json_key`], with a precomputed name.
     #[inline]
     fn json_name(&mut self, name: FieldName) {
-        let behind_a_value = if self.fields > 0 { 0 } else { VALUE_END };
+        let skip = if self.fields > 0 { 0 } else { VALUE_END };
         self.fields += 1;
-        self.out
-            .put_slice(name.json.as_bytes().get(behind_a_value..).unwrap_or_default());
+        self.out.put_slice(name.json.as_bytes().get(skip..).unwrap_or_default());
     }
 
-    /// As [`Self::ext_i64`], in place.
+    /// Same as [`Self::ext_i64`], in place.
     pub fn put_i64(&mut self, key: &str, value: i64) {
         match self.serialize {
             Serialize::Json => {
@@ -231,12 +231,12 @@ impl<'a> HeaderWriter<'a> {
         }
     }
 
-    /// As [`Self::ext_bool`], in place.
+    /// Same as [`Self::ext_bool`], in place.
     pub fn put_bool(&mut self, key: &str, value: bool) {
         self.put(key, word(value));
     }
 
-    /// Ends the value before it, and begins one that the next field ends, or the header's end.
+    /// Closes the previous value, writes a key and opens its value. The next field or `finish` closes that value.
     fn json_key(&mut self, key: &str) {
         let between: &[u8] = if self.fields > 0 { b"\",\"" } else { b"\"" };
         self.fields += 1;
@@ -246,7 +246,7 @@ impl<'a> HeaderWriter<'a> {
     }
 
     fn binary_field(&mut self, key: &str, value: &[u8]) {
-        // Keys are our own constants and far below 32 KiB; a value beyond 2 GiB is caught by `finish`.
+        // Keys are constants far below 32 KiB. `finish` rejects a value over 2 GiB.
         self.out.put_i16(i16::try_from(key.len()).unwrap_or(i16::MAX));
         self.out.put_slice(key.as_bytes());
         self.out.put_i32(i32::try_from(value.len()).unwrap_or(i32::MAX));
@@ -256,7 +256,8 @@ impl<'a> HeaderWriter<'a> {
     /// Completes the header and the frame's lengths; `body_len` bytes of body must follow it on the wire.
     ///
     /// # Errors
-    /// [`FrameError::TooLong`] if no reader would take the frame. The buffer is then as it was before the header was started.
+    /// [`FrameError::TooLong`] if the frame exceeds the size limit. The buffer is then restored to its previous
+    /// contents.
     pub fn finish(mut self, body_len: usize) -> Result<(), FrameError> {
         match self.serialize {
             Serialize::Json if self.fields > 0 => self.out.put_slice(b"\"}}"),
@@ -274,7 +275,7 @@ impl<'a> HeaderWriter<'a> {
         let frame_length = frame_length
             .and_then(|n| u32::try_from(n).ok())
             .filter(|n| *n <= FRAME_LENGTH_MAX);
-        // 24 bits hold the header's length, and the limit of a frame is exactly one more than they can count to.
+        // The header length field has 24 bits, and the frame limit is exactly one more than its maximum.
         let header_length = u32::try_from(header_length).ok().filter(|n| *n < 1 << 24);
         let (Some(frame_length), Some(header_length)) = (frame_length, header_length) else {
             return Err(too_long);
@@ -294,7 +295,7 @@ impl<'a> HeaderWriter<'a> {
 
 impl Drop for HeaderWriter<'_> {
     fn drop(&mut self) {
-        // Half a header would turn all that follows on the connection into rubbish.
+        // A partial header would corrupt everything that follows on the connection.
         if !self.finished {
             self.out.truncate(self.start);
         }
@@ -312,7 +313,7 @@ fn patch_u32(out: &mut BytesMut, at: usize, value: usize) {
     }
 }
 
-/// The digits of a number, at the end of the caller's room.
+/// Formats a number in decimal at the end of `room` and returns the digits.
 pub(crate) fn decimal(value: i64, room: &mut [u8; 20]) -> &[u8] {
     let mut rest = value.unsigned_abs();
     let mut at = room.len();
@@ -324,7 +325,7 @@ pub(crate) fn decimal(value: i64, room: &mut [u8; 20]) -> &[u8] {
             break;
         }
     }
-    // i64::MIN has 19 digits, so a place is left for the sign.
+    // i64::MIN has 19 digits, so there is always room for the sign.
     if value < 0 {
         at -= 1;
         if let Some(place) = room.get_mut(at) {
@@ -338,17 +339,17 @@ fn put_decimal(out: &mut BytesMut, value: i64) {
     out.put_slice(decimal(value, &mut [0; 20]));
 }
 
-/// Whether a byte cannot stand in a JSON string as it is.
+/// Whether a byte must be escaped in a JSON string.
 #[inline]
 fn is_special(byte: u8) -> bool {
     (byte < 0x20) | (byte == b'"') | (byte == b'\\')
 }
 
-/// Appends the inside of a JSON string: quotes, backslashes and control characters escaped, all else as it is.
+/// Appends the contents of a JSON string, escaping only quotes, backslashes and control characters.
 pub(crate) fn put_escaped(out: &mut BytesMut, text: &str) {
     const HEX: [u8; 16] = *b"0123456789abcdef";
     let mut rest = text.as_bytes();
-    // Nearly no text has anything to escape. Without an early end the compiler looks at 16 bytes at a time.
+    // Most strings need no escaping. Without an early exit, the compiler vectorizes this check to 16 bytes at a time.
     if !rest.iter().fold(false, |found, byte| found | is_special(*byte)) {
         return out.put_slice(rest);
     }

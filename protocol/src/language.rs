@@ -1,8 +1,8 @@
-//! The language a peer says it is written in: a name in a JSON header, a byte in a binary one.
+//! The implementation language that a peer reports: a name in a JSON header, a byte in a binary one.
 
 macro_rules! languages {
     ($($(#[$meta:meta])* $variant:ident $text:literal $code:literal;)*) => {
-        /// RocketMQ's `LanguageCode`; names and numbers it does not know read as [`Language::Other`].
+        /// RocketMQ's `LanguageCode`. Unknown names and numbers read as [`Language::Other`].
         #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
         pub enum Language {
             $(
@@ -13,25 +13,25 @@ macro_rules! languages {
         }
 
         impl Language {
-            /// The name, as JSON headers and bodies have it.
+            /// The name used in JSON headers and bodies.
             #[must_use]
             pub const fn as_str(self) -> &'static str {
                 match self { $(Self::$variant => $text,)* }
             }
 
-            /// The byte of a binary header.
+            /// The code used in binary headers.
             #[must_use]
             pub const fn code(self) -> u8 {
                 match self { $(Self::$variant => $code,)* }
             }
 
-            /// From the name of a JSON header.
+            /// Parses the name in a JSON header.
             #[must_use]
             pub fn from_name(name: &str) -> Self {
                 match name { $($text => Self::$variant,)* _ => Self::Other }
             }
 
-            /// From the byte of a binary header.
+            /// Parses the code in a binary header.
             #[must_use]
             pub const fn from_code(code: u8) -> Self {
                 match code { $($code => Self::$variant,)* _ => Self::Other }

@@ -1,7 +1,8 @@
-//! RocketMQ's wire and record formats: bytes to values and back. No I/O, no clock, no threads, no panic on what a peer sends.
+//! Encoding and decoding of RocketMQ's wire and record formats. Uses no I/O, clock or threads, and never panics on a
+//! peer's input.
 //!
-//! A connection's bytes become a [`frame::Frame`]; its ext fields become one of the types in [`header`], its body one of those in
-//! [`body`] or a run of records ([`message::record`]). [`header_writer::HeaderWriter`] goes the other way.
+//! A connection's bytes decode to a [`frame::Frame`]. Its ext fields decode to a type in [`header`], and its body to a
+//! type in [`body`] or a sequence of records ([`message::record`]). [`header_writer::HeaderWriter`] encodes frames.
 
 pub mod access;
 pub mod body;

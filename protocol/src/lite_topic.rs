@@ -1,40 +1,40 @@
-//! Lite topics: topics that nobody makes, below a parent topic whose `message.type` is LITE. Each is a light message queue,
+//! Lite topics: implicitly created topics under a parent topic whose `message.type` is LITE. Each is stored as the LMQ
 //! `%LMQ%$PARENT$LITE`.
 
 use crate::model::names::LMQ_PREFIX;
 
 /// Longest name of a lite topic, in bytes, as in RocketMQ's proxy.
 pub const LENGTH_MAX: usize = 64;
-/// Stands before the parent and before the lite topic. No topic that clients may make has it in its name.
+/// Precedes the parent and the lite topic in an LMQ name. Topics created by clients cannot contain it.
 const SEPARATOR: char = '$';
 
-/// The light queue of a lite topic.
+/// Returns the LMQ name of a lite topic.
 #[must_use]
 pub fn light_queue(parent: &str, lite_topic: &str) -> String {
     format!("{LMQ_PREFIX}{SEPARATOR}{parent}{SEPARATOR}{lite_topic}")
 }
 
-/// Parent and lite topic of a light queue; `None` for one that is no lite topic's.
+/// Splits an LMQ name into parent and lite topic. Returns `None` if the LMQ is not a lite topic.
 #[must_use]
 pub fn of_light_queue(light_queue: &str) -> Option<(&str, &str)> {
     let names = light_queue.strip_prefix(LMQ_PREFIX)?.strip_prefix(SEPARATOR)?;
     let (parent, lite_topic) = names.split_once(SEPARATOR)?;
-    let is_one = !parent.is_empty() && !lite_topic.is_empty() && !lite_topic.contains(SEPARATOR);
-    is_one.then_some((parent, lite_topic))
+    let is_valid = !parent.is_empty() && !lite_topic.is_empty() && !lite_topic.contains(SEPARATOR);
+    is_valid.then_some((parent, lite_topic))
 }
 
-/// Why a text is no name of a lite topic.
+/// An invalid lite topic name.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{0:?} is no lite topic: a name has 1 to {LENGTH_MAX} letters, digits, '-' and '_'")]
+#[error("invalid lite topic {0:?}: the name must have 1 to {LENGTH_MAX} letters, digits, '-' and '_'")]
 pub struct BadLiteTopic(String);
 
 /// Checks the name of a lite topic by the rule of RocketMQ's proxy.
 ///
 /// # Errors
-/// Empty, longer than [`LENGTH_MAX`], or a character that is no letter, digit, `-` or `_`.
+/// The name is empty, is longer than [`LENGTH_MAX`], or has a character other than a letter, digit, `-` or `_`.
 pub fn check(lite_topic: &str) -> Result<(), BadLiteTopic> {
-    let may_be = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_');
-    if (1..=LENGTH_MAX).contains(&lite_topic.len()) && lite_topic.bytes().all(may_be) {
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_');
+    if (1..=LENGTH_MAX).contains(&lite_topic.len()) && lite_topic.bytes().all(is_allowed) {
         return Ok(());
     }
     Err(BadLiteTopic(lite_topic.chars().take(128).collect()))
@@ -45,7 +45,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_light_queue_names_its_parent_and_its_lite_topic() {
+    fn an_lmq_name_contains_the_parent_and_the_lite_topic() {
         let name = light_queue("chats", "room-7");
         assert_eq!(name, "%LMQ%$chats$room-7");
         assert_eq!(of_light_queue(&name), Some(("chats", "room-7")));
@@ -55,7 +55,7 @@ mod tests {
     }
 
     #[test]
-    fn names_are_those_that_rocketmqs_proxy_takes() {
+    fn name_validation_matches_rocketmqs_proxy() {
         for good in ["a", "room_7-B", &"x".repeat(64)] {
             assert!(check(good).is_ok(), "{good}");
         }

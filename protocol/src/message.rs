@@ -1,4 +1,4 @@
-//! A message: its record on disk and on the wire, its properties, flags and ids, and many of them in one body.
+//! Messages: the record format on disk and on the wire, properties, flags, IDs and batches.
 
 pub mod batch;
 pub mod commitlog;

@@ -1,5 +1,5 @@
-//! State of an Apache RocketMQ broker that a migration does not carry over. `mqstore import` and the live copy both refuse a source that has
-//! any, unless the operator accepts the loss by name.
+//! State of an Apache RocketMQ broker that a migration does not carry over. `mqstore import` and the live copy both
+//! refuse a source that has any, unless the operator accepts the loss by name.
 
 mod pops;
 
@@ -54,7 +54,7 @@ impl Loss {
         }
     }
 
-    /// What happens if the migration continues, and the steps that avoid it.
+    /// Returns the consequence of continuing the migration, and the steps that avoid it.
     fn consequence_and_fix(self) -> (&'static str, &'static str) {
         match self {
             Loss::InFlightPops => (
@@ -118,12 +118,12 @@ impl FromStr for Loss {
     }
 }
 
-/// The losses found in a source that the operator has not accepted, each with what was found.
+/// The losses found in a source that the operator has not accepted, each with its details.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Refusal {
     /// Never empty.
     pub losses: Vec<(Loss, String)>,
-    /// How a loss is accepted, up to the names: `--accept-loss=`.
+    /// The option that accepts a loss, without its value: `--accept-loss=`.
     option: &'static str,
 }
 
@@ -131,7 +131,7 @@ impl Refusal {
     /// Refuses unless all of `found` is `accepted`.
     ///
     /// # Errors
-    /// The rest.
+    /// The losses that were not accepted.
     pub fn check(mut found: Vec<(Loss, String)>, accepted: &[Loss], option: &'static str) -> Result<(), Refusal> {
         found.retain(|(loss, _found)| !accepted.contains(loss));
         if found.is_empty() {

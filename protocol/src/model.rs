@@ -1,7 +1,7 @@
-//! The nouns that all crates share: topics, groups, queues, offsets, shards, and which shard a queue calls home.
+//! Types shared by all crates: topics, groups, queues, offsets and shards, and the mapping of queues to home shards.
 //!
-//! Home shard of a queue: (XXH3-64 of the topic's bytes, seed 0, mod shards + queue id mod shards) mod shards. Stores on disk
-//! depend on it, so it never changes; `tests/golden/data/home_shard.txt` holds it fast.
+//! The home shard of a queue is (XXH3-64 of the topic's bytes with seed 0, mod shards + queue ID mod shards) mod
+//! shards. Existing stores depend on this formula, so it must never change. `tests/golden/data/home_shard.txt` pins it.
 
 use core::fmt;
 use core::num::NonZeroU8;
@@ -15,11 +15,11 @@ pub use physical_offset::{OffsetForm, PhysicalOffset};
 
 /// Longest topic, in bytes, that a client may create (RocketMQ's `TopicValidator`).
 pub const TOPIC_LENGTH_MAX: usize = 127;
-/// Longest producer or consumer group, in bytes: clients of today take 120, older ones this.
+/// Maximum length of a producer or consumer group name in bytes. Current clients allow 120, older ones this many.
 pub const GROUP_LENGTH_MAX: usize = 255;
-/// Longest topic that there may be, in bytes: a group behind `%RETRY%`.
+/// Maximum length of any topic name in bytes: `%RETRY%` followed by a group name.
 pub const GROUP_TOPIC_LENGTH_MAX: usize = names::RETRY_PREFIX.len() + GROUP_LENGTH_MAX;
-/// Most shards a store may have: a physical offset has 7 bits at most for its number.
+/// Maximum number of shards in a store: a physical offset has at most 7 bits for the shard ID.
 pub const SHARDS_MAX: u8 = 128;
 
 /// Names that RocketMQ reserves.
@@ -28,11 +28,11 @@ pub mod names {
     pub const RETRY_PREFIX: &str = "%RETRY%";
     /// Prefix of a consumer group's dead letter topic.
     pub const DLQ_PREFIX: &str = "%DLQ%";
-    /// Prefix of a light message queue's name.
+    /// Prefix of an LMQ's name.
     pub const LMQ_PREFIX: &str = "%LMQ%";
     /// Separates queue names in the property `INNER_MULTI_DISPATCH`.
     pub const LMQ_DISPATCH_SEPARATOR: &str = ",";
-    /// Holds messages until their delay level's time has come.
+    /// Stores delay-level messages until they are due.
     pub const SCHEDULE_TOPIC: &str = "SCHEDULE_TOPIC_XXXX";
     /// Template of automatically created topics.
     pub const AUTO_CREATE_TOPIC: &str = "TBW102";
@@ -40,33 +40,33 @@ pub mod names {
     pub const BENCHMARK_TOPIC: &str = "BenchmarkTest";
     /// Half messages of open transactions.
     pub const TRANS_HALF_TOPIC: &str = "RMQ_SYS_TRANS_HALF_TOPIC";
-    /// Ends of transactions.
+    /// Commit and rollback markers of transactions.
     pub const TRANS_OP_HALF_TOPIC: &str = "RMQ_SYS_TRANS_OP_HALF_TOPIC";
     /// Half messages, when Apache keeps transactions in RocksDB.
     pub const ROCKSDB_TRANS_HALF_TOPIC: &str = "RMQ_SYS_ROCKSDB_TRANS_HALF_TOPIC";
-    /// Ends of transactions, when Apache keeps transactions in RocksDB.
+    /// Commit and rollback markers, when Apache keeps transactions in RocksDB.
     pub const ROCKSDB_TRANS_OP_HALF_TOPIC: &str = "RMQ_SYS_ROCKSDB_TRANS_OP_HALF_TOPIC";
     /// Client message traces.
     pub const TRACE_TOPIC: &str = "RMQ_SYS_TRACE_TOPIC";
-    /// Half messages that were checked back too often.
+    /// Half messages that exceeded the transaction check limit.
     pub const TRANS_CHECK_MAX_TIME_TOPIC: &str = "TRANS_CHECK_MAX_TIME_TOPIC";
     /// Self test of a broker.
     pub const SELF_TEST_TOPIC: &str = "SELF_TEST_TOPIC";
-    /// Told of offsets that moved; kept for its name.
+    /// RocketMQ's topic for offset-moved events. Only the name is reserved.
     pub const OFFSET_MOVED_EVENT: &str = "OFFSET_MOVED_EVENT";
     /// Apache's RocksDB offset checkpoints.
     pub const CHECKPOINT_TOPIC: &str = "CHECKPOINT_TOPIC";
-    /// Timer messages wait here.
+    /// Stores pending timer messages.
     pub const TIMER_TOPIC: &str = "rmq_sys_wheel_timer";
-    /// Prefix of system topics made by RocketMQ.
+    /// Prefix of RocketMQ's system topics.
     pub const SYSTEM_TOPIC_PREFIX: &str = "rmq_sys_";
-    /// Prefix of the topic by which brokers of one name find each other.
+    /// Prefix of the topic through which the brokers of a replica group discover each other.
     pub const SYNC_BROKER_MEMBER_GROUP_PREFIX: &str = "rmq_sys_SYNC_BROKER_MEMBER_";
-    /// Ends the name of a cluster's reply topic.
+    /// Suffix of a cluster's reply topic.
     pub const REPLY_TOPIC_POSTFIX: &str = "REPLY_TOPIC";
     /// Prefix of system consumer groups.
     pub const SYSTEM_GROUP_PREFIX: &str = "CID_RMQ_SYS_";
-    /// Groups that exist in every broker from its start.
+    /// Groups that every broker creates at startup.
     pub const PREDEFINED_GROUPS: [&str; 8] = [
         "TOOLS_CONSUMER",
         "FILTERSRV_CONSUMER",
@@ -87,7 +87,7 @@ pub mod names {
         OFFSET_MOVED_EVENT,
     ];
 
-    /// Whether RocketMQ counts this topic among its own (`TopicValidator.isSystemTopic`).
+    /// Whether RocketMQ treats this as a system topic (`TopicValidator.isSystemTopic`).
     #[must_use]
     pub fn is_system_topic(topic: &str) -> bool {
         const EXACT: [&str; 12] = [
@@ -120,10 +120,10 @@ pub mod names {
     }
 }
 
-/// What is wrong with a topic or a group.
+/// An invalid topic or group name.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum NameError {
-    /// Nothing but blanks.
+    /// The name is empty or only whitespace.
     #[error("the specified {kind} is blank; give it a name of [%|a-zA-Z0-9_-]")]
     Blank {
         /// "topic" or "group".
@@ -134,21 +134,21 @@ pub enum NameError {
     TooLong {
         /// "topic" or "group".
         kind: &'static str,
-        /// Bytes it has.
+        /// The name's length in bytes.
         length: usize,
-        /// Bytes it may have.
+        /// The limit in bytes.
         length_max: usize,
     },
-    /// A character outside of the set.
+    /// The name contains a character that is not allowed.
     #[error(
         "the specified {kind} contains the illegal character {character:?} at byte {at}, allowing only ^[%|a-zA-Z0-9_-]+$"
     )]
     IllegalCharacter {
         /// "topic" or "group".
         kind: &'static str,
-        /// The first one that is not allowed.
+        /// The first illegal character.
         character: char,
-        /// Where it is, in bytes.
+        /// Its byte offset.
         at: usize,
     },
 }
@@ -170,49 +170,50 @@ fn check_name(kind: &'static str, name: &str, length_max: usize, allowed: fn(cha
     }
 }
 
-/// What RocketMQ's `TopicValidator` takes.
-fn of_new_names(c: char) -> bool {
+/// Whether RocketMQ's `TopicValidator` accepts the character.
+fn is_valid_in_new_name(c: char) -> bool {
     c.is_ascii_alphanumeric() || matches!(c, '%' | '|' | '_' | '-')
 }
 
-/// What some version or tool of RocketMQ has let in, and its stores have.
-fn of_old_names(c: char) -> bool {
+/// Whether the character can occur in existing stores, because some RocketMQ version or tool accepted it.
+fn is_valid_in_existing_name(c: char) -> bool {
     !c.is_control()
 }
 
-/// Checks a topic that is asked for, or comes from another broker.
+/// Validates the name of a requested topic, or of one received from another broker.
 ///
 /// # Errors
 /// Blank, longer than any version allows, or a control character.
 pub fn check_topic(topic: &str) -> Result<(), NameError> {
-    check_name("topic", topic, GROUP_TOPIC_LENGTH_MAX, of_old_names)
+    check_name("topic", topic, GROUP_TOPIC_LENGTH_MAX, is_valid_in_existing_name)
 }
 
-/// Checks a topic that a client wants to be made.
+/// Validates the name of a topic that a client wants to create.
 ///
 /// # Errors
-/// Blank, longer than 127 bytes, or a character outside of `[%|a-zA-Z0-9_-]`. Behind `%RETRY%` and `%DLQ%`, what groups may be.
+/// Blank, longer than 127 bytes, or a character outside `[%|a-zA-Z0-9_-]`. After `%RETRY%` or `%DLQ%`, any valid group
+/// name is allowed.
 pub fn check_new_topic(topic: &str) -> Result<(), NameError> {
     if topic.starts_with(names::RETRY_PREFIX) || topic.starts_with(names::DLQ_PREFIX) {
         return check_topic(topic);
     }
-    check_name("topic", topic, TOPIC_LENGTH_MAX, of_new_names)
+    check_name("topic", topic, TOPIC_LENGTH_MAX, is_valid_in_new_name)
 }
 
-/// Checks a producer or consumer group that is asked for, or comes from another broker.
+/// Validates the name of a requested producer or consumer group, or of one received from another broker.
 ///
 /// # Errors
 /// Blank, longer than any version allows, or a control character.
 pub fn check_group(group: &str) -> Result<(), NameError> {
-    check_name("group", group, GROUP_LENGTH_MAX, of_old_names)
+    check_name("group", group, GROUP_LENGTH_MAX, is_valid_in_existing_name)
 }
 
-/// Checks a consumer group that is to be made.
+/// Validates the name of a consumer group to be created.
 ///
 /// # Errors
-/// Blank, longer than 255 bytes, or a character outside of `[%|a-zA-Z0-9_-]`.
+/// Blank, longer than 255 bytes, or a character outside `[%|a-zA-Z0-9_-]`.
 pub fn check_new_group(group: &str) -> Result<(), NameError> {
-    check_name("group", group, GROUP_LENGTH_MAX, of_new_names)
+    check_name("group", group, GROUP_LENGTH_MAX, is_valid_in_new_name)
 }
 
 macro_rules! name_type {
@@ -222,23 +223,22 @@ macro_rules! name_type {
         pub struct $name(Arc<str>);
 
         impl $name {
-            /// Takes a name that passes the check.
+            /// Validates a name.
             ///
             /// # Errors
-            #[doc = concat!("Those of [`", stringify!($check), "`].")]
+            #[doc = concat!("The errors of [`", stringify!($check), "`].")]
             pub fn new(name: &str) -> Result<Self, NameError> {
                 $check(name)?;
                 Ok(Self(Arc::from(name)))
             }
 
-            /// The name as text.
             #[must_use]
             pub fn as_str(&self) -> &str {
                 &self.0
             }
         }
 
-        // Lookups by text in maps keyed by the name: `str` hashes and orders as this type does.
+        // Allows lookups by `&str` in maps keyed by this type, which hashes and orders like `str`.
         impl core::borrow::Borrow<str> for $name {
             fn borrow(&self) -> &str {
                 &self.0
@@ -302,7 +302,7 @@ impl TopicName {
     }
 }
 
-/// Number of a queue inside its topic on one broker, 0, 1, 2…; never negative, so it fits Java's int.
+/// The ID of a queue within its topic on one broker, counted from 0. Always fits a non-negative Java int.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct QueueId(u32);
 
@@ -310,25 +310,25 @@ impl QueueId {
     /// The first queue of a topic.
     pub const ZERO: Self = Self(0);
 
-    /// Takes a number that fits Java's int; `None` above 2^31 - 1.
+    /// Returns `None` above 2^31 - 1, the maximum of a Java int.
     #[must_use]
     pub fn new(queue_id: u32) -> Option<Self> {
         i32::try_from(queue_id).is_ok().then_some(Self(queue_id))
     }
 
-    /// Takes the wire's int; `None` if negative, which in a send means that the broker picks the queue.
+    /// Converts the wire value. Returns `None` if it is negative, which in a send means that the broker picks the
+    /// queue.
     #[must_use]
     pub fn from_wire(queue_id: i32) -> Option<Self> {
         u32::try_from(queue_id).ok().map(Self)
     }
 
-    /// The number.
     #[must_use]
     pub const fn get(self) -> u32 {
         self.0
     }
 
-    /// The number as the wire has it.
+    /// The wire value.
     #[must_use]
     pub const fn to_wire(self) -> i32 {
         self.0.cast_signed()
@@ -351,27 +351,26 @@ impl fmt::Display for QueueOffset {
     }
 }
 
-/// Number of a shard of a store, below 128.
+/// The ID of a shard within a store, below 128.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct ShardId(u8);
 
 impl ShardId {
-    /// The shard that also holds what has no queue.
+    /// The shard that also stores data that belongs to no queue.
     pub const ZERO: Self = Self(0);
 
-    /// Takes a number below 128.
+    /// Returns `None` unless `shard` is below 128.
     #[must_use]
     pub const fn new(shard: u8) -> Option<Self> {
         if shard < SHARDS_MAX { Some(Self(shard)) } else { None }
     }
 
-    /// The number.
     #[must_use]
     pub const fn get(self) -> u8 {
         self.0
     }
 
-    /// The number, to find a shard's place in a slice.
+    /// The ID as a slice index.
     #[must_use]
     pub const fn index(self) -> usize {
         self.0 as usize
@@ -392,13 +391,12 @@ impl ShardCount {
     /// A store of one shard.
     pub const ONE: Self = Self(NonZeroU8::MIN);
 
-    /// Takes 1 to 128.
+    /// Returns `None` unless `shards` is 1 to 128.
     #[must_use]
     pub fn new(shards: u8) -> Option<Self> {
         NonZeroU8::new(shards).filter(|n| n.get() <= SHARDS_MAX).map(Self)
     }
 
-    /// The number.
     #[must_use]
     pub const fn get(self) -> u8 {
         self.0.get()
@@ -410,7 +408,7 @@ impl ShardCount {
     }
 }
 
-/// The shard that owns a queue; see the head of this file for the rule, which never changes.
+/// Returns the shard that owns a queue. The formula, in the module documentation, must never change.
 #[must_use]
 pub fn home_shard(topic: &str, queue_id: QueueId, shards: ShardCount) -> ShardId {
     let count = u64::from(shards.get());
@@ -420,7 +418,7 @@ pub fn home_shard(topic: &str, queue_id: QueueId, shards: ShardCount) -> ShardId
     ShardId(shard)
 }
 
-/// Number of a master's reign, counted from 1; Apache's masterEpoch.
+/// The term of a master, counted from 1: Apache's masterEpoch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Epoch(pub u32);
 
@@ -430,14 +428,12 @@ impl fmt::Display for Epoch {
     }
 }
 
-/// A queue of a topic on the brokers of one name.
+/// A queue of a topic in one replica group.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct MessageQueue {
-    /// Its topic.
     pub topic: TopicName,
     /// Name that a master and its slaves share.
     pub broker_name: Arc<str>,
-    /// Its number in the topic on that broker.
     pub queue_id: QueueId,
 }
 
@@ -469,7 +465,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_name_outside_of_the_rules_is_refused_with_what_is_wrong() {
+    fn invalid_new_names_are_rejected_with_a_reason() {
         assert_eq!(check_new_topic("a|B_-9"), Ok(()));
         assert_eq!(check_new_topic("  "), Err(NameError::Blank { kind: "topic" }));
         assert_eq!(
@@ -500,7 +496,7 @@ mod tests {
     }
 
     #[test]
-    fn what_any_version_of_rocketmq_has_let_in_is_a_name() {
+    fn names_accepted_by_any_rocketmq_version_are_valid() {
         for name in ["a+b", "orders.eu", "a:b", "a b", "gé", &"g".repeat(255)] {
             assert!(TopicName::new(name).is_ok() && GroupName::new(name).is_ok(), "{name}");
             assert_eq!(check_new_topic(&names::retry_topic(name)), Ok(()), "{name}");

@@ -1,10 +1,10 @@
-//! Every request code, with RocketMQ's own names (its `RequestCode` of 5.5.0, the ACL 1.0 codes that 5.3.3 removed, and two
-//! that came after 5.5.0). A code is a plain number on the wire, so a newtype: unknown ones are carried and logged as well.
+//! All request codes, with RocketMQ's names: its `RequestCode` of 5.5.0, the ACL 1.0 codes removed in 5.3.3, and two
+//! added after 5.5.0. A code is a newtype rather than an enum, so that unknown codes can be forwarded and logged.
 
 use crate::codes::codes;
 
 codes! {
-    /// What a request asks for: the `code` of a frame whose response bit is clear.
+    /// The type of a request: the `code` of a frame whose response bit is clear.
     RequestCode
     SEND_MESSAGE = 10;
     PULL_MESSAGE = 11;

@@ -3,7 +3,7 @@
 use crate::codes::codes;
 
 codes! {
-    /// How a request ended: the `code` of a frame whose response bit is set.
+    /// The outcome of a request: the `code` of a frame whose response bit is set.
     ResponseCode
     SUCCESS = 0;
     SYSTEM_ERROR = 1;

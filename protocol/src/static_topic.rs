@@ -1,19 +1,19 @@
-//! Static topics: their queues keep numbers and offsets while they move from broker to broker.
+//! Static topics, whose queues keep their IDs and offsets when they move between brokers.
 //!
-//! A logical queue is a chain of parts, oldest first. Each part is a physical queue of some broker; the broker of the last part leads
-//! the queue and takes its messages. A part says at which logical offset its first message stands; of a queue that is being moved that
-//! is not decided yet (-1), until the part before it takes no more.
+//! A logical queue is a chain of parts, oldest first. Each part is a physical queue on some broker. The broker of the
+//! last part is the queue's leader and accepts its writes. Each part records the logical offset of its first message.
+//! While a queue is being moved, that offset is undecided (-1) until the previous part stops accepting writes.
 
 use crate::body::route::{LogicQueueItem, QueueMapping};
 use std::collections::BTreeMap;
 
-/// Where a queue stays that nobody has moved, and the scope of a mapping that names none.
+/// The default scope, used by a mapping that specifies none.
 pub const GLOBAL_SCOPE: &str = "__global__";
-/// An offset that is not decided.
+/// Marks an offset that is not yet decided.
 pub const UNDECIDED: i64 = -1;
 
 impl LogicQueueItem {
-    /// A new part, whose messages are still to come.
+    /// Creates an empty part.
     #[must_use]
     pub fn new(generation: i32, broker_name: &str, queue_id: i32, logic_offset: i64) -> LogicQueueItem {
         LogicQueueItem {
@@ -28,32 +28,33 @@ impl LogicQueueItem {
         }
     }
 
-    /// Whether it is known where it stands in the logical queue.
+    /// Whether the part's logical start offset is known.
     #[must_use]
     pub fn is_decided(&self) -> bool {
         self.logic_offset >= 0
     }
 
-    /// What is to be added to a queue offset of the broker's to have the logical one.
+    /// The value to add to an offset in the physical queue to get the logical offset.
     #[must_use]
     pub fn delta(&self) -> i64 {
         self.logic_offset.saturating_sub(self.start_offset)
     }
 
-    /// The logical offset of a queue offset of the broker's.
+    /// Converts an offset in the physical queue to a logical offset.
     #[must_use]
     pub fn to_logical(&self, queue_offset: i64) -> i64 {
         queue_offset.max(self.start_offset).saturating_add(self.delta())
     }
 
-    /// The broker's queue offset of a logical offset; negative for one before this part.
+    /// Converts a logical offset to an offset in the physical queue. Negative for an offset before this part.
     #[must_use]
     pub fn to_physical(&self, logical_offset: i64) -> i64 {
         logical_offset.saturating_sub(self.delta())
     }
 }
 
-/// The part that has a logical offset; the first for one before all of them.
+/// Returns the index of the part that contains a logical offset, or of the first part if the offset precedes all of
+/// them.
 #[must_use]
 pub fn part_at(parts: &[LogicQueueItem], logical_offset: i64) -> Option<usize> {
     let decided = |place: &usize| parts.get(*place).is_some_and(LogicQueueItem::is_decided);
@@ -66,10 +67,10 @@ pub fn part_at(parts: &[LogicQueueItem], logical_offset: i64) -> Option<usize> {
     places.find(has).or_else(|| (0..parts.len()).find(decided))
 }
 
-/// Checks the parts of one queue by RocketMQ's rules, so that its tools take them too.
+/// Validates the parts of one queue by RocketMQ's rules, so that its tools accept them too.
 ///
 /// # Errors
-/// What is wrong, for people.
+/// A human-readable description of the problem.
 pub fn check_parts(parts: &[LogicQueueItem]) -> Result<(), String> {
     if parts.is_empty() {
         return Err("it has no parts".to_owned());
@@ -91,14 +92,14 @@ pub fn check_parts(parts: &[LogicQueueItem]) -> Result<(), String> {
         }
         if before.generation >= after.generation {
             return Err(format!(
-                "part {} comes behind part {}",
+                "part {} is listed after part {}",
                 after.generation, before.generation
             ));
         }
         let end = before.to_logical(before.end_offset.max(before.start_offset));
         if after.is_decided() && after.logic_offset <= end {
             return Err(format!(
-                "part {} begins at {}, and part {} goes to {end}",
+                "part {} begins at {}, but part {} extends to {end}",
                 after.generation, after.logic_offset, before.generation
             ));
         }
@@ -107,7 +108,7 @@ pub fn check_parts(parts: &[LogicQueueItem]) -> Result<(), String> {
 }
 
 impl QueueMapping {
-    /// The parts of a logical queue, as this broker knows them.
+    /// Returns the parts of a logical queue that are known to this broker.
     #[must_use]
     pub fn parts(&self, logical_queue: i32) -> Option<&[LogicQueueItem]> {
         let parts = self.hosted_queues.as_ref()?.get(&logical_queue)?;
@@ -122,13 +123,13 @@ impl QueueMapping {
             .map(|(&logical_queue, parts)| (logical_queue, parts.as_slice()))
     }
 
-    /// Its scope; RocketMQ has one that counts everywhere.
+    /// The mapping's scope, which defaults to RocketMQ's global scope.
     #[must_use]
     pub fn scope(&self) -> &str {
         self.scope.as_deref().unwrap_or(GLOBAL_SCOPE)
     }
 
-    /// What name servers and clients are told of it: which queues this broker leads.
+    /// Returns the summary sent to name servers and clients: the logical queues that this broker leads.
     #[must_use]
     pub fn summary(&self) -> QueueMapping {
         let led = self.queues().filter_map(|(logical_queue, parts)| {
@@ -182,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn a_broker_tells_which_queues_it_leads() {
+    fn the_summary_lists_the_queues_that_a_broker_leads() {
         let mapping = QueueMapping {
             bname: "a".to_owned(),
             hosted_queues: Some([(0, parts()), (1, parts()[..2].to_vec())].into()),

@@ -1,42 +1,42 @@
-//! A peer's RocketMQ version: the position in Apache's `MQVersion`, which lists SNAPSHOT and release in turn.
+//! A peer's RocketMQ version: its ordinal in Apache's `MQVersion`, which alternates SNAPSHOT and release entries.
 
-/// Version ordinal, as the `version` of a header has it.
+/// A version ordinal, as sent in a header's `version` field.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Version(pub i32);
 
 impl Version {
-    /// Below it, the broker pushes no reset of offsets to a client.
+    /// The broker does not push offset resets to older clients.
     pub const V3_0_7_SNAPSHOT: Self = Self(28);
-    /// Below it, brokers register without a body.
+    /// Older brokers register without a body.
     pub const V3_0_11: Self = Self(37);
-    /// Below it, the broker forwards no running-info or consume-directly call to a client.
+    /// The broker does not forward running-info or consume-directly requests to older clients.
     pub const V3_1_8_SNAPSHOT: Self = Self(62);
-    /// From it on, `maxReconsumeTimes` of a send-back is a client's to choose.
+    /// From this version on, the client chooses the `maxReconsumeTimes` of a send-back.
     pub const V3_4_9: Self = Self(121);
-    /// Clients refuse SQL92 filters on brokers below it.
+    /// Clients reject SQL92 filters on older brokers.
     pub const V4_1_0_SNAPSHOT: Self = Self(232);
-    /// What the Go client says it is.
+    /// The version that the Go client reports.
     pub const GO_CLIENT: Self = Self(317);
-    /// The last whose ACL signature leaves `_UNIQUE_KEY_QUERY` out.
+    /// The last version whose ACL signature omits `_UNIQUE_KEY_QUERY`.
     pub const V4_9_3: Self = Self(399);
-    /// From it on, clients get the route as standard JSON.
+    /// From this version on, clients get routes as standard JSON.
     pub const V4_9_4: Self = Self(401);
-    /// From it on, a compressed register body carries queue mappings.
+    /// From this version on, a compressed registration includes queue mappings.
     pub const V5_0_0: Self = Self(413);
-    /// Above it, clients understand GO_AWAY.
+    /// Newer clients understand GO_AWAY.
     pub const V5_3_1: Self = Self(475);
-    /// The version whose behaviour we serve.
+    /// The version whose behaviour RingMQ implements.
     pub const V5_5_0: Self = Self(513);
-    /// What we say we are.
+    /// The version that RingMQ reports.
     pub const CURRENT: Self = Self::V5_5_0;
     /// Name of [`Version::CURRENT`], as `brokerVersionDesc` shows it.
     pub const CURRENT_NAME: &'static str = "V5_5_0";
 
-    /// Its name, such as `V5_5_0`; its number where Apache's list is not regular. That counts like decimal numbers: a SNAPSHOT and a release for
-    /// each patch, ten patches a minor version, ten minor versions a major one.
+    /// Returns the name, such as `V5_5_0`, or the ordinal outside the regular part of Apache's list. That part counts
+    /// in decimal: a SNAPSHOT and a release per patch, ten patches per minor version, ten minor versions per major one.
     #[must_use]
     pub fn name(self) -> String {
-        /// What lies behind the last version, 5.9.9.
+        /// The ordinal after the last version, 5.9.9.
         const HIGHER_VERSION: i32 = 612;
         let first = Self::V4_1_0_SNAPSHOT.0;
         if !(first..HIGHER_VERSION).contains(&self.0) {

@@ -1,6 +1,7 @@
-//! What Apache's classes wrote, read and written again by ours. `tests/golden/README.md` tells how the files are made.
+//! Decodes and re-encodes data written by Apache's classes. `tests/golden/README.md` explains how the files are
+//! generated.
 
-#![expect(clippy::unwrap_used, clippy::panic, reason = "a test fails by a panic")]
+#![expect(clippy::unwrap_used, clippy::panic, reason = "a test reports failure by panicking")]
 
 use std::collections::BTreeMap;
 
@@ -23,7 +24,7 @@ use protocol::request_code::RequestCode;
 use protocol::version::Version;
 
 #[path = "common/golden_data.rs"]
-#[expect(dead_code, reason = "the fuzz targets read more of it")]
+#[expect(dead_code, reason = "only the fuzz targets use the rest")]
 mod golden_data;
 #[path = "common/round_trips.rs"]
 mod round_trips;
@@ -74,11 +75,11 @@ fn json_ext_fields_read_as_serde_json_reads_them_and_binary_ones_alike() {
 
 #[test]
 fn exactly_the_fields_that_java_marks_not_null_must_be_there() {
-    // Peers before 5.3.4 do not know pages, and Java checks nothing of a request without any field.
+    // Peers before 5.3.4 do not support paging, and Java skips validation of a request without any fields.
     const PAGES: [&str; 4] = ["groupSeq", "topicSeq", "totalGroupNum", "totalTopicNum"];
     let needs = include_str!("../../tests/golden/data/header_fields.txt");
     let frames: BTreeMap<_, _> = header_frames().map(|(class, _, bytes)| (class, bytes)).collect();
-    let mut unlike = Vec::<String>::new();
+    let mut mismatches = Vec::<String>::new();
     for line in needs.lines() {
         let parts: Vec<_> = line.split(' ').collect();
         let [class, field, _, need] = parts[..] else {
@@ -99,10 +100,10 @@ fn exactly_the_fields_that_java_marks_not_null_must_be_there() {
         let result = copy_header(class, only_frame(&without).ext(), &mut writer);
         let missing = matches!(result, Err(HeaderError::Missing { .. }));
         if missing != (need == "notnull" && !PAGES.contains(&field)) {
-            unlike.push(format!("{class} without {field}: {result:?}"));
+            mismatches.push(format!("{class} without {field}: {result:?}"));
         }
     }
-    assert!(unlike.is_empty(), "{unlike:#?}");
+    assert!(mismatches.is_empty(), "{mismatches:#?}");
 }
 
 #[test]
@@ -164,7 +165,8 @@ fn every_body_of_java_is_read_and_written_byte_for_byte() {
             continue;
         };
         let copy = copy.unwrap_or_else(|error| panic!("{class}: {error}"));
-        // Of each class, the first line has every field, the second those of a new object, where nulls and empty maps may differ.
+        // The first line of each class sets every field. The second is a default object, where nulls and empty maps may
+        // differ.
         if class != last {
             let mut expected = json.to_owned();
             if class == "QueryConsumeTimeSpanBody" {
@@ -348,7 +350,7 @@ fn hashes_topic_lines_and_properties_are_javas() {
 }
 
 #[test]
-fn subscriptions_are_made_of_expressions_as_java_makes_them() {
+fn subscriptions_are_built_from_expressions_as_in_java() {
     let mut count = 0;
     for line in include_str!("../../tests/golden/data/subscriptions.txt").lines() {
         let (expression, json) = line.strip_prefix('[').unwrap().rsplit_once("] {").unwrap();
@@ -369,7 +371,7 @@ fn a_compressed_registration_of_java_is_read_and_ours_holds_the_same() {
     let json: RegisterBrokerBody = from_slice(lines.next().unwrap().as_bytes()).unwrap();
     let compressed = from_hex(lines.next().unwrap());
     let read = RegisterBrokerBody::decode(&compressed, true, Version::V5_5_0).unwrap();
-    // The binary form leaves out order, sysFlag, the details of mappings and the mappings' version, and keys mappings by their topic.
+    // The binary form omits order, sysFlag, mapping details and the mapping version, and keys mappings by topic.
     let mut expected = json;
     let wrapper = &mut expected.topic_config_serialize_wrapper;
     wrapper.mapping_data_version = Default::default();
@@ -398,7 +400,7 @@ fn a_compressed_registration_of_java_is_read_and_ours_holds_the_same() {
 }
 
 #[test]
-fn home_shards_are_where_they_were_when_the_first_store_was_made() {
+fn the_home_shard_mapping_is_stable() {
     let golden = include_str!("../../tests/golden/data/home_shard.txt");
     assert!(golden.lines().count() >= 64);
     for line in golden.lines() {

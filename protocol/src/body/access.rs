@@ -1,9 +1,9 @@
-//! Users and their rights as `mqadmin` sends and reads them: codes 3001 to 3010.
+//! Users and ACLs as `mqadmin` sends and reads them: codes 3001 to 3010.
 
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// A user. What is absent in an update stays as it is.
+/// A user. An update leaves absent fields unchanged.
 #[derive(Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct UserInfo {
@@ -18,7 +18,7 @@ pub struct UserInfo {
     pub user_status: Option<String>,
 }
 
-/// A password is in no log.
+/// Omits the password, so that it is never logged.
 impl fmt::Debug for UserInfo {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("UserInfo")
@@ -29,27 +29,26 @@ impl fmt::Debug for UserInfo {
     }
 }
 
-/// The rights of one user.
+/// The ACL of one user.
 #[derive(Clone, Debug, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct AclInfo {
     /// `User:name`.
     pub subject: Option<String>,
-    /// At most one of each type.
+    /// At most one policy of each type.
     pub policies: Vec<PolicyInfo>,
 }
 
-/// Rules that are asked together.
+/// A set of ACL rules that are evaluated together.
 #[derive(Clone, Debug, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct PolicyInfo {
-    /// `Custom`, which an absent one stands for, or `Default`, which is asked when no custom rule says anything.
+    /// `Custom` (also if absent), or `Default`, which applies when no custom rule matches.
     pub policy_type: Option<String>,
-    /// The rules.
     pub entries: Vec<PolicyEntryInfo>,
 }
 
-/// One rule.
+/// One ACL rule.
 #[derive(Clone, Debug, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct PolicyEntryInfo {
@@ -57,7 +56,7 @@ pub struct PolicyEntryInfo {
     pub resource: Option<String>,
     /// `All`, `Pub`, `Sub`, `Create`, `Update`, `Delete`, `Get`, `List`.
     pub actions: Vec<String>,
-    /// Addresses or networks that it holds for; none stands for all.
+    /// Source addresses or networks to which the rule applies. Absent or empty means all.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub source_ips: Option<Vec<String>>,
     /// `Allow` or `Deny`.

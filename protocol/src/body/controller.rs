@@ -1,76 +1,68 @@
-//! What controllers say of groups of brokers.
+//! Bodies of controller requests and responses about replica groups.
 
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The brokers of a group that have all that is acknowledged, by their ids.
+/// The brokers of a replica group that have all acknowledged messages.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct SyncStateSet {
-    /// Their ids.
+    /// Broker IDs.
     pub sync_state_set: BTreeSet<i64>,
-    /// How often the set has changed.
+    /// Incremented on every change of the set.
     pub sync_state_set_epoch: i32,
 }
 
-/// Answer to 1002: the addresses of the group beside the set in sync.
+/// Response to request 1002: the group's addresses and its SyncStateSet.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct ElectMasterResponseBody {
-    /// Who is where.
     pub broker_member_group: MemberGroup,
-    /// The set in sync.
+    /// Broker IDs of the SyncStateSet.
     pub sync_state_set: BTreeSet<i64>,
 }
 
-/// The addresses of a group.
+/// The broker addresses of a replica group.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct MemberGroup {
-    /// By id; 0 is the master.
+    /// Addresses by broker ID. ID 0 is the master.
     pub broker_addrs: BTreeMap<i64, String>,
-    /// The group.
     pub broker_name: String,
-    /// Its cluster.
     pub cluster: String,
 }
 
-/// Answer to 1006.
+/// Response to request 1006.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct BrokerReplicasInfo {
-    /// By group.
+    /// By broker name.
     pub replicas_info_table: BTreeMap<String, ReplicasInfo>,
 }
 
-/// One group as its controller sees it.
+/// The controller's view of one replica group.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct ReplicasInfo {
-    /// Brokers that have all that is acknowledged.
+    /// Members of the SyncStateSet.
     pub in_sync_replicas: Vec<ReplicaIdentity>,
-    /// Where the master is.
     pub master_address: Option<String>,
-    /// Its id.
     pub master_broker_id: Option<i64>,
-    /// How often a master was elected.
+    /// Incremented on every election.
     pub master_epoch: i32,
-    /// The others.
+    /// Brokers outside the SyncStateSet.
     pub not_in_sync_replicas: Vec<ReplicaIdentity>,
-    /// How often the set in sync has changed.
+    /// Incremented on every change of the SyncStateSet.
     pub sync_state_set_epoch: i32,
 }
 
-/// One broker of a group.
+/// One broker of a replica group.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct ReplicaIdentity {
-    /// Whether its heartbeats come.
+    /// Whether the controller receives its heartbeats.
     pub alive: bool,
-    /// Where it is.
     pub broker_address: String,
-    /// Its id.
     pub broker_id: i64,
-    /// Its group.
     pub broker_name: String,
 }

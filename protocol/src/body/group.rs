@@ -22,75 +22,63 @@ impl<'de> Deserialize<'de> for Language {
     }
 }
 
-/// Answer to 38.
+/// Response to request 38.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct GetConsumerListByGroupResponseBody {
-    /// Client ids.
     pub consumer_id_list: Vec<String>,
 }
 
-/// Body of 41 and 42.
+/// Body of requests 41 and 42.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct LockBatchRequestBody {
-    /// Who locks.
     pub client_id: String,
-    /// For which consumer group.
     pub consumer_group: String,
-    /// The queues.
     pub mq_set: Vec<WireQueue>,
-    /// Do not ask the broker's replicas.
+    /// Do not forward the request to the broker's replicas.
     pub only_this_broker: bool,
 }
 
-/// Body of 42 is that of 41.
+/// Request 42 has the same body as request 41.
 pub type UnlockBatchRequestBody = LockBatchRequestBody;
 
-/// Answer to 41.
+/// Response to request 41.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct LockBatchResponseBody {
-    /// Queues that the client holds now.
+    /// The queues that the client has locked.
     #[serde(rename = "lockOKMQSet")]
     pub lock_ok_mq_set: Vec<WireQueue>,
 }
 
-/// A connection of a client.
+/// A client connection.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct Connection {
-    /// `ip:port` it comes from.
+    /// The client's `ip:port`.
     pub client_addr: String,
-    /// The client.
     pub client_id: String,
-    /// Language of the client.
     pub language: Language,
-    /// Version of the client.
     pub version: i32,
 }
 
-/// Answer to 203.
+/// Response to request 203.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct ConsumerConnection {
-    /// The members.
     pub connection_set: Vec<Connection>,
-    /// Where the group starts.
     pub consume_from_where: ConsumeFromWhere,
-    /// How it gets its messages.
     pub consume_type: ConsumeType,
-    /// To one member or to all.
     pub message_model: MessageModel,
-    /// What it subscribes to, by topic.
+    /// Subscriptions by topic.
     pub subscription_table: BTreeMap<String, SubscriptionData>,
 }
 
-/// Answer to 204.
+/// Response to request 204.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct ProducerConnection {
-    /// The members.
     pub connection_set: Vec<Connection>,
 }
 
@@ -98,20 +86,17 @@ pub struct ProducerConnection {
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct ProducerInfo {
-    /// The client.
     pub client_id: String,
-    /// Language of the client.
     pub language: Language,
     /// Last heartbeat, milliseconds since 1970.
     pub last_update_timestamp: i64,
-    /// `ip:port` it comes from.
+    /// The client's `ip:port`.
     #[serde(rename = "remoteIP")]
     pub remote_ip: String,
-    /// Version of the client.
     pub version: i32,
 }
 
-/// Answer to 328.
+/// Response to request 328.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct ProducerTableInfo {
@@ -119,24 +104,20 @@ pub struct ProducerTableInfo {
     pub data: BTreeMap<String, Vec<ProducerInfo>>,
 }
 
-/// Answer to 300.
+/// Response to request 300.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct GroupList {
-    /// Names of consumer groups.
     pub group_list: BTreeSet<String>,
 }
 
-/// Answer to 345.
+/// Response to request 345.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct QuerySubscriptionResponseBody {
-    /// The consumer group.
     pub group: String,
-    /// What it subscribes to.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub subscription_data: Option<SubscriptionData>,
-    /// The topic.
     pub topic: String,
 }
 
@@ -144,11 +125,11 @@ pub struct QuerySubscriptionResponseBody {
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct ExponentialRetryPolicy {
-    /// The first.
+    /// The first delay.
     pub initial: i64,
-    /// The longest.
+    /// The maximum delay.
     pub max: i64,
-    /// From one to the next.
+    /// The factor between consecutive delays.
     pub multiplier: i64,
 }
 
@@ -156,18 +137,18 @@ pub struct ExponentialRetryPolicy {
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct CustomizedRetryPolicy {
-    /// One after the other.
+    /// The delay of each retry, in order.
     pub next: Vec<i64>,
 }
 
-/// How long a message that was given back waits.
+/// The delays before a failed message is redelivered.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct GroupRetryPolicy {
-    /// Of type `CUSTOMIZED`.
+    /// Used if the type is `CUSTOMIZED`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub customized_retry_policy: Option<CustomizedRetryPolicy>,
-    /// Of type `EXPONENTIAL`.
+    /// Used if the type is `EXPONENTIAL`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub exponential_retry_policy: Option<ExponentialRetryPolicy>,
     /// `CUSTOMIZED` or `EXPONENTIAL`.
@@ -185,15 +166,13 @@ impl Default for GroupRetryPolicy {
     }
 }
 
-/// A subscription that a broker keeps for a group.
+/// A group's subscription as stored by a broker.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct SimpleSubscriptionData {
-    /// The expression.
     pub expression: String,
     /// `TAG` or `SQL92`.
     pub expression_type: String,
-    /// The topic.
     pub topic: String,
     /// Milliseconds since 1970.
     pub version: i64,
@@ -203,41 +182,38 @@ pub struct SimpleSubscriptionData {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct SubscriptionGroupConfig {
-    /// Attributes.
     pub attributes: BTreeMap<String, String>,
-    /// Broker to read from: 0, the master.
+    /// The broker ID to consume from. 0 is the master.
     pub broker_id: i64,
-    /// Whether it may consume by broadcast.
+    /// Whether the group may consume in broadcasting mode.
     pub consume_broadcast_enable: bool,
-    /// Whether it may consume.
+    /// Whether the group may consume.
     pub consume_enable: bool,
-    /// Whether it may start at the oldest message.
+    /// Whether the group may start at the oldest message.
     pub consume_from_min_enable: bool,
-    /// Whether pop gives its messages in order.
+    /// Whether pop delivers messages in order.
     pub consume_message_orderly: bool,
-    /// After how many minutes a message counts as stuck.
+    /// Minutes after which consuming a message times out.
     pub consume_timeout_minute: i32,
-    /// The name.
     pub group_name: String,
-    /// How long messages wait that were given back.
+    /// The delays before failed messages are redelivered.
     pub group_retry_policy: GroupRetryPolicy,
-    /// Bits of the group.
     pub group_sys_flag: i32,
-    /// Whether members are told of each other.
+    /// Whether consumers are notified when the group's membership changes.
     pub notify_consumer_ids_changed_enable: bool,
-    /// Tries before the dead letter queue.
+    /// Maximum retries before a message goes to the dead letter queue.
     pub retry_max_times: i32,
-    /// Queues of its retry topic.
+    /// Queue count of the group's retry topic.
     pub retry_queue_nums: i32,
-    /// Subscriptions that the broker keeps for it.
+    /// The subscriptions that the broker stores for the group.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub subscription_data_set: Option<Vec<SimpleSubscriptionData>>,
-    /// Broker to read from when it lags far behind.
+    /// The broker ID to consume from when the group lags far behind.
     pub which_broker_when_consume_slowly: i64,
 }
 
 impl Default for SubscriptionGroupConfig {
-    /// RocketMQ's.
+    /// RocketMQ's defaults.
     fn default() -> Self {
         Self {
             attributes: BTreeMap::new(),
@@ -259,22 +235,21 @@ impl Default for SubscriptionGroupConfig {
     }
 }
 
-/// Answer to 201.
+/// Response to request 201.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct SubscriptionGroupWrapper {
     /// Version of the table.
     pub data_version: DataVersion,
-    /// What is forbidden: group to topic to bits.
+    /// Forbidden-operation bits by group and topic.
     pub forbidden_table: BTreeMap<String, BTreeMap<String, i32>>,
     /// Groups by name.
     pub subscription_group_table: BTreeMap<String, SubscriptionGroupConfig>,
 }
 
-/// Body of 225.
+/// Body of request 225.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct SubscriptionGroupList {
-    /// The groups.
     pub group_config_list: Vec<SubscriptionGroupConfig>,
 }

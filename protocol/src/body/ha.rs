@@ -1,59 +1,59 @@
-//! Replication as tools see it: the answer to GET_BROKER_HA_STATUS (907).
+//! Replication status for tools: the response to GET_BROKER_HA_STATUS (907).
 
 use serde::{Deserialize, Serialize};
 
-/// A slave, as its master sees it.
+/// A master's view of one slave.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct HaConnectionRuntimeInfo {
-    /// Where it connects from.
+    /// The slave's address.
     pub addr: String,
-    /// Bytes that it lacks.
+    /// Replication lag in bytes.
     pub diff: i64,
-    /// Whether it keeps up.
+    /// Whether the slave is in sync.
     pub in_sync: bool,
-    /// Bytes that it has.
+    /// Bytes that the slave has acknowledged.
     pub slave_ack_offset: i64,
-    /// Bytes sent to it, from the begin of the log.
+    /// Bytes sent to the slave, counted from the start of the log.
     pub transfer_from_where: i64,
-    /// Bytes sent to it in the last second.
+    /// Bytes sent to the slave in the last second.
     pub transferred_byte_in_second: i64,
 }
 
-/// What a slave knows of its master.
+/// A slave's view of its master.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct HaClientRuntimeInfo {
-    /// Whether it copies.
+    /// Whether the slave is replicating.
     pub activated: bool,
-    /// When something came last, milliseconds since 1970.
+    /// Time of the last read from the master, in milliseconds since 1970.
     pub last_read_timestamp: i64,
-    /// When something was said last.
+    /// Time of the last write to the master.
     pub last_write_timestamp: i64,
-    /// Its HA port.
+    /// The master's HA address.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub master_addr: Option<String>,
-    /// Bytes that the master has.
+    /// The master's log length in bytes.
     pub master_flush_offset: i64,
-    /// Bytes of the own log.
+    /// The slave's log length in bytes.
     pub max_offset: i64,
-    /// Bytes that came in the last second.
+    /// Bytes received in the last second.
     pub transferred_byte_in_second: i64,
 }
 
-/// Answer to 907.
+/// Response to request 907.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct HaRuntimeInfo {
-    /// Of a slave: its master.
+    /// On a slave: the connection to its master.
     pub ha_client_runtime_info: HaClientRuntimeInfo,
-    /// Of a master: its slaves.
+    /// On a master: the connections of its slaves.
     pub ha_connection_info: Vec<HaConnectionRuntimeInfo>,
-    /// Slaves that keep up.
+    /// Number of in-sync slaves.
     pub in_sync_slave_nums: i32,
     /// Whether this is a master.
     pub master: bool,
-    /// Bytes of the master's log.
+    /// The master's log length in bytes.
     pub master_commit_log_max_offset: i64,
 }
 
@@ -61,26 +61,21 @@ pub struct HaRuntimeInfo {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct EpochEntry {
-    /// Where the next one begins, or the log ends.
+    /// The start of the next epoch, or the end of the log.
     pub end_offset: i64,
-    /// Its number.
     pub epoch: i32,
-    /// Where it begins.
     pub start_offset: i64,
 }
 
-/// Answer to 1007: the epochs of a broker's log.
+/// Response to request 1007: the epochs of a broker's log.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct EpochEntryCache {
-    /// The broker's id.
     pub broker_id: i64,
-    /// Its name.
     pub broker_name: String,
-    /// Its cluster.
     pub cluster_name: String,
-    /// In order.
+    /// In ascending order.
     pub epoch_list: Vec<EpochEntry>,
-    /// Where the log ends.
+    /// The end of the log.
     pub max_offset: i64,
 }

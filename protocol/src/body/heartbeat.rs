@@ -1,12 +1,14 @@
-//! Heartbeat (34) of a client: its producer groups, its consumer groups and what they subscribe to; and the check of a filter (46).
+//! The client heartbeat (34), with its producer groups, consumer groups and subscriptions, and the filter check (46).
 //!
-//! A second version leaves the subscriptions out ([`HeartbeatData::without_sub`]) while the fingerprint of the client's data stays.
+//! Heartbeat V2 omits the subscriptions ([`HeartbeatData::without_sub`]) while the fingerprint of the client's data is
+//! unchanged.
 
 use serde::{Deserialize, Serialize};
 
 use crate::body::subscription::SubscriptionData;
 
-/// Declares an enum that Java writes by name and also reads by position; anything else reads as the default.
+/// Declares an enum that is written by name and read by name or ordinal, as in Java. Unknown values read as the
+/// default.
 macro_rules! text_enum {
     ($(#[$meta:meta])* $name:ident { $($(#[$variant_meta:meta])* $variant:ident $text:literal $position:literal,)* }) => {
         $(#[$meta])*
@@ -17,7 +19,7 @@ macro_rules! text_enum {
         )* }
 
         impl $name {
-            /// The name in bodies.
+            /// The name used in JSON bodies.
             #[must_use]
             pub const fn as_str(self) -> &'static str {
                 match self { $(Self::$variant => $text,)* }
@@ -60,7 +62,7 @@ macro_rules! text_enum {
 pub(crate) use text_enum;
 
 text_enum! {
-    /// How a consumer group gets its messages.
+    /// How a consumer group receives messages: pull, push or pop.
     ConsumeType {
         Actively "CONSUME_ACTIVELY" 0,
         #[default]
@@ -96,17 +98,12 @@ text_enum! {
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct ConsumerData {
-    /// Where it starts.
     pub consume_from_where: ConsumeFromWhere,
-    /// How it gets its messages.
     pub consume_type: ConsumeType,
-    /// Its name.
     pub group_name: String,
-    /// To one member or to all.
     pub message_model: MessageModel,
-    /// What it subscribes to.
     pub subscription_data_set: Vec<SubscriptionData>,
-    /// Of unit deployments.
+    /// Used by unit deployments.
     pub unit_mode: bool,
 }
 
@@ -114,36 +111,30 @@ pub struct ConsumerData {
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct ProducerData {
-    /// Its name.
     pub group_name: String,
 }
 
-/// Body of 34.
+/// Body of request 34.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct HeartbeatData {
-    /// Names the client, mostly `ip@pid#nanos`.
+    /// The client ID, usually `ip@pid#nanos`.
     #[serde(rename = "clientID")]
     pub client_id: String,
-    /// Its consumer groups.
     pub consumer_data_set: Vec<ConsumerData>,
-    /// Hash of all that the client says; 0 in the first version.
+    /// Hash of the heartbeat's contents. 0 in heartbeat V1.
     pub heartbeat_fingerprint: i32,
-    /// Its producer groups.
     pub producer_data_set: Vec<ProducerData>,
-    /// The subscriptions are left out, since they did not change.
+    /// Whether the subscriptions are omitted because they have not changed.
     pub without_sub: bool,
 }
 
-/// Body of 46.
+/// Body of request 46.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct CheckClientRequestBody {
-    /// The client.
     pub client_id: String,
-    /// Its consumer group.
     pub group: String,
-    /// Its namespace.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub namespace: Option<String>,
     /// The subscription to be checked.

@@ -1,7 +1,7 @@
-//! Writes bodies as JSON, compact, in the form that Java demands or in the standard form.
+//! Writes bodies as compact JSON, in Java's dialect or in standard form.
 //!
-//! Java's form differs in map keys: numbers stand without quotes, and a [`crate::body::queue::WireQueue`] stands as an object. A type
-//! asks for the latter by giving a [`RawKey`].
+//! Java's dialect differs in map keys: numbers are unquoted, and a [`crate::body::queue::WireQueue`] is written as an
+//! object. A type requests an object key by serializing a [`RawKey`].
 
 use std::cell::Cell;
 use std::io;
@@ -9,11 +9,11 @@ use std::io;
 use serde::Serialize;
 use serde_json::ser::{CharEscape, Formatter};
 
-/// A key that is JSON itself, and is written as it is. The sign goes beside the text, not in it: text may come from anybody.
+/// A map key that is itself JSON and is written verbatim. It is flagged out of band, because strings may be untrusted.
 pub(crate) struct RawKey(pub(crate) String);
 
 thread_local! {
-    /// The text that is written next is that of a [`RawKey`].
+    /// Set while the string of a [`RawKey`] is being written.
     static RAW: Cell<bool> = const { Cell::new(false) };
 }
 
@@ -26,19 +26,20 @@ impl Serialize for RawKey {
     }
 }
 
-/// The body as Java writes it: numeric keys bare.
+/// Serializes a body as Java does, with unquoted numeric keys.
 ///
 /// # Panics
-/// Never for the types of this crate: their keys are text or numbers.
+/// Never for this crate's types: their map keys are strings or numbers.
 #[must_use]
 pub fn to_java_json<T: Serialize>(body: &T) -> Vec<u8> {
     write(body, true)
 }
 
-/// The body as any JSON parser takes it: numeric keys quoted. (Queues as keys are objects here, too: Java cannot read them otherwise.)
+/// Serializes a body as standard JSON, with quoted numeric keys. Queue keys are still objects, because Java cannot read
+/// them otherwise.
 ///
 /// # Panics
-/// Never for the types of this crate: their keys are text or numbers.
+/// Never for this crate's types: their map keys are strings or numbers.
 #[must_use]
 pub fn to_standard_json<T: Serialize>(body: &T) -> Vec<u8> {
     write(body, false)
@@ -52,22 +53,22 @@ fn write<T: Serialize>(body: &T, bare_numbers: bool) -> Vec<u8> {
     };
     let mut serializer = serde_json::Serializer::with_formatter(&mut out, formatter);
     body.serialize(&mut serializer)
-        .expect("bodies have keys of text or numbers, and memory takes all bytes");
+        .expect("map keys are strings or numbers, and writing to a Vec cannot fail");
     out
 }
 
-/// Where in a key the formatter is.
+/// The formatter's state within a map key.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Key {
-    /// Not in one.
+    /// Outside a key.
     None,
-    /// At its start: what comes next decides whether it is quoted.
+    /// At the start of a key. The next value determines whether it is quoted.
     Start,
-    /// In one with quotes.
+    /// In a quoted key.
     Quoted,
-    /// In one without quotes, a number.
+    /// In an unquoted numeric key.
     Bare,
-    /// In one that is JSON itself.
+    /// In a key that is itself JSON.
     Raw,
 }
 
@@ -124,7 +125,7 @@ impl Formatter for JavaFormatter {
 
     fn write_char_escape<W: ?Sized + io::Write>(&mut self, writer: &mut W, escape: CharEscape) -> io::Result<()> {
         match (self.key, &escape) {
-            // JSON holds no other character that this one escapes.
+            // Serialized JSON contains no other characters that need escaping.
             (Key::Raw, CharEscape::Quote) => return writer.write_all(b"\""),
             (Key::Raw, CharEscape::ReverseSolidus) => return writer.write_all(b"\\"),
             _ => self.open_quote(writer)?,
@@ -189,10 +190,10 @@ mod tests {
         assert_eq!(to_java_json(&Map), br#"{{"a":"\\"}:"v"}"#);
     }
 
-    /// Object keys are told from texts by a sign that no text can carry in: otherwise a peer could put JSON of its own
-    /// into answers made from its bodies.
+    /// No string may be mistaken for a raw key. Otherwise a peer could inject JSON into responses built from its
+    /// requests.
     #[test]
-    fn text_of_others_is_text_whatever_it_begins_with() {
+    fn untrusted_strings_are_never_written_as_raw_keys() {
         let map: BTreeMap<&str, i32> = [("\0{\"a\":1}", 1)].into();
         assert_eq!(to_java_json(&map), br#"{"\u0000{\"a\":1}":1}"#);
     }

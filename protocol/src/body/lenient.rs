@@ -1,8 +1,9 @@
-//! Reads JSON as RocketMQ's clients write it: standard JSON, and what fastjson makes and takes beyond it.
+//! Parses JSON as RocketMQ's clients write it: standard JSON plus fastjson's extensions.
 //!
-//! Beyond: map keys that are numbers, objects or bare words; strings in single quotes; bare words as values; commas too many; `Set[…]`;
-//! numbers with a type letter (`1L`). A field that wants a number takes text that reads as one, and the other way round (the C++ client
-//! sends `"codeSet":["123"]`); null is zero, false, empty or nothing. Depth and number of values are bounded.
+//! The extensions are numbers, objects and bare words as map keys; single-quoted strings; bare words as values; extra
+//! commas; `Set[…]`; and numbers with a type suffix (`1L`). Numbers and strings convert to each other as needed (the
+//! C++ client sends `"codeSet":["123"]`). Null reads as zero, false, empty or `None`. The depth and the number of
+//! values are limited.
 
 use core::fmt;
 
@@ -10,59 +11,51 @@ use serde::de::value::{MapDeserializer, SeqDeserializer};
 use serde::de::{DeserializeOwned, Deserializer, IntoDeserializer, Visitor};
 use thiserror::Error;
 
-/// How deep a body may nest.
+/// Maximum nesting depth of a body.
 pub const DEPTH_MAX: u32 = 64;
-/// How many values a body may have in all, keys included: a bound on the memory that a body can claim.
+/// Maximum number of values in a body, including keys. Limits the memory that parsing can use.
 pub const VALUES_MAX: u32 = 2_000_000;
 
 /// Why a body could not be read.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum BodyError {
-    /// Not even the lenient reader takes it.
-    #[error("the body is no JSON at byte {at}: {problem}")]
+    /// The body is invalid even for the lenient parser.
+    #[error("invalid JSON in the body at byte {at}: {problem}")]
     Syntax {
-        /// Byte of the body.
+        /// Byte offset in the body.
         at: usize,
-        /// What is wrong there.
         problem: &'static str,
     },
-    /// The values do not have the shape of this body.
-    #[error("the body does not have the shape of {expected}: {problem}")]
+    /// The JSON does not have the expected structure.
+    #[error("the body cannot be decoded as {expected}: {problem}")]
     Shape {
-        /// The Rust type it was read for.
+        /// The name of the target type.
         expected: &'static str,
-        /// What serde says.
+        /// The deserializer's error message.
         problem: String,
     },
-    /// Something of a binary body, or a checksum.
-    #[error("the body's {field} is broken or beyond its bound")]
-    Binary {
-        /// The part.
-        field: &'static str,
-    },
+    /// A part of a binary body, or a checksum, is invalid.
+    #[error("the body's {field} is corrupt or exceeds its limit")]
+    Binary { field: &'static str },
 }
 
-/// A JSON value; an object keeps its order, and its keys may be any value.
+/// A JSON value. An object preserves its order, and its keys may be any value.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Value {
-    /// `null`
     Null,
-    /// `true` or `false`
     Bool(bool),
-    /// A whole number.
+    /// An integer.
     Int(i64),
     /// Any other number.
     Float(f64),
-    /// Text, quoted or bare.
+    /// A quoted or bare string.
     Text(String),
-    /// A list.
     Array(Vec<Value>),
-    /// Keys and values.
     Object(Vec<(Value, Value)>),
 }
 
 impl Value {
-    /// Reads a body leniently.
+    /// Parses a body leniently.
     ///
     /// # Errors
     /// [`BodyError::Syntax`].
@@ -73,14 +66,14 @@ impl Value {
         })?;
         let mut parser = Parser { text, at: 0, values: 0 };
         let value = parser.value(0)?;
-        parser.skip_blanks();
+        parser.skip_whitespace();
         if parser.peek().is_some() {
-            return Err(parser.error("something follows the value"));
+            return Err(parser.error("unexpected data after the value"));
         }
         Ok(value)
     }
 
-    /// The value under a text key of an object; the last, if there are several.
+    /// Returns the value of a string key in an object. For duplicate keys, the last one wins.
     #[must_use]
     pub fn get(&self, key: &str) -> Option<&Self> {
         match self {
@@ -94,7 +87,7 @@ impl Value {
     }
 }
 
-/// Reads a body: by the strict and faster reader if it is standard JSON, else by the lenient one.
+/// Decodes a body with the faster strict parser, falling back to the lenient one.
 ///
 /// # Errors
 /// [`BodyError::Syntax`] or [`BodyError::Shape`].
@@ -119,7 +112,7 @@ pub struct ElementLimits {
 }
 
 impl ElementLimits {
-    /// For every request but a broker's registration.
+    /// For every request except a broker registration.
     pub const REQUEST: ElementLimits = ElementLimits {
         containers: 100_000,
         values: 500_000,
@@ -130,7 +123,8 @@ impl ElementLimits {
         values: 2_000_000,
     };
 
-    /// Checks a body before it is decoded. Brackets and commas count inside strings too, so no dialect of JSON can hide one.
+    /// Checks a body before it is decoded. Brackets and commas count inside strings too, so no dialect of JSON can hide
+    /// one.
     ///
     /// # Errors
     /// The body has too many elements.
@@ -152,7 +146,7 @@ impl ElementLimits {
     }
 }
 
-/// As [`from_slice`], for a body that a client has sent.
+/// Like [`from_slice`], for a body sent by a client.
 ///
 /// # Errors
 /// Also when it exceeds [`ElementLimits::REQUEST`].
@@ -182,13 +176,13 @@ impl Parser<'_> {
         there
     }
 
-    fn skip_blanks(&mut self) {
+    fn skip_whitespace(&mut self) {
         while self.peek().is_some_and(|b| b.is_ascii_whitespace()) {
             self.at += 1;
         }
     }
 
-    /// Blanks and commas: fastjson takes any number of them between values.
+    /// Skips whitespace and commas: fastjson accepts any number of them between values.
     fn skip_commas(&mut self) {
         while self.peek().is_some_and(|b| b.is_ascii_whitespace() || b == b',') {
             self.at += 1;
@@ -196,13 +190,13 @@ impl Parser<'_> {
     }
 
     fn value(&mut self, depth: u32) -> Result<Value, BodyError> {
-        self.skip_blanks();
+        self.skip_whitespace();
         self.values += 1;
         if depth >= DEPTH_MAX {
-            return Err(self.error("a body may nest no deeper than 64"));
+            return Err(self.error("nested more than 64 levels deep"));
         }
         if self.values > VALUES_MAX {
-            return Err(self.error("a body may have no more than 2,000,000 values"));
+            return Err(self.error("more than 2,000,000 values"));
         }
         match self.peek() {
             Some(b'{') => self.object(depth),
@@ -210,7 +204,7 @@ impl Parser<'_> {
             Some(quote @ (b'"' | b'\'')) => self.string(quote).map(Value::Text),
             Some(b'-' | b'+' | b'0'..=b'9') => self.number(),
             Some(b'a'..=b'z' | b'A'..=b'Z' | b'_' | b'$') => self.word(depth),
-            _ => Err(self.error("a value must begin here")),
+            _ => Err(self.error("expected a value")),
         }
     }
 
@@ -223,9 +217,9 @@ impl Parser<'_> {
                 return Ok(Value::Object(entries));
             }
             let key = self.value(depth + 1)?;
-            self.skip_blanks();
+            self.skip_whitespace();
             if !self.take(b':') {
-                return Err(self.error("a colon must follow a key"));
+                return Err(self.error("expected a colon after the key"));
             }
             entries.push((key, self.value(depth + 1)?));
             self.separator(b'}')?;
@@ -246,11 +240,11 @@ impl Parser<'_> {
     }
 
     fn separator(&mut self, end: u8) -> Result<(), BodyError> {
-        self.skip_blanks();
+        self.skip_whitespace();
         match self.peek() {
             Some(b',') => Ok(()),
             Some(byte) if byte == end => Ok(()),
-            _ => Err(self.error("a comma or the end must follow a value")),
+            _ => Err(self.error("expected a comma or a closing bracket after the value")),
         }
     }
 
@@ -266,7 +260,7 @@ impl Parser<'_> {
                     self.at += 2;
                 }
                 Some(_) => self.at += 1,
-                None => return Err(self.error("a string has no end")),
+                None => return Err(self.error("unterminated string")),
             }
         }
         let raw = self
@@ -290,9 +284,9 @@ impl Parser<'_> {
         let text = self.text.get(start..self.at).unwrap_or("");
         let value = match (text.parse(), text.parse()) {
             (Ok(int), _) => Value::Int(int),
-            // What does not fit is no number: it could not be written again.
+            // Reject numbers that overflow to infinity: they could not be serialized again.
             (_, Ok(float)) if f64::is_finite(float) => Value::Float(float),
-            _ => return Err(self.error("a number must stand here")),
+            _ => return Err(self.error("invalid number")),
         };
         if let Some(b'L' | b'B' | b'S' | b'D' | b'F') = self.peek() {
             self.at += 1;
@@ -343,7 +337,7 @@ impl fmt::Display for Value {
     }
 }
 
-/// Where a number is wanted, text that reads as one will do, and null is zero.
+/// Numeric fields also accept numeric strings, and read null as zero.
 macro_rules! deserialize_numbers {
     ($($method:ident)*) => { $(
         fn $method<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
@@ -360,7 +354,7 @@ macro_rules! deserialize_numbers {
     )* };
 }
 
-/// Where text is wanted, a number or boolean will do, and null is empty.
+/// String fields also accept numbers and booleans, and read null as empty.
 macro_rules! deserialize_texts {
     ($($method:ident)*) => { $(
         fn $method<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
@@ -462,15 +456,15 @@ mod tests {
         maybe: Option<i32>,
     }
 
-    /// As an infinite float it would be written as null.
+    /// An infinite float would be serialized as null.
     #[test]
-    fn a_number_beyond_all_bounds_is_none() {
+    fn a_number_that_overflows_is_rejected() {
         assert!(Value::parse(b"[1e308]").is_ok());
         assert!(Value::parse(b"[1e999]").is_err());
     }
 
     #[test]
-    fn what_fastjson_writes_beyond_json_is_read() {
+    fn fastjson_extensions_are_parsed() {
         let body = "{ number : '12' ,, 'text':7, flag:\"TRUE\", \"list\":Set[\"1\",2L,], map:{0:\"a\",'1':\"b\"}, maybe:null, x:{{a:1}:[NaN]},}";
         let expected = Shape {
             number: 12,
@@ -493,7 +487,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_broken_too_deep_or_of_another_shape_is_refused_with_its_place() {
+    fn malformed_too_deep_or_mistyped_bodies_are_rejected_with_a_position() {
         for body in [
             "",
             "{",

@@ -1,122 +1,115 @@
-//! Lite topics: what clients subscribe to, and what tools are told; codes 200071 and 200074 to 200078.
+//! Lite topic subscriptions and admin responses: codes 200071 and 200074 to 200078.
 
 use crate::body::offset::OffsetWrapper;
 use crate::body::topic::TopicOffset;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Body of 200071.
+/// Body of request 200071.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct LiteSubscriptionCtlRequestBody {
-    /// Each of them is done by itself.
+    /// Each entry is applied independently.
     pub subscription_set: Vec<LiteSubscription>,
 }
 
-/// A client changes what it has subscribed to.
+/// A change to a client's lite topic subscriptions.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct LiteSubscription {
-    /// How.
     pub action: LiteAction,
-    /// The client.
     pub client_id: String,
-    /// Its consumer group.
     pub group: String,
-    /// The lite topics.
     #[serde(deserialize_with = "null_as_empty")]
     pub lite_topic_set: BTreeSet<String>,
-    /// Where the group shall begin in them.
+    /// Where the group starts consuming these lite topics.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub offset_option: Option<OffsetOption>,
-    /// Their parent.
+    /// The parent topic.
     pub topic: String,
     /// Not used yet.
     pub version: i64,
 }
 
-/// Java may write null for no names.
+/// Java may write null for an empty set.
 fn null_as_empty<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<BTreeSet<String>, D::Error> {
     Ok(Option::deserialize(deserializer)?.unwrap_or_default())
 }
 
-/// What a [`LiteSubscription`] does.
+/// The operation of a [`LiteSubscription`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "SCREAMING_SNAKE_CASE")]
 pub enum LiteAction {
-    /// These, too.
+    /// Adds the listed lite topics.
     #[default]
     PartialAdd,
-    /// No longer these.
+    /// Removes the listed lite topics.
     PartialRemove,
-    /// These and no others.
+    /// Replaces the subscription with the listed lite topics.
     CompleteAdd,
-    /// None: the client leaves.
+    /// Removes the client's entire subscription.
     CompleteRemove,
 }
 
-/// Where a group begins in a lite topic.
+/// Where a group starts consuming a lite topic.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OffsetOption {
-    /// What the value is.
     #[serde(rename = "type")]
     pub kind: OffsetKind,
-    /// For a policy: 0 where the group is, 1 the oldest message, 2 the end.
+    /// For a policy: 0 is the group's current offset, 1 the oldest message, 2 the end of the queue.
     #[serde(default)]
     pub value: i64,
 }
 
-/// What the value of an [`OffsetOption`] is.
+/// The meaning of [`OffsetOption::value`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "SCREAMING_SNAKE_CASE")]
 pub enum OffsetKind {
-    /// A policy.
+    /// A policy number.
     Policy,
     /// A queue offset.
     Offset,
-    /// So many messages before where the group is.
+    /// A number of messages before the group's current offset.
     TailN,
     /// A time, milliseconds since 1970.
     Timestamp,
 }
 
-/// Answer to 200074.
+/// Response to request 200074.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct GetBrokerLiteInfoResponseBody {
-    /// Consume queues.
+    /// Number of consume queues.
     pub cq_table_size: i32,
-    /// Light queues that there are.
+    /// Number of LMQs.
     pub current_lmq_num: i32,
-    /// Clients that messages wait for.
+    /// Number of clients with pending messages.
     pub event_map_size: i32,
-    /// Consumer groups by parent.
+    /// Consumer groups by parent topic.
     pub group_meta: BTreeMap<String, BTreeSet<String>>,
-    /// Lite topics of all clients together.
+    /// Total number of lite topic subscriptions of all clients.
     pub lite_subscription_count: i32,
-    /// Light queues that there may be.
+    /// Maximum number of LMQs.
     pub max_lmq_num: i32,
-    /// Consumer offsets.
+    /// Number of consumer offsets.
     pub offset_table_size: i32,
-    /// Light queues of which somebody has messages in hand.
+    /// Number of LMQs with in-flight messages.
     pub order_info_count: i32,
-    /// How messages are stored.
+    /// The name of the store implementation.
     pub store_type: String,
-    /// `lite.topic.expiration` by parent, in minutes.
+    /// `lite.topic.expiration` by parent topic, in minutes.
     pub topic_meta: BTreeMap<String, i32>,
 }
 
-/// Answer to 200075.
+/// Response to request 200075.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct GetParentTopicInfoResponseBody {
-    /// Consumer groups.
     pub groups: BTreeSet<String>,
-    /// Its lite topics.
+    /// Number of lite topics under this parent.
     pub lite_topic_count: i32,
-    /// Light queues of all parents.
+    /// Number of LMQs under all parents.
     pub lmq_num: i32,
-    /// The parent.
     pub topic: String,
     /// `lite.topic.expiration`, in minutes.
     pub ttl: i32,
@@ -126,82 +119,73 @@ pub struct GetParentTopicInfoResponseBody {
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct ClientGroup {
-    /// The client; `*` for a group that has every lite topic.
+    /// The client ID, or `*` for a group that subscribes to every lite topic.
     pub client_id: String,
-    /// The group.
     pub group: String,
 }
 
-/// Answer to 200076.
+/// Response to request 200076.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct GetLiteTopicInfoResponseBody {
-    /// The lite topic.
     pub lite_topic: String,
-    /// Its parent.
     pub parent_topic: String,
-    /// Whether producers send it to this broker.
+    /// Whether producers route this lite topic to this broker.
     pub sharding_to_broker: bool,
-    /// Who has subscribed to it.
+    /// The subscribed clients.
     pub subscriber: BTreeSet<ClientGroup>,
-    /// Its messages.
+    /// The offset range of its messages.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub topic_offset: Option<TopicOffset>,
 }
 
-/// Answer to 200077.
+/// Response to request 200077.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct GetLiteClientInfoResponseBody {
-    /// The client.
     pub client_id: String,
-    /// Its consumer group.
     pub group: String,
-    /// When it last asked for messages, milliseconds since 1970; -1 if never.
+    /// Time of the client's last pop, in milliseconds since 1970, or -1 if there was none.
     pub last_access_time: i64,
-    /// When it last got one.
+    /// Time at which the client last received a message.
     pub last_consume_time: i64,
-    /// How many lite topics it has; -1 for a client that is not known.
+    /// Number of subscribed lite topics, or -1 for an unknown client.
     pub lite_topic_count: i32,
-    /// Their light queues, or some of them.
+    /// The LMQ names of the subscribed lite topics, possibly truncated.
     pub lite_topic_set: BTreeSet<String>,
-    /// The parent.
     pub parent_topic: String,
 }
 
-/// How far a group is behind in a lite topic.
+/// A group's lag in one lite topic.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct LiteLagInfo {
-    /// When the first message was stored that it has not consumed, milliseconds since 1970; -1 if there is none.
+    /// Store time of the oldest unconsumed message, in milliseconds since 1970, or -1 if there is none.
     pub earliest_unconsumed_timestamp: i64,
-    /// Messages that it has not consumed.
+    /// Number of unconsumed messages.
     pub lag_count: i64,
-    /// The lite topic.
     pub lite_topic: String,
 }
 
-/// Answer to 200078.
+/// Response to request 200078.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct GetLiteGroupInfoResponseBody {
-    /// As in [`LiteLagInfo`], over all of them.
+    /// As in [`LiteLagInfo`], across all lite topics.
     pub earliest_unconsumed_timestamp: i64,
-    /// The group.
     pub group: String,
-    /// Where most messages wait.
+    /// The lite topics with the most unconsumed messages.
     pub lag_count_top_k: Vec<LiteLagInfo>,
-    /// Where messages wait longest.
+    /// The lite topics with the oldest unconsumed messages.
     pub lag_timestamp_top_k: Vec<LiteLagInfo>,
-    /// The lite topic that was asked about.
+    /// The lite topic named in the request.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub lite_topic: Option<String>,
-    /// Where the group is in it.
+    /// The group's offsets in that lite topic.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub lite_topic_offset_wrapper: Option<OffsetWrapper>,
-    /// The parent.
     pub parent_topic: String,
-    /// Messages that wait in all of them; -1 for a lite topic that is not there.
+    /// Total number of unconsumed messages, or -1 if the requested lite topic does not exist.
     pub total_lag_count: i64,
 }
 
@@ -215,7 +199,7 @@ mod tests {
         let text = br#"{"subscriptionSet":[{"action":"PARTIAL_ADD","clientId":"c","group":"g","liteTopicSet":["a","b"],"offsetOption":{"type":"TAIL_N","value":3},"topic":"P","version":0},{"action":"COMPLETE_REMOVE","clientId":"c","group":"g","topic":"P","version":0}]}"#;
         let body: LiteSubscriptionCtlRequestBody = from_slice(text).unwrap();
         let [add, remove] = &body.subscription_set[..] else {
-            panic!("there are two")
+            panic!("expected two subscriptions")
         };
         assert_eq!(add.lite_topic_set.len(), 2);
         let option = OffsetOption {

@@ -7,46 +7,46 @@ use serde::{Deserialize, Serialize};
 use crate::body::queue::{self, WireQueue};
 use crate::body::topic::DataVersion;
 
-/// How far a consumer group is in a queue.
+/// A consumer group's progress in a queue.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct OffsetWrapper {
-    /// End of the queue.
+    /// The queue's maximum offset.
     pub broker_offset: i64,
     /// The group's consumer offset.
     pub consumer_offset: i64,
-    /// When the message there was stored, milliseconds since 1970.
+    /// Store time of the message at the consumer offset, in milliseconds since 1970.
     pub last_timestamp: i64,
-    /// How far the group has pulled.
+    /// The offset up to which the group has pulled.
     pub pull_offset: i64,
 }
 
-/// Answer to 208.
+/// Response to request 208.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct ConsumeStats {
-    /// Messages consumed a second.
+    /// Messages consumed per second.
     pub consume_tps: f64,
     /// By queue.
     #[serde(with = "queue::map")]
     pub offset_table: BTreeMap<WireQueue, OffsetWrapper>,
 }
 
-/// Answer to 317.
+/// Response to request 317.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct ConsumeStatsList {
     /// `ip:port` of the broker.
     pub broker_addr: String,
-    /// One map a consumer group.
+    /// One map per consumer group.
     pub consume_stats_list: Vec<BTreeMap<String, Vec<ConsumeStats>>>,
-    /// Messages not consumed, over all groups.
+    /// Total unconsumed messages of all groups.
     pub total_diff: i64,
-    /// Messages pulled and not consumed, over all groups.
+    /// Total messages of all groups that are pulled but not yet consumed.
     pub total_inflight_diff: i64,
 }
 
-/// Answer to 222 and body of 220.
+/// Response to request 222 and body of request 220.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct ResetOffsetBody {
@@ -59,17 +59,14 @@ pub struct ResetOffsetBody {
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct MessageQueueForC {
-    /// Name of the broker.
     pub broker_name: String,
     /// The new offset.
     pub offset: i64,
-    /// Number of the queue.
     pub queue_id: i32,
-    /// The topic.
     pub topic: String,
 }
 
-/// As [`ResetOffsetBody`], for requesters whose language is C++.
+/// Like [`ResetOffsetBody`], for C++ clients.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct ResetOffsetBodyForC {
@@ -91,56 +88,55 @@ impl From<&ResetOffsetBody> for ResetOffsetBodyForC {
     }
 }
 
-/// Answer to 221 and 223.
+/// Response to requests 221 and 223.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct GetConsumerStatusBody {
-    /// Offsets by queue, by client id.
+    /// Offsets by client ID and queue.
     #[serde(with = "queue::map_of_maps")]
     pub consumer_table: BTreeMap<String, BTreeMap<WireQueue, i64>>,
-    /// Offsets by queue, of the client that answers.
+    /// The responding client's offsets, by queue.
     #[serde(with = "queue::map")]
     pub message_queue_table: BTreeMap<WireQueue, i64>,
 }
 
-/// Answer to 43, and Apache's `consumerOffset.json`.
+/// Response to request 43, and Apache's `consumerOffset.json`.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct ConsumerOffsetSerializeWrapper {
     /// Version of the table.
     pub data_version: DataVersion,
-    /// `topic@group` to queue id to offset.
+    /// `topic@group` to queue ID to offset.
     pub offset_table: BTreeMap<String, BTreeMap<i32, i64>>,
 }
 
-/// Times of a queue's messages, as a group sees them; milliseconds since 1970.
+/// Store times of a queue's messages for one group, in milliseconds since 1970.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct QueueTimeSpan {
-    /// Of the message that the group is at.
+    /// Store time of the message at the consumer offset.
     pub consume_time_stamp: i64,
     /// How long that message has waited.
     pub delay_time: i64,
-    /// Of the last message.
+    /// Store time of the last message.
     pub max_time_stamp: i64,
-    /// The queue.
     pub message_queue: WireQueue,
-    /// Of the first message.
+    /// Store time of the first message.
     pub min_time_stamp: i64,
 }
 
-/// Answer to 303.
+/// Response to request 303.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct QueryConsumeTimeSpanBody {
-    /// One a queue.
+    /// One entry per queue.
     pub consume_time_span_set: Vec<QueueTimeSpan>,
 }
 
-/// Answer to 308.
+/// Response to request 308.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct QueryCorrectionOffsetBody {
-    /// Offsets by queue id.
+    /// Offsets by queue ID.
     pub correction_offsets: BTreeMap<i32, i64>,
 }

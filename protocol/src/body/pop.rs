@@ -1,4 +1,4 @@
-//! Acknowledgement of many messages that were popped: code 200151.
+//! Batch acknowledgement of popped messages: code 200151.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -6,45 +6,42 @@ use core::fmt;
 use serde::de::{SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-/// Body of 200151.
+/// Body of request 200151.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct BatchAckMessageRequestBody {
-    /// Name of the broker.
     pub broker_name: String,
-    /// What is acknowledged, by pop and queue.
+    /// One entry per pop and queue.
     pub acks: Vec<BatchAck>,
 }
 
-/// Messages of one queue that one pop gave.
+/// Acknowledged messages of one queue from one pop.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct BatchAck {
-    /// The consumer group.
     #[serde(rename = "c", alias = "consumerGroup")]
     pub consumer_group: String,
     /// The topic that was popped from.
     #[serde(rename = "t", alias = "topic")]
     pub topic: String,
-    /// Whether they came from that topic or from a retry topic: [`crate::message::receipt::PopTopic`].
+    /// Whether the messages came from that topic or from a retry topic: [`crate::message::receipt::PopTopic`].
     #[serde(rename = "r", alias = "retry")]
     pub retry: String,
-    /// Of the pop: the queue offset that the bits count from.
+    /// The queue offset that bit 0 of `messages` refers to.
     #[serde(rename = "so", alias = "startOffset")]
     pub start_offset: i64,
-    /// The queue.
     #[serde(rename = "q", alias = "queueId")]
     pub queue_id: i32,
     /// From the receipt handle.
     #[serde(rename = "rq", alias = "reviveQueueId")]
     pub revive_queue_id: i32,
-    /// When they were handed out, milliseconds since 1970.
+    /// Time of the pop, in milliseconds since 1970.
     #[serde(rename = "pt", alias = "popTime")]
     pub pop_time: i64,
-    /// For how long, in milliseconds.
+    /// In milliseconds.
     #[serde(rename = "it", alias = "invisibleTime")]
     pub invisible_time: i64,
-    /// Which messages.
+    /// The acknowledged messages, as offsets from `start_offset`.
     #[serde(rename = "b", alias = "bitSet")]
     pub messages: BitSet,
 }
@@ -54,7 +51,7 @@ pub struct BatchAck {
 pub struct BitSet(Vec<u8>);
 
 impl BitSet {
-    /// Most bits that a set read from a body may have; far more than a pop gives.
+    /// Maximum number of bits in a decoded set. Far more than one pop returns.
     pub const BITS_MAX: usize = 1 << 16;
 
     /// The bits that are set, lowest first.
@@ -73,7 +70,7 @@ impl BitSet {
 }
 
 impl FromIterator<u32> for BitSet {
-    /// Bits from [`BitSet::BITS_MAX`] on are left out.
+    /// Ignores bits at or above [`BitSet::BITS_MAX`].
     fn from_iter<I: IntoIterator<Item = u32>>(bits: I) -> Self {
         let mut bytes = Vec::new();
         for bit in bits {
@@ -164,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn a_set_that_no_pop_can_have_made_is_refused() {
+    fn oversized_or_malformed_bit_sets_are_rejected() {
         let long = STANDARD.encode(vec![0; BitSet::BITS_MAX / 8 + 1]);
         for bits in [format!("\"{long}\""), "\"?\"".to_owned(), "[300]".to_owned()] {
             let body = format!(r#"{{"acks":[{{"b":{bits}}}]}}"#);

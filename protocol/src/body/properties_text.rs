@@ -1,9 +1,10 @@
-//! Java properties as text: bodies of 25, 26, 318 and 319, and files such as `broker.conf`.
+//! The Java properties format, used by the bodies of requests 25, 26, 318 and 319 and by files such as `broker.conf`.
 //!
-//! A line holds a key and a value, separated by `=`, `:` or a blank; `#` and `!` start a comment line; a backslash at a line's end joins the
-//! next one; `\t \n \r \f \uXXXX` and a backslash before any other character are escapes. Of equal keys the last holds.
+//! A line holds a key and a value, separated by `=`, `:` or whitespace. `#` and `!` start a comment line. A trailing
+//! backslash continues the line. Escapes are `\t \n \r \f \uXXXX` and a backslash before any other character. For
+//! duplicate keys, the last one wins.
 
-/// Keys and values, in order, each with the number of its first line, from 1.
+/// Parses all entries, in order, with their line numbers.
 #[must_use]
 pub fn parse(text: &str) -> Vec<Property> {
     let mut properties = Vec::new();
@@ -14,7 +15,7 @@ pub fn parse(text: &str) -> Vec<Property> {
             continue;
         }
         let mut logical = start.to_owned();
-        while ends_open(&logical) {
+        while is_continued(&logical) {
             logical.pop();
             let Some((next, _)) = lines.next() else { break };
             logical.push_str(next.trim_start_matches(BLANKS));
@@ -29,25 +30,24 @@ pub fn parse(text: &str) -> Vec<Property> {
     properties
 }
 
-/// One entry of a properties text.
+/// One entry of a properties file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Property {
-    /// The key.
     pub key: String,
-    /// The value; blanks in front of it are dropped, those behind it are not.
+    /// Leading whitespace is removed; trailing whitespace is kept.
     pub value: String,
-    /// Its first line, from 1.
+    /// The line on which the entry starts, counted from 1.
     pub line: usize,
 }
 
 const BLANKS: [char; 3] = [' ', '\t', '\u{c}'];
 
-/// Whether a line goes on: an odd number of backslashes ends it.
-fn ends_open(line: &str) -> bool {
+/// Whether a line is continued, that is, ends with an odd number of backslashes.
+fn is_continued(line: &str) -> bool {
     line.bytes().rev().take_while(|b| *b == b'\\').count() % 2 == 1
 }
 
-/// Key and value, escapes still in them.
+/// Splits a line into key and value without resolving escapes.
 fn split(line: &str) -> (&str, &str) {
     let mut escaped = false;
     let end = line.find(|c| {
@@ -93,13 +93,13 @@ fn unescape(text: &str) -> String {
     out
 }
 
-/// Moves UTF-16 units to the text: two of them may make one character.
+/// Appends the buffered UTF-16 code units to `out`, combining surrogate pairs.
 fn flush(units: &mut Vec<u16>, out: &mut String) {
     out.extend(char::decode_utf16(units.drain(..)).map(|c| c.unwrap_or(char::REPLACEMENT_CHARACTER)));
 }
 
-/// The text of keys and values, a line each, as RocketMQ's `MixAll.properties2String` writes it: `key=value`, nothing escaped. Line
-/// breaks would start a line of their own and become blanks.
+/// Writes one unescaped `key=value` line per entry, like RocketMQ's `MixAll.properties2String`. Line breaks in values
+/// become spaces, so that they cannot start a new entry.
 #[must_use]
 pub fn write<'a>(properties: impl IntoIterator<Item = (&'a str, &'a str)>) -> String {
     let mut out = String::new();
@@ -150,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_written_reads_back() {
+    fn written_properties_round_trip() {
         let text = write([("a", "1"), ("b", "two\nlines")]);
         assert_eq!(text, "a=1\nb=two lines\n");
         assert_eq!(pairs(&text), owned(&[("a", "1", 1), ("b", "two lines", 2)]));

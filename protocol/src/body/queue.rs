@@ -1,4 +1,4 @@
-//! A message queue as bodies name it, and maps keyed by one.
+//! Message queues in JSON bodies, and maps keyed by them.
 
 use core::fmt;
 use std::collections::BTreeMap;
@@ -12,15 +12,13 @@ use crate::body::json::RawKey;
 use crate::body::lenient;
 use crate::model::{MessageQueue, NameError, QueueId, TopicName};
 
-/// Topic, broker name and queue id, unchecked.
+/// Topic, broker name and queue ID, not yet validated.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, DeriveDeserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct WireQueue {
     /// Name that a master and its slaves share.
     pub broker_name: String,
-    /// Number of the queue.
     pub queue_id: i32,
-    /// The topic.
     pub topic: String,
 }
 
@@ -35,10 +33,10 @@ impl From<&MessageQueue> for WireQueue {
 }
 
 impl WireQueue {
-    /// The queue with its topic checked; `None` for a negative queue id.
+    /// Validates the topic name. Returns `None` for a negative queue ID.
     ///
     /// # Errors
-    /// A topic that is none.
+    /// The topic name is invalid.
     pub fn check(&self) -> Result<Option<MessageQueue>, NameError> {
         let topic = TopicName::new(&self.topic)?;
         let broker_name = self.broker_name.as_str().into();
@@ -50,7 +48,7 @@ impl WireQueue {
     }
 }
 
-/// A queue in the place of a map's key: written as an object, read from an object or from text that holds one.
+/// A queue used as a map key. Written as an object; read from an object or from a string that contains one.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct Key(WireQueue);
 
@@ -77,7 +75,7 @@ impl<'de> Deserialize<'de> for Key {
 }
 
 fn raw_key(queue: &WireQueue) -> RawKey {
-    // Two strings and a number always make JSON.
+    // Serializing two strings and a number cannot fail.
     RawKey(serde_json::to_string(queue).unwrap_or_default())
 }
 
@@ -85,10 +83,10 @@ fn raw_key(queue: &WireQueue) -> RawKey {
 pub mod map {
     use super::{BTreeMap, Deserialize, Deserializer, Key, Serialize, SerializeMap, Serializer, WireQueue, raw_key};
 
-    /// Writes queues as objects in the place of keys.
+    /// Writes the map with queue objects as keys.
     ///
     /// # Errors
-    /// Those of the serializer.
+    /// The errors of the serializer.
     pub fn serialize<V: Serialize, S: Serializer>(
         entries: &BTreeMap<WireQueue, V>,
         serializer: S,
@@ -100,10 +98,10 @@ pub mod map {
         map.end()
     }
 
-    /// Reads what [`serialize`] writes; needs the lenient reader, as standard JSON has no such keys.
+    /// Reads the output of [`serialize`]. Requires the lenient parser, because standard JSON has no object keys.
     ///
     /// # Errors
-    /// Those of the deserializer.
+    /// The errors of the deserializer.
     pub fn deserialize<'de, V: Deserialize<'de>, D: Deserializer<'de>>(
         deserializer: D,
     ) -> Result<BTreeMap<WireQueue, V>, D::Error> {
@@ -120,10 +118,10 @@ pub mod map_of_maps {
     #[serde(bound(serialize = "V: Serialize", deserialize = "V: Deserialize<'de>"))]
     struct Inner<V>(#[serde(with = "super::map")] BTreeMap<WireQueue, V>);
 
-    /// Writes queues as objects in the place of keys.
+    /// Writes the inner maps with queue objects as keys.
     ///
     /// # Errors
-    /// Those of the serializer.
+    /// The errors of the serializer.
     pub fn serialize<V: Serialize + Clone, S: Serializer>(
         entries: &BTreeMap<String, BTreeMap<WireQueue, V>>,
         serializer: S,
@@ -135,10 +133,10 @@ pub mod map_of_maps {
         map.end()
     }
 
-    /// Reads what [`serialize`] writes.
+    /// Reads the output of [`serialize`].
     ///
     /// # Errors
-    /// Those of the deserializer.
+    /// The errors of the deserializer.
     pub fn deserialize<'de, V: Deserialize<'de>, D: Deserializer<'de>>(
         deserializer: D,
     ) -> Result<BTreeMap<String, BTreeMap<WireQueue, V>>, D::Error> {

@@ -1,8 +1,9 @@
 //! Body of a broker's registration (103): JSON, or deflated and binary, big-endian:
 //!
 //! ```text
-//! length i32, data version as JSON | count i32, then a topic each: length i32, its line of text |
-//! length i32, filter servers as JSON | from 5.0.0 on: count i32, then a static topic each: length i32, its mapping as JSON
+//! length i32, data version as JSON | count i32, then per topic: length i32, its line of text |
+//! length i32, filter servers as JSON |
+//! since 5.0.0: count i32, then per static topic: length i32, its mapping as JSON
 //! ```
 
 use std::io::{Read, Write};
@@ -20,16 +21,15 @@ use crate::body::to_java_json;
 use crate::body::topic::{DataVersion, TopicConfig, TopicConfigAndMappingSerializeWrapper};
 use crate::version::Version;
 
-/// Most bytes that a deflated body may hold: half a million topics.
+/// Maximum decompressed size of a body: about half a million topics.
 pub const INFLATED_SIZE_MAX: u64 = 64 * 1024 * 1024;
 
-/// What a broker registers.
+/// The body of a broker registration.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct RegisterBrokerBody {
-    /// Filter servers; gone since 5.0.
+    /// Filter servers, removed in RocketMQ 5.0.
     pub filter_server_list: Vec<String>,
-    /// The topics.
     pub topic_config_serialize_wrapper: TopicConfigAndMappingSerializeWrapper,
 }
 
@@ -67,10 +67,10 @@ fn take_block<'a>(bytes: &mut &'a [u8], field: &'static str) -> Result<&'a [u8],
 }
 
 impl RegisterBrokerBody {
-    /// Reads either form; `version` is that of the broker, from the frame.
+    /// Decodes either form. `version` is the broker's version from the frame header.
     ///
     /// # Errors
-    /// Broken JSON or deflate, lengths that do not fit, or more than [`INFLATED_SIZE_MAX`] bytes.
+    /// Invalid JSON or deflate data, inconsistent lengths, or more than [`INFLATED_SIZE_MAX`] bytes.
     pub fn decode(body: &[u8], compressed: bool, version: Version) -> Result<Self, BodyError> {
         if !compressed {
             ElementLimits::REGISTRATION.check(body)?;
@@ -111,10 +111,10 @@ impl RegisterBrokerBody {
         Ok(body)
     }
 
-    /// Writes either form, the compressed one as 5.0.0 and later have it.
+    /// Encodes either form. The compressed form uses the layout of 5.0.0 and later.
     ///
     /// # Panics
-    /// Never: memory takes all bytes.
+    /// Never: writing to a `Vec` cannot fail.
     #[must_use]
     pub fn encode(&self, compressed: bool) -> Vec<u8> {
         if !compressed {
@@ -136,11 +136,11 @@ impl RegisterBrokerBody {
         encoder
             .write_all(&blocks)
             .and_then(|()| encoder.finish())
-            .expect("memory takes all bytes")
+            .expect("writing to a Vec cannot fail")
     }
 }
 
-/// CRC32 of a registration's body, as `bodyCrc32` has it: 31 bits (RocketMQ's `UtilAll.crc32`).
+/// The `bodyCrc32` of a registration body: the low 31 bits of its CRC32 (RocketMQ's `UtilAll.crc32`).
 #[must_use]
 pub fn body_crc32(body: &[u8]) -> i32 {
     (crc32fast::hash(body) & 0x7fff_ffff).cast_signed()
@@ -182,12 +182,12 @@ mod tests {
     }
 
     #[test]
-    fn a_cut_registration_and_one_that_inflates_without_end_are_refused() {
+    fn truncated_registrations_and_decompression_bombs_are_rejected() {
         let encoded = body().encode(true);
         for length in 0..encoded.len() - 4 {
             assert!(
                 RegisterBrokerBody::decode(&encoded[..length], true, Version::V5_5_0).is_err(),
-                "cut to {length}"
+                "truncated to {length}"
             );
         }
         let mut bomb = ZlibEncoder::new(Vec::new(), Compression::best());

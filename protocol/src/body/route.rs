@@ -1,4 +1,5 @@
-//! Where topics are: code 105 (route of a topic), 106 (cluster), 901 (brokers of one name), 217 (a route to be registered).
+//! Routing bodies: codes 105 (topic route), 106 (cluster info), 901 (replica group members) and 217 (topic
+//! registration).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,24 +8,23 @@ use serde::{Deserialize, Serialize};
 use crate::body::{to_java_json, to_standard_json};
 use crate::version::Version;
 
-/// Brokers of one name.
+/// The brokers of one replica group.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct BrokerData {
-    /// Broker id (0 is the master) to `ip:port`.
+    /// Broker ID (0 is the master) to `ip:port`.
     pub broker_addrs: BTreeMap<i64, String>,
     /// Name that master and slaves share.
     pub broker_name: String,
-    /// Their cluster.
     pub cluster: String,
-    /// Whether a slave may stand in for the master.
+    /// Whether a slave may act as master.
     pub enable_acting_master: bool,
     /// Zone of the brokers.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub zone_name: Option<String>,
 }
 
-/// Queues that a topic has on the brokers of one name.
+/// A topic's queues in one replica group.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct QueueData {
@@ -32,11 +32,11 @@ pub struct QueueData {
     pub broker_name: String,
     /// See [`crate::message::sys_flag::perm`].
     pub perm: i32,
-    /// Queues that consumers read.
+    /// Number of readable queues.
     pub read_queue_nums: i32,
     /// See [`crate::message::sys_flag::topic_flag`].
     pub topic_sys_flag: i32,
-    /// Queues that producers write.
+    /// Number of writable queues.
     pub write_queue_nums: i32,
 }
 
@@ -46,12 +46,12 @@ pub struct QueueData {
 pub struct TopicRouteData {
     /// Brokers that have the topic.
     pub broker_datas: Vec<BrokerData>,
-    /// Filter servers by broker address; gone since 5.0, but Java expects the map.
+    /// Filter servers by broker address. Removed in RocketMQ 5.0, but Java clients expect the map.
     pub filter_server_table: BTreeMap<String, Vec<String>>,
-    /// Queue counts of an order topic: `broker-a:4;broker-b:4`.
+    /// Queue counts of an ordered topic: `broker-a:4;broker-b:4`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub order_topic_conf: Option<String>,
-    /// Queues, broker name by broker name.
+    /// One entry per broker name.
     pub queue_datas: Vec<QueueData>,
     /// Queue mapping of a static topic, by broker name.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -59,7 +59,8 @@ pub struct TopicRouteData {
 }
 
 impl TopicRouteData {
-    /// The route as a client wants it: standard JSON for those that ask for it or are of 4.9.4 or later, else with bare numeric keys.
+    /// Encodes the route as standard JSON for clients that request it or are 4.9.4 or later, and otherwise with
+    /// unquoted numeric keys.
     #[must_use]
     pub fn encode_for(&self, version: Version, accept_standard_json_only: bool) -> Vec<u8> {
         if accept_standard_json_only || version.reads_standard_route() {
@@ -70,27 +71,25 @@ impl TopicRouteData {
     }
 }
 
-/// Which of a static topic's queues lie on one broker.
+/// The queue mapping of a static topic on one broker.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct QueueMapping {
-    /// Name of the broker.
     pub bname: String,
-    /// Logical queue id to physical queue id.
+    /// Logical queue ID to physical queue ID.
     pub curr_id_map: BTreeMap<i32, i32>,
     /// Whether the mapping is being changed.
     pub dirty: bool,
-    /// Number of the mapping.
+    /// Version of the mapping.
     pub epoch: i64,
-    /// What each logical queue was made of; only in a broker's own table.
+    /// The parts of each logical queue. Present only in a broker's own table.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub hosted_queues: Option<BTreeMap<i32, Vec<LogicQueueItem>>>,
     /// Scope of the mapping.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub scope: Option<String>,
-    /// The topic.
     pub topic: String,
-    /// Queues of the topic in all.
+    /// Total number of logical queues in the topic.
     pub total_queues: i32,
 }
 
@@ -98,26 +97,25 @@ pub struct QueueMapping {
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct LogicQueueItem {
-    /// Name of the broker that has it.
+    /// The broker that stores this part.
     pub bname: String,
-    /// End in the physical queue.
+    /// End offset in the physical queue.
     pub end_offset: i64,
-    /// Generation.
     #[serde(rename = "gen")]
     pub generation: i32,
-    /// Start in the logical queue.
+    /// Start offset in the logical queue.
     pub logic_offset: i64,
-    /// Physical queue.
+    /// ID of the physical queue.
     pub queue_id: i32,
-    /// Start in the physical queue.
+    /// Start offset in the physical queue.
     pub start_offset: i64,
-    /// When it ended.
+    /// The time at which the part ended.
     pub time_of_end: i64,
-    /// When it started.
+    /// The time at which the part started.
     pub time_of_start: i64,
 }
 
-/// Answer to 106: every broker and cluster.
+/// Response to request 106: every broker and cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct ClusterInfo {
@@ -127,23 +125,21 @@ pub struct ClusterInfo {
     pub cluster_addr_table: BTreeMap<String, BTreeSet<String>>,
 }
 
-/// Brokers of one name.
+/// The broker addresses of one replica group.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct BrokerMemberGroup {
-    /// Broker id to `ip:port`.
+    /// Broker ID to `ip:port`.
     pub broker_addrs: BTreeMap<i64, String>,
-    /// Name that they share.
     pub broker_name: String,
-    /// Their cluster.
     pub cluster: String,
 }
 
-/// Answer to 901.
+/// Response to request 901.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct GetBrokerMemberGroupResponseBody {
-    /// The group, if there is one.
+    /// Absent if the group is unknown.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub broker_member_group: Option<BrokerMemberGroup>,
 }

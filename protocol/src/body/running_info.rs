@@ -1,4 +1,4 @@
-//! What a consumer says of itself: answer of a client to code 307. Brokers relay it as bytes; tools read it.
+//! A consumer's running info: a client's response to request 307. Brokers relay it as bytes, and tools decode it.
 
 use std::collections::BTreeMap;
 
@@ -7,77 +7,76 @@ use serde::{Deserialize, Serialize};
 use crate::body::queue::{self, WireQueue};
 use crate::body::subscription::SubscriptionData;
 
-/// A queue as one consumer has it.
+/// A consumer's state for one queue.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct ProcessQueueInfo {
-    /// Messages that it has and has not consumed.
+    /// Number of messages pulled but not yet consumed.
     pub cached_msg_count: i32,
-    /// The last of them.
+    /// Offset of the last cached message.
     pub cached_msg_max_offset: i64,
-    /// The first of them.
+    /// Offset of the first cached message.
     pub cached_msg_min_offset: i64,
-    /// Their size.
+    /// Total size of the cached messages.
     #[serde(rename = "cachedMsgSizeInMiB")]
     pub cached_msg_size_in_mib: i32,
-    /// How far it has consumed.
+    /// The consumer offset.
     pub commit_offset: i64,
-    /// Whether the queue was given up; the spelling is RocketMQ's.
+    /// Whether the consumer has released the queue. The spelling is RocketMQ's.
     pub droped: bool,
-    /// When it last consumed, milliseconds since 1970.
+    /// Time of the last consumption, in milliseconds since 1970.
     pub last_consume_timestamp: i64,
-    /// When it last locked the queue, milliseconds since 1970.
+    /// Time at which the queue was last locked, in milliseconds since 1970.
     pub last_lock_timestamp: i64,
-    /// When it last pulled, milliseconds since 1970.
+    /// Time of the last pull, in milliseconds since 1970.
     pub last_pull_timestamp: i64,
-    /// Whether it holds the queue's lock.
+    /// Whether the consumer holds the queue's lock.
     pub locked: bool,
-    /// How often it tried to give the lock up.
+    /// Number of attempts to release the lock.
     pub try_unlock_times: i64,
 }
 
-/// How a consumer does in one topic.
+/// A consumer's statistics for one topic.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct ConsumeStatus {
-    /// Messages whose handling failed, over an hour.
+    /// Messages that failed processing in the last hour.
     pub consume_failed_msgs: i64,
-    /// Failures a second.
+    /// Failures per second.
     #[serde(rename = "consumeFailedTPS")]
     pub consume_failed_tps: f64,
-    /// Messages consumed a second.
+    /// Messages consumed per second.
     #[serde(rename = "consumeOKTPS")]
     pub consume_ok_tps: f64,
-    /// Milliseconds to consume.
+    /// Consume latency in milliseconds.
     #[serde(rename = "consumeRT")]
     pub consume_rt: f64,
-    /// Milliseconds to pull.
+    /// Pull latency in milliseconds.
     #[serde(rename = "pullRT")]
     pub pull_rt: f64,
-    /// Messages pulled a second.
+    /// Messages pulled per second.
     #[serde(rename = "pullTPS")]
     pub pull_tps: f64,
 }
 
-/// Answer of a client to 307.
+/// A client's response to request 307.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct ConsumerRunningInfo {
-    /// What its threads do, if that was asked for.
+    /// A thread dump, if requested.
     pub jstack: Option<String>,
-    /// The queues it has.
+    /// The consumer's assigned queues.
     #[serde(with = "queue::map")]
     pub mq_table: BTreeMap<WireQueue, ProcessQueueInfo>,
-    /// Its settings.
+    /// The consumer's settings.
     pub properties: BTreeMap<String, String>,
     /// By topic.
     pub status_table: BTreeMap<String, ConsumeStatus>,
-    /// What it subscribes to.
     pub subscription_set: Vec<SubscriptionData>,
 }
 
 impl ConsumerRunningInfo {
-    /// Whether messages are pushed to its listener, rather than asked for by its user.
+    /// Whether this is a push consumer.
     #[must_use]
     pub fn is_push(&self) -> bool {
         self.properties
@@ -92,7 +91,7 @@ mod tests {
     use crate::body::from_slice;
 
     #[test]
-    fn what_a_java_consumer_sends_is_read() {
+    fn running_info_from_a_java_consumer_is_parsed() {
         let body = br#"{"mqTable":{{"brokerName":"broker-a","queueId":3,"topic":"T"}:{"cachedMsgCount":2,"cachedMsgMaxOffset":9,
             "cachedMsgMinOffset":8,"cachedMsgSizeInMiB":0,"commitOffset":8,"droped":false,"lastConsumeTimestamp":5,"locked":false}},
             "properties":{"PROP_CONSUME_TYPE":"CONSUME_PASSIVELY","PROP_CONSUMER_START_TIMESTAMP":"17"},

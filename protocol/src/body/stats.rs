@@ -1,4 +1,4 @@
-//! Figures and looks inside: codes 28, 61, 103 (answer), 219, 309, 315, 321, 2003.
+//! Statistics and diagnostics: codes 28, 61, 103 (response), 219, 309, 315, 321 and 2003.
 
 use std::collections::BTreeMap;
 
@@ -6,27 +6,25 @@ use serde::{Deserialize, Serialize};
 
 use crate::body::subscription::SubscriptionData;
 
-/// Names and texts: answer to 28, 103 and 219.
+/// A string map: the response to requests 28, 103 and 219.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct KvTable {
-    /// The table.
     pub table: BTreeMap<String, String>,
 }
 
-/// A statistic over a span of time.
+/// A statistic over a time window.
 #[derive(Debug, Clone, Copy, PartialEq, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct BrokerStatsItem {
-    /// Average a time.
+    /// Average per operation.
     pub avgpt: f64,
-    /// Sum.
     pub sum: i64,
-    /// A second.
+    /// Rate per second.
     pub tps: f64,
 }
 
-/// Answer to 315.
+/// Response to request 315.
 #[derive(Debug, Clone, Copy, PartialEq, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct BrokerStatsData {
@@ -45,34 +43,33 @@ pub struct ConsumeQueueData {
     /// Bits of Apache's filter map.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub bit_map: Option<String>,
-    /// Whether the group's filter passes it.
+    /// Whether the message matches the group's filter.
     pub eval: bool,
-    /// More of the entry, as JSON.
+    /// The entry's extension data, as JSON.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub extend_data_json: Option<String>,
-    /// Why it could not be judged.
+    /// Why the filter could not be evaluated.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub msg: Option<String>,
     /// Physical offset of the record.
     pub physic_offset: i64,
-    /// Bytes of the record.
+    /// Size of the record in bytes.
     pub physic_size: i32,
     /// Tag hash.
     pub tags_code: i64,
 }
 
-/// Answer to 321.
+/// Response to request 321.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct QueryConsumeQueueResponseBody {
     /// The group's compiled filter.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub filter_data: Option<String>,
-    /// End of the queue.
+    /// The queue's maximum offset.
     pub max_queue_index: i64,
-    /// Begin of the queue.
+    /// The queue's minimum offset.
     pub min_queue_index: i64,
-    /// The entries.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub queue_data: Option<Vec<ConsumeQueueData>>,
     /// The group's subscription.
@@ -80,7 +77,7 @@ pub struct QueryConsumeQueueResponseBody {
     pub subscription_data: Option<SubscriptionData>,
 }
 
-/// Answer to 61: messages that wait for their time, by the topic that they are for.
+/// Response to request 61: the number of pending timer messages by destination topic.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct TimerMetrics {
@@ -92,25 +89,25 @@ pub struct TimerMetrics {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct TopicTimers {
-    /// Messages.
+    /// Number of pending timer messages.
     pub count: u64,
     /// When they were counted, in milliseconds since 1970.
     pub time_stamp: i64,
 }
 
-/// Answer to 2003: what consumer groups have read of messages that are not in memory any more, and how much they may, in bytes for five seconds.
+/// Response to request 2003: the cold read volume and limits of consumer groups, in bytes per five seconds.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct ColdReadInfo {
-    /// What a group may that has no limit of its own.
+    /// The default limit, for groups without their own.
     pub cg_cold_read_threshold: i64,
-    /// Whether that holds.
+    /// Whether the default limit is enforced.
     pub cold_data_flow_control_enable: bool,
-    /// Limits of groups.
+    /// Limits by group.
     pub config_table: BTreeMap<String, u64>,
-    /// What all of them have read.
+    /// Total cold read volume of all groups.
     pub global_acc: u64,
-    /// What each has read.
+    /// Cold read volume by group.
     pub runtime_table: BTreeMap<String, GroupColdReads>,
 }
 
@@ -118,29 +115,29 @@ pub struct ColdReadInfo {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct GroupColdReads {
-    /// Bytes in the five seconds that run.
+    /// Bytes read in the current five-second window.
     pub cold_acc: u64,
-    /// When it began to, in milliseconds since 1970.
+    /// Time of the first cold read, in milliseconds since 1970.
     pub create_time_mills: i64,
-    /// When it did last.
+    /// Time of the last cold read.
     pub last_cold_read_time_mills: i64,
 }
 
-/// Answer of a client to 309.
+/// A client's response to request 309.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct ConsumeMessageDirectlyResult {
-    /// Whether the result stands at once.
+    /// Whether the result is committed automatically.
     pub auto_commit: bool,
     /// `CR_SUCCESS`, `CR_LATER`, `CR_ROLLBACK`, `CR_COMMIT`, `CR_THROW_EXCEPTION` or `CR_RETURN_NULL`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub consume_result: Option<String>,
-    /// Whether the consumer is an orderly one.
+    /// Whether the consumer is orderly.
     pub order: bool,
-    /// What went wrong.
+    /// The error message, if consumption failed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub remark: Option<String>,
-    /// Milliseconds it took.
+    /// Elapsed time in milliseconds.
     pub spent_time_mills: i64,
 }
 

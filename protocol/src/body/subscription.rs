@@ -1,4 +1,4 @@
-//! What a consumer group wants of a topic.
+//! A consumer group's subscription to a topic.
 
 use std::collections::BTreeSet;
 
@@ -7,38 +7,35 @@ use thiserror::Error;
 
 use crate::model::java_hash;
 
-/// Expression that takes every message.
+/// The expression that matches every message.
 pub const ALL: &str = "*";
 /// Type of tag expressions; an empty type means the same.
 pub const TAG: &str = "TAG";
 /// Type of SQL expressions.
 pub const SQL92: &str = "SQL92";
 
-/// A subscription that names nothing.
+/// A tag expression without any tag.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
-#[error("the tag expression {expression:?} names no tag; write TagA || TagB, or * for all")]
+#[error("the tag expression {expression:?} contains no tag; use TagA || TagB, or * for all")]
 pub struct SubscriptionError {
-    /// The expression.
     pub expression: String,
 }
 
-/// A topic and which of its messages (RocketMQ's `SubscriptionData`).
+/// A topic and its filter expression (RocketMQ's `SubscriptionData`).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct SubscriptionData {
-    /// Whether the broker shall not filter at all.
+    /// If set, the broker does not filter at all.
     pub class_filter_mode: bool,
     /// Java hashes of the tags.
     pub code_set: BTreeSet<i32>,
     /// [`TAG`] or [`SQL92`].
     pub expression_type: String,
-    /// The expression.
+    /// The filter expression.
     pub sub_string: String,
     /// When the client subscribed, milliseconds since 1970.
     pub sub_version: i64,
-    /// The tags.
     pub tags_set: BTreeSet<String>,
-    /// The topic.
     pub topic: String,
 }
 
@@ -56,16 +53,16 @@ impl Default for SubscriptionData {
     }
 }
 
-/// Whether an expression type means tags: so it does if it is empty.
+/// Whether an expression type means tag filtering. An empty type does.
 #[must_use]
 pub fn is_tag_type(expression_type: &str) -> bool {
     expression_type.is_empty() || expression_type == TAG
 }
 
-/// Tags of an expression: separated by `||`, blanks around them dropped.
+/// Splits a tag expression at `||` and trims each tag.
 ///
 /// # Errors
-/// An expression of nothing but `||`, as Java's `FilterAPI` has it.
+/// The expression consists only of `||`, which Java's `FilterAPI` also rejects.
 pub fn tags(expression: &str) -> Result<impl Iterator<Item = &str>, SubscriptionError> {
     if expression.split("||").all(str::is_empty) {
         return Err(SubscriptionError {
@@ -76,10 +73,10 @@ pub fn tags(expression: &str) -> Result<impl Iterator<Item = &str>, Subscription
 }
 
 impl SubscriptionData {
-    /// From a tag expression, as Java's `FilterAPI.buildSubscriptionData` does.
+    /// Builds a subscription from a tag expression, like Java's `FilterAPI.buildSubscriptionData`.
     ///
     /// # Errors
-    /// An expression that names no tag.
+    /// The expression contains no tag.
     pub fn of_tags(topic: &str, expression: &str) -> Result<Self, SubscriptionError> {
         let mut data = Self {
             topic: topic.to_owned(),
@@ -105,7 +102,7 @@ mod tests {
         let error = SubscriptionData::of_tags("T", "||||").unwrap_err();
         assert_eq!(
             error.to_string(),
-            "the tag expression \"||||\" names no tag; write TagA || TagB, or * for all"
+            "the tag expression \"||||\" contains no tag; use TagA || TagB, or * for all"
         );
     }
 }

@@ -8,11 +8,11 @@ use crate::body::lenient;
 use crate::body::queue::{self, WireQueue};
 use crate::body::route::QueueMapping;
 
-/// Version of a table: who has the larger counter, at a later time, has the newer one.
+/// The version of a table. A newer version has a larger counter and a later timestamp.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct DataVersion {
-    /// Counts changes.
+    /// Incremented on every change.
     pub counter: i64,
     /// Epoch of the controller's or store's state.
     pub state_version: i64,
@@ -38,24 +38,23 @@ impl DataVersion {
 pub struct TopicConfig {
     /// Attributes such as `message.type`.
     pub attributes: BTreeMap<String, String>,
-    /// Whether it is an order topic.
+    /// Whether this is an ordered topic.
     pub order: bool,
     /// See [`crate::message::sys_flag::perm`].
     pub perm: i32,
-    /// Queues that consumers read.
+    /// Number of readable queues.
     pub read_queue_nums: i32,
     /// `SINGLE_TAG` or `MULTI_TAG`.
     pub topic_filter_type: String,
-    /// The name.
     pub topic_name: String,
     /// See [`crate::message::sys_flag::topic_flag`].
     pub topic_sys_flag: i32,
-    /// Queues that producers write.
+    /// Number of writable queues.
     pub write_queue_nums: i32,
 }
 
 impl Default for TopicConfig {
-    /// RocketMQ's: 16 queues, readable and writable.
+    /// RocketMQ's defaults: 16 queues, readable and writable.
     fn default() -> Self {
         Self {
             attributes: BTreeMap::new(),
@@ -70,24 +69,24 @@ impl Default for TopicConfig {
     }
 }
 
-/// Answer to 351, and what tools keep of a static topic: its settings on one broker, and the queues there.
+/// Response to request 351, also used by tools for static topics: a topic's configuration and queue mapping on one
+/// broker.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct TopicConfigAndQueueMapping {
-    /// The settings.
     #[serde(flatten)]
     pub config: TopicConfig,
-    /// Its queues, if it is a static topic.
+    /// The queue mapping, if this is a static topic.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub mapping_detail: Option<QueueMapping>,
 }
 
-/// The only filter type that means anything.
+/// The only filter type that has any effect.
 pub const SINGLE_TAG: &str = "SINGLE_TAG";
 
 impl TopicConfig {
-    /// The settings as one line, as compressed register bodies have it: name, read queues, write queues, perm, filter type and the
-    /// attributes as JSON, separated by blanks. Order and sysFlag are not in it.
+    /// Formats the settings as a line of a compressed registration: name, read queues, write queues, perm, filter type
+    /// and attributes as JSON, separated by spaces. `order` and `topicSysFlag` are omitted.
     #[must_use]
     pub fn to_text(&self) -> String {
         let attributes = serde_json::to_string(&self.attributes).unwrap_or_default();
@@ -97,7 +96,8 @@ impl TopicConfig {
         )
     }
 
-    /// Reads [`Self::to_text`]; the attributes may be missing, as before 5.0. `None` if another part is, or is no number.
+    /// Parses the output of [`Self::to_text`]. The attributes are optional, as before 5.0. Returns `None` if any other
+    /// part is missing or a number is invalid.
     #[must_use]
     pub fn from_text(text: &str) -> Option<Self> {
         let mut parts = text.splitn(6, ' ');
@@ -116,15 +116,14 @@ impl TopicConfig {
     }
 }
 
-/// Body of 18.
+/// Body of request 18.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct CreateTopicListRequestBody {
-    /// The topics.
     pub topic_config_list: Vec<TopicConfig>,
 }
 
-/// Answer to 21, and what a broker registers.
+/// Response to request 21, and the topic table of a broker registration.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct TopicConfigAndMappingSerializeWrapper {
@@ -134,20 +133,19 @@ pub struct TopicConfigAndMappingSerializeWrapper {
     pub mapping_data_version: DataVersion,
     /// Topics by name.
     pub topic_config_table: BTreeMap<String, TopicConfig>,
-    /// Static topics by name, with their queues' parts.
+    /// Static topics by name, including the parts of their logical queues.
     pub topic_queue_mapping_detail_map: BTreeMap<String, QueueMapping>,
     /// Static topics by name.
     pub topic_queue_mapping_info_map: BTreeMap<String, QueueMapping>,
 }
 
-/// Names of topics.
+/// A set of topic names.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct TopicList {
-    /// `ip:port` of a broker; only in 304.
+    /// `ip:port` of a broker. Present only in the response to request 304.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub broker_addr: Option<String>,
-    /// The names.
     pub topic_list: BTreeSet<String>,
 }
 
@@ -157,20 +155,20 @@ pub struct TopicList {
 pub struct TopicOffset {
     /// When the last message was stored, milliseconds since 1970.
     pub last_update_timestamp: i64,
-    /// End of the queue.
+    /// The queue's maximum offset.
     pub max_offset: i64,
-    /// Begin of the queue.
+    /// The queue's minimum offset.
     pub min_offset: i64,
 }
 
-/// Answer to 202.
+/// Response to request 202.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct TopicStatsTable {
     /// By queue.
     #[serde(with = "queue::map")]
     pub offset_table: BTreeMap<WireQueue, TopicOffset>,
-    /// Messages put into the topic a second.
+    /// Messages written to the topic per second.
     pub topic_put_tps: f64,
 }
 

@@ -1,23 +1,23 @@
-//! Keys and values of ext fields as their bytes lie in the header.
+//! Undecoded keys and values of ext fields.
 //!
-//! Requests of the hot path are read by these: a key is compared and a number read as bytes, and text is made (and checked) only
-//! of the few values that are kept as text.
+//! The hot path compares keys and parses numbers directly from bytes. Only the few values that are kept as text are
+//! validated and converted.
 
 use core::str::FromStr;
 
 use super::ExtText;
 
-/// A key or a value that nobody has read yet.
+/// An undecoded key or value.
 #[derive(Debug, Clone, Copy)]
 pub struct RawText<'a>(Form<'a>);
 
 #[derive(Debug, Clone, Copy)]
 enum Form<'a> {
-    /// The inside of a JSON string without escapes, or another JSON value.
+    /// The contents of a JSON string without escapes, or any other JSON value.
     Json(&'a str),
-    /// The inside of a JSON string with escapes.
+    /// The contents of a JSON string with escapes.
     JsonEscaped(&'a str),
-    /// Whatever the peer sent; Java reads it as UTF-8.
+    /// Arbitrary bytes from a binary header. Java reads them as UTF-8.
     Binary(&'a [u8]),
 }
 
@@ -47,7 +47,7 @@ impl<'a> RawText<'a> {
         }
     }
 
-    /// Whether this is the text.
+    /// Whether the decoded value equals `text`.
     #[must_use]
     #[inline]
     pub fn is(self, text: &str) -> bool {
@@ -57,7 +57,7 @@ impl<'a> RawText<'a> {
         }
     }
 
-    /// The text.
+    /// Converts the value to text.
     #[must_use]
     #[inline]
     pub fn text(self) -> ExtText<'a> {
@@ -71,7 +71,7 @@ impl<'a> RawText<'a> {
         }
     }
 
-    /// The number, read as Java's parsers do; `None` if it is none, or none of this type.
+    /// Parses a number following Java's rules. Returns `None` if it is invalid or out of range for `T`.
     #[must_use]
     #[inline]
     pub fn number<T: FromStr + TryFrom<i64>>(self) -> Option<T> {
@@ -81,8 +81,7 @@ impl<'a> RawText<'a> {
         }
     }
 
-    /// The number, if it is written as nearly all are: at most 18 digits, perhaps behind a minus. Of anything else the text has to
-    /// be read.
+    /// Fast path for the common form: an optional minus sign and at most 18 digits. Returns `None` for anything else.
     #[inline]
     fn short_number(self) -> Option<i64> {
         let (negative, digits) = match self.plain()? {
@@ -128,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn text_is_what_its_form_says() {
+    fn text_is_decoded_according_to_its_form() {
         let text = |raw: RawText<'static>| raw.text().into_cow().into_owned();
         assert_eq!(text(RawText::json(r"a\n", true)), "a\n");
         assert_eq!(text(RawText::json(r"a\n", false)), "a\\n");

@@ -1,9 +1,9 @@
-//! Running a broker: codes 26, 315, 317, 906, 908, 2004.
+//! Broker administration: codes 26, 315, 317, 906, 908 and 2004.
 
 use crate::header::headers;
 
 headers! {
-    /// Answer to 26; the body holds the properties.
+    /// Response to request 26; the body holds the properties.
     GetBrokerConfigResponse {
         /// JSON of the config's data version.
         version "version": String,
@@ -20,21 +20,21 @@ headers! {
         is_order "isOrder": bool,
     }
 
-    /// 906: masters and slaves tell each other their addresses; both ways.
+    /// 906: master and slave exchange their addresses. Used for both request and response.
     ExchangeHaInfo {
         master_ha_address "masterHaAddress": Option<String>,
         master_flush_offset "masterFlushOffset": Option<i64>,
         master_address "masterAddress": Option<String>,
     }
 
-    /// 908: tell a slave how far its master has flushed.
+    /// 908: set the master's flush offset on a slave.
     ResetMasterFlushOffsetRequest {
         master_flush_offset "masterFlushOffset": i64,
     }
 
-    /// 2004: how the kernel reads ahead in the commitlog.
+    /// 2004: set the kernel read-ahead mode of the commitlog.
     SetCommitlogReadModeRequest {
-        /// 0: as it does by itself; 1: not at all.
+        /// 0: the kernel's default; 1: no read-ahead.
         mode "READ_AHEAD_MODE": String,
     }
 }

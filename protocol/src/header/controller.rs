@@ -1,21 +1,22 @@
-//! Requests to controllers, which say who is master of a group of brokers: 1001 to 1008, 1011 to 1013, and what 904 has for them.
+//! Requests to controllers, which elect the master of each replica group: codes 1001 to 1008, 1011 to 1013, and the
+//! controller fields of 904.
 
 use crate::header::headers;
 
 headers! {
-    /// 1001: the master changes the set of brokers that have all that is acknowledged; the new set is the body.
+    /// 1001: the master changes the SyncStateSet. The body holds the new set.
     AlterSyncStateSetRequest {
         broker_name "brokerName": String,
         master_broker_id "masterBrokerId": i64,
         master_epoch "masterEpoch": i32,
     }
 
-    /// Answer to 1001.
+    /// Response to request 1001.
     AlterSyncStateSetResponse {
         new_sync_state_set_epoch "newSyncStateSetEpoch": i32,
     }
 
-    /// 1002: a group is to have a master, this one if `designate_elect`.
+    /// 1002: elect a master for a replica group. With `designate_elect`, elect the specified broker.
     ElectMasterRequest {
         cluster_name "clusterName": String = String::new(),
         broker_name "brokerName": String = String::new(),
@@ -23,42 +24,43 @@ headers! {
         designate_elect "designateElect": bool = false,
     }
 
-    /// 1003: a broker that has an id says where it is.
+    /// 1003: a broker that has an ID registers its address.
     RegisterBrokerToControllerRequest {
         cluster_name "clusterName": String = String::new(),
         broker_name "brokerName": String,
         broker_id "brokerId": i64,
         broker_address "brokerAddress": String,
-        /// Where others copy its log; Apache's brokers do not say it.
+        /// The address that slaves replicate from. Apache's brokers do not send it.
         ha_address "haAddress": Option<String>,
     }
 
-    /// Who is master, and since which epoch: the answer to 1002, 1003, 1004 and 904, and what 1008 tells. The set in sync is the body.
+    /// A group's master and epochs: the response to requests 1002, 1003, 1004 and 904, and the header of request 1008.
+    /// The body holds the SyncStateSet.
     GroupStateHeader {
         master_broker_id "masterBrokerId": Option<i64>,
         master_address "masterAddress": Option<String>,
         master_epoch "masterEpoch": Option<i32>,
         sync_state_set_epoch "syncStateSetEpoch": Option<i32>,
-        /// Where the master's log is copied from.
+        /// The address from which slaves replicate the master's log.
         master_ha_address "masterHaAddress": Option<String>,
-        /// Another one when controllers have begun anew with the group: they know nothing of before.
+        /// Changes when the controllers recreate the group without knowledge of its earlier state.
         group_history "groupHistory": Option<String>,
     }
 
-    /// 1004: who is master of a group? And 1012: which id is free there?
+    /// 1004: get a group's master. 1012: get its next free broker ID.
     GroupRequest {
         cluster_name "clusterName": String = String::new(),
         broker_name "brokerName": String,
     }
 
-    /// Answer to 1012.
+    /// Response to request 1012.
     NextBrokerIdResponse {
         cluster_name "clusterName": Option<String>,
         broker_name "brokerName": Option<String>,
         next_broker_id "nextBrokerId": i64,
     }
 
-    /// 1013: a broker takes an id; by its check code a repeated request is known.
+    /// 1013: a broker claims an ID. The check code identifies a retried request.
     ApplyBrokerIdRequest {
         cluster_name "clusterName": String = String::new(),
         broker_name "brokerName": String,
@@ -66,13 +68,13 @@ headers! {
         register_check_code "registerCheckCode": String,
     }
 
-    /// Answer to 1013.
+    /// Response to request 1013.
     ApplyBrokerIdResponse {
         cluster_name "clusterName": Option<String>,
         broker_name "brokerName": Option<String>,
     }
 
-    /// Answer to 1005: which controller leads.
+    /// Response to request 1005: the controller leader and its peers.
     ControllerMetadataResponse {
         group "group": Option<String>,
         controller_leader_id "controllerLeaderId": Option<String>,
@@ -81,7 +83,7 @@ headers! {
         peers "peers": Option<String>,
     }
 
-    /// 1011: brokers are forgotten, by their ids separated by `;`.
+    /// 1011: remove brokers from the controllers' metadata. IDs are separated by `;`.
     CleanBrokerDataRequest {
         cluster_name "clusterName": Option<String>,
         broker_name "brokerName": String,
@@ -89,19 +91,20 @@ headers! {
         is_clean_living_broker "isCleanLivingBroker": bool = false,
     }
 
-    /// What a heartbeat (904) says to a controller beside what all heartbeats say.
+    /// The additional fields of a heartbeat (904) sent to a controller.
     ControllerHeartbeat {
-        /// It can be the first master of a group that has had none.
+        /// The broker is eligible to be the first master of a group that has never had one.
         may_be_first "mayBeFirst": bool = false,
-        /// It cannot be master now: it stops, or its disk takes nothing.
+        /// The broker cannot be master now, because it is shutting down or its disk rejects writes.
         hands_over "handsOver": bool = false,
-        /// Its disk has lost what it had acknowledged: it does not have all that is acknowledged any more.
+        /// The broker's disk has lost acknowledged messages, so the broker is no longer in sync.
         lost_messages "lostMessages": bool = false,
-        /// Who had all that was acknowledged when it last heard of that, separated by `;`: controllers that know nothing of the group wait for these.
+        /// The broker's last known SyncStateSet, separated by `;`. Controllers without state for the group wait for
+        /// these brokers.
         last_in_sync "lastInSync": String = String::new(),
-        /// How often a master had been elected then.
+        /// The master epoch of that SyncStateSet.
         last_master_epoch "lastMasterEpoch": i32 = 0,
-        /// How often that set had changed then.
+        /// The epoch of that SyncStateSet.
         last_in_sync_epoch "lastInSyncEpoch": i32 = 0,
     }
 }

@@ -1,30 +1,30 @@
 //! Groups and their members: codes 35, 38, 40, 200, 203, 204, 207, 208, 300, 303, 307, 309, 343, 345, 352.
-//! Heartbeat (34) and queue locks (41, 42) carry all they say in the body.
+//! Heartbeats (34) and queue locks (41, 42) have only a body.
 
 use crate::header::headers;
 
-/// Ext fields of the answer to a heartbeat.
+/// Ext fields of a heartbeat response.
 pub mod heartbeat_response {
-    /// `true`: the client may leave its subscriptions out of later heartbeats.
+    /// `true`: the client may omit its subscriptions from later heartbeats.
     pub const SUPPORTS_V2: &str = "IS_SUPPORT_HEART_BEAT_V2";
     /// `true`: the client must send its subscriptions again.
     pub const SUBSCRIPTION_CHANGED: &str = "IS_SUB_CHANGE";
 }
 
 headers! {
-    /// 35: a client leaves.
+    /// 35: unregister a client.
     UnregisterClientRequest {
         client_id "clientID": String,
         producer_group "producerGroup": Option<String>,
         consumer_group "consumerGroup": Option<String>,
     }
 
-    /// 38: which clients are in a consumer group?
+    /// 38: list the clients of a consumer group.
     GetConsumerListByGroupRequest {
         consumer_group "consumerGroup": String,
     }
 
-    /// 40: members of a consumer group came or went.
+    /// 40: notify a client that its consumer group's membership changed.
     NotifyConsumerIdsChangedRequest {
         consumer_group "consumerGroup": String,
     }
@@ -39,7 +39,7 @@ headers! {
         producer_group "producerGroup": String,
     }
 
-    /// 207: drop a subscription group.
+    /// 207: delete a subscription group.
     DeleteSubscriptionGroupRequest {
         group_name "groupName": String,
         clean_offset "cleanOffset": bool = false,
@@ -47,16 +47,16 @@ headers! {
 
     /// 201: one page of the subscription groups.
     GetAllSubscriptionGroupRequest {
-        /// First group of the page; clients before 5.3.4 send no field at all and want every group.
+        /// Index of the page's first group. Clients before 5.3.4 send no fields and expect all groups.
         group_seq "groupSeq": Option<i32>,
-        /// JSON of the version that the asker has.
+        /// The requester's data version, as JSON.
         data_version "dataVersion": Option<String>,
         max_group_num "maxGroupNum": Option<i32>,
     }
 
-    /// Answer to 201.
+    /// Response to request 201.
     GetAllSubscriptionGroupResponse {
-        /// Java must see it; brokers before 5.3.4 leave it out.
+        /// Required by Java clients. Brokers before 5.3.4 omit it.
         total_group_num "totalGroupNum": i32 = 0,
     }
 
@@ -65,26 +65,26 @@ headers! {
         group "group": String,
     }
 
-    /// 208: lag of a consumer group, queue by queue.
+    /// 208: a consumer group's lag in each queue.
     GetConsumeStatsRequest {
         consumer_group "consumerGroup": String,
         topic "topic": Option<String>,
-        /// Topics, each ended by a semicolon.
+        /// Topic names, each followed by a semicolon.
         topic_list "topicList": Option<String>,
     }
 
-    /// 300: which consumer groups have offsets in a topic?
+    /// 300: list the consumer groups that have offsets in a topic.
     QueryTopicConsumeByWhoRequest {
         topic "topic": String,
     }
 
-    /// 303: times of the messages that a group is at.
+    /// 303: store times of the messages at a group's consumer offsets.
     QueryConsumeTimeSpanRequest {
         topic "topic": String,
         group "group": String,
     }
 
-    /// 307: what a client is doing.
+    /// 307: get a consumer's running info.
     GetConsumerRunningInfoRequest {
         consumer_group "consumerGroup": String,
         client_id "clientId": String,
@@ -102,7 +102,7 @@ headers! {
         group_sys_flag "groupSysFlag": Option<i32>,
     }
 
-    /// 343: which topics has a consumer group offsets in?
+    /// 343: list the topics in which a consumer group has offsets.
     QueryTopicsByConsumerRequest {
         group "group": String,
     }

@@ -3,29 +3,29 @@
 use crate::header::headers;
 
 headers! {
-    /// 200070: messages of the lite topics that a client has subscribed to.
+    /// 200070: pop messages from a client's subscribed lite topics.
     PopLiteMessageRequest {
         client_id "clientId": String,
         consumer_group "consumerGroup": String,
-        /// The parent.
+        /// The parent topic.
         topic "topic": String,
         max_msg_num "maxMsgNum": i32,
-        /// Milliseconds for which nobody else gets the messages.
+        /// Milliseconds for which the messages are invisible to other consumers.
         invisible_time "invisibleTime": i64,
         /// Milliseconds for which the broker may hold the request.
         poll_time "pollTime": i64,
         /// When the client sent it, milliseconds since 1970.
         born_time "bornTime": i64,
-        /// Names one attempt, so that its repetition gets the same answer.
+        /// Identifies one attempt, so that a retry gets the same response.
         attempt_id "attemptId": Option<String>,
     }
 
-    /// The answer to 200070. Where each message lies stands in its properties.
+    /// Response to request 200070. Each message's queue and offset are in its properties.
     PopLiteMessageResponse {
         pop_time "popTime": i64,
         invisible_time "invisibleTime": i64,
         revive_queue_id "reviveQid": i32,
-        /// For each message how often it was delivered before, separated by `;`.
+        /// The number of previous deliveries of each message, separated by `;`.
         order_count_info "orderCountInfo": Option<String>,
     }
 
@@ -36,35 +36,35 @@ headers! {
         client_id "clientId": String,
     }
 
-    /// 200075: what there is of a parent topic.
+    /// 200075: get information about a parent topic.
     GetParentTopicInfoRequest {
         topic "topic": String,
     }
 
-    /// 200076: what there is of a lite topic.
+    /// 200076: get information about a lite topic.
     GetLiteTopicInfoRequest {
         parent_topic "parentTopic": String,
         lite_topic "liteTopic": String,
     }
 
-    /// 200077: what a client has subscribed to.
+    /// 200077: get a client's lite topic subscriptions.
     GetLiteClientInfoRequest {
         parent_topic "parentTopic": String,
         group "group": String,
         client_id "clientId": String,
-        /// Names that the answer has at most.
+        /// Maximum number of names in the response.
         max_count "maxCount": i32 = 1000,
     }
 
-    /// 200078: how far a group is, in one lite topic or in those where it is furthest behind.
+    /// 200078: get a group's lag in one lite topic, or in the lite topics with the largest lag.
     GetLiteGroupInfoRequest {
         group "group": String,
         lite_topic "liteTopic": Option<String>,
-        /// Lite topics that the answer names at most.
+        /// Maximum number of lite topics in the response.
         top_k "topK": i32 = 0,
     }
 
-    /// 200079: clients of a group are to look at all of their lite topics again.
+    /// 200079: dispatch all subscribed lite topics to a group's clients again.
     TriggerLiteDispatchRequest {
         group "group": String,
         client_id "clientId": Option<String>,

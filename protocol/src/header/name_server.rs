@@ -1,23 +1,24 @@
-//! The name server's requests: routes, registration of brokers, KV config; codes 100 to 105, 205, 216, 217, 219, 224, 322, 327, 901, 904, 905.
+//! Name server requests for routes, broker registration and KV config: codes 100 to 105, 205, 216, 217, 219, 224, 322,
+//! 327, 901, 904 and 905.
 
 use crate::header::headers;
 
 headers! {
-    /// 105: where is a topic?
+    /// 105: get the route of a topic.
     GetRouteInfoRequest {
         topic "topic": String,
-        /// Whether the answer must be JSON that any parser takes.
+        /// Whether the response must be standard JSON.
         accept_standard_json_only "acceptStandardJsonOnly": Option<bool>,
     }
 
-    /// 103: a broker and its topics are here.
+    /// 103: register a broker and its topics.
     RegisterBrokerRequest {
         broker_name "brokerName": String,
         broker_addr "brokerAddr": String,
         cluster_name "clusterName": String,
         ha_server_addr "haServerAddr": String,
         broker_id "brokerId": i64,
-        /// After how long without a heartbeat the broker counts as gone.
+        /// How long the registration stays valid without a heartbeat.
         heartbeat_timeout_millis "heartbeatTimeoutMillis": Option<i64>,
         enable_acting_master "enableActingMaster": Option<bool>,
         /// Whether the body is deflated.
@@ -26,13 +27,13 @@ headers! {
         body_crc32 "bodyCrc32": i32 = 0,
     }
 
-    /// Answer to 103: the master, as a slave needs it.
+    /// Response to request 103: for a slave, the addresses of its master.
     RegisterBrokerResponse {
         ha_server_addr "haServerAddr": Option<String>,
         master_addr "masterAddr": Option<String>,
     }
 
-    /// 104: a broker leaves.
+    /// 104: unregister a broker.
     UnregisterBrokerRequest {
         broker_name "brokerName": String,
         broker_addr "brokerAddr": String,
@@ -40,7 +41,7 @@ headers! {
         broker_id "brokerId": i64,
     }
 
-    /// 322: does the name server have this version of a broker's topics?
+    /// 322: check whether the name server has this version of a broker's topic table.
     QueryDataVersionRequest {
         broker_name "brokerName": String,
         broker_addr "brokerAddr": String,
@@ -48,12 +49,12 @@ headers! {
         broker_id "brokerId": i64,
     }
 
-    /// Answer to 322; the body holds the version that the name server has.
+    /// Response to request 322; the body holds the version that the name server has.
     QueryDataVersionResponse {
         changed "changed": bool,
     }
 
-    /// 904: a broker lives.
+    /// 904: a broker heartbeat.
     BrokerHeartbeatRequest {
         cluster_name "clusterName": String,
         broker_addr "brokerAddr": String,
@@ -66,7 +67,7 @@ headers! {
         election_priority "electionPriority": Option<i32>,
     }
 
-    /// 905: the smallest live broker id of a broker name is another one now.
+    /// 905: the smallest live broker ID of a replica group has changed.
     NotifyMinBrokerIdChangeRequest {
         min_broker_id "minBrokerId": Option<i64>,
         broker_name "brokerName": Option<String>,
@@ -75,18 +76,18 @@ headers! {
         ha_broker_addr "haBrokerAddr": Option<String>,
     }
 
-    /// 901: addresses of the brokers of one name.
+    /// 901: get the broker addresses of a replica group.
     GetBrokerMemberGroupRequest {
         cluster_name "clusterName": String,
         broker_name "brokerName": String,
     }
 
-    /// 217: one topic of a broker, with its route as body.
+    /// 217: register one topic. The body holds its route.
     RegisterTopicRequest {
         topic "topic": String,
     }
 
-    /// 216: forget a topic.
+    /// 216: delete a topic's route.
     DeleteTopicFromNamesrvRequest {
         topic "topic": String,
         cluster_name "clusterName": Option<String>,
@@ -97,51 +98,51 @@ headers! {
         cluster "cluster": String,
     }
 
-    /// 100: set a value.
+    /// 100: set a KV config value.
     PutKvConfigRequest {
         namespace "namespace": String,
         key "key": String,
         value "value": String,
     }
 
-    /// 101: get a value.
+    /// 101: get a KV config value.
     GetKvConfigRequest {
         namespace "namespace": String,
         key "key": String,
     }
 
-    /// Answer to 101.
+    /// Response to request 101.
     GetKvConfigResponse {
         value "value": Option<String>,
     }
 
-    /// 102: remove a value.
+    /// 102: delete a KV config value.
     DeleteKvConfigRequest {
         namespace "namespace": String,
         key "key": String,
     }
 
-    /// 219: every value of a namespace.
+    /// 219: list the KV config values of a namespace.
     GetKvListByNamespaceRequest {
         namespace "namespace": String,
     }
 
-    /// 205: producers shall leave a broker.
+    /// 205: remove a broker's write permission, so that producers stop using it.
     WipeWritePermOfBrokerRequest {
         broker_name "brokerName": String,
     }
 
-    /// Answer to 205.
+    /// Response to request 205.
     WipeWritePermOfBrokerResponse {
         wipe_topic_count "wipeTopicCount": i32,
     }
 
-    /// 327: producers may use a broker again.
+    /// 327: restore a broker's write permission.
     AddWritePermOfBrokerRequest {
         broker_name "brokerName": String,
     }
 
-    /// Answer to 327.
+    /// Response to request 327.
     AddWritePermOfBrokerResponse {
         add_topic_count "addTopicCount": i32,
     }

@@ -3,21 +3,21 @@
 use crate::header::headers;
 
 headers! {
-    /// 14: how far has a consumer group consumed a queue?
+    /// 14: get a group's consumer offset for a queue.
     QueryConsumerOffsetRequest {
         consumer_group "consumerGroup": String,
         topic "topic": String,
         queue_id "queueId": i32,
-        /// Absent means yes.
+        /// Absent means `true`.
         set_zero_if_not_found "setZeroIfNotFound": Option<bool>,
     }
 
-    /// Answer to 14.
+    /// Response to request 14.
     QueryConsumerOffsetResponse {
         offset "offset": i64,
     }
 
-    /// 15: a consumer group has consumed a queue up to here.
+    /// 15: commit a group's consumer offset for a queue.
     UpdateConsumerOffsetRequest {
         consumer_group "consumerGroup": String,
         topic "topic": String,
@@ -25,7 +25,7 @@ headers! {
         commit_offset "commitOffset": i64,
     }
 
-    /// 29: which queue offset was stored at a time?
+    /// 29: find the queue offset for a store time.
     SearchOffsetRequest {
         topic "topic": String,
         lite_topic "liteTopic": Option<String>,
@@ -36,54 +36,54 @@ headers! {
         boundary_type "boundaryType": Option<String>,
     }
 
-    /// Answer to 29.
+    /// Response to request 29.
     SearchOffsetResponse {
         offset "offset": i64,
     }
 
-    /// 30: where does a queue end?
+    /// 30: get a queue's maximum offset.
     GetMaxOffsetRequest {
         topic "topic": String,
         queue_id "queueId": i32,
-        /// Whether the end of what consumers see is meant, or the next offset to be given.
+        /// If true, the end of the messages visible to consumers. If false, the next offset to be assigned.
         committed "committed": bool = true,
     }
 
-    /// Answer to 30.
+    /// Response to request 30.
     GetMaxOffsetResponse {
         offset "offset": i64,
     }
 
-    /// 31: where does a queue begin?
+    /// 31: get a queue's minimum offset.
     GetMinOffsetRequest {
         topic "topic": String,
         queue_id "queueId": i32,
     }
 
-    /// Answer to 31.
+    /// Response to request 31.
     GetMinOffsetResponse {
         offset "offset": i64,
     }
 
-    /// 32: when was a queue's first message stored?
+    /// 32: get the store time of a queue's first message.
     GetEarliestMsgStoretimeRequest {
         topic "topic": String,
         queue_id "queueId": i32,
     }
 
-    /// Answer to 32.
+    /// Response to request 32.
     GetEarliestMsgStoretimeResponse {
         /// Milliseconds since 1970.
         timestamp "timestamp": i64,
     }
 
-    /// 222 to the broker, 220 to the client: consume from another place.
+    /// 222 to the broker, 220 to the client: reset consumer offsets.
     ResetOffsetRequest {
         group "group": String,
         topic "topic": String,
         /// -1 means every queue.
         queue_id "queueId": i32 = -1,
-        /// Where to go; without it the timestamp says.
+        /// The new offset. If absent, the timestamp determines it.
         offset "offset": Option<i64>,
         /// Milliseconds since 1970.
         timestamp "timestamp": i64,

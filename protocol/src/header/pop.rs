@@ -3,29 +3,29 @@
 use crate::header::headers;
 
 headers! {
-    /// 200050: messages for a group, to be acknowledged one by one.
+    /// 200050: pop messages for a group. Each must be acknowledged individually.
     PopMessageRequest {
         consumer_group "consumerGroup": String,
         topic "topic": String,
         /// -1: any queue of the topic.
         queue_id "queueId": i32,
         max_msg_nums "maxMsgNums": i32,
-        /// Milliseconds for which nobody else gets the messages.
+        /// Milliseconds for which the messages are invisible to other consumers.
         invisible_time "invisibleTime": i64,
         /// Milliseconds for which the broker may hold the request.
         poll_time "pollTime": i64,
         /// When the client sent it, milliseconds since 1970.
         born_time "bornTime": i64,
-        /// Where a new group begins: 0 at the oldest message, 1 behind the newest.
+        /// Where a new group starts: 0 at the oldest message, 1 after the newest.
         init_mode "initMode": i32,
         expression_type "expType": Option<String>,
         expression "exp": Option<String>,
         order "order": bool = false,
-        /// Names one attempt of an ordered pop, so that its repetition gets the same answer.
+        /// Identifies one attempt of an ordered pop, so that a retry gets the same response.
         attempt_id "attemptId": Option<String>,
     }
 
-    /// The answer to 200050. Its texts have one entry a queue, separated by `;`.
+    /// Response to request 200050. Its string fields have one entry per queue, separated by `;`.
     PopMessageResponse {
         pop_time "popTime": i64,
         invisible_time "invisibleTime": i64,
@@ -39,7 +39,7 @@ headers! {
         order_count_info "orderCountInfo": Option<String>,
     }
 
-    /// 200051: a message is done.
+    /// 200051: acknowledge a message.
     AckMessageRequest {
         consumer_group "consumerGroup": String,
         topic "topic": String,
@@ -47,11 +47,11 @@ headers! {
         /// The receipt handle.
         extra_info "extraInfo": String,
         offset "offset": i64,
-        /// The message is one of this lite topic, whose parent is `topic`.
+        /// The lite topic that holds the message. `topic` is then its parent.
         lite_topic "liteTopic": Option<String>,
     }
 
-    /// 200053: a message shall come again after another time than was said.
+    /// 200053: change the invisible time of an in-flight message.
     ChangeInvisibleTimeRequest {
         consumer_group "consumerGroup": String,
         topic "topic": String,
@@ -61,18 +61,18 @@ headers! {
         invisible_time "invisibleTime": i64,
         /// As in [`AckMessageRequest`].
         lite_topic "liteTopic": Option<String>,
-        /// The consumer has not tried it: that does not count as a delivery.
+        /// The consumer did not process the message, so this delivery is not counted.
         suspend "suspend": bool = false,
     }
 
-    /// The answer to 200053: what the new receipt handle is made of.
+    /// Response to request 200053: the fields of the new receipt handle.
     ChangeInvisibleTimeResponse {
         pop_time "popTime": i64,
         invisible_time "invisibleTime": i64,
         revive_queue_id "reviveQid": i32,
     }
 
-    /// 200052: messages without consuming them.
+    /// 200052: read messages without consuming them.
     PeekMessageRequest {
         consumer_group "consumerGroup": String,
         topic "topic": String,
@@ -80,7 +80,7 @@ headers! {
         max_msg_nums "maxMsgNums": i32,
     }
 
-    /// 200054: whether there is a message to pop; held until there is one.
+    /// 200054: long-poll until a message is available to pop.
     NotificationRequest {
         consumer_group "consumerGroup": String,
         topic "topic": String,
@@ -91,20 +91,20 @@ headers! {
         attempt_id "attemptId": Option<String>,
     }
 
-    /// The answer to 200054.
+    /// Response to request 200054.
     NotificationResponse {
         has_msg "hasMsg": bool = false,
         polling_full "pollingFull": bool = false,
     }
 
-    /// 200055: how many pops are held for a queue.
+    /// 200055: get the number of held pop requests for a queue.
     PollingInfoRequest {
         consumer_group "consumerGroup": String,
         topic "topic": String,
         queue_id "queueId": i32,
     }
 
-    /// The answer to 200055.
+    /// Response to request 200055.
     PollingInfoResponse {
         polling_num "pollingNum": i32,
     }

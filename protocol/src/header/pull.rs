@@ -6,9 +6,9 @@ use crate::header_writer::HeaderWriter;
 
 /// Bits of a pull's `sysFlag` (RocketMQ's `PullSysFlag`).
 pub mod pull_flag {
-    /// `commitOffset` is to be saved before the answer.
+    /// Commit `commitOffset` before responding.
     pub const COMMIT_OFFSET: i32 = 0x1;
-    /// The pull may be held until a message comes.
+    /// The pull may be held until a message arrives.
     pub const SUSPEND: i32 = 0x2;
     /// The request carries its subscription.
     pub const SUBSCRIPTION: i32 = 0x4;
@@ -18,7 +18,7 @@ pub mod pull_flag {
     pub const LITE_PULL: i32 = 0x10;
 }
 
-/// Which messages, from where; borrowed from the frame.
+/// The header of a pull request, borrowed from the frame.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PullHeader<'a> {
     /// `consumerGroup`.
@@ -27,7 +27,7 @@ pub struct PullHeader<'a> {
     pub topic: Text<'a>,
     /// `queueId`.
     pub queue_id: i32,
-    /// `queueOffset`: the first message wanted.
+    /// `queueOffset`: the offset of the first message to return.
     pub queue_offset: i64,
     /// `maxMsgNums`.
     pub max_msg_nums: i32,
@@ -45,9 +45,9 @@ pub struct PullHeader<'a> {
     pub expression_type: Option<Text<'a>>,
     /// `maxMsgBytes`.
     pub max_msg_bytes: Option<i32>,
-    /// `requestSource`: who asks, in proxies.
+    /// `requestSource`: the origin of the request, used by proxies.
     pub request_source: Option<i32>,
-    /// `proxyFrowardClientId` (Apache's spelling): the client behind a proxy.
+    /// `proxyFrowardClientId` (Apache's spelling): the client for which a proxy forwards the request.
     pub proxy_forward_client_id: Option<Text<'a>>,
     /// `liteTopic`.
     pub lite_topic: Option<Text<'a>>,
@@ -104,10 +104,10 @@ impl<'a> Parts<'a> {
 }
 
 impl<'a> PullHeader<'a> {
-    /// Reads a pull in one pass.
+    /// Decodes the header in one pass.
     ///
     /// # Errors
-    /// A missing field that is no `Option` here, or a number that is none.
+    /// A required field is missing, or a number is invalid.
     pub fn decode(ext: ExtFields<'a>) -> Result<Self, HeaderError> {
         let mut parts = Parts::default();
         for (key, value) in ext.raw() {
@@ -169,10 +169,10 @@ impl<'a> PullHeader<'a> {
     }
 }
 
-/// Response to a pull: every status carries the first four fields, also those without messages.
+/// The header of a pull response. The first four fields are present even if there are no messages.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct PullResponse {
-    /// `suggestWhichBrokerId`: 0, the master, or the slave to ask next.
+    /// `suggestWhichBrokerId`: the broker to pull from next. 0 is the master.
     pub suggest_which_broker_id: i64,
     /// `nextBeginOffset`.
     pub next_begin_offset: i64,
@@ -180,7 +180,7 @@ pub struct PullResponse {
     pub min_offset: i64,
     /// `maxOffset`.
     pub max_offset: i64,
-    /// `offsetDelta`: of static topics.
+    /// `offsetDelta`: used by static topics.
     pub offset_delta: Option<i64>,
     /// `topicSysFlag`.
     pub topic_sys_flag: Option<i32>,
@@ -194,7 +194,7 @@ impl PullResponse {
     /// Reads a response.
     ///
     /// # Errors
-    /// One of the first four missing, or a number that is none.
+    /// One of the first four fields is missing, or a number is invalid.
     pub fn decode(ext: ExtFields<'_>) -> Result<Self, HeaderError> {
         let mut found = [None; 4];
         let mut response = Self::default();

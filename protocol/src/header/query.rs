@@ -1,8 +1,8 @@
-//! Finding single messages and looking into queues: codes 12, 33, 321.
+//! Message and consume queue queries: codes 12, 33 and 321.
 
 use crate::header::headers;
 
-/// Ext field of 12 that makes the key a unique key: `true`.
+/// Ext field of request 12. If `true`, the key is a unique ID.
 pub const UNIQUE_KEY_QUERY: &str = "_UNIQUE_KEY_QUERY";
 
 headers! {
@@ -19,7 +19,7 @@ headers! {
         last_key "lastKey": Option<String>,
     }
 
-    /// Answer to 12; the body holds records.
+    /// Response to request 12; the body holds records.
     QueryMessageResponse {
         index_last_update_timestamp "indexLastUpdateTimestamp": i64,
         index_last_update_phyoffset "indexLastUpdatePhyoffset": i64,

@@ -1,13 +1,13 @@
-//! Sending a message: codes 10, 310, 320 and their response; the answer to a request message: 324, 325, 326.
+//! Sending messages (codes 10, 310, 320), their response, and reply messages (codes 324, 325, 326).
 //!
-//! `SendMessageRequestHeader` (10, 324) and `SendMessageRequestHeaderV2` (310, 320, 325) hold the same fields under long and under
-//! one-letter names; both read into [`SendHeader`].
+//! `SendMessageRequestHeader` (10, 324) and `SendMessageRequestHeaderV2` (310, 320, 325) hold the same fields under
+//! long and under one-letter names; both read into [`SendHeader`].
 
 use crate::ext::{ExtFields, ExtText, RawText};
 use crate::header::{HeaderError, Text, headers, parse_bool, parse_i32, parse_i64, required};
 use crate::header_writer::HeaderWriter;
 
-/// Fields of a message that is sent, borrowed from the frame.
+/// The header of a send request, borrowed from the frame.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SendHeader<'a> {
     /// `producerGroup`, `a`.
@@ -16,7 +16,7 @@ pub struct SendHeader<'a> {
     pub topic: Text<'a>,
     /// `defaultTopic`, `c`: template of a topic that is created by this send.
     pub default_topic: Text<'a>,
-    /// `defaultTopicQueueNums`, `d`: queues that such a topic is to have.
+    /// `defaultTopicQueueNums`, `d`: the queue count of such a topic.
     pub default_topic_queue_nums: i32,
     /// `queueId`, `e`: negative lets the broker pick.
     pub queue_id: i32,
@@ -24,7 +24,7 @@ pub struct SendHeader<'a> {
     pub sys_flag: i32,
     /// `bornTimestamp`, `g`: milliseconds since 1970 on the producer's clock.
     pub born_timestamp: i64,
-    /// `flag`, `h`: the user's own.
+    /// `flag`, `h`: an application-defined flag.
     pub flag: i32,
     /// `properties`, `i`: see [`crate::message::properties`].
     pub properties: Option<ExtText<'a>>,
@@ -40,7 +40,7 @@ pub struct SendHeader<'a> {
     pub broker_name: Option<Text<'a>>,
 }
 
-/// The one-letter name of a long one; `bname` is the broker's name in both forms.
+/// Maps a long field name to its one-letter name. `bname` is the broker name in both forms.
 #[inline]
 fn short_name(key: &str) -> u8 {
     match key {
@@ -66,7 +66,7 @@ impl<'a> SendHeader<'a> {
     /// Reads either form in one pass.
     ///
     /// # Errors
-    /// A missing field of `a` to `h` (named by its long name), or a number that is none.
+    /// One of the fields `a` to `h` is missing (reported by its long name), or a number is invalid.
     pub fn decode(ext: ExtFields<'a>) -> Result<Self, HeaderError> {
         let fields = ext.pick::<14>(|key| {
             let letter = match key.plain() {
@@ -149,20 +149,20 @@ impl<'a> SendHeader<'a> {
     }
 }
 
-/// Response to a send, borrowed from what the sender of it has at hand.
+/// The header of a send response. Its strings are borrowed where possible.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SendResponse<'a> {
-    /// `msgId`: the offset message id, or those of a batch, joined by commas.
+    /// `msgId`: the offset message ID, or those of a batch, joined by commas.
     pub msg_id: Text<'a>,
     /// `queueId`.
     pub queue_id: i32,
-    /// `queueOffset`: of the first message.
+    /// `queueOffset`: the offset of the first message.
     pub queue_offset: i64,
-    /// `transactionId`: the unique id.
+    /// `transactionId`: the unique ID.
     pub transaction_id: Option<Text<'a>>,
     /// `batchUniqId`.
     pub batch_uniq_id: Option<Text<'a>>,
-    /// `recallHandle`: by which a timer message can be called back.
+    /// `recallHandle`: the handle for recalling a timer message.
     pub recall_handle: Option<Text<'a>>,
 }
 
@@ -170,7 +170,7 @@ impl<'a> SendResponse<'a> {
     /// Reads a response.
     ///
     /// # Errors
-    /// A missing `msgId`, `queueId` or `queueOffset`, or a number that is none.
+    /// `msgId`, `queueId` or `queueOffset` is missing, or a number is invalid.
     pub fn decode(ext: ExtFields<'a>) -> Result<Self, HeaderError> {
         let (mut msg_id, mut queue_id, mut queue_offset) = (None, None, None);
         let (mut transaction_id, mut batch_uniq_id, mut recall_handle) = (None, None, None);
@@ -195,7 +195,7 @@ impl<'a> SendResponse<'a> {
         })
     }
 
-    /// Writes the fields. Java's client also reads `MSG_REGION` and `TRACE_ON` beside them.
+    /// Writes the fields. The Java client also reads `MSG_REGION` and `TRACE_ON` from the response.
     pub fn encode(&self, writer: &mut HeaderWriter<'_>) {
         writer.put("msgId", &self.msg_id);
         writer.put_i64("queueId", self.queue_id.into());
@@ -214,7 +214,7 @@ impl<'a> SendResponse<'a> {
 }
 
 headers! {
-    /// 326: the broker hands a reply message to the client that waits for it.
+    /// 326: the broker pushes a reply message to the requesting client.
     ReplyMessageRequest {
         producer_group "producerGroup": String,
         topic "topic": String,
@@ -233,12 +233,12 @@ headers! {
         store_timestamp "storeTimestamp": i64,
     }
 
-    /// 36: a consumer could not handle a message and wants it again later.
+    /// 36: a consumer sends back a message that it failed to process, for later redelivery.
     SendBackRequest {
         /// Physical offset of the message.
         offset "offset": i64,
         group "group": String,
-        /// 0 lets the broker choose by the number of tries, negative means the dead letter queue.
+        /// 0 lets the broker choose by retry count. A negative level means the dead letter queue.
         delay_level "delayLevel": i32,
         origin_msg_id "originMsgId": Option<String>,
         origin_topic "originTopic": Option<String>,

@@ -19,7 +19,7 @@ headers! {
         force "force": Option<bool>,
     }
 
-    /// 215: drop a topic from this broker.
+    /// 215: delete a topic from this broker.
     DeleteTopicRequest {
         topic "topic": String,
     }
@@ -27,27 +27,27 @@ headers! {
     /// 351: settings of one topic.
     GetTopicConfigRequest {
         topic "topic": String,
-        /// Whether the queues of a static topic are wanted too.
+        /// Whether to include the queue mapping of a static topic.
         logical "lo": Option<bool>,
     }
 
-    /// 202: offsets of a topic, queue by queue.
+    /// 202: the offsets of each queue of a topic.
     GetTopicStatsInfoRequest {
         topic "topic": String,
     }
 
     /// 21: one page of the topics.
     GetAllTopicConfigRequest {
-        /// First topic of the page; clients before 5.3.4 send no field at all and want every topic.
+        /// Index of the page's first topic. Clients before 5.3.4 send no fields and expect all topics.
         topic_seq "topicSeq": Option<i32>,
-        /// JSON of the version that the asker has.
+        /// The requester's data version, as JSON.
         data_version "dataVersion": Option<String>,
         max_topic_num "maxTopicNum": Option<i32>,
     }
 
-    /// Answer to 21.
+    /// Response to request 21.
     GetAllTopicConfigResponse {
-        /// Java must see it; brokers before 5.3.4 leave it out.
+        /// Required by Java clients. Brokers before 5.3.4 omit it.
         total_topic_num "totalTopicNum": i32 = 0,
     }
 }

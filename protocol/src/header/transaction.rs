@@ -1,4 +1,4 @@
-//! Transactions: codes 37, 39 and 323. Timer messages that are called back: 370.
+//! Transactions (codes 37, 39 and 323) and recall of timer messages (370).
 
 use crate::header::headers;
 
@@ -6,7 +6,7 @@ use crate::header::headers;
 pub const ONLY_TOPIC: &str = "onlyTopic";
 
 headers! {
-    /// 37: a producer decides a transaction.
+    /// 37: a producer commits or rolls back a transaction.
     EndTransactionRequest {
         topic "topic": Option<String>,
         producer_group "producerGroup": String,
@@ -21,7 +21,7 @@ headers! {
         transaction_id "transactionId": Option<String>,
     }
 
-    /// 39: the broker asks a producer how a transaction ended.
+    /// 39: a transaction check, sent by the broker to a producer.
     CheckTransactionStateRequest {
         topic "topic": Option<String>,
         tran_state_table_offset "tranStateTableOffset": i64,
@@ -31,24 +31,24 @@ headers! {
         offset_msg_id "offsetMsgId": Option<String>,
     }
 
-    /// 323: a transaction that was given up is to be asked about again.
+    /// 323: resume checking a transaction that exceeded its check limit.
     ResumeCheckHalfMessageRequest {
         topic "topic": Option<String>,
-        /// The offset message id that the message has where it was put.
+        /// The offset message ID of the message in the topic that it was moved to.
         msg_id "msgId": Option<String>,
     }
 
-    /// 370: a producer calls a timer message back.
+    /// 370: a producer recalls a timer message.
     RecallMessageRequest {
         producer_group "producerGroup": Option<String>,
         topic "topic": String,
-        /// From the answer to its send.
+        /// From the send response.
         recall_handle "recallHandle": String,
     }
 
-    /// Response to 370.
+    /// Response to request 370.
     RecallMessageResponse {
-        /// The unique id of the message.
+        /// The unique ID of the message.
         msg_id "msgId": String,
     }
 }

@@ -1,12 +1,13 @@
-//! Ext fields as nearly all peers write them: `{"key":"value","key":"value"}`, without blanks, all values strings, keys without
-//! escapes.
+//! Fast path for ext fields as nearly all peers write them: `{"key":"value","key":"value"}`, with no whitespace, only
+//! string values, and no escapes in keys.
 //!
-//! Quotes are then where the ones before say, so a step from quote to quote with few comparisons does: half of the time that
-//! the cursor takes, which reads everything else. What is found is the same, which a test says of any text.
+//! In this form the quotes are at predictable positions, so the parser jumps from quote to quote with few comparisons.
+//! It takes half the time of the general cursor, which parses all other forms. A property test checks that both agree.
 
 use super::{ExtIndex, INDEXED_MAX, Kind, Marks, Value, escape_length};
 
-/// Notes the fields of the object at `start`; gives the place behind it. `None`: they are not of this form, or more than the index holds.
+/// Indexes the fields of the object at `start` and returns the position after it. Returns `None` if the object is not
+/// in compact form or overflows the index.
 pub(super) fn fields(text: &str, start: usize, index: &mut ExtIndex) -> Option<usize> {
     let bytes = text.as_bytes();
     let mut at = start + 1;
@@ -36,14 +37,14 @@ pub(super) fn fields(text: &str, start: usize, index: &mut ExtIndex) -> Option<u
         index.note(key, value);
         match bytes.get(value_end + 1)? {
             b',' => at = value_end + 2,
-            b'}' if !index.overflown => return Some(value_end + 2),
+            b'}' if !index.overflowed => return Some(value_end + 2),
             _ => return None,
         }
     }
     None
 }
 
-/// The closing quote of a string, over its escapes.
+/// Finds the closing quote of a string, skipping escapes.
 #[inline(always)]
 fn string_end(bytes: &[u8], marks: &mut Marks<'_>) -> Option<(usize, Kind)> {
     let mut kind = Kind::Text;
@@ -54,7 +55,7 @@ fn string_end(bytes: &[u8], marks: &mut Marks<'_>) -> Option<(usize, Kind)> {
         }
         kind = Kind::Escaped;
         escape_length(bytes.get(at..)?).ok()?;
-        // What an escape stands for is marked too if it is a quote or a backslash.
+        // An escaped quote or backslash has its own mark, which must be skipped.
         if is(bytes, at + 1, b'"') || is(bytes, at + 1, b'\\') {
             marks.next()?;
         }
@@ -72,13 +73,13 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
-    /// What the cursor makes of the same object, where it is one and the index holds it.
+    /// Parses the same object with the general cursor. Returns `None` if it is invalid or overflows the index.
     fn by_cursor(text: &str) -> Option<(usize, ExtIndex)> {
         let mut index = ExtIndex::default();
         let mut cursor = Cursor::new(text, 0);
         cursor.enter(1).ok()?;
         cursor.ext_members(&mut index).ok()?;
-        (!index.overflown).then_some((cursor.at, index))
+        (!index.overflowed).then_some((cursor.at, index))
     }
 
     fn here(text: &str) -> Option<(usize, ExtIndex)> {
@@ -100,7 +101,7 @@ mod tests {
     }
 
     #[test]
-    fn all_else_is_left_to_the_cursor() {
+    fn other_forms_fall_back_to_the_cursor() {
         let many: Vec<String> = (0..=INDEXED_MAX).map(|field| format!("\"{field}\":\"\"")).collect();
         for text in [
             "{}",
@@ -126,7 +127,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn whatever_is_found_the_cursor_finds_too(pieces in proptest::collection::vec(
+        fn the_fast_path_agrees_with_the_cursor(pieces in proptest::collection::vec(
             prop_oneof![
                 8 => Just("\""), 4 => Just(":"), 3 => Just(","), 1 => Just("}"), 1 => Just("{"), 1 => Just(" "), 4 => Just("\":\""),
                 4 => Just("\",\""), 2 => Just("\\"), 2 => Just("\\u0001"), 1 => Just("\\\""), 3 => Just("ab"), 1 => Just("é"), 1 => Just("1"),

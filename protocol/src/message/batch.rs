@@ -1,7 +1,8 @@
-//! Body of a batch (code 320): items one behind the other, without a count, big-endian.
+//! The body of a batch send (code 320): concatenated items without a count, big-endian.
 //!
 //! ```text
-//! item size i32 | magic i32, 0 | body CRC i32, 0 | flag i32 | body length i32, body | properties length i16, properties
+//! item size i32 | magic i32, 0 | body CRC i32, 0 | flag i32 | body length i32, body |
+//! properties length i16, properties
 //! ```
 
 use std::borrow::Cow;
@@ -9,35 +10,34 @@ use std::borrow::Cow;
 use bytes::{BufMut, BytesMut};
 use thiserror::Error;
 
-/// Bytes of an item without body and properties.
+/// Size in bytes of an item with an empty body and no properties.
 pub const ITEM_SIZE_MIN: usize = 22;
 
-/// Why a body is no batch. Items before the broken one may have been read already: look at all before using any.
+/// An invalid batch body. Earlier items may already have been returned, so validate all items before using any.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
-#[error("item {index} of the batch, at byte {at}: its {field} does not fit the {available} bytes that are left")]
+#[error("invalid batch item {index} at byte {at}: its {field} does not fit the remaining {available} bytes")]
 pub struct BatchError {
-    /// Number of the item, from 0.
+    /// Index of the item, from 0.
     pub index: usize,
-    /// Where it starts in the body.
+    /// Byte offset of the item in the body.
     pub at: usize,
     /// The field that does not fit.
     pub field: &'static str,
-    /// Bytes left of the body.
+    /// Bytes remaining in the body.
     pub available: usize,
 }
 
 /// One message of a batch.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct BatchItem<'a> {
-    /// The user's own number.
+    /// An application-defined flag.
     pub flag: i32,
-    /// Body of this message.
     pub body: &'a [u8],
-    /// See [`crate::message::properties`]; bytes that are no UTF-8 became replacement characters, as in Java.
+    /// See [`crate::message::properties`]. Invalid UTF-8 becomes replacement characters, as in Java.
     pub properties: Cow<'a, str>,
 }
 
-/// Items of a batch; ends after the first that is broken.
+/// Iterates over the items of a batch. Stops after the first invalid item.
 #[derive(Debug, Clone)]
 pub struct BatchItems<'a> {
     body: &'a [u8],
@@ -46,16 +46,16 @@ pub struct BatchItems<'a> {
 }
 
 impl<'a> BatchItems<'a> {
-    /// Over a request's body.
+    /// Iterates over a request body.
     #[must_use]
     pub fn new(body: &'a [u8]) -> Self {
         Self { body, at: 0, index: 0 }
     }
 
-    /// All items.
+    /// Decodes all items.
     ///
     /// # Errors
-    /// The first item that is broken.
+    /// The error of the first invalid item.
     pub fn collect_all(self) -> Result<Vec<BatchItem<'a>>, BatchError> {
         self.collect()
     }
@@ -75,7 +75,7 @@ impl<'a> BatchItems<'a> {
         if usize::try_from(i16::from_be_bytes(*length)).ok() != Some(properties.len()) {
             return Err("properties length");
         }
-        // The lossy reader goes byte by byte.
+        // Try strict decoding first: lossy decoding is slow because it works byte by byte.
         let properties =
             core::str::from_utf8(properties).map_or_else(|_| String::from_utf8_lossy(properties), Cow::Borrowed);
         Ok((
@@ -170,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cut_or_lying_item_ends_the_batch_with_its_number_and_place() {
+    fn a_truncated_or_inconsistent_item_is_reported_with_index_and_position() {
         let mut batch = batch();
         let error = BatchItems::new(&batch[..batch.len() - 1]).collect_all().unwrap_err();
         assert_eq!((error.index, error.field), (2, "size"));

@@ -1,10 +1,12 @@
-//! The commitlog of Apache's broker as a stream of bytes: records one behind the other, and a blank record at the end of each file.
+//! Parses an Apache broker's commitlog as a byte stream: consecutive records, with a blank record at the end of each
+//! file.
 //!
-//! Bytes are pushed as they come, from a file or from a master's HA port, and whole records taken. Each record's own physical offset
-//! must be where it lies: a stream that is one byte off, or of another log, is noticed at once.
+//! The caller pushes bytes from a file or from a master's HA port, and takes out complete records. Each record's
+//! physical offset must equal its position, so a misaligned stream or one from another log is detected immediately.
 //!
-//! With `enabledAppendPropCRC` the last property of a record is a checksum over all of it, physical offset included. In another log the
-//! record lies elsewhere, so [`without_property_crc`] takes that property away.
+//! With `enabledAppendPropCRC`, the last property of a record is a checksum over the whole record, including its
+//! physical offset. The offset changes when the record is copied to another log, so [`without_property_crc`] removes
+//! that property.
 
 use crate::message::properties::NAME_VALUE_SEPARATOR;
 use crate::message::record::{self, RecordError, RecordView};
@@ -12,52 +14,45 @@ use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
 
 /// The property that `enabledAppendPropCRC` adds.
 pub const PROPERTY_CRC: &str = "__CRC32#";
-/// A record cannot be longer: what a frame of the remoting protocol can hold, with room for what the broker adds.
+/// Maximum record size: the remoting frame limit plus room for the fields that the broker adds.
 const RECORD_SIZE_MAX: usize = 64 << 20;
 
-/// Why bytes are no commitlog.
+/// An invalid commitlog stream.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum CommitlogError {
     /// Neither a message nor a blank record.
-    #[error("there is no record at {position}: size {size}, magic {magic:#010x}")]
+    #[error("no valid record at {position}: size {size}, magic {magic:#010x}")]
     NoRecord {
-        /// Where.
         position: u64,
-        /// What stands in the size field.
+        /// The value of the size field.
         size: i32,
-        /// What stands in the magic field.
+        /// The value of the magic field.
         magic: i32,
     },
-    /// A record that says that it lies elsewhere.
-    #[error("the record at {position} says that it lies at {found}")]
+    /// A record's physical offset differs from its position.
+    #[error("the record at {position} has the wrong physical offset {found}")]
     Elsewhere {
-        /// Where it lies.
         position: u64,
-        /// Where it says it does.
+        /// The physical offset stored in the record.
         found: i64,
     },
-    /// A record whose fields do not add up.
-    #[error("the record at {position} cannot be read: {reason}")]
-    Unreadable {
-        /// Where.
-        position: u64,
-        /// What is wrong.
-        reason: RecordError,
-    },
+    /// A record whose fields are inconsistent.
+    #[error("failed to decode the record at {position}: {reason}")]
+    Unreadable { position: u64, reason: RecordError },
 }
 
-/// Takes whole records out of a stream.
+/// Extracts complete records from a byte stream.
 #[derive(Debug)]
 pub struct CommitlogStream {
-    /// From `position` on, or behind what has come of a blank record there.
+    /// Buffered bytes, starting at `position` or after the received part of a blank record there.
     arrived: BytesMut,
     position: u64,
-    /// Of a blank record at `position` that is not all there: bytes that came, and those that are still to come.
+    /// For an incomplete blank record at `position`: the bytes received and the bytes remaining.
     blank: (u64, u64),
 }
 
 impl CommitlogStream {
-    /// A stream that begins at this position of the log, the begin of a record.
+    /// Creates a stream that starts at a log position, which must be a record boundary.
     #[must_use]
     pub fn new(position: u64) -> CommitlogStream {
         CommitlogStream {
@@ -67,7 +62,7 @@ impl CommitlogStream {
         }
     }
 
-    /// What comes next.
+    /// Appends the next bytes of the log.
     pub fn push(&mut self, bytes: &[u8]) {
         let (_passed, coming) = self.blank;
         let more = usize::try_from(coming).unwrap_or(usize::MAX).min(bytes.len());
@@ -75,20 +70,21 @@ impl CommitlogStream {
         self.arrived.extend_from_slice(bytes.get(more..).unwrap_or_default());
     }
 
-    /// Where the next record begins: all before it was taken, and a stream can begin there.
+    /// The position of the next record. All earlier records have been returned, and a new stream can resume here.
     #[must_use]
     pub fn position(&self) -> u64 {
         self.position
     }
 
-    /// Position behind the last byte that came.
+    /// The position after the last byte received.
     #[must_use]
     pub fn end(&self) -> u64 {
         let (passed, _coming) = self.blank;
         self.position + passed + self.arrived.len() as u64
     }
 
-    /// More of a blank record has come. The position moves once all of it is there: nobody could go on from inside of it.
+    /// Skips more bytes of a blank record. The position advances only when the record is complete, because a stream
+    /// cannot resume inside one.
     fn pass_blank(&mut self, more: u64, coming: u64) {
         let passed = self.blank.0 + more;
         self.blank = if coming == 0 {
@@ -99,10 +95,10 @@ impl CommitlogStream {
         };
     }
 
-    /// The next record with its position, if all of it is there.
+    /// Returns the next record and its position, or `None` if it is incomplete.
     ///
     /// # Errors
-    /// [`CommitlogError`]; the stream cannot go on then.
+    /// [`CommitlogError`]. The stream is then unusable.
     pub fn next_record(&mut self) -> Result<Option<(u64, Bytes)>, CommitlogError> {
         while self.blank == (0, 0) {
             let Some((size, magic)) = record::decode_size_and_magic(&self.arrived) else {
@@ -153,26 +149,26 @@ fn check_record(position: u64, bytes: &[u8]) -> Result<(), CommitlogError> {
     }
 }
 
-/// The record without the checksum that `enabledAppendPropCRC` has put behind its properties, all else byte for byte; `None` when
-/// it has none.
+/// Returns a copy of the record without the checksum property added by `enabledAppendPropCRC`, and otherwise identical.
+/// Returns `None` if the record has no such property.
 ///
 /// # Errors
-/// None that a record which was decoded can have.
+/// Never for a successfully decoded record.
 pub fn without_property_crc(view: &RecordView<'_>) -> Result<Option<Bytes>, RecordError> {
     let is_crc = |entry: &&[u8]| {
         let rest = entry.strip_prefix(PROPERTY_CRC.as_bytes());
         rest.is_some_and(|rest| rest.starts_with(&[NAME_VALUE_SEPARATOR as u8]))
     };
     let entries = || view.properties.split_inclusive(|byte| *byte == record::PROPERTY_END);
-    let gone: usize = entries().filter(is_crc).map(<[u8]>::len).sum();
-    if gone == 0 {
+    let removed: usize = entries().filter(is_crc).map(<[u8]>::len).sum();
+    if removed == 0 {
         return Ok(None);
     }
     let too_long = |_wide| RecordError::BadSize { size: i32::MAX };
-    let size = i32::try_from(view.size() - gone).map_err(too_long)?;
-    let kept = i16::try_from(view.properties.len() - gone).map_err(too_long)?;
+    let size = i32::try_from(view.size() - removed).map_err(too_long)?;
+    let kept = i16::try_from(view.properties.len() - removed).map_err(too_long)?;
     let before = view.size() - view.properties.len();
-    let mut out = BytesMut::with_capacity(view.size() - gone);
+    let mut out = BytesMut::with_capacity(view.size() - removed);
     out.put_i32(size);
     out.put_slice(view.bytes.get(4..before - 2).unwrap_or_default());
     out.put_i16(kept);
@@ -208,7 +204,7 @@ mod tests {
         fields.encode(out).unwrap();
     }
 
-    /// Two files of 1000 bytes from position 4000 on, with four records, and where they begin.
+    /// Returns two 1000-byte files that start at position 4000, and the positions of their four records.
     fn log() -> (BytesMut, Vec<u64>) {
         let (mut log, mut begins) = (BytesMut::new(), Vec::new());
         for file in 0..2_u64 {
@@ -225,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn records_come_out_whole_whatever_the_pieces_that_they_come_in() {
+    fn records_are_reassembled_from_chunks_of_any_size() {
         let (log, begins) = log();
         for piece in [1, 7, 100, 999, 5000] {
             let mut stream = CommitlogStream::new(4000);
@@ -236,11 +232,11 @@ mod tests {
                     assert_eq!(RecordView::decode(&bytes).unwrap().topic, "topic");
                     found.push(position);
                 }
-                let goes_on = stream.position();
-                let mut other = CommitlogStream::new(goes_on);
-                other.push(&log[usize::try_from(goes_on - 4000).unwrap()..]);
+                let resume_at = stream.position();
+                let mut other = CommitlogStream::new(resume_at);
+                other.push(&log[usize::try_from(resume_at - 4000).unwrap()..]);
                 let next = other.next_record().unwrap().map(|(position, _bytes)| position);
-                assert_eq!(next.as_ref(), begins.get(found.len()), "from {goes_on} on");
+                assert_eq!(next.as_ref(), begins.get(found.len()), "from {resume_at} on");
             }
             assert_eq!(found, begins, "in pieces of {piece}");
             assert_eq!((stream.position(), stream.end()), (6000, 6000));
@@ -248,7 +244,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_commitlog_is_named_with_its_place() {
+    fn invalid_input_is_reported_with_its_position() {
         let (log, begins) = log();
         let mut stream = CommitlogStream::new(4001);
         stream.push(&log);
@@ -276,14 +272,14 @@ mod tests {
     }
 
     #[test]
-    fn the_checksum_among_the_properties_goes_and_nothing_else() {
+    fn only_the_checksum_property_is_removed() {
         let (mut with, mut without) = (BytesMut::new(), BytesMut::new());
         put(&mut with, 0, b"body", "a\u{1}b\u{2}__CRC32#\u{1}1234567890\u{2}");
         put(&mut without, 0, b"body", "a\u{1}b\u{2}");
         let stripped = without_property_crc(&RecordView::decode(&with).unwrap()).unwrap();
         assert_eq!(stripped.as_deref(), Some(&without[..]));
-        let there_is_none = without_property_crc(&RecordView::decode(&without).unwrap()).unwrap();
-        assert_eq!(there_is_none, None);
+        let unchanged = without_property_crc(&RecordView::decode(&without).unwrap()).unwrap();
+        assert_eq!(unchanged, None);
     }
 
     #[test]

@@ -1,10 +1,10 @@
-//! Delay levels: how long a message waits in `SCHEDULE_TOPIC_XXXX`, one queue a level.
+//! Delay levels: how long a message waits in `SCHEDULE_TOPIC_XXXX`, which has one queue per level.
 
 use crate::message::record::RecordView;
 use crate::model::names;
 use std::time::Duration;
 
-/// messageDelayLevel, unless a configuration says otherwise.
+/// The default value of messageDelayLevel.
 pub const DEFAULT: &str = "1s 5s 10s 30s 1m 2m 3m 4m 5m 6m 7m 8m 9m 10m 20m 30m 1h 2h";
 
 /// The delay levels: level 1 is the first.
@@ -12,27 +12,27 @@ pub const DEFAULT: &str = "1s 5s 10s 30s 1m 2m 3m 4m 5m 6m 7m 8m 9m 10m 20m 30m 
 pub struct DelayLevels(Vec<Duration>);
 
 impl DelayLevels {
-    /// Reads messageDelayLevel: `1s 5s 10s 30s 1m … 2h`.
+    /// Parses messageDelayLevel: `1s 5s 10s 30s 1m … 2h`.
     ///
     /// # Errors
-    /// Names the part that is no number with one of the units s, m, h, d.
+    /// The list is empty, or an entry is not a number followed by s, m, h or d. The error names the entry.
     pub fn parse(text: &str) -> Result<DelayLevels, String> {
         let levels: Result<Vec<Duration>, String> = text.split_whitespace().map(parse_level).collect();
         let levels = levels?;
         if levels.is_empty() {
-            Err("there is no level in it".to_owned())
+            Err("the list of delay levels is empty".to_owned())
         } else {
             Ok(DelayLevels(levels))
         }
     }
 
-    /// How many there are.
+    /// The number of levels.
     #[must_use]
     pub fn count(&self) -> i32 {
         i32::try_from(self.0.len()).unwrap_or(i32::MAX)
     }
 
-    /// A level that exists: one above the highest means the highest.
+    /// Clamps a level to the valid range, so a level above the highest means the highest.
     #[must_use]
     pub fn clamp(&self, level: i32) -> i32 {
         level.clamp(1, self.count())
@@ -47,8 +47,8 @@ impl DelayLevels {
 }
 
 impl DelayLevels {
-    /// When a record that waits at a level is due, in milliseconds since 1970; `None` for any other record. Its consume queue entry has this in place
-    /// of the tag hash.
+    /// Returns the due time of a delay-level record in milliseconds since 1970, or `None` for any other record. Its
+    /// consume queue entry stores this time instead of the tag hash.
     #[must_use]
     pub fn due_ms(&self, record: &RecordView<'_>) -> Option<i64> {
         if record.topic != names::SCHEDULE_TOPIC {
@@ -61,14 +61,14 @@ impl DelayLevels {
 }
 
 impl Default for DelayLevels {
-    /// RocketMQ's.
+    /// RocketMQ's default levels.
     fn default() -> DelayLevels {
-        DelayLevels::parse(DEFAULT).expect("RocketMQ's levels are levels")
+        DelayLevels::parse(DEFAULT).expect("the default delay levels are valid")
     }
 }
 
 fn parse_level(text: &str) -> Result<Duration, String> {
-    let wrong = || format!("{text:?} is no delay; write a number and one of s, m, h, d, as in 30s");
+    let wrong = || format!("invalid delay {text:?}; use a number followed by s, m, h or d, such as 30s");
     let (unit_at, unit) = text.char_indices().last().ok_or_else(wrong)?;
     let number: u64 = text
         .get(..unit_at)
@@ -102,7 +102,7 @@ mod tests {
     }
 
     #[test]
-    fn a_level_that_is_no_delay_is_named() {
+    fn an_invalid_level_is_named_in_the_error() {
         assert!(DelayLevels::parse("1s 5x").unwrap_err().contains("5x"));
         assert!(DelayLevels::parse("").is_err());
         assert!(DelayLevels::parse("ä").is_err());

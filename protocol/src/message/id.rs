@@ -1,4 +1,4 @@
-//! Ids of a message, both upper-case hex.
+//! The two kinds of message ID, both in upper-case hex.
 //!
 //! ```text
 //! offset message id: store host ip 4 or 16, port i32, physical offset i64           32 or 56 digits
@@ -6,8 +6,8 @@
 //!                    milliseconds since the month began i32, counter u16             32 or 56 digits
 //! ```
 //!
-//! Clients take the address of an offset message id and connect to it. The unique id is the message's `UNIQ_KEY` and its
-//! transaction id.
+//! Clients connect to the address in an offset message ID. The unique ID is the message's `UNIQ_KEY` and its
+//! transaction ID.
 
 use core::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
@@ -15,35 +15,30 @@ use thiserror::Error;
 
 use crate::model::PhysicalOffset;
 
-/// Why a text is no id.
+/// An invalid message ID.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum IdError {
     /// Neither 32 nor 56 digits.
-    #[error("a message id has 32 or 56 hex digits, not {length} characters")]
+    #[error("a message ID must have 32 or 56 hex digits, but has {length} characters")]
     BadLength {
-        /// Bytes of the text.
+        /// Length of the text in bytes.
         length: usize,
     },
-    /// A character that is no hex digit.
-    #[error("a message id has only hex digits, unlike at character {at}")]
+    /// A character is not a hex digit.
+    #[error("a message ID must have only hex digits; found another character at position {at}")]
     NotHex {
-        /// Where.
+        /// Byte offset of the character.
         at: usize,
     },
-    /// Port or physical offset that cannot be.
-    #[error("the message id's {field} is {value}, out of its range")]
-    OutOfRange {
-        /// The field.
-        field: &'static str,
-        /// Its value.
-        value: i64,
-    },
+    /// The port or the physical offset is out of range.
+    #[error("the message ID's {field} is {value}, which is out of range")]
+    OutOfRange { field: &'static str, value: i64 },
 }
 
 const HEX: [u8; 16] = *b"0123456789ABCDEF";
 
 fn push_hex(out: &mut String, bytes: &[u8]) {
-    // The most that an id has in one piece.
+    // The longest field of an ID.
     const BYTES_MAX: usize = 16;
     for some in bytes.chunks(BYTES_MAX) {
         let mut digits = [0; 2 * BYTES_MAX];
@@ -62,7 +57,7 @@ fn push_ip(out: &mut String, ip: IpAddr) {
     }
 }
 
-/// Bytes of an id: how many, 16 or 28, and room for the most.
+/// Decodes a hex ID. Returns its length in bytes, 16 or 28, and a buffer that starts with those bytes.
 fn from_hex(text: &str) -> Result<(usize, [u8; 28]), IdError> {
     let digits = text.as_bytes();
     if !matches!(digits.len(), 32 | 56) {
@@ -81,7 +76,7 @@ fn from_hex(text: &str) -> Result<(usize, [u8; 28]), IdError> {
     Ok((digits.len() / 2, bytes))
 }
 
-/// Splits ip and the 12 bytes behind it.
+/// Splits an ID into the IP address and the 12 bytes after it.
 fn split_ip(length: usize, bytes: &[u8; 28]) -> (IpAddr, [u8; 12]) {
     let mut rest = [0; 12];
     let ip_length = length - rest.len();
@@ -99,27 +94,27 @@ fn split_ip(length: usize, bytes: &[u8; 28]) -> (IpAddr, [u8; 12]) {
     (ip, rest)
 }
 
-/// Where a message is stored: what an offset message id says.
+/// A decoded offset message ID: where a message is stored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct OffsetMessageId {
-    /// The broker, as clients reach it.
+    /// The broker address that clients connect to.
     pub store_host: SocketAddr,
-    /// Where the record starts there.
+    /// The position of the record on that broker.
     pub physical_offset: PhysicalOffset,
 }
 
 impl OffsetMessageId {
-    /// Appends the id's digits.
+    /// Appends the ID's digits.
     pub fn push_to(&self, out: &mut String) {
         push_ip(out, self.store_host.ip());
         push_hex(out, &u32::from(self.store_host.port()).to_be_bytes());
         push_hex(out, &self.physical_offset.to_wire().to_be_bytes());
     }
 
-    /// Reads an id.
+    /// Parses an ID.
     ///
     /// # Errors
-    /// Another number of digits, other characters, or a port or offset that cannot be.
+    /// The length is wrong, a character is not a hex digit, or the port or offset is out of range.
     pub fn decode(text: &str) -> Result<Self, IdError> {
         let (length, bytes) = from_hex(text)?;
         let (ip, [p0, p1, p2, p3, offset @ ..]) = split_ip(length, &bytes);
@@ -142,23 +137,23 @@ impl core::fmt::Display for OffsetMessageId {
     }
 }
 
-/// What a unique id says of its making.
+/// A decoded unique ID.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct UniqueId {
-    /// Address of the maker.
+    /// IP address of the generating host.
     pub ip: IpAddr,
-    /// Low 16 bits of its process id.
+    /// Low 16 bits of its process ID.
     pub process_id: u16,
-    /// Tells two makers in one process apart; in Java a class loader's hash.
+    /// Distinguishes generators within one process. In Java, a class loader's hash.
     pub maker: u32,
-    /// Milliseconds since the month began, in the maker's time zone.
+    /// Milliseconds since the start of the month, in the generator's time zone.
     pub month_millis: u32,
-    /// Counts the ids of one maker.
+    /// Sequence number within the generator.
     pub counter: u16,
 }
 
 impl UniqueId {
-    /// Appends the id's digits.
+    /// Appends the ID's digits.
     pub fn push_to(&self, out: &mut String) {
         push_ip(out, self.ip);
         push_hex(out, &self.process_id.to_be_bytes());
@@ -167,10 +162,10 @@ impl UniqueId {
         push_hex(out, &self.counter.to_be_bytes());
     }
 
-    /// Reads an id.
+    /// Parses an ID.
     ///
     /// # Errors
-    /// Another number of digits, or other characters.
+    /// The length is wrong, or a character is not a hex digit.
     pub fn decode(text: &str) -> Result<Self, IdError> {
         let (length, bytes) = from_hex(text)?;
         let (ip, [p0, p1, m0, m1, m2, m3, t0, t1, t2, t3, c0, c1]) = split_ip(length, &bytes);
@@ -183,8 +178,8 @@ impl UniqueId {
         })
     }
 
-    /// When the id was made, in milliseconds since 1970, as Java's `getNearlyTimeFromID` has it: the latest time before `now` at
-    /// which a month (of UTC) was that old.
+    /// Estimates when the ID was generated, in milliseconds since 1970, like Java's `getNearlyTimeFromID`: the latest
+    /// time before `now_millis` that is `month_millis` into a UTC month.
     #[must_use]
     pub fn made_at(&self, now_millis: i64) -> i64 {
         let month = month_start(now_millis);
@@ -205,7 +200,7 @@ impl core::fmt::Display for UniqueId {
     }
 }
 
-/// Makes unique ids, 65,536 of them a millisecond before one comes twice.
+/// Generates unique IDs, up to 65,536 per millisecond without duplicates.
 #[derive(Debug, Clone)]
 pub struct UniqueIdMaker {
     next: UniqueId,
@@ -214,7 +209,7 @@ pub struct UniqueIdMaker {
 }
 
 impl UniqueIdMaker {
-    /// For one thread; two in one process need two `maker` numbers.
+    /// Creates a generator for one thread. Generators in the same process need distinct `maker` numbers.
     #[must_use]
     pub fn new(ip: IpAddr, process_id: u32, maker: u32) -> Self {
         let [_, _, high, low] = process_id.to_be_bytes();
@@ -233,7 +228,7 @@ impl UniqueIdMaker {
         }
     }
 
-    /// The next id, at a time in milliseconds since 1970.
+    /// Generates the next ID. `now_millis` is in milliseconds since 1970.
     pub fn make(&mut self, now_millis: i64) -> UniqueId {
         const LONGER_THAN_A_MONTH: i64 = 32 * DAY;
         if !(self.month_start..self.next_month_start).contains(&now_millis) {
@@ -251,10 +246,10 @@ impl UniqueIdMaker {
 
 const DAY: i64 = 86_400_000;
 
-/// When the month (of UTC) began, in milliseconds since 1970.
+/// Returns the start of the current UTC month, in milliseconds since 1970.
 #[must_use]
 pub fn month_start(now_millis: i64) -> i64 {
-    // Days are counted from 0000-03-01, so that the day that leap years add is the last of a year; 400 years have 146,097 days.
+    // Days are counted from 0000-03-01, so that a leap day is the last day of its year. 400 years have 146,097 days.
     let days = (now_millis.div_euclid(DAY)).saturating_add(719_468);
     let day_of_era = days.rem_euclid(146_097);
     let year_of_era = (day_of_era - day_of_era / 1_460 + day_of_era / 36_524 - day_of_era / 146_096) / 365;
@@ -283,7 +278,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_id_is_refused_with_its_reason() {
+    fn invalid_ids_are_rejected_with_a_reason() {
         assert_eq!(OffsetMessageId::decode("0A"), Err(IdError::BadLength { length: 2 }));
         assert_eq!(OffsetMessageId::decode(&"é".repeat(16)), Err(IdError::NotHex { at: 0 }));
         assert_eq!(
@@ -296,7 +291,7 @@ mod tests {
     }
 
     #[test]
-    fn unique_ids_differ_and_tell_when_they_were_made() {
+    fn unique_ids_differ_and_encode_their_creation_time() {
         let now = 1_700_000_000_123;
         let mut maker = UniqueIdMaker::new("127.0.0.1".parse().unwrap(), 0x12345, 7);
         let (first, second) = (maker.make(now), maker.make(now));

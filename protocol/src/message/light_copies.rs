@@ -1,15 +1,16 @@
-//! Light queues in Apache's commitlog: a message that names some in `INNER_MULTI_DISPATCH` lies there once, and the consume queue of each has it at
-//! an offset that stands in `INNER_MULTI_QUEUE_OFFSET`. Where each light queue has messages of its own, such a record becomes several.
+//! Converts LMQ messages from Apache's commitlog. Apache stores a message once, and indexes it in each LMQ listed in
+//! `INNER_MULTI_DISPATCH` at the offset listed in `INNER_MULTI_QUEUE_OFFSET`. RingMQ stores a separate record for each
+//! LMQ, so one such record becomes several.
 
 use crate::message::properties::{self, names};
 use crate::message::record::{RecordError, RecordView};
 use crate::model::{QueueId, QueueOffset, check_topic, names as topics};
 use bytes::{Bytes, BytesMut};
 
-/// The records of the light queues that a record is in beside its own queue, as they are stored on their own.
+/// Returns one standalone record for each LMQ that a record is dispatched to in addition to its own queue.
 ///
 /// # Errors
-/// When one would be longer than a record may be.
+/// A copy would exceed the record size limits.
 pub fn light_copies(record: &RecordView<'_>) -> Result<Vec<Bytes>, RecordError> {
     let (Some(queues), Some(offsets)) = (
         record.property(names::INNER_MULTI_DISPATCH),
@@ -20,18 +21,18 @@ pub fn light_copies(record: &RecordView<'_>) -> Result<Vec<Bytes>, RecordError> 
     let queues: Vec<&str> = queues.split(topics::LMQ_DISPATCH_SEPARATOR).collect();
     let offsets: Vec<&str> = offsets.split(topics::LMQ_DISPATCH_SEPARATOR).collect();
     if queues.len() != offsets.len() {
-        // Apache's broker puts it into none of them then.
+        // In this case Apache's broker dispatches the message to none of the LMQs.
         return Ok(Vec::new());
     }
-    let gone = [names::INNER_MULTI_DISPATCH, names::INNER_MULTI_QUEUE_OFFSET];
-    let mut text = properties::without(&record.properties_text(), &gone);
+    let removed = [names::INNER_MULTI_DISPATCH, names::INNER_MULTI_QUEUE_OFFSET];
+    let mut text = properties::without(&record.properties_text(), &removed);
     text = properties::with(&text, names::REAL_TOPIC, record.topic);
     text = properties::with(&text, names::REAL_QID, &record.queue_id.get().to_string());
     let mut copies = Vec::with_capacity(queues.len());
     for (queue, offset) in queues.into_iter().zip(offsets) {
         let offset = offset.trim().parse().ok().filter(|&offset| offset >= 0);
-        let is_light = queue.starts_with(topics::LMQ_PREFIX) && check_topic(queue).is_ok();
-        let Some(offset) = offset.filter(|_offset| is_light) else {
+        let is_lmq = queue.starts_with(topics::LMQ_PREFIX) && check_topic(queue).is_ok();
+        let Some(offset) = offset.filter(|_offset| is_lmq) else {
             continue;
         };
         let mut out = BytesMut::new();
@@ -80,7 +81,7 @@ mod tests {
     }
 
     #[test]
-    fn each_light_queue_gets_a_record_at_its_own_offset() {
+    fn each_lmq_gets_a_record_at_its_own_offset() {
         let sent =
             "TAGS\u{1}t\u{2}INNER_MULTI_DISPATCH\u{1}%LMQ%a,other,%LMQ%b\u{2}INNER_MULTI_QUEUE_OFFSET\u{1}5,1,0\u{2}";
         let expected = [("%LMQ%a", 5), ("%LMQ%b", 0)].map(|(queue, offset)| (queue.to_owned(), offset, "t".to_owned()));

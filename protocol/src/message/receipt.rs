@@ -1,20 +1,20 @@
-//! Receipt handles of pop consumption: what a client hands back to acknowledge a message, eight or nine parts separated by blanks; and
-//! the texts in the answer to a pop that clients make them of.
+//! Pop receipt handles, and the pop response fields from which clients build them. A client presents the handle to
+//! acknowledge a message. It has eight or nine parts separated by spaces.
 //!
 //! ```text
 //! receipt handle   start popTime invisibleTime reviveQueue flag broker queue offset [physicalOffset]
 //! startOffsetInfo  flag queue start;…
 //! msgOffsetInfo    flag queue offset,offset,…;…      each queue once, offsets in the order of the body
-//! orderCountInfo   flag queue count;…, and for messages that were handed out before: flag qo<queue>%<offset> count;…
+//! orderCountInfo   flag queue count;…, and for redelivered messages: flag qo<queue>%<offset> count;…
 //! ```
 
 use core::fmt::{self, Write as _};
 use core::str::FromStr;
 
-/// `reviveQid` of messages that are given in order.
+/// The `reviveQid` of messages delivered by an ordered pop.
 pub const ORDER_REVIVE_QUEUE: i32 = 999;
 
-/// Which topic a popped message lies in.
+/// The kind of topic that stores a popped message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum PopTopic {
     /// The topic itself.
@@ -26,7 +26,7 @@ pub enum PopTopic {
 }
 
 impl PopTopic {
-    /// As it stands in handles and answers.
+    /// The flag used in receipt handles and pop responses.
     #[must_use]
     pub const fn flag(self) -> char {
         match self {
@@ -36,7 +36,7 @@ impl PopTopic {
         }
     }
 
-    /// The reverse; `None` for what is no flag.
+    /// Parses a flag. Returns `None` if it is invalid.
     #[must_use]
     pub fn of_flag(flag: &str) -> Option<PopTopic> {
         match flag {
@@ -47,7 +47,7 @@ impl PopTopic {
         }
     }
 
-    /// The name of the topic that a group's message of `topic` lies in.
+    /// Returns the name of the topic that stores a group's messages of `topic`.
     #[must_use]
     pub fn name(self, topic: &str, group: &str) -> String {
         match self {
@@ -58,32 +58,30 @@ impl PopTopic {
     }
 }
 
-/// A receipt handle.
+/// Identifies one delivery of a popped message.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ReceiptHandle {
-    /// Queue offset of the first message that was handed out with it.
+    /// Queue offset of the first message of the same pop.
     pub start_offset: i64,
-    /// When, milliseconds since 1970.
+    /// Time of the pop, in milliseconds since 1970.
     pub pop_time: i64,
-    /// For how many milliseconds.
+    /// In milliseconds.
     pub invisible_time: i64,
     /// RocketMQ's revive queue; 999 for an ordered group.
     pub revive_queue_id: i32,
-    /// Which topic it lies in.
+    /// The kind of topic that stores the message.
     pub topic: PopTopic,
-    /// The broker.
     pub broker_name: String,
-    /// The queue.
     pub queue_id: i32,
     /// The message's queue offset.
     pub queue_offset: i64,
-    /// Its physical offset; only the gRPC proxy's handles have it.
+    /// The message's physical offset. Present only in the gRPC proxy's handles.
     pub physical_offset: Option<i64>,
 }
 
-/// A text that is no receipt handle.
+/// An invalid receipt handle.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{0:?} is no receipt handle: it has eight parts, or nine, separated by blanks")]
+#[error("invalid receipt handle {0:?}: expected eight or nine parts separated by spaces")]
 pub struct BadReceiptHandle(String);
 
 impl FromStr for ReceiptHandle {
@@ -137,32 +135,31 @@ impl fmt::Display for ReceiptHandle {
     }
 }
 
-/// Messages of one queue in the answer to a pop.
+/// The messages of one queue in a pop response.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PoppedQueue {
-    /// Which topic they lie in.
+    /// The kind of topic that stores the messages.
     pub topic: PopTopic,
-    /// The queue.
     pub queue_id: i32,
-    /// Queue offset that a batch of acknowledgements counts from.
+    /// The base queue offset for batch acknowledgements.
     pub start_offset: i64,
-    /// Queue offset of each, and how often it was handed out before.
+    /// Each message's queue offset and number of previous deliveries.
     pub messages: Vec<(i64, i32)>,
 }
 
-/// The three texts in the answer to a pop.
+/// The three offset fields of a pop response.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct PopTexts {
     /// `startOffsetInfo`
     pub start_offsets: String,
     /// `msgOffsetInfo`
     pub offsets: String,
-    /// `orderCountInfo`; only for messages that are given in order.
+    /// `orderCountInfo`, used only by ordered pops.
     pub order_counts: String,
 }
 
 impl PopTexts {
-    /// Writes them.
+    /// Formats the fields for the given queues.
     #[must_use]
     pub fn of(queues: &[PoppedQueue]) -> PopTexts {
         let mut texts = PopTexts::default();
@@ -189,15 +186,15 @@ impl PopTexts {
         for &(offset, count) in queue.messages.iter().filter(|&&(_, count)| count > 0) {
             write!(self.order_counts, "{flag} qo{id}%{offset} {count};")?;
         }
-        // Old clients look at the count of the queue alone.
+        // Old clients read only the per-queue count.
         let least = queue.messages.iter().map(|&(_, count)| count).min().unwrap_or(0);
         write!(self.order_counts, "{flag} {id} {least}")
     }
 
-    /// Reads what a broker says of the messages it gave.
+    /// Parses the fields of a pop response.
     ///
     /// # Errors
-    /// Texts that are not as above, or do not belong together.
+    /// A field is malformed, or the fields are inconsistent with each other.
     pub fn read(&self) -> Result<Vec<PoppedQueue>, BadPopText> {
         let mut queues = Vec::new();
         for text in entries(&self.start_offsets) {
@@ -231,9 +228,9 @@ impl PopTexts {
     }
 }
 
-/// A text in the answer to a pop that cannot be read.
+/// An invalid entry in the offset fields of a pop response.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{0:?} says nothing of popped messages: it has a flag, a queue that was named before, and numbers")]
+#[error("invalid pop offset entry {0:?}: expected a flag, a queue listed in startOffsetInfo, and numbers")]
 pub struct BadPopText(String);
 
 impl BadPopText {
@@ -270,7 +267,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_texts_of_a_pop_read_back() {
+    fn pop_offset_fields_round_trip() {
         let queues = vec![
             PoppedQueue {
                 topic: PopTopic::Normal,
@@ -293,7 +290,7 @@ mod tests {
     }
 
     #[test]
-    fn texts_that_do_not_belong_together_are_refused() {
+    fn inconsistent_pop_offset_fields_are_rejected() {
         let texts = |start: &str, offsets: &str| PopTexts {
             start_offsets: start.to_owned(),
             offsets: offsets.to_owned(),
@@ -322,7 +319,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_handle_is_refused() {
+    fn invalid_handles_are_rejected() {
         for text in [
             "",
             "5 1 1 1 0 b 2",

@@ -1,14 +1,15 @@
-//! Record: one message as the commitlog, a pull reply and a view reply hold it; RocketMQ's stored message format, big-endian.
+//! RocketMQ's stored message format, big-endian. A record is one message in the commitlog or in a pull or view
+//! response.
 //!
 //! ```text
 //!  0 total size i32 | 4 magic i32 | 8 body CRC32 & 0x7fffffff | 12 queue id i32 | 16 flag i32 | 20 queue offset i64
-//! 28 physical offset i64 | 36 sysFlag i32 | 40 born timestamp i64 | 48 born host: ip 4 or 16, port i32 | store timestamp i64
-//!    store host: ip 4 or 16, port i32 | reconsume times i32 | prepared transaction offset i64
+//! 28 physical offset i64 | 36 sysFlag i32 | 40 born timestamp i64 | 48 born host: ip 4 or 16, port i32
+//!    store timestamp i64 | store host: ip 4 or 16, port i32 | reconsume times i32 | prepared transaction offset i64
 //!    body length i32, body | topic length u8 (version 1) or i16 (version 2), topic | properties length i16, properties
 //! ```
 //!
-//! Version 2 serves topics of more than 127 bytes. Whether an ip has 4 or 16 bytes, two bits of `sysFlag` say.
-//! A blank record fills the end of a file: remaining size i32, its own magic, then anything.
+//! Version 2 supports topics longer than 127 bytes. Two bits of `sysFlag` specify whether each IP address has 4 or 16
+//! bytes. A blank record pads the end of a file: remaining size i32, its own magic, then arbitrary bytes.
 
 use core::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::borrow::Cow;
@@ -26,29 +27,29 @@ pub const MAGIC_V1: i32 = -626_843_481;
 pub const MAGIC_V2: i32 = -626_843_477;
 /// Magic of the blank record at a file's end.
 pub const MAGIC_BLANK: i32 = -875_286_124;
-/// Bytes of size and magic, and so of the smallest blank record.
+/// Size of the size and magic fields, which is also the smallest blank record.
 pub const BLANK_SIZE_MIN: usize = 8;
-/// Where the body's CRC stands.
+/// Byte offset of the body CRC.
 pub const BODY_CRC_AT: usize = 8;
-/// Where the queue's number stands.
+/// Byte offset of the queue ID.
 pub const QUEUE_ID_AT: usize = 12;
-/// Where the queue offset stands.
+/// Byte offset of the queue offset.
 pub const QUEUE_OFFSET_AT: usize = 20;
-/// Where the physical offset stands.
+/// Byte offset of the physical offset.
 pub const PHYSICAL_OFFSET_AT: usize = 28;
-/// Where `sysFlag` stands.
+/// Byte offset of `sysFlag`.
 const SYS_FLAG_AT: usize = 36;
-/// Where the born host stands.
+/// Byte offset of the born host.
 const BORN_HOST_AT: usize = 48;
-/// Most bytes of properties: their length is an i16.
+/// Maximum size of the properties in bytes: their length field is an i16.
 pub const PROPERTIES_LENGTH_MAX: usize = 32_767;
-/// Longest topic that version 1 can hold, as Java's signed byte.
+/// Maximum topic length in version 1, whose length field is a signed byte in Java.
 const V1_TOPIC_LENGTH_MAX: usize = 127;
 /// Ends each property.
 pub(crate) const PROPERTY_END: u8 = 2;
-/// All fields of fixed size, without the two hosts' ips and the topic's length.
+/// Total size of the fixed-size fields, excluding the two IP addresses and the topic length.
 const FIXED_SIZE: usize = 4 + 4 + 4 + 4 + 4 + 8 + 8 + 4 + 8 + 4 + 8 + 4 + 4 + 8 + 4 + 2;
-/// No record is shorter: IPv4 hosts, neither topic nor body nor properties.
+/// Minimum record size: IPv4 hosts and an empty topic, body and properties.
 pub const RECORD_SIZE_MIN: usize = FIXED_SIZE + 4 + 4 + 1;
 const CRC_MASK: u32 = 0x7fff_ffff;
 
@@ -57,112 +58,91 @@ const _: () = assert!(
     "an empty record with IPv4 hosts has RocketMQ's 91 bytes"
 );
 
-/// Why bytes are no record, or fields do not fit one.
+/// A record cannot be decoded or encoded.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum RecordError {
     /// Fewer bytes than the record needs.
-    #[error("a record needs {needed} bytes, but there are {available}")]
+    #[error("truncated record: {needed} bytes needed, {available} available")]
     Truncated {
         /// Bytes needed, as far as known.
         needed: usize,
-        /// Bytes there.
         available: usize,
     },
-    /// The size field cannot be: negative, or smaller than any record.
-    #[error("a record cannot have a size of {size}")]
-    BadSize {
-        /// The size field.
-        size: i32,
-    },
-    /// No magic of a message.
-    #[error("{magic:#010x} is not the magic of a message")]
-    BadMagic {
-        /// The magic field.
-        magic: i32,
-    },
-    /// The lengths inside do not add up to the size.
+    /// The size field is negative or smaller than any record.
+    #[error("invalid record size {size}")]
+    BadSize { size: i32 },
+    /// The magic is not that of a message record.
+    #[error("invalid record magic {magic:#010x}")]
+    BadMagic { magic: i32 },
+    /// The field lengths do not add up to the record size.
     #[error("the record's {field} does not fit its size of {size} bytes")]
     BadLength {
-        /// The field.
         field: &'static str,
         /// The size field.
         size: usize,
     },
-    /// A number outside of its range.
-    #[error("the record's {field} is {value}, out of its range")]
-    OutOfRange {
-        /// The field.
-        field: &'static str,
-        /// Its value.
-        value: i64,
-    },
+    /// A number outside its range.
+    #[error("the record's {field} is {value}, which is out of range")]
+    OutOfRange { field: &'static str, value: i64 },
     /// Text that is not UTF-8.
     #[error("the record's {field} is not UTF-8")]
-    NotUtf8 {
-        /// The field.
-        field: &'static str,
-    },
-    /// The body is not what it was when stored.
-    #[error("the body's CRC32 is {found:#010x}, stored was {stored:#010x}")]
+    NotUtf8 { field: &'static str },
+    /// The body does not match its stored CRC.
+    #[error("body CRC32 mismatch: computed {found:#010x}, stored {stored:#010x}")]
     BodyCrc {
-        /// What the record says.
+        /// The CRC stored in the record.
         stored: u32,
-        /// What the body has.
+        /// The CRC computed from the body.
         found: u32,
     },
     /// A field too long to be stored.
     #[error("the {field} has {length} bytes, more than the {length_max} that a record can hold")]
     TooLong {
-        /// The field.
         field: &'static str,
-        /// Its bytes.
         length: usize,
-        /// Bytes it may have.
         length_max: usize,
     },
 }
 
-/// Everything a record holds, to be encoded.
+/// The fields of a record to encode.
 #[derive(Debug, Clone, Copy)]
 pub struct RecordFields<'a> {
-    /// Queue in the topic.
     pub queue_id: QueueId,
-    /// The user's own number.
+    /// An application-defined flag.
     pub flag: i32,
     /// Position in the queue.
     pub queue_offset: QueueOffset,
     /// Position in the commitlog.
     pub physical_offset: PhysicalOffset,
-    /// See [`crate::message::sys_flag`]; the two bits of the hosts' families are set by [`Self::encode`].
+    /// See [`crate::message::sys_flag`]. [`Self::encode`] sets the two address family bits.
     pub sys_flag: i32,
     /// Milliseconds since 1970 on the producer's clock.
     pub born_timestamp: i64,
-    /// The producer.
+    /// The producer's address.
     pub born_host: SocketAddr,
     /// Milliseconds since 1970 on the broker's clock.
     pub store_timestamp: i64,
-    /// The broker, as clients reach it.
+    /// The broker address that clients connect to.
     pub store_host: SocketAddr,
-    /// How often it has been given back.
+    /// Number of redeliveries.
     pub reconsume_times: i32,
     /// Queue or physical offset of the half message.
     pub prepared_transaction_offset: i64,
     /// The body as sent.
     pub body: &'a [u8],
-    /// The topic.
     pub topic: &'a str,
     /// See [`crate::message::properties`].
     pub properties: &'a str,
 }
 
-/// What [`RecordFields::encode`] wrote.
+/// The result of [`RecordFields::encode`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Encoded {
-    /// Bytes of the record.
+    /// Size of the record in bytes.
     pub size: usize,
-    /// Where the body starts in it.
+    /// Byte offset of the body in the record.
     pub body_at: usize,
-    /// CRC32 of the body, all 32 bits: to be combined into a CRC over more bytes without reading the body again.
+    /// The full 32-bit CRC32 of the body. It can be combined into a larger CRC without reading the body again.
     pub body_crc: u32,
 }
 
@@ -203,7 +183,7 @@ impl RecordFields<'_> {
     /// Appends the record.
     ///
     /// # Errors
-    /// Those of [`Self::encoded_size`]; nothing is written then.
+    /// The errors of [`Self::encoded_size`]; nothing is written then.
     pub fn encode(&self, out: &mut BytesMut) -> Result<Encoded, RecordError> {
         let size = self.encoded_size()?;
         let too_long = RecordError::TooLong {
@@ -243,7 +223,7 @@ impl RecordFields<'_> {
         out.put_slice(self.topic.as_bytes());
         out.put_i16(i16::try_from(self.properties.len()).unwrap_or(0));
         out.put_slice(self.properties.as_bytes());
-        assert_eq!(out.len() - start, size, "a record must have the size it says");
+        assert_eq!(out.len() - start, size, "the encoded record must match its size field");
         Ok(Encoded {
             size,
             body_at,
@@ -266,7 +246,7 @@ fn put_host(out: &mut BytesMut, host: SocketAddr) {
     out.put_i32(host.port().into());
 }
 
-/// Says in a copy of a record how often its message has been given back. False if the bytes are too few to be a record.
+/// Overwrites the redelivery count in a copy of a record. Returns false if the bytes are too short to be a record.
 pub fn set_reconsume_times(record: &mut [u8], times: i32) -> bool {
     let Some(&sys_flag) = record.get(SYS_FLAG_AT..).and_then(|rest| rest.first_chunk()) else {
         return false;
@@ -295,16 +275,15 @@ pub fn decode_size_and_magic(bytes: &[u8]) -> Option<(i32, i32)> {
     Some((i32::from_be_bytes(*size), i32::from_be_bytes(*magic)))
 }
 
-/// A record in place: numbers read, the rest borrowed.
+/// A decoded record that borrows its variable-length fields.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RecordView<'a> {
-    /// All of its bytes, and no more.
+    /// Exactly the bytes of this record.
     pub bytes: &'a [u8],
-    /// CRC32 of the body, 31 bits of it, as stored.
+    /// The stored CRC32 of the body (low 31 bits).
     pub body_crc: u32,
-    /// Queue in the topic.
     pub queue_id: QueueId,
-    /// The user's own number.
+    /// An application-defined flag.
     pub flag: i32,
     /// Position in the queue.
     pub queue_offset: QueueOffset,
@@ -314,26 +293,25 @@ pub struct RecordView<'a> {
     pub sys_flag: i32,
     /// Milliseconds since 1970 on the producer's clock.
     pub born_timestamp: i64,
-    /// The producer.
+    /// The producer's address.
     pub born_host: SocketAddr,
     /// Milliseconds since 1970 on the broker's clock.
     pub store_timestamp: i64,
-    /// The broker, as clients reach it.
+    /// The broker address that clients connect to.
     pub store_host: SocketAddr,
-    /// How often it has been given back.
+    /// Number of redeliveries.
     pub reconsume_times: i32,
     /// Queue or physical offset of the half message.
     pub prepared_transaction_offset: i64,
     /// The body as sent.
     pub body: &'a [u8],
-    /// The topic.
     pub topic: &'a str,
-    /// See [`crate::message::properties`]. Clients in C++ and Go store them in whatever encoding their texts have.
+    /// See [`crate::message::properties`]. Not necessarily UTF-8: C++ and Go clients send strings in any encoding.
     pub properties: &'a [u8],
 }
 
 impl<'a> RecordView<'a> {
-    /// Its fields, to write it again with these properties.
+    /// Returns the fields for encoding this record again with different properties.
     #[must_use]
     pub fn fields(&self, properties: &'a str) -> RecordFields<'a> {
         RecordFields {
@@ -355,7 +333,7 @@ impl<'a> RecordView<'a> {
     }
 }
 
-/// Reads fields one after the other.
+/// Reads fields sequentially.
 struct Reader<'a> {
     bytes: &'a [u8],
     size: usize,
@@ -410,10 +388,11 @@ impl<'a> Reader<'a> {
 }
 
 impl<'a> RecordView<'a> {
-    /// Reads the record that `bytes` begin with; more bytes may follow it. The body's CRC is not looked at.
+    /// Decodes the record at the start of `bytes`, ignoring any bytes after it. Does not verify the body CRC.
     ///
     /// # Errors
-    /// Too few bytes, another magic, lengths that do not add up to the record's size, or a number or text out of its range.
+    /// The record is truncated, has the wrong magic, has lengths that do not add up to its size, or has an invalid
+    /// number or topic.
     pub fn decode(bytes: &'a [u8]) -> Result<Self, RecordError> {
         let available = bytes.len();
         let (wire_size, magic) = decode_size_and_magic(bytes).ok_or(RecordError::Truncated {
@@ -492,16 +471,16 @@ impl<'a> RecordView<'a> {
         })
     }
 
-    /// Bytes of the record.
+    /// Size of the record in bytes.
     #[must_use]
     pub fn size(&self) -> usize {
         self.bytes.len()
     }
 
-    /// Checks that the body is what was stored.
+    /// Verifies the body against its stored CRC.
     ///
     /// # Errors
-    /// [`RecordError::BodyCrc`] if it is not.
+    /// [`RecordError::BodyCrc`] on a mismatch.
     pub fn check_body(&self) -> Result<(), RecordError> {
         let found = crc32fast::hash(self.body) & CRC_MASK;
         // Apache stores the CRC of an empty body as 0 and does not check it.
@@ -515,13 +494,13 @@ impl<'a> RecordView<'a> {
         }
     }
 
-    /// Value of a property; `None` if there is none, or none that is UTF-8.
+    /// Returns the value of a property, or `None` if it is missing or not UTF-8.
     #[must_use]
     pub fn property(&self, name: &str) -> Option<&'a str> {
         properties::find(self.properties, name)
     }
 
-    /// The properties that are UTF-8.
+    /// Iterates over the properties that are valid UTF-8.
     pub fn each_property(&self) -> impl Iterator<Item = (&'a str, &'a str)> + use<'a> {
         self.properties.split(|byte| *byte == PROPERTY_END).filter_map(|entry| {
             let entry = core::str::from_utf8(entry).ok()?;
@@ -529,21 +508,20 @@ impl<'a> RecordView<'a> {
         })
     }
 
-    /// All properties as text; what is not UTF-8 reads as it does in Java.
+    /// Returns all properties as text. Invalid UTF-8 becomes replacement characters, as in Java.
     #[must_use]
     pub fn properties_text(&self) -> Cow<'a, str> {
         String::from_utf8_lossy(self.properties)
     }
 }
 
-/// Records that lie one behind the other, as in a pull reply. Ends after the first that is broken.
+/// Iterates over concatenated records, as in a pull response. Stops after the first invalid record.
 #[derive(Debug, Clone)]
 pub struct Records<'a> {
     rest: &'a [u8],
 }
 
 impl<'a> Records<'a> {
-    /// Over all of these bytes.
     #[must_use]
     pub fn new(bytes: &'a [u8]) -> Self {
         Self { rest: bytes }
@@ -590,7 +568,7 @@ mod tests {
     }
 
     #[test]
-    fn a_copy_says_another_count_and_nothing_else() {
+    fn setting_reconsume_times_changes_only_that_field() {
         for flags in [0, STORE_HOST_V6, BORN_HOST_V6, BORN_HOST_V6 | STORE_HOST_V6] {
             let host = |bit| {
                 let text = if flags & bit == 0 { "10.0.0.1:1" } else { "[::1]:1" };
@@ -632,7 +610,10 @@ mod tests {
                 (&b"hello"[..], &b"hello"[..])
             );
             assert_eq!((view.born_host, view.store_host), (fields.born_host, fields.store_host));
-            assert_eq!(view.sys_flag, BORN_HOST_V6, "the hosts decide about their bits");
+            assert_eq!(
+                view.sys_flag, BORN_HOST_V6,
+                "the host addresses determine the IPv6 bits"
+            );
             assert_eq!(view.check_body(), Ok(()));
             assert_eq!(
                 decode_size_and_magic(&out[6..]).unwrap().1,
@@ -642,13 +623,13 @@ mod tests {
     }
 
     #[test]
-    fn every_cut_and_a_flipped_body_byte_are_noticed() {
+    fn truncation_and_body_corruption_are_detected() {
         let mut out = BytesMut::new();
         let encoded = fields("t", "a\u{1}b\u{2}").encode(&mut out).unwrap();
         for length in 0..out.len() {
             assert!(
                 matches!(RecordView::decode(&out[..length]), Err(RecordError::Truncated { .. })),
-                "cut to {length}"
+                "truncated to {length}"
             );
         }
         out[encoded.body_at] ^= 1;
@@ -657,7 +638,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_record_cannot_hold_is_refused_and_nothing_is_written() {
+    fn oversized_fields_are_rejected_and_nothing_is_written() {
         let mut out = BytesMut::new();
         let long = "p".repeat(PROPERTIES_LENGTH_MAX + 1);
         let error = fields("t", &long).encode(&mut out).unwrap_err();

@@ -1,10 +1,10 @@
-//! Bits of a message's `sysFlag` (RocketMQ's `MessageSysFlag`) and of topics' and permissions' small numbers.
+//! Bits of a message's `sysFlag` (RocketMQ's `MessageSysFlag`), of permissions and of topic flags.
 
 /// The body is compressed.
 pub const COMPRESSED: i32 = 0x1;
 /// The message has several tags; unused.
 pub const MULTI_TAGS: i32 = 0x2;
-/// The bits that say where a message stands in a transaction.
+/// The bits that hold the transaction state.
 pub const TRANSACTION_MASK: i32 = 0xC;
 /// No transaction.
 pub const TRANSACTION_NONE: i32 = 0;
@@ -22,21 +22,21 @@ pub const STORE_HOST_V6: i32 = 0x20;
 pub const NEED_UNWRAP: i32 = 0x40;
 /// The message is a batch that is stored as one.
 pub const INNER_BATCH: i32 = 0x80;
-/// The bits that say how a body is compressed.
+/// The bits that hold the compression algorithm.
 pub const COMPRESSION_MASK: i32 = 0x700;
 
-/// How a compressed body is compressed.
+/// The compression algorithm of a body.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Compression {
     /// 0x100.
     Lz4,
     /// 0x200.
     Zstd,
-    /// 0x300, and 0 of old clients.
+    /// 0x300, or 0 from old clients.
     Zlib,
 }
 
-/// How the body is compressed; `None` if it is not, or in a way that RocketMQ does not know.
+/// Returns the body's compression algorithm, or `None` if it is uncompressed or the algorithm is unknown.
 #[must_use]
 pub const fn compression(sys_flag: i32) -> Option<Compression> {
     if sys_flag & COMPRESSED == 0 {
@@ -50,13 +50,13 @@ pub const fn compression(sys_flag: i32) -> Option<Compression> {
     }
 }
 
-/// Where the message stands in a transaction: one of the four `TRANSACTION_` values.
+/// Returns the transaction state: one of the four `TRANSACTION_` values.
 #[must_use]
 pub const fn transaction(sys_flag: i32) -> i32 {
     sys_flag & TRANSACTION_MASK
 }
 
-/// The flags with another place in the transaction.
+/// Returns the flags with the transaction state replaced.
 #[must_use]
 pub const fn with_transaction(sys_flag: i32, transaction: i32) -> i32 {
     (sys_flag & !TRANSACTION_MASK) | (transaction & TRANSACTION_MASK)
@@ -87,7 +87,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn compression_is_told_by_its_bits_and_old_clients_mean_zlib() {
+    fn compression_bits_are_decoded_and_default_to_zlib() {
         assert_eq!(compression(0x300), None);
         assert_eq!(compression(COMPRESSED), Some(Compression::Zlib));
         assert_eq!(compression(COMPRESSED | 0x100), Some(Compression::Lz4));

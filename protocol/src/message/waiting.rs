@@ -1,39 +1,46 @@
-//! Which stored messages wait: for their time, or for their producer's word. The broker decides by it what to deliver, tools what to show and to move.
+//! Determines which stored timer, delay-level and half messages are still pending. The broker uses this to decide what
+//! to deliver, and tools use it to decide what to show and migrate.
 //!
-//! Timers of a shard wait in several queues of `rmq_sys_wheel_timer`, its lanes: lane n is the shard's nth queue there. They leave a lane in the order of their
-//! [`Turn`]s, so one place in that order says what is done, whatever waits ([`Done`]). Messages of a delay level leave its queue as they came.
-//! How far all of that is stands in metadata records of the kind [`PROGRESS_KIND`]: pairs of a number and an offset, of which the last of each number counts.
-//! Numbers from 1 on are delay levels, with the next queue offset; below 0 there are three for each lane ([`Done::figures`]).
+//! A shard stores its timer messages in several queues of `rmq_sys_wheel_timer`, called lanes: lane n is the shard's
+//! nth queue of that topic. A lane delivers in [`Turn`] order, so one position in that order ([`Done`]) separates
+//! delivered from pending messages. A delay level delivers in queue order.
+//!
+//! Delivery progress is stored in metadata records of kind [`PROGRESS_KIND`], as pairs of a number and an offset. The
+//! last pair for each number wins. Numbers from 1 up are delay levels, paired with their next queue offset. Each lane
+//! uses three negative numbers ([`Done::figures`]).
 
 use crate::message::properties::names;
 use crate::message::record::RecordView;
 use crate::model::names as topics;
 use std::collections::BTreeMap;
 
-/// Kind of the metadata records with the progress of deliveries. Their payload: format u8 1, count u32, then (number i32, offset i64), big-endian.
+/// The kind of the metadata records that store delivery progress. Payload: format u8 1, count u32, then (number i32,
+/// offset i64) pairs, big-endian.
 pub const PROGRESS_KIND: u16 = 8;
 const PROGRESS_FORMAT: u8 = 1;
-/// Later times are this one: far beyond any message, and its double is a number.
+/// Due times are clamped to this value. It is far beyond any real message, and doubling it cannot overflow.
 const DUE_MS_MAX: i64 = i64::MAX >> 2;
-const FIGURES_OF_LANE: usize = 3;
+const VALUES_PER_LANE: usize = 3;
 
-/// A timer's place in the order of delivery: by time; of one millisecond first the recalls, then the messages as they came.
+/// A timer's position in delivery order: by due time, and within one millisecond recalls first, then messages in
+/// arrival order.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Turn {
-    /// Twice the time at which it is due, in milliseconds since 1970; plus one if it is no recall. The consume queue holds it.
+    /// Twice the due time in milliseconds since 1970, plus one unless the timer is a recall. Stored in the consume
+    /// queue.
     pub key: i64,
-    /// Its place in the lane's queue.
+    /// The timer's offset in the lane's queue.
     pub queue_offset: i64,
 }
 
 impl Turn {
-    /// When it is due, in milliseconds since 1970.
+    /// The due time in milliseconds since 1970.
     #[must_use]
     pub fn due_ms(self) -> i64 {
         self.key >> 1
     }
 
-    /// Whether it calls others of its time back.
+    /// Whether this timer recalls other timers with the same due time.
     #[must_use]
     pub fn is_recall(self) -> bool {
         self.key & 1 == 0
@@ -46,13 +53,14 @@ pub fn key(due_ms: i64, recall: bool) -> i64 {
     (due_ms.clamp(0, DUE_MS_MAX) << 1) | i64::from(!recall)
 }
 
-/// Whether a number of the consume queue is a [`Turn::key`]: brokers that knew no timers wrote tag hashes, 32 bits each.
+/// Whether a consume queue value is a [`Turn::key`]. Brokers without timer support wrote 32-bit tag hashes instead.
 #[must_use]
 pub fn is_key(tag_hash: i64) -> bool {
     tag_hash > i64::from(u32::MAX)
 }
 
-/// Whether messages of a topic wait, or end what waits: its consume queues have another number in place of the tag hash.
+/// Whether a topic holds pending messages or their outcomes. Its consume queues store another value instead of the tag
+/// hash.
 #[must_use]
 pub fn has_numbers(topic: &str) -> bool {
     let topics = [
@@ -64,7 +72,7 @@ pub fn has_numbers(topic: &str) -> bool {
     topics.contains(&topic)
 }
 
-/// What the consume queue has in place of the tag hash for a timer; 0 if it does not say until when it waits.
+/// Returns the value that the consume queue stores for a timer instead of the tag hash, or 0 if it has no due time.
 #[must_use]
 pub fn key_of(record: &RecordView<'_>) -> i64 {
     let due_ms = record
@@ -75,17 +83,17 @@ pub fn key_of(record: &RecordView<'_>) -> i64 {
     })
 }
 
-/// What has been delivered of a lane.
+/// The delivery progress of a lane.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Done {
-    /// All up to here.
+    /// All timers up to and including this position have been delivered.
     pub last: Turn,
-    /// And all below this queue offset.
+    /// All timers below this queue offset have also been delivered.
     pub base: i64,
 }
 
 impl Done {
-    /// All that was due before a time has been delivered, whatever its place in the queue.
+    /// The progress at which every timer due before `time_ms` has been delivered, regardless of its queue offset.
     #[must_use]
     pub fn before(time_ms: i64) -> Done {
         let last = Turn {
@@ -95,17 +103,18 @@ impl Done {
         Done { last, base: 0 }
     }
 
-    /// Whether a message waits. Recalls are looked at again until their millisecond is over: what they call back may still come.
+    /// Whether a timer is still pending. A recall stays pending until its millisecond is complete, because the message
+    /// that it recalls may still follow.
     #[must_use]
     pub fn leaves(&self, turn: Turn) -> bool {
         let same_ms = turn.due_ms() == self.last.due_ms() && self.last.queue_offset != i64::MAX;
         turn.queue_offset >= self.base && (turn > self.last || (turn.is_recall() && same_ms))
     }
 
-    /// The numbers and offsets by which the log says it of a lane.
+    /// Returns the three (number, offset) pairs that store this progress for a lane in the log.
     #[must_use]
-    pub fn figures(&self, lane: usize) -> [(i32, i64); FIGURES_OF_LANE] {
-        let first = i32::try_from(lane * FIGURES_OF_LANE).map_or(i32::MIN, |before| -1 - before);
+    pub fn figures(&self, lane: usize) -> [(i32, i64); VALUES_PER_LANE] {
+        let first = i32::try_from(lane * VALUES_PER_LANE).map_or(i32::MIN, |before| -1 - before);
         [
             (first, self.last.key),
             (first.saturating_sub(1), self.last.queue_offset),
@@ -113,7 +122,7 @@ impl Done {
         ]
     }
 
-    /// Takes over one of them, by its place among the three.
+    /// Sets one of the three stored values by its index.
     pub fn set_figure(&mut self, place: usize, value: i64) {
         match place {
             0 => self.last.key = value,
@@ -123,19 +132,19 @@ impl Done {
     }
 }
 
-/// The lane that a number is of, and its place among the three; `None` for a delay level.
+/// Maps a progress number to its lane and its index among the lane's three values. Returns `None` for a delay level.
 #[must_use]
 pub fn lane_of(number: i32) -> Option<(usize, usize)> {
-    let figure = usize::try_from(-1 - i64::from(number)).ok()?;
-    Some((figure / FIGURES_OF_LANE, figure % FIGURES_OF_LANE))
+    let index = usize::try_from(-1 - i64::from(number)).ok()?;
+    Some((index / VALUES_PER_LANE, index % VALUES_PER_LANE))
 }
 
-/// How far the deliveries of a shard are.
+/// The delivery progress of a shard.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Progress(BTreeMap<i32, i64>);
 
 impl Progress {
-    /// Takes a metadata record over, in the order of the log; one of another kind or format says nothing.
+    /// Applies a metadata record. Records must be applied in log order. Other kinds and formats are ignored.
     pub fn take(&mut self, kind: u16, payload: &[u8]) {
         if kind == PROGRESS_KIND
             && let [PROGRESS_FORMAT, _, _, _, _, pairs @ ..] = payload
@@ -147,7 +156,7 @@ impl Progress {
         }
     }
 
-    /// What a lane is done with.
+    /// Returns the progress of a lane.
     #[must_use]
     pub fn lane(&self, lane: usize) -> Done {
         let mut done = Done::default();
@@ -163,19 +172,19 @@ impl Progress {
         self.0.get(&delay_level).copied().unwrap_or(0)
     }
 
-    /// A lane is done with so much.
+    /// Sets the progress of a lane.
     pub fn set_lane(&mut self, lane: usize, done: &Done) {
         self.0.extend(done.figures(lane));
     }
 
-    /// A delay level is so far.
+    /// Sets the next queue offset of a delay level.
     pub fn set_level(&mut self, delay_level: i32, next: i64) {
         self.0.insert(delay_level, next);
     }
 }
 
-/// The queue offsets of half messages that the body of a record of `RMQ_SYS_TRANS_OP_HALF_TOPIC` says have ended: one where we wrote it, several where
-/// Apache's broker did.
+/// Parses the body of a `RMQ_SYS_TRANS_OP_HALF_TOPIC` record into the queue offsets of the half messages that it ends.
+/// RingMQ writes one offset per record, and Apache's broker writes several.
 #[must_use]
 pub fn ended_halves(body: &[u8]) -> Vec<i64> {
     let text = std::str::from_utf8(body).unwrap_or_default();
@@ -187,7 +196,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn tag_hashes_are_no_times() {
+    fn tag_hashes_are_not_timer_keys() {
         assert!(is_key(key(1_700_000_000_000, true)));
         for hash in [0, 100, i64::from(i32::MIN), i64::from(i32::MAX)] {
             assert!(!is_key(hash));
@@ -195,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn the_last_figure_of_each_number_counts() {
+    fn the_last_value_of_each_number_wins() {
         let done = Done {
             last: Turn {
                 key: key(77, false),
@@ -224,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn an_end_of_apaches_names_several_halves() {
+    fn an_apache_op_record_can_end_several_half_messages() {
         assert_eq!(ended_halves(b"12,13,"), [12, 13]);
         assert_eq!(ended_halves(b"7"), [7]);
         assert_eq!(ended_halves(b"\xff,x"), [0_i64; 0]);

@@ -1,8 +1,9 @@
 //! Finds the messages that an Apache broker has popped and still owes a redelivery.
 //!
-//! Apache advances the consumer offset when it pops, and logs a checkpoint (tag `ck`) and later its acknowledgements (`ack`, `bAck`) as timer
-//! messages. When the invisible time ends, the timer copies them to a queue of the revive topic. The revive service reads that queue, moves
-//! unacknowledged messages to the retry topic, and commits the offset of the last checkpoint that it has handled.
+//! Apache advances the consumer offset when it pops, and logs a checkpoint (tag `ck`) and later its acknowledgements
+//! (`ack`, `bAck`) as timer messages. When the invisible time ends, the timer copies them to a queue of the revive
+//! topic. The revive service reads that queue, moves unacknowledged messages to the retry topic, and commits the offset
+//! of the last checkpoint that it has handled.
 
 use crate::body::lenient;
 use crate::message::properties::names;
@@ -55,7 +56,7 @@ impl Body {
     }
 }
 
-/// Group, topic, queue, start offset and pop time: what Apache matches acknowledgements by.
+/// Group, topic, queue, start offset and pop time: the key by which Apache matches acknowledgements.
 type PopKey = (String, String, i32, i64, i64);
 
 #[derive(Debug, Default)]
@@ -66,7 +67,8 @@ struct Pop {
     is_due: bool,
 }
 
-/// The pops that are open so far. A pop is dropped once it is due and settled, so memory follows the invisible time and not the log's length.
+/// The pops that are open so far. A pop is dropped once it is due and settled, so memory follows the invisible time and
+/// not the log's length.
 #[derive(Debug)]
 pub struct InFlightPops {
     /// The revive service's offsets, by `topic@group` and queue.
@@ -86,7 +88,7 @@ impl InFlightPops {
         }
     }
 
-    /// Takes any record of the source. A timer message must come before its copy in the revive topic.
+    /// Processes any record of the source. A timer message must come before its copy in the revive topic.
     pub fn observe(&mut self, record: &RecordView<'_>) {
         let is_revive = |topic: &str| topic.starts_with(REVIVE_TOPIC_PREFIX);
         let is_due = is_revive(record.topic);

@@ -1,32 +1,32 @@
-//! Where a record starts, as one number: a shard of the store and a byte position in that shard's commitlog. The number stands in the record
-//! itself, in offset message ids and in answers, so a store keeps for ever the form that it was made with.
+//! Physical offsets: one number that encodes a shard and a byte position in that shard's commitlog. The number appears
+//! in records, offset message IDs and responses, so a store keeps its original format permanently.
 //!
 //! ```text
 //! stores of format 1:  0 | shard, 7 bits | position, 56 bits
-//! stores of format 2:  0 | higher bits of the position | shard, as many bits as the store's shards need | lower bits; with the shard 53
+//! stores of format 2:  0 | higher bits of the position | shard, as few bits as needed | lower bits (53 with the shard)
 //! ```
-//! JavaScript, and whoever else keeps numbers as doubles, has 53 bits: a place of format 1 in any shard but 0 is rounded there, and a message
-//! that is given back by it is not found. One of format 2 is exact until 8 PiB divided by the shards have gone through a shard. In a store
-//! of one shard both have the same numbers.
+//! Clients that store numbers as doubles, such as JavaScript, have only 53 bits. They round a format 1 offset in any
+//! shard but 0, so a message sent back by that offset is not found. A format 2 offset is exact until a shard has
+//! written 8 PiB divided by the shard count. In a store with one shard, both formats produce the same numbers.
 
 use super::{ShardCount, ShardId};
 use core::fmt;
 
-/// Where a record starts, as records and the wire have it. What it says, the [`OffsetForm`] of its store says.
+/// The position of a record, as stored and sent on the wire. Decode it with its store's [`OffsetForm`].
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Debug)]
 pub struct PhysicalOffset(u64);
 
 impl PhysicalOffset {
-    /// The last byte position that every form has a number for: 64 PiB.
+    /// The largest byte position that every format can represent: 64 PiB.
     pub const POSITION_MAX: u64 = (1 << 56) - 1;
 
-    /// As the wire and the record have it: never negative.
+    /// The value used on the wire and in records. Never negative.
     #[must_use]
     pub const fn to_wire(self) -> i64 {
         self.0.cast_signed()
     }
 
-    /// Takes the wire's number; `None` if negative.
+    /// Converts the wire value. Returns `None` if it is negative.
     #[must_use]
     pub fn from_wire(physical_offset: i64) -> Option<Self> {
         u64::try_from(physical_offset).ok().map(Self)
@@ -39,26 +39,26 @@ impl fmt::Display for PhysicalOffset {
     }
 }
 
-/// How the physical offsets of a store say shard and position; see the head of this file.
+/// How a store's physical offsets encode shard and position. See the module documentation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct OffsetForm {
-    /// The lowest bit of the shard's number.
+    /// The lowest bit of the shard ID.
     shard_at: u32,
-    /// Bits of the shard's number.
+    /// The width of the shard ID in bits.
     shard_bits: u32,
 }
 
-/// Bits of an integer that a double keeps.
+/// Integer precision of a double, in bits.
 const DOUBLE_BITS: u32 = 53;
 
 impl OffsetForm {
-    /// That of stores of format 1.
+    /// The encoding used by format 1 stores.
     pub const FORMAT_1: OffsetForm = OffsetForm {
         shard_at: 56,
         shard_bits: 7,
     };
 
-    /// That of a store of format 2.
+    /// The encoding used by a format 2 store with this many shards.
     #[must_use]
     pub const fn format_2(shards: ShardCount) -> OffsetForm {
         let shard_bits = u8::BITS - (shards.get() - 1).leading_zeros();
@@ -68,10 +68,11 @@ impl OffsetForm {
         }
     }
 
-    /// The number for a place.
+    /// Encodes a shard and a byte position.
     ///
     /// # Panics
-    /// When the position is beyond [`PhysicalOffset::POSITION_MAX`]: no log of ours gets there, so whoever asks has a bug.
+    /// If the position exceeds [`PhysicalOffset::POSITION_MAX`]. No log grows that large, so this is a bug in the
+    /// caller.
     #[must_use]
     pub const fn offset(self, shard: ShardId, position: u64) -> PhysicalOffset {
         assert!(
@@ -83,7 +84,7 @@ impl OffsetForm {
         PhysicalOffset(higher | ((shard.0 as u64) << self.shard_at) | lower)
     }
 
-    /// The shard whose commitlog it is. The store need not have it.
+    /// Extracts the shard ID. The store does not necessarily have that shard.
     #[must_use]
     pub const fn shard(self, offset: PhysicalOffset) -> ShardId {
         let [.., shard] = (offset.0 >> self.shard_at).to_be_bytes();
@@ -103,7 +104,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_place_has_a_number_of_its_own_that_is_positive_in_java() {
+    fn every_position_has_a_unique_offset_that_is_non_negative_in_java() {
         for shards in [1, 2, 3, 4, 5, 64, 128] {
             let shards = ShardCount::new(shards).unwrap();
             for form in [OffsetForm::FORMAT_1, OffsetForm::format_2(shards)] {

@@ -1,4 +1,4 @@
-//! Golden data by name: which of our types reads a line that Java wrote, and what it writes in its place.
+//! Maps the Java classes in the golden data to the Rust types that decode and re-encode them.
 
 use bytes::BytesMut;
 use protocol::body::lenient::BodyError;
@@ -17,7 +17,7 @@ pub(crate) const IDS: &str = include_str!("../../../tests/golden/data/ids.txt");
 pub(crate) const RECORDS: &str = include_str!("../../../tests/golden/data/records.txt");
 
 pub(crate) fn from_hex(text: &str) -> Vec<u8> {
-    assert!(text.len().is_multiple_of(2), "hex has two digits a byte");
+    assert!(text.len().is_multiple_of(2), "hex has two digits per byte");
     (0..text.len())
         .step_by(2)
         .map(|at| u8::from_str_radix(&text[at..at + 2], 16).unwrap())
@@ -62,7 +62,7 @@ macro_rules! header_classes {
             "PullMessageResponseHeader",
             $($class,)*
         ];
-        /// Reads ext fields as the type that stands for a Java class and writes them again.
+        /// Decodes ext fields with the type that corresponds to a Java class, and encodes them again.
         pub(crate) fn copy_header(class: &str, ext: ExtFields<'_>, writer: &mut HeaderWriter<'_>) -> Result<(), HeaderError> {
             match class {
                 "SendMessageRequestHeader" => send::SendHeader::decode(ext)?.encode_v1(writer),
@@ -71,11 +71,11 @@ macro_rules! header_classes {
                 "PullMessageRequestHeader" => pull::PullHeader::decode(ext)?.encode(writer),
                 "PullMessageResponseHeader" => pull::PullResponse::decode(ext)?.encode(writer),
                 $($class => $($type)::+::decode(ext)?.encode(writer),)*
-                _ => panic!("no type stands for {class}"),
+                _ => panic!("no type corresponds to {class}"),
             }
             Ok(())
         }
-        /// Fields that our type has; `None` for those that are written by hand.
+        /// Returns the wire fields of the corresponding type, or `None` for types not declared by the macro.
         pub(crate) fn header_fields(class: &str) -> Option<&'static [&'static str]> {
             match class { $($class => Some($($type)::+::FIELDS),)* _ => None }
         }
@@ -157,7 +157,7 @@ header_classes! {
     "CheckTransactionStateRequestHeader" transaction::CheckTransactionStateRequest,
 }
 
-/// A frame of Java's, written again by us.
+/// Decodes and re-encodes a frame written by Java.
 pub(crate) fn copy_frame(class: &str, frame: &Frame) -> Vec<u8> {
     let mut out = BytesMut::new();
     let mut writer = HeaderWriter::request(
@@ -177,12 +177,12 @@ macro_rules! body_classes {
     ($($class:literal $($type:ident)::+,)*) => {
         /// Classes that [`copy_body`] knows.
         pub(crate) const BODY_CLASSES: &[&str] = &[$($class,)*];
-        /// A body, read by the type that stands for its class and written again by us; `None` for those that are only relayed.
+        /// Decodes and re-encodes a body with the type for its class. Returns `None` for bodies that are only relayed.
         pub(crate) fn copy_body(class: &str, body: &[u8]) -> Option<Result<Vec<u8>, BodyError>> {
             Some(match class {
                 $($class => from_slice::<protocol::body::$($type)::+>(body).map(|read| to_java_json(&read)),)*
                 "ConsumerRunningInfo" => return None,
-                _ => panic!("no type stands for {class}"),
+                _ => panic!("no type corresponds to {class}"),
             })
         }
     };
@@ -234,14 +234,14 @@ pub(crate) fn bodies() -> impl Iterator<Item = (&'static str, &'static str)> {
         .map(|line| line.split_once(' ').expect("a class and a body"))
 }
 
-/// A record, written again by us.
+/// Re-encodes a record.
 pub(crate) fn copy_record(view: &RecordView<'_>) -> Vec<u8> {
     let mut out = BytesMut::new();
     view.fields(&view.properties_text()).encode(&mut out).unwrap();
     out.to_vec()
 }
 
-/// An offset message id, written again by us.
+/// Decodes and re-encodes an offset message ID.
 pub(crate) fn copy_offset_id(id: &str) -> String {
     OffsetMessageId::decode(id).unwrap().to_string()
 }

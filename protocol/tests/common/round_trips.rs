@@ -1,4 +1,4 @@
-//! Whatever values there are, what is written reads back; whatever bytes there are, no decoder panics.
+//! Property tests: every value survives a round trip, and no input makes a decoder panic.
 
 use core::net::SocketAddr;
 
@@ -29,7 +29,7 @@ fn any_serialize() -> impl Strategy<Value = Serialize> {
     prop_oneof![Just(Serialize::Json), Just(Serialize::Binary)]
 }
 
-/// Text of all kinds: controls, quotes, backslashes, far planes.
+/// Arbitrary text, including control characters, quotes, backslashes and supplementary planes.
 fn any_text() -> impl Strategy<Value = String> {
     vec(
         prop_oneof![any::<char>(), (0_u8..0x30).prop_map(char::from), Just('"'), Just('\\')],
@@ -42,7 +42,7 @@ proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn frames_read_back_whatever_they_hold(
+    fn arbitrary_frames_round_trip(
         serialize in any_serialize(),
         code in 0_i32..=32_767,
         opaque: i32,
@@ -63,9 +63,9 @@ proptest! {
         out.extend_from_slice(&body);
         let frame = split_frame(&mut out).unwrap().unwrap();
         prop_assert_eq!((frame.code(), frame.opaque(), frame.flag(), frame.serialize()), (code, opaque, flag, serialize));
-        // The binary form has no empty remark, only none.
-        let told = remark.filter(|text| !fields.is_empty() && (serialize == Serialize::Json || !text.is_empty()));
-        prop_assert_eq!(frame.remark().map(|text| text.into_owned()), told);
+        // The binary form cannot distinguish an empty remark from a missing one.
+        let expected_remark = remark.filter(|text| !fields.is_empty() && (serialize == Serialize::Json || !text.is_empty()));
+        prop_assert_eq!(frame.remark().map(|text| text.into_owned()), expected_remark);
         let read: Vec<_> = frame.ext().map(|(key, value)| (key.into_owned(), value.into_cow().into_owned())).collect();
         prop_assert_eq!(&read, &fields);
         for (_, value) in frame.ext() {
@@ -157,7 +157,7 @@ proptest! {
         prop_assert_eq!((view.physical_offset, view.reconsume_times), (fields.physical_offset, ints.2));
         let families = BORN_HOST_V6 | STORE_HOST_V6;
         prop_assert_eq!(view.sys_flag & !families, ints.1 & !families);
-        // A record has no room for flow and scope of an IPv6 address.
+        // A record does not store the flow label or scope of an IPv6 address.
         let plain = |host: SocketAddr| SocketAddr::new(host.ip(), host.port());
         prop_assert_eq!((view.born_host, view.store_host), (plain(born_host), plain(store_host)));
         prop_assert_eq!((view.born_timestamp, view.store_timestamp), (longs[1], longs[2]));
