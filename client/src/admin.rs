@@ -1,7 +1,7 @@
-//! Requests of people and tools: topics, groups, offsets, messages by id and key, configuration, figures.
+//! Admin requests: topics, groups, offsets, message queries by ID and key, configuration and statistics.
 //!
-//! Addresses are those of brokers (`ip:port`, from [`Admin::cluster_info`]); requests to name servers find theirs
-//! themselves, and those that change something there go to all of them, since name servers do not tell each other.
+//! Broker requests take a broker address (`ip:port`, from [`Admin::cluster_info`]). Name server requests use the
+//! client's name server list. Updates go to every name server, because name servers do not replicate to each other.
 
 mod access;
 mod brokers;
@@ -23,12 +23,11 @@ use std::collections::BTreeMap;
 pub use groups::ResetTarget;
 pub use messages::KeyQuery;
 
-/// Admin requests of a client.
+/// Sends admin requests through a [`Client`].
 #[derive(Clone, Debug)]
 pub struct Admin(pub(crate) Client);
 
 impl Admin {
-    /// Admin requests of `client`.
     #[must_use]
     pub fn new(client: &Client) -> Admin {
         Admin(client.clone())
@@ -39,11 +38,16 @@ impl Admin {
         request: RequestCode,
         header: &dyn Header,
     ) -> Result<A, Error> {
-        let (address, answer) = self.0.ask_name_server(request, header, Bytes::new()).await?;
-        body_of(request, &address, &answer)
+        let (address, response) = self.0.ask_name_server(request, header, Bytes::new()).await?;
+        body_of(request, &address, &response)
     }
 
-    async fn ask_every_name_server(&self, request: RequestCode, header: &dyn Header, body: Bytes) -> Result<(), Error> {
+    async fn send_to_all_name_servers(
+        &self,
+        request: RequestCode,
+        header: &dyn Header,
+        body: Bytes,
+    ) -> Result<(), Error> {
         for address in self.0.name_servers() {
             self.0.ask(address, request, header, body.clone()).await?;
         }
@@ -51,9 +55,9 @@ impl Admin {
     }
 }
 
-fn properties_of(answer: &Frame) -> BTreeMap<String, String> {
-    // Brokers of others may write what is no properties file in our reader's eyes; what is left out then is nothing to us.
-    let text = String::from_utf8_lossy(answer.body());
+fn properties_of(response: &Frame) -> BTreeMap<String, String> {
+    // Parse leniently: other broker implementations may not write a strictly valid properties file.
+    let text = String::from_utf8_lossy(response.body());
     let entries = protocol::body::properties_text::parse(&text);
     entries.into_iter().map(|entry| (entry.key, entry.value)).collect()
 }

@@ -1,4 +1,4 @@
-//! The client against name servers and brokers that say what the test wants.
+//! Tests of the client against a scripted name server and broker.
 
 use crate::{Client, Error, Message, Producer, PullConsumer, PullOptions, PullStatus, RouteQueue, SendStatus};
 use bytes::BytesMut;
@@ -21,7 +21,7 @@ use std::future::Future;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// A server of one node: name server and broker `b` in one. Sends are answered with the next of `codes`, then with SUCCESS.
+/// One server that acts as name server and as broker `b`. Each send gets the next of `codes`, then SUCCESS.
 #[derive(Default)]
 struct Node {
     address: RefCell<String>,
@@ -143,13 +143,13 @@ fn run<F: Future>(test: F) {
     let limited = async {
         runtime::timeout(Duration::from_secs(30), test)
             .await
-            .expect("the test hangs")
+            .expect("the test timed out")
     };
     runtime::core::run_here(&io, limited).unwrap();
 }
 
 #[test]
-fn a_message_goes_out_with_unique_id_and_comes_back_with_its_place() {
+fn a_send_adds_a_unique_id_and_returns_the_queue_offset() {
     run(async {
         let (node, _serving) = Node::start();
         let producer = Producer::new(&Client::new(&node.address()).unwrap(), "g");
@@ -174,7 +174,7 @@ fn a_message_goes_out_with_unique_id_and_comes_back_with_its_place() {
 }
 
 #[test]
-fn queues_take_turns_and_the_route_is_asked_for_once() {
+fn sends_round_robin_over_queues_and_fetch_the_route_once() {
     run(async {
         let (node, _serving) = Node::start();
         let producer = Producer::new(&Client::new(&node.address()).unwrap(), "g");
@@ -194,7 +194,7 @@ fn queues_take_turns_and_the_route_is_asked_for_once() {
 }
 
 #[test]
-fn busy_brokers_are_tried_three_times_and_refusals_that_stay_once() {
+fn busy_brokers_get_three_attempts_and_permanent_errors_one() {
     run(async {
         let (node, _serving) = Node::start();
         let producer = Producer::new(&Client::new(&node.address()).unwrap(), "g");
@@ -226,7 +226,7 @@ fn busy_brokers_are_tried_three_times_and_refusals_that_stay_once() {
 }
 
 #[test]
-fn stored_but_less_safe_is_a_status_and_no_error() {
+fn reduced_durability_is_a_status_not_an_error() {
     run(async {
         let (node, _serving) = Node::start();
         let producer = Producer::new(&Client::new(&node.address()).unwrap(), "g");
@@ -290,14 +290,14 @@ fn oneway_sends_arrive() {
 }
 
 #[test]
-fn a_name_server_that_is_down_is_passed_over() {
+fn an_unreachable_name_server_is_skipped() {
     run(async {
         let (node, _serving) = Node::start();
         let dead = TcpListener::bind("127.0.0.1:0".parse().unwrap(), false).unwrap();
         let addresses = format!("{};{}", dead.local_address().unwrap(), node.address());
         drop(dead);
         let client = Client::new(&addresses).unwrap();
-        for _ask in 0..3 {
+        for _request in 0..3 {
             client.fresh_route("T").await.unwrap();
         }
         assert_eq!(node.routes.get(), 3);
@@ -306,11 +306,11 @@ fn a_name_server_that_is_down_is_passed_over() {
 }
 
 #[test]
-fn a_name_server_is_left_when_its_connection_ends() {
+fn the_client_switches_name_server_when_the_connection_closes() {
     run(async {
         let ((first, _serving), (second, _too)) = (Node::start(), Node::start());
         let client = Client::new(&format!("{};{}", first.address(), second.address())).unwrap();
-        for _ask in 0..3 {
+        for _request in 0..3 {
             client.fresh_route("T").await.unwrap();
             client.rpc().disconnect(&first.address());
         }
@@ -319,7 +319,7 @@ fn a_name_server_is_left_when_its_connection_ends() {
 }
 
 #[test]
-fn a_pull_gives_messages_and_offsets() {
+fn a_pull_returns_messages_and_offsets() {
     run(async {
         let (node, _serving) = Node::start();
         let client = Client::new(&node.address()).unwrap();
@@ -361,7 +361,7 @@ fn a_pull_gives_messages_and_offsets() {
             .collect();
         assert_eq!(seen, [(5, Some("A"), &b"hello"[..]), (6, Some("A"), b"hello")]);
         node.records.borrow_mut().truncate(120);
-        let cut = consumer.pull(&queue, 5, &PullOptions::default()).await.unwrap();
-        assert!(cut.messages().is_err(), "a record that is cut is an error");
+        let truncated = consumer.pull(&queue, 5, &PullOptions::default()).await.unwrap();
+        assert!(truncated.messages().is_err(), "a truncated record is an error");
     });
 }

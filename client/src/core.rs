@@ -1,4 +1,4 @@
-//! The client itself: name servers, connections, routes.
+//! The core of the client: name servers, connections and the route cache.
 
 use crate::error::Error;
 use crate::route::Route;
@@ -26,16 +26,16 @@ use std::fmt;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// How long an answer is waited for, unless the client is told otherwise.
-const REQUEST_LIMIT: Duration = Duration::from_secs(3);
-/// How long a route is used before it is asked for again: `pollNameServerInterval`.
+/// Default request timeout.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
+/// How long a cached route is used before it is refreshed: `pollNameServerInterval`.
 const ROUTE_AGE_MAX: Duration = Duration::from_secs(30);
 /// Time between heartbeats: `heartbeatBrokerInterval`.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(30);
-/// Routes that are kept.
+/// Maximum number of cached routes.
 const ROUTES_MAX: usize = 10_000;
 
-/// The fields of a request that has none.
+/// The header of a request without ext fields.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct NoFields;
 
@@ -47,17 +47,17 @@ impl Header for NoFields {
     fn encode(&self, _writer: &mut HeaderWriter<'_>) {}
 }
 
-/// A client of a cluster. Cloning gives the same one.
+/// A client of a cluster. Clones share all state.
 #[derive(Clone)]
 pub struct Client(Rc<Inner>);
 
 struct Inner {
     rpc: RpcClient,
     name_servers: Vec<String>,
-    /// The name server that answered last.
+    /// Index of the name server that responded last.
     current: Cell<Option<usize>>,
     routes: RefCell<HashMap<String, (Instant, Rc<Route>)>>,
-    /// Topics whose brokers take queue numbers for logical ones from who says to which broker it speaks.
+    /// Static topics. Their brokers treat queue IDs as logical if a request carries a broker name.
     static_topics: RefCell<BTreeSet<String>>,
     limit: Cell<Duration>,
     unique_ids: RefCell<UniqueIdMaker>,
@@ -65,25 +65,26 @@ struct Inner {
 }
 
 impl Client {
-    /// A client of the cluster behind these name servers: `host:port`, several separated by `;`. Must be called on the core it
-    /// will live on.
+    /// Creates a client from name server addresses (`host:port`, separated by `;`). Must be called on the core that
+    /// will use the client.
     ///
     /// # Errors
-    /// [`Error::NoNameServer`] when none is given.
+    /// [`Error::NoNameServer`] if the list is empty.
     pub fn new(namesrv_addr: &str) -> Result<Client, Error> {
         Client::with_handler(namesrv_addr, Rc::new(NoRequests))
     }
 
-    /// The same, with somebody to take the requests that brokers send.
+    /// Like [`Client::new`], with a handler for requests sent by brokers.
     ///
     /// # Errors
-    /// As [`Client::new`].
+    /// Same as [`Client::new`].
     pub fn with_handler(namesrv_addr: &str, handler: Rc<dyn Handler>) -> Result<Client, Error> {
         let name_servers = split_addresses(namesrv_addr);
         if name_servers.is_empty() {
             return Err(Error::NoNameServer);
         }
-        // Random numbers stand for process id and loader: many clients of one process must not make equal ids.
+        // Random numbers replace the process ID and class loader hash, so that clients in one process generate distinct
+        // IDs.
         let [process, maker] = [runtime::rng::random_below(1 << 16), runtime::rng::random_below(1 << 32)]
             .map(|number| u32::try_from(number).unwrap_or(0));
         let ip = std::net::IpAddr::from([127, 0, 0, 1]);
@@ -93,29 +94,29 @@ impl Client {
             current: Cell::new(None),
             routes: RefCell::new(hash_map()),
             static_topics: RefCell::default(),
-            limit: Cell::new(REQUEST_LIMIT),
+            limit: Cell::new(REQUEST_TIMEOUT),
             unique_ids: RefCell::new(UniqueIdMaker::new(ip, process, maker)),
             client_id: format!("{ip}@{process}#{maker}"),
         })))
     }
 
-    /// Signs every request on connections that are made from now on.
+    /// Signs every request on connections opened after this call.
     pub fn sign_as(&self, credentials: Credentials) {
         self.0.rpc.connections().sign_as(credentials);
     }
 
-    /// How long answers are waited for from now on.
+    /// Sets the request timeout.
     pub fn set_request_limit(&self, limit: Duration) {
         self.0.limit.set(limit);
     }
 
-    /// How long answers are waited for.
+    /// The request timeout.
     #[must_use]
     pub fn request_limit(&self) -> Duration {
         self.0.limit.get()
     }
 
-    /// The name of this client in heartbeats.
+    /// The client ID sent in heartbeats.
     #[must_use]
     pub fn client_id(&self) -> &str {
         &self.0.client_id
@@ -127,7 +128,7 @@ impl Client {
         &self.0.rpc
     }
 
-    /// A new unique id of a message: 32 hexadecimal digits.
+    /// Generates a unique message ID of 32 hexadecimal digits.
     #[must_use]
     pub fn unique_id(&self) -> String {
         self.0
@@ -137,7 +138,7 @@ impl Client {
             .to_string()
     }
 
-    /// Sends a request to a server and gives its answer, whatever its code.
+    /// Sends a request and returns the response, regardless of its code.
     ///
     /// # Errors
     /// [`Error::NoAnswer`].
@@ -148,11 +149,11 @@ impl Client {
         header: &dyn Header,
         body: Bytes,
     ) -> Result<Frame, Error> {
-        self.ask_within(address, request, header, body, self.request_limit())
+        self.invoke_with_timeout(address, request, header, body, self.request_limit())
             .await
     }
 
-    pub(crate) async fn ask_within(
+    pub(crate) async fn invoke_with_timeout(
         &self,
         address: &str,
         request: RequestCode,
@@ -160,15 +161,15 @@ impl Client {
         body: Bytes,
         limit: Duration,
     ) -> Result<Frame, Error> {
-        let answer = self
+        let response = self
             .0
             .rpc
             .invoke(address, request, |writer| header.encode(writer), body, limit)
             .await;
-        answer.map_err(|error| no_answer(request, address, error))
+        response.map_err(|error| no_response(request, address, error))
     }
 
-    /// Sends a request to a server and gives its answer.
+    /// Sends a request and returns the response if it succeeded.
     ///
     /// # Errors
     /// [`Error::NoAnswer`], and [`Error::Refused`] for any code but SUCCESS.
@@ -182,43 +183,43 @@ impl Client {
         success(request, address, self.ask_any(address, request, header, body).await?)
     }
 
-    /// The same for an answer whose fields are wanted.
+    /// Like [`Client::ask`], but decodes the response header.
     ///
     /// # Errors
-    /// As [`Client::ask`], and [`Error::BadHeader`].
+    /// The errors of [`Client::ask`], and [`Error::BadHeader`].
     pub async fn ask_for_fields<A: Header>(
         &self,
         address: &str,
         request: RequestCode,
         header: &dyn Header,
     ) -> Result<A, Error> {
-        let answer = self.ask(address, request, header, Bytes::new()).await?;
-        A::decode(answer.ext()).map_err(|error| Error::BadHeader {
+        let response = self.ask(address, request, header, Bytes::new()).await?;
+        A::decode(response.ext()).map_err(|error| Error::BadHeader {
             request,
             address: address.to_owned(),
             error,
         })
     }
 
-    /// The same for an answer whose JSON body is wanted.
+    /// Like [`Client::ask`], but decodes the JSON response body.
     ///
     /// # Errors
-    /// As [`Client::ask`], and [`Error::BadBody`].
+    /// The errors of [`Client::ask`], and [`Error::BadBody`].
     pub async fn ask_for_body<A: DeserializeOwned>(
         &self,
         address: &str,
         request: RequestCode,
         header: &dyn Header,
     ) -> Result<A, Error> {
-        let answer = self.ask(address, request, header, Bytes::new()).await?;
-        body_of(request, address, &answer)
+        let response = self.ask(address, request, header, Bytes::new()).await?;
+        body_of(request, address, &response)
     }
 
-    /// Asks the name servers, one after the other, until one answers; it is asked first for as long as its connection lasts. One that
-    /// is cut off from the brokers hangs up.
+    /// Tries the name servers in order until one responds. That server is preferred for as long as its connection stays
+    /// open. A name server that is partitioned from the brokers closes the connection.
     ///
     /// # Errors
-    /// [`Error::Refused`] by the one that answered, or [`Error::NoAnswer`] of the last if none did.
+    /// [`Error::Refused`] from the server that responded, or the last [`Error::NoAnswer`] if none did.
     pub async fn ask_name_server(
         &self,
         request: RequestCode,
@@ -233,9 +234,9 @@ impl Client {
         let mut failure = Error::NoNameServer;
         for (place, address) in servers.iter().enumerate().cycle().skip(first).take(servers.len()) {
             match self.ask_any(address, request, header, body.clone()).await {
-                Ok(answer) => {
+                Ok(response) => {
                     self.0.current.set(Some(place));
-                    return Ok((address.clone(), success(request, address, answer)?));
+                    return Ok((address.clone(), success(request, address, response)?));
                 }
                 Err(error) => failure = error,
             }
@@ -243,16 +244,16 @@ impl Client {
         Err(failure)
     }
 
-    /// Every name server's address.
+    /// The addresses of all name servers.
     #[must_use]
     pub fn name_servers(&self) -> &[String] {
         &self.0.name_servers
     }
 
-    /// The route of a topic, at most 30 s old.
+    /// Returns the route of a topic, cached for at most 30 s.
     ///
     /// # Errors
-    /// As [`Client::fresh_route`].
+    /// Same as [`Client::fresh_route`].
     pub async fn route(&self, topic: &str) -> Result<Rc<Route>, Error> {
         let known = self.0.routes.borrow().get(topic).cloned();
         match known {
@@ -261,23 +262,24 @@ impl Client {
         }
     }
 
-    /// The route of a topic, asked for now.
+    /// Fetches the route of a topic from a name server and caches it.
     ///
     /// # Errors
-    /// [`Error::Refused`] with TOPIC_NOT_EXIST when no broker has the topic, and as [`Client::ask_name_server`].
+    /// [`Error::Refused`] with TOPIC_NOT_EXIST if no broker has the topic, or the errors of
+    /// [`Client::ask_name_server`].
     pub async fn fresh_route(&self, topic: &str) -> Result<Rc<Route>, Error> {
         let data = self.route_data(topic).await?;
         let route = Rc::new(Route::new(topic, &data, i32::MAX));
-        self.keep_route(topic, &route);
+        self.cache_route(topic, &route);
         Ok(route)
     }
 
-    /// Forgets the route of a topic, since it was wrong.
+    /// Removes a topic's stale route from the cache.
     pub fn forget_route(&self, topic: &str) {
         self.0.routes.borrow_mut().remove(topic);
     }
 
-    pub(crate) fn keep_route(&self, topic: &str, route: &Rc<Route>) {
+    pub(crate) fn cache_route(&self, topic: &str, route: &Rc<Route>) {
         let mut routes = self.0.routes.borrow_mut();
         if routes.len() >= ROUTES_MAX {
             routes.clear();
@@ -291,8 +293,8 @@ impl Client {
             topic: topic.to_owned(),
             accept_standard_json_only: Some(true),
         };
-        let (address, answer) = self.ask_name_server(request, &header, Bytes::new()).await?;
-        let route: TopicRouteData = body_of(request, &address, &answer)?;
+        let (address, response) = self.ask_name_server(request, &header, Bytes::new()).await?;
+        let route: TopicRouteData = body_of(request, &address, &response)?;
         if route
             .topic_queue_mapping_by_broker
             .as_ref()
@@ -303,15 +305,15 @@ impl Client {
         Ok(route)
     }
 
-    /// Whether a topic is static. This client sees the queues of the brokers, and not those that they are parts of.
+    /// Whether a topic is static. This client addresses the brokers' physical queues, not the logical queues.
     pub(crate) fn is_static(&self, topic: &str) -> bool {
         self.0.static_topics.borrow().contains(topic)
     }
 
-    /// Tells a broker which groups this client has.
+    /// Sends a heartbeat with this client's producer and consumer groups to a broker.
     ///
     /// # Errors
-    /// As [`Client::ask`].
+    /// Same as [`Client::ask`].
     pub async fn heartbeat(
         &self,
         address: &str,
@@ -360,7 +362,7 @@ impl Client {
     }
 }
 
-pub(crate) fn no_answer(request: RequestCode, address: &str, error: RequestError) -> Error {
+pub(crate) fn no_response(request: RequestCode, address: &str, error: RequestError) -> Error {
     Error::NoAnswer {
         request,
         address: address.to_owned(),
@@ -368,15 +370,15 @@ pub(crate) fn no_answer(request: RequestCode, address: &str, error: RequestError
     }
 }
 
-pub(crate) fn success(request: RequestCode, address: &str, answer: Frame) -> Result<Frame, Error> {
-    match answer.response_code() {
-        ResponseCode::SUCCESS => Ok(answer),
-        _ => Err(Error::refused(request, address, &answer)),
+pub(crate) fn success(request: RequestCode, address: &str, response: Frame) -> Result<Frame, Error> {
+    match response.response_code() {
+        ResponseCode::SUCCESS => Ok(response),
+        _ => Err(Error::refused(request, address, &response)),
     }
 }
 
-pub(crate) fn body_of<A: DeserializeOwned>(request: RequestCode, address: &str, answer: &Frame) -> Result<A, Error> {
-    from_slice(answer.body()).map_err(|error| Error::BadBody {
+pub(crate) fn body_of<A: DeserializeOwned>(request: RequestCode, address: &str, response: &Frame) -> Result<A, Error> {
+    from_slice(response.body()).map_err(|error| Error::BadBody {
         request,
         address: address.to_owned(),
         error,

@@ -1,4 +1,4 @@
-//! What the environment says of who asks and how: the same for every tool.
+//! Credentials and TLS settings from environment variables, shared by all tools.
 
 use auth::Credentials;
 use remoting::tls::{CONFIG_FILE, TlsOptions};
@@ -7,18 +7,18 @@ fn variable(name: &str) -> Option<String> {
     std::env::var(name).ok().filter(|value| !value.is_empty())
 }
 
-/// Who signs requests: RINGMQ_ACCESS_KEY and RINGMQ_SECRET_KEY, if both are set.
+/// Returns the credentials in RINGMQ_ACCESS_KEY and RINGMQ_SECRET_KEY, if both are set.
 #[must_use]
 pub fn credentials() -> Option<Credentials> {
     let (access, secret) = (variable("RINGMQ_ACCESS_KEY")?, variable("RINGMQ_SECRET_KEY")?);
     Some(Credentials::new(&access, &secret))
 }
 
-/// With RINGMQ_TLS=true this process speaks TLS to servers from now on, with the certificates of RocketMQ's tls.properties (RINGMQ_TLS_CONFIG), if
-/// there are some.
+/// Enables TLS for this process's outgoing connections if RINGMQ_TLS=true. Uses the certificates in RocketMQ's
+/// tls.properties (RINGMQ_TLS_CONFIG), if any.
 ///
 /// # Errors
-/// A file that cannot be used, with its name.
+/// A TLS file is unusable. The error names the file.
 pub async fn speak_tls() -> Result<(), String> {
     if variable("RINGMQ_TLS").as_deref() != Some("true") {
         return Ok(());

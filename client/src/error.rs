@@ -1,4 +1,4 @@
-//! Why a call did not do what it was asked for.
+//! Client errors.
 
 use protocol::body::BodyError;
 use protocol::frame::Frame;
@@ -15,86 +15,68 @@ use std::time::Duration;
 /// Why a call failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
-    /// There is no answer.
+    /// The request got no response.
     #[error("{request} to {address}: {error}")]
     NoAnswer {
-        /// What was asked.
         request: RequestCode,
-        /// Who was asked.
         address: String,
-        /// What happened instead.
         error: RequestError,
     },
-    /// The server says no.
-    #[error("{request} to {address} was answered with {code}: {remark}")]
+    /// The server rejected the request.
+    #[error("{request} to {address} failed with {code}: {remark}")]
     Refused {
-        /// What was asked.
         request: RequestCode,
-        /// Who was asked.
         address: String,
-        /// The server's code.
         code: ResponseCode,
-        /// The server's reason.
         remark: String,
     },
-    /// An answer without a field that it must have.
-    #[error("the answer of {address} to {request}: {error}")]
+    /// The response header has a missing or invalid field.
+    #[error("invalid response from {address} to {request}: {error}")]
     BadHeader {
-        /// What was asked.
         request: RequestCode,
-        /// Who answered.
         address: String,
-        /// What is wrong.
         error: HeaderError,
     },
-    /// An answer with a body that is none.
-    #[error("the answer of {address} to {request}: {error}")]
+    /// The response body is invalid.
+    #[error("invalid response from {address} to {request}: {error}")]
     BadBody {
-        /// What was asked.
         request: RequestCode,
-        /// Who answered.
         address: String,
-        /// What is wrong.
         error: BodyError,
     },
-    /// An answer with records that are none.
-    #[error("a record that the broker sent: {0}")]
+    /// The response contains an invalid record.
+    #[error("invalid record in the broker's response: {0}")]
     BadRecord(#[from] RecordError),
-    /// An answer to a pop whose texts are none.
-    #[error("what the broker says of popped messages: {0}")]
+    /// A pop response has invalid offset fields.
+    #[error("invalid pop response: {0}")]
     BadPop(#[from] BadPopText),
-    /// No name server is known.
-    #[error("no name server is given; give namesrvAddr as host:port, several separated by ;")]
+    /// No name server is configured.
+    #[error("no name server is configured; set namesrvAddr to host:port, separating multiple addresses with ;")]
     NoNameServer,
-    /// The topic has no queue that this could go to.
+    /// The topic has no writable or readable queue.
     #[error("topic {topic} has no queue that can be {wanted}")]
     NoQueue {
-        /// The topic.
         topic: String,
         /// `written` or `read`.
         wanted: &'static str,
     },
-    /// No broker of that name has an address.
+    /// The route has no address for the broker name.
     #[error("no address is known for broker {broker_name}")]
-    NoBroker {
-        /// The name.
-        broker_name: String,
-    },
-    /// No master is registered, so nobody can make a topic.
-    #[error("the name server knows no master; is a broker running and registered?")]
+    NoBroker { broker_name: String },
+    /// No master is registered, so a topic cannot be created.
+    #[error("no master is registered with the name server; check that a broker is running")]
     NoMaster,
-    /// A topic that was made stays unknown to the name servers.
-    #[error("topic {topic} was made, and {limit:?} later no name server knows it")]
+    /// A newly created topic did not appear on the name servers in time.
+    #[error("topic {topic} was created, but did not appear on the name servers within {limit:?}")]
     TopicNotSeen {
-        /// The topic.
         topic: String,
-        /// How long it was waited for.
+        /// The timeout that expired.
         limit: Duration,
     },
-    /// A batch that cannot be one.
+    /// The messages do not form a valid batch.
     #[error("these messages cannot be sent as a batch: {0}")]
     BadBatch(String),
-    /// An id that is none.
+    /// An invalid message ID.
     #[error(transparent)]
     BadId(#[from] IdError),
 }
@@ -106,7 +88,7 @@ impl From<BatchError> for Error {
 }
 
 impl Error {
-    /// The code that a server refused with.
+    /// The response code, if a server rejected the request.
     #[must_use]
     pub fn code(&self) -> Option<ResponseCode> {
         match self {
@@ -115,12 +97,12 @@ impl Error {
         }
     }
 
-    pub(crate) fn refused(request: RequestCode, address: &str, answer: &Frame) -> Error {
+    pub(crate) fn refused(request: RequestCode, address: &str, response: &Frame) -> Error {
         Error::Refused {
             request,
             address: address.to_owned(),
-            code: answer.response_code(),
-            remark: answer.remark().map(std::borrow::Cow::into_owned).unwrap_or_default(),
+            code: response.response_code(),
+            remark: response.remark().map(std::borrow::Cow::into_owned).unwrap_or_default(),
         }
     }
 }

@@ -1,8 +1,8 @@
-//! What bench, tools and tests call: producers, consumers and admin requests, in the real and in the simulated world.
+//! Producers, consumers and admin requests for benchmarks, tools and tests, on real and simulated networks.
 //!
-//! A [`Client`] belongs to one core. It knows name servers, keeps routes and one connection to each server; [`Producer`],
-//! [`PullConsumer`] and [`Admin`] are thin parts over it. None of them has a task of its own that outlives a call, except
-//! the heartbeats that [`Client::keep_alive`] is asked for.
+//! A [`Client`] belongs to one core. It holds the name server list, a route cache and one connection per server.
+//! [`Producer`], [`PullConsumer`] and [`Admin`] are thin wrappers around it. None of them runs a background task,
+//! except for the heartbeats started by [`Client::keep_alive`].
 
 mod admin;
 mod core;

@@ -1,6 +1,6 @@
-//! Popping: the broker gives messages out and hides them from others for a while, and each is acknowledged by itself.
+//! Pop consumption: a delivered message is invisible to other consumers for a time, and is acknowledged individually.
 
-use crate::core::{Client, no_answer};
+use crate::core::{Client, no_response};
 use crate::error::Error;
 use crate::message::ReceivedMessage;
 use crate::pull_consumer::HOLD_MARGIN;
@@ -18,27 +18,26 @@ use protocol::response_code::ResponseCode;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// How to pop.
+/// Options of a pop request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PopOptions {
-    /// Messages at most; the broker gives no more than 32.
+    /// Maximum number of messages. The broker returns at most 32.
     pub max: i32,
-    /// How long nobody else gets them.
+    /// How long the messages stay invisible to other consumers.
     pub invisible: Duration,
-    /// How long the broker may wait for a message to come; zero: not at all.
+    /// Long-polling timeout. Zero disables long polling.
     pub hold: Duration,
 }
 
-/// A message in hand.
+/// An in-flight message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Popped {
-    /// The message.
     pub message: ReceivedMessage,
-    /// By which the broker knows it again.
+    /// Identifies this delivery to the broker.
     pub receipt: ReceiptHandle,
 }
 
-/// Pops for one consumer group.
+/// Pops messages for one consumer group.
 #[derive(Clone, Debug)]
 pub struct PopConsumer {
     client: Client,
@@ -46,7 +45,6 @@ pub struct PopConsumer {
 }
 
 impl PopConsumer {
-    /// A consumer of that group.
     #[must_use]
     pub fn new(client: &Client, group: &str) -> PopConsumer {
         PopConsumer {
@@ -55,10 +53,10 @@ impl PopConsumer {
         }
     }
 
-    /// Takes messages out of a queue, or out of any queue of the broker if its number is -1. None is no error.
+    /// Pops messages from a queue, or from any queue of the broker if the queue ID is -1. The result may be empty.
     ///
     /// # Errors
-    /// No answer, or a refusal by the broker.
+    /// The broker did not respond, or rejected the request.
     pub async fn pop(&self, queue: &RouteQueue, options: &PopOptions) -> Result<Vec<Popped>, Error> {
         let address = self.address(queue).await?;
         let request = RequestCode::POP_MESSAGE;
@@ -78,21 +76,21 @@ impl PopConsumer {
         };
         let limit = self.client.request_limit().max(options.hold + HOLD_MARGIN);
         let rpc = self.client.rpc();
-        let answer = rpc
+        let response = rpc
             .invoke(&address, request, |writer| header.encode(writer), Bytes::new(), limit)
             .await;
-        let answer = answer.map_err(|error| no_answer(request, &address, error))?;
-        match answer.response_code() {
-            ResponseCode::SUCCESS => popped(&address, queue, answer),
+        let response = response.map_err(|error| no_response(request, &address, error))?;
+        match response.response_code() {
+            ResponseCode::SUCCESS => popped(&address, queue, response),
             ResponseCode::POLLING_TIMEOUT | ResponseCode::POLLING_FULL => Ok(Vec::new()),
-            _ => Err(Error::refused(request, &address, &answer)),
+            _ => Err(Error::refused(request, &address, &response)),
         }
     }
 
-    /// Says that a message is done.
+    /// Acknowledges a message.
     ///
     /// # Errors
-    /// No answer, or a refusal by the broker.
+    /// The broker did not respond, or rejected the request.
     pub async fn acknowledge(&self, popped: &Popped) -> Result<(), Error> {
         let header = AckMessageRequest {
             consumer_group: self.group.to_string(),
@@ -103,16 +101,17 @@ impl PopConsumer {
             lite_topic: None,
         };
         let address = self.address(&queue_of(popped)).await?;
-        let asked = self
+        let pending = self
             .client
             .ask(&address, RequestCode::ACK_MESSAGE, &header, Bytes::new());
-        asked.await.map(drop)
+        pending.await.map(drop)
     }
 
-    /// Keeps a message for so long from now on, or gives it back at once if that is zero. The message has another receipt then.
+    /// Sets a message's invisible time, counted from now, and updates its receipt handle. Zero makes the message
+    /// visible immediately.
     ///
     /// # Errors
-    /// No answer, or a refusal by the broker: somebody else may have the message already.
+    /// The broker did not respond, or rejected the request. The message may already have been redelivered.
     pub async fn keep(&self, popped: &mut Popped, time: Duration) -> Result<(), Error> {
         let header = ChangeInvisibleTimeRequest {
             consumer_group: self.group.to_string(),
@@ -150,9 +149,9 @@ fn millis(time: Duration) -> i64 {
     i64::try_from(time.as_millis()).unwrap_or(i64::MAX)
 }
 
-/// The messages of an answer, each with its receipt as Java's client makes it.
-fn popped(address: &str, queue: &RouteQueue, answer: Frame) -> Result<Vec<Popped>, Error> {
-    let fields = PopMessageResponse::decode(answer.ext()).map_err(|error| Error::BadHeader {
+/// Decodes the messages of a pop response and builds their receipt handles as the Java client does.
+fn popped(address: &str, queue: &RouteQueue, response: Frame) -> Result<Vec<Popped>, Error> {
+    let fields = PopMessageResponse::decode(response.ext()).map_err(|error| Error::BadHeader {
         request: RequestCode::POP_MESSAGE,
         address: address.to_owned(),
         error,
@@ -163,7 +162,7 @@ fn popped(address: &str, queue: &RouteQueue, answer: Frame) -> Result<Vec<Popped
         order_counts: fields.order_count_info.unwrap_or_default(),
     };
     let queues = texts.read()?;
-    let body = answer.into_body();
+    let body = response.into_body();
     let mut all = Vec::new();
     for record in Records::new(&body) {
         let message = ReceivedMessage::new(&record?, &body);
@@ -171,7 +170,7 @@ fn popped(address: &str, queue: &RouteQueue, answer: Frame) -> Result<Vec<Popped
             let offsets = queue.messages.iter().map(|message| message.0);
             queue.queue_id == message.queue_id && offsets.into_iter().any(|offset| offset == message.queue_offset)
         });
-        // What has no receipt cannot be acknowledged, and comes again.
+        // A message without a receipt handle cannot be acknowledged. The broker will redeliver it.
         let Some(of_message) = of_message else { continue };
         all.push(Popped {
             receipt: ReceiptHandle {

@@ -1,6 +1,6 @@
-//! Reading queues, and the offsets of consumer groups.
+//! Pull consumption and consumer offsets.
 
-use crate::core::{Client, no_answer};
+use crate::core::{Client, no_response};
 use crate::error::Error;
 use crate::message::ReceivedMessage;
 use crate::route::RouteQueue;
@@ -23,49 +23,48 @@ use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// Time for the answer beyond the time that the broker may hold a pull or a pop.
+/// Added to the long-polling timeout of a pull or pop to get the request timeout.
 pub(crate) const HOLD_MARGIN: Duration = Duration::from_secs(10);
 
-/// How a pull went.
+/// The outcome of a pull.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PullStatus {
-    /// There are messages.
+    /// Messages were found.
     Found,
-    /// There is nothing new.
+    /// There are no new messages.
     NoNewMessage,
-    /// There are messages, but none that matches.
+    /// There are new messages, but none matches the filter.
     NoMatchedMessage,
-    /// The offset is outside of the queue.
+    /// The offset is outside the queue's range.
     OffsetIllegal,
 }
 
-/// What a pull brought.
+/// The result of a pull.
 #[derive(Clone, Debug)]
 pub struct PullResult {
-    /// How it went.
     pub status: PullStatus,
-    /// Where to go on.
+    /// The offset for the next pull.
     pub next_begin_offset: i64,
-    /// Begin of the queue.
+    /// The queue's minimum offset.
     pub min_offset: i64,
-    /// End of the queue.
+    /// The queue's maximum offset.
     pub max_offset: i64,
-    /// The broker id that the broker wants to be asked next.
+    /// The broker ID suggested for the next pull.
     pub suggested_broker_id: i64,
-    /// The records, one behind the other.
+    /// The concatenated records.
     pub records: Bytes,
 }
 
 impl PullResult {
-    /// The records in place: what a bench counts.
+    /// Iterates over the records without copying them.
     pub fn views(&self) -> impl Iterator<Item = Result<RecordView<'_>, RecordError>> {
         Records::new(&self.records)
     }
 
-    /// The messages.
+    /// Decodes the messages.
     ///
     /// # Errors
-    /// The first record that is none.
+    /// The error of the first invalid record.
     pub fn messages(&self) -> Result<Vec<ReceivedMessage>, RecordError> {
         self.views()
             .map(|record| record.map(|record| ReceivedMessage::new(&record, &self.records)))
@@ -73,18 +72,18 @@ impl PullResult {
     }
 }
 
-/// How to pull.
+/// Options of a pull request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PullOptions {
-    /// Messages at most.
+    /// Maximum number of messages.
     pub max: i32,
-    /// How long the broker may wait for a message to come; zero: not at all.
+    /// Long-polling timeout. Zero disables long polling.
     pub hold: Duration,
-    /// Tags wanted: `*`, or `A || B`.
+    /// Tag expression: `*`, or `A || B`.
     pub tags: String,
-    /// Messages wanted, as a SQL92 expression over their properties, instead of tags.
+    /// An SQL92 expression over message properties. Overrides `tags`.
     pub sql: Option<String>,
-    /// An offset to be saved for the group along with this pull.
+    /// A consumer offset to commit with this pull.
     pub commit: Option<i64>,
 }
 
@@ -100,17 +99,16 @@ impl Default for PullOptions {
     }
 }
 
-/// Reads queues for one consumer group.
+/// Pulls messages for one consumer group.
 #[derive(Clone, Debug)]
 pub struct PullConsumer {
     client: Client,
     group: Rc<str>,
-    /// The broker id that each queue's broker wanted to be asked.
+    /// The broker ID suggested for the next pull of each queue.
     suggested: Rc<RefCell<HashMap<RouteQueue, i64>>>,
 }
 
 impl PullConsumer {
-    /// A consumer of that group.
     #[must_use]
     pub fn new(client: &Client, group: &str) -> PullConsumer {
         PullConsumer {
@@ -120,31 +118,31 @@ impl PullConsumer {
         }
     }
 
-    /// The queues of a topic.
+    /// Returns the readable queues of a topic.
     ///
     /// # Errors
-    /// As [`Client::fresh_route`].
+    /// Same as [`Client::fresh_route`].
     pub async fn queues(&self, topic: &str) -> Result<Vec<RouteQueue>, Error> {
         Ok(self.client.route(topic).await?.read_queues.clone())
     }
 
-    /// Reads from a queue offset on.
+    /// Pulls messages starting at a queue offset.
     ///
     /// # Errors
-    /// No answer, or a refusal by the broker. A pull that finds nothing is no error.
+    /// The broker did not respond, or rejected the request. An empty pull is not an error.
     pub async fn pull(&self, queue: &RouteQueue, offset: i64, options: &PullOptions) -> Result<PullResult, Error> {
         let wanted = self.suggested.borrow().get(queue).copied().unwrap_or(0);
         let address = self.address(queue, wanted).await?;
         let request = RequestCode::PULL_MESSAGE;
         let header = self.header(queue, offset, options);
         let limit = self.client.request_limit().max(options.hold + HOLD_MARGIN);
-        let answer = self
+        let response = self
             .client
             .rpc()
             .invoke(&address, request, |writer| header.encode(writer), Bytes::new(), limit)
             .await;
-        let answer = answer.map_err(|error| no_answer(request, &address, error))?;
-        let result = PullConsumer::result(&address, answer)?;
+        let response = response.map_err(|error| no_response(request, &address, error))?;
+        let result = PullConsumer::result(&address, response)?;
         if result.suggested_broker_id != wanted {
             self.suggested
                 .borrow_mut()
@@ -153,10 +151,10 @@ impl PullConsumer {
         Ok(result)
     }
 
-    /// Puts a pull onto a connection and gives the answer to wait for; it is read by [`PullConsumer::result`].
+    /// Starts a pull on a connection and returns the pending response. Decode it with [`PullConsumer::result`].
     ///
     /// # Errors
-    /// When the connection is closed or has too many requests under way.
+    /// The connection is closed or has too many in-flight requests.
     pub fn start_pull(
         &self,
         connection: &Rc<Connection>,
@@ -168,32 +166,32 @@ impl PullConsumer {
         connection.request(RequestCode::PULL_MESSAGE, |writer| header.encode(writer), Bytes::new())
     }
 
-    /// Reads the answer to a pull.
+    /// Decodes a pull response.
     ///
     /// # Errors
     /// [`Error::Refused`] and [`Error::BadHeader`].
-    pub fn result(address: &str, answer: Frame) -> Result<PullResult, Error> {
+    pub fn result(address: &str, response: Frame) -> Result<PullResult, Error> {
         let request = RequestCode::PULL_MESSAGE;
-        let status = match answer.response_code() {
+        let status = match response.response_code() {
             ResponseCode::SUCCESS => PullStatus::Found,
             ResponseCode::PULL_NOT_FOUND => PullStatus::NoNewMessage,
             ResponseCode::PULL_RETRY_IMMEDIATELY => PullStatus::NoMatchedMessage,
             ResponseCode::PULL_OFFSET_MOVED => PullStatus::OffsetIllegal,
-            _ => return Err(Error::refused(request, address, &answer)),
+            _ => return Err(Error::refused(request, address, &response)),
         };
-        let response = PullResponse::decode(answer.ext()).map_err(|error| Error::BadHeader {
+        let fields = PullResponse::decode(response.ext()).map_err(|error| Error::BadHeader {
             request,
             address: address.to_owned(),
             error,
         })?;
         Ok(PullResult {
             status,
-            next_begin_offset: response.next_begin_offset,
-            min_offset: response.min_offset,
-            max_offset: response.max_offset,
-            suggested_broker_id: response.suggest_which_broker_id,
+            next_begin_offset: fields.next_begin_offset,
+            min_offset: fields.min_offset,
+            max_offset: fields.max_offset,
+            suggested_broker_id: fields.suggest_which_broker_id,
             records: if status == PullStatus::Found {
-                answer.into_body()
+                response.into_body()
             } else {
                 Bytes::new()
             },
@@ -231,23 +229,23 @@ impl PullConsumer {
         }
     }
 
-    /// Begin of a queue.
+    /// Returns the minimum offset of a queue.
     ///
     /// # Errors
-    /// As [`Client::ask`].
+    /// Same as [`Client::ask`].
     pub async fn min_offset(&self, queue: &RouteQueue) -> Result<i64, Error> {
         let header = GetMinOffsetRequest {
             topic: queue.topic.to_string(),
             queue_id: queue.queue_id,
         };
-        let answer: GetMinOffsetResponse = self.ask(queue, RequestCode::GET_MIN_OFFSET, &header).await?;
-        Ok(answer.offset)
+        let response: GetMinOffsetResponse = self.ask(queue, RequestCode::GET_MIN_OFFSET, &header).await?;
+        Ok(response.offset)
     }
 
-    /// End of a queue: the offset that the next message gets.
+    /// Returns the maximum offset of a queue, which is the offset of the next message.
     ///
     /// # Errors
-    /// As [`Client::ask`].
+    /// Same as [`Client::ask`].
     pub async fn max_offset(&self, queue: &RouteQueue) -> Result<i64, Error> {
         let (topic, queue_id) = (queue.topic.to_string(), queue.queue_id);
         let header = GetMaxOffsetRequest {
@@ -255,14 +253,14 @@ impl PullConsumer {
             queue_id,
             committed: true,
         };
-        let answer: GetMaxOffsetResponse = self.ask(queue, RequestCode::GET_MAX_OFFSET, &header).await?;
-        Ok(answer.offset)
+        let response: GetMaxOffsetResponse = self.ask(queue, RequestCode::GET_MAX_OFFSET, &header).await?;
+        Ok(response.offset)
     }
 
-    /// Offset of the first message stored at that time (milliseconds since 1970) or later.
+    /// Returns the offset of the first message stored at or after `timestamp` (milliseconds since 1970).
     ///
     /// # Errors
-    /// As [`Client::ask`].
+    /// Same as [`Client::ask`].
     pub async fn search_offset(&self, queue: &RouteQueue, timestamp: i64) -> Result<i64, Error> {
         let header = SearchOffsetRequest {
             topic: queue.topic.to_string(),
@@ -271,30 +269,31 @@ impl PullConsumer {
             timestamp,
             boundary_type: None,
         };
-        let answer: SearchOffsetResponse = self
+        let response: SearchOffsetResponse = self
             .ask(queue, RequestCode::SEARCH_OFFSET_BY_TIMESTAMP, &header)
             .await?;
-        Ok(answer.offset)
+        Ok(response.offset)
     }
 
-    /// When the first message of a queue was stored, in milliseconds since 1970; negative if there is none.
+    /// Returns the store time of a queue's first message in milliseconds since 1970, or a negative value if it is
+    /// empty.
     ///
     /// # Errors
-    /// As [`Client::ask`].
+    /// Same as [`Client::ask`].
     pub async fn earliest_store_time(&self, queue: &RouteQueue) -> Result<i64, Error> {
         let header = GetEarliestMsgStoretimeRequest {
             topic: queue.topic.to_string(),
             queue_id: queue.queue_id,
         };
         let request = RequestCode::GET_EARLIEST_MSG_STORETIME;
-        let answer: GetEarliestMsgStoretimeResponse = self.ask(queue, request, &header).await?;
-        Ok(answer.timestamp)
+        let response: GetEarliestMsgStoretimeResponse = self.ask(queue, request, &header).await?;
+        Ok(response.timestamp)
     }
 
-    /// How far the group has consumed a queue; `None` if the broker does not know.
+    /// Returns the group's consumer offset for a queue, or `None` if the broker has none.
     ///
     /// # Errors
-    /// As [`Client::ask`].
+    /// Same as [`Client::ask`].
     pub async fn committed_offset(&self, queue: &RouteQueue) -> Result<Option<i64>, Error> {
         let header = QueryConsumerOffsetRequest {
             consumer_group: self.group.to_string(),
@@ -302,18 +301,18 @@ impl PullConsumer {
             queue_id: queue.queue_id,
             set_zero_if_not_found: Some(false),
         };
-        let asked = self.ask(queue, RequestCode::QUERY_CONSUMER_OFFSET, &header).await;
-        match asked {
+        let result = self.ask(queue, RequestCode::QUERY_CONSUMER_OFFSET, &header).await;
+        match result {
             Ok(QueryConsumerOffsetResponse { offset }) => Ok(Some(offset)),
             Err(error) if error.code() == Some(ResponseCode::QUERY_NOT_FOUND) => Ok(None),
             Err(error) => Err(error),
         }
     }
 
-    /// Saves how far the group has consumed a queue.
+    /// Commits the group's consumer offset for a queue.
     ///
     /// # Errors
-    /// As [`Client::ask`].
+    /// Same as [`Client::ask`].
     pub async fn commit_offset(&self, queue: &RouteQueue, offset: i64) -> Result<(), Error> {
         let header = UpdateConsumerOffsetRequest {
             consumer_group: self.group.to_string(),

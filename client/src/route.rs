@@ -1,4 +1,4 @@
-//! Where the queues of a topic are.
+//! Topic routes: the queues of a topic and the addresses of their brokers.
 
 use crate::error::Error;
 use protocol::body::route::TopicRouteData;
@@ -9,28 +9,25 @@ use std::rc::Rc;
 /// One queue of a topic.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct RouteQueue {
-    /// The topic.
     pub topic: Rc<str>,
-    /// The broker group that has it.
     pub broker_name: Rc<str>,
-    /// Its number there.
     pub queue_id: i32,
 }
 
-/// A route, ready for use.
+/// A topic route, expanded into queue lists.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Route {
-    /// Queues that can be written, on broker groups that have a master.
+    /// Writable queues of replica groups that have a master.
     pub write_queues: Vec<RouteQueue>,
-    /// Queues that can be read.
+    /// Readable queues.
     pub read_queues: Vec<RouteQueue>,
-    /// Addresses by broker name and broker id; id 0 is the master.
+    /// Addresses by broker name and broker ID; ID 0 is the master.
     pub brokers: BTreeMap<String, BTreeMap<i64, String>>,
 }
 
 impl Route {
-    /// From a name server's answer. `queues_max` bounds the queues to be written, for a topic that does not exist yet and
-    /// uses its template's route.
+    /// Builds a route from a name server's response. `queues_max` limits the writable queues per broker, for a topic
+    /// that does not exist yet and uses the template topic's route.
     #[must_use]
     pub fn new(topic: &str, data: &TopicRouteData, queues_max: i32) -> Route {
         let brokers: BTreeMap<_, _> = data
@@ -70,7 +67,7 @@ impl Route {
         self.brokers.get(broker_name)?.get(&0).map(String::as_str)
     }
 
-    /// The address of the master that has a queue.
+    /// Returns the address of a queue's master.
     ///
     /// # Errors
     /// [`Error::NoBroker`]
@@ -81,7 +78,7 @@ impl Route {
         })
     }
 
-    /// The address of the broker with that id, else of the smallest id.
+    /// Returns the address of the broker with this ID, falling back to the broker with the smallest ID.
     #[must_use]
     pub fn address(&self, broker_name: &str, broker_id: i64) -> Option<&str> {
         let addresses = self.brokers.get(broker_name)?;
@@ -123,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn only_masters_with_permission_are_written() {
+    fn only_masters_with_write_permission_have_write_queues() {
         let route = Route::new("T", &data(), i32::MAX);
         let names = |queues: &[RouteQueue]| {
             queues
@@ -137,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn another_broker_of_the_group_stands_in_for_reads() {
+    fn reads_fall_back_to_another_broker_of_the_group() {
         let route = Route::new("T", &data(), 4);
         assert_eq!(route.address("a", 1), Some("a:1"));
         assert_eq!(route.address("b", 0), Some("b:2"));

@@ -1,4 +1,4 @@
-//! Making a topic where it is missing, so that a tool or a test can use it at once.
+//! Creates missing topics and waits for their routes, so that tools and tests can use them immediately.
 
 use crate::admin::Admin;
 use crate::error::Error;
@@ -9,29 +9,30 @@ use std::rc::Rc;
 use std::time::Duration;
 
 /// How long a new topic may take to reach the name servers.
-const SEEN_LIMIT: Duration = Duration::from_secs(10);
-/// Time between two looks.
-const LOOK_INTERVAL: Duration = Duration::from_millis(20);
-/// Topics that one request makes.
-const AT_ONCE: usize = 1000;
+const ROUTE_TIMEOUT: Duration = Duration::from_secs(10);
+/// Interval between route queries.
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// Maximum number of topics created by one request.
+const TOPICS_PER_REQUEST: usize = 1000;
 
 impl Admin {
-    /// The route of a topic, which is made with `queues` queues on every master if no broker has it.
+    /// Returns the route of a topic. If no broker has it, creates it with `queues` queues on every master.
     ///
     /// # Errors
-    /// As [`Admin::ensure_topics`].
+    /// Same as [`Admin::ensure_topics`].
     pub async fn ensure_topic(&self, topic: &str, queues: i32) -> Result<Rc<Route>, Error> {
         let mut routes = self.ensure_topics(&[topic.to_owned()], queues).await?;
         routes.pop().ok_or_else(|| Error::TopicNotSeen {
             topic: topic.to_owned(),
-            limit: SEEN_LIMIT,
+            limit: ROUTE_TIMEOUT,
         })
     }
 
-    /// The routes of topics, in their order. Those that no broker has are made, with `queues` queues on every master.
+    /// Returns the routes of `topics`, in order. Creates missing topics with `queues` queues on every master.
     ///
     /// # Errors
-    /// [`Error::NoMaster`] and [`Error::TopicNotSeen`]; and as [`Admin::cluster_info`] and [`Admin::create_topic`].
+    /// [`Error::NoMaster`], [`Error::TopicNotSeen`], or the errors of [`Admin::cluster_info`] and
+    /// [`Admin::create_topic`].
     pub async fn ensure_topics(&self, topics: &[String], queues: i32) -> Result<Vec<Rc<Route>>, Error> {
         let (mut routes, mut missing) = (Vec::with_capacity(topics.len()), Vec::new());
         for topic in topics {
@@ -46,15 +47,15 @@ impl Admin {
             }
             routes.push(route);
         }
-        let mut made = self.make_topics(&missing).await?.into_iter();
-        // One that is missing has its place among those that were made.
+        let mut created = self.create_missing_topics(&missing).await?.into_iter();
+        // Fill each gap with the next created route: both lists are in the same order.
         Ok(routes
             .into_iter()
-            .filter_map(|route| route.or_else(|| made.next()))
+            .filter_map(|route| route.or_else(|| created.next()))
             .collect())
     }
 
-    async fn make_topics(&self, missing: &[TopicConfig]) -> Result<Vec<Rc<Route>>, Error> {
+    async fn create_missing_topics(&self, missing: &[TopicConfig]) -> Result<Vec<Rc<Route>>, Error> {
         if missing.is_empty() {
             return Ok(Vec::new());
         }
@@ -65,8 +66,8 @@ impl Admin {
             return Err(Error::NoMaster);
         }
         for master in &masters {
-            for some in missing.chunks(AT_ONCE) {
-                self.create_some(master, some).await?;
+            for some in missing.chunks(TOPICS_PER_REQUEST) {
+                self.create_chunk(master, some).await?;
             }
         }
         let mut routes = Vec::with_capacity(missing.len());
@@ -76,13 +77,13 @@ impl Admin {
         Ok(routes)
     }
 
-    /// A broker tells its name servers of all its topics after each request, so many are made by one.
-    async fn create_some(&self, master: &str, topics: &[TopicConfig]) -> Result<(), Error> {
+    /// Uses one request if possible, because a broker registers all its topics again after each request.
+    async fn create_chunk(&self, master: &str, topics: &[TopicConfig]) -> Result<(), Error> {
         if topics.len() > 1 {
             match self.create_topics(master, topics).await {
-                // Brokers before RocketMQ 5.3 take one at a time.
+                // Brokers before RocketMQ 5.3 create only one topic per request.
                 Err(error) if error.code() == Some(ResponseCode::REQUEST_CODE_NOT_SUPPORTED) => {}
-                made => return made,
+                result => return result,
             }
         }
         for topic in topics {
@@ -91,20 +92,20 @@ impl Admin {
         Ok(())
     }
 
-    /// Every master registers a topic by itself; the route is complete when it has queues on all of them.
+    /// Waits until the route has queues on all masters. Each master registers the topic independently.
     async fn await_topic(&self, topic: &str, masters: usize) -> Result<Rc<Route>, Error> {
         let seen = async {
             loop {
                 match self.known_route(topic).await? {
                     Some(route) if route.brokers.len() >= masters => return Ok(route),
-                    _ => runtime::sleep(LOOK_INTERVAL).await,
+                    _ => runtime::sleep(POLL_INTERVAL).await,
                 }
             }
         };
-        runtime::timeout(SEEN_LIMIT, seen).await.unwrap_or_else(|_late| {
+        runtime::timeout(ROUTE_TIMEOUT, seen).await.unwrap_or_else(|_late| {
             Err(Error::TopicNotSeen {
                 topic: topic.to_owned(),
-                limit: SEEN_LIMIT,
+                limit: ROUTE_TIMEOUT,
             })
         })
     }

@@ -1,4 +1,4 @@
-//! Transactions: messages that nobody sees before their producer has decided.
+//! Transactional messages, which consumers cannot see until the producer commits them.
 
 use crate::error::Error;
 use crate::message::Message;
@@ -10,14 +10,14 @@ use protocol::message::properties::names;
 use protocol::message::sys_flag::{TRANSACTION_COMMIT, TRANSACTION_ROLLBACK};
 use protocol::request_code::RequestCode;
 
-/// What a producer says of its transaction.
+/// The outcome that a producer reports for a transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Decision {
-    /// Consumers get the message.
+    /// Deliver the message.
     Commit,
-    /// Nobody does.
+    /// Discard the message.
     Rollback,
-    /// The broker is to ask again.
+    /// Undecided: the broker will check the transaction again.
     Unknown,
 }
 
@@ -32,7 +32,7 @@ impl Decision {
 }
 
 impl Producer {
-    /// The message as the half of a transaction: [`Producer::send_to`] sends it, [`Producer::end_transaction`] decides on it.
+    /// Marks a message as a half message. Send it with [`Producer::send_to`], then call [`Producer::end_transaction`].
     #[must_use]
     pub fn half(&self, message: Message) -> Message {
         message
@@ -40,10 +40,10 @@ impl Producer {
             .property(names::PGROUP, self.group())
     }
 
-    /// The request that decides on a half message.
+    /// Builds the request that commits or rolls back a half message.
     ///
     /// # Errors
-    /// When the answer to the half has no offset message id.
+    /// The send result has no valid offset message ID.
     pub fn end_of(&self, half: &SendResult, decision: Decision) -> Result<EndTransactionRequest, Error> {
         let id = OffsetMessageId::decode(&half.offset_message_id)?;
         Ok(EndTransactionRequest {
@@ -58,10 +58,10 @@ impl Producer {
         })
     }
 
-    /// Decides on a half message, and waits for the broker to say that it has heard. Deciding the same again harms nothing.
+    /// Commits or rolls back a half message and waits for the broker's response. Idempotent.
     ///
     /// # Errors
-    /// No answer, or a refusal by the broker.
+    /// The broker did not respond, or rejected the request.
     pub async fn end_transaction(&self, half: &SendResult, decision: Decision) -> Result<(), Error> {
         let end = self.end_of(half, decision)?;
         let address = self.address_of(&half.queue).await?;
@@ -69,18 +69,18 @@ impl Producer {
         self.client().ask(&address, code, &end, Bytes::new()).await.map(drop)
     }
 
-    /// What a producer answers, oneway, to a broker that asks about a half message.
+    /// Builds the one-way request with which a producer replies to a transaction check.
     #[must_use]
-    pub fn answer_to(&self, question: CheckTransactionStateRequest, decision: Decision) -> EndTransactionRequest {
+    pub fn answer_to(&self, check: CheckTransactionStateRequest, decision: Decision) -> EndTransactionRequest {
         EndTransactionRequest {
-            topic: question.topic,
+            topic: check.topic,
             producer_group: self.group().to_owned(),
-            tran_state_table_offset: question.tran_state_table_offset,
-            commit_log_offset: question.commit_log_offset,
+            tran_state_table_offset: check.tran_state_table_offset,
+            commit_log_offset: check.commit_log_offset,
             commit_or_rollback: decision.sys_flag(),
             from_transaction_check: true,
-            msg_id: question.msg_id.unwrap_or_default(),
-            transaction_id: question.transaction_id,
+            msg_id: check.msg_id.unwrap_or_default(),
+            transaction_id: check.transaction_id,
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Users and their rights on a broker.
+//! Users and ACLs of a broker.
 
 use super::Admin;
 use crate::error::Error;
@@ -13,26 +13,27 @@ use protocol::request_code::RequestCode;
 use serde::de::DeserializeOwned;
 
 impl Admin {
-    /// Makes a user.
+    /// Creates a user.
     ///
     /// # Errors
-    /// As [`Client::ask`](crate::Client::ask).
+    /// Same as [`Client::ask`](crate::Client::ask).
     pub async fn create_user(&self, broker: &str, user: &UserInfo) -> Result<(), Error> {
         self.send_user(broker, RequestCode::AUTH_CREATE_USER, user).await
     }
 
-    /// Changes what `user` says of the user of that name.
+    /// Updates the fields that are set in `user`.
     ///
     /// # Errors
-    /// As [`Client::ask`](crate::Client::ask).
+    /// Same as [`Client::ask`](crate::Client::ask).
     pub async fn update_user(&self, broker: &str, user: &UserInfo) -> Result<(), Error> {
         self.send_user(broker, RequestCode::AUTH_UPDATE_USER, user).await
     }
 
-    /// As [`Admin::update_user`]. With `keep_old`, the previous password stays valid beside the new one until this is called without it.
+    /// Like [`Admin::update_user`]. With `keep_old`, the previous password also stays valid until this is called again
+    /// without it.
     ///
     /// # Errors
-    /// As [`Client::ask`](crate::Client::ask).
+    /// Same as [`Client::ask`](crate::Client::ask).
     pub async fn rotate_password(&self, broker: &str, user: &UserInfo, keep_old: bool) -> Result<(), Error> {
         let header = RotatePasswordRequest {
             username: user.username.clone(),
@@ -50,10 +51,10 @@ impl Admin {
         self.0.ask(broker, request, &header, body).await.map(drop)
     }
 
-    /// Deletes a user with its rights.
+    /// Deletes a user and its ACL.
     ///
     /// # Errors
-    /// As [`Client::ask`](crate::Client::ask).
+    /// Same as [`Client::ask`](crate::Client::ask).
     pub async fn delete_user(&self, broker: &str, username: &str) -> Result<(), Error> {
         let header = UserRequest {
             username: Some(username.to_owned()),
@@ -62,10 +63,10 @@ impl Admin {
         self.0.ask(broker, request, &header, Bytes::new()).await.map(drop)
     }
 
-    /// A user; the password is there for who asks as a super user.
+    /// Returns a user. The password is included only for a super user's request.
     ///
     /// # Errors
-    /// As [`Client::ask`](crate::Client::ask).
+    /// Same as [`Client::ask`](crate::Client::ask).
     pub async fn user(&self, broker: &str, username: &str) -> Result<Option<UserInfo>, Error> {
         let header = UserRequest {
             username: Some(username.to_owned()),
@@ -73,10 +74,10 @@ impl Admin {
         self.body_if_any(broker, RequestCode::AUTH_GET_USER, &header).await
     }
 
-    /// All users with this in their names.
+    /// Lists the users whose names contain `filter`.
     ///
     /// # Errors
-    /// As [`Client::ask`](crate::Client::ask).
+    /// Same as [`Client::ask`](crate::Client::ask).
     pub async fn users(&self, broker: &str, filter: Option<&str>) -> Result<Vec<UserInfo>, Error> {
         let header = ListUsersRequest {
             filter: filter.map(str::to_owned),
@@ -85,10 +86,10 @@ impl Admin {
         Ok(users.unwrap_or_default())
     }
 
-    /// Gives a user rules, in place of those for the same resources.
+    /// Sets a user's ACL rules, replacing existing rules for the same resources.
     ///
     /// # Errors
-    /// As [`Client::ask`](crate::Client::ask).
+    /// Same as [`Client::ask`](crate::Client::ask).
     pub async fn set_acl(&self, broker: &str, acl: &AclInfo) -> Result<(), Error> {
         let header = AclRequest {
             subject: acl.subject.clone(),
@@ -97,10 +98,10 @@ impl Admin {
         self.0.ask(broker, request, &header, body).await.map(drop)
     }
 
-    /// Takes the rules for a resource from a subject (`User:NAME`), or all.
+    /// Deletes the rules of a subject (`User:NAME`) for one resource, or for all resources.
     ///
     /// # Errors
-    /// As [`Client::ask`](crate::Client::ask).
+    /// Same as [`Client::ask`](crate::Client::ask).
     pub async fn delete_acl(&self, broker: &str, subject: &str, resource: Option<&str>) -> Result<(), Error> {
         let header = DeleteAclRequest {
             subject: Some(subject.to_owned()),
@@ -111,10 +112,10 @@ impl Admin {
         self.0.ask(broker, request, &header, Bytes::new()).await.map(drop)
     }
 
-    /// The rules of a subject.
+    /// Returns the ACL of a subject.
     ///
     /// # Errors
-    /// As [`Client::ask`](crate::Client::ask).
+    /// Same as [`Client::ask`](crate::Client::ask).
     pub async fn acl(&self, broker: &str, subject: &str) -> Result<Option<AclInfo>, Error> {
         let header = AclRequest {
             subject: Some(subject.to_owned()),
@@ -122,10 +123,10 @@ impl Admin {
         self.body_if_any(broker, RequestCode::AUTH_GET_ACL, &header).await
     }
 
-    /// The rules of all subjects and resources with these texts in their names.
+    /// Lists the ACLs whose subject and resource names contain the given strings.
     ///
     /// # Errors
-    /// As [`Client::ask`](crate::Client::ask).
+    /// Same as [`Client::ask`](crate::Client::ask).
     pub async fn acls(
         &self,
         broker: &str,
@@ -140,17 +141,17 @@ impl Admin {
         Ok(acls.unwrap_or_default())
     }
 
-    /// RocketMQ answers without a body when there is nothing to tell.
+    /// RocketMQ responds without a body when there is no result.
     async fn body_if_any<A: DeserializeOwned>(
         &self,
         broker: &str,
         request: RequestCode,
         header: &dyn Header,
     ) -> Result<Option<A>, Error> {
-        let answer = self.0.ask(broker, request, header, Bytes::new()).await?;
-        if answer.body().is_empty() {
+        let response = self.0.ask(broker, request, header, Bytes::new()).await?;
+        if response.body().is_empty() {
             return Ok(None);
         }
-        crate::core::body_of(request, broker, &answer).map(Some)
+        crate::core::body_of(request, broker, &response).map(Some)
     }
 }

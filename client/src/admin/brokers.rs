@@ -1,4 +1,4 @@
-//! Running a broker: its figures, its configuration, upkeep on demand, its slaves.
+//! Broker administration: statistics, configuration, on-demand maintenance and replication status.
 
 use super::{Admin, properties_of};
 use crate::core::NoFields;
@@ -13,10 +13,10 @@ use remoting::properties_file;
 use std::collections::BTreeMap;
 
 impl Admin {
-    /// Every figure that a broker tells of itself.
+    /// Returns a broker's runtime statistics.
     ///
     /// # Errors
-    /// As [`Client::ask`](crate::Client::ask).
+    /// Same as [`Client::ask`](crate::Client::ask).
     pub async fn runtime_info(&self, broker: &str) -> Result<BTreeMap<String, String>, Error> {
         let table: KvTable = self
             .0
@@ -25,22 +25,22 @@ impl Admin {
         Ok(table.table)
     }
 
-    /// A broker's configuration.
+    /// Returns a broker's configuration.
     ///
     /// # Errors
-    /// As [`Client::ask`](crate::Client::ask).
+    /// Same as [`Client::ask`](crate::Client::ask).
     pub async fn broker_config(&self, broker: &str) -> Result<BTreeMap<String, String>, Error> {
-        let answer = self
+        let response = self
             .0
             .ask(broker, RequestCode::GET_BROKER_CONFIG, &NoFields, Bytes::new())
             .await?;
-        Ok(properties_of(&answer))
+        Ok(properties_of(&response))
     }
 
     /// Changes keys of a broker's configuration.
     ///
     /// # Errors
-    /// As [`Client::ask`](crate::Client::ask).
+    /// Same as [`Client::ask`](crate::Client::ask).
     pub async fn update_broker_config(&self, broker: &str, changes: &[(&str, &str)]) -> Result<(), Error> {
         let body = properties_file::to_text(changes.iter().copied()).into();
         self.0
@@ -49,89 +49,89 @@ impl Admin {
             .map(drop)
     }
 
-    /// Drops consume queue entries whose messages are gone.
+    /// Deletes consume queue entries whose messages have expired.
     ///
     /// # Errors
-    /// As [`Client::ask`](crate::Client::ask), like all of these.
+    /// Same as [`Client::ask`](crate::Client::ask).
     pub async fn clean_expired_consume_queues(&self, broker: &str) -> Result<(), Error> {
         self.command(broker, RequestCode::CLEAN_EXPIRED_CONSUMEQUEUE).await
     }
 
-    /// Deletes the part of the commitlog that is past its time, now.
+    /// Deletes expired commitlog segments immediately.
     ///
     /// # Errors
-    /// As [`Client::ask`](crate::Client::ask).
+    /// Same as [`Client::ask`](crate::Client::ask).
     pub async fn delete_expired_commitlog(&self, broker: &str) -> Result<(), Error> {
         self.command(broker, RequestCode::DELETE_EXPIRED_COMMITLOG).await
     }
 
-    /// Drops queues of topics that are not there any more.
+    /// Deletes the queues of topics that no longer exist.
     ///
     /// # Errors
-    /// As [`Client::ask`](crate::Client::ask).
+    /// Same as [`Client::ask`](crate::Client::ask).
     pub async fn clean_unused_topics(&self, broker: &str) -> Result<(), Error> {
         self.command(broker, RequestCode::CLEAN_UNUSED_TOPIC).await
     }
 
-    /// How many messages wait at a broker for their time, by topic.
+    /// Returns the number of pending timer messages per topic.
     ///
     /// # Errors
-    /// As [`Client::ask`](crate::Client::ask).
+    /// Same as [`Client::ask`](crate::Client::ask).
     pub async fn timer_metrics(&self, broker: &str) -> Result<TimerMetrics, Error> {
         self.0
             .ask_for_body(broker, RequestCode::GET_TIMER_METRICS, &NoFields)
             .await
     }
 
-    /// What consumer groups have read lately of messages that are not in memory any more, and how much they may.
+    /// Returns the recent cold read volume and the cold read limit of each consumer group.
     ///
     /// # Errors
-    /// As [`Client::ask`](crate::Client::ask).
+    /// Same as [`Client::ask`](crate::Client::ask).
     pub async fn cold_reads(&self, broker: &str) -> Result<ColdReadInfo, Error> {
         self.0
             .ask_for_body(broker, RequestCode::GET_COLD_DATA_FLOW_CTR_INFO, &NoFields)
             .await
     }
 
-    /// Bounds what a consumer group reads of such messages, in bytes for five seconds.
+    /// Limits a consumer group's cold reads, in bytes per five seconds.
     ///
     /// # Errors
-    /// As [`Client::ask`](crate::Client::ask).
+    /// Same as [`Client::ask`](crate::Client::ask).
     pub async fn limit_cold_reads(&self, broker: &str, consumer_group: &str, bytes: u64) -> Result<(), Error> {
         let body = properties_file::to_text([(consumer_group, bytes.to_string().as_str())]).into();
         let request = RequestCode::UPDATE_COLD_DATA_FLOW_CTR_CONFIG;
         self.0.ask(broker, request, &NoFields, body).await.map(drop)
     }
 
-    /// A group has no bound of its own any more.
+    /// Removes a group's own cold read limit.
     ///
     /// # Errors
-    /// As [`Client::ask`](crate::Client::ask).
+    /// Same as [`Client::ask`](crate::Client::ask).
     pub async fn lift_cold_read_limit(&self, broker: &str, consumer_group: &str) -> Result<(), Error> {
         let body = Bytes::copy_from_slice(consumer_group.as_bytes());
         let request = RequestCode::REMOVE_COLD_DATA_FLOW_CTR_CONFIG;
         self.0.ask(broker, request, &NoFields, body).await.map(drop)
     }
 
-    /// How the kernel reads ahead in a broker's commitlog, 0 or 1. Gives what the broker says to that.
+    /// Sets the kernel read-ahead mode of a broker's commitlog, 0 or 1. Returns the response remark.
     ///
     /// # Errors
-    /// As [`Client::ask`](crate::Client::ask).
+    /// Same as [`Client::ask`](crate::Client::ask).
     pub async fn set_commitlog_read_mode(&self, broker: &str, mode: &str) -> Result<String, Error> {
         let header = SetCommitlogReadModeRequest { mode: mode.to_owned() };
         let request = RequestCode::SET_COMMITLOG_READ_MODE;
-        let answer = self.0.ask(broker, request, &header, Bytes::new()).await?;
-        Ok(answer.remark().unwrap_or_default().into_owned())
+        let response = self.0.ask(broker, request, &header, Bytes::new()).await?;
+        Ok(response.remark().unwrap_or_default().into_owned())
     }
 
     async fn command(&self, broker: &str, request: RequestCode) -> Result<(), Error> {
         self.0.ask(broker, request, &NoFields, Bytes::new()).await.map(drop)
     }
 
-    /// A statistic of a broker, such as `TOPIC_PUT_NUMS` of a topic.
+    /// Returns one broker statistic, such as `TOPIC_PUT_NUMS` of a topic.
     ///
     /// # Errors
-    /// As [`Client::ask`](crate::Client::ask); a statistic that has counted nothing yet is refused.
+    /// Same as [`Client::ask`](crate::Client::ask). The broker rejects a statistic that has no samples yet.
     pub async fn stats(&self, broker: &str, name: &str, key: &str) -> Result<BrokerStatsData, Error> {
         let header = ViewBrokerStatsDataRequest {
             stats_name: name.to_owned(),
@@ -142,30 +142,30 @@ impl Admin {
             .await
     }
 
-    /// The producers of a broker, by group.
+    /// Returns the producers connected to a broker, by group.
     ///
     /// # Errors
-    /// As [`Client::ask`](crate::Client::ask).
+    /// Same as [`Client::ask`](crate::Client::ask).
     pub async fn all_producers(&self, broker: &str) -> Result<ProducerTableInfo, Error> {
         self.0
             .ask_for_body(broker, RequestCode::GET_ALL_PRODUCER_INFO, &NoFields)
             .await
     }
 
-    /// What a broker says of its slaves, or of its master.
+    /// Returns a broker's replication status: its slaves, or its master.
     ///
     /// # Errors
-    /// As [`Client::ask`](crate::Client::ask).
+    /// Same as [`Client::ask`](crate::Client::ask).
     pub async fn ha_status(&self, broker: &str) -> Result<HaRuntimeInfo, Error> {
         self.0
             .ask_for_body(broker, RequestCode::GET_BROKER_HA_STATUS, &NoFields)
             .await
     }
 
-    /// The epochs of a broker's log.
+    /// Returns the epochs of a broker's commitlog.
     ///
     /// # Errors
-    /// As [`Client::ask`](crate::Client::ask).
+    /// Same as [`Client::ask`](crate::Client::ask).
     pub async fn epochs(&self, broker: &str) -> Result<EpochEntryCache, Error> {
         self.0
             .ask_for_body(broker, RequestCode::GET_BROKER_EPOCH_CACHE, &NoFields)

@@ -1,4 +1,4 @@
-//! Controllers: who leads, who is master of a group and who is in sync, and to change that.
+//! Controller administration: the leader, masters and SyncStateSets, elections and membership.
 
 use super::Admin;
 use crate::core::{NoFields, body_of, success};
@@ -15,96 +15,97 @@ use remoting::properties_file;
 use std::time::Duration;
 
 /// Longer than the leader waits for new controllers to catch up, so that its response arrives.
-const SET_PEERS_LIMIT: Duration = Duration::from_secs(30);
+const SET_PEERS_TIMEOUT: Duration = Duration::from_secs(30);
 
 impl Admin {
-    /// Which controller leads, as one of them knows it.
+    /// Returns the leader and the peers, as seen by one controller.
     ///
     /// # Errors
-    /// As [`Client::ask`](crate::Client::ask).
+    /// Same as [`Client::ask`](crate::Client::ask).
     pub async fn controller_metadata(&self, controller: &str) -> Result<ControllerMetadataResponse, Error> {
         let request = RequestCode::CONTROLLER_GET_METADATA_INFO;
         self.0.ask_for_fields(controller, request, &NoFields).await
     }
 
-    /// Where the controller is that leads. The others answer for themselves alone.
-    async fn leading_controller(&self, controller: &str) -> Result<String, Error> {
+    /// Returns the leader's address, or `controller` if it knows no leader. Followers report only their local state.
+    async fn leader_address(&self, controller: &str) -> Result<String, Error> {
         let metadata = self.controller_metadata(controller).await?;
         let leader = metadata.controller_leader_address.filter(|address| !address.is_empty());
         Ok(leader.unwrap_or_else(|| controller.to_owned()))
     }
 
-    /// Masters, epochs and who is in sync, of the groups with these brokerNames.
+    /// Returns the master, epochs and SyncStateSet of each named replica group.
     ///
     /// # Errors
-    /// As [`Client::ask`](crate::Client::ask).
+    /// Same as [`Client::ask`](crate::Client::ask).
     pub async fn replicas(&self, controller: &str, broker_names: &[String]) -> Result<BrokerReplicasInfo, Error> {
-        let leader = self.leading_controller(controller).await?;
+        let leader = self.leader_address(controller).await?;
         let request = RequestCode::CONTROLLER_GET_SYNC_STATE_DATA;
         let names = Bytes::from(to_java_json(&broker_names));
-        let answer = self.0.ask(&leader, request, &NoFields, names).await?;
-        body_of(request, &leader, &answer)
+        let response = self.0.ask(&leader, request, &NoFields, names).await?;
+        body_of(request, &leader, &response)
     }
 
-    /// Makes a broker that has all messages the master of its group.
+    /// Elects an in-sync broker as the master of its replica group.
     ///
     /// # Errors
-    /// As [`Client::ask`](crate::Client::ask).
+    /// Same as [`Client::ask`](crate::Client::ask).
     pub async fn elect_master(
         &self,
         controller: &str,
         header: &ElectMasterRequest,
     ) -> Result<(GroupStateHeader, ElectMasterResponseBody), Error> {
-        let leader = self.leading_controller(controller).await?;
+        let leader = self.leader_address(controller).await?;
         let request = RequestCode::CONTROLLER_ELECT_MASTER;
-        let answer = self.0.ask(&leader, request, header, Bytes::new()).await?;
-        let state = GroupStateHeader::decode(answer.ext()).map_err(|error| Error::BadHeader {
+        let response = self.0.ask(&leader, request, header, Bytes::new()).await?;
+        let state = GroupStateHeader::decode(response.ext()).map_err(|error| Error::BadHeader {
             request,
             address: leader.clone(),
             error,
         })?;
-        Ok((state, body_of(request, &leader, &answer)?))
+        Ok((state, body_of(request, &leader, &response)?))
     }
 
-    /// Lets the controllers forget brokers that are gone for good.
+    /// Removes permanently decommissioned brokers from the controllers' metadata.
     ///
     /// # Errors
-    /// As [`Client::ask`](crate::Client::ask).
+    /// Same as [`Client::ask`](crate::Client::ask).
     pub async fn clean_broker_metadata(&self, controller: &str, header: &CleanBrokerDataRequest) -> Result<(), Error> {
-        let leader = self.leading_controller(controller).await?;
+        let leader = self.leader_address(controller).await?;
         let request = RequestCode::CLEAN_BROKER_DATA;
         let _done = self.0.ask(&leader, request, header, Bytes::new()).await?;
         Ok(())
     }
 
-    /// Adds and removes controllers so that the members are those of `peers`, which has the form of `controllerDLegerPeers`.
+    /// Adds and removes controllers so that the members are those of `peers`, which has the form of
+    /// `controllerDLegerPeers`.
     ///
     /// # Errors
-    /// As [`Client::ask`](crate::Client::ask).
+    /// Same as [`Client::ask`](crate::Client::ask).
     pub async fn set_controller_peers(&self, controller: &str, peers: &str) -> Result<(), Error> {
-        let leader = self.leading_controller(controller).await?;
+        let leader = self.leader_address(controller).await?;
         let (request, body) = (RequestCode::CONTROLLER_SET_PEERS, Bytes::from(peers.to_owned()));
         let response = self
             .0
-            .ask_within(&leader, request, &NoFields, body, SET_PEERS_LIMIT)
+            .invoke_with_timeout(&leader, request, &NoFields, body, SET_PEERS_TIMEOUT)
             .await?;
         success(request, &leader, response).map(|_empty| ())
     }
 
-    /// A controller's configuration, as the lines of a properties file.
+    /// Returns a controller's configuration in properties format.
     ///
     /// # Errors
-    /// As [`Client::ask`](crate::Client::ask).
+    /// Same as [`Client::ask`](crate::Client::ask).
     pub async fn controller_config(&self, controller: &str) -> Result<String, Error> {
         let request = RequestCode::GET_CONTROLLER_CONFIG;
-        let answer = self.0.ask(controller, request, &NoFields, Bytes::new()).await?;
-        Ok(String::from_utf8_lossy(answer.body()).into_owned())
+        let response = self.0.ask(controller, request, &NoFields, Bytes::new()).await?;
+        Ok(String::from_utf8_lossy(response.body()).into_owned())
     }
 
     /// Changes keys of a controller's configuration.
     ///
     /// # Errors
-    /// As [`Client::ask`](crate::Client::ask).
+    /// Same as [`Client::ask`](crate::Client::ask).
     pub async fn update_controller_config(&self, controller: &str, changes: &[(&str, &str)]) -> Result<(), Error> {
         let body = properties_file::to_text(changes.iter().copied()).into();
         let request = RequestCode::UPDATE_CONTROLLER_CONFIG;

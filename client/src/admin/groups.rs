@@ -1,4 +1,4 @@
-//! Groups, their clients and their offsets.
+//! Producer and consumer groups, their clients and their offsets.
 
 use super::Admin;
 use crate::core::NoFields;
@@ -27,27 +27,22 @@ use protocol::header::offset::{
 use protocol::request_code::RequestCode;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Where a consumer group is moved to.
+/// The target of a consumer offset reset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ResetTarget {
-    /// To the first messages stored at this time or later, milliseconds since 1970.
+    /// The first messages stored at or after this time, in milliseconds since 1970.
     Time(i64),
-    /// To the end of every queue.
+    /// The end of every queue.
     End,
-    /// To this offset of one queue.
-    Offset {
-        /// The queue's number.
-        queue_id: i32,
-        /// The queue offset.
-        offset: i64,
-    },
+    /// An offset in one queue.
+    Offset { queue_id: i32, offset: i64 },
 }
 
 impl Admin {
     /// Creates or changes a subscription group on a broker.
     ///
     /// # Errors
-    /// As [`Client::ask`](crate::Client::ask).
+    /// Same as [`Client::ask`](crate::Client::ask).
     pub async fn create_group(&self, broker: &str, group: &SubscriptionGroupConfig) -> Result<(), Error> {
         let body = to_java_json(group).into();
         self.0
@@ -61,10 +56,10 @@ impl Admin {
             .map(drop)
     }
 
-    /// Lets a group pull or pop a topic from now on, if its consumers leave that to the broker.
+    /// Sets whether a group pulls or pops a topic. Applies to consumers that let the broker assign their queues.
     ///
     /// # Errors
-    /// As [`Client::ask`](crate::Client::ask).
+    /// Same as [`Client::ask`](crate::Client::ask).
     pub async fn set_request_mode(&self, broker: &str, mode: &SetMessageRequestModeRequestBody) -> Result<(), Error> {
         let request = RequestCode::SET_MESSAGE_REQUEST_MODE;
         self.0
@@ -76,7 +71,7 @@ impl Admin {
     /// Creates or changes many subscription groups on a broker.
     ///
     /// # Errors
-    /// As [`Client::ask`](crate::Client::ask).
+    /// Same as [`Client::ask`](crate::Client::ask).
     pub async fn create_groups(&self, broker: &str, groups: &[SubscriptionGroupConfig]) -> Result<(), Error> {
         let list = SubscriptionGroupList {
             group_config_list: groups.to_vec(),
@@ -88,10 +83,10 @@ impl Admin {
             .map(drop)
     }
 
-    /// Deletes a subscription group on a broker, with its offsets if wanted.
+    /// Deletes a subscription group on a broker, and its offsets if `clean_offset` is set.
     ///
     /// # Errors
-    /// As [`Client::ask`](crate::Client::ask).
+    /// Same as [`Client::ask`](crate::Client::ask).
     pub async fn delete_group(&self, broker: &str, group: &str, clean_offset: bool) -> Result<(), Error> {
         let header = DeleteSubscriptionGroupRequest {
             group_name: group.to_owned(),
@@ -103,10 +98,10 @@ impl Admin {
             .map(drop)
     }
 
-    /// Settings of a subscription group on a broker.
+    /// Returns the configuration of a subscription group on a broker.
     ///
     /// # Errors
-    /// As [`Client::ask`](crate::Client::ask).
+    /// Same as [`Client::ask`](crate::Client::ask).
     pub async fn group_config(&self, broker: &str, group: &str) -> Result<SubscriptionGroupConfig, Error> {
         let header = GetSubscriptionGroupConfigRequest {
             group: group.to_owned(),
@@ -116,20 +111,20 @@ impl Admin {
             .await
     }
 
-    /// Settings of all subscription groups of a broker.
+    /// Returns the configuration of all subscription groups on a broker.
     ///
     /// # Errors
-    /// As [`Client::ask`](crate::Client::ask).
+    /// Same as [`Client::ask`](crate::Client::ask).
     pub async fn all_group_config(&self, broker: &str) -> Result<SubscriptionGroupWrapper, Error> {
         self.0
             .ask_for_body(broker, RequestCode::GET_ALL_SUBSCRIPTIONGROUP_CONFIG, &NoFields)
             .await
     }
 
-    /// How far a consumer group is, queue by queue.
+    /// Returns a consumer group's progress in each queue.
     ///
     /// # Errors
-    /// As [`Client::ask`](crate::Client::ask).
+    /// Same as [`Client::ask`](crate::Client::ask).
     pub async fn consume_stats(&self, broker: &str, group: &str, topic: Option<&str>) -> Result<ConsumeStats, Error> {
         let (consumer_group, topic) = (group.to_owned(), topic.map(str::to_owned));
         let header = GetConsumeStatsRequest {
@@ -142,10 +137,10 @@ impl Admin {
             .await
     }
 
-    /// The clients of a consumer group with their subscriptions.
+    /// Returns the clients of a consumer group and their subscriptions.
     ///
     /// # Errors
-    /// As [`Client::ask`](crate::Client::ask); CONSUMER_NOT_ONLINE if there are none.
+    /// Same as [`Client::ask`](crate::Client::ask); CONSUMER_NOT_ONLINE if there are none.
     pub async fn consumer_connection(&self, broker: &str, group: &str) -> Result<ConsumerConnection, Error> {
         let header = GetConsumerConnectionListRequest {
             consumer_group: group.to_owned(),
@@ -155,10 +150,10 @@ impl Admin {
             .await
     }
 
-    /// The clients of a producer group.
+    /// Returns the clients of a producer group.
     ///
     /// # Errors
-    /// As [`Client::ask`](crate::Client::ask).
+    /// Same as [`Client::ask`](crate::Client::ask).
     pub async fn producer_connection(&self, broker: &str, group: &str) -> Result<ProducerConnection, Error> {
         let header = GetProducerConnectionListRequest {
             producer_group: group.to_owned(),
@@ -168,10 +163,10 @@ impl Admin {
             .await
     }
 
-    /// The names of a consumer group's clients.
+    /// Returns the client IDs of a consumer group.
     ///
     /// # Errors
-    /// As [`Client::ask`](crate::Client::ask).
+    /// Same as [`Client::ask`](crate::Client::ask).
     pub async fn consumer_ids(&self, broker: &str, group: &str) -> Result<Vec<String>, Error> {
         let header = GetConsumerListByGroupRequest {
             consumer_group: group.to_owned(),
@@ -181,10 +176,10 @@ impl Admin {
         Ok(list.consumer_id_list)
     }
 
-    /// The topics that a consumer group has offsets in.
+    /// Returns the topics in which a consumer group has offsets.
     ///
     /// # Errors
-    /// As [`Client::ask`](crate::Client::ask).
+    /// Same as [`Client::ask`](crate::Client::ask).
     pub async fn topics_of_group(&self, broker: &str, group: &str) -> Result<BTreeSet<String>, Error> {
         let header = QueryTopicsByConsumerRequest {
             group: group.to_owned(),
@@ -196,10 +191,10 @@ impl Admin {
         Ok(list.topic_list)
     }
 
-    /// Moves a consumer group within a topic, and returns where it is then.
+    /// Resets a consumer group's offsets in a topic and returns the new offsets.
     ///
     /// # Errors
-    /// As [`Client::ask`](crate::Client::ask).
+    /// Same as [`Client::ask`](crate::Client::ask).
     pub async fn reset_offset(
         &self,
         broker: &str,
@@ -225,10 +220,10 @@ impl Admin {
         Ok(body.offset_table)
     }
 
-    /// Saves how far a group is in a queue.
+    /// Commits a group's consumer offset for a queue.
     ///
     /// # Errors
-    /// As [`Client::ask`](crate::Client::ask).
+    /// Same as [`Client::ask`](crate::Client::ask).
     pub async fn update_offset(&self, broker: &str, group: &str, queue: &WireQueue, offset: i64) -> Result<(), Error> {
         let header = UpdateConsumerOffsetRequest {
             consumer_group: group.to_owned(),
@@ -242,10 +237,10 @@ impl Admin {
             .map(drop)
     }
 
-    /// Offset of the first message of a queue that was stored at that time (milliseconds since 1970) or later.
+    /// Returns the offset of the first message stored at or after `timestamp` (milliseconds since 1970).
     ///
     /// # Errors
-    /// As [`Client::ask`](crate::Client::ask).
+    /// Same as [`Client::ask`](crate::Client::ask).
     pub async fn search_offset(&self, broker: &str, topic: &str, queue_id: i32, timestamp: i64) -> Result<i64, Error> {
         let header = SearchOffsetRequest {
             topic: topic.to_owned(),
@@ -255,14 +250,14 @@ impl Admin {
             boundary_type: None,
         };
         let request = RequestCode::SEARCH_OFFSET_BY_TIMESTAMP;
-        let answer: SearchOffsetResponse = self.0.ask_for_fields(broker, request, &header).await?;
-        Ok(answer.offset)
+        let response: SearchOffsetResponse = self.0.ask_for_fields(broker, request, &header).await?;
+        Ok(response.offset)
     }
 
-    /// How far every group of a broker is, queue by queue, in one answer.
+    /// Returns the progress of every group of a broker in each queue, using one request.
     ///
     /// # Errors
-    /// As [`Client::ask`](crate::Client::ask).
+    /// Same as [`Client::ask`](crate::Client::ask).
     pub async fn broker_consume_stats(&self, broker: &str, is_order: bool) -> Result<ConsumeStatsList, Error> {
         let header = GetConsumeStatsInBrokerRequest { is_order };
         self.0
@@ -270,10 +265,10 @@ impl Admin {
             .await
     }
 
-    /// What a consumer says of itself, asked through a broker that it is connected to.
+    /// Requests a consumer's running info through a broker that it is connected to.
     ///
     /// # Errors
-    /// As [`Client::ask`](crate::Client::ask).
+    /// Same as [`Client::ask`](crate::Client::ask).
     pub async fn running_info(
         &self,
         broker: &str,
@@ -291,10 +286,10 @@ impl Admin {
             .await
     }
 
-    /// Lets one consumer handle a message now; `message_id` is an offset message id.
+    /// Makes one consumer process a message immediately. `message_id` is an offset message ID.
     ///
     /// # Errors
-    /// As [`Client::ask`](crate::Client::ask).
+    /// Same as [`Client::ask`](crate::Client::ask).
     pub async fn consume_directly(
         &self,
         broker: &str,

@@ -1,4 +1,4 @@
-//! Lite topics: what there is of them on a broker, who has subscribed, how far groups are.
+//! Lite topics of a broker, their subscribers and consumer lag.
 
 use super::Admin;
 use crate::core::NoFields;
@@ -15,19 +15,19 @@ use protocol::header::lite::{
 use protocol::request_code::RequestCode;
 
 impl Admin {
-    /// The lite topics of a broker.
+    /// Returns a summary of a broker's lite topics.
     ///
     /// # Errors
-    /// As [`Client::ask_for_body`](crate::Client::ask_for_body).
+    /// Same as [`Client::ask_for_body`](crate::Client::ask_for_body).
     pub async fn lite_topics(&self, broker: &str) -> Result<GetBrokerLiteInfoResponseBody, Error> {
         let request = RequestCode::GET_BROKER_LITE_INFO;
         self.0.ask_for_body(broker, request, &NoFields).await
     }
 
-    /// The lite topics of a parent.
+    /// Returns a summary of the lite topics under a parent topic.
     ///
     /// # Errors
-    /// As [`Client::ask_for_body`](crate::Client::ask_for_body).
+    /// Same as [`Client::ask_for_body`](crate::Client::ask_for_body).
     pub async fn lite_parent(&self, broker: &str, topic: &str) -> Result<GetParentTopicInfoResponseBody, Error> {
         let header = GetParentTopicInfoRequest {
             topic: topic.to_owned(),
@@ -36,10 +36,10 @@ impl Admin {
         self.0.ask_for_body(broker, request, &header).await
     }
 
-    /// One lite topic.
+    /// Returns the details of one lite topic. `of` is the parent topic and the lite topic.
     ///
     /// # Errors
-    /// As [`Client::ask_for_body`](crate::Client::ask_for_body).
+    /// Same as [`Client::ask_for_body`](crate::Client::ask_for_body).
     pub async fn lite_topic(&self, broker: &str, of: (&str, &str)) -> Result<GetLiteTopicInfoResponseBody, Error> {
         let header = GetLiteTopicInfoRequest {
             parent_topic: of.0.to_owned(),
@@ -49,10 +49,10 @@ impl Admin {
         self.0.ask_for_body(broker, request, &header).await
     }
 
-    /// What a client has subscribed to.
+    /// Returns a client's lite topic subscriptions.
     ///
     /// # Errors
-    /// As [`Client::ask_for_body`](crate::Client::ask_for_body).
+    /// Same as [`Client::ask_for_body`](crate::Client::ask_for_body).
     pub async fn lite_client(
         &self,
         broker: &str,
@@ -62,10 +62,10 @@ impl Admin {
         self.0.ask_for_body(broker, request, header).await
     }
 
-    /// How far a group is behind in lite topics.
+    /// Returns a group's lag in lite topics.
     ///
     /// # Errors
-    /// As [`Client::ask_for_body`](crate::Client::ask_for_body).
+    /// Same as [`Client::ask_for_body`](crate::Client::ask_for_body).
     pub async fn lite_group(
         &self,
         broker: &str,
@@ -75,10 +75,10 @@ impl Admin {
         self.0.ask_for_body(broker, request, header).await
     }
 
-    /// Has the clients of a group, or one of them, look into all of their lite topics again.
+    /// Makes the broker dispatch all subscribed lite topics again, to one client or to the whole group.
     ///
     /// # Errors
-    /// As [`Client::ask`](crate::Client::ask).
+    /// Same as [`Client::ask`](crate::Client::ask).
     pub async fn dispatch_lite_topics(&self, broker: &str, group: &str, client_id: Option<&str>) -> Result<(), Error> {
         let header = TriggerLiteDispatchRequest {
             group: group.to_owned(),

@@ -1,4 +1,4 @@
-//! Single messages, and entries of queues.
+//! Queries for single messages and consume queue entries.
 
 use super::Admin;
 use crate::error::Error;
@@ -14,24 +14,22 @@ use protocol::message::record::Records;
 use protocol::request_code::RequestCode;
 use protocol::response_code::ResponseCode;
 
-/// Messages to look for by a key.
+/// A message query by key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KeyQuery {
-    /// Their topic.
     pub topic: String,
-    /// One of their keys.
     pub key: String,
-    /// Whether the key is the unique id.
+    /// Whether `key` is a unique ID.
     pub by_unique_id: bool,
-    /// Messages at most.
+    /// Maximum number of messages.
     pub max: i32,
-    /// Stored at this time or later, milliseconds since 1970.
+    /// Earliest store time (inclusive), in milliseconds since 1970.
     pub begin: i64,
-    /// Stored at this time or earlier, milliseconds since 1970.
+    /// Latest store time (inclusive), in milliseconds since 1970.
     pub end: i64,
 }
 
-/// The fields of a query by key; the unique id's flag is a field of its own.
+/// The header of a key query, plus the unique ID flag, which is a separate ext field.
 struct KeyQueryFields(QueryMessageRequest, bool);
 
 impl Header for KeyQueryFields {
@@ -52,10 +50,10 @@ impl Header for KeyQueryFields {
 }
 
 impl Admin {
-    /// The message with that offset message id, from the broker that the id names.
+    /// Fetches a message by offset message ID from the broker whose address is in the ID.
     ///
     /// # Errors
-    /// An id that is none, and as [`Client::ask`](crate::Client::ask).
+    /// An invalid ID, or the errors of [`Client::ask`](crate::Client::ask).
     pub async fn message_by_id(&self, topic: &str, offset_message_id: &str) -> Result<ReceivedMessage, Error> {
         let id = OffsetMessageId::decode(offset_message_id)?;
         let address = id.store_host.to_string();
@@ -63,22 +61,22 @@ impl Admin {
             topic: Some(topic.to_owned()),
             offset: id.physical_offset.to_wire(),
         };
-        let answer = self
+        let response = self
             .0
             .ask(&address, RequestCode::VIEW_MESSAGE_BY_ID, &header, Bytes::new())
             .await?;
-        messages_of(&answer)?.pop().ok_or_else(|| Error::Refused {
+        messages_of(&response)?.pop().ok_or_else(|| Error::Refused {
             request: RequestCode::VIEW_MESSAGE_BY_ID,
             address,
             code: ResponseCode::SUCCESS,
-            remark: "the answer holds no message".to_owned(),
+            remark: "the response contains no message".to_owned(),
         })
     }
 
-    /// The messages with a key on a broker; none if there are none.
+    /// Returns the messages on a broker that have a key. The result is empty if none match.
     ///
     /// # Errors
-    /// As [`Client::ask`](crate::Client::ask).
+    /// Same as [`Client::ask`](crate::Client::ask).
     pub async fn messages_by_key(&self, broker: &str, query: &KeyQuery) -> Result<Vec<ReceivedMessage>, Error> {
         let fields = QueryMessageRequest {
             topic: query.topic.clone(),
@@ -95,16 +93,16 @@ impl Admin {
             .ask(broker, RequestCode::QUERY_MESSAGE, &header, Bytes::new())
             .await
         {
-            Ok(answer) => messages_of(&answer),
+            Ok(response) => messages_of(&response),
             Err(error) if error.code() == Some(ResponseCode::QUERY_NOT_FOUND) => Ok(Vec::new()),
             Err(error) => Err(error),
         }
     }
 
-    /// Entries of a consume queue, as they are.
+    /// Returns raw consume queue entries.
     ///
     /// # Errors
-    /// As [`Client::ask`](crate::Client::ask).
+    /// Same as [`Client::ask`](crate::Client::ask).
     pub async fn consume_queue(
         &self,
         broker: &str,
@@ -116,9 +114,9 @@ impl Admin {
     }
 }
 
-fn messages_of(answer: &Frame) -> Result<Vec<ReceivedMessage>, Error> {
-    let records = Records::new(answer.body());
+fn messages_of(response: &Frame) -> Result<Vec<ReceivedMessage>, Error> {
+    let records = Records::new(response.body());
     records
-        .map(|record| Ok(ReceivedMessage::new(&record?, answer.body())))
+        .map(|record| Ok(ReceivedMessage::new(&record?, response.body())))
         .collect()
 }

@@ -26,20 +26,20 @@ use protocol::response_code::ResponseCode;
 use std::collections::BTreeSet;
 
 impl Admin {
-    /// Every topic that a name server knows.
+    /// Returns all topics registered with a name server.
     ///
     /// # Errors
-    /// As [`Client::ask_name_server`](crate::Client::ask_name_server).
+    /// Same as [`Client::ask_name_server`](crate::Client::ask_name_server).
     pub async fn topics(&self) -> Result<BTreeSet<String>, Error> {
         let request = RequestCode::GET_ALL_TOPIC_LIST_FROM_NAMESERVER;
         let list: TopicList = self.body_from_name_server(request, &NoFields).await?;
         Ok(list.topic_list)
     }
 
-    /// The topics of a cluster.
+    /// Returns the topics of a cluster.
     ///
     /// # Errors
-    /// As [`Client::ask_name_server`](crate::Client::ask_name_server).
+    /// Same as [`Client::ask_name_server`](crate::Client::ask_name_server).
     pub async fn topics_of_cluster(&self, cluster: &str) -> Result<BTreeSet<String>, Error> {
         let header = GetTopicsByClusterRequest {
             cluster: cluster.to_owned(),
@@ -50,10 +50,10 @@ impl Admin {
         Ok(list.topic_list)
     }
 
-    /// The route of a topic.
+    /// Returns the route of a topic.
     ///
     /// # Errors
-    /// As [`Client::fresh_route`](crate::Client::fresh_route).
+    /// Same as [`Client::fresh_route`](crate::Client::fresh_route).
     pub async fn topic_route(&self, topic: &str) -> Result<TopicRouteData, Error> {
         self.0.route_data(topic).await
     }
@@ -61,7 +61,7 @@ impl Admin {
     /// Creates or changes a topic on a broker.
     ///
     /// # Errors
-    /// As [`Client::ask`](crate::Client::ask).
+    /// Same as [`Client::ask`](crate::Client::ask).
     pub async fn create_topic(&self, broker: &str, topic: &TopicConfig) -> Result<(), Error> {
         let attributes: Vec<String> = topic
             .attributes
@@ -86,7 +86,7 @@ impl Admin {
     /// Creates or changes many topics on a broker.
     ///
     /// # Errors
-    /// As [`Client::ask`](crate::Client::ask).
+    /// Same as [`Client::ask`](crate::Client::ask).
     pub async fn create_topics(&self, broker: &str, topics: &[TopicConfig]) -> Result<(), Error> {
         let list = CreateTopicListRequestBody {
             topic_config_list: topics.to_vec(),
@@ -101,10 +101,10 @@ impl Admin {
         Ok(())
     }
 
-    /// Topics that a broker counts among its own.
+    /// Returns a broker's system topics.
     ///
     /// # Errors
-    /// As [`Client::ask`](crate::Client::ask).
+    /// Same as [`Client::ask`](crate::Client::ask).
     pub async fn system_topics(&self, broker: &str) -> Result<BTreeSet<String>, Error> {
         let request = RequestCode::GET_SYSTEM_TOPIC_LIST_FROM_BROKER;
         let list: TopicList = self.0.ask_for_body(broker, request, &NoFields).await?;
@@ -114,7 +114,7 @@ impl Admin {
     /// Deletes a topic on every master of a cluster and at every name server.
     ///
     /// # Errors
-    /// As [`Client::ask`](crate::Client::ask), at the first that fails.
+    /// Same as [`Client::ask`](crate::Client::ask). Stops at the first failure.
     pub async fn delete_topic(&self, cluster: &str, topic: &str) -> Result<(), Error> {
         let header = DeleteTopicRequest {
             topic: topic.to_owned(),
@@ -129,16 +129,16 @@ impl Admin {
             topic: topic.to_owned(),
             cluster_name,
         };
-        self.ask_every_name_server(RequestCode::DELETE_TOPIC_IN_NAMESRV, &header, Bytes::new())
+        self.send_to_all_name_servers(RequestCode::DELETE_TOPIC_IN_NAMESRV, &header, Bytes::new())
             .await?;
         self.0.forget_route(topic);
         Ok(())
     }
 
-    /// Settings of a topic on a broker.
+    /// Returns the configuration of a topic on a broker.
     ///
     /// # Errors
-    /// As [`Client::ask`](crate::Client::ask).
+    /// Same as [`Client::ask`](crate::Client::ask).
     pub async fn topic_config(&self, broker: &str, topic: &str) -> Result<TopicConfig, Error> {
         let header = GetTopicConfigRequest {
             topic: topic.to_owned(),
@@ -149,26 +149,26 @@ impl Admin {
             .await
     }
 
-    /// Settings and queues of a static topic on a broker; `None` if the broker does not have it.
+    /// Returns the configuration and queue mapping of a static topic, or `None` if the broker does not have the topic.
     ///
     /// # Errors
-    /// As [`Client::ask`](crate::Client::ask).
+    /// Same as [`Client::ask`](crate::Client::ask).
     pub async fn static_topic(&self, broker: &str, topic: &str) -> Result<Option<TopicConfigAndQueueMapping>, Error> {
         let header = GetTopicConfigRequest {
             topic: topic.to_owned(),
             logical: Some(true),
         };
-        let asked = self.0.ask_for_body(broker, RequestCode::GET_TOPIC_CONFIG, &header);
-        match asked.await {
+        let pending = self.0.ask_for_body(broker, RequestCode::GET_TOPIC_CONFIG, &header);
+        match pending.await {
             Err(error) if error.code() == Some(ResponseCode::TOPIC_NOT_EXIST) => Ok(None),
-            answered => answered.map(Some),
+            result => result.map(Some),
         }
     }
 
-    /// Tells a broker which parts of a static topic's queues it has.
+    /// Sets the queue mapping of a static topic on a broker.
     ///
     /// # Errors
-    /// As [`Client::ask`](crate::Client::ask).
+    /// Same as [`Client::ask`](crate::Client::ask).
     pub async fn set_static_topic(
         &self,
         broker: &str,
@@ -187,12 +187,12 @@ impl Admin {
         Ok(())
     }
 
-    /// The offset that a queue of a broker gives next, whether it belongs to a static topic or not.
+    /// Returns the next offset of a broker's physical queue, ignoring any static topic mapping.
     ///
     /// # Errors
-    /// As [`Client::ask`](crate::Client::ask).
+    /// Same as [`Client::ask`](crate::Client::ask).
     pub async fn end_of_queue(&self, broker: &str, topic: &str, queue_id: i32) -> Result<i64, Error> {
-        let header = OfBroker(GetMaxOffsetRequest {
+        let header = PhysicalQueue(GetMaxOffsetRequest {
             topic: topic.to_owned(),
             queue_id,
             committed: false,
@@ -204,20 +204,20 @@ impl Admin {
         Ok(end.offset)
     }
 
-    /// Settings of all topics of a broker.
+    /// Returns the configuration of all topics on a broker.
     ///
     /// # Errors
-    /// As [`Client::ask`](crate::Client::ask).
+    /// Same as [`Client::ask`](crate::Client::ask).
     pub async fn all_topic_config(&self, broker: &str) -> Result<TopicConfigAndMappingSerializeWrapper, Error> {
         self.0
             .ask_for_body(broker, RequestCode::GET_ALL_TOPIC_CONFIG, &NoFields)
             .await
     }
 
-    /// Begin and end of a topic's queues on a broker.
+    /// Returns the minimum and maximum offsets of a topic's queues on a broker.
     ///
     /// # Errors
-    /// As [`Client::ask`](crate::Client::ask).
+    /// Same as [`Client::ask`](crate::Client::ask).
     pub async fn topic_stats(&self, broker: &str, topic: &str) -> Result<TopicStatsTable, Error> {
         let header = GetTopicStatsInfoRequest {
             topic: topic.to_owned(),
@@ -227,10 +227,10 @@ impl Admin {
             .await
     }
 
-    /// The consumer groups that have offsets in a topic on a broker.
+    /// Returns the consumer groups that have offsets in a topic on a broker.
     ///
     /// # Errors
-    /// As [`Client::ask`](crate::Client::ask).
+    /// Same as [`Client::ask`](crate::Client::ask).
     pub async fn groups_of_topic(&self, broker: &str, topic: &str) -> Result<BTreeSet<String>, Error> {
         let header = QueryTopicConsumeByWhoRequest {
             topic: topic.to_owned(),
@@ -243,12 +243,12 @@ impl Admin {
     }
 }
 
-/// A request that speaks of a broker's own queue, also where that belongs to a static topic.
-struct OfBroker<H>(H);
+/// Makes a request address a broker's physical queue, even if the queue belongs to a static topic.
+struct PhysicalQueue<H>(H);
 
-impl<H: Header> Header for OfBroker<H> {
+impl<H: Header> Header for PhysicalQueue<H> {
     fn decode(ext: ExtFields<'_>) -> Result<Self, HeaderError> {
-        H::decode(ext).map(OfBroker)
+        H::decode(ext).map(PhysicalQueue)
     }
 
     fn encode(&self, writer: &mut HeaderWriter<'_>) {
