@@ -1,4 +1,5 @@
-//! Access control. A name server stores no users: it admits the accounts in its configuration, and looks others up at the brokers.
+//! Access control. A name server stores no users: it accepts the accounts in its configuration, and looks up other
+//! users on the brokers.
 
 use crate::error::Error;
 use crate::name_server::NameServer;
@@ -10,19 +11,19 @@ use remoting::RpcClient;
 use remoting::access::{Gate, UserSource};
 use remoting::config_table::Settings;
 
-/// The gate that the configuration describes.
+/// Builds the authentication gate from the configuration.
 pub(crate) fn gate(settings: &Settings) -> Result<Gate, Error> {
     let mut accounts = Vec::new();
     for key in ["innerClientAuthenticationCredentials", "initAuthenticationUser"] {
         let text = settings.text(key);
         if !text.is_empty() {
             let account = Credentials::from_json(text);
-            accounts.push(account.map_err(|problem| Error::Access(format!("{key} cannot be used: {problem}")))?);
+            accounts.push(account.map_err(|problem| Error::Access(format!("invalid {key}: {problem}")))?);
         }
     }
     let authentication = settings.bool("authenticationEnabled");
     if authentication && accounts.is_empty() {
-        let text = "authenticationEnabled=true lets nobody in; fix: set innerClientAuthenticationCredentials to those of the brokers";
+        let text = "authenticationEnabled=true requires an account; fix: set innerClientAuthenticationCredentials to the brokers' value";
         return Err(Error::Access(text.to_owned()));
     }
     Ok(Gate::new(authentication, &accounts))
@@ -46,7 +47,7 @@ impl UserSource for NameServer {
     }
 }
 
-/// Logs who changes something. Brokers' own requests are left out: they come all the time.
+/// Writes an audit log entry for a modifying request. Skips routine broker requests, which are too frequent.
 pub(crate) fn audit(row: &Row, principal: &Principal) {
     let is_routine = matches!(
         row.code,

@@ -1,4 +1,4 @@
-//! Every key of a name server's configuration file. Names and defaults are those of RocketMQ's `NamesrvConfig`,
+//! The name server's configuration keys. Names and defaults are those of RocketMQ's `NamesrvConfig`,
 //! `NettyServerConfig` and `ControllerConfig`.
 
 use crate::route_table::Rules;
@@ -6,13 +6,13 @@ use remoting::config_table::{ConfigTable, DeadKey, Key, Kind, Settings};
 use remoting::tls::TlsOptions;
 use std::time::Duration;
 
-const ONE_LOOP: &str = "one event loop serves everything, so there are no pools to size";
-const KERNEL_SIZES: &str = "the kernel sizes socket buffers by itself";
-const OWN_BOUNDS: &str = "connections have bounds of their own: 1024 requests in flight, 64 MiB of answers that wait";
-const CONTROLLER: &str = "the controller answers as it is asked and writes a small file; there is nothing to size";
+const ONE_LOOP: &str = "one event loop serves all requests, so there are no thread pools";
+const KERNEL_SIZES: &str = "the kernel sizes socket buffers automatically";
+const FIXED_LIMITS: &str = "connections have fixed limits: 1024 in-flight requests and 64 MiB of queued responses";
+const CONTROLLER: &str =
+    "the controller handles requests as they arrive and writes only a small file; it needs no tuning";
 
-const NO_METRICS: &str =
-    "name servers and controllers export no metrics; brokers do, by keys of the same names in their files";
+const NO_METRICS: &str = "name servers and controllers export no metrics; set this key in the broker configuration";
 
 /// The keys of `mqnamesrv`.
 pub const TABLE: ConfigTable = ConfigTable {
@@ -21,7 +21,8 @@ pub const TABLE: ConfigTable = ConfigTable {
     dead: DEAD,
 };
 
-/// The keys of `mqcontroller`: the same, so that a file can be moved from one to the other. It listens where controllerDLegerPeers says.
+/// The keys of `mqcontroller`. They are the same, so that both programs accept the same file. The controller listens on
+/// its port in controllerDLegerPeers.
 pub const CONTROLLER_TABLE: ConfigTable = ConfigTable {
     program: "mqcontroller",
     ..TABLE
@@ -39,21 +40,21 @@ const KEYS: &[Key] = &[
         "bindAddress",
         Kind::Text,
         "0.0.0.0",
-        "IP address to listen on; 0.0.0.0 means every one.",
+        "IP address to listen on; 0.0.0.0 means all addresses.",
     )
     .important(),
     Key::used(
         "kvConfigPath",
         Kind::Path,
         "~/namesrv/kvConfig.json",
-        "File that keeps the KV config. Its folder is made if it is missing.",
+        "File that stores the KV config. Its directory is created if missing.",
     )
     .important(),
     Key::used(
         "configStorePath",
         Kind::Path,
         "~/namesrv/namesrv.properties",
-        "File that a configuration changed at run time is written to, when the program was started without -c.",
+        "File that stores configuration changes made at run time, if the program was started without -c.",
     ),
     Key::used(
         "scanNotActiveBrokerInterval",
@@ -62,43 +63,43 @@ const KEYS: &[Key] = &[
             max: 3_600_000,
         },
         "5000",
-        "Longest time in milliseconds between two looks for brokers that have been silent for too long. A broker whose \
-         connection closes is removed at once, whatever this says.",
+        "Maximum interval in milliseconds between scans for brokers whose heartbeat timed out. A broker whose \
+         connection closes is removed immediately, regardless of this setting.",
     )
     .updatable(),
     Key::used(
         "orderMessageEnable",
         Kind::Bool,
         "false",
-        "Whether routes carry the queue counts of order topics from the KV config.",
+        "Whether routes include the queue counts of ordered topics from the KV config.",
     )
     .updatable(),
     Key::used(
         "returnOrderTopicConfigToBroker",
         Kind::Bool,
         "true",
-        "Whether brokers get the queue counts of order topics in the answer to a registration.",
+        "Whether the response to a broker registration includes the queue counts of ordered topics.",
     )
     .updatable(),
     Key::used(
         "enableAllTopicList",
         Kind::Bool,
         "true",
-        "Whether the list of all topics may be asked for.",
+        "Whether clients may list all topics.",
     )
     .updatable(),
     Key::used(
         "enableTopicList",
         Kind::Bool,
         "true",
-        "Whether lists of topics by cluster or by unit may be asked for.",
+        "Whether clients may list topics by cluster or by unit.",
     )
     .updatable(),
     Key::used(
         "supportActingMaster",
         Kind::Bool,
         "false",
-        "Whether routes show the smallest slave as the master of a group that has none, for readers.",
+        "Whether routes show the slave with the smallest broker ID as a read-only acting master while a group has no master.",
     )
     .important()
     .updatable(),
@@ -106,7 +107,7 @@ const KEYS: &[Key] = &[
         "notifyMinBrokerIdChanged",
         Kind::Bool,
         "false",
-        "Whether the brokers of a group are told when its smallest broker id changes.",
+        "Whether the brokers of a group are notified when its smallest broker ID changes.",
     )
     .updatable(),
     Key::used(
@@ -120,14 +121,14 @@ const KEYS: &[Key] = &[
         "needWaitForService",
         Kind::Bool,
         "false",
-        "Whether routes are refused for waitSecondsForService after the start, until brokers have registered.",
+        "Whether route requests are rejected for up to waitSecondsForService after startup, until brokers have registered.",
     )
     .updatable(),
     Key::used(
         "waitSecondsForService",
         Kind::Int { min: 0, max: 86_400 },
         "45",
-        "Seconds after the start for which routes are refused, if needWaitForService says so.",
+        "Seconds after startup during which route requests are rejected, if needWaitForService=true.",
     )
     .updatable(),
     Key::used(
@@ -140,7 +141,7 @@ const KEYS: &[Key] = &[
         "authenticationEnabled",
         Kind::Bool,
         "false",
-        "Whether requests other than for routes must be signed, also on the controller's port. Users are those of the brokers.",
+        "Whether all requests except route queries must be signed, including on the controller's port. Users are looked up on the brokers.",
     )
     .important(),
     Key::used(
@@ -153,47 +154,47 @@ const KEYS: &[Key] = &[
         "initAuthenticationUser",
         Kind::Text,
         "",
-        "The operator who is let in: {\"username\":\"NAME\",\"password\":\"PASSWORD\"}, as the brokers have it.",
+        "The admin user: {\"username\":\"NAME\",\"password\":\"PASSWORD\"}. Use the same value as on the brokers.",
     )
     .secret(),
     Key::used(
         "innerClientAuthenticationCredentials",
         Kind::Text,
         "",
-        "Who the brokers are: {\"accessKey\":\"NAME\",\"secretKey\":\"PASSWORD\"}, as they have it.",
+        "The brokers' credentials: {\"accessKey\":\"NAME\",\"secretKey\":\"PASSWORD\"}. Use the same value as on the brokers.",
     )
     .secret(),
     Key::used(
         "tls.server.mode",
         Kind::Choice(&["disabled", "permissive", "enforcing"]),
         "permissive",
-        "Whether clients may speak TLS: disabled, permissive (both), enforcing (TLS alone).",
+        "TLS mode for client connections: disabled, permissive (TLS or plaintext) or enforcing (TLS only).",
     )
     .important(),
     Key::used(
         "tls.config.file",
         Kind::Path,
         "/etc/rocketmq/tls.properties",
-        "Certificates and keys, as RocketMQ's tls.properties has them; read again when they change.",
+        "File that lists certificates and keys, in the format of RocketMQ's tls.properties. They are reloaded when they change.",
     ),
-    Key::used("useTLS", Kind::Bool, "false", "Speaks TLS to brokers."),
+    Key::used("useTLS", Kind::Bool, "false", "Whether connections to brokers use TLS."),
     Key::accepted(
         "rocketmqHome",
         Kind::Path,
         "$ROCKETMQ_HOME",
-        "nothing is looked for in a home folder",
+        "no files are read from a RocketMQ home directory",
     ),
     Key::accepted(
         "productEnvName",
         Kind::Text,
         "center",
-        "it only mattered to a cluster test mode",
+        "it applies only to cluster test mode",
     ),
     Key::refused(
         "clusterTest",
         Kind::Bool,
         "false",
-        "the cluster test mode, which asks a public name server, is not built",
+        "cluster test mode, which queries a public name server, is not implemented",
     ),
     Key::accepted("clientRequestThreadPoolNums", Kind::COUNT, "8", ONE_LOOP),
     Key::accepted("defaultThreadPoolNums", Kind::COUNT, "16", ONE_LOOP),
@@ -203,82 +204,82 @@ const KEYS: &[Key] = &[
         "unRegisterBrokerQueueCapacity",
         Kind::COUNT,
         "3000",
-        "brokers are removed at once, without a queue",
+        "brokers are removed immediately, without a queue",
     ),
     Key::accepted(
         "configBlackList",
         Kind::Text,
         "configBlackList;configStorePath;kvConfigPath",
-        "only the keys marked so in this reference may be changed at run time",
+        "only the keys marked as updatable in this reference can be changed at run time",
     ),
     Key::accepted("serverWorkerThreads", Kind::COUNT, "8", ONE_LOOP),
     Key::accepted("serverCallbackExecutorThreads", Kind::COUNT, "0", ONE_LOOP),
     Key::accepted("serverSelectorThreads", Kind::COUNT, "3", ONE_LOOP),
-    Key::accepted("serverOnewaySemaphoreValue", Kind::COUNT, "256", OWN_BOUNDS),
-    Key::accepted("serverAsyncSemaphoreValue", Kind::COUNT, "64", OWN_BOUNDS),
+    Key::accepted("serverOnewaySemaphoreValue", Kind::COUNT, "256", FIXED_LIMITS),
+    Key::accepted("serverAsyncSemaphoreValue", Kind::COUNT, "64", FIXED_LIMITS),
     Key::accepted("serverSocketSndBufSize", Kind::COUNT, "0", KERNEL_SIZES),
     Key::accepted("serverSocketRcvBufSize", Kind::COUNT, "0", KERNEL_SIZES),
-    Key::accepted("writeBufferHighWaterMark", Kind::COUNT, "0", OWN_BOUNDS),
-    Key::accepted("writeBufferLowWaterMark", Kind::COUNT, "0", OWN_BOUNDS),
+    Key::accepted("writeBufferHighWaterMark", Kind::COUNT, "0", FIXED_LIMITS),
+    Key::accepted("writeBufferLowWaterMark", Kind::COUNT, "0", FIXED_LIMITS),
     Key::accepted("serverSocketBacklog", Kind::COUNT, "1024", "the backlog is 1024"),
     Key::accepted("serverNettyWorkerGroupEnable", Kind::Bool, "true", ONE_LOOP),
     Key::accepted(
         "serverPooledByteBufAllocatorEnable",
         Kind::Bool,
         "true",
-        "there is no Netty",
+        "RingMQ does not use Netty",
     ),
     Key::accepted("useEpollNativeSelector", Kind::Bool, "false", "epoll is always used"),
     Key::accepted(
         "enableShutdownGracefully",
         Kind::Bool,
         "false",
-        "on SIGTERM answers under way are always sent before connections are closed",
+        "on SIGTERM, pending responses are always sent before connections are closed",
     ),
     Key::accepted(
         "shutdownWaitTimeSeconds",
         Kind::COUNT,
         "30",
-        "a stop waits for answers under way at most 3 s",
+        "shutdown waits at most 3 s for pending responses",
     ),
     Key::used(
         "enableControllerInNamesrv",
         Kind::Bool,
         "false",
-        "Whether this process is a controller too, which elects another master when one dies. See docs/operating/deployment.md.",
+        "Whether this process also runs a controller, which elects a new master when one fails. See docs/operating/deployment.md.",
     )
     .important(),
     Key::used(
         "controllerDLegerGroup",
         Kind::Text,
         "",
-        "Name of the group of controllers, as mqadmin getControllerMetaData shows it.",
+        "Name of the controller group, as shown by mqadmin getControllerMetaData.",
     ),
     Key::used(
         "controllerDLegerPeers",
         Kind::Text,
         "",
-        "All controllers, the same text for each: n0-HOST:PORT, separated by ; . Three go on when one is lost.",
+        "All controllers as n0-HOST:PORT, separated by semicolons. Use the same value on each. Three controllers tolerate the loss of one.",
     )
     .important(),
     Key::used(
         "controllerDLegerSelfId",
         Kind::Text,
         "",
-        "Which of them this one is: n0, for one. It listens on the port that stands there.",
+        "This controller's ID in controllerDLegerPeers, such as n0. The controller listens on the port listed there.",
     )
     .important(),
     Key::used(
         "controllerStorePath",
         Kind::Path,
         "~/controller",
-        "Folder in which the controller keeps what was agreed on, in a folder of its own by controllerDLegerSelfId.",
+        "Directory for the controller's Raft state, which is stored in a subdirectory named after controllerDLegerSelfId.",
     ),
     Key::accepted(
         "controllerType",
         Kind::Text,
         "DLedger",
-        "controllers agree by Raft, whatever this says",
+        "controllers always use RingMQ's Raft implementation",
     ),
     Key::accepted("controllerThreadPoolNums", Kind::COUNT, "16", CONTROLLER),
     Key::accepted(
@@ -320,10 +321,10 @@ const KEYS: &[Key] = &[
 
 const DEAD: &[DeadKey] = &[DeadKey {
     name: "namesrvAddr",
-    advice: "a name server needs nothing of the others; list them all in namesrvAddr of brokers and clients",
+    advice: "name servers do not communicate with each other; list them all in namesrvAddr on brokers and clients",
 }];
 
-/// The rules that routes follow.
+/// Extracts the settings that affect routing.
 pub(crate) fn rules(settings: &Settings) -> Rules {
     Rules {
         support_acting_master: settings.bool("supportActingMaster"),
@@ -331,7 +332,7 @@ pub(crate) fn rules(settings: &Settings) -> Rules {
     }
 }
 
-/// What the configuration says of TLS.
+/// Extracts the TLS settings.
 pub(crate) fn tls(settings: &Settings) -> TlsOptions {
     TlsOptions {
         server_mode: settings.text("tls.server.mode").to_owned(),
@@ -341,7 +342,7 @@ pub(crate) fn tls(settings: &Settings) -> TlsOptions {
     }
 }
 
-/// A key that counts milliseconds or seconds.
+/// Reads a duration key whose value is a multiple of `unit`.
 pub(crate) fn duration(settings: &Settings, key: &str, unit: Duration) -> Duration {
     unit.saturating_mul(settings.number::<u32>(key))
 }
@@ -351,13 +352,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_table_has_no_mistakes() {
+    fn the_table_is_consistent() {
         assert_eq!(TABLE.mistakes(), Vec::<String>::new());
     }
 
     #[test]
     fn every_setter_of_every_version_is_known() {
-        // Class, key, type, default, first and last version: what the classes of 3.2.6 to 5.5.0 on Maven Central can be set.
+        // Columns: class, key, type, default, first and last version. Lists the setters of the configuration classes of
+        // RocketMQ 3.2.6 to 5.5.0 on Maven Central.
         let setters = include_str!("testdata/rocketmq-keys.tsv");
         let names = setters.lines().map(|line| line.split('\t').nth(1).unwrap());
         let unknown: Vec<_> = names.clone().filter(|name| TABLE.find(name).is_none()).collect();
@@ -366,7 +368,7 @@ mod tests {
     }
 
     #[test]
-    fn every_key_reads_as_what_it_is_used_as() {
+    fn every_key_parses_as_the_type_it_is_used_as() {
         let settings = TABLE.defaults();
         assert_eq!(rules(&settings), Rules::default());
         let keys = [

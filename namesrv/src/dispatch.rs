@@ -1,4 +1,4 @@
-//! A request to its handler, and the answer back. What is not in the table is answered as RocketMQ does, with code 3.
+//! Dispatches requests to their handlers and sends the responses. Unsupported requests get code 3, as in RocketMQ.
 
 use crate::access;
 use crate::error::Refusal;
@@ -13,45 +13,45 @@ use protocol::response_code::ResponseCode;
 use remoting::Connection;
 use std::rc::Rc;
 
-/// Writes the fields of an answer.
+/// Writes the ext fields of a response.
 type WriteFields = Box<dyn FnOnce(&mut HeaderWriter<'_>)>;
 
-/// An answer to a request that was done.
+/// The response to a successful request.
 #[derive(Default)]
-pub(crate) struct Answer {
+pub(crate) struct Response {
     fields: Option<WriteFields>,
     body: Bytes,
 }
 
-impl Answer {
-    pub(crate) fn body(body: Vec<u8>) -> Answer {
-        Answer {
+impl Response {
+    pub(crate) fn body(body: Vec<u8>) -> Response {
+        Response {
             fields: None,
             body: body.into(),
         }
     }
 
-    pub(crate) fn header(header: impl Header + 'static) -> Answer {
-        Answer {
+    pub(crate) fn header(header: impl Header + 'static) -> Response {
+        Response {
             fields: Some(Box::new(move |writer| header.encode(writer))),
             body: Bytes::new(),
         }
     }
 
-    pub(crate) fn with_body(self, body: Vec<u8>) -> Answer {
-        Answer {
+    pub(crate) fn with_body(self, body: Vec<u8>) -> Response {
+        Response {
             body: body.into(),
             ..self
         }
     }
 }
 
-/// Handles a request as its row says and answers it, unless it is oneway.
+/// Authorizes and handles a request according to the request table, then responds unless it is one-way.
 pub(crate) fn dispatch(server: &Rc<NameServer>, connection: &Rc<Connection>, request: Frame) {
     let Some(row) = request_table::row_of(request.request_code()) else {
         let remark = format!(" request type {} not supported", request.code());
         let refusal = Refusal::rule(ResponseCode::REQUEST_CODE_NOT_SUPPORTED, remark);
-        return answer(connection, &request, Err(refusal));
+        return respond(connection, &request, Err(refusal));
     };
     let peer = connection.peer().ip();
     if let Ok(principal) = server.gate.admit_configured(row.question(&request, peer)) {
@@ -66,7 +66,7 @@ pub(crate) fn dispatch(server: &Rc<NameServer>, connection: &Rc<Connection>, req
             Ok(principal) => serve(&server, &connection, row, &principal, request),
             Err(denied) => {
                 let refusal = Refusal::rule(denied.response_code(), denied.to_string());
-                answer(&connection, &request, Err(refusal));
+                respond(&connection, &request, Err(refusal));
             }
         }
     });
@@ -75,29 +75,29 @@ pub(crate) fn dispatch(server: &Rc<NameServer>, connection: &Rc<Connection>, req
 fn serve(server: &Rc<NameServer>, connection: &Rc<Connection>, row: &Row, principal: &Principal, request: Frame) {
     access::audit(row, principal);
     match row.serve {
-        Serve::Now(serve) => answer(connection, &request, serve(server, connection, &request)),
-        Serve::Saving(serve) => {
+        Serve::Sync(serve) => respond(connection, &request, serve(server, connection, &request)),
+        Serve::Async(serve) => {
             let (server, connection) = (Rc::clone(server), Rc::clone(connection));
             runtime::spawn(async move {
-                let done = serve(server, request.clone()).await;
-                answer(&connection, &request, done);
+                let result = serve(server, request.clone()).await;
+                respond(&connection, &request, result);
             });
         }
     }
 }
 
-fn answer(connection: &Rc<Connection>, request: &Frame, done: Result<Answer, Refusal>) {
-    if let Err(refusal) = &done {
+fn respond(connection: &Rc<Connection>, request: &Frame, result: Result<Response, Refusal>) {
+    if let Err(refusal) = &result {
         tracing::debug!(peer = %connection.peer(), code = %request.request_code(), cause = %refusal, "request refused");
     }
     if request.is_oneway() {
         return;
     }
-    let (code, remark, answer) = match done {
-        Ok(answer) => (ResponseCode::SUCCESS, None, answer),
-        Err(refusal) => (refusal.code(), Some(refusal.to_string()), Answer::default()),
+    let (code, remark, response) = match result {
+        Ok(response) => (ResponseCode::SUCCESS, None, response),
+        Err(refusal) => (refusal.code(), Some(refusal.to_string()), Response::default()),
     };
-    let body = answer.body;
+    let body = response.body;
     let body_size = body.len();
     connection.finish_request();
     let write = |out: &mut bytes::BytesMut| {
@@ -105,21 +105,21 @@ fn answer(connection: &Rc<Connection>, request: &Frame, done: Result<Answer, Ref
         if let Some(remark) = &remark {
             writer.set_remark(remark);
         }
-        if let Some(fields) = answer.fields {
+        if let Some(fields) = response.fields {
             fields(&mut writer);
         }
         writer.finish(body_size)
     };
     if let Err(error) = connection.try_send_parts(write, [body]) {
-        // More than a frame holds: better a clear refusal than a client that waits until its time limit.
-        tracing::warn!(peer = %connection.peer(), code = %request.request_code(), %error, "answer too long");
+        // The response exceeds the frame limit. Send an error so that the client does not wait for its timeout.
+        tracing::warn!(peer = %connection.peer(), code = %request.request_code(), %error, "response exceeds the frame limit; sending an error instead");
         let refuse = |out: &mut bytes::BytesMut| {
             let code = ResponseCode::SYSTEM_ERROR;
             let writer = HeaderWriter::response(out, request.serialize(), code, request.opaque());
-            writer.remark("the answer is longer than a frame may be").finish(0)
+            writer.remark("the response exceeds the maximum frame size").finish(0)
         };
         if let Err(error) = connection.try_send_parts(refuse, []) {
-            tracing::error!(%error, "a short answer does not fit a frame");
+            tracing::error!(%error, "failed to send the error response");
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Why a name server cannot start, and why it refuses a request.
+//! Startup errors and request errors of the name server.
 
 use crate::kv_config;
 use crate::route_table::RouteError;
@@ -13,51 +13,33 @@ use std::net::SocketAddr;
 /// Why a name server cannot start.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// A value that stands for nothing.
+    /// An invalid configuration value.
     #[error("{0}")]
     Config(#[from] ConfigError),
-    /// A file is needed there.
-    #[error("{key} names no file; fix: give it a path, or remove the line")]
-    NoPath {
-        /// The key.
-        key: &'static str,
-    },
+    /// A required path is empty.
+    #[error("{key} is empty; fix: set it to a path, or remove the line")]
+    NoPath { key: &'static str },
     /// A file that cannot be read or written.
     #[error("{what} {path}: {error}")]
     File {
-        /// What was tried.
+        /// The failed operation, such as "failed to read".
         what: &'static str,
-        /// With which file.
         path: String,
-        /// What the system says.
         error: io::Error,
     },
-    /// A KV config that is none.
-    #[error("the KV config {path} cannot be read: {error}; mend it or move it away")]
-    KvConfig {
-        /// The file.
-        path: String,
-        /// What is wrong.
-        error: BodyError,
-    },
-    /// `bindAddress` is no IP address.
+    /// The KV config file is not valid.
+    #[error("failed to parse the KV config {path}: {error}; fix: repair or remove the file")]
+    KvConfig { path: String, error: BodyError },
+    /// `bindAddress` is not an IP address.
     #[error("bindAddress={value} is not an IP address")]
-    BindAddress {
-        /// As written.
-        value: String,
-    },
-    /// Who is let in cannot be made out.
+    BindAddress { value: String },
+    /// The authentication settings are invalid.
     #[error("{0}")]
     Access(String),
-    /// The port is taken, or the address is not of this machine.
-    #[error("cannot listen on {address}: {error}; is another name server running? set listenPort to a free port")]
-    Listen {
-        /// Where.
-        address: SocketAddr,
-        /// What the system says.
-        error: io::Error,
-    },
-    /// The controller that is to run in this process.
+    /// The port is in use, or the address is not local.
+    #[error("failed to listen on {address}: {error}; is another name server running? set listenPort to a free port")]
+    Listen { address: SocketAddr, error: io::Error },
+    /// The controller failed to start.
     #[error("{0}")]
     Controller(String),
 }
@@ -75,7 +57,7 @@ pub(crate) enum Refusal {
     KvFull(#[from] kv_config::Full),
     #[error("{0}")]
     Update(#[from] UpdateError),
-    #[error("the change cannot be saved to {path}: {error}")]
+    #[error("failed to save the change to {path}: {error}")]
     Save { path: String, error: io::Error },
     #[error("{remark}")]
     Rule { code: ResponseCode, remark: String },
@@ -89,7 +71,7 @@ impl Refusal {
         }
     }
 
-    /// The code that RocketMQ's name server answers with.
+    /// The response code that RocketMQ's name server uses for this error.
     pub(crate) fn code(&self) -> ResponseCode {
         match self {
             Refusal::Rule { code, .. } => *code,

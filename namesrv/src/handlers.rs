@@ -1,4 +1,4 @@
-//! What each request does, one file a family.
+//! Request handlers, one module per family of requests.
 
 pub(crate) mod admin;
 pub(crate) mod broker;

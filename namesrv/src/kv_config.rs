@@ -1,4 +1,4 @@
-//! Small texts by namespace and key, kept in one file: `kvConfigPath`.
+//! The KV config: string values by namespace and key, stored in the file `kvConfigPath`.
 //!
 //! The file is `{"configTable":{"NAMESPACE":{"KEY":"VALUE"}}}`, as RocketMQ's `KVConfigManager` writes it.
 
@@ -7,33 +7,33 @@ use protocol::body::{BodyError, from_slice, to_standard_json};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// Namespace of the queue counts of order topics.
+/// Namespace for the queue counts of ordered topics.
 pub const ORDER_TOPIC_CONFIG: &str = "ORDER_TOPIC_CONFIG";
-/// Bytes of all namespaces, keys and values together: a bound on what strangers can store.
+/// Maximum total bytes of namespaces, keys and values. Limits how much unauthenticated clients can store.
 const SIZE_MAX: usize = 64 * 1024 * 1024;
 
-/// The texts.
+/// Values by namespace and key.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct KvConfig {
     config_table: BTreeMap<String, BTreeMap<String, String>>,
 }
 
-/// There is no room for one more text.
+/// The KV config has reached its size limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the KV config holds {SIZE_MAX} bytes already, its limit; delete keys first")]
+#[error("the KV config would exceed its limit of {SIZE_MAX} bytes; delete keys first")]
 pub struct Full;
 
 impl KvConfig {
-    /// Reads the bytes of the file.
+    /// Parses the contents of the file.
     ///
     /// # Errors
-    /// When they are no such JSON.
+    /// The bytes are not JSON of the expected structure.
     pub fn from_bytes(bytes: &[u8]) -> Result<KvConfig, BodyError> {
         from_slice(bytes)
     }
 
-    /// The bytes of the file.
+    /// Serializes the config in the file format.
     #[must_use]
     pub fn to_bytes(&self) -> Vec<u8> {
         to_standard_json(self)
@@ -42,7 +42,7 @@ impl KvConfig {
     /// Sets a value.
     ///
     /// # Errors
-    /// When there is no room.
+    /// The size limit would be exceeded.
     pub fn put(&mut self, namespace: &str, key: &str, value: &str) -> Result<(), Full> {
         if self.size() + namespace.len() + key.len() + value.len() > SIZE_MAX {
             return Err(Full);
@@ -54,13 +54,12 @@ impl KvConfig {
         Ok(())
     }
 
-    /// A value.
     #[must_use]
     pub fn get(&self, namespace: &str, key: &str) -> Option<&str> {
         self.config_table.get(namespace)?.get(key).map(String::as_str)
     }
 
-    /// Removes a value. The namespace stays, also when it is empty.
+    /// Removes a value. The namespace is kept even if it becomes empty.
     pub fn delete(&mut self, namespace: &str, key: &str) {
         if let Some(values) = self.config_table.get_mut(namespace) {
             values.remove(key);
@@ -105,7 +104,7 @@ mod tests {
     }
 
     #[test]
-    fn the_file_is_apaches() {
+    fn the_file_format_matches_apache() {
         let mut kv = KvConfig::default();
         kv.put("ORDER_TOPIC_CONFIG", "T", "b:4").unwrap();
         assert_eq!(kv.to_bytes(), br#"{"configTable":{"ORDER_TOPIC_CONFIG":{"T":"b:4"}}}"#);
@@ -115,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn strangers_cannot_fill_the_memory() {
+    fn the_total_size_is_limited() {
         let mut kv = KvConfig::default();
         let value = "x".repeat(15 << 20);
         let stored = (0..10).filter(|n| kv.put("n", &n.to_string(), &value).is_ok()).count();

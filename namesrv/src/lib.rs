@@ -1,12 +1,12 @@
-//! The name server: which brokers there are, and where topics are.
+//! The name server: tracks brokers and serves topic routes.
 //!
-//! Name servers know nothing of each other: brokers register with all of them, clients ask any.
-//! Parts: [`route_table`] decides, `liveness` drops silent brokers, `handlers` turn requests into calls of these and answer,
-//! [`kv_config`] keeps small texts in a file, [`config`] knows every key.
+//! Name servers are independent: brokers register with all of them, and clients query any one. [`route_table`] holds
+//! the routing logic, `liveness` removes timed-out brokers, `handlers` serves requests, [`kv_config`] stores the KV
+//! config, and [`config`] defines the configuration keys.
 
 mod access;
 pub mod config;
-mod controlling;
+mod controller_startup;
 mod dispatch;
 mod error;
 mod handlers;
@@ -18,7 +18,7 @@ pub mod program;
 mod request_table;
 pub mod route_table;
 
-pub use controlling::start_controller;
+pub use controller_startup::start_controller;
 pub use error::Error;
 pub use name_server::{NameServer, beside};
 

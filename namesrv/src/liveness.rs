@@ -1,4 +1,4 @@
-//! Drops brokers that have been silent for too long. There is no timer while there is no broker.
+//! Removes brokers whose heartbeat has timed out. No timer runs while no broker is registered.
 
 use crate::config::duration;
 use crate::name_server::NameServer;
@@ -6,7 +6,7 @@ use runtime::Instant;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// Watches the brokers, until it is dropped.
+/// Removes expired registrations until the task is dropped.
 pub(crate) async fn watch(server: Rc<NameServer>) {
     loop {
         let next = server.routes().borrow().next_expiry();

@@ -1,9 +1,11 @@
-//! A name server that is cut off from the other servers sends its clients to those.
+//! Moves clients away from a name server that is in a minority partition.
 //!
-//! It does not hear of a master that they elect, and a client stays with its name server for as long as their connection does: it would go on
-//! sending to the old master, which can acknowledge nothing. So when the controller of this process has lost its majority, clients are hung up on.
+//! Such a name server does not learn of a master elected by the majority. A client keeps its name server for as long as
+//! the connection is open, so it would keep sending to the old master, which cannot acknowledge writes. The name server
+//! therefore disconnects clients when its embedded controller loses its majority.
 //!
-//! The others may as well be dead, which looks the same from here. So every request is still answered, and most of the time clients may stay.
+//! A partition cannot be distinguished from the other servers being down. So every request is still served, and clients
+//! are disconnected only for part of the time.
 
 use crate::name_server::NameServer;
 use crate::route_table::Source;
@@ -13,50 +15,50 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// How often the controller is asked.
-const LOOK: Duration = Duration::from_millis(250);
-/// Controllers that reach each other have a new leader within this time.
-const ELECTION: Duration = Duration::from_secs(1);
-/// A new connection has so long for its questions, and twice as long at most. Java clients connect again every 3 s, and go on to the next name
-/// server only if there is no connection when they look for routes.
-const VISIT: Duration = Duration::from_millis(700);
-/// Clients are sent on for so long: each looks for routes twice by default.
-const SENDING_ON: Duration = Duration::from_secs(65);
-/// Then they are left alone for so long.
-const REST: Duration = Duration::from_secs(235);
+/// How often the controller's status is polled.
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// Controllers that can reach each other elect a new leader within this time.
+const ELECTION_TIMEOUT: Duration = Duration::from_secs(1);
+/// A new connection is closed after one to two times this period. Java clients reconnect every 3 s, and switch to the
+/// next name server only if they have no connection when they refresh their routes.
+const GRACE_PERIOD: Duration = Duration::from_millis(700);
+/// How long clients keep being disconnected. By default, each client refreshes its routes twice in this time.
+const DISCONNECT_PERIOD: Duration = Duration::from_secs(65);
+/// The pause between two periods of disconnecting clients.
+const DISCONNECT_PAUSE: Duration = Duration::from_secs(235);
 
-/// Watches the controller, until it is dropped.
+/// Monitors the embedded controller's majority until the task is dropped.
 pub(crate) async fn watch(server: Rc<NameServer>) {
-    // The first server of a cluster is alone until the others are started.
+    // The first server of a cluster has no majority until the others have started.
     while !server.is_with_majority() {
-        runtime::sleep(LOOK).await;
+        runtime::sleep(POLL_INTERVAL).await;
     }
-    let mut due = Instant::now() + ELECTION;
+    let mut due = Instant::now() + ELECTION_TIMEOUT;
     loop {
         if server.is_with_majority() {
-            due = Instant::now() + ELECTION;
+            due = Instant::now() + ELECTION_TIMEOUT;
         } else if Instant::now() >= due {
-            tracing::warn!("no majority of controllers is heard here: routes may be old, so clients are sent on");
-            send_clients_on(&server).await;
-            due = Instant::now() + REST;
+            tracing::warn!("lost contact with the controller majority; routes may be stale, disconnecting clients");
+            disconnect_clients(&server).await;
+            due = Instant::now() + DISCONNECT_PAUSE;
             continue;
         }
-        runtime::sleep(LOOK).await;
+        runtime::sleep(POLL_INTERVAL).await;
     }
 }
 
-async fn send_clients_on(server: &NameServer) {
+async fn disconnect_clients(server: &NameServer) {
     let begin = Instant::now();
-    let mut visitors = connected(server);
-    while begin.elapsed() < SENDING_ON && !server.is_with_majority() {
-        // A registration ends with its connection.
+    let mut clients = connected(server);
+    while begin.elapsed() < DISCONNECT_PERIOD && !server.is_with_majority() {
+        // Keep broker connections open: closing one would remove its registration.
         let brokers = server.routes().borrow().sources();
-        visitors.retain(|id| !brokers.contains(&Source::from(*id)));
-        for client in visitors.iter().filter_map(|id| server.connections.get(*id)) {
+        clients.retain(|id| !brokers.contains(&Source::from(*id)));
+        for client in clients.iter().filter_map(|id| server.connections.get(*id)) {
             client.close_after_output(CloseReason::Ours("another name server may have newer routes"));
         }
-        visitors = connected(server);
-        runtime::sleep(VISIT).await;
+        clients = connected(server);
+        runtime::sleep(GRACE_PERIOD).await;
     }
 }
 

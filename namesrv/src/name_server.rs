@@ -1,8 +1,8 @@
-//! What one name server is made of, its start and its stop.
+//! The name server's state, startup and shutdown.
 
 use crate::access;
 use crate::config::{duration, rules};
-use crate::controlling::start_controller;
+use crate::controller_startup::start_controller;
 use crate::dispatch::dispatch;
 use crate::error::{Error, Refusal};
 use crate::kv_config::KvConfig;
@@ -28,14 +28,14 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::time::Duration;
 
-/// How long a stop waits for answers under way.
-const STOP_LIMIT: Duration = Duration::from_secs(3);
+/// How long shutdown waits for pending responses.
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// A running name server. It lives on one core.
+/// A running name server. It runs on one core.
 pub struct NameServer {
     settings: Rc<KeptSettings>,
     kv_file: PathBuf,
-    /// Held by whoever writes a file.
+    /// Serializes writes of the KV config file.
     writing: Semaphore,
     kv: RefCell<KvConfig>,
     routes: RefCell<RouteTable>,
@@ -45,16 +45,16 @@ pub struct NameServer {
     address: SocketAddr,
     started: Instant,
     pub(crate) gate: Gate,
-    /// A route was found since the start, so brokers have registered.
+    /// Whether a route query has succeeded since startup, which shows that brokers have registered.
     route_found: Cell<bool>,
     tasks: RefCell<Vec<JoinHandle<()>>>,
     controller: Option<Service>,
 }
 
-/// Runs a name server beside what else this process does, on a thread of its own. Paths in its settings may start with an environment variable.
+/// Runs a name server on its own thread in this process. Paths in its settings may start with an environment variable.
 ///
 /// # Errors
-/// As [`NameServer::start`].
+/// Same as [`NameServer::start`].
 pub fn beside(settings: Settings) -> Result<Beside, String> {
     Beside::start("namesrv", |life| async move {
         let server = NameServer::start(settings, None, |name| std::env::var(name).ok())
@@ -67,11 +67,11 @@ pub fn beside(settings: Settings) -> Result<Beside, String> {
 }
 
 impl NameServer {
-    /// Starts a name server on this core. `config_file` is what `-c` named: changes at run time are kept there; `variable`
-    /// gives environment variables, for paths that start with one.
+    /// Starts a name server on this core. `config_file` is the `-c` argument, where run-time changes are saved.
+    /// `variable` looks up environment variables for paths that start with one.
     ///
     /// # Errors
-    /// A port that is taken, paths that cannot be used, a KV config that cannot be read.
+    /// The port is in use, a path is unusable, or the KV config cannot be read.
     pub async fn start(
         settings: Settings,
         config_file: Option<PathBuf>,
@@ -94,7 +94,7 @@ impl NameServer {
         };
         let listener = listen(wanted).await?;
         let address = listener.local_address().map_err(|error| Error::File {
-            what: "cannot read the address of",
+            what: "failed to read the address of",
             path: "the listening socket".to_owned(),
             error,
         })?;
@@ -145,7 +145,7 @@ impl NameServer {
         self.address
     }
 
-    /// Stops: no new connections, answers under way are sent, all connections are closed.
+    /// Stops accepting connections, sends pending responses and closes all connections.
     pub async fn stop(&self) {
         for task in self.tasks.take() {
             task.abort();
@@ -153,7 +153,9 @@ impl NameServer {
         if let Some(controller) = &self.controller {
             controller.stop().await;
         }
-        self.connections.close_all("the name server stops", STOP_LIMIT).await;
+        self.connections
+            .close_all("the name server is shutting down", SHUTDOWN_TIMEOUT)
+            .await;
     }
 
     pub(crate) fn settings(&self) -> Ref<'_, Settings> {
@@ -176,19 +178,19 @@ impl NameServer {
         &self.kv
     }
 
-    /// Whether routes are given out: brokers must have had time to register, if so configured.
+    /// Whether route queries are served. With needWaitForService, brokers first get time to register.
     pub(crate) fn is_ready(&self) -> bool {
         let settings = self.settings();
         let wait = duration(&settings, "waitSecondsForService", Duration::from_secs(1));
         !settings.bool("needWaitForService") || self.route_found.get() || self.started.elapsed() >= wait
     }
 
-    /// Whether the controller of this process is one of a majority.
+    /// Whether the embedded controller is part of a majority.
     pub(crate) fn is_with_majority(&self) -> bool {
         self.controller.as_ref().is_some_and(Service::is_with_majority)
     }
 
-    pub(crate) fn note_route_found(&self) {
+    pub(crate) fn mark_route_found(&self) {
         self.route_found.set(true);
     }
 
@@ -200,20 +202,20 @@ impl NameServer {
         self.brokers_changed.notified().await;
     }
 
-    /// Tells brokers of a new smallest id, if so configured. Nobody waits for it.
+    /// Notifies brokers of a new smallest broker ID in the background, if notifyMinBrokerIdChanged is set.
     pub(crate) fn notify_min_id_change(self: &Rc<Self>, change: Option<MinIdChange>) {
         let Some(change) = change.filter(|_change| self.settings().bool("notifyMinBrokerIdChanged")) else {
             return;
         };
-        for address in change.tell {
+        for address in change.recipients {
             let (brokers, header) = (self.brokers.clone(), change.header.clone());
             spawn(async move {
                 let code = RequestCode::NOTIFY_MIN_BROKER_ID_CHANGE;
-                let told = brokers
+                let sent = brokers
                     .notify(&address, code, |writer| header.encode(writer), Bytes::new())
                     .await;
-                if let Err(error) = told {
-                    tracing::warn!(address, %error, "cannot tell a broker of a new smallest broker id");
+                if let Err(error) = sent {
+                    tracing::warn!(address, %error, "failed to notify a broker of the new smallest broker ID");
                 }
             });
         }
@@ -221,8 +223,8 @@ impl NameServer {
 
     /// Writes the KV config to its file.
     pub(crate) async fn save_kv(&self) -> Result<(), Refusal> {
-        // Never closed, so this waits for its turn and cannot fail.
-        let _turn = self.writing.acquire().await;
+        // The semaphore is never closed, so acquiring it cannot fail.
+        let _permit = self.writing.acquire().await;
         let bytes = self.kv.borrow().to_bytes();
         save(&self.kv_file, bytes).await
     }
@@ -249,7 +251,8 @@ async fn listen(address: SocketAddr) -> Result<TcpListener, Error> {
         .map_err(|error| Error::Listen { address, error })
 }
 
-/// Settings whose live changes go to `config_file`, to `overrides` if that is read-only, or to `configStorePath` without one.
+/// Settings whose live changes go to `config_file`, to `overrides` if that is read-only, or to `configStorePath`
+/// without one.
 pub(crate) async fn keep_settings(
     settings: Settings,
     config_file: Option<PathBuf>,
@@ -266,7 +269,7 @@ pub(crate) async fn keep_settings(
     let shown = file.display().to_string();
     let opened = KeptSettings::open(settings, ConfigFile { path: file, overrides }).await;
     opened.map(Rc::new).map_err(|error| Error::File {
-        what: "cannot apply the overrides of",
+        what: "failed to apply the overrides of",
         path: shown,
         error,
     })
@@ -275,7 +278,7 @@ pub(crate) async fn keep_settings(
 async fn load_kv(path: &Path) -> Result<KvConfig, Error> {
     let shown = || path.display().to_string();
     let unreadable = |error| Error::File {
-        what: "cannot read",
+        what: "failed to read",
         path: shown(),
         error,
     };
@@ -299,7 +302,7 @@ async fn save(path: &Path, bytes: Vec<u8>) -> Result<(), Refusal> {
     })
 }
 
-/// Takes the requests of all connections.
+/// Handles the requests of all connections.
 struct Requests(Rc<NameServer>);
 
 impl Handler for Requests {

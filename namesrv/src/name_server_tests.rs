@@ -1,4 +1,4 @@
-//! A whole name server over real sockets of this machine.
+//! Tests of a complete name server over loopback sockets.
 
 use crate::NameServer;
 use crate::config::TABLE;
@@ -22,7 +22,7 @@ use std::time::Duration;
 
 const WAIT: Duration = Duration::from_secs(5);
 
-/// A name server with files of its own, and a client of it.
+/// A name server with its own directory, and a client.
 struct World {
     server: Rc<NameServer>,
     client: RpcClient,
@@ -57,17 +57,17 @@ fn run<F: Future>(name: &str, extra: &str, test: impl FnOnce(World) -> F) {
     let limited = async {
         runtime::timeout(Duration::from_secs(60), work)
             .await
-            .expect("the test hangs")
+            .expect("the test timed out")
     };
     runtime::core::run_here(&io, limited).unwrap();
 }
 
 impl World {
-    async fn ask(&self, code: RequestCode, fields: &[(&str, &str)], body: &[u8]) -> Frame {
-        self.ask_over(&self.client, code, fields, body).await
+    async fn request(&self, code: RequestCode, fields: &[(&str, &str)], body: &[u8]) -> Frame {
+        self.request_on(&self.client, code, fields, body).await
     }
 
-    async fn ask_over(&self, client: &RpcClient, code: RequestCode, fields: &[(&str, &str)], body: &[u8]) -> Frame {
+    async fn request_on(&self, client: &RpcClient, code: RequestCode, fields: &[(&str, &str)], body: &[u8]) -> Frame {
         let address = self.server.address().to_string();
         let write = |writer: &mut protocol::header_writer::HeaderWriter<'_>| {
             fields.iter().for_each(|(key, value)| writer.put(key, value));
@@ -79,14 +79,14 @@ impl World {
     }
 
     async fn ok(&self, code: RequestCode, fields: &[(&str, &str)], body: &[u8]) -> Frame {
-        let answer = self.ask(code, fields, body).await;
+        let response = self.request(code, fields, body).await;
         assert_eq!(
-            answer.response_code(),
+            response.response_code(),
             ResponseCode::SUCCESS,
             "{code}: {:?}",
-            answer.remark()
+            response.remark()
         );
-        answer
+        response
     }
 
     async fn register(&self, client: &RpcClient, name: &str, id: &str, address: &str) -> Frame {
@@ -101,18 +101,23 @@ impl World {
             ("enableActingMaster", "true"),
             ("bodyCrc32", &body_crc32(&body).to_string()),
         ];
-        let answer = self
-            .ask_over(client, RequestCode::REGISTER_BROKER, &fields, &body)
+        let response = self
+            .request_on(client, RequestCode::REGISTER_BROKER, &fields, &body)
             .await;
-        assert_eq!(answer.response_code(), ResponseCode::SUCCESS, "{:?}", answer.remark());
-        answer
+        assert_eq!(
+            response.response_code(),
+            ResponseCode::SUCCESS,
+            "{:?}",
+            response.remark()
+        );
+        response
     }
 
     async fn route(&self, topic: &str) -> Option<TopicRouteData> {
-        let answer = self
-            .ask(RequestCode::GET_ROUTEINFO_BY_TOPIC, &[("topic", topic)], b"")
+        let response = self
+            .request(RequestCode::GET_ROUTEINFO_BY_TOPIC, &[("topic", topic)], b"")
             .await;
-        (answer.response_code() == ResponseCode::SUCCESS).then(|| from_slice(answer.body()).unwrap())
+        (response.response_code() == ResponseCode::SUCCESS).then(|| from_slice(response.body()).unwrap())
     }
 
     fn other_client(&self) -> RpcClient {
@@ -134,8 +139,8 @@ fn body(topics: &[&str]) -> RegisterBrokerBody {
     body
 }
 
-fn topics(answer: &Frame) -> Vec<String> {
-    from_slice::<TopicList>(answer.body())
+fn topics(response: &Frame) -> Vec<String> {
+    from_slice::<TopicList>(response.body())
         .unwrap()
         .topic_list
         .into_iter()
@@ -176,11 +181,14 @@ fn a_broker_is_found_until_it_unregisters() {
             ("brokerId", "0"),
         ];
         let late = world.other_client();
-        world.ask_over(&late, RequestCode::UNREGISTER_BROKER, &who, b"").await;
-        assert!(world.route("T").await.is_some(), "another connection has no say");
+        world.request_on(&late, RequestCode::UNREGISTER_BROKER, &who, b"").await;
+        assert!(
+            world.route("T").await.is_some(),
+            "another connection cannot unregister the broker"
+        );
         world.ok(RequestCode::UNREGISTER_BROKER, &who, b"").await;
         let gone = world
-            .ask(RequestCode::GET_ROUTEINFO_BY_TOPIC, &[("topic", "T")], b"")
+            .request(RequestCode::GET_ROUTEINFO_BY_TOPIC, &[("topic", "T")], b"")
             .await;
         assert_eq!(gone.response_code(), ResponseCode::TOPIC_NOT_EXIST);
         assert!(
@@ -192,7 +200,7 @@ fn a_broker_is_found_until_it_unregisters() {
 }
 
 #[test]
-fn a_broker_that_dies_is_gone_at_once_and_one_that_is_silent_after_its_time() {
+fn a_broker_is_removed_on_disconnect_or_heartbeat_timeout() {
     run("dies", "scanNotActiveBrokerInterval=20\n", |world| async move {
         let dying = world.other_client();
         world.register(&dying, "b", "0", "127.0.0.1:10911").await;
@@ -239,15 +247,23 @@ fn a_data_version_is_compared_with_what_was_registered() {
             ("clusterName", "C"),
             ("brokerId", "0"),
         ];
-        let asked = |version: DataVersion| protocol::body::to_java_json(&version);
+        let encode = |version: DataVersion| protocol::body::to_java_json(&version);
         let unknown = world
-            .ok(RequestCode::QUERY_DATA_VERSION, &fields, &asked(DataVersion::default()))
+            .ok(
+                RequestCode::QUERY_DATA_VERSION,
+                &fields,
+                &encode(DataVersion::default()),
+            )
             .await;
         assert_eq!(unknown.ext().get("changed").unwrap().into_cow(), "true");
         assert!(unknown.body().is_empty());
         world.register(&world.client, "b", "0", "127.0.0.1:10911").await;
         let same = world
-            .ok(RequestCode::QUERY_DATA_VERSION, &fields, &asked(DataVersion::default()))
+            .ok(
+                RequestCode::QUERY_DATA_VERSION,
+                &fields,
+                &encode(DataVersion::default()),
+            )
             .await;
         assert_eq!(same.ext().get("changed").unwrap().into_cow(), "false");
         assert_eq!(from_slice::<DataVersion>(same.body()).unwrap(), DataVersion::default());
@@ -255,7 +271,7 @@ fn a_data_version_is_compared_with_what_was_registered() {
             counter: 9,
             ..DataVersion::default()
         };
-        let changed = world.ok(RequestCode::QUERY_DATA_VERSION, &fields, &asked(newer)).await;
+        let changed = world.ok(RequestCode::QUERY_DATA_VERSION, &fields, &encode(newer)).await;
         assert_eq!(changed.ext().get("changed").unwrap().into_cow(), "true");
     });
 }
@@ -264,7 +280,7 @@ fn a_data_version_is_compared_with_what_was_registered() {
 fn the_kv_config_outlives_a_restart() {
     run("kv", "orderMessageEnable=true\n", |world| async move {
         let key = [("namespace", "ORDER_TOPIC_CONFIG"), ("key", "T")];
-        let missing = world.ask(RequestCode::GET_KV_CONFIG, &key, b"").await;
+        let missing = world.request(RequestCode::GET_KV_CONFIG, &key, b"").await;
         assert_eq!(missing.response_code(), ResponseCode::QUERY_NOT_FOUND);
         assert_eq!(
             missing.remark().unwrap(),
@@ -297,10 +313,10 @@ fn deleted_values_are_gone() {
         let key = [("namespace", "n"), ("key", "k"), ("value", "v")];
         world.ok(RequestCode::PUT_KV_CONFIG, &key, b"").await;
         world.ok(RequestCode::DELETE_KV_CONFIG, &key[..2], b"").await;
-        let missing = world.ask(RequestCode::GET_KV_CONFIG, &key[..2], b"").await;
+        let missing = world.request(RequestCode::GET_KV_CONFIG, &key[..2], b"").await;
         assert_eq!(missing.response_code(), ResponseCode::QUERY_NOT_FOUND);
         let unknown = world
-            .ask(RequestCode::GET_KVLIST_BY_NAMESPACE, &[("namespace", "m")], b"")
+            .request(RequestCode::GET_KVLIST_BY_NAMESPACE, &[("namespace", "m")], b"")
             .await;
         assert_eq!(unknown.response_code(), ResponseCode::QUERY_NOT_FOUND);
     });
@@ -325,12 +341,12 @@ fn the_configuration_changes_by_an_allow_list_and_is_kept() {
             b"rocketmqHome=/tmp",
             b"configBlackList=",
         ] {
-            let answer = world.ask(RequestCode::UPDATE_NAMESRV_CONFIG, &[], refused).await;
+            let response = world.request(RequestCode::UPDATE_NAMESRV_CONFIG, &[], refused).await;
             assert_eq!(
-                answer.response_code(),
+                response.response_code(),
                 ResponseCode::NO_PERMISSION,
                 "{:?}",
-                answer.remark()
+                response.remark()
             );
         }
         for bad in [
@@ -339,8 +355,8 @@ fn the_configuration_changes_by_an_allow_list_and_is_kept() {
             &[0xff, 0xfe],
             b"a=\\u1",
         ] {
-            let answer = world.ask(RequestCode::UPDATE_NAMESRV_CONFIG, &[], bad).await;
-            assert_eq!(answer.response_code(), ResponseCode::SYSTEM_ERROR);
+            let response = world.request(RequestCode::UPDATE_NAMESRV_CONFIG, &[], bad).await;
+            assert_eq!(response.response_code(), ResponseCode::SYSTEM_ERROR);
         }
         world
             .ok(
@@ -353,9 +369,9 @@ fn the_configuration_changes_by_an_allow_list_and_is_kept() {
             RequestCode::GET_ALL_TOPIC_LIST_FROM_NAMESERVER,
             RequestCode::GET_UNIT_TOPIC_LIST,
         ] {
-            let answer = world.ask(code, &[], b"").await;
+            let response = world.request(code, &[], b"").await;
             assert_eq!(
-                (answer.response_code(), answer.remark().unwrap().as_ref()),
+                (response.response_code(), response.remark().unwrap().as_ref()),
                 (ResponseCode::SYSTEM_ERROR, "disable")
             );
         }
@@ -363,7 +379,7 @@ fn the_configuration_changes_by_an_allow_list_and_is_kept() {
 }
 
 #[test]
-fn write_permission_comes_and_goes_for_a_broker() {
+fn write_permission_is_removed_and_restored() {
     run("perm", "", |world| async move {
         world.register(&world.client, "b", "0", "127.0.0.1:10911").await;
         let name = [("brokerName", "b")];
@@ -416,23 +432,23 @@ fn old_clients_get_bare_keys_and_others_standard_json() {
             bytes.extend_from_slice(header.as_bytes());
             stream.try_write(&[std::io::IoSlice::new(&bytes)]).unwrap();
             let mut buffer = bytes::BytesMut::with_capacity(65_536);
-            let answer = loop {
+            let response = loop {
                 stream.read(&mut buffer).await.unwrap();
-                if let Some(answer) = protocol::frame::split_frame(&mut buffer).unwrap() {
-                    break answer;
+                if let Some(response) = protocol::frame::split_frame(&mut buffer).unwrap() {
+                    break response;
                 }
             };
             assert!(
-                String::from_utf8_lossy(answer.body()).contains(expected),
+                String::from_utf8_lossy(response.body()).contains(expected),
                 "{standard}: {:?}",
-                answer.body()
+                response.body()
             );
         }
     });
 }
 
 #[test]
-fn every_other_code_is_answered_with_code_3() {
+fn unsupported_requests_get_code_3() {
     run("codes", "", |world| async move {
         let served = [
             100, 101, 102, 103, 104, 105, 106, 205, 206, 216, 217, 219, 224, 304, 311, 312, 313, 318, 319, 322, 327,
@@ -442,15 +458,18 @@ fn every_other_code_is_answered_with_code_3() {
             if served.contains(&code) {
                 continue;
             }
-            let answer = world.ask(RequestCode(code), &[], b"").await;
-            assert_eq!(answer.response_code(), ResponseCode::REQUEST_CODE_NOT_SUPPORTED);
-            assert_eq!(answer.remark().unwrap(), format!(" request type {code} not supported"));
+            let response = world.request(RequestCode(code), &[], b"").await;
+            assert_eq!(response.response_code(), ResponseCode::REQUEST_CODE_NOT_SUPPORTED);
+            assert_eq!(
+                response.remark().unwrap(),
+                format!(" request type {code} not supported")
+            );
         }
     });
 }
 
 #[test]
-fn rubbish_in_any_request_is_refused_and_nothing_breaks() {
+fn malformed_requests_are_rejected_without_side_effects() {
     run("rubbish", "", |world| async move {
         let codes = [
             100, 101, 102, 103, 104, 105, 205, 216, 217, 219, 224, 322, 327, 901, 904,
@@ -458,7 +477,7 @@ fn rubbish_in_any_request_is_refused_and_nothing_breaks() {
         let names = ["../../x", "", " ", "\u{0}", "%n", "a\nb"];
         let bodies: [&[u8]; 5] = [b"", b"{", b"\xff\xff\xff\xff", &[0x78, 0x9c, 1, 2, 3], &[b'['; 5000]];
         for code in codes {
-            let none = world.ask(RequestCode(code), &[], b"x").await;
+            let none = world.request(RequestCode(code), &[], b"x").await;
             assert_eq!(
                 none.response_code(),
                 ResponseCode::SYSTEM_ERROR,
@@ -476,7 +495,7 @@ fn rubbish_in_any_request_is_refused_and_nothing_breaks() {
                         ("cluster", name),
                         ("compressed", "true"),
                     ];
-                    world.ask(RequestCode(code), &fields, body).await;
+                    world.request(RequestCode(code), &fields, body).await;
                 }
             }
         }
@@ -488,7 +507,7 @@ fn rubbish_in_any_request_is_refused_and_nothing_breaks() {
             ("brokerId", "0"),
             ("bodyCrc32", "7"),
         ];
-        let refused = world.ask(RequestCode::REGISTER_BROKER, &wrong_crc, b"{}").await;
+        let refused = world.request(RequestCode::REGISTER_BROKER, &wrong_crc, b"{}").await;
         assert_eq!(refused.remark().unwrap(), "crc32 not match");
         let info = world.ok(RequestCode::GET_BROKER_CLUSTER_INFO, &[], b"").await;
         assert_eq!(from_slice::<ClusterInfo>(info.body()).unwrap(), ClusterInfo::default());
@@ -501,7 +520,7 @@ fn routes_wait_for_brokers_if_configured() {
     run("wait", extra, |world| async move {
         world.register(&world.client, "b", "0", "127.0.0.1:10911").await;
         let early = world
-            .ask(RequestCode::GET_ROUTEINFO_BY_TOPIC, &[("topic", "T")], b"")
+            .request(RequestCode::GET_ROUTEINFO_BY_TOPIC, &[("topic", "T")], b"")
             .await;
         assert_eq!(early.remark().unwrap(), "name server not ready");
         runtime::sleep(Duration::from_millis(1050)).await;
@@ -510,11 +529,11 @@ fn routes_wait_for_brokers_if_configured() {
     });
 }
 
-/// Remembers what a broker is told.
+/// Records the notifications that a broker receives.
 #[derive(Default)]
-struct Told(RefCell<Vec<(i32, String)>>);
+struct Notifications(RefCell<Vec<(i32, String)>>);
 
-impl Handler for Told {
+impl Handler for Notifications {
     fn on_request(&self, _connection: &Rc<Connection>, request: Frame) {
         let field = |name| {
             request
@@ -531,15 +550,15 @@ impl Handler for Told {
 }
 
 #[test]
-fn brokers_hear_of_a_new_smallest_id_if_configured() {
+fn brokers_are_notified_of_a_new_smallest_id_if_configured() {
     run("min-id", "notifyMinBrokerIdChanged=true\n", |world| async move {
         let listener = runtime::TcpListener::bind("127.0.0.1:0".parse().unwrap(), false).unwrap();
         let slave_address = listener.local_address().unwrap().to_string();
-        let told = Rc::new(Told::default());
+        let notified = Rc::new(Notifications::default());
         runtime::spawn(remoting::serve(
             listener,
             Connections::new(Limits::default()),
-            Rc::clone(&told) as Rc<dyn Handler>,
+            Rc::clone(&notified) as Rc<dyn Handler>,
         ));
         let master = world.other_client();
         world.register(&master, "b", "0", "127.0.0.1:9").await;
@@ -548,17 +567,17 @@ fn brokers_hear_of_a_new_smallest_id_if_configured() {
             connection.close(CloseReason::Ours("test"));
         }
         for _attempt in 0..500 {
-            if !told.0.borrow().is_empty() {
+            if !notified.0.borrow().is_empty() {
                 break;
             }
             runtime::sleep(Duration::from_millis(5)).await;
         }
-        assert_eq!(told.0.take(), [(905, "1 127.0.0.1:9".to_owned())]);
+        assert_eq!(notified.0.take(), [(905, "1 127.0.0.1:9".to_owned())]);
     });
 }
 
 #[test]
-fn a_taken_port_is_named_when_the_start_fails() {
+fn startup_reports_a_port_in_use() {
     run("port", "", |world| async move {
         let mut taken = settings(&world.folder, "");
         taken

@@ -1,7 +1,7 @@
-//! The programs `mqnamesrv` and `mqcontroller`: arguments and configuration, then the server until it is told to stop.
+//! The `mqnamesrv` and `mqcontroller` programs: parse arguments and configuration, then serve until a signal arrives.
 //!
-//! Exit codes, as of mqbroker: 0 after a stop, `-h`, `-p` and `-m`; 2 for arguments that do not parse; 253 for a configuration with which
-//! it should not start; 255 when it cannot start.
+//! Exit codes are those of mqbroker: 0 after a clean shutdown, `-h`, `-p` or `-m`; 2 for invalid arguments; 253 for an
+//! invalid configuration; 255 if startup fails.
 
 use crate::config::{CONTROLLER_TABLE, TABLE};
 use crate::{Error, NameServer, start_controller};
@@ -23,7 +23,7 @@ use tracing_subscriber::prelude::*;
 pub enum Program {
     /// `mqnamesrv`
     NameServer,
-    /// `mqcontroller`: the controller alone.
+    /// `mqcontroller`: a standalone controller.
     Controller,
 }
 
@@ -31,59 +31,59 @@ pub enum Program {
 #[derive(Debug, Parser)]
 #[command(name = "mqnamesrv", version, about, after_help = EXAMPLES)]
 struct Arguments {
-    /// Configuration file, in the form of Java's properties
+    /// Configuration file in Java properties format
     #[arg(short = 'c', long = "configFile", value_name = "FILE")]
     config_file: Option<PathBuf>,
-    /// Print every configuration key with its value, and end
+    /// Print every configuration key with its value, then exit
     #[arg(short = 'p', long = "printConfigItem")]
     print_config: bool,
-    /// Print the important configuration keys with their values, and end
+    /// Print the important configuration keys with their values, then exit
     #[arg(short = 'm', long = "printImportantConfig")]
     print_important: bool,
-    /// Name server addresses: accepted, since all RocketMQ programs take it; a name server needs nothing of the others
+    /// Name server addresses; accepted for compatibility with RocketMQ, and ignored
     #[arg(short = 'n', long = "namesrvAddr", value_name = "ADDRESSES")]
     namesrv_addr: Option<String>,
-    /// Print the reference of all configuration keys, and end
+    /// Print the configuration reference, then exit
     #[arg(long)]
     config_reference: bool,
-    /// Print the reference of all requests, and end
+    /// Print the request reference, then exit
     #[arg(long)]
     requests_reference: bool,
-    /// KEY=VALUE without an option, as start scripts have it for RocketMQ's name server, which passes it over too
+    /// Positional KEY=VALUE arguments from start scripts; ignored, as by RocketMQ's name server
     #[arg(hide = true, value_parser = remoting::properties_file::key_and_value)]
-    passed_over: Vec<String>,
+    ignored: Vec<String>,
 }
 
 const EXAMPLES: &str = "\
 Examples:
-  mqnamesrv                                 on port 9876
-  mqnamesrv -c namesrv.conf                 a file with listenPort=9877, for one
-  mqnamesrv -c namesrv.conf -p              what holds, and nothing is started
+  mqnamesrv                                 listen on port 9876
+  mqnamesrv -c namesrv.conf                 read settings such as listenPort=9877 from a file
+  mqnamesrv -c namesrv.conf -p              print the effective configuration and exit
 
-Name servers do not know each other: give brokers and clients the addresses of all, separated by ;";
+Name servers are independent: configure brokers and clients with all their addresses, separated by ;";
 
 const CONTROLLER_EXAMPLES: &str = "\
 Examples:
-  mqcontroller -c controller.conf           controllerDLegerPeers says where it listens
-  mqcontroller -c controller.conf -p        what holds, and nothing is started
+  mqcontroller -c controller.conf           listen on this controller's port in controllerDLegerPeers
+  mqcontroller -c controller.conf -p        print the effective configuration and exit
 
-A name server can be a controller too: enableControllerInNamesrv=true, and no further process is needed";
+To run a controller inside a name server instead of a separate process, set enableControllerInNamesrv=true";
 
-/// A name server writes a small file now and then.
+/// Blocking file I/O is enough: a name server only occasionally writes a small file.
 const BLOCKING: IoPath = IoPath::Blocking(Refusal::Configured);
 const CANNOT_START: u8 = 255;
 const BAD_CONFIGURATION: u8 = 253;
 const BAD_ARGUMENTS: u8 = 2;
 
 impl Program {
-    /// The command line, for its man page.
+    /// The command-line definition, also used for the man page.
     #[must_use]
     pub fn command_line(self) -> clap::Command {
         match self {
             Program::NameServer => Arguments::command(),
             Program::Controller => Arguments::command()
                 .name("mqcontroller")
-                .about("The RingMQ controller: it says which broker of a group is master")
+                .about("The RingMQ controller, which elects the master of each replica group")
                 .after_help(CONTROLLER_EXAMPLES),
         }
     }
@@ -96,18 +96,18 @@ impl Program {
     }
 }
 
-/// Runs `mqnamesrv`, from its arguments (the first is its name) to its exit code.
+/// Runs `mqnamesrv` and returns its exit code. The first argument is the program name.
 pub fn main(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
     run(Program::NameServer, arguments)
 }
 
-/// Runs one of them, from its arguments (the first is its name) to its exit code.
+/// Runs `program` and returns its exit code. The first argument is the program name.
 pub fn run(program: Program, arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
     let parsed = program.command_line().try_get_matches_from(arguments);
     let arguments = match parsed.and_then(|matches| Arguments::from_arg_matches(&matches)) {
         Ok(arguments) => arguments,
         Err(error) => {
-            // Help and version come this way, too.
+            // clap also reports `--help` and `--version` as errors.
             let code = if error.use_stderr() {
                 ExitCode::from(BAD_ARGUMENTS)
             } else {
@@ -120,18 +120,18 @@ pub fn run(program: Program, arguments: impl IntoIterator<Item = OsString>) -> E
     let settings = match settings(program, &arguments) {
         Ok(settings) => settings,
         Err(problems) => {
-            problems.iter().for_each(|problem| program.complain(problem));
+            problems.iter().for_each(|problem| program.print_error(problem));
             return ExitCode::from(BAD_CONFIGURATION);
         }
     };
     if arguments.config_reference {
-        say(&program.table().reference());
+        print(&program.table().reference());
     } else if arguments.requests_reference {
-        say(&crate::request_table::reference());
+        print(&crate::request_table::reference());
     } else if arguments.print_config {
-        say(&settings.to_text());
+        print(&settings.to_text());
     } else if arguments.print_important {
-        say(&settings.important_text());
+        print(&settings.important_text());
     } else {
         return serve(program, settings, arguments.config_file);
     }
@@ -140,18 +140,18 @@ pub fn run(program: Program, arguments: impl IntoIterator<Item = OsString>) -> E
 
 fn settings(program: Program, arguments: &Arguments) -> Result<Settings, Vec<String>> {
     let mut settings = program.table().defaults();
-    for word in &arguments.passed_over {
-        program.complain(&format!(
-            "argument {word} has no effect, as with RocketMQ's; fix: write it into the file of -c"
+    for word in &arguments.ignored {
+        program.print_error(&format!(
+            "argument {word} has no effect, as in RocketMQ; fix: put it in the configuration file given with -c"
         ));
     }
     if let Some(file) = &arguments.config_file {
         let shown = file.display().to_string();
-        let contents = read(file).map_err(|error| vec![format!("cannot read {shown}: {error}")])?;
+        let contents = read(file).map_err(|error| vec![format!("failed to read {shown}: {error}")])?;
         let notices = settings
             .read_file(&shown, contents)
             .map_err(|errors| errors.iter().map(ToString::to_string).collect::<Vec<_>>())?;
-        notices.iter().for_each(|notice| program.complain(notice));
+        notices.iter().for_each(|notice| program.print_error(notice));
     }
     Ok(settings)
 }
@@ -164,7 +164,7 @@ fn serve(program: Program, settings: Settings, config_file: Option<PathBuf>) -> 
     handle_signals();
     log_to_standard_error();
     if let Err(error) = runtime::machine::raise_open_files() {
-        tracing::warn!(%error, "cannot have more files open than at the start");
+        tracing::warn!(%error, "failed to raise the open file limit; keeping the current limit");
     }
     let ran = runtime::core::run_here(&BLOCKING, async {
         let tls = crate::config::tls(&settings);
@@ -177,27 +177,27 @@ fn serve(program: Program, settings: Settings, config_file: Option<PathBuf>) -> 
             Server::Controller(controller) => ("Controller Server", controller.address()),
         };
         let announce = async {
-            say(&format!(
+            print(&format!(
                 "The {what} boot success. serializeType=JSON, address {address}\n"
             ));
-            runtime::service_manager::ready(&format!("serves at {address}"));
+            runtime::service_manager::ready(&format!("listening on {address}"));
             std::future::pending::<std::convert::Infallible>().await
         };
         // Polled first, so that a signal sent in response to the boot line gets an orderly shutdown.
         let Either::First(signal) = race(runtime::signal::terminated(), announce).await;
-        let signal = signal.map_err(|error| format!("cannot wait for signals: {error}"))?;
-        tracing::info!(signal, "the server stops");
+        let signal = signal.map_err(|error| format!("failed to wait for signals: {error}"))?;
+        tracing::info!(signal, "shutting down");
         runtime::service_manager::stopping();
         server.stop().await;
         Ok::<(), String>(())
     });
     match ran
-        .map_err(|error| format!("cannot make an event loop: {error}"))
+        .map_err(|error| format!("failed to create an event loop: {error}"))
         .flatten()
     {
         Ok(()) => ExitCode::SUCCESS,
         Err(problem) => {
-            program.complain(&problem);
+            program.print_error(&problem);
             ExitCode::from(CANNOT_START)
         }
     }
@@ -210,11 +210,12 @@ pub fn handle_signals() {
     }
 }
 
-/// Logs to standard error without blocking, from `info` on. Of how controllers agree with each other only errors are for people.
+/// Sets up non-blocking logging to standard error at level `info`. Logs of the Raft library are suppressed.
 pub fn log_to_standard_error() {
     let wanted = Targets::new()
         .with_default(LevelFilter::INFO)
-        // It calls each try to reach a controller an error; the controller itself tells who is away, and why Raft has ended.
+        // openraft logs every failed connection attempt as an error. The controller itself logs unreachable peers and
+        // why Raft stopped.
         .with_target("openraft", LevelFilter::OFF);
     let lines = tracing_subscriber::fmt::layer()
         .with_writer(|| runtime::output::LogWriter)
@@ -252,12 +253,12 @@ impl Server {
     }
 }
 
-fn say(text: &str) {
+fn print(text: &str) {
     runtime::output::print(text);
 }
 
 impl Program {
-    fn complain(self, text: &str) {
+    fn print_error(self, text: &str) {
         runtime::output::print_error(&format!("{}: {text}\n", self.table().program));
     }
 }

@@ -1,7 +1,7 @@
-//! Every request that the name server serves, one row each: the right that its sender needs, and who handles it. A closed name server
-//! reads the rights here, so no request is served without one.
+//! The request table: the required permission and the handler of every supported request. With authentication enabled,
+//! permissions are read from this table, so no request can skip authorization.
 
-use crate::dispatch::Answer;
+use crate::dispatch::Response;
 use crate::error::Refusal;
 use crate::handlers::{admin, broker, kv, route};
 use crate::name_server::NameServer;
@@ -16,18 +16,16 @@ use std::net::IpAddr;
 use std::pin::Pin;
 use std::rc::Rc;
 
-/// What a request comes to.
-pub(crate) type Done = Result<Answer, Refusal>;
-type Saved = Pin<Box<dyn Future<Output = Done>>>;
+/// The result of a handler.
+pub(crate) type HandlerResult = Result<Response, Refusal>;
+type HandlerFuture = Pin<Box<dyn Future<Output = HandlerResult>>>;
 
-/// One request code.
+/// The table entry for one request code.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Row {
-    /// The code.
     pub(crate) code: Code,
-    /// The right that its sender needs.
+    /// The permission that the sender needs.
     pub(crate) access: Access,
-    /// Who handles it.
     pub(crate) serve: Serve,
 }
 
@@ -37,7 +35,8 @@ impl Row {
         Question { frame, access, peer }
     }
 
-    /// Most commands of mqadmin begin by listing the brokers, whose addresses are in every route anyway.
+    /// Whether any authenticated user may send the request. Most mqadmin commands start by listing the brokers, whose
+    /// addresses are in every route anyway.
     pub(crate) fn is_for_any_user(&self) -> bool {
         self.code == Code::GET_BROKER_CLUSTER_INFO
     }
@@ -46,34 +45,34 @@ impl Row {
 /// How a request is handled.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Serve {
-    /// At once.
-    Now(fn(&Rc<NameServer>, &Connection, &Frame) -> Done),
-    /// It writes a file, so its answer comes later.
-    Saving(fn(Rc<NameServer>, Frame) -> Saved),
+    /// Synchronously.
+    Sync(fn(&Rc<NameServer>, &Connection, &Frame) -> HandlerResult),
+    /// Asynchronously, because the handler writes a file.
+    Async(fn(Rc<NameServer>, Frame) -> HandlerFuture),
 }
 
-const fn row(code: Code, access: Access, serve: fn(&Rc<NameServer>, &Connection, &Frame) -> Done) -> Row {
-    let serve = Serve::Now(serve);
+const fn row(code: Code, access: Access, serve: fn(&Rc<NameServer>, &Connection, &Frame) -> HandlerResult) -> Row {
+    let serve = Serve::Sync(serve);
     Row { code, access, serve }
 }
 
 /// A row whose handler writes a file.
-macro_rules! saving {
+macro_rules! async_row {
     ($code:expr, $access:expr, $handler:path) => {
         Row {
             code: $code,
             access: $access,
-            serve: Serve::Saving(|server, request| Box::pin(async move { $handler(&server, &request).await })),
+            serve: Serve::Async(|server, request| Box::pin(async move { $handler(&server, &request).await })),
         }
     };
 }
 
-/// The table, by code.
+/// The table, sorted by code.
 #[rustfmt::skip]
 pub(crate) const REQUESTS: &[Row] = &[
-    saving!(Code::PUT_KV_CONFIG, Cluster(Update), kv::put),
+    async_row!(Code::PUT_KV_CONFIG, Cluster(Update), kv::put),
     row(Code::GET_KV_CONFIG, Cluster(Get), |server, _, request| kv::get(server, request)),
-    saving!(Code::DELETE_KV_CONFIG, Cluster(Update), kv::delete),
+    async_row!(Code::DELETE_KV_CONFIG, Cluster(Update), kv::delete),
     row(Code::REGISTER_BROKER, Cluster(Update), broker::register),
     row(Code::UNREGISTER_BROKER, Cluster(Update), broker::unregister),
     row(Code::GET_ROUTEINFO_BY_TOPIC, Open, |server, _, request| route::get_route(server, request)),
@@ -88,7 +87,7 @@ pub(crate) const REQUESTS: &[Row] = &[
     row(Code::GET_UNIT_TOPIC_LIST, Topics(List), |server, _, _| admin::unit_topics(server)),
     row(Code::GET_HAS_UNIT_SUB_TOPIC_LIST, Topics(List), |server, _, _| admin::unit_sub_topics(server)),
     row(Code::GET_HAS_UNIT_SUB_UNUNIT_TOPIC_LIST, Topics(List), |server, _, _| admin::unit_sub_ununit_topics(server)),
-    saving!(Code::UPDATE_NAMESRV_CONFIG, Cluster(Update), admin::update_config),
+    async_row!(Code::UPDATE_NAMESRV_CONFIG, Cluster(Update), admin::update_config),
     row(Code::GET_NAMESRV_CONFIG, Cluster(Get), |server, _, _| Ok(admin::get_config(server))),
     row(Code::QUERY_DATA_VERSION, Cluster(Get), |server, connection, request| broker::query_data_version(server, connection, request)),
     row(Code::ADD_WRITE_PERM_OF_BROKER, Cluster(Update), |server, connection, request| admin::add_write_perm(server, connection, request)),
@@ -96,21 +95,21 @@ pub(crate) const REQUESTS: &[Row] = &[
     row(Code::BROKER_HEARTBEAT, Cluster(Update), |server, connection, request| broker::heartbeat(server, connection, request)),
 ];
 
-/// The row of a code; `None` for one that is not served.
+/// Returns the row for a code, or `None` if the code is unsupported.
 pub(crate) fn row_of(code: Code) -> Option<&'static Row> {
     let found = REQUESTS.binary_search_by_key(&code, |row| row.code).ok()?;
     REQUESTS.get(found)
 }
 
 const HEAD: &str = "\
-# Requests that the name server serves
+# Name server request codes
 
-A code that is not here is answered REQUEST_CODE_NOT_SUPPORTED (3). \"Right\" is what its sender must be allowed to do when authentication
-is enabled.
+Unlisted codes get the response REQUEST_CODE_NOT_SUPPORTED (3). \"Permission\" is the permission that the sender needs when
+authentication is enabled.
 
-This page is made by `mqnamesrv --requests-reference`.
+This page is generated by `mqnamesrv --requests-reference`.
 
-| code | name | right |
+| code | name | permission |
 |---|---|---|
 ";
 
@@ -135,10 +134,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_reference_page_is_what_the_table_says() {
+    fn the_reference_page_matches_the_table() {
         assert!(
             include_str!("../../docs/reference/namesrv-requests.md") == reference(),
-            "docs/reference/namesrv-requests.md is old; fix: cargo run -p namesrv --bin mqnamesrv -- --requests-reference > docs/reference/namesrv-requests.md"
+            "docs/reference/namesrv-requests.md is out of date; fix: cargo run -p namesrv --bin mqnamesrv -- --requests-reference > docs/reference/namesrv-requests.md"
         );
     }
 

@@ -1,16 +1,16 @@
-//! Which brokers there are, and which topics they have: the rules, without I/O and without a clock.
+//! The registered brokers and their topics. Pure logic, without I/O or a clock.
 //!
-//! Three things tie together: a *group* (brokers of one name, by broker id; id 0 is the master), the *topics* with their
-//! queues on each group, and a *registration* for every broker (cluster and address) that says when it was last heard of and
-//! over which connection.
+//! The table links three things: *groups* (the brokers of one name, by broker ID; ID 0 is the master), *topics* with
+//! their queues in each group, and one *registration* per broker (cluster and address) with its last heartbeat time and
+//! its connection.
 //!
-//! A registration belongs to the connection it came over, and connections are numbered in the order they were made. An
-//! unregister request counts only over that connection, and a connection that closes takes only its own registrations with
-//! it. So whatever an old process of a broker, or an old connection, still has to say cannot harm a newer registration: not
-//! even a registration of its own, which would tie the broker to a connection that is about to close. A heartbeat over a newer
-//! connection moves the registration there.
+//! A registration belongs to the connection on which it arrived, and connections are numbered in creation order. An
+//! unregister request is valid only on that connection, and closing a connection removes only its own registrations. So
+//! late requests from a broker's old process or old connection cannot affect a newer registration. This includes a late
+//! registration, which would bind the broker to a connection that is about to close. A heartbeat on a newer connection
+//! moves the registration to that connection.
 //!
-//! Beyond that the rules are those of RocketMQ's `RouteInfoManager`.
+//! All other rules are those of RocketMQ's `RouteInfoManager`.
 
 use protocol::body::register::RegisterBrokerBody;
 use protocol::body::route::{BrokerData, BrokerMemberGroup, ClusterInfo, QueueData, QueueMapping, TopicRouteData};
@@ -21,21 +21,21 @@ use runtime::Instant;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// Broker id of a master.
+/// Broker ID of a master.
 pub const MASTER_ID: i64 = 0;
-/// How long a broker that names no time of its own may be silent.
+/// Heartbeat timeout of a broker that does not specify one.
 pub const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(120);
-/// Shortest time that a broker may name: less would drop it between two looks.
+/// Minimum heartbeat timeout. With a shorter one, a broker would expire between two scans.
 const HEARTBEAT_TIMEOUT_MIN: Duration = Duration::from_secs(1);
-/// Longest name of a cluster, a broker or a topic, and longest address, in bytes.
+/// Maximum length in bytes of a cluster name, broker name, topic name or address.
 const NAME_LENGTH_MAX: usize = 255;
-/// Topics, and brokers, that the table holds at most: a bound on what strangers can make it hold.
+/// Maximum numbers of topics and brokers. They limit the memory that unauthenticated clients can consume.
 const TOPICS_MAX: usize = 2_000_000;
 const BROKERS_MAX: usize = 100_000;
-/// Topics that begin so are not shown through an acting master.
+/// Routes of topics with this prefix never show an acting master.
 const SYNC_BROKER_MEMBER_GROUP_PREFIX: &str = protocol::model::names::SYNC_BROKER_MEMBER_GROUP_PREFIX;
 
-/// Number of the connection that something came over; later connections have larger ones.
+/// The ID of the connection on which a request arrived. Newer connections have larger IDs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Source(pub u64);
 
@@ -45,39 +45,35 @@ impl From<remoting::ConnectionId> for Source {
     }
 }
 
-/// A broker, as requests name it.
+/// Identifies a broker in requests.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct BrokerAddress {
-    /// Its cluster.
     pub cluster: String,
     /// `ip:port`.
     pub address: String,
 }
 
-/// What a broker registers.
+/// The contents of a broker registration.
 #[derive(Clone, Debug)]
 pub struct Registration {
-    /// Cluster and address.
     pub broker: BrokerAddress,
-    /// Name of its group.
     pub broker_name: String,
-    /// Its place in the group.
     pub broker_id: i64,
-    /// Where slaves copy from.
+    /// The address that slaves replicate from.
     pub ha_address: String,
     /// Zone of the group.
     pub zone_name: Option<String>,
-    /// How long it may be silent.
+    /// How long the registration stays valid without a heartbeat.
     pub heartbeat_timeout: Option<Duration>,
-    /// Whether a slave may stand in for the master; `None` from brokers that do not know of it.
+    /// Whether a slave may act as master. `None` for brokers that predate this feature.
     pub enable_acting_master: Option<bool>,
     /// Topics and filter servers.
     pub body: RegisterBrokerBody,
-    /// The connection.
+    /// The connection on which the registration arrived.
     pub source: Source,
 }
 
-/// The settings that rules depend on.
+/// The settings that affect routing.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Rules {
     /// `supportActingMaster`.
@@ -86,62 +82,55 @@ pub struct Rules {
     pub delete_topic_with_broker_registration: bool,
 }
 
-/// Brokers that have to know that the smallest broker id of their group is another one now.
+/// A notification that the smallest broker ID of a group has changed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MinIdChange {
-    /// Addresses to tell.
-    pub tell: Vec<String>,
-    /// What to tell them.
+    /// Addresses of the brokers to notify.
+    pub recipients: Vec<String>,
+    /// The request to send to them.
     pub header: NotifyMinBrokerIdChangeRequest,
 }
 
-/// What became of a registration.
+/// The outcome of a registration.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Registered {
-    /// It stands.
+    /// The registration was applied.
     Accepted {
-        /// The master, for a slave.
-        answer: RegisterBrokerResponse,
-        /// Whom to tell.
+        /// For a slave, the addresses of its master.
+        response: RegisterBrokerResponse,
+        /// The notification to send, if the smallest broker ID changed.
         change: Option<MinIdChange>,
     },
-    /// Another broker holds the id, and its state is newer.
+    /// Another broker has this ID and a newer state version.
     OutOfDate,
-    /// The same broker has registered over a newer connection: this is what its last process had sent.
+    /// The same broker has registered on a newer connection, so this request came from its previous process.
     Late,
-    /// One topic of a broker that has not registered as a whole yet.
+    /// A single-topic registration from a broker that has not sent a full registration yet.
     NotRegisteredYet,
 }
 
-/// What cannot be registered.
+/// Why a registration is rejected.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RouteError {
-    /// A name that cannot be one.
+    /// An invalid name.
     #[error(
-        "{what} {name:?} is not acceptable: it must have 1 to {NAME_LENGTH_MAX} bytes and no blanks or control characters"
+        "invalid {what} {name:?}: it must have 1 to {NAME_LENGTH_MAX} bytes and no whitespace or control characters"
     )]
     BadName {
-        /// Name of what.
         what: &'static str,
-        /// The beginning of it.
+        /// The name, truncated to 64 characters.
         name: String,
     },
-    /// A bound of the table.
-    #[error("the name server holds {limit} {what} already, its limit")]
+    /// The table has reached a size limit.
+    #[error("the name server has reached its limit of {limit} {what}")]
     Full {
-        /// Of what.
+        /// "topics" or "brokers".
         what: &'static str,
-        /// How many.
         limit: usize,
     },
-    /// A topic of a broker that is not there.
-    #[error("topic {topic} names broker {broker_name}, which is not registered")]
-    UnknownBroker {
-        /// The topic.
-        topic: String,
-        /// The broker.
-        broker_name: String,
-    },
+    /// A topic refers to an unregistered broker.
+    #[error("topic {topic} refers to broker {broker_name}, which is not registered")]
+    UnknownBroker { topic: String, broker_name: String },
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -199,7 +188,7 @@ struct Live {
     data_version: DataVersion,
     filter_servers: Vec<String>,
     source: Source,
-    heard: Instant,
+    last_heartbeat: Instant,
     timeout: Duration,
 }
 
@@ -214,17 +203,17 @@ pub struct RouteTable {
 }
 
 impl RouteTable {
-    /// Takes in a broker with its topics.
+    /// Registers a broker and its topics.
     ///
     /// # Errors
-    /// Names that cannot be names, and bounds of the table. Nothing has changed then.
+    /// A name is invalid, or a size limit is reached. The table is then unchanged.
     pub fn register(&mut self, new: Registration, rules: Rules, now: Instant) -> Result<Registered, RouteError> {
         self.check(&new)?;
         if self.live.get(&new.broker).is_some_and(|live| live.source > new.source) {
             return Ok(Registered::Late);
         }
         if self.is_out_of_date(&new) {
-            // What the loser registered before, if anything, must not live on either.
+            // Also remove any earlier registration of the outdated broker.
             self.live.remove(&new.broker);
             return Ok(Registered::OutOfDate);
         }
@@ -237,16 +226,16 @@ impl RouteTable {
             .and_then(Group::smallest_id)
             .is_some_and(|smallest| new.broker_id < smallest);
         self.join_group(&new);
-        self.take_topics(&new, rules, !id_known);
+        self.update_topics(&new, rules, !id_known);
         let (broker_name, broker_id, ha_address) = (new.broker_name.clone(), new.broker_id, new.ha_address.clone());
-        self.note_live(new, now);
-        let answer = self.master_for(&broker_name, broker_id);
+        self.record_registration(new, now);
+        let response = self.master_for(&broker_name, broker_id);
         let change = if min_id_fell {
             self.min_id_change(&broker_name, None, Some(ha_address))
         } else {
             None
         };
-        Ok(Registered::Accepted { answer, change })
+        Ok(Registered::Accepted { response, change })
     }
 
     fn check(&self, new: &Registration) -> Result<(), RouteError> {
@@ -272,7 +261,8 @@ impl RouteTable {
         Ok(())
     }
 
-    /// Whether another address holds the id with a newer state (an old master that has not noticed the new one yet).
+    /// Whether another address has the broker ID with a newer state version. This happens when an old master has not
+    /// yet noticed the new one.
     fn is_out_of_date(&self, new: &Registration) -> bool {
         let holder = self
             .groups
@@ -311,19 +301,19 @@ impl RouteTable {
         });
         group.enable_acting_master = new.enable_acting_master.unwrap_or(false);
         group.zone_name.clone_from(&new.zone_name);
-        // A slave that became the master (or the reverse) comes with the same address under another id.
+        // After a role change, a broker registers the same address under another ID.
         group
             .addresses
             .retain(|id, address| *address != new.broker.address || *id == new.broker_id);
         let replaced = group.addresses.insert(new.broker_id, new.broker.address.clone());
         let cluster = group.cluster.clone();
         if let Some(address) = replaced.filter(|address| *address != new.broker.address) {
-            // Its registration can no longer be found through the group, so it goes now.
+            // The replaced broker is no longer reachable through the group, so remove its registration now.
             self.live.remove(&BrokerAddress { cluster, address });
         }
     }
 
-    fn take_topics(&mut self, new: &Registration, rules: Rules, first: bool) {
+    fn update_topics(&mut self, new: &Registration, rules: Rules, first: bool) {
         let is_master = new.broker_id == MASTER_ID;
         let smallest = self.groups.get(&new.broker_name).and_then(Group::smallest_id);
         let is_prime_slave = !is_master && new.enable_acting_master.is_some() && smallest == Some(new.broker_id);
@@ -342,7 +332,8 @@ impl RouteTable {
         }
         if changed {
             if wrapper.topic_config_table.len() > 1 {
-                // Static topics that this broker has no more. A registration of one topic speaks of that one alone.
+                // Remove static topics that this broker no longer has. A single-topic registration does not affect
+                // other topics.
                 self.mappings.retain(|topic, groups| {
                     if !wrapper.topic_queue_mapping_info_map.contains_key(topic) {
                         groups.remove(&new.broker_name);
@@ -366,7 +357,7 @@ impl RouteTable {
     }
 
     fn set_queues(&mut self, topic: &str, broker_name: &str, queues: Queues) {
-        // Most registrations repeat what is known, so look before a name is copied.
+        // Most registrations repeat known topics, so look the names up before allocating copies.
         if let Some(groups) = self.topics.get_mut(topic) {
             match groups.get_mut(broker_name) {
                 Some(known) => *known = queues,
@@ -378,14 +369,14 @@ impl RouteTable {
             .insert(topic.to_owned(), BTreeMap::from([(broker_name.to_owned(), queues)]));
     }
 
-    fn note_live(&mut self, new: Registration, now: Instant) {
+    fn record_registration(&mut self, new: Registration, now: Instant) {
         let live = Live {
             broker_name: new.broker_name,
             ha_address: new.ha_address,
             data_version: new.body.topic_config_serialize_wrapper.data_version,
             filter_servers: new.body.filter_server_list,
             source: new.source,
-            heard: now,
+            last_heartbeat: now,
             timeout: new
                 .heartbeat_timeout
                 .unwrap_or(HEARTBEAT_TIMEOUT)
@@ -401,12 +392,12 @@ impl RouteTable {
     }
 
     fn master_for(&self, broker_name: &str, broker_id: i64) -> RegisterBrokerResponse {
-        let mut answer = RegisterBrokerResponse {
+        let mut response = RegisterBrokerResponse {
             ha_server_addr: None,
             master_addr: None,
         };
         let Some(group) = self.groups.get(broker_name).filter(|_group| broker_id != MASTER_ID) else {
-            return answer;
+            return response;
         };
         if let Some(address) = group.addresses.get(&MASTER_ID) {
             let master = BrokerAddress {
@@ -414,21 +405,21 @@ impl RouteTable {
                 address: address.clone(),
             };
             if let Some(live) = self.live.get(&master) {
-                answer.ha_server_addr = Some(live.ha_address.clone());
-                answer.master_addr = Some(master.address);
+                response.ha_server_addr = Some(live.ha_address.clone());
+                response.master_addr = Some(master.address);
             }
         }
-        answer
+        response
     }
 
     fn min_id_change(&self, broker_name: &str, offline: Option<String>, ha: Option<String>) -> Option<MinIdChange> {
         let group = self.groups.get(broker_name)?;
         let (min_id, min_address) = group.addresses.first_key_value()?;
-        // One that joined knows it; of one that left, all others have to hear.
+        // A broker that joined already knows that it has the smallest ID. If one left, notify all remaining brokers.
         let all = offline.is_some() || group.addresses.len() == 1;
-        let tell = group.addresses.iter().filter(|(id, _address)| all || *id != min_id);
+        let recipients = group.addresses.iter().filter(|(id, _address)| all || *id != min_id);
         Some(MinIdChange {
-            tell: tell.map(|(_id, address)| address.clone()).collect(),
+            recipients: recipients.map(|(_id, address)| address.clone()).collect(),
             header: NotifyMinBrokerIdChangeRequest {
                 min_broker_id: Some(*min_id),
                 broker_name: None,
@@ -439,7 +430,7 @@ impl RouteTable {
         })
     }
 
-    /// A broker says that it leaves. Counts only over the connection that its registration belongs to. False if it did not.
+    /// Unregisters a broker. Returns false and changes nothing unless `source` owns the registration.
     pub fn unregister(
         &mut self,
         broker: &BrokerAddress,
@@ -453,26 +444,26 @@ impl RouteTable {
         (true, self.remove(broker))
     }
 
-    /// The connections that registrations belong to.
+    /// Returns the connections that own registrations.
     #[must_use]
     pub fn sources(&self) -> BTreeSet<Source> {
         self.live.values().map(|live| live.source).collect()
     }
 
-    /// A connection has closed: what was registered over it is gone.
+    /// Removes the registrations of a closed connection.
     pub fn close(&mut self, source: Source) -> Vec<MinIdChange> {
         self.remove_all(|live| live.source == source)
     }
 
-    /// Drops what has been silent for too long.
+    /// Removes the registrations whose heartbeat has timed out.
     pub fn expire(&mut self, now: Instant) -> Vec<MinIdChange> {
-        self.remove_all(|live| now >= live.heard + live.timeout)
+        self.remove_all(|live| now >= live.last_heartbeat + live.timeout)
     }
 
-    /// When [`RouteTable::expire`] has something to do at the earliest; `None` if there is no broker.
+    /// Returns the earliest time at which a registration can expire, or `None` if no broker is registered.
     #[must_use]
     pub fn next_expiry(&self) -> Option<Instant> {
-        self.live.values().map(|live| live.heard + live.timeout).min()
+        self.live.values().map(|live| live.last_heartbeat + live.timeout).min()
     }
 
     fn remove_all(&mut self, gone: impl Fn(&Live) -> bool) -> Vec<MinIdChange> {
@@ -502,7 +493,7 @@ impl RouteTable {
         }
         let min_id_rose = group.smallest_id() != smallest;
         if !group.has_master() {
-            // Nobody can write until a master is back; a slave that acts as one only lets consumers go on.
+            // The group is read-only until it has a master again. An acting master serves only consumers.
             self.change_perm(&broker_name, |perm| perm & !perm::WRITE);
         }
         if min_id_rose {
@@ -535,15 +526,15 @@ impl RouteTable {
         });
     }
 
-    /// Notes that a broker lives. A newer connection than the registration's takes it over.
+    /// Records a heartbeat. A heartbeat on a newer connection moves the registration to that connection.
     pub fn heartbeat(&mut self, broker: &BrokerAddress, source: Source, now: Instant) {
         if let Some(live) = self.live.get_mut(broker) {
-            live.heard = now;
+            live.last_heartbeat = now;
             live.source = live.source.max(source);
         }
     }
 
-    /// The version of a broker's topics that is known here.
+    /// Returns the registered version of a broker's topic table.
     #[must_use]
     pub fn data_version(&self, broker: &BrokerAddress) -> Option<DataVersion> {
         self.live.get(broker).map(|live| live.data_version)
@@ -552,7 +543,7 @@ impl RouteTable {
     /// Sets the queues of one topic on brokers that are registered already.
     ///
     /// # Errors
-    /// When one of them is not, or a name cannot be one. Nothing has changed then.
+    /// A broker is not registered, or the topic name is invalid. The table is then unchanged.
     pub fn register_topic(&mut self, topic: &str, queues: &[QueueData]) -> Result<(), RouteError> {
         check_name("topic", topic)?;
         if self.topics.len() >= TOPICS_MAX && !self.topics.contains_key(topic) {
@@ -584,7 +575,7 @@ impl RouteTable {
         Ok(())
     }
 
-    /// Forgets a topic, in one cluster or everywhere.
+    /// Deletes a topic from one cluster, or from all clusters.
     pub fn delete_topic(&mut self, topic: &str, cluster: Option<&str>) {
         let Some(cluster) = cluster else {
             self.topics.remove(topic);
@@ -599,12 +590,12 @@ impl RouteTable {
         }
     }
 
-    /// Takes the right to be written from all queues of a broker group, and returns how many topics that were.
+    /// Removes write permission from all queues of a group. Returns the number of topics affected.
     pub fn wipe_write_perm(&mut self, broker_name: &str) -> usize {
         self.change_perm(broker_name, |perm| perm & !perm::WRITE)
     }
 
-    /// Makes all queues of a broker group readable and writable, and nothing else, and returns how many topics that were.
+    /// Sets the permission of all queues of a group to exactly read and write. Returns the number of topics affected.
     pub fn add_write_perm(&mut self, broker_name: &str) -> usize {
         self.change_perm(broker_name, |_perm| perm::READ | perm::WRITE)
     }
@@ -660,7 +651,7 @@ impl RouteTable {
         }
     }
 
-    /// Every broker and cluster.
+    /// Returns all brokers and clusters.
     #[must_use]
     pub fn cluster_info(&self) -> ClusterInfo {
         ClusterInfo {
@@ -673,7 +664,7 @@ impl RouteTable {
         }
     }
 
-    /// Addresses of a broker group; none if there is no such group.
+    /// Returns the addresses of a group's brokers. Empty for an unknown group.
     #[must_use]
     pub fn member_group(&self, cluster: &str, broker_name: &str) -> BrokerMemberGroup {
         BrokerMemberGroup {
@@ -687,20 +678,19 @@ impl RouteTable {
         }
     }
 
-    /// Every topic.
     #[must_use]
     pub fn all_topics(&self) -> TopicList {
         self.topics_where(|_groups| true)
     }
 
-    /// The topics of a cluster; none if there is no such cluster.
+    /// Returns the topics of a cluster. Empty for an unknown cluster.
     #[must_use]
     pub fn topics_of_cluster(&self, cluster: &str) -> TopicList {
         let names = self.clusters.get(cluster);
         self.topics_where(|groups| names.is_some_and(|names| groups.keys().any(|name| names.contains(name))))
     }
 
-    /// The topics that every cluster and broker group has for itself, and one broker's address.
+    /// Returns the system topics named after clusters and groups, and the address of one broker.
     #[must_use]
     pub fn system_topics(&self) -> TopicList {
         let names = self
@@ -716,7 +706,7 @@ impl RouteTable {
         }
     }
 
-    /// The topics of which the first group's `topicSysFlag` has all of `set` and none of `unset`.
+    /// Returns the topics whose `topicSysFlag` in their first group has all bits of `set` and no bits of `unset`.
     #[must_use]
     pub fn topics_with_flag(&self, set: UnitFlags, unset: UnitFlags) -> TopicList {
         self.topics_where(|groups| {
@@ -733,7 +723,7 @@ impl RouteTable {
         }
     }
 
-    /// Registered brokers.
+    /// The number of registered brokers.
     #[must_use]
     pub fn broker_count(&self) -> usize {
         self.live.len()
@@ -745,7 +735,7 @@ impl RouteTable {
 pub struct UnitFlags(i32);
 
 impl UnitFlags {
-    /// None of them.
+    /// No bits.
     pub const NONE: UnitFlags = UnitFlags(0);
     /// A unit topic.
     pub const UNIT: UnitFlags = UnitFlags(topic_flag::UNIT);
@@ -753,7 +743,7 @@ impl UnitFlags {
     pub const UNIT_SUB: UnitFlags = UnitFlags(topic_flag::UNIT_SUB);
 }
 
-/// Keeps of a route what lies in one zone. A group without a master stays in any case: its readers have nothing nearer.
+/// Restricts a route to one zone. Groups without a master are always kept, because their consumers have no alternative.
 pub fn keep_zone(route: &mut TopicRouteData, zone_name: &str) {
     let near = |data: &BrokerData| {
         !data.broker_addrs.contains_key(&MASTER_ID)
@@ -772,7 +762,7 @@ pub fn keep_zone(route: &mut TopicRouteData, zone_name: &str) {
     route.queue_datas.retain(|data| !far.contains(&data.broker_name));
 }
 
-/// A group without a master, whose queues nobody can write, shows its smallest slave as the master.
+/// If a group has no master and its queues are read-only, shows the slave with the smallest ID as the master.
 fn show_acting_master(data: &mut BrokerData, queues: Queues) {
     let has_master = data.broker_addrs.contains_key(&MASTER_ID);
     if data.enable_acting_master

@@ -1,4 +1,4 @@
-//! The rules of the route table, one by one, and random orders of what can happen to it.
+//! Tests of each route table rule, and of random event sequences.
 
 use super::*;
 
@@ -9,7 +9,7 @@ const RULES: Rules = Rules {
 };
 
 fn at(second: u64) -> Instant {
-    // Instants start with the process, so all tests share one zero.
+    // Instants are relative to process start, so all tests share one origin.
     static ZERO: std::sync::OnceLock<Instant> = std::sync::OnceLock::new();
     *ZERO.get_or_init(Instant::now) + Duration::from_secs(second)
 }
@@ -56,7 +56,7 @@ fn registration(name: &str, id: i64, address: &str, source: u64, topics: &[&str]
 
 fn accept(table: &mut RouteTable, new: Registration) -> (RegisterBrokerResponse, Option<MinIdChange>) {
     match table.register(new, RULES, at(0)).unwrap() {
-        Registered::Accepted { answer, change } => (answer, change),
+        Registered::Accepted { response, change } => (response, change),
         other => panic!("not accepted: {other:?}"),
     }
 }
@@ -81,7 +81,7 @@ fn perm_of(table: &RouteTable, topic: &str) -> i32 {
 }
 
 #[test]
-fn a_registered_broker_is_in_every_answer() {
+fn a_registered_broker_appears_in_every_query() {
     let mut table = RouteTable::default();
     accept(&mut table, registration("b", 0, "m:1", 1, &["T", "U"]));
     let route = table.route("T", RULES).unwrap();
@@ -108,15 +108,15 @@ fn a_registered_broker_is_in_every_answer() {
 }
 
 #[test]
-fn a_slave_is_told_its_master_and_adds_no_topics() {
+fn a_slave_learns_its_master_and_adds_no_topics() {
     let mut table = RouteTable::default();
     accept(&mut table, registration("b", 0, "m:1", 1, &["T", "U"]));
-    let (answer, _change) = accept(&mut table, registration("b", 1, "s:1", 2, &["T", "U", "V"]));
-    assert_eq!(answer.master_addr.as_deref(), Some("m:1"));
-    assert_eq!(answer.ha_server_addr.as_deref(), Some("m:1-ha"));
+    let (response, _change) = accept(&mut table, registration("b", 1, "s:1", 2, &["T", "U", "V"]));
+    assert_eq!(response.master_addr.as_deref(), Some("m:1"));
+    assert_eq!(response.ha_server_addr.as_deref(), Some("m:1-ha"));
     assert!(table.route("V", RULES).is_none());
-    let (answer, _change) = accept(&mut table, registration("b", 0, "m:1", 1, &["T", "U"]));
-    assert_eq!(answer.master_addr, None);
+    let (response, _change) = accept(&mut table, registration("b", 0, "m:1", 1, &["T", "U"]));
+    assert_eq!(response.master_addr, None);
 }
 
 #[test]
@@ -135,7 +135,7 @@ fn a_late_unregister_of_an_old_process_leaves_the_new_one() {
 }
 
 #[test]
-fn a_late_registration_of_an_old_process_does_not_take_the_new_one_with_it() {
+fn a_late_registration_of_an_old_process_does_not_remove_the_new_one() {
     let mut table = RouteTable::default();
     accept(&mut table, registration("b", 0, "m:1", 1, &["T", "U"]));
     accept(&mut table, registration("b", 0, "m:1", 2, &["T", "U"]));
@@ -143,13 +143,13 @@ fn a_late_registration_of_an_old_process_does_not_take_the_new_one_with_it() {
     assert_eq!(late, Ok(Registered::Late));
     table.close(Source(1));
     assert!(table.route("U", RULES).is_some());
-    // The connection that it belongs to still counts.
+    // Closing the owning connection still removes the registration.
     table.close(Source(2));
     assert!(table.route("U", RULES).is_none());
 }
 
 #[test]
-fn a_closed_connection_takes_its_broker_at_once() {
+fn closing_a_connection_removes_its_broker_immediately() {
     let mut table = pair();
     table.close(Source(1));
     assert_eq!(addresses(&table, "b"), [(1, "s:1".to_owned())]);
@@ -159,7 +159,7 @@ fn a_closed_connection_takes_its_broker_at_once() {
 }
 
 #[test]
-fn silence_ends_a_registration_after_its_own_time() {
+fn a_registration_expires_after_its_heartbeat_timeout() {
     let mut table = RouteTable::default();
     let mut short = registration("short", 0, "s:1", 1, &["T", "U"]);
     short.heartbeat_timeout = Some(Duration::from_secs(10));
@@ -224,7 +224,7 @@ fn an_older_state_does_not_take_an_id_and_a_newer_one_does() {
     assert_eq!(
         addresses(&table, "b"),
         [(0, "next:1".to_owned())],
-        "the one that was replaced has no say any more"
+        "closing the replaced broker's connection has no effect"
     );
     assert_eq!(table.broker_count(), 1);
 }
@@ -243,7 +243,7 @@ fn one_topic_of_an_unknown_broker_is_refused() {
     single.body.topic_config_serialize_wrapper.data_version = version(2, 0);
     accept(&mut table, single);
     assert!(table.route("V", RULES).is_some());
-    assert!(table.route("T", RULES).is_some(), "the others stay");
+    assert!(table.route("T", RULES).is_some(), "other topics are kept");
 }
 
 #[test]
@@ -260,7 +260,7 @@ fn an_unchanged_version_leaves_known_topics_as_they_are() {
 }
 
 #[test]
-fn topics_that_are_no_longer_registered_go_if_configured() {
+fn unregistered_topics_are_deleted_if_configured() {
     let rules = Rules {
         delete_topic_with_broker_registration: true,
         ..RULES
@@ -296,7 +296,7 @@ fn the_smallest_slave_acts_as_master_for_readers() {
     third.enable_acting_master = Some(true);
     accept(&mut table, third);
     let changes = table.close(Source(1));
-    assert_eq!(perm_of(&table, "T"), 4, "nobody can write without a master");
+    assert_eq!(perm_of(&table, "T"), 4, "a group without a master is read-only");
     let shown = |rules| table.route("T", rules).unwrap().broker_datas[0].broker_addrs.clone();
     assert_eq!(
         shown(RULES),
@@ -307,7 +307,7 @@ fn the_smallest_slave_acts_as_master_for_readers() {
         BTreeMap::from([(1, "s:1".to_owned()), (2, "s:2".to_owned())])
     );
     let [change] = &changes[..] else { panic!("{changes:?}") };
-    assert_eq!(change.tell, ["s:1", "s:2"]);
+    assert_eq!(change.recipients, ["s:1", "s:2"]);
     assert_eq!(
         (
             change.header.min_broker_id,
@@ -339,15 +339,15 @@ fn a_prime_slave_registers_topics_that_cannot_be_written() {
     assert!(table.route("V", RULES).is_none(), "only the smallest id's topics count");
     let mut master = registration("b", 0, "m:1", 3, &["T", "U"]);
     master.enable_acting_master = Some(true);
-    let (_answer, change) = accept(&mut table, master);
+    let (_response, change) = accept(&mut table, master);
     let change = change.unwrap();
-    assert_eq!(change.tell, ["s:1", "s:2"]);
+    assert_eq!(change.recipients, ["s:1", "s:2"]);
     assert_eq!(change.header.ha_broker_addr.as_deref(), Some("m:1-ha"));
     assert_eq!(perm_of(&table, "T"), 6);
 }
 
 #[test]
-fn without_acting_master_the_perm_stays_when_the_master_goes() {
+fn without_acting_master_losing_the_master_keeps_the_perm() {
     let mut table = RouteTable::default();
     accept(&mut table, registration("b", 0, "m:1", 1, &["T", "U"]));
     accept(&mut table, registration("b", 1, "s:1", 2, &["T", "U"]));
@@ -434,7 +434,7 @@ fn a_zone_keeps_its_own_groups_and_those_without_a_master() {
 }
 
 #[test]
-fn names_that_cannot_be_names_are_refused_and_change_nothing() {
+fn invalid_names_are_rejected_and_change_nothing() {
     let mut table = RouteTable::default();
     let long = "x".repeat(256);
     for bad in ["", " ", "a b", "a\nb", "\u{0}", long.as_str()] {
@@ -453,9 +453,9 @@ fn names_that_cannot_be_names_are_refused_and_change_nothing() {
     assert_eq!(table.cluster_info(), ClusterInfo::default());
 }
 
-/// What can happen, in any order: processes of a broker start (registering over a new connection), beat, say goodbye late,
-/// register late, lose connections late. The claim: the latest process that registered and has neither said goodbye over its own
-/// connection nor lost it is always found, and once everyone is gone nothing is left.
+/// Broker processes start (registering on a new connection), send heartbeats, unregister late, register late and lose
+/// connections late, in random order. Invariant: a broker is found if its newest registered process has neither
+/// unregistered nor lost its connection, and the table is empty once all connections are closed.
 #[test]
 fn no_order_of_events_wipes_a_fresh_registration() {
     let mut random = fastrand_like(7);
@@ -463,7 +463,7 @@ fn no_order_of_events_wipes_a_fresh_registration() {
     for _run in 0..2_000 {
         let mut table = RouteTable::default();
         let mut next_source = 1;
-        // For each of two brokers: the sources of its processes that still can say something; the owner comes last.
+        // For each of two brokers: the connections of its processes that can still send requests, newest last.
         let mut processes: [Vec<u64>; 2] = [Vec::new(), Vec::new()];
         let mut owner: [Option<u64>; 2] = [None, None];
         for step in 0..60 {

@@ -1,7 +1,8 @@
-//! A name server and three brokers in a simulated world where the network and the machines fail.
+//! Simulation of a name server and three brokers under network and machine faults.
 //!
-//! Claims: once faults have ceased, every running broker is found and nobody else is; a broker that dies for good is gone
-//! within its heartbeat time-out; one that is restarted at once is found, whatever its last process still has to say; KV config that was answered for is there after power cuts; a run can be repeated.
+//! Properties checked: after faults stop, exactly the running brokers are found; a dead broker is removed within its
+//! heartbeat timeout; a broker that restarts immediately is found despite late requests from its old process;
+//! acknowledged KV config changes survive power loss; runs are deterministic.
 
 use crate::NameServer;
 use crate::config::TABLE;
@@ -45,7 +46,7 @@ struct World {
     name_server: NodeId,
     brokers: Vec<NodeId>,
     observer: NodeId,
-    /// KV keys whose setting was answered with SUCCESS.
+    /// KV keys whose write was acknowledged.
     kept: Rc<RefCell<BTreeSet<String>>>,
 }
 
@@ -69,10 +70,10 @@ fn client() -> RpcClient {
     RpcClient::new(Connections::new(Limits::default()), Rc::new(NoRequests))
 }
 
-/// A broker that registers as often.
+/// A broker that registers once per `period`.
 async fn broker(number: u8, period: Duration) {
     let client = client();
-    let silence_ms = i64::try_from(5 * period.as_millis()).unwrap();
+    let timeout_ms = i64::try_from(5 * period.as_millis()).unwrap();
     let mut body = RegisterBrokerBody::default();
     for topic in ["T", "U"] {
         let config = TopicConfig {
@@ -91,13 +92,13 @@ async fn broker(number: u8, period: Duration) {
             writer.put("clusterName", "C");
             writer.put("haServerAddr", "");
             writer.put_i64("brokerId", 0);
-            writer.put_i64("heartbeatTimeoutMillis", silence_ms);
+            writer.put_i64("heartbeatTimeoutMillis", timeout_ms);
         };
         if let Err(_failed) = client
             .invoke(NAME_SERVER, RequestCode::REGISTER_BROKER, fields, body.clone(), LIMIT)
             .await
         {
-            // As a real broker's client does: what does not answer is not used again.
+            // Like a real broker, drop a connection that does not respond.
             client.disconnect(NAME_SERVER);
             runtime::sleep(Duration::from_secs(1)).await;
         } else {
@@ -106,7 +107,7 @@ async fn broker(number: u8, period: Duration) {
     }
 }
 
-/// Sets KV keys, one after the other, and remembers those that were answered for.
+/// Writes KV keys sequentially and records the acknowledged ones.
 async fn writer(kept: Rc<RefCell<BTreeSet<String>>>) {
     let client = client();
     for number in 0.. {
@@ -120,7 +121,7 @@ async fn writer(kept: Rc<RefCell<BTreeSet<String>>>) {
             .invoke(NAME_SERVER, RequestCode::PUT_KV_CONFIG, fields, Bytes::new(), LIMIT)
             .await
         {
-            Ok(answer) if answer.response_code() == ResponseCode::SUCCESS => {
+            Ok(response) if response.response_code() == ResponseCode::SUCCESS => {
                 kept.borrow_mut().insert(key);
             }
             _ => client.disconnect(NAME_SERVER),
@@ -129,21 +130,21 @@ async fn writer(kept: Rc<RefCell<BTreeSet<String>>>) {
     }
 }
 
-async fn ask(code: RequestCode, namespace: &'static str) -> Option<Bytes> {
+async fn fetch_body(code: RequestCode, namespace: &'static str) -> Option<Bytes> {
     let client = client();
     let fields = move |writer: &mut HeaderWriter<'_>| writer.put("namespace", namespace);
-    let answer = client
+    let response = client
         .invoke(NAME_SERVER, code, fields, Bytes::new(), LIMIT)
         .await
         .ok()?;
-    Some(answer.into_body())
+    Some(response.into_body())
 }
 
-/// The names of the brokers that the name server gives.
+/// Returns the broker names registered with the name server.
 fn found(simulation: &Simulation, observer: NodeId) -> Vec<String> {
-    let asked = ask(RequestCode::GET_BROKER_CLUSTER_INFO, "");
-    let body = simulation.block_on(observer, asked, Duration::from_secs(30)).unwrap();
-    let info: ClusterInfo = from_slice(&body.expect("the name server answers")).unwrap();
+    let request = fetch_body(RequestCode::GET_BROKER_CLUSTER_INFO, "");
+    let body = simulation.block_on(observer, request, Duration::from_secs(30)).unwrap();
+    let info: ClusterInfo = from_slice(&body.expect("the name server responds")).unwrap();
     info.broker_addr_table.into_keys().collect()
 }
 
@@ -188,7 +189,7 @@ impl World {
         }
     }
 
-    fn mend(&self) {
+    fn heal(&self) {
         self.simulation.set_all_faults(&Faults::none());
         self.simulation.run_for(Duration::from_secs(10));
         self.simulation.heal_all();
@@ -200,12 +201,12 @@ impl World {
     }
 
     fn check_kv(&self) {
-        let asked = ask(RequestCode::GET_KVLIST_BY_NAMESPACE, "n");
+        let request = fetch_body(RequestCode::GET_KVLIST_BY_NAMESPACE, "n");
         let body = self
             .simulation
-            .block_on(self.observer, asked, Duration::from_secs(30))
+            .block_on(self.observer, request, Duration::from_secs(30))
             .unwrap();
-        let table: protocol::body::stats::KvTable = from_slice(&body.expect("the name server answers")).unwrap();
+        let table: protocol::body::stats::KvTable = from_slice(&body.expect("the name server responds")).unwrap();
         let lost: Vec<_> = self
             .kept
             .borrow()
@@ -223,7 +224,7 @@ fn after_any_faults_exactly_the_running_brokers_are_found() {
     for seed in 0..40 {
         let world = World::new(seed);
         world.run_with_faults();
-        world.mend();
+        world.heal();
         assert_eq!(world.found(), ["b1", "b2", "b3"], "seed {seed}");
         world.check_kv();
         set += world.kept.borrow().len();
@@ -231,10 +232,10 @@ fn after_any_faults_exactly_the_running_brokers_are_found() {
         world.simulation.run_for(Duration::from_secs(8));
         assert_eq!(world.found(), ["b2", "b3"], "seed {seed}");
     }
-    assert!(set > 40 * 100, "the writer must get on: {set}");
+    assert!(set > 40 * 100, "the writer must make progress: {set}");
 }
 
-/// What a process had sent when it was killed can arrive after the registration of the next one.
+/// Requests from a killed process can arrive after its successor's registration.
 #[test]
 fn a_broker_restarted_at_once_is_found_long_before_it_registers_again() {
     for seed in 0..100 {
@@ -252,7 +253,7 @@ fn a_broker_restarted_at_once_is_found_long_before_it_registers_again() {
         simulation.run_for(Duration::from_millis(simulation.draw(3_000)));
         simulation.kill(broker_node);
         simulation.restart(broker_node);
-        // All that the last process sent arrives within two seconds.
+        // All requests from the old process arrive within two seconds.
         simulation.run_for(Duration::from_secs(2));
         let observer = simulation.node("observer", ip(2));
         simulation.start(observer, std::future::pending::<()>);
@@ -263,7 +264,7 @@ fn a_broker_restarted_at_once_is_found_long_before_it_registers_again() {
 }
 
 #[test]
-fn a_run_can_be_repeated() {
+fn runs_are_deterministic() {
     let hash = |seed| {
         let world = World::new(seed);
         world.run_with_faults();
@@ -276,7 +277,7 @@ fn a_run_can_be_repeated() {
 }
 
 #[test]
-fn without_a_majority_of_controllers_clients_are_answered_and_sent_on_and_brokers_stay() {
+fn a_minority_name_server_serves_and_disconnects_clients_but_keeps_brokers() {
     let simulation = Simulation::new(1, Options::default());
     let servers = [1, 2, 3].map(|number| {
         let node = simulation.node(&format!("name-server-{number}"), ip(number));
@@ -289,23 +290,26 @@ fn without_a_majority_of_controllers_clients_are_answered_and_sent_on_and_broker
     });
     let observer = simulation.node("observer", ip(9));
     simulation.start(observer, || broker(1, Duration::from_secs(60)));
-    let may_stay_after = |seconds| {
+    let stays_connected_after = |seconds| {
         simulation.run_for(Duration::from_secs(seconds));
         let visit = async {
             let (client, code) = (client(), RequestCode::GET_BROKER_CLUSTER_INFO);
-            let asked = client.invoke(NAME_SERVER, code, |_writer| {}, Bytes::new(), LIMIT);
-            asked.await.unwrap();
+            let request = client.invoke(NAME_SERVER, code, |_writer| {}, Bytes::new(), LIMIT);
+            request.await.unwrap();
             runtime::sleep(LIMIT).await;
             client.open_connection(NAME_SERVER).is_some()
         };
         assert_eq!(found(&simulation, observer), ["b1"]);
         simulation.block_on(observer, visit, LIMIT * 3).unwrap()
     };
-    assert!(may_stay_after(10));
+    assert!(stays_connected_after(10));
     simulation.kill(servers[2]);
-    assert!(may_stay_after(10), "two of three");
+    assert!(stays_connected_after(10), "two of three");
     simulation.kill(servers[1]);
-    assert!(!may_stay_after(10), "one of three");
-    assert!(may_stay_after(100), "there may be no other");
-    assert!(!may_stay_after(200), "those that have come meanwhile");
+    assert!(!stays_connected_after(10), "one of three");
+    assert!(
+        stays_connected_after(100),
+        "disconnecting pauses, as this may be the only name server left"
+    );
+    assert!(!stays_connected_after(200), "disconnecting resumes after the pause");
 }

@@ -1,7 +1,7 @@
-//! What people ask: cluster 106, permissions 205 and 327, topic lists 206, 224, 304, 311 to 313, topics 216, configuration
-//! 318 and 319.
+//! Admin requests: cluster info (106), write permission (205, 327), topic lists (206, 224, 304, 311 to 313), topic
+//! deletion (216) and configuration (318, 319).
 
-use crate::dispatch::Answer;
+use crate::dispatch::Response;
 use crate::error::Refusal;
 use crate::name_server::NameServer;
 use crate::route_table::UnitFlags;
@@ -16,28 +16,32 @@ use protocol::header::name_server::{
 use protocol::response_code::ResponseCode;
 use remoting::Connection;
 
-pub(crate) fn cluster_info(server: &NameServer) -> Answer {
-    Answer::body(to_java_json(&server.routes().borrow().cluster_info()))
+pub(crate) fn cluster_info(server: &NameServer) -> Response {
+    Response::body(to_java_json(&server.routes().borrow().cluster_info()))
 }
 
 pub(crate) fn wipe_write_perm(
     server: &NameServer,
     connection: &Connection,
     request: &Frame,
-) -> Result<Answer, Refusal> {
+) -> Result<Response, Refusal> {
     let header = WipeWritePermOfBrokerRequest::decode(request.ext())?;
     let topics = server.routes().borrow_mut().wipe_write_perm(&header.broker_name);
     tracing::info!(broker_name = header.broker_name, topics, peer = %connection.peer(), "write permission wiped");
-    Ok(Answer::header(WipeWritePermOfBrokerResponse {
+    Ok(Response::header(WipeWritePermOfBrokerResponse {
         wipe_topic_count: count(topics),
     }))
 }
 
-pub(crate) fn add_write_perm(server: &NameServer, connection: &Connection, request: &Frame) -> Result<Answer, Refusal> {
+pub(crate) fn add_write_perm(
+    server: &NameServer,
+    connection: &Connection,
+    request: &Frame,
+) -> Result<Response, Refusal> {
     let header = AddWritePermOfBrokerRequest::decode(request.ext())?;
     let topics = server.routes().borrow_mut().add_write_perm(&header.broker_name);
     tracing::info!(broker_name = header.broker_name, topics, peer = %connection.peer(), "write permission added");
-    Ok(Answer::header(AddWritePermOfBrokerResponse {
+    Ok(Response::header(AddWritePermOfBrokerResponse {
         add_topic_count: count(topics),
     }))
 }
@@ -46,34 +50,34 @@ fn count(topics: usize) -> i32 {
     i32::try_from(topics).unwrap_or(i32::MAX)
 }
 
-pub(crate) fn all_topics(server: &NameServer) -> Result<Answer, Refusal> {
+pub(crate) fn all_topics(server: &NameServer) -> Result<Response, Refusal> {
     allowed(server, "enableAllTopicList")?;
     Ok(list(&server.routes().borrow().all_topics()))
 }
 
-pub(crate) fn topics_by_cluster(server: &NameServer, request: &Frame) -> Result<Answer, Refusal> {
+pub(crate) fn topics_by_cluster(server: &NameServer, request: &Frame) -> Result<Response, Refusal> {
     let header = GetTopicsByClusterRequest::decode(request.ext())?;
     allowed(server, "enableTopicList")?;
     Ok(list(&server.routes().borrow().topics_of_cluster(&header.cluster)))
 }
 
-pub(crate) fn system_topics(server: &NameServer) -> Answer {
+pub(crate) fn system_topics(server: &NameServer) -> Response {
     list(&server.routes().borrow().system_topics())
 }
 
-pub(crate) fn unit_topics(server: &NameServer) -> Result<Answer, Refusal> {
+pub(crate) fn unit_topics(server: &NameServer) -> Result<Response, Refusal> {
     topics_with_flag(server, UnitFlags::UNIT, UnitFlags::NONE)
 }
 
-pub(crate) fn unit_sub_topics(server: &NameServer) -> Result<Answer, Refusal> {
+pub(crate) fn unit_sub_topics(server: &NameServer) -> Result<Response, Refusal> {
     topics_with_flag(server, UnitFlags::UNIT_SUB, UnitFlags::NONE)
 }
 
-pub(crate) fn unit_sub_ununit_topics(server: &NameServer) -> Result<Answer, Refusal> {
+pub(crate) fn unit_sub_ununit_topics(server: &NameServer) -> Result<Response, Refusal> {
     topics_with_flag(server, UnitFlags::UNIT_SUB, UnitFlags::UNIT)
 }
 
-fn topics_with_flag(server: &NameServer, set: UnitFlags, unset: UnitFlags) -> Result<Answer, Refusal> {
+fn topics_with_flag(server: &NameServer, set: UnitFlags, unset: UnitFlags) -> Result<Response, Refusal> {
     allowed(server, "enableTopicList")?;
     Ok(list(&server.routes().borrow().topics_with_flag(set, unset)))
 }
@@ -85,11 +89,11 @@ fn allowed(server: &NameServer, key: &str) -> Result<(), Refusal> {
     Err(Refusal::rule(ResponseCode::SYSTEM_ERROR, "disable"))
 }
 
-fn list(topics: &TopicList) -> Answer {
-    Answer::body(to_java_json(topics))
+fn list(topics: &TopicList) -> Response {
+    Response::body(to_java_json(topics))
 }
 
-pub(crate) fn delete_topic(server: &NameServer, connection: &Connection, request: &Frame) -> Result<Answer, Refusal> {
+pub(crate) fn delete_topic(server: &NameServer, connection: &Connection, request: &Frame) -> Result<Response, Refusal> {
     let header = DeleteTopicFromNamesrvRequest::decode(request.ext())?;
     if request
         .ext()
@@ -104,16 +108,16 @@ pub(crate) fn delete_topic(server: &NameServer, connection: &Connection, request
     let cluster = header.cluster_name.as_deref().filter(|cluster| !cluster.is_empty());
     server.routes().borrow_mut().delete_topic(&header.topic, cluster);
     tracing::info!(topic = header.topic, cluster, peer = %connection.peer(), "topic deleted");
-    Ok(Answer::default())
+    Ok(Response::default())
 }
 
-pub(crate) fn get_config(server: &NameServer) -> Answer {
-    Answer::body(server.settings().to_text().into_bytes())
+pub(crate) fn get_config(server: &NameServer) -> Response {
+    Response::body(server.settings().to_text().into_bytes())
 }
 
-pub(crate) async fn update_config(server: &NameServer, request: &Frame) -> Result<Answer, Refusal> {
+pub(crate) async fn update_config(server: &NameServer, request: &Frame) -> Result<Response, Refusal> {
     let not_text = || Refusal::rule(ResponseCode::SYSTEM_ERROR, "the body is not UTF-8 text");
     let text = std::str::from_utf8(request.body()).map_err(|_error| not_text())?;
     server.kept_settings().update(text).await?;
-    Ok(Answer::default())
+    Ok(Response::default())
 }

@@ -1,6 +1,7 @@
-//! What brokers say: registration 103, leaving 104, topics 217, data version 322, group 901, heartbeat 904.
+//! Broker requests: register (103), unregister (104), register topic (217), data version (322), member group (901) and
+//! heartbeat (904).
 
-use crate::dispatch::Answer;
+use crate::dispatch::Response;
 use crate::error::Refusal;
 use crate::kv_config::ORDER_TOPIC_CONFIG;
 use crate::name_server::NameServer;
@@ -26,16 +27,16 @@ use std::time::Duration;
 /// Ext field of a registration: the zone of the broker.
 const ZONE_NAME: &str = "__ZONE_NAME";
 
-/// What a broker hears whose registration changes nothing.
+/// The response to an ignored registration.
 const NO_MASTER: RegisterBrokerResponse = RegisterBrokerResponse {
     ha_server_addr: None,
     master_addr: None,
 };
 
-pub(crate) fn register(server: &Rc<NameServer>, connection: &Connection, request: &Frame) -> Result<Answer, Refusal> {
+pub(crate) fn register(server: &Rc<NameServer>, connection: &Connection, request: &Frame) -> Result<Response, Refusal> {
     let header = RegisterBrokerRequest::decode(request.ext())?;
     if header.body_crc32 != 0 && header.body_crc32 != body_crc32(request.body()) {
-        tracing::warn!(peer = %connection.peer(), "registration with a wrong checksum");
+        tracing::warn!(peer = %connection.peer(), "registration rejected: checksum mismatch");
         return Err(Refusal::rule(ResponseCode::SYSTEM_ERROR, "crc32 not match"));
     }
     let body = body_of(request, header.compressed)?;
@@ -54,40 +55,40 @@ pub(crate) fn register(server: &Rc<NameServer>, connection: &Connection, request
         source: Source::from(connection.id()),
     };
     let (broker_name, address) = (registration.broker_name.clone(), registration.broker.address.clone());
-    let done = server
+    let result = server
         .routes()
         .borrow_mut()
         .register(registration, server.rules(), Instant::now())?;
-    let answer = match done {
-        Registered::Accepted { answer, change } => {
+    let response = match result {
+        Registered::Accepted { response, change } => {
             server.brokers_changed();
             server.notify_min_id_change(change);
-            answer
+            response
         }
         Registered::OutOfDate => {
             tracing::warn!(
                 broker_name,
                 address,
-                "registration ignored: another address holds the id with a newer state"
+                "registration ignored: another address has this broker ID with a newer state version"
             );
             NO_MASTER
         }
         Registered::Late => {
-            tracing::info!(broker_name, address, peer = %connection.peer(), "late registration ignored");
+            tracing::info!(broker_name, address, peer = %connection.peer(), "registration ignored: the broker has registered on a newer connection");
             NO_MASTER
         }
         Registered::NotRegisteredYet => {
             return Err(Refusal::rule(ResponseCode::SYSTEM_ERROR, "register broker failed"));
         }
     };
-    let answer = Answer::header(answer);
+    let response = Response::header(response);
     if !server.settings().bool("returnOrderTopicConfigToBroker") {
-        return Ok(answer);
+        return Ok(response);
     }
     let order = server.kv().borrow().list(ORDER_TOPIC_CONFIG);
     Ok(match order {
-        Some(table) => answer.with_body(to_java_json(&table)),
-        None => answer,
+        Some(table) => response.with_body(to_java_json(&table)),
+        None => response,
     })
 }
 
@@ -96,7 +97,7 @@ fn body_of(request: &Frame, compressed: bool) -> Result<RegisterBrokerBody, Refu
         return Ok(RegisterBrokerBody::default());
     }
     if request.version() < Version::V3_0_11 {
-        // Brokers that old send the topics alone.
+        // Brokers before 3.0.11 send only the topic table.
         ElementLimits::REGISTRATION.check(request.body())?;
         let topic_config_serialize_wrapper = from_slice(request.body())?;
         return Ok(RegisterBrokerBody {
@@ -115,7 +116,11 @@ fn milliseconds(value: i64) -> Option<Duration> {
     u64::try_from(value).ok().map(Duration::from_millis)
 }
 
-pub(crate) fn unregister(server: &Rc<NameServer>, connection: &Connection, request: &Frame) -> Result<Answer, Refusal> {
+pub(crate) fn unregister(
+    server: &Rc<NameServer>,
+    connection: &Connection,
+    request: &Frame,
+) -> Result<Response, Refusal> {
     let header = UnregisterBrokerRequest::decode(request.ext())?;
     let broker = BrokerAddress {
         cluster: header.cluster_name,
@@ -128,13 +133,13 @@ pub(crate) fn unregister(server: &Rc<NameServer>, connection: &Connection, reque
             .unregister(&broker, &header.broker_name, Source::from(connection.id()));
     if !removed {
         let (address, peer) = (broker.address, connection.peer());
-        tracing::info!(broker_name = header.broker_name, address, %peer, "late unregister ignored");
+        tracing::info!(broker_name = header.broker_name, address, %peer, "unregister ignored: the broker is not registered on this connection");
     }
     server.notify_min_id_change(change);
-    Ok(Answer::default())
+    Ok(Response::default())
 }
 
-pub(crate) fn heartbeat(server: &NameServer, connection: &Connection, request: &Frame) -> Result<Answer, Refusal> {
+pub(crate) fn heartbeat(server: &NameServer, connection: &Connection, request: &Frame) -> Result<Response, Refusal> {
     let header = BrokerHeartbeatRequest::decode(request.ext())?;
     let broker = BrokerAddress {
         cluster: header.cluster_name,
@@ -144,16 +149,16 @@ pub(crate) fn heartbeat(server: &NameServer, connection: &Connection, request: &
         .routes()
         .borrow_mut()
         .heartbeat(&broker, Source::from(connection.id()), Instant::now());
-    Ok(Answer::default())
+    Ok(Response::default())
 }
 
 pub(crate) fn query_data_version(
     server: &NameServer,
     connection: &Connection,
     request: &Frame,
-) -> Result<Answer, Refusal> {
+) -> Result<Response, Refusal> {
     let header = QueryDataVersionRequest::decode(request.ext())?;
-    let asked: DataVersion = from_request(request.body())?;
+    let requested: DataVersion = from_request(request.body())?;
     let broker = BrokerAddress {
         cluster: header.cluster_name,
         address: header.broker_addr,
@@ -161,27 +166,27 @@ pub(crate) fn query_data_version(
     let mut routes = server.routes().borrow_mut();
     let known = routes.data_version(&broker);
     routes.heartbeat(&broker, Source::from(connection.id()), Instant::now());
-    let answer = Answer::header(QueryDataVersionResponse {
-        changed: known != Some(asked),
+    let response = Response::header(QueryDataVersionResponse {
+        changed: known != Some(requested),
     });
     Ok(match known {
-        Some(known) => answer.with_body(to_java_json(&known)),
-        None => answer,
+        Some(known) => response.with_body(to_java_json(&known)),
+        None => response,
     })
 }
 
-pub(crate) fn member_group(server: &NameServer, request: &Frame) -> Result<Answer, Refusal> {
+pub(crate) fn member_group(server: &NameServer, request: &Frame) -> Result<Response, Refusal> {
     let header = GetBrokerMemberGroupRequest::decode(request.ext())?;
     let group = server
         .routes()
         .borrow()
         .member_group(&header.cluster_name, &header.broker_name);
-    Ok(Answer::body(to_java_json(&GetBrokerMemberGroupResponseBody {
+    Ok(Response::body(to_java_json(&GetBrokerMemberGroupResponseBody {
         broker_member_group: Some(group),
     })))
 }
 
-pub(crate) fn register_topic(server: &NameServer, request: &Frame) -> Result<Answer, Refusal> {
+pub(crate) fn register_topic(server: &NameServer, request: &Frame) -> Result<Response, Refusal> {
     let header = RegisterTopicRequest::decode(request.ext())?;
     let route: TopicRouteData = from_request(request.body())?;
     if !route.queue_datas.is_empty() {
@@ -190,5 +195,5 @@ pub(crate) fn register_topic(server: &NameServer, request: &Frame) -> Result<Ans
             .borrow_mut()
             .register_topic(&header.topic, &route.queue_datas)?;
     }
-    Ok(Answer::default())
+    Ok(Response::default())
 }

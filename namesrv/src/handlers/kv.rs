@@ -1,6 +1,6 @@
-//! KV config: codes 100, 101, 102, 219. A change is answered when it is in the file.
+//! KV config requests: codes 100, 101, 102 and 219. A change is persisted before the response is sent.
 
-use crate::dispatch::Answer;
+use crate::dispatch::Response;
 use crate::error::Refusal;
 use crate::name_server::NameServer;
 use protocol::body::to_java_json;
@@ -11,7 +11,7 @@ use protocol::header::name_server::{
 };
 use protocol::response_code::ResponseCode;
 
-pub(crate) async fn put(server: &NameServer, request: &Frame) -> Result<Answer, Refusal> {
+pub(crate) async fn put(server: &NameServer, request: &Frame) -> Result<Response, Refusal> {
     let header = PutKvConfigRequest::decode(request.ext())?;
     server
         .kv()
@@ -19,21 +19,21 @@ pub(crate) async fn put(server: &NameServer, request: &Frame) -> Result<Answer, 
         .put(&header.namespace, &header.key, &header.value)?;
     tracing::info!(namespace = header.namespace, key = header.key, "KV config set");
     server.save_kv().await?;
-    Ok(Answer::default())
+    Ok(Response::default())
 }
 
-pub(crate) async fn delete(server: &NameServer, request: &Frame) -> Result<Answer, Refusal> {
+pub(crate) async fn delete(server: &NameServer, request: &Frame) -> Result<Response, Refusal> {
     let header = DeleteKvConfigRequest::decode(request.ext())?;
     server.kv().borrow_mut().delete(&header.namespace, &header.key);
     tracing::info!(namespace = header.namespace, key = header.key, "KV config deleted");
     server.save_kv().await?;
-    Ok(Answer::default())
+    Ok(Response::default())
 }
 
-pub(crate) fn get(server: &NameServer, request: &Frame) -> Result<Answer, Refusal> {
+pub(crate) fn get(server: &NameServer, request: &Frame) -> Result<Response, Refusal> {
     let header = GetKvConfigRequest::decode(request.ext())?;
     match server.kv().borrow().get(&header.namespace, &header.key) {
-        Some(value) => Ok(Answer::header(GetKvConfigResponse {
+        Some(value) => Ok(Response::header(GetKvConfigResponse {
             value: Some(value.to_owned()),
         })),
         None => {
@@ -43,10 +43,10 @@ pub(crate) fn get(server: &NameServer, request: &Frame) -> Result<Answer, Refusa
     }
 }
 
-pub(crate) fn list(server: &NameServer, request: &Frame) -> Result<Answer, Refusal> {
+pub(crate) fn list(server: &NameServer, request: &Frame) -> Result<Response, Refusal> {
     let header = GetKvListByNamespaceRequest::decode(request.ext())?;
     match server.kv().borrow().list(&header.namespace) {
-        Some(table) => Ok(Answer::body(to_java_json(&table))),
+        Some(table) => Ok(Response::body(to_java_json(&table))),
         None => {
             let remark = format!("No config item, Namespace: {}", header.namespace);
             Err(Refusal::rule(ResponseCode::QUERY_NOT_FOUND, remark))

@@ -1,6 +1,6 @@
-//! Code 105: where is a topic?
+//! Route queries: code 105.
 
-use crate::dispatch::Answer;
+use crate::dispatch::Response;
 use crate::error::Refusal;
 use crate::kv_config::ORDER_TOPIC_CONFIG;
 use crate::name_server::NameServer;
@@ -10,11 +10,11 @@ use protocol::header::Header;
 use protocol::header::name_server::GetRouteInfoRequest;
 use protocol::response_code::ResponseCode;
 
-/// Ext fields of a client that wants to stay in its zone.
+/// Ext fields with which a client restricts routes to its zone.
 const ZONE_NAME: &str = "__ZONE_NAME";
 const ZONE_MODE: &str = "__ZONE_MODE";
 
-pub(crate) fn get_route(server: &NameServer, request: &Frame) -> Result<Answer, Refusal> {
+pub(crate) fn get_route(server: &NameServer, request: &Frame) -> Result<Response, Refusal> {
     let header = GetRouteInfoRequest::decode(request.ext())?;
     if !server.is_ready() {
         return Err(Refusal::rule(ResponseCode::SYSTEM_ERROR, "name server not ready"));
@@ -23,7 +23,7 @@ pub(crate) fn get_route(server: &NameServer, request: &Frame) -> Result<Answer, 
         let remark = format!("No topic route info in name server for the topic: {}", header.topic);
         return Err(Refusal::rule(ResponseCode::TOPIC_NOT_EXIST, remark));
     };
-    server.note_route_found();
+    server.mark_route_found();
     if server.settings().bool("orderMessageEnable") {
         route.order_topic_conf = server
             .kv()
@@ -35,7 +35,7 @@ pub(crate) fn get_route(server: &NameServer, request: &Frame) -> Result<Answer, 
         keep_zone(&mut route, &zone_name);
     }
     let standard_only = header.accept_standard_json_only.unwrap_or(false);
-    Ok(Answer::body(route.encode_for(request.version(), standard_only)))
+    Ok(Response::body(route.encode_for(request.version(), standard_only)))
 }
 
 fn zone_of(request: &Frame) -> Option<String> {

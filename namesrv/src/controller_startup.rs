@@ -1,4 +1,4 @@
-//! The controller of a process: beside a name server, or alone as `mqcontroller`.
+//! Starts a controller, embedded in a name server or standalone as `mqcontroller`.
 
 use crate::error::Error;
 use crate::name_server::{bind_address, path};
@@ -6,10 +6,10 @@ use controller::{Options, PeerAuthentication, Peers, Service};
 use remoting::KeptSettings;
 use std::rc::Rc;
 
-/// Starts the controller that the configuration describes; `variable` gives environment variables, for paths that start with one.
+/// Starts the configured controller. `variable` looks up environment variables for paths that start with one.
 ///
 /// # Errors
-/// What is wrong with the configuration, a port that is taken, a folder that cannot be used.
+/// The configuration is invalid, the port is in use, or the store directory is unusable.
 pub async fn start_controller(
     settings: &Rc<KeptSettings>,
     variable: impl Fn(&str) -> Option<String>,
