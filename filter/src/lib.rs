@@ -1,7 +1,7 @@
-//! Which messages of a queue a consumer wants: by tag, or by an SQL92 expression over the properties.
+//! Message filtering by tag, or by an SQL92 expression over message properties.
 //!
-//! A tag filter is decided by what the consume queue knows, the hash of the tag; two tags may share one, so clients look at the tags
-//! again. An SQL92 filter needs the record, and nobody looks again behind it.
+//! A tag filter uses only the tag hash in the consume queue. Hashes can collide, so clients check the tags again. An
+//! SQL92 filter needs the record, and clients do not check its result.
 
 mod sql;
 mod tags;
@@ -14,49 +14,50 @@ use protocol::message::properties::names::RETRY_TOPIC;
 use protocol::message::record::RecordView;
 use std::sync::Arc;
 
-/// Which messages are wanted.
+/// Selects the messages that a consumer receives.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Filter {
-    /// All of them.
+    /// Matches every message.
     All,
-    /// Those with one of some tags.
+    /// Matches messages that have one of the tags.
     Tags(Tags),
-    /// Those for whose properties an expression is true.
+    /// Matches messages whose properties satisfy the expression.
     Sql(Sql),
-    /// Messages that are tried again: by the filter of the topic they came from. A topic that is not named wants all.
+    /// For a retry topic: applies the filter of each message's original topic. Messages of unlisted topics always
+    /// match.
     Retried(Vec<(Arc<str>, Arc<Filter>)>),
-    /// Messages of a topic that keeps the newest of each key: one that was stored again is wanted only where the first is gone. Who reads a
-    /// queue in its order has had it.
+    /// For a compacted topic: a message rewritten by compaction matches only if its original has been deleted.
+    /// Otherwise a consumer that reads the queue in order has already received it.
     Kept {
-        /// What the consumer wants.
+        /// The consumer's own filter.
         of: Arc<Filter>,
-        /// The queue's oldest message.
+        /// The queue's minimum offset.
         oldest: i64,
     },
 }
 
-/// Property of a message that was stored again: the queue offset that it had.
+/// Property of a message rewritten by compaction: its previous queue offset.
 pub const KEPT_FROM: &str = "KEPT_FROM";
 
-/// Why there is no filter.
+/// Why a filter is invalid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     /// The tag expression names no tag.
     #[error(transparent)]
     Tags(#[from] SubscriptionError),
-    /// The SQL92 expression is wrong.
+    /// The SQL92 expression is invalid.
     #[error(transparent)]
     Sql(#[from] SqlError),
     /// Neither `TAG` nor `SQL92`.
-    #[error("there are no filters of type {0:?}; use TAG or SQL92")]
+    #[error("unsupported filter type {0:?}; use TAG or SQL92")]
     UnknownType(String),
 }
 
 impl Filter {
-    /// The filter of an expression as a pull carries it.
+    /// Parses the filter expression of a pull request.
     ///
     /// # Errors
-    /// A type that is not there, or an expression that cannot be read.
+    /// The type is unknown, or the expression is invalid.
     pub fn parse(expression_type: &str, expression: &str) -> Result<Filter, Error> {
         if subscription::is_tag_type(expression_type) {
             return Ok(Filter::of_tags(Tags::of_expression(expression.trim())?));
@@ -67,10 +68,10 @@ impl Filter {
         Ok(Filter::Sql(Sql::parse(expression)?))
     }
 
-    /// The filter of a subscription as a heartbeat brings it.
+    /// Builds the filter of a subscription from a heartbeat.
     ///
     /// # Errors
-    /// As [`Filter::parse`].
+    /// Same as [`Filter::parse`].
     pub fn of(data: &SubscriptionData) -> Result<Filter, Error> {
         if data.class_filter_mode {
             Ok(Filter::All)
@@ -89,16 +90,17 @@ impl Filter {
         }
     }
 
-    /// What the consumer has asked for.
+    /// The consumer's own filter, without the wrapper for compacted topics.
+    #[deprecated = "RENAME subscribed"]
     #[must_use]
     pub fn asked_for(&self) -> &Filter {
         match self {
             Filter::Kept { of, .. } => of,
-            asked_for => asked_for,
+            other => other,
         }
     }
 
-    /// Whether a message may be wanted, as far as the hash of its tag says.
+    /// Whether a message with this tag hash can match.
     #[must_use]
     pub fn wants_tag(&self, tag_hash: i64) -> bool {
         match self {
@@ -108,13 +110,13 @@ impl Filter {
         }
     }
 
-    /// Whether [`Filter::wants`] has more to say than [`Filter::wants_tag`].
+    /// Whether [`Filter::wants`] must be checked in addition to [`Filter::wants_tag`].
     #[must_use]
     pub fn reads_properties(&self) -> bool {
         matches!(self, Filter::Sql(_) | Filter::Retried(_) | Filter::Kept { .. })
     }
 
-    /// Whether a message is wanted whose tag may be.
+    /// Whether a record matches, given that its tag hash passed [`Filter::wants_tag`].
     #[must_use]
     pub fn wants(&self, record: &RecordView<'_>) -> bool {
         match self {

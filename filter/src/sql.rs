@@ -1,10 +1,11 @@
-//! SQL92 filters: the expression language of Apache's `SelectorParser`, with its results.
+//! SQL92 filters: the expression language of Apache's `SelectorParser`, with the same results.
 //!
-//! Precedence, loosest first: `OR`; `AND`; `=`, `<>`, `IS [NOT] NULL`; `<`, `<=`, `>`, `>=`, `[NOT] BETWEEN x AND y`, `[NOT] IN (...)`,
-//! `[NOT] CONTAINS | STARTSWITH | ENDSWITH 'text'`; `NOT`, `+`, `-`. Operators of one rank go from left to right.
+//! Precedence, lowest first: `OR`; `AND`; `=`, `<>`, `IS [NOT] NULL`; `<`, `<=`, `>`, `>=`,
+//! `[NOT] BETWEEN x AND y`, `[NOT] IN (...)`, `[NOT] CONTAINS | STARTSWITH | ENDSWITH 'text'`; `NOT`, `+`, `-`.
+//! Operators of equal precedence are left-associative.
 //!
-//! Where Apache refuses or ignores what people mean, this does what they mean: what follows a whole expression is an error
-//! (there it is ignored, and `a = 1 b = 2` takes every message with a = 1), a comment may end the expression, and `0.0` is a number.
+//! Deliberate differences from Apache: trailing input after a complete expression is an error (Apache ignores it, so
+//! `a = 1 b = 2` matches every message with a = 1), a comment may end the expression, and `0.0` is a valid number.
 
 mod evaluate;
 mod lexer;
@@ -17,38 +18,39 @@ pub use parser::{DEPTH_MAX, EXPRESSION_MAX};
 use evaluate::Expression;
 use values::Value;
 
-/// What is wrong with an expression.
+/// A syntax or type error in an expression.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("SQL92 expression, character {at}: {what}")]
 pub struct SqlError {
-    /// Which character, from 1.
+    /// Character position, starting at 1.
     pub at: usize,
-    /// What is wrong there, and what would be right.
+    /// The problem and how to fix it.
     pub what: String,
 }
 
-/// An expression, ready to be evaluated.
+/// A parsed expression.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Sql(Expression);
 
 impl Sql {
-    /// Reads an expression.
+    /// Parses an expression.
     ///
     /// # Errors
-    /// The first mistake in it.
+    /// The first error in the expression.
     pub fn parse(text: &str) -> Result<Sql, SqlError> {
         parser::parse(text).map(Sql)
     }
 
-    /// Whether a message with these properties is wanted. Allocates nothing.
+    /// Whether a message with these properties matches. Does not allocate.
     pub fn matches<'a>(&'a self, property: impl Fn(&str) -> Option<&'a str>) -> bool {
         matches!(self.evaluate(property), Ok(Some(true)))
     }
 
-    /// What the expression gives: true, false or, where a property is missing, neither.
+    /// Evaluates the expression. Returns `None` if the result is unknown because a property is missing.
     ///
     /// # Errors
-    /// A property is compared with a number and is none: such a message is not wanted, whatever the rest of the expression says.
+    /// A non-numeric property is compared with a number. Such a message never matches, regardless of the rest of the
+    /// expression.
     pub fn evaluate<'a>(&'a self, property: impl Fn(&str) -> Option<&'a str>) -> Result<Option<bool>, Incomparable> {
         match self.0.evaluate(&property)? {
             Value::Bool(truth) => Ok(Some(truth)),

@@ -3,22 +3,22 @@
 use protocol::body::subscription::{ALL, SubscriptionData, SubscriptionError, tags};
 use protocol::model::java_hash;
 
-/// Java's hashes of the tags that are wanted, ascending.
+/// The Java hash codes of the subscribed tags, in ascending order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Tags(Box<[i32]>);
 
 impl Tags {
-    /// Of a tag expression; none for all messages.
+    /// Parses a tag expression. An empty result matches all messages.
     pub(crate) fn of_expression(expression: &str) -> Result<Tags, SubscriptionError> {
-        // There are clients that send `*` with a blank.
+        // Some clients send `*` with surrounding whitespace.
         if expression.is_empty() || expression.trim() == ALL {
             return Ok(Tags::of(Vec::new()));
         }
         Ok(Tags::of(tags(expression)?.map(java_hash).collect()))
     }
 
-    /// Of a subscription; none for all messages. The expression counts beside the hashes: there are clients that hash tags with the
-    /// blanks around them, or `*` with a blank.
+    /// Collects the tags of a subscription. An empty result matches all messages. Uses the expression as well as the
+    /// client's hashes, because some clients hash tags, or `*`, without trimming whitespace.
     pub(crate) fn of_subscription(data: &SubscriptionData) -> Tags {
         let expression = data.sub_string.trim();
         if expression.is_empty() || expression == ALL {
@@ -31,7 +31,7 @@ impl Tags {
         Tags::of(hashes)
     }
 
-    /// Those with one of these hashes.
+    /// Creates a filter from tag hashes.
     #[must_use]
     pub fn of(mut hashes: Vec<i32>) -> Tags {
         hashes.sort_unstable();
@@ -43,7 +43,7 @@ impl Tags {
         self.0.is_empty()
     }
 
-    /// Only the low 32 bits of a tag hash count, as in Java.
+    /// Only the low 32 bits of a tag hash are compared, as in Java.
     pub(crate) fn contains(&self, tag_hash: i64) -> bool {
         let [_, _, _, _, low @ ..] = tag_hash.to_be_bytes();
         self.0.binary_search(&i32::from_be_bytes(low)).is_ok()
@@ -57,22 +57,22 @@ mod tests {
     use protocol::model::{java_hash, tag_hash};
 
     #[test]
-    fn a_filter_passes_its_tags_and_what_collides_with_them() {
+    fn a_filter_matches_its_tags_and_hash_collisions() {
         let filter = Filter::parse("TAG", " TagB||TagA || ||polygenelubricants||AaAa").unwrap();
         for tag in ["TagA", "TagB", "polygenelubricants", "AaAa"] {
             assert!(filter.wants_tag(tag_hash(Some(tag))), "{tag}");
         }
         assert!(
             filter.wants_tag(i64::from(java_hash("BBBB"))),
-            "the client sorts a collision out"
+            "the client filters out hash collisions"
         );
         assert!(!filter.wants_tag(tag_hash(Some("TagC"))) && !filter.wants_tag(tag_hash(None)));
         assert!(!filter.reads_properties());
     }
 
-    /// Where only one of the two trims, a consumer gets nothing of what it has subscribed to.
+    /// If only one of the two paths trimmed whitespace, a consumer would receive none of its subscribed messages.
     #[test]
-    fn a_star_with_blanks_is_all_in_a_pull_as_in_a_heartbeat() {
+    fn a_padded_star_matches_all_in_pulls_and_heartbeats() {
         for expression in ["*", "", "* ", "*\u{b}", " *"] {
             assert!(
                 matches!(Filter::parse("", expression), Ok(Filter::All)),
@@ -87,9 +87,6 @@ mod tests {
     fn an_expression_of_bars_alone_and_an_unknown_type_are_refused() {
         assert!(Filter::parse("TAG", " || ").is_err());
         let error = Filter::parse("SQL93", "a > 1").unwrap_err();
-        assert_eq!(
-            error.to_string(),
-            "there are no filters of type \"SQL93\"; use TAG or SQL92"
-        );
+        assert_eq!(error.to_string(), "unsupported filter type \"SQL93\"; use TAG or SQL92");
     }
 }

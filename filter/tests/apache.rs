@@ -1,13 +1,14 @@
-//! Expressions give what Apache's evaluator gives: tests/golden/data/filters.txt.
+//! Checks that expressions evaluate as they do in Apache RocketMQ: tests/golden/data/filters.txt.
 
 use filter::{Incomparable, Sql};
 use std::collections::BTreeMap;
 
-/// Apache refuses these, and there is a meaning.
-const TAKEN_HERE: &[&str] = &["a > 0.0"];
+/// Meaningful expressions that Apache rejects.
+const ACCEPTED_HERE: &[&str] = &["a > 0.0"];
 
-/// Apache takes these, and does not do what they say: it reads as far as it understands. (`--` begins a comment, in the last line too.)
-const REFUSED_HERE: &[&str] = &[
+/// Apache accepts these but silently ignores the part that it cannot parse. (`--` starts a comment, even on the last
+/// line.)
+const REJECTED_HERE: &[&str] = &[
     "a 1 2",
     "a = 1 b = 2",
     "a = 007",
@@ -19,7 +20,7 @@ const REFUSED_HERE: &[&str] = &[
 ];
 
 #[test]
-fn expressions_give_what_apache_gives() {
+fn expressions_evaluate_as_in_apache() {
     let (mut messages, mut count, mut wrong) = (Vec::new(), 0, Vec::new());
     for line in include_str!("../../tests/golden/data/filters.txt").lines() {
         let (results, json) = line.split_once(' ').unwrap();
@@ -30,11 +31,15 @@ fn expressions_give_what_apache_gives() {
         }
         let text = map["sql"].as_str();
         let found = match Sql::parse(text) {
-            Err(_mistake) => "refused".to_owned(),
+            Err(_error) => "refused".to_owned(),
             Ok(sql) => messages.iter().map(|message| letter(&sql, message)).collect(),
         };
         count += 1;
-        let differs = if results == "refused" { TAKEN_HERE } else { REFUSED_HERE };
+        let differs = if results == "refused" {
+            ACCEPTED_HERE
+        } else {
+            REJECTED_HERE
+        };
         if (found != results) != differs.contains(&text) {
             wrong.push(format!("{text}: Apache {results}, here {found}"));
         }

@@ -1,4 +1,4 @@
-//! An expression and its value for a message. Null, the value of a missing property, is neither true nor false.
+//! The expression tree and its evaluation. Null, the value of a missing property, is neither true nor false.
 
 use super::values::Value;
 use std::cmp::Ordering;
@@ -15,8 +15,8 @@ pub(super) enum Expression {
     Text(Box<str>),
     Property(Box<str>),
     Negate(Box<Expression>),
-    /// A value where a truth is wanted: only a boolean is one, and a property is a text.
-    Truth(Box<Expression>),
+    /// A value used as a condition. Only a boolean can be true, and properties are always strings.
+    Condition(Box<Expression>),
     Not(Box<Expression>),
     All(Vec<Expression>),
     Any(Vec<Expression>),
@@ -35,7 +35,7 @@ pub(super) enum Order {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(super) enum Place {
+pub(super) enum Anchor {
     Anywhere,
     Start,
     End,
@@ -45,7 +45,7 @@ pub(super) enum Place {
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Search {
     pub(super) of: Expression,
-    pub(super) place: Place,
+    pub(super) anchor: Anchor,
     pub(super) text: Box<str>,
     pub(super) not: bool,
 }
@@ -60,7 +60,7 @@ pub(super) struct In {
 }
 
 impl Order {
-    fn holds(self, order: Ordering) -> bool {
+    fn matches(self, order: Ordering) -> bool {
         match self {
             Order::Less => order.is_lt(),
             Order::LessOrEqual => order.is_le(),
@@ -71,20 +71,20 @@ impl Order {
 }
 
 impl Search {
-    /// A value that is no text, or none at all, neither contains nor does not contain; nor does any an empty text.
-    fn holds(&self, value: Value<'_>) -> bool {
+    /// A null or non-string value fails both the test and its negation. So does any value if the pattern is empty.
+    fn matches(&self, value: Value<'_>) -> bool {
         let Value::Text(value) = value else { return false };
-        let found = match self.place {
-            Place::Anywhere => value.contains(&*self.text),
-            Place::Start => value.starts_with(&*self.text),
-            Place::End => value.ends_with(&*self.text),
+        let found = match self.anchor {
+            Anchor::Anywhere => value.contains(&*self.text),
+            Anchor::Start => value.starts_with(&*self.text),
+            Anchor::End => value.ends_with(&*self.text),
         };
         found != self.not
     }
 }
 
 impl In {
-    fn holds(&self, value: &str) -> bool {
+    fn matches(&self, value: &str) -> bool {
         self.texts.binary_search_by(|text| (**text).cmp(value)).is_ok() != self.not
     }
 }
@@ -108,7 +108,7 @@ impl Expression {
                 Value::Double(number) => Value::Double(-number),
                 Value::Null | Value::Bool(_) | Value::Text(_) => Value::Null,
             },
-            Expression::Truth(of) => match of.evaluate(property)? {
+            Expression::Condition(of) => match of.evaluate(property)? {
                 Value::Null => Value::Null,
                 value => Value::Bool(matches!(value, Value::Bool(true))),
             },
@@ -116,21 +116,22 @@ impl Expression {
                 Value::Bool(truth) => Value::Bool(!truth),
                 _ => Value::Null,
             },
-            Expression::All(parts) => until(parts, property, false)?,
-            Expression::Any(parts) => until(parts, property, true)?,
+            Expression::All(parts) => short_circuit(parts, property, false)?,
+            Expression::Any(parts) => short_circuit(parts, property, true)?,
             Expression::Equal(sides) => equal(sides, property)?,
             Expression::Order(order, sides) => ordered(*order, sides, property)?,
             Expression::Search(search) if search.text.is_empty() => Value::Bool(false),
-            Expression::Search(search) => Value::Bool(search.holds(search.of.evaluate(property)?)),
+            Expression::Search(search) => Value::Bool(search.matches(search.of.evaluate(property)?)),
             Expression::In(list) => {
-                property(&list.property).map_or(Value::Null, |value| Value::Bool(list.holds(value)))
+                property(&list.property).map_or(Value::Null, |value| Value::Bool(list.matches(value)))
             }
         })
     }
 }
 
-/// The value of parts joined by AND (`end` is false) or OR (true): the first part that is `end` decides; else null, if one is null.
-fn until<'a, F>(parts: &'a [Expression], property: &F, end: bool) -> Result<Value<'a>, Incomparable>
+/// Evaluates AND (`end` is false) or OR (`end` is true). Stops at the first operand equal to `end`. Otherwise the
+/// result is null if any operand is null.
+fn short_circuit<'a, F>(parts: &'a [Expression], property: &F, end: bool) -> Result<Value<'a>, Incomparable>
 where
     F: Fn(&str) -> Option<&'a str>,
 {
@@ -145,7 +146,7 @@ where
     Ok(result)
 }
 
-/// `=` and `IS NULL`. It is Apache's that a missing property on the left makes null, and one on the right false.
+/// `=` and `IS NULL`. As in Apache, a missing property yields null on the left and false on the right.
 fn equal<'a, F>([left, right]: &'a [Expression; 2], property: &F) -> Result<Value<'a>, Incomparable>
 where
     F: Fn(&str) -> Option<&'a str>,
@@ -158,7 +159,7 @@ where
     })
 }
 
-/// Two texts are compared as numbers.
+/// Ordering comparison. Two strings are compared as numbers.
 fn ordered<'a, F>(order: Order, [left, right]: &'a [Expression; 2], property: &F) -> Result<Value<'a>, Incomparable>
 where
     F: Fn(&str) -> Option<&'a str>,
@@ -171,5 +172,5 @@ where
         }
         (left, right) => left.compare(right)?,
     };
-    Ok(Value::Bool(order.holds(found)))
+    Ok(Value::Bool(order.matches(found)))
 }

@@ -1,4 +1,4 @@
-//! Text into words, each with its place.
+//! Splits an expression into tokens with their positions.
 
 use super::SqlError;
 use std::fmt;
@@ -6,10 +6,10 @@ use std::fmt;
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) enum Token<'a> {
     Word(Word),
-    /// `OR`, `=`, `(` ...: a symbol as it is written.
+    /// An operator or punctuation, such as `=` or `(`.
     Symbol(&'static str),
     Name(&'a str),
-    /// Between its quotes, quotes inside still doubled.
+    /// A string literal without its outer quotes. Inner quotes are still doubled.
     Text(&'a str),
     Integer(&'a str),
     Decimal(&'a str),
@@ -18,7 +18,7 @@ pub(super) enum Token<'a> {
 
 macro_rules! words {
     ($($word:ident $text:literal,)*) => {
-        /// Words that are no names of properties, whatever their case.
+        /// Keywords. They are case-insensitive and cannot be property names.
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
         pub(super) enum Word {
             $($word,)*
@@ -59,7 +59,7 @@ words! {
 /// Longest first.
 const SYMBOLS: [&str; 11] = ["<>", "<=", ">=", "=", "<", ">", "(", ")", ",", "+", "-"];
 
-/// How much of a text an error shows.
+/// Maximum number of characters of a token shown in an error.
 const SHOWN_MAX: usize = 40;
 
 impl fmt::Display for Token<'_> {
@@ -73,7 +73,7 @@ impl fmt::Display for Token<'_> {
                 shorten(text, f)?;
                 f.write_str("'")
             }
-            Token::End => f.write_str("the end"),
+            Token::End => f.write_str("end of input"),
         }
     }
 }
@@ -88,7 +88,7 @@ fn shorten(text: &str, f: &mut fmt::Formatter<'_>) -> fmt::Result {
 #[derive(Clone, Debug)]
 pub(super) struct Lexer<'a> {
     text: &'a str,
-    /// Byte from which the next token is read.
+    /// Byte offset of the next token.
     position: usize,
 }
 
@@ -97,7 +97,7 @@ impl<'a> Lexer<'a> {
         Lexer { text, position: 0 }
     }
 
-    /// An error at a byte.
+    /// Creates an error at a byte offset.
     pub(super) fn error(&self, position: usize, what: impl Into<String>) -> SqlError {
         let before = self.text.get(..position).unwrap_or(self.text);
         SqlError {
@@ -110,9 +110,9 @@ impl<'a> Lexer<'a> {
         &self.text[self.position..]
     }
 
-    /// The next token and the byte where it begins.
+    /// Returns the byte offset of the next token, and the token.
     pub(super) fn next(&mut self) -> Result<(usize, Token<'a>), SqlError> {
-        self.skip_blanks()?;
+        self.skip_whitespace()?;
         let (start, rest) = (self.position, self.rest());
         let Some(first) = rest.chars().next() else {
             return Ok((start, Token::End));
@@ -134,7 +134,7 @@ impl<'a> Lexer<'a> {
         Ok((start, token))
     }
 
-    fn skip_blanks(&mut self) -> Result<(), SqlError> {
+    fn skip_whitespace(&mut self) -> Result<(), SqlError> {
         loop {
             let rest = self.rest();
             let blanks = length_while(rest, |char| matches!(char, ' ' | '\t' | '\n' | '\r' | '\u{c}'));
@@ -144,8 +144,7 @@ impl<'a> Lexer<'a> {
                 self.position += length_while(comment, |char| !matches!(char, '\n' | '\r'));
             } else if let Some(inside) = comment.strip_prefix("/*") {
                 let end = inside.find("*/");
-                let end =
-                    end.ok_or_else(|| self.error(self.position, "a comment that does not end; close it with */"))?;
+                let end = end.ok_or_else(|| self.error(self.position, "unterminated comment; close it with */"))?;
                 self.position += end + 4;
             } else {
                 return Ok(());
@@ -164,7 +163,7 @@ impl<'a> Lexer<'a> {
         }
         Err(self.error(
             self.position,
-            "a text that does not end; close it with ', and write a quote inside it as ''",
+            "unterminated string; close it with ', and write a quote inside it as ''",
         ))
     }
 
@@ -176,7 +175,7 @@ impl<'a> Lexer<'a> {
         if rest[end..].starts_with('.') {
             end += 1 + digits(end + 1);
             if end == 1 {
-                return Err(self.error(self.position, "a point without a number"));
+                return Err(self.error(self.position, "decimal point without digits"));
             }
         }
         if rest[end..].starts_with(['e', 'E']) {
@@ -194,17 +193,17 @@ impl<'a> Lexer<'a> {
     }
 }
 
-fn length_while(text: &str, holds: impl Fn(char) -> bool) -> usize {
-    text.find(|char| !holds(char)).unwrap_or(text.len())
+fn length_while(text: &str, matches: impl Fn(char) -> bool) -> usize {
+    text.find(|char| !matches(char)).unwrap_or(text.len())
 }
 
 fn unknown(char: char) -> String {
     let hint = match char {
-        '"' | '\u{2018}' | '\u{2019}' | '\u{201c}' | '\u{201d}' => "texts stand between straight single quotes: 'text'",
-        '!' => "unequal is <>",
-        '&' | '|' => "join conditions with AND, OR",
-        '%' | '*' => "there are no patterns; use CONTAINS, STARTSWITH or ENDSWITH",
-        _ => "names of properties have letters, digits, _ and $",
+        '"' | '\u{2018}' | '\u{2019}' | '\u{201c}' | '\u{201d}' => "enclose strings in straight single quotes: 'text'",
+        '!' => "use <> for inequality",
+        '&' | '|' => "join conditions with AND or OR",
+        '%' | '*' => "wildcards are not supported; use CONTAINS, STARTSWITH or ENDSWITH",
+        _ => "property names consist of letters, digits, _ and $",
     };
-    format!("{char:?} has no meaning here; {hint}")
+    format!("unexpected character {char:?}; {hint}")
 }

@@ -1,35 +1,35 @@
-//! Tokens into an expression. The grammar and the checks of types are those of Apache's `SelectorParser`.
+//! Parses tokens into an expression. The grammar and type checks are those of Apache's `SelectorParser`.
 
 use super::SqlError;
-use super::evaluate::{Expression, In, Order, Place, Search};
+use super::evaluate::{Anchor, Expression, In, Order, Search};
 use super::lexer::{Lexer, Token, Word};
 use super::values::double;
 
-/// How deep parentheses, NOT and signs may be nested, and how deep an expression may be.
+/// Maximum nesting of parentheses, NOT and signs, and maximum depth of the expression tree.
 pub const DEPTH_MAX: usize = 100;
-/// Most bytes of an expression. It is evaluated for each message.
+/// Maximum length of an expression in bytes. Limited because it is evaluated for every message.
 pub const EXPRESSION_MAX: usize = 64 * 1024;
 
-/// A part of an expression.
+/// A subexpression.
 struct Part {
     expression: Expression,
-    /// Byte where it begins.
+    /// Byte offset of its start.
     at: usize,
     depth: usize,
 }
 
 struct Parser<'a> {
     lexer: Lexer<'a>,
-    /// What comes next, and the byte where it begins.
+    /// The lookahead token and its byte offset.
     next: (usize, Token<'a>),
-    /// Parentheses and signs that are open.
+    /// Current nesting of parentheses and unary operators.
     open: usize,
 }
 
 pub(super) fn parse(text: &str) -> Result<Expression, SqlError> {
     if text.len() > EXPRESSION_MAX {
         let what = format!(
-            "{} bytes are too long for a filter; {EXPRESSION_MAX} are allowed",
+            "expression of {} bytes is too long; the limit is {EXPRESSION_MAX}",
             text.len()
         );
         return Err(SqlError { at: 1, what });
@@ -39,7 +39,7 @@ pub(super) fn parse(text: &str) -> Result<Expression, SqlError> {
     let mut parser = Parser { lexer, next, open: 0 };
     let whole = parser.any()?;
     if parser.next.1 != Token::End {
-        return Err(parser.unexpected("AND, OR or the end"));
+        return Err(parser.unexpected("AND, OR or end of input"));
     }
     Ok(parser.condition(whole)?.expression)
 }
@@ -50,7 +50,7 @@ impl<'a> Parser<'a> {
         Ok(std::mem::replace(&mut self.next, next))
     }
 
-    /// Takes the next token if it is this one.
+    /// Consumes the next token if it equals `token`.
     fn take(&mut self, token: &Token<'_>) -> Result<bool, SqlError> {
         let is_it = self.next.1 == *token;
         if is_it {
@@ -73,14 +73,14 @@ impl<'a> Parser<'a> {
 
     fn unexpected(&self, wanted: &str) -> SqlError {
         let (at, found) = &self.next;
-        self.lexer.error(*at, format!("{found} stands where {wanted} should"))
+        self.lexer.error(*at, format!("found {found}, expected {wanted}"))
     }
 
     fn error(&self, at: usize, what: impl Into<String>) -> SqlError {
         self.lexer.error(at, what)
     }
 
-    /// A part above others, of which the deepest is `depth` deep.
+    /// Creates a node whose deepest child has the given `depth`.
     fn part(&self, at: usize, depth: usize, expression: Expression) -> Result<Part, SqlError> {
         if depth >= DEPTH_MAX {
             return Err(self.too_deep(at));
@@ -93,7 +93,7 @@ impl<'a> Parser<'a> {
     }
 
     fn too_deep(&self, at: usize) -> SqlError {
-        self.error(at, format!("nested more than {DEPTH_MAX} deep"))
+        self.error(at, format!("nested more than {DEPTH_MAX} levels deep"))
     }
 
     fn any(&mut self) -> Result<Part, SqlError> {
@@ -104,7 +104,7 @@ impl<'a> Parser<'a> {
         self.joined(Word::And, Parser::equality, Expression::All)
     }
 
-    /// Conditions with a word between them.
+    /// Parses conditions joined by AND or OR.
     fn joined(
         &mut self,
         word: Word,
@@ -126,15 +126,15 @@ impl<'a> Parser<'a> {
         self.part(at, depth, join(parts))
     }
 
-    /// A part that is true or false. A property alone may stand for one, though its text is never true.
+    /// Checks that a subexpression is a condition. A bare property is accepted, although it is never true.
     fn condition(&self, part: Part) -> Result<Part, SqlError> {
-        if part.expression.is_truth() {
+        if part.expression.is_boolean() {
             return Ok(part);
         }
         if let Expression::Property(_) = part.expression {
-            return self.part(part.at, part.depth, Expression::Truth(Box::new(part.expression)));
+            return self.part(part.at, part.depth, Expression::Condition(Box::new(part.expression)));
         }
-        Err(self.error(part.at, "a value stands where a condition should, such as a = 1"))
+        Err(self.error(part.at, "found a value, expected a condition such as a = 1"))
     }
 
     fn equality(&mut self) -> Result<Part, SqlError> {
@@ -155,14 +155,14 @@ impl<'a> Parser<'a> {
             let right = self.comparison()?;
             for side in [&left, &right] {
                 if matches!(side.expression, Expression::Null) {
-                    return Err(self.error(side.at, "nothing equals NULL; write IS NULL or IS NOT NULL"));
+                    return Err(self.error(side.at, "cannot compare with NULL; use IS NULL or IS NOT NULL"));
                 }
             }
             if matches!(left.expression, Expression::Bool(_))
                 && right.expression.is_constant()
-                && !right.expression.is_truth()
+                && !right.expression.is_boolean()
             {
-                return Err(self.error(right.at, "TRUE and FALSE cannot be compared with this"));
+                return Err(self.error(right.at, "TRUE and FALSE cannot be compared with this value"));
             }
             left = self.equal(left, right.expression, right.depth, not)?;
         }
@@ -204,13 +204,13 @@ impl<'a> Parser<'a> {
         }
     }
 
-    /// What may follow `NOT` behind a value.
+    /// Parses `[NOT] BETWEEN`, `IN`, `CONTAINS`, `STARTSWITH` or `ENDSWITH` after a value.
     fn test(&mut self, left: Part) -> Result<Part, SqlError> {
         let not = self.take_word(Word::Not)?;
-        let place = match self.next.1 {
-            Token::Word(Word::Contains) => Place::Anywhere,
-            Token::Word(Word::StartsWith) => Place::Start,
-            Token::Word(Word::EndsWith) => Place::End,
+        let anchor = match self.next.1 {
+            Token::Word(Word::Contains) => Anchor::Anywhere,
+            Token::Word(Word::StartsWith) => Anchor::Start,
+            Token::Word(Word::EndsWith) => Anchor::End,
             Token::Word(Word::Between) => return self.between(left, not),
             Token::Word(Word::In) => return self.in_list(left, not),
             _ => return Err(self.unexpected("BETWEEN, IN, CONTAINS, STARTSWITH or ENDSWITH")),
@@ -219,7 +219,7 @@ impl<'a> Parser<'a> {
         let search = Search {
             text: self.text()?,
             of: left.expression,
-            place,
+            anchor,
             not,
         };
         self.part(left.at, left.depth, Expression::Search(Box::new(search)))
@@ -230,8 +230,8 @@ impl<'a> Parser<'a> {
         let low = self.unary()?;
         self.expect(&Token::Word(Word::And))?;
         let high = self.unary()?;
-        if !not && low.expression.is_above(&high.expression) {
-            return Err(self.error(low.at, "the lower bound lies above the upper one"));
+        if !not && low.expression.is_greater_than(&high.expression) {
+            return Err(self.error(low.at, "the lower bound is greater than the upper bound"));
         }
         let (at, again) = (
             value.at,
@@ -254,8 +254,8 @@ impl<'a> Parser<'a> {
     fn order(&self, order: Order, left: Part, right: Part) -> Result<Part, SqlError> {
         for side in [&left, &right] {
             let expression = &side.expression;
-            if expression.is_truth() || matches!(expression, Expression::Text(_)) {
-                return Err(self.error(side.at, "only numbers and properties have an order"));
+            if expression.is_boolean() || matches!(expression, Expression::Text(_)) {
+                return Err(self.error(side.at, "only numbers and properties can be ordered"));
             }
         }
         let sides = Box::new([left.expression, right.expression]);
@@ -265,7 +265,7 @@ impl<'a> Parser<'a> {
     fn in_list(&mut self, left: Part, not: bool) -> Result<Part, SqlError> {
         self.advance()?;
         let Expression::Property(property) = left.expression else {
-            return Err(self.error(left.at, "before IN stands the name of a property"));
+            return Err(self.error(left.at, "IN must follow a property name"));
         };
         self.expect(&Token::Symbol("("))?;
         let mut texts = vec![self.text()?];
@@ -284,7 +284,7 @@ impl<'a> Parser<'a> {
 
     fn text(&mut self) -> Result<Box<str>, SqlError> {
         let Token::Text(text) = self.next.1 else {
-            return Err(self.unexpected("a text such as 'paid'"));
+            return Err(self.unexpected("a string such as 'paid'"));
         };
         self.advance()?;
         Ok(text.replace("''", "'").into())
@@ -335,9 +335,9 @@ impl<'a> Parser<'a> {
             Token::Integer(digits) => self.integer(at, digits)?,
             Token::Decimal(text) => match double(text) {
                 Ok(number) if number.is_finite() => Expression::Double(number),
-                _ => return Err(self.error(at, format!("{} is too large for a number", self.next.1))),
+                _ => return Err(self.error(at, format!("{} is out of range for a number", self.next.1))),
             },
-            _ => return Err(self.unexpected("a property, a text, a number or (")),
+            _ => return Err(self.unexpected("a property, a string, a number or (")),
         };
         if !matches!(expression, Expression::Text(_)) {
             self.advance()?;
@@ -347,7 +347,7 @@ impl<'a> Parser<'a> {
 
     fn integer(&self, at: usize, digits: &str) -> Result<Expression, SqlError> {
         if digits.len() > 1 && digits.starts_with('0') {
-            return Err(self.error(at, "a number does not begin with 0"));
+            return Err(self.error(at, "a number must not have a leading 0"));
         }
         let number: i64 = digits
             .parse()
@@ -357,8 +357,8 @@ impl<'a> Parser<'a> {
 }
 
 impl Expression {
-    /// Whether it gives true, false or null: Apache's `BooleanExpression`.
-    fn is_truth(&self) -> bool {
+    /// Whether it evaluates to true, false or null: Apache's `BooleanExpression`.
+    fn is_boolean(&self) -> bool {
         !matches!(
             self,
             Expression::Int(_)
@@ -382,8 +382,8 @@ impl Expression {
         )
     }
 
-    /// Whether both are numbers and this is the greater one.
-    fn is_above(&self, other: &Expression) -> bool {
+    /// Whether both are comparable constants and `self` is greater.
+    fn is_greater_than(&self, other: &Expression) -> bool {
         if !self.is_constant() || !other.is_constant() {
             return false;
         }

@@ -1,65 +1,62 @@
-//! Mistakes and their places, bounds, and the logic of three values.
+//! Tests of error messages and positions, limits, and three-valued logic.
 
 use super::{DEPTH_MAX, EXPRESSION_MAX, Sql};
 use proptest::prelude::*;
 
-fn mistake(text: &str) -> String {
+fn parse_error(text: &str) -> String {
     Sql::parse(text).unwrap_err().to_string()
 }
 
 #[test]
-fn a_mistake_is_told_with_its_place_and_what_would_be_right() {
-    for (text, told) in [
+fn errors_report_the_position_and_the_fix() {
+    for (text, message) in [
         (
             "a > > 1",
-            "character 5: > stands where a property, a text, a number or ( should",
+            "character 5: found >, expected a property, a string, a number or (",
         ),
-        ("a = 1 b = 2", "character 7: b stands where AND, OR or the end should"),
+        ("a = 1 b = 2", "character 7: found b, expected AND, OR or end of input"),
         (
             "名 = 1",
-            "character 1: '名' has no meaning here; names of properties have letters, digits, _ and $",
+            "character 1: unexpected character '名'; property names consist of letters, digits, _ and $",
         ),
         (
             "b = '名' AND c != 1",
-            "character 15: '!' has no meaning here; unequal is <>",
+            "character 15: unexpected character '!'; use <> for inequality",
         ),
         (
             "b = \"x\"",
-            "character 5: '\"' has no meaning here; texts stand between straight single quotes: 'text'",
+            "character 5: unexpected character '\"'; enclose strings in straight single quotes: 'text'",
         ),
         (
             "b LIKE 'x%'",
-            "character 3: LIKE stands where AND, OR or the end should",
+            "character 3: found LIKE, expected AND, OR or end of input",
         ),
         (
             "b = 'x",
-            "character 5: a text that does not end; close it with ', and write a quote inside it as ''",
+            "character 5: unterminated string; close it with ', and write a quote inside it as ''",
         ),
         (
             "a = NULL",
-            "character 5: nothing equals NULL; write IS NULL or IS NOT NULL",
+            "character 5: cannot compare with NULL; use IS NULL or IS NOT NULL",
         ),
-        ("a IN (1)", "character 7: 1 stands where a text such as 'paid' should"),
+        ("a IN (1)", "character 7: found 1, expected a string such as 'paid'"),
         (
             "a BETWEEN 7 AND 1",
-            "character 11: the lower bound lies above the upper one",
+            "character 11: the lower bound is greater than the upper bound",
         ),
-        ("a > 'x'", "character 5: only numbers and properties have an order"),
-        (
-            "1",
-            "character 1: a value stands where a condition should, such as a = 1",
-        ),
+        ("a > 'x'", "character 5: only numbers and properties can be ordered"),
+        ("1", "character 1: found a value, expected a condition such as a = 1"),
         (
             "",
-            "character 1: the end stands where a property, a text, a number or ( should",
+            "character 1: found end of input, expected a property, a string, a number or (",
         ),
     ] {
-        assert_eq!(mistake(text), format!("SQL92 expression, {told}"), "{text}");
+        assert_eq!(parse_error(text), format!("SQL92 expression, {message}"), "{text}");
     }
 }
 
 #[test]
-fn what_is_nested_too_deep_is_refused() {
+fn excessive_nesting_is_rejected() {
     let many = 10_000;
     for text in [
         format!("{}a = 1{}", "(".repeat(many), ")".repeat(many)),
@@ -71,21 +68,21 @@ fn what_is_nested_too_deep_is_refused() {
         format!("a{}", " CONTAINS 'x'".repeat(many / 4)),
         format!("{}a{}", "(".repeat(DEPTH_MAX), " IS NULL)".repeat(DEPTH_MAX)),
     ] {
-        let told = mistake(&text);
-        assert!(told.ends_with("nested more than 100 deep"), "{told}");
+        let message = parse_error(&text);
+        assert!(message.ends_with("nested more than 100 levels deep"), "{message}");
     }
-    assert!(mistake(&" ".repeat(EXPRESSION_MAX + 1)).contains("too long"));
+    assert!(parse_error(&" ".repeat(EXPRESSION_MAX + 1)).contains("too long"));
 }
 
 #[test]
-fn long_lists_and_what_people_nest_are_taken() {
+fn long_lists_and_maximum_nesting_are_accepted() {
     let longest = format!("a = '0'{}", " OR a = '1'".repeat(5_000));
     assert!(Sql::parse(&longest).unwrap().matches(|_name| Some("1")));
     let nested = format!("{}a = 1{}", "(".repeat(DEPTH_MAX), ")".repeat(DEPTH_MAX));
     assert!(Sql::parse(&nested).unwrap().matches(|_name| Some("1")));
 }
 
-/// Conditions whose value is known, joined.
+/// A combination of conditions with known values.
 #[derive(Clone, Debug)]
 enum Logic {
     Known(Option<bool>),
@@ -112,13 +109,13 @@ impl Logic {
         }
     }
 
-    /// As people write it: parentheses only where they are needed.
+    /// Formats the expression with only the necessary parentheses.
     fn text(&self, rank: u8) -> String {
         let (own, text) = match self {
             Logic::Known(Some(true)) => (3, "b = 'x'".to_owned()),
             Logic::Known(Some(false)) => (3, "b IN ('y', 'z')".to_owned()),
             Logic::Known(None) => (3, "missing > 1".to_owned()),
-            // NOT binds closer than a comparison.
+            // NOT binds tighter than a comparison.
             Logic::Not(of) => (3, format!("NOT ({})", of.text(0))),
             Logic::And(left, right) => (2, format!("{} and {}", left.text(2), right.text(3))),
             Logic::Or(left, right) => (1, format!("{} OR {}", left.text(1), right.text(2))),
@@ -141,7 +138,7 @@ fn logic() -> impl Strategy<Value = Logic> {
 
 proptest! {
     #[test]
-    fn and_or_not_are_the_logic_of_three_values(logic in logic()) {
+    fn and_or_not_follow_three_valued_logic(logic in logic()) {
         let text = logic.text(0);
         let sql = Sql::parse(&text).unwrap();
         let found = sql.evaluate(|name| (name == "b").then_some("x"));
@@ -149,7 +146,7 @@ proptest! {
     }
 
     #[test]
-    fn any_row_of_words_is_an_expression_or_a_mistake_with_a_place(
+    fn any_token_sequence_parses_or_fails_with_a_valid_position(
         words in prop::collection::vec(
             prop::sample::select(vec![
                 "a", "b", "1", "2.5", "'x'", "''''", "NULL", "TRUE", "NOT", "AND", "OR", "IS", "IN", "(", ")", ",", "=", "<>", "<", "+",
@@ -162,7 +159,7 @@ proptest! {
         let text = words.join(" ");
         match Sql::parse(&text) {
             Ok(sql) => drop(sql.evaluate(|_name| Some(&value))),
-            Err(mistake) => prop_assert!((1..=text.chars().count() + 1).contains(&mistake.at), "{}: {}", text, mistake),
+            Err(parse_error) => prop_assert!((1..=text.chars().count() + 1).contains(&parse_error.at), "{}: {}", text, parse_error),
         }
     }
 }

@@ -1,8 +1,8 @@
-//! Values, and how Java reads and compares them.
+//! Values, parsed and compared as in Java.
 
 use std::cmp::Ordering;
 
-/// What a part of an expression comes to.
+/// The value of a subexpression.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Value<'a> {
     Null,
@@ -13,16 +13,16 @@ pub(super) enum Value<'a> {
     Text(&'a str),
 }
 
-/// A property is compared with a number and is none.
+/// A non-numeric property was compared with a number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Incomparable;
 
 impl Value<'_> {
-    /// Apache's comparison. A text beside a number is read as a number of that very type: `"1.5"` is none beside `1`, and `"3000000000"`
-    /// none either, but both are beside `1.0`. Values that have nothing in common are unequal.
+    /// Apache's comparison. A string compared with a number is parsed as that number's type: `"1.5"` and `"3000000000"`
+    /// are incomparable with `1`, but comparable with `1.0`. Values of unrelated types are unequal.
     pub(super) fn compare(self, other: Value<'_>) -> Result<Ordering, Incomparable> {
         use Value::{Bool, Double, Int, Long, Null, Text};
-        #[expect(clippy::cast_precision_loss, reason = "as Java widens")]
+        #[expect(clippy::cast_precision_loss, reason = "matches Java's widening conversion")]
         let widen = |number: i64| number as f64;
         Ok(match (self, other) {
             (Text(left), Text(right)) => left.cmp(right),
@@ -43,14 +43,14 @@ impl Value<'_> {
             (Text(left), Double(right)) => java_order(double(left)?, right),
             (Double(left), Text(right)) => java_order(left, double(right)?),
             (Text(left), Bool(right)) => left.eq_ignore_ascii_case("true").cmp(&right),
-            // Apache's cast fails here, though not the other way round.
+            // Apache's cast fails here, but not with the operands swapped.
             (Bool(_), Text(_)) => return Err(Incomparable),
             (Null | Bool(_) | Int(_) | Long(_) | Double(_), _) | (Text(_), Null) => Ordering::Less,
         })
     }
 }
 
-/// `Double.compare`: -0.0 lies below 0.0, NaN above all and equal to itself.
+/// `Double.compare`: -0.0 is less than 0.0, and NaN is greater than any other value and equal to itself.
 fn java_order(left: f64, right: f64) -> Ordering {
     left.partial_cmp(&right)
         .filter(|order| order.is_ne() || left != 0.0)
@@ -68,7 +68,7 @@ fn long(text: &str) -> Result<i64, Incomparable> {
     text.parse().map_err(|_error| Incomparable)
 }
 
-/// `Double.valueOf`, but for hexadecimal numbers.
+/// `Double.valueOf`, except that hexadecimal numbers are not supported.
 pub(super) fn double(text: &str) -> Result<f64, Incomparable> {
     let text = text.trim_matches(|char| char <= ' ');
     let (sign, digits) = match text.as_bytes().first() {
@@ -82,7 +82,7 @@ pub(super) fn double(text: &str) -> Result<f64, Incomparable> {
         _ => {}
     }
     let digits = digits.strip_suffix(['f', 'F', 'd', 'D']).unwrap_or(digits);
-    // Rust reads words too, and a second sign.
+    // Rust would also accept words such as "inf", and a second sign.
     if !digits.starts_with(|char: char| char == '.' || char.is_ascii_digit()) {
         return Err(Incomparable);
     }
