@@ -1,9 +1,9 @@
-//! Tells the program which commit it was built from, so that a figure can be traced to its code.
+//! Embeds the Git commit in the program, so that a result can be traced to its source.
 
 use std::process::Command;
 
 fn main() {
-    // Outside of a checkout there is no commit, and that is no reason not to build.
+    // The build must also work outside a Git checkout.
     let commit = git(&["describe", "--always", "--dirty", "--abbrev=12", "--exclude=*"]);
     let commit = commit.unwrap_or_else(|| "unknown".to_owned());
     println!("cargo::rustc-env=MQBENCH_COMMIT={commit}");

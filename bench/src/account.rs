@@ -1,32 +1,32 @@
-//! What processes cost, from /proc: CPU time, system calls, context switches, bytes written, flushes of the disks.
+//! Resource usage of processes, from /proc: CPU time, system calls, context switches, bytes written and disk flushes.
 //!
-//! What the kernel does not let us read is `None`, never 0. `/proc/PID/io` counts the read and write families only: work
-//! that goes through io_uring makes no such calls.
+//! A value that cannot be read is `None`, never 0. `/proc/PID/io` counts only the read and write families of system
+//! calls, so it does not include io_uring operations.
 
 use std::fs;
 use std::ops::Sub;
 use std::time::Duration;
 
-/// Clock ticks a second in /proc: fixed by Linux' interface to programs.
-const TICKS_A_SECOND: u64 = 100;
+/// Clock ticks per second in /proc (`USER_HZ`), fixed by the Linux ABI.
+const TICKS_PER_SECOND: u64 = 100;
 
-/// What processes have used: since they began, or between two looks.
+/// Resources used by a set of processes, either since they started or between two samples.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Usage {
     /// User and system time.
     pub cpu: Option<Duration>,
     /// System calls of the read and write families.
     pub io_calls: Option<u64>,
-    /// Times that a thread gave its CPU up or had it taken.
+    /// Voluntary and involuntary context switches.
     pub context_switches: Option<u64>,
-    /// Bytes that went towards the disks.
+    /// Bytes submitted to the storage layer.
     pub written_bytes: Option<u64>,
-    /// Flushes that the machine's disks did, whoever asked for them.
+    /// Flushes of all disks of the machine, including those caused by other processes.
     pub disk_flushes: Option<u64>,
 }
 
 impl Usage {
-    /// Of these processes until now; what one of them does not show is not known of all.
+    /// Samples the total usage of `pids`. A value is `None` if it is unavailable for any of them.
     #[must_use]
     pub fn of(pids: &[u32]) -> Usage {
         let sum = |one: fn(u32) -> Option<u64>| {
@@ -34,7 +34,7 @@ impl Usage {
             all.filter(|_sum| !pids.is_empty())
         };
         Usage {
-            cpu: sum(cpu_ticks).map(|ticks| Duration::from_millis(ticks * 1000 / TICKS_A_SECOND)),
+            cpu: sum(cpu_ticks).map(|ticks| Duration::from_millis(ticks * 1000 / TICKS_PER_SECOND)),
             io_calls: sum(|pid| Some(io_field(pid, "syscr")? + io_field(pid, "syscw")?)),
             context_switches: sum(context_switches),
             written_bytes: sum(|pid| io_field(pid, "write_bytes")),
@@ -67,7 +67,7 @@ fn cpu_ticks(pid: u32) -> Option<u64> {
     ticks(&fs::read_to_string(format!("/proc/{pid}/stat")).ok()?)
 }
 
-/// utime + stime: fields 14 and 15, counted from the name, which may hold blanks and brackets.
+/// Returns utime + stime (fields 14 and 15). Parsing starts after the name, which may contain spaces and parentheses.
 fn ticks(stat: &str) -> Option<u64> {
     let (_name, fields) = stat.rsplit_once(')')?;
     let mut fields = fields.split_whitespace().skip(11);
@@ -80,7 +80,7 @@ fn io_field(pid: u32, name: &str) -> Option<u64> {
     value_of(&fs::read_to_string(format!("/proc/{pid}/io")).ok()?, name)
 }
 
-/// Both kinds of switches of all threads; a thread that ends meanwhile is left out.
+/// Sums the context switches of all threads, skipping threads that exit during the scan.
 fn context_switches(pid: u32) -> Option<u64> {
     let threads = fs::read_dir(format!("/proc/{pid}/task")).ok()?;
     let status = threads.filter_map(|thread| fs::read_to_string(thread.ok()?.path().join("status")).ok());
@@ -90,19 +90,19 @@ fn context_switches(pid: u32) -> Option<u64> {
     Some(counts.sum())
 }
 
-/// The number in a line `name: number`.
+/// Parses the value of the line `name: number`.
 fn value_of(text: &str, name: &str) -> Option<u64> {
     let line = text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'));
     line?.trim().parse().ok()
 }
 
-/// Flushes of whole disks: column 19 since Linux 5.5. Partitions count with their disk.
+/// Sums the flush counts of all disks (column 19, since Linux 5.5).
 fn flushes(diskstats: &str) -> Option<u64> {
     let counts = diskstats.lines().filter_map(|line| {
         let fields: Vec<&str> = line.split_whitespace().collect();
         fields.get(18)?.parse::<u64>().ok()
     });
-    // Only disks count flushes: a partition's column is 0.
+    // Partitions report 0, so no flush is counted twice.
     counts.reduce(|sum, count| sum + count)
 }
 
@@ -117,14 +117,14 @@ mod tests {
     }
 
     #[test]
-    fn our_own_usage_can_be_read_and_grows() {
+    fn own_usage_is_readable_and_grows() {
         let before = Usage::of(&[std::process::id()]);
         let path = std::env::temp_dir();
-        for _look in 0..100 {
+        for _round in 0..100 {
             fs::read_dir(&path)
-                .expect("the folder for temporary files")
+                .expect("the temporary directory is readable")
                 .for_each(drop);
-            fs::read_to_string("/proc/self/stat").expect("our own stat");
+            fs::read_to_string("/proc/self/stat").expect("/proc/self/stat is readable");
         }
         let used = Usage::of(&[std::process::id()]) - before;
         assert!(used.cpu.is_some() && used.context_switches.is_some());
@@ -132,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn a_missing_process_says_so_and_no_process_is_nothing() {
+    fn usage_of_a_missing_process_or_an_empty_list_is_none() {
         assert_eq!(Usage::of(&[u32::MAX]).cpu, None);
         assert_eq!(Usage::of(&[]).cpu, None);
     }
@@ -145,7 +145,7 @@ mod tests {
         assert_eq!(
             flushes("8 0 sda 1 2 3 4 5 6 7 8 9 10 11"),
             None,
-            "an old kernel counts none"
+            "old kernels do not count flushes"
         );
     }
 }

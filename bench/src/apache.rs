@@ -1,66 +1,66 @@
-//! The letters of Apache's benchmark `producer.sh` that are not mqbench's own options under the same letter.
+//! The short options of Apache's benchmark `producer.sh` that have no direct equivalent in mqbench.
 //!
-//! `-n -t -w -s -q -l -p` are: name servers, topic, senders, size, quantity, tags, property size. The rest is translated
-//! here, so that a script for `producer.sh` runs after its first word is replaced.
+//! `-n -t -w -s -q -l -p` map directly: name servers, topic, senders, size, quantity, tags and property size. The
+//! others are translated here, so that `mqbench produce` can replace `producer.sh` in existing scripts.
 
 use crate::error::Error;
 use crate::options::Options;
 use clap::{ArgAction, Args};
 use client::environment;
 
-/// Letters that take `true` or `false`, as Apache's do, and the delay's level.
+/// Options of `producer.sh`. As in Apache's tool, the switches take `true` or `false`.
 #[derive(Args, Clone, Debug)]
-#[command(next_help_heading = "As Apache's producer.sh has them")]
-pub struct Letters {
-    /// Messages get a key: the second they are made in.
+#[command(next_help_heading = "Compatibility with Apache's producer.sh")]
+pub struct ApacheOptions {
+    /// Add a key to each message. Without --keys, there are 256 distinct keys.
     #[arg(short = 'k', value_name = "BOOL", action = ArgAction::Set, default_value_t = false)]
     pub key_enable: bool,
-    /// Many requests under way instead of one for each sender.
+    /// Send asynchronously: 64 requests in flight per connection, unless --depth is above 1.
     #[arg(short = 'y', value_name = "BOOL", action = ArgAction::Set, default_value_t = false)]
     pub async_enable: bool,
-    /// Messages are delayed, by the level of -e.
+    /// Delay each message by the level given with -e.
     #[arg(short = 'd', value_name = "BOOL", action = ArgAction::Set, default_value_t = false)]
     pub delay_enable: bool,
-    /// The level of -d.
+    /// Delay level for -d.
     #[arg(short = 'e', value_name = "LEVEL", default_value_t = 1)]
     pub enabled_delay_level: u8,
-    /// Message trace: only false.
+    /// Message tracing; must be false.
     #[arg(short = 'm', value_name = "BOOL", action = ArgAction::Set, default_value_t = false, hide = true)]
     pub trace_enable: bool,
-    /// Requests are signed, with RINGMQ_ACCESS_KEY and RINGMQ_SECRET_KEY.
+    /// Sign requests with RINGMQ_ACCESS_KEY and RINGMQ_SECRET_KEY.
     #[arg(short = 'a', value_name = "BOOL", action = ArgAction::Set, default_value_t = false)]
     pub acl_enable: bool,
-    /// Compression: only false.
+    /// Compression; must be false.
     #[arg(short = 'c', value_name = "BOOL", action = ArgAction::Set, default_value_t = false, hide = true)]
     pub compress_enable: bool,
 }
 
-/// Requests under way on each connection with `-y true`.
+/// Requests in flight per connection with `-y true`.
 const ASYNC_DEPTH: usize = 64;
-/// Keys that Apache's key of seconds has in a run of some minutes.
+/// Distinct keys with `-k true`. Apache uses the current second as the key, so this matches a run of a few minutes.
 const KEYS: u64 = 256;
 
-impl Letters {
-    /// Puts what the letters mean into the options.
+impl ApacheOptions {
+    /// Translates these options into mqbench's own.
     ///
     /// # Errors
-    /// A letter that asks for what mqbench does not do, with what it does instead.
+    /// When an option requests an unsupported feature, or `-a true` is given without credentials.
     pub fn apply(&self, options: &mut Options) -> Result<(), Error> {
-        let refused = [
+        let unsupported = [
             (
                 self.trace_enable,
-                "-m true: mqbench sends no message traces; leave it out",
+                "-m true: mqbench does not support message tracing; remove the option",
             ),
             (
                 self.acl_enable && environment::credentials().is_none(),
-                "-a true: nobody is named who signs; set RINGMQ_ACCESS_KEY and RINGMQ_SECRET_KEY",
+                "-a true: no credentials are set; set RINGMQ_ACCESS_KEY and RINGMQ_SECRET_KEY",
             ),
             (
                 self.compress_enable,
-                "-c true: mqbench sends bodies as they are; --compressible SHARE makes what others can compress",
+                "-c true: mqbench does not compress bodies; to generate compressible bodies, use --compressible",
             ),
         ];
-        if let Some((_asked, why)) = refused.iter().find(|(asked, _why)| *asked) {
+        if let Some((_applies, why)) = unsupported.iter().find(|(applies, _why)| *applies) {
             return Err(Error::Arguments((*why).to_owned()));
         }
         if self.key_enable && options.messages.keys == 0 {
@@ -76,7 +76,7 @@ impl Letters {
     }
 }
 
-/// Apache's options of two letters behind one dash, which no parser of ours takes, become long ones.
+/// Rewrites Apache's two-letter short option `-ri`, which clap cannot parse, as a long option.
 pub fn translate(arguments: impl IntoIterator<Item = String>) -> Vec<String> {
     arguments
         .into_iter()

@@ -1,9 +1,9 @@
-//! What goes into the next request: topic, queue, properties, body.
+//! Builds send requests: chooses the topic and queue, and generates the properties and body.
 
 use crate::filler::Filler;
 use crate::options::Options;
 use crate::produce::GROUP;
-use crate::verify::{Rest, Stamps};
+use crate::verify::{Stamps, Tail};
 use crate::zipf::Zipf;
 use bytes::{Bytes, BytesMut};
 use client::RouteQueue;
@@ -14,58 +14,55 @@ use runtime::Instant;
 use std::fmt::Write;
 use std::net::{IpAddr, Ipv4Addr};
 
-/// Bytes at the begin of a body that tell a reader when the message was due: the run's number and nanoseconds of its clock.
+/// Size of the body prefix that carries the scheduled send time: the run ID, then nanoseconds of the monotonic clock.
 pub const DUE_SIZE: usize = 16;
 
-/// A request that is ready to go. The properties lie in the composer.
+/// A request that is ready to send. Its properties are available from [`Composer::properties`].
 #[derive(Debug)]
 pub struct Composed<'a> {
-    /// Where to.
     pub queue: &'a RouteQueue,
-    /// Parts of the body, one behind the other.
+    /// The body, as two consecutive parts.
     pub body: [Bytes; 2],
-    /// Messages in it.
     pub messages: u64,
-    /// Bytes of their bodies.
+    /// Total size of the message bodies.
     pub bytes: u64,
 }
 
-/// What a request is made for.
+/// The sender, sequence number and timing of one request.
 #[derive(Clone, Copy, Debug)]
-pub struct Turn {
-    /// Counts the requests of one sender.
+pub struct SendContext {
+    /// The sender's request counter.
     pub number: u64,
-    /// The sender.
     pub sender: u64,
-    /// The sharding key, if there are any.
+    /// The sharding key, with `--ordered-keys`.
     pub key: Option<u64>,
-    /// When it is due.
+    /// The scheduled send time.
     pub due: Instant,
-    /// When it goes out.
+    /// The actual send time.
     pub now: Instant,
 }
 
-/// Makes requests for the senders of one event loop.
+/// Builds requests for the senders of one event loop.
 #[derive(Debug)]
 pub struct Composer {
     options: Options,
     ids: UniqueIdMaker,
     filler: Filler,
     zipf: Option<Zipf>,
-    /// Set when readers of the same process are to know when a message was due.
+    /// The run ID. Set when this process also consumes, so that each body carries its scheduled send time.
     due_stamp: Option<u64>,
-    /// Set when every message is followed.
+    /// Set with `--verify`.
     pub stamps: Option<Stamps>,
-    /// When the run began, milliseconds since 1970: --timer counts from there.
+    /// Start of the run in Unix milliseconds. `--timer` is relative to it.
     began_ms: i64,
-    /// Bytes of the last batch: the next one needs about as much room.
+    /// Size of the previous batch, used as the initial capacity of the next one.
     batch_size: usize,
     extra: String,
     text: String,
 }
 
 impl Composer {
-    /// For event loop `index`.
+    /// Creates the composer for event loop `index`.
     #[must_use]
     pub fn new(options: &Options, index: usize, due_stamp: Option<u64>, stamps: Option<Stamps>) -> Composer {
         let messages = &options.messages;
@@ -85,21 +82,21 @@ impl Composer {
         }
     }
 
-    /// The properties of the request that was composed last.
+    /// Returns the properties of the most recently composed request.
     #[must_use]
     pub fn properties(&self) -> &str {
         &self.text
     }
 
-    /// The next request, for one of `topics`: the queues of each topic that can be used.
-    pub fn compose<'a>(&mut self, topics: &'a [Vec<RouteQueue>], turn: Turn) -> Option<Composed<'a>> {
-        let queue = self.queue(topics, turn)?;
+    /// Builds the next request. `topics` lists the writable queues of each topic.
+    pub fn compose<'a>(&mut self, topics: &'a [Vec<RouteQueue>], context: SendContext) -> Option<Composed<'a>> {
+        let queue = self.queue(topics, context)?;
         if self.options.messages.batch > 1 {
-            return Some(self.batch(queue, turn));
+            return Some(self.batch(queue, context));
         }
         let size = self.size();
-        self.write_properties(turn);
-        let body = self.body(size, turn, queue);
+        self.write_properties(context);
+        let body = self.body(size, context, queue);
         let bytes = (body[0].len() + body[1].len()) as u64;
         Some(Composed {
             queue,
@@ -109,34 +106,42 @@ impl Composer {
         })
     }
 
-    fn queue<'a>(&self, topics: &'a [Vec<RouteQueue>], turn: Turn) -> Option<&'a RouteQueue> {
-        let turns = turn.sender + turn.number;
+    fn queue<'a>(&self, topics: &'a [Vec<RouteQueue>], context: SendContext) -> Option<&'a RouteQueue> {
+        let position = context.sender + context.number;
         let count = topics.len() as u64;
-        let topic = match (&self.zipf, turn.key) {
+        let topic = match (&self.zipf, context.key) {
             (_, Some(key)) => key % count,
             (Some(zipf), None) => zipf.pick(runtime::rng::random_u64()) as u64,
-            (None, None) => turns % count,
+            (None, None) => position % count,
         };
         let queues = topics.get(usize::try_from(topic).ok()?)?;
-        // With several topics, the turns that are left when each had one go on to the next queue.
-        let place = turn.key.unwrap_or(turns) / count % (queues.len() as u64).max(1);
-        queues.get(usize::try_from(place).ok()?)
+        // Visit every topic once before advancing to the next queue.
+        let queue_index = context.key.unwrap_or(position) / count % (queues.len() as u64).max(1);
+        queues.get(usize::try_from(queue_index).ok()?)
     }
 
     fn size(&self) -> usize {
-        let least = if self.due_stamp.is_some() { DUE_SIZE } else { 0 };
-        let least = if self.stamps.is_some() { Stamps::SIZE_MIN } else { least };
-        self.options.messages.size.pick(runtime::rng::random_below).max(least)
+        let min_size = if self.due_stamp.is_some() { DUE_SIZE } else { 0 };
+        let min_size = if self.stamps.is_some() {
+            Stamps::SIZE_MIN
+        } else {
+            min_size
+        };
+        self.options
+            .messages
+            .size
+            .pick(runtime::rng::random_below)
+            .max(min_size)
     }
 
-    fn batch<'a>(&mut self, queue: &'a RouteQueue, turn: Turn) -> Composed<'a> {
+    fn batch<'a>(&mut self, queue: &'a RouteQueue, context: SendContext) -> Composed<'a> {
         let count = self.options.messages.batch;
         let mut all = BytesMut::with_capacity(self.batch_size);
         let mut bytes = 0;
         for _message in 0..count {
             let size = self.size();
-            self.write_properties(turn);
-            let [head, tail] = self.body(size, turn, queue);
+            self.write_properties(context);
+            let [head, tail] = self.body(size, context, queue);
             let body = if head.is_empty() {
                 tail
             } else {
@@ -167,7 +172,7 @@ impl Composer {
         properties::push(&mut self.text, names::WAIT, "true");
     }
 
-    fn write_properties(&mut self, turn: Turn) {
+    fn write_properties(&mut self, context: SendContext) {
         self.text.clear();
         self.push_common();
         let messages = &self.options.messages;
@@ -183,9 +188,9 @@ impl Composer {
             numbered(&mut self.text, names::KEYS, "key", key);
         }
         if messages.tags > 0 {
-            numbered(&mut self.text, names::TAGS, "tag", turn.number % messages.tags);
+            numbered(&mut self.text, names::TAGS, "tag", context.number % messages.tags);
         }
-        if let Some(key) = turn.key {
+        if let Some(key) = context.key {
             numbered(&mut self.text, names::SHARDING_KEY, "shard", key);
         }
         if messages.delay_level > 0 {
@@ -205,40 +210,43 @@ impl Composer {
         }
     }
 
-    fn body(&mut self, size: usize, turn: Turn, queue: &RouteQueue) -> [Bytes; 2] {
+    fn body(&mut self, size: usize, context: SendContext, queue: &RouteQueue) -> [Bytes; 2] {
         if let Some(stamps) = &mut self.stamps {
             let size = size - Stamps::SIZE_MIN;
-            if let Some(joint) = stamps.joint(size) {
-                let (tail, checksum) = self.filler.cut_with_checksum(size, Stamps::READ);
-                return [stamps.stamp(queue, turn, Rest::Known(&joint, &tail, checksum)), tail];
+            if let Some(combiner) = stamps.combiner(size) {
+                let (tail, checksum) = self.filler.next_body_with_checksum(size, Stamps::READ);
+                return [
+                    stamps.stamp(queue, context, Tail::Known(&combiner, &tail, checksum)),
+                    tail,
+                ];
             }
-            let tail = self.filler.cut(size);
-            return [stamps.stamp(queue, turn, Rest::Bytes(&tail)), tail];
+            let tail = self.filler.next_body(size);
+            return [stamps.stamp(queue, context, Tail::Bytes(&tail)), tail];
         }
         let Some(run) = self.due_stamp else {
-            return [Bytes::new(), self.filler.cut(size)];
+            return [Bytes::new(), self.filler.next_body(size)];
         };
         let mut head = [0; DUE_SIZE];
         let (run_part, due_part) = head.split_at_mut(DUE_SIZE / 2);
         run_part.copy_from_slice(&run.to_be_bytes());
-        due_part.copy_from_slice(&turn.due.as_nanos().to_be_bytes());
-        [Bytes::copy_from_slice(&head), self.filler.cut(size - DUE_SIZE)]
+        due_part.copy_from_slice(&context.due.as_nanos().to_be_bytes());
+        [Bytes::copy_from_slice(&head), self.filler.next_body(size - DUE_SIZE)]
     }
 }
 
-/// When the message with this body was due, in nanoseconds of our clock, if it was sent in run `run`.
+/// Returns the scheduled send time in a body, in nanoseconds of the monotonic clock, if run `run` sent it.
 #[must_use]
 pub fn due_of(body: &[u8], run: u64) -> Option<u64> {
-    // A message that is followed has the checker's header in front.
-    let behind = body.get(Stamps::SIZE_MIN - DUE_SIZE..);
-    let followed = behind.and_then(|rest| due_at(rest, run));
-    due_at(body, run).or(followed)
+    // With `--verify`, the checker's header comes first.
+    let after_header = body.get(Stamps::SIZE_MIN - DUE_SIZE..);
+    let verified = after_header.and_then(|rest| due_at(rest, run));
+    due_at(body, run).or(verified)
 }
 
 fn due_at(bytes: &[u8], run: u64) -> Option<u64> {
     let (head, _rest) = bytes.split_first_chunk::<DUE_SIZE>()?;
     let both = u128::from_be_bytes(*head);
-    #[expect(clippy::cast_possible_truncation, reason = "the two halves of it")]
+    #[expect(clippy::cast_possible_truncation, reason = "splits a u128 into its halves")]
     let (of_run, due) = ((both >> 64) as u64, both as u64);
     (of_run == run).then_some(due)
 }
@@ -266,9 +274,9 @@ mod tests {
             .collect()
     }
 
-    fn turn(number: u64, key: Option<u64>) -> Turn {
+    fn context(number: u64, key: Option<u64>) -> SendContext {
         let now = Instant::now();
-        Turn {
+        SendContext {
             number,
             sender: 0,
             key,
@@ -278,25 +286,25 @@ mod tests {
     }
 
     #[test]
-    fn every_queue_of_every_topic_has_its_turn() {
+    fn sends_rotate_over_all_queues_of_all_topics() {
         let topics = topics(3);
         let mut composer = composer("--topics 3", None);
         let mut seen = std::collections::BTreeSet::new();
         for number in 0..12 {
-            seen.insert(composer.compose(&topics, turn(number, None)).unwrap().queue.clone());
+            seen.insert(composer.compose(&topics, context(number, None)).unwrap().queue.clone());
         }
         assert_eq!(seen.len(), 12);
     }
 
     #[test]
-    fn a_sharding_key_keeps_its_queue_and_stands_in_the_properties() {
+    fn a_sharding_key_keeps_its_queue_and_is_set_as_a_property() {
         let topics = topics(1);
         let mut composer = composer(
             "--ordered-keys 10 --keys 5 --tags 3 --property-size 9 --delay-level 4",
             None,
         );
         let queues = [0, 1, 2].map(|number| {
-            let composed = composer.compose(&topics, turn(number, Some(6))).unwrap();
+            let composed = composer.compose(&topics, context(number, Some(6))).unwrap();
             composed.queue.queue_id
         });
         assert_eq!(queues, [2, 2, 2]);
@@ -311,11 +319,11 @@ mod tests {
     }
 
     #[test]
-    fn a_timer_counts_from_the_begin_of_the_run_and_a_half_message_names_its_group() {
+    fn a_timer_is_relative_to_the_run_start_and_a_half_message_has_its_group() {
         let before_ms = runtime::wall_clock_ms();
         let mut composer = composer("--timer 60..70 --transactions", None);
         let after_ms = runtime::wall_clock_ms();
-        composer.compose(&topics(1), turn(0, None)).unwrap();
+        composer.compose(&topics(1), context(0, None)).unwrap();
         let property = |name| properties::get(composer.properties(), name);
         let deliver_ms: i64 = property(names::TIMER_DELIVER_MS).unwrap().parse().unwrap();
         assert!((before_ms + 60_000..=after_ms + 70_000).contains(&deliver_ms));
@@ -326,26 +334,26 @@ mod tests {
     }
 
     #[test]
-    fn a_reader_finds_when_a_message_was_due_followed_or_not() {
+    fn the_scheduled_time_is_readable_with_and_without_verification() {
         for stamps in [None, Some(Stamps::new(77, 0))] {
-            let turn = turn(0, None);
+            let context = context(0, None);
             let mut composer = composer("--size 100", stamps);
             let topics = topics(1);
-            let composed = composer.compose(&topics, turn).unwrap();
+            let composed = composer.compose(&topics, context).unwrap();
             let body = composed.body.concat();
             assert_eq!(body.len(), 100);
-            assert_eq!(due_of(&body, 77), Some(turn.due.as_nanos()));
+            assert_eq!(due_of(&body, 77), Some(context.due.as_nanos()));
             assert_eq!(due_of(&body, 78), None, "another run's message");
         }
     }
 
     #[test]
-    fn bodies_that_are_followed_are_whole_of_one_size_and_of_many() {
+    fn verified_bodies_are_valid_for_fixed_and_varying_sizes() {
         for line in ["--size 300", "--size 56", "--size 63", "--size 64", "--size 60..2000"] {
             let mut composer = composer(line, Some(Stamps::new(77, 0)));
             let topics = topics(1);
             for number in 0..100 {
-                let composed = composer.compose(&topics, turn(number, None)).unwrap();
+                let composed = composer.compose(&topics, context(number, None)).unwrap();
                 let identity = checker::body::decode(&composed.body.concat()).unwrap();
                 assert_eq!(identity.id.sequence, number, "{line}");
             }
@@ -353,10 +361,10 @@ mod tests {
     }
 
     #[test]
-    fn a_batch_holds_as_many_messages_of_the_sizes_that_were_asked_for() {
+    fn a_batch_has_the_requested_count_and_sizes() {
         let mut composer = composer("--batch 7 --size 20..30", None);
         let topics = topics(1);
-        let composed = composer.compose(&topics, turn(0, None)).unwrap();
+        let composed = composer.compose(&topics, context(0, None)).unwrap();
         assert_eq!(composed.messages, 7);
         let items = BatchItems::new(&composed.body[0]).collect_all().unwrap();
         assert_eq!(items.len(), 7);

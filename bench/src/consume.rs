@@ -1,17 +1,18 @@
-//! Reading: every queue has one pull after the other, on connections that the queues share.
+//! Consumers: each queue has one pull in flight at a time, and the queues share a pool of connections.
 //!
-//! Delivery time of a message that this run sent counts from when it was due, by our own clock; of any other message from
-//! its birth, by the wall clocks of both machines; and if a producer gave it a time of its own, from that.
+//! For a message sent by this run, delivery time starts at the scheduled send time, on the monotonic clock. For other
+//! messages it starts at the born timestamp, and depends on the wall clocks of both machines. For a timer message it
+//! starts at the requested delivery time.
 
 mod popping;
 
+use crate::channel::{self, Channel, ChannelPool};
 use crate::compose::due_of;
 use crate::error::Error;
-use crate::lane::{self, Lane, Lanes};
 use crate::measure::Recorder;
-use crate::run::{ANSWERS_LIMIT, Clock, Shared};
+use crate::run::{Clock, GRACE_PERIOD, Shared};
 use client::{Admin, Client, PullConsumer, PullOptions, PullStatus, RouteQueue};
-use popping::Hand;
+use popping::InFlight;
 use protocol::message::properties::names;
 use protocol::message::record::Records;
 use runtime::Instant;
@@ -23,17 +24,17 @@ use std::time::Duration;
 
 /// How long the broker may hold a pull.
 const HOLD: Duration = Duration::from_secs(1);
-/// Pause after a pull that failed.
+/// The pause after a failed pull.
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// Where reading begins.
+/// The offset at which consumption starts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReadFrom {
     /// At the next message.
     End,
     /// At the oldest message.
     Begin,
-    /// At the oldest message, and the run ends when what was there at its begin is read.
+    /// At the oldest message. The run ends once all messages that existed at its start have been read.
     Backlog,
 }
 
@@ -44,41 +45,41 @@ pub struct Readers {
     consumer: PullConsumer,
     options: PullOptions,
     queues: Vec<Source>,
-    /// Messages of a queue that stay in hand.
-    in_hand: u64,
-    /// When a message came last.
+    /// Popped messages per queue that are left unacknowledged.
+    in_flight_max: u64,
+    /// Arrival time of the most recent message.
     last_read: Cell<Option<Instant>>,
 }
 
-/// A queue to be read.
+/// A queue to consume.
 #[derive(Debug)]
 struct Source {
     queue: RouteQueue,
     address: String,
-    lane: Rc<Lane>,
+    channel: Rc<Channel>,
     from: i64,
-    /// End of the backlog, if there is one to be read.
+    /// End offset of the backlog, in a catch-up run.
     until: Option<i64>,
-    /// What was popped and is not acknowledged.
-    hand: RefCell<Hand>,
+    /// Popped messages that are not acknowledged yet.
+    in_flight: RefCell<InFlight>,
 }
 
 impl Readers {
-    /// Finds the queues of one event loop, their offsets, and opens their connections.
+    /// Finds the queues of one event loop and their start offsets, and opens their connections.
     ///
     /// # Errors
-    /// When there is no queue or no connection.
+    /// When a topic has no readable queue, or a request or connection fails.
     pub async fn prepare(shared: Arc<Shared>, index: usize, from: ReadFrom) -> Result<Readers, Error> {
         let options = &shared.plan.options;
-        let client = lane::client(&options.namesrv)?;
+        let client = channel::client(&options.namesrv)?;
         let consumer = PullConsumer::new(&client, &options.group);
-        let mut lanes = Lanes::new(options.connections_of(index));
+        let mut channels = ChannelPool::new(options.connections_of(index));
         let all = all_queues(&client, options).await?;
-        let in_hand = options.popping.in_hand.div_ceil(all.len().max(1) as u64);
+        let in_flight_max = options.popping.in_hand.div_ceil(all.len().max(1) as u64);
         let own = all.into_iter().skip(index).step_by(options.loops());
         let mut queues = Vec::new();
         for (queue, address) in own {
-            let lane = lanes.next(&address).await?;
+            let channel = channels.next(&address).await?;
             let begin = match from {
                 ReadFrom::End => consumer.max_offset(&queue).await?,
                 ReadFrom::Begin | ReadFrom::Backlog => consumer.min_offset(&queue).await?,
@@ -90,10 +91,10 @@ impl Readers {
             queues.push(Source {
                 queue,
                 address,
-                lane,
+                channel,
                 from: begin,
                 until,
-                hand: RefCell::default(),
+                in_flight: RefCell::default(),
             });
         }
         let pulls = PullOptions {
@@ -106,22 +107,22 @@ impl Readers {
             consumer,
             options: pulls,
             queues,
-            in_hand,
+            in_flight_max,
             last_read: Cell::new(None),
             shared,
         })
     }
 
-    /// Reads until the run ends; when the last message came.
+    /// Consumes until the run ends. Returns the arrival time of the last message.
     pub async fn read(self: Rc<Self>, clock: Clock, recorder: Rc<RefCell<Recorder>>) -> Instant {
         let tasks: Vec<_> = (0..self.queues.len())
-            .map(|place| {
+            .map(|queue_index| {
                 let reading = Reading {
                     all: Rc::clone(&self),
                     clock,
                     recorder: Rc::clone(&recorder),
                 };
-                runtime::spawn(reading.read_queue(place))
+                runtime::spawn(reading.read_queue(queue_index))
             })
             .collect();
         let all = async {
@@ -129,18 +130,18 @@ impl Readers {
                 task.await;
             }
         };
-        let limit = (clock.window.until + ANSWERS_LIMIT + HOLD) - Instant::now();
+        let limit = (clock.window.until + GRACE_PERIOD + HOLD) - Instant::now();
         if runtime::timeout(limit, all).await.is_err() {
-            recorder.borrow_mut().unsent(1, "a pull is not answered");
+            recorder.borrow_mut().unsent(1, "no response to a pull");
         }
         self.last_read.get().unwrap_or_else(Instant::now)
     }
 }
 
-/// Every queue of every topic that can be read, and its master's address. Topics that are missing are made.
+/// Returns every readable queue of every topic with its master's address. Creates missing topics.
 ///
 /// # Errors
-/// When a topic has none.
+/// When a request fails, or a topic has no readable queue.
 pub async fn all_queues(
     client: &Client,
     options: &crate::options::Options,
@@ -156,14 +157,14 @@ pub async fn all_queues(
             Some((queue.clone(), master.to_owned()))
         }));
         if queues.len() == before {
-            let wanted = "read";
+            let wanted = "readable";
             return Err(Error::NoQueue { topic, wanted });
         }
     }
     Ok(queues)
 }
 
-/// A reader while it reads.
+/// The state of the task that consumes one queue.
 struct Reading {
     all: Rc<Readers>,
     clock: Clock,
@@ -171,30 +172,30 @@ struct Reading {
 }
 
 impl Reading {
-    async fn read_queue(self, place: usize) {
-        let Some(source) = self.all.queues.get(place) else {
+    async fn read_queue(self, queue_index: usize) {
+        let Some(source) = self.all.queues.get(queue_index) else {
             return;
         };
         let mut next = source.from;
         let mut end = source.until;
-        while self.goes_on(source, next, &mut end).await {
+        while self.should_continue(source, next, &mut end).await {
             let due = Instant::now();
             match self.pull(source, next).await {
                 Ok(offset) => next = offset,
                 Err(why) => {
                     self.recorder.borrow_mut().failed(due, &why);
                     runtime::sleep(PAUSE).await;
-                    source.lane.reopen(self.clock.window.until).await;
+                    source.channel.reopen(self.clock.window.until).await;
                 }
             }
         }
     }
 
-    /// Whether there is more to read. When sending is over, what was sent until then is read to its end.
-    async fn goes_on(&self, source: &Source, next: i64, end: &mut Option<i64>) -> bool {
+    /// Returns whether to keep reading. Once the producers have finished, the queue is read up to its end offset.
+    async fn should_continue(&self, source: &Source, next: i64, end: &mut Option<i64>) -> bool {
         let shared = &self.all.shared;
         let now = Instant::now();
-        if shared.is_stopped() || now > self.clock.window.until + ANSWERS_LIMIT {
+        if shared.is_stopped() || now > self.clock.window.until + GRACE_PERIOD {
             return false;
         }
         if let Some(end) = end {
@@ -210,16 +211,16 @@ impl Reading {
         true
     }
 
-    /// Reads on by pop; gives where the group is, as far as this reader knows.
+    /// Pops once. Returns the group's offset, as far as this consumer knows it.
     async fn pop(&self, source: &Source, offset: i64) -> Result<i64, String> {
         let (options, queue) = (&self.all.shared.plan.options, &source.queue);
-        let connection = source.lane.connection();
+        let connection = source.channel.connection();
         match popping::pop(&connection, queue, options).await? {
             Some((records, popped)) => {
                 self.count(&records)?;
-                source.hand.borrow_mut().take(popped);
+                source.in_flight.borrow_mut().push(popped);
                 loop {
-                    let first = source.hand.borrow_mut().give(self.all.in_hand);
+                    let first = source.in_flight.borrow_mut().pop_excess(self.all.in_flight_max);
                     let Some(popped) = first else { break };
                     let began = Instant::now();
                     popping::acknowledge(&connection, queue, &options.group, &popped).await?;
@@ -227,7 +228,7 @@ impl Reading {
                 }
                 Ok(offset)
             }
-            // All that is there has been given out.
+            // All messages of the queue have been delivered.
             None => {
                 let end = self.all.consumer.max_offset(queue).await;
                 end.map_err(|error| error.to_string())
@@ -240,13 +241,13 @@ impl Reading {
         if all.shared.plan.options.popping.pop {
             return self.pop(source, offset).await;
         }
-        let connection = source.lane.connection();
+        let connection = source.channel.connection();
         let pull = all
             .consumer
             .start_pull(&connection, &source.queue, offset, &all.options)
             .map_err(|error| error.to_string())?;
-        let answer = pull.await.map_err(|error| error.to_string())?;
-        let result = PullConsumer::result(&source.address, answer).map_err(|error| error.to_string())?;
+        let response = pull.await.map_err(|error| error.to_string())?;
+        let result = PullConsumer::result(&source.address, response).map_err(|error| error.to_string())?;
         if result.status == PullStatus::Found {
             self.count(&result.records)?;
         }
@@ -258,7 +259,7 @@ impl Reading {
         let recorder = &mut self.recorder.borrow_mut();
         let mut messages = 0;
         for record in Records::new(records) {
-            let record = record.map_err(|error| format!("a record cannot be read: {error}"))?;
+            let record = record.map_err(|error| format!("failed to decode a record: {error}"))?;
             messages += 1;
             recorder.received(now, 1, record.size() as u64);
             let due = due_of(record.body, self.all.shared.number);
@@ -268,7 +269,7 @@ impl Reading {
                     recorder.delivered(self.clock.at(due), age);
                 }
                 None => {
-                    // A message that had a time of its own is late only after that.
+                    // The latency of a timer message starts at its requested delivery time.
                     let timer = record.property(names::TIMER_DELIVER_MS);
                     let timer = timer.and_then(|deliver_ms| deliver_ms.parse().ok());
                     let due_ms = timer.unwrap_or(record.born_timestamp);

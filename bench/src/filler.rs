@@ -1,36 +1,36 @@
-//! Bytes that bodies are cut from: as compressible as asked for, and not the same bytes in each body.
+//! Generates message bodies that differ from each other and have the requested compressibility.
 //!
-//! Bodies are slices of one pool at places that change from message to message, so that nothing is copied and nothing that
-//! remembers earlier messages has an easy time.
+//! Each body is a slice of one shared pool, so nothing is copied. The offset changes with each message, so that
+//! deduplication or compression across messages gains little.
 
 use bytes::Bytes;
 
-/// Bytes of the pool beyond the largest body. It stays in the second-level cache.
+/// Size of the pool beyond the largest body. Small enough to stay in the L2 cache.
 const SPARE: usize = 64 * 1024;
-/// Constant and random bytes alternate within runs of this many bytes, so that every cut has its share of both.
+/// Each run of this many bytes has a constant and a random part, so that all slices compress equally well.
 const RUN: usize = 64;
-/// Bodies begin at multiples of this.
+/// Alignment of the start of a body in the pool.
 const STEP: usize = 64;
 
-/// The pool.
+/// The pool of bytes from which bodies are sliced.
 #[derive(Clone, Debug)]
 pub struct Filler {
     pool: Bytes,
-    places: usize,
+    slots: usize,
     next: usize,
-    /// By place: size and checksum of the last body that was cut there.
+    /// For each start slot, the size and checksum of the last body that started there.
     checksums: Vec<(usize, u32)>,
 }
 
 impl Filler {
-    /// A pool for bodies of up to `size_max` bytes, of which a compressor should save the share `compressible`, 0 to 1.
+    /// Creates a pool for bodies of up to `size_max` bytes. Compression saves the fraction `compressible` (0 to 1).
     #[must_use]
     pub fn new(size_max: usize, compressible: f64, seed: u64) -> Filler {
         #[expect(
             clippy::cast_possible_truncation,
             clippy::cast_sign_loss,
             clippy::cast_precision_loss,
-            reason = "a share of 64"
+            reason = "the result is between 0 and 64"
         )]
         let constant = (compressible.clamp(0.0, 1.0) * RUN as f64).round() as usize;
         let mut state = seed | 1;
@@ -43,26 +43,26 @@ impl Filler {
         });
         Filler {
             pool: bytes.collect(),
-            places: SPARE / STEP,
+            slots: SPARE / STEP,
             next: 0,
             checksums: vec![(0, 0); SPARE / STEP],
         }
     }
 
-    /// The next body of that size.
-    pub fn cut(&mut self, size: usize) -> Bytes {
+    /// Returns the next body of `size` bytes.
+    pub fn next_body(&mut self, size: usize) -> Bytes {
         let from = self.next * STEP;
-        // 7 is prime to the number of places, so that all of them have their turn and neighbours do not overlap much.
-        self.next = (self.next + 7) % self.places;
+        // 7 is coprime to the number of slots, so every slot is used and consecutive bodies overlap less.
+        self.next = (self.next + 7) % self.slots;
         self.pool.slice(from..from + size)
     }
 
-    /// As [`Filler::cut`], with the CRC32 of the bytes behind the first `without`, which is reckoned once for each place as
-    /// long as sizes stay the same. `without` is the same at each call.
-    pub fn cut_with_checksum(&mut self, size: usize, without: usize) -> (Bytes, u32) {
-        let place = self.next;
-        let bytes = self.cut(size);
-        let known = &mut self.checksums[place];
+    /// Like [`Filler::next_body`], but also returns the CRC32 of the body without its first `without` bytes. The
+    /// checksum is cached per slot while the size stays the same. `without` must be the same in every call.
+    pub fn next_body_with_checksum(&mut self, size: usize, without: usize) -> (Bytes, u32) {
+        let slot = self.next;
+        let bytes = self.next_body(size);
+        let known = &mut self.checksums[slot];
         if known.0 != size {
             *known = (size, crc32fast::hash(&bytes[without..]));
         }
@@ -82,19 +82,22 @@ mod tests {
     }
 
     #[test]
-    fn a_compressor_saves_the_share_that_was_asked_for() {
+    fn compression_saves_the_requested_fraction() {
         for share in [0.0, 0.25, 0.5, 0.75, 0.9] {
-            let body = Filler::new(16_384, share, 7).cut(16_384);
+            let body = Filler::new(16_384, share, 7).next_body(16_384);
             let left = deflated(&body);
-            assert!((left - (1.0 - share)).abs() < 0.08, "{share} asked for, {left} left");
+            assert!(
+                (left - (1.0 - share)).abs() < 0.08,
+                "compressible {share}, compressed to {left}"
+            );
         }
     }
 
     #[test]
-    fn checksums_are_those_of_the_bytes_whatever_was_cut_before() {
+    fn cached_checksums_stay_correct_when_sizes_change() {
         let mut filler = Filler::new(300, 0.0, 7);
         for number in 0..3 * SPARE / STEP {
-            let (bytes, checksum) = filler.cut_with_checksum(100 + number / 700 * 100 % 300, 8);
+            let (bytes, checksum) = filler.next_body_with_checksum(100 + number / 700 * 100 % 300, 8);
             assert_eq!(checksum, crc32fast::hash(&bytes[8..]), "body {number}");
         }
     }
@@ -102,7 +105,7 @@ mod tests {
     #[test]
     fn bodies_differ_and_have_their_size() {
         let mut filler = Filler::new(100, 0.0, 7);
-        let (first, second) = (filler.cut(100), filler.cut(60));
+        let (first, second) = (filler.next_body(100), filler.next_body(60));
         assert_eq!((first.len(), second.len()), (100, 60));
         assert_ne!(first.slice(..60), second);
     }

@@ -1,15 +1,15 @@
-//! Load generator: one event loop a core, each with its own connections and its own histograms.
+//! Load generator with one event loop per core, each with its own connections and histograms.
 //!
-//! A [`run`] is made of [`produce`] and [`consume`] on the same event loops; [`measure`] says what is counted, [`pace`] when
-//! something is due. A [`scenario`] is one or several runs; [`report`] writes what they showed.
+//! A [`run`] executes [`produce`] and [`consume`] on the same event loops. [`pace`] schedules the sends, and
+//! [`measure`] records the results. A [`scenario`] consists of one or more runs, and [`report`] formats their results.
 
 pub mod account;
 pub mod apache;
+pub mod channel;
 pub mod compose;
 pub mod consume;
 pub mod error;
 pub mod filler;
-pub mod lane;
 pub mod machine;
 pub mod measure;
 pub mod mix;

@@ -1,22 +1,22 @@
-//! Where a figure comes from: hardware, kernel, the commit of this tool, the versions of the brokers.
+//! The environment of a run: hardware, kernel, the commit of this tool and the broker versions.
 
-use crate::lane;
+use crate::channel;
 use client::Admin;
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::fs;
 
-/// The commit this tool was built from, as the build found it.
+/// The Git commit from which this tool was built.
 pub const COMMIT: &str = env!("MQBENCH_COMMIT");
 
 /// The machine that the generator runs on.
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct Machine {
-    /// The processor's own name.
+    /// The CPU model name.
     pub processor: String,
     /// CPUs that this process may use.
     pub cpus: usize,
-    /// Bytes of memory, 0 if they cannot be read.
+    /// Memory size, or 0 if it cannot be detected.
     pub memory_bytes: u64,
     /// Name and release of the kernel.
     pub kernel: String,
@@ -25,7 +25,7 @@ pub struct Machine {
 }
 
 impl Machine {
-    /// This one.
+    /// Inspects the local machine.
     #[must_use]
     pub fn here() -> Machine {
         let read = |path: &str| fs::read_to_string(path).unwrap_or_default();
@@ -47,12 +47,12 @@ fn processor(cpuinfo: &str) -> String {
     name.unwrap_or_else(|| "unknown".to_owned())
 }
 
-/// The version that each master of the cluster tells of itself, by address. Empty if they do not tell.
+/// Returns the version of each master by its address. Masters that do not report a version are skipped.
 #[must_use]
 pub fn brokers(namesrv: &str) -> BTreeMap<String, String> {
-    let asked = runtime::core::run_here(&crate::run::no_files(), async {
+    let result = runtime::core::run_here(&crate::run::no_files(), async {
         let mut versions = BTreeMap::new();
-        let Ok(client) = lane::client(namesrv) else {
+        let Ok(client) = channel::client(namesrv) else {
             return versions;
         };
         let admin = Admin::new(&client);
@@ -67,11 +67,11 @@ pub fn brokers(namesrv: &str) -> BTreeMap<String, String> {
         }
         versions
     });
-    asked.unwrap_or_default()
+    result.unwrap_or_default()
 }
 
-fn version_of(mut figures: BTreeMap<String, String>) -> Option<String> {
-    figures.remove("brokerVersionDesc")
+fn version_of(mut runtime_info: BTreeMap<String, String>) -> Option<String> {
+    runtime_info.remove("brokerVersionDesc")
 }
 
 #[cfg(test)]
@@ -85,7 +85,7 @@ mod tests {
     }
 
     #[test]
-    fn the_processor_is_named_as_it_names_itself() {
+    fn the_processor_name_comes_from_cpuinfo() {
         assert_eq!(
             processor("processor\t: 0\nmodel name\t: Fast One @ 3 GHz\n"),
             "Fast One @ 3 GHz"

@@ -1,11 +1,12 @@
-//! What one event loop measures, and how the loops' measurements become one.
+//! Records the measurements of each event loop, and merges them.
 //!
-//! Every loop has histograms of its own for each interval of the run; they are added up as histograms, so a percentile of
-//! the whole is that of all messages together and never a mean of percentiles.
+//! Each loop has its own histograms for each interval of the run. They are merged by bucket, so a percentile always
+//! covers all messages and is never a mean of percentiles.
 //!
-//! Two times of each send: **response** from when it was due, **service** from when it went out. In a closed loop they are
-//! the same. A message belongs to the run by when it was due, so that what a stalled server answers after the end is in the
-//! percentiles; the rate counts what was answered before the end.
+//! A send has two latencies: **response time** starts at the scheduled send time (when the message is *due*), and
+//! **service time** at the actual send time. In a closed loop they are equal. The percentiles cover every message that
+//! was due during the measurement, even if a stalled server responds after the end. The rate counts only responses
+//! that arrive during the measurement.
 
 use hdrhistogram::Histogram;
 use runtime::Instant;
@@ -13,31 +14,30 @@ use std::collections::BTreeMap;
 use std::sync::mpsc::Sender;
 use std::time::Duration;
 
-/// Digits of a latency that are kept.
+/// Significant digits of a recorded latency.
 const DIGITS: u8 = 3;
-/// Characters of an error's text that are kept.
+/// Error texts are truncated to this many characters.
 const STATUS_LENGTH_MAX: usize = 200;
-/// Different statuses that are kept apart in an interval; the rest is counted together.
+/// Maximum number of distinct statuses per interval. Further ones are counted as "other failures".
 const STATUSES_MAX: usize = 100;
 
-/// The span that is measured.
+/// The measurement period of a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Window {
-    /// What is due from here on counts.
+    /// Inclusive start.
     pub from: Instant,
-    /// What is due from here on does not count.
+    /// Exclusive end.
     pub until: Instant,
 }
 
 impl Window {
-    /// Whether it counts.
     #[must_use]
     pub fn contains(&self, at: Instant) -> bool {
         self.from <= at && at < self.until
     }
 }
 
-/// An empty histogram of microseconds.
+/// Creates an empty histogram for latencies in microseconds.
 #[must_use]
 pub fn histogram() -> Histogram<u64> {
     Histogram::new(DIGITS).expect("three digits are allowed")
@@ -46,33 +46,33 @@ pub fn histogram() -> Histogram<u64> {
 fn record(into: &mut Histogram<u64>, latency: Duration, messages: u64) {
     let micros = u64::try_from(latency.as_micros()).unwrap_or(u64::MAX).max(1);
     into.record_n(micros, messages)
-        .expect("an automatically growing histogram takes every time that a run can last");
+        .expect("an auto-resizing histogram accepts any latency of a run");
 }
 
-/// What was measured in one span: of one loop, or the sum of several.
+/// The measurements of one period, from one event loop or merged from several.
 #[derive(Clone, Debug)]
 pub struct Tally {
-    /// From when a message was due to its answer, microseconds.
+    /// Microseconds from the scheduled send time to the response.
     pub response: Histogram<u64>,
-    /// From when a message went out to its answer, microseconds.
+    /// Microseconds from the actual send time to the response.
     pub service: Histogram<u64>,
-    /// From when a message was due (or born, if another process sent it) to its arrival at a reader, microseconds.
+    /// Microseconds from the scheduled send time (or born timestamp, if another process sent it) to consumption.
     pub delivery: Histogram<u64>,
-    /// From an acknowledgement of popped messages to its answer, microseconds.
+    /// Microseconds from sending an acknowledgement of popped messages to its response.
     pub acknowledgement: Histogram<u64>,
-    /// From when a message could go out to when the generator sent it, microseconds: its own delay.
+    /// The generator's own delay: microseconds from the earliest possible send time to the actual one.
     pub lag: Histogram<u64>,
     /// Messages that were acknowledged with `SEND_OK`.
     pub sent: u64,
-    /// Bytes of their bodies.
+    /// Body bytes of the acknowledged messages.
     pub sent_bytes: u64,
-    /// Messages that were read.
+    /// Messages that were consumed.
     pub received: u64,
-    /// Bytes of their records.
+    /// Record bytes of the consumed messages.
     pub received_bytes: u64,
-    /// Requests by how they ended, `SEND_OK` and what reading failed with.
+    /// Request counts by outcome: `SEND_OK`, or the cause of a failed send or pull.
     pub statuses: BTreeMap<String, u64>,
-    /// Requests that had to wait since as many as allowed were under way.
+    /// Requests that were delayed because the in-flight limit was reached.
     pub held_back: u64,
     /// The consumer groups of the production mix, by index. Empty in other modes.
     pub groups: Vec<GroupTally>,
@@ -83,7 +83,7 @@ pub struct Tally {
 pub struct GroupTally {
     /// Messages that were due during the measurement.
     pub received: u64,
-    /// From when a message was due to its arrival at this group, microseconds.
+    /// Microseconds from the scheduled send time to arrival at this group.
     pub latency: Histogram<u64>,
 }
 
@@ -115,11 +115,11 @@ impl Default for Tally {
     }
 }
 
-/// The status of a message that is as safe as the broker is configured to make it.
+/// The status of a message that has the durability that the broker is configured for.
 pub const SEND_OK: &str = "SEND_OK";
 
 impl Tally {
-    /// Adds another, histogram by histogram.
+    /// Merges `other` into this tally.
     pub fn add(&mut self, other: &Tally) {
         for (to, from) in [
             (&mut self.response, &other.response),
@@ -128,8 +128,7 @@ impl Tally {
             (&mut self.acknowledgement, &other.acknowledgement),
             (&mut self.lag, &other.lag),
         ] {
-            to.add(from)
-                .expect("histograms of microseconds grow to hold each other");
+            to.add(from).expect("auto-resizing histograms can always be merged");
         }
         self.sent += other.sent;
         self.sent_bytes += other.sent_bytes;
@@ -144,7 +143,7 @@ impl Tally {
             to.received += from.received;
             to.latency
                 .add(&from.latency)
-                .expect("histograms of microseconds grow to hold each other");
+                .expect("auto-resizing histograms can always be merged");
         }
     }
 
@@ -155,13 +154,13 @@ impl Tally {
         &mut self.groups[index]
     }
 
-    /// Requests that ended otherwise than with `SEND_OK`.
+    /// Returns the number of requests with any outcome other than `SEND_OK`.
     #[must_use]
     pub fn errors(&self) -> u64 {
         self.causes().map(|(_status, count)| count).sum()
     }
 
-    /// Every status but `SEND_OK`, and how often it came.
+    /// Returns every status except `SEND_OK`, with its count.
     pub fn causes(&self) -> impl Iterator<Item = (&str, u64)> {
         let all = self.statuses.iter().map(|(status, count)| (status.as_str(), *count));
         all.filter(|(status, _count)| *status != SEND_OK)
@@ -171,26 +170,25 @@ impl Tally {
 /// The measurements of one interval of one loop.
 #[derive(Clone, Debug)]
 pub struct Report {
-    /// The interval's number.
+    /// The index of the interval.
     pub interval: u32,
-    /// What was measured in it.
     pub tally: Tally,
 }
 
-/// Measurements of one loop as they come.
+/// Records the measurements of one event loop.
 #[derive(Debug)]
 pub struct Recorder {
     window: Window,
     interval: Duration,
     current: Tally,
-    /// `SEND_OK` is counted without a look into a map.
+    /// Counts `SEND_OK` separately, to avoid a map lookup per request.
     ok: u64,
     number: u32,
     to: Sender<Report>,
 }
 
 impl Recorder {
-    /// Records what is due in a window, and hands over what came in each interval.
+    /// Creates a recorder for `window` that sends one report per interval to `to`.
     #[must_use]
     pub fn new(window: Window, interval: Duration, to: Sender<Report>) -> Recorder {
         Recorder {
@@ -203,7 +201,7 @@ impl Recorder {
         }
     }
 
-    /// A request of `messages` messages was due at `due`, went out at `sent`, and was answered with `SEND_OK` now.
+    /// Records a `SEND_OK` at `now` for a request that was scheduled for `due` and sent at `sent`.
     pub fn sent_ok(&mut self, now: Instant, due: Instant, sent: Instant, messages: u64, bytes: u64) {
         if self.window.contains(due) {
             self.times(now, due, sent, messages);
@@ -215,8 +213,9 @@ impl Recorder {
         }
     }
 
-    /// The same, but the answer is another status: stored, though not as safe as it should be.
-    pub fn sent_less_safe(&mut self, now: Instant, due: Instant, sent: Instant, messages: u64, status: &str) {
+    /// Records a response such as `FLUSH_DISK_TIMEOUT`: the messages are stored, but not with the configured
+    /// durability.
+    pub fn sent_degraded(&mut self, now: Instant, due: Instant, sent: Instant, messages: u64, status: &str) {
         if self.window.contains(due) {
             self.times(now, due, sent, messages);
             self.count(status, 1);
@@ -228,35 +227,35 @@ impl Recorder {
         record(&mut self.current.service, now - sent, messages);
     }
 
-    /// A request that was due at `due` failed.
+    /// Records the failure of a request that was scheduled for `due`.
     pub fn failed(&mut self, due: Instant, why: &str) {
         if self.window.contains(due) {
             self.count(why, 1);
         }
     }
 
-    /// Requests that were due in the window and never went out.
+    /// Counts as errors requests that were never sent or never completed.
     pub fn unsent(&mut self, requests: u64, why: &str) {
         if requests > 0 {
             self.count(why, requests);
         }
     }
 
-    /// A request could go out at `ready` and went out now.
+    /// Records the generator's delay for a request that could have been sent at `ready` and was sent at `now`.
     pub fn lagged(&mut self, now: Instant, due: Instant, ready: Instant) {
         if self.window.contains(due) {
             record(&mut self.current.lag, now - ready, 1);
         }
     }
 
-    /// A request that was due had to wait for the answer to another.
+    /// Records that the in-flight limit delayed a request.
     pub fn held_back(&mut self, due: Instant) {
         if self.window.contains(due) {
             self.current.held_back += 1;
         }
     }
 
-    /// Messages were read.
+    /// Counts consumed messages.
     pub fn received(&mut self, now: Instant, messages: u64, bytes: u64) {
         if self.window.contains(now) {
             self.current.received += messages;
@@ -264,17 +263,17 @@ impl Recorder {
         }
     }
 
-    /// A message that was due (or born) at `due` has arrived after `latency`.
+    /// Records the delivery time of a message that was scheduled (or born) at `due`.
     pub fn delivered(&mut self, due: Instant, latency: Duration) {
         if self.window.contains(due) {
             record(&mut self.current.delivery, latency, 1);
         }
     }
 
-    /// A message that was due at `due` has arrived at a group of the production mix.
+    /// Records the arrival at a group of the production mix of a message that was scheduled for `due`.
     ///
-    /// A lagging group is not part of the delivery time. Its latency covers the messages that it should have read during the
-    /// measurement, however late they arrive.
+    /// A lagging group is not part of the delivery time. Its latency covers the messages that it should have read
+    /// during the measurement, however late they arrive.
     pub fn delivered_to_group(&mut self, group: usize, now: Instant, due: Instant, planned_lag: Option<Duration>) {
         let tally = self.current.group(group);
         tally.received += u64::from(self.window.contains(due));
@@ -286,7 +285,7 @@ impl Recorder {
         }
     }
 
-    /// An acknowledgement that went out at `sent` is answered now.
+    /// Records the response to an acknowledgement that was sent at `sent`.
     pub fn acknowledged(&mut self, now: Instant, sent: Instant) {
         if self.window.contains(sent) {
             record(&mut self.current.acknowledgement, now - sent, 1);
@@ -301,25 +300,24 @@ impl Recorder {
         *statuses.entry(name).or_default() += requests;
     }
 
-    /// The window.
     #[must_use]
     pub fn window(&self) -> Window {
         self.window
     }
 
-    /// When the present interval ends.
+    /// Returns the end of the current interval.
     #[must_use]
     pub fn interval_end(&self) -> Instant {
         self.window.from + self.interval.saturating_mul(self.number + 1)
     }
 
-    /// Ends the present interval and hands it over.
-    pub fn turn(&mut self) {
+    /// Ends the current interval and sends its report.
+    pub fn finish_interval(&mut self) {
         let mut tally = std::mem::take(&mut self.current);
         if self.ok > 0 {
             tally.statuses.insert(SEND_OK.to_owned(), std::mem::take(&mut self.ok));
         }
-        // The receiver lives as long as the loops; if it does not, the run is being called off.
+        // The receiver outlives the event loops unless the run is being cancelled.
         let _sent = self.to.send(Report {
             interval: self.number,
             tally,
@@ -331,35 +329,34 @@ impl Recorder {
 /// One interval of a run.
 #[derive(Clone, Debug)]
 pub struct Interval {
-    /// Its begin, seconds after the begin of the measured span.
+    /// Start of the interval, in seconds since the start of the measurement.
     pub begin: f64,
-    /// Its length in seconds.
+    /// Length of the interval.
     pub seconds: f64,
-    /// What was measured in it by all loops.
+    /// The merged measurements of all event loops.
     pub tally: Tally,
 }
 
 /// Measurements of a run.
 #[derive(Clone, Debug, Default)]
 pub struct Measured {
-    /// The whole.
+    /// The sum of all intervals.
     pub total: Tally,
-    /// Its intervals.
     pub intervals: Vec<Interval>,
-    /// How long was measured.
+    /// Length of the measurement.
     pub time: Duration,
-    /// When the measured span began, milliseconds since 1970.
+    /// Start of the measurement, in Unix milliseconds.
     pub began_ms: i64,
-    /// What the watched processes used meanwhile.
+    /// Resource usage of the `--pid` processes during the measurement.
     pub server: Option<crate::account::Usage>,
-    /// What the generator used meanwhile.
+    /// Resource usage of the generator during the measurement.
     pub own: Option<crate::account::Usage>,
-    /// What following every message has shown.
+    /// The result of `--verify`.
     pub verdict: Option<crate::verify::Verdict>,
     /// Seconds until the backlog was read, in a catch-up run.
     pub caught_up_after: Option<f64>,
-    /// The run is about the delivery time, though it sends.
-    pub leads_with_delivery: bool,
+    /// Whether the primary latency is the delivery time even though the run also sends.
+    pub delivery_is_primary: bool,
     /// The planned lag of the lagging group, in the production mix.
     pub lag: Option<crate::mix::Lag>,
 }
@@ -371,7 +368,7 @@ impl Measured {
         self.lag?.exceeded(&self.total)
     }
 
-    /// Messages that the run is about: sent, or read if none was sent.
+    /// Returns the messages sent, or the messages consumed if this is a catch-up run or none were sent.
     #[must_use]
     pub fn messages(&self) -> u64 {
         if self.caught_up_after.is_some() || self.total.sent == 0 {
@@ -381,7 +378,7 @@ impl Measured {
         }
     }
 
-    /// Bytes of these.
+    /// Returns the bytes of the messages that [`Measured::messages`] counts.
     #[must_use]
     pub fn bytes(&self) -> u64 {
         if self.caught_up_after.is_some() || self.total.sent == 0 {
@@ -391,11 +388,11 @@ impl Measured {
         }
     }
 
-    /// The latency that the run is about, in one of its tallies: the response time, or the delivery time if that is what it
-    /// was made for or nothing was sent.
+    /// Selects the run's primary latency from `tally`: the delivery time in an end-to-end run or if nothing was sent,
+    /// otherwise the response time.
     #[must_use]
-    pub fn headline<'a>(&self, tally: &'a Tally) -> &'a Histogram<u64> {
-        if self.leads_with_delivery || self.total.response.is_empty() {
+    pub fn primary_latency<'a>(&self, tally: &'a Tally) -> &'a Histogram<u64> {
+        if self.delivery_is_primary || self.total.response.is_empty() {
             &tally.delivery
         } else {
             &tally.response
@@ -409,14 +406,14 @@ impl Measured {
         (self.messages() > 0).then(|| used * 1e6 / number(self.messages()))
     }
 
-    /// Messages a second.
+    /// Messages per second.
     #[must_use]
     pub fn rate(&self) -> f64 {
         number(self.messages()) / self.time.as_secs_f64().max(1e-9)
     }
 }
 
-/// A count as a number to reckon with.
+/// Converts a count to `f64`.
 #[must_use]
 pub fn number(count: u64) -> f64 {
     #[expect(clippy::cast_precision_loss, reason = "counts of one run stay below 2^52")]
@@ -424,7 +421,7 @@ pub fn number(count: u64) -> f64 {
     number
 }
 
-/// A percentile (0 to 100) in milliseconds; NaN of nothing.
+/// Returns a percentile (0 to 100) in milliseconds, or NaN if the histogram is empty.
 #[must_use]
 pub fn percentile_ms(of: &Histogram<u64>, percentile: f64) -> f64 {
     if of.is_empty() {
@@ -450,11 +447,11 @@ mod tests {
         let (to, from) = channel();
         let mut recorder = Recorder::new(window(start), Duration::from_secs(1), to);
         record(&mut recorder, start);
-        recorder.turn();
+        recorder.finish_interval();
         from.recv().unwrap().tally
     }
 
-    /// A busy and fast worker beside a slow one: the mean of their p99s would be 2,500 times what the p99 of all is.
+    /// With a busy, fast worker and a slow one, the mean of their p99s would be 2,500 times the true p99.
     #[test]
     fn the_p99_of_skewed_workers_is_that_of_all_their_messages() {
         let mut random = fastrand::Rng::with_seed(5);
@@ -472,21 +469,21 @@ mod tests {
         }
         raw.sort_unstable();
         for per_10_000 in [5_000, 9_000, 9_900, 9_990, 9_999] {
-            let place = (per_10_000 * raw.len()).div_ceil(10_000);
+            let index = (per_10_000 * raw.len()).div_ceil(10_000);
             let percentile = per_10_000 as f64 / 100.0;
-            let exact = raw[place - 1] as f64 / 1000.0;
+            let exact = raw[index - 1] as f64 / 1000.0;
             let merged = percentile_ms(&all.response, percentile);
-            // Three digits are kept of each value.
+            // The histogram keeps three significant digits.
             assert!(
                 (merged / exact - 1.0).abs() < 0.001,
-                "p{percentile}: {merged}, of the raw values {exact}"
+                "p{percentile}: {merged}, exact value {exact}"
             );
         }
         assert_eq!(all.response.len(), raw.len() as u64);
     }
 
     #[test]
-    fn warm_up_does_not_count_and_a_late_answer_to_what_was_due_in_time_does() {
+    fn warm_up_is_excluded_and_late_responses_are_included() {
         let tally = reported(|recorder, start| {
             let [before, inside] = [0, 2].map(|half| start + Duration::from_millis(half * 500));
             let before = Instant::now().min(before);
@@ -496,12 +493,16 @@ mod tests {
             recorder.sent_ok(late, inside + Duration::from_secs(1), late, 1, 10);
             recorder.failed(before, "too early");
         });
-        assert_eq!(tally.response.len(), 1, "only what was due in the window has a latency");
+        assert_eq!(
+            tally.response.len(),
+            1,
+            "only messages due in the window have a latency"
+        );
         assert_eq!(percentile_ms(&tally.response, 100.0).round(), 5001.0f64.round());
         assert_eq!(
             (tally.sent, tally.errors()),
             (1, 0),
-            "only what was answered in the window counts for the rate"
+            "only responses in the window count toward the rate"
         );
     }
 
@@ -510,8 +511,8 @@ mod tests {
         let tally = reported(|recorder, start| {
             let later = start + Duration::from_millis(1);
             recorder.sent_ok(later, start, start, 1, 1);
-            recorder.sent_less_safe(later, start, start, 1, "FLUSH_DISK_TIMEOUT");
-            recorder.failed(start, "no answer");
+            recorder.sent_degraded(later, start, start, 1, "FLUSH_DISK_TIMEOUT");
+            recorder.failed(start, "no response");
             recorder.unsent(7, "never sent");
         });
         assert_eq!(tally.errors(), 9);

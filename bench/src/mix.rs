@@ -134,7 +134,8 @@ impl MixOptions {
 pub struct Lag(pub Duration);
 
 impl Lag {
-    /// How often the group polls each queue. Between polls, messages collect into batches, as for a real lagging consumer.
+    /// How often the group polls each queue. Between polls, messages collect into batches, as for a real lagging
+    /// consumer.
     #[must_use]
     pub fn poll_interval(self) -> Duration {
         (self.0 / 6).min(Duration::from_secs(1))

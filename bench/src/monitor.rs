@@ -1,4 +1,4 @@
-//! Adds up what the event loops report, and shows how the run goes meanwhile.
+//! Aggregates the reports of the event loops and displays the progress of a run.
 
 use crate::measure::{Interval, Measured, Report, Tally, number, percentile_ms};
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
@@ -7,22 +7,21 @@ use std::io::IsTerminal;
 use std::sync::mpsc::Receiver;
 use std::time::Duration;
 
-/// Intervals that are kept: when there are more, two become one, so that a run of days fits the memory and the plot.
+/// Maximum number of stored intervals. Beyond it, pairs are merged, so that a run of days fits in memory and in a plot.
 const INTERVALS_MAX: usize = 600;
 
-/// What is shown while a run goes on.
+/// How progress is displayed during a run.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Progress {
-    /// Nothing.
     Quiet,
-    /// A line that changes, under this name.
+    /// A status line that is updated in place, with this prefix.
     Live(String),
-    /// A line each so often.
+    /// One line per period.
     Lines(Duration),
 }
 
 impl Progress {
-    /// What the options ask for.
+    /// Selects the display from the output options.
     #[must_use]
     pub fn of(output: &crate::options::Output, name: &str) -> Progress {
         if output.quiet {
@@ -37,9 +36,9 @@ impl Progress {
     }
 }
 
-/// Adds the reports of `loops` event loops up until the last of them has ended. `expected` is how long the run will last.
+/// Merges the reports of `loops` event loops until all have exited. `expected` is the length of the run, if known.
 #[must_use]
-pub fn add_up(
+pub fn aggregate(
     reports: &Receiver<Report>,
     loops: usize,
     interval: Duration,
@@ -53,24 +52,24 @@ pub fn add_up(
         let (reported, tally) = present.entry(report.interval).or_default();
         *reported += 1;
         tally.add(&report.tally);
-        // The intervals end in their order at each loop, so the first is complete first.
+        // Each loop reports its intervals in order, so the oldest interval completes first.
         while let Some(entry) = present.first_entry().filter(|entry| entry.get().0 >= loops) {
             let (number, (_loops, tally)) = entry.remove_entry();
             display.show(number, &tally);
             series.push(tally);
         }
     }
-    // A loop that ended early has not reported every interval.
+    // A loop that exited early has not reported every interval.
     for (_reported, tally) in present.into_values() {
         series.push(tally);
     }
     display.end();
     let seconds = interval.as_secs_f64() * number(series.each as u64);
     let mut measured = Measured::default();
-    for (place, tally) in series.tallies.into_iter().enumerate() {
+    for (index, tally) in series.tallies.into_iter().enumerate() {
         measured.total.add(&tally);
         measured.intervals.push(Interval {
-            begin: number(place as u64) * seconds,
+            begin: number(index as u64) * seconds,
             seconds,
             tally,
         });
@@ -78,13 +77,13 @@ pub fn add_up(
     measured
 }
 
-/// Tallies of equal spans; they grow longer when there are too many.
+/// Tallies of periods of equal length. The length doubles when there are too many.
 #[derive(Debug)]
 struct Series {
     tallies: Vec<Tally>,
-    /// Intervals in each.
+    /// Intervals per tally.
     each: usize,
-    /// Intervals in all.
+    /// Total number of intervals.
     count: usize,
 }
 
@@ -118,12 +117,12 @@ impl Series {
     }
 }
 
-/// The live line, or lines.
+/// The progress display: a status line or periodic lines.
 struct Display {
     bar: Option<ProgressBar>,
     every: Option<Duration>,
     interval: Duration,
-    /// What was measured since the last line.
+    /// Measurements since the last printed line.
     since: Tally,
     intervals: u32,
 }
@@ -168,7 +167,7 @@ impl Display {
     }
 }
 
-#[expect(clippy::print_stderr, reason = "progress is for whoever started the tool")]
+#[expect(clippy::print_stderr, reason = "progress goes to standard error")]
 fn print_line(text: &str) {
     eprintln!("{text}");
 }
@@ -193,7 +192,7 @@ fn live(name: String, interval: Duration, expected: Option<Duration>) -> Progres
     bar
 }
 
-/// Rate, p99 and failures of a span.
+/// Formats the rate, p99 and error count of a period.
 fn line(tally: &Tally, span: Duration) -> String {
     let seconds = span.as_secs_f64().max(1e-9);
     let mut parts = Vec::new();
@@ -245,14 +244,14 @@ mod tests {
     }
 
     #[test]
-    fn the_loops_intervals_are_added_by_number_however_they_come() {
+    fn intervals_are_merged_by_index_in_any_arrival_order() {
         let (to, from) = channel();
         for (interval, sent) in [(0, 1), (1, 10), (0, 2), (1, 20), (2, 100)] {
             let tally = tally(sent);
             to.send(Report { interval, tally }).unwrap();
         }
         drop(to);
-        let measured = add_up(&from, 2, Duration::from_millis(500), None, Progress::Quiet);
+        let measured = aggregate(&from, 2, Duration::from_millis(500), None, Progress::Quiet);
         let sums: Vec<u64> = measured.intervals.iter().map(|interval| interval.tally.sent).collect();
         assert_eq!(sums, [3, 30, 100]);
         assert_eq!(measured.total.sent, 133);

@@ -1,20 +1,21 @@
-//! The schedule of an open loop, and the thread that keeps it.
+//! The send schedule of a fixed-rate run, and the thread that drives it.
 //!
-//! Request n of a run is due at `start + n * interval`, and belongs to event loop n modulo their number. Timers of an event
-//! loop tick once a millisecond, so they are not used: a thread sleeps until the next request is due and wakes the event
-//! loops whose turn it is. It wakes at most 10,000 times a second; at higher rates several requests go at a time.
+//! Request n is due at `start + n * interval`, and belongs to event loop n modulo the number of loops. Event loop
+//! timers have a resolution of 1 ms, which is too coarse. Instead, a thread sleeps until the next request is due and
+//! wakes its event loop. The thread wakes at most 10,000 times per second; at higher rates, several requests are sent
+//! at once.
 
 use crate::measure::number;
 use runtime::Instant;
 use runtime::sync::Notify;
 use std::time::Duration;
 
-/// Shortest sleep of the thread.
+/// Shortest sleep of the pacer thread.
 const TICK_MIN: Duration = Duration::from_micros(100);
-/// Longest sleep of the thread: it looks whether the run was stopped.
+/// Longest sleep of the pacer thread, so that it notices when the run is stopped.
 const TICK_MAX: Duration = Duration::from_millis(20);
 
-/// When requests are due.
+/// The scheduled send times of a run's requests.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Schedule {
     /// When request 0 is due.
@@ -24,18 +25,18 @@ pub struct Schedule {
 }
 
 impl Schedule {
-    /// So many requests a second, dealt out to `loops` event loops.
+    /// Creates a schedule with this total rate, distributed round-robin over `loops` event loops.
     #[must_use]
-    pub fn new(start: Instant, requests_a_second: f64, loops: usize) -> Schedule {
+    pub fn new(start: Instant, requests_per_second: f64, loops: usize) -> Schedule {
         Schedule {
             start,
-            // A fraction: at 300,000 a second, whole nanoseconds would be wrong by one in 10,000.
-            interval_ns: (1e9 / requests_a_second).max(1.0),
+            // Fractional, because at 300,000 per second whole nanoseconds would be off by 1 in 10,000.
+            interval_ns: (1e9 / requests_per_second).max(1.0),
             loops: loops.max(1) as u64,
         }
     }
 
-    /// When request `request` of the run is due.
+    /// Returns the scheduled time of the run's request number `request`.
     #[must_use]
     pub fn due(&self, request: u64) -> Instant {
         #[expect(
@@ -47,13 +48,13 @@ impl Schedule {
         self.start + Duration::from_nanos(nanos)
     }
 
-    /// When request `request` of event loop `index` is due.
+    /// Returns the scheduled time of request number `request` of event loop `index`.
     #[must_use]
     pub fn due_in(&self, index: usize, request: u64) -> Instant {
         self.due(request * self.loops + index as u64)
     }
 
-    /// Requests of event loop `index` that are due before a moment.
+    /// Returns how many requests of event loop `index` are due before `until`.
     #[must_use]
     pub fn requests_before(&self, index: usize, until: Instant) -> u64 {
         #[expect(
@@ -67,8 +68,8 @@ impl Schedule {
     }
 }
 
-/// Wakes the event loops when something is due, until `until` or until `stopped` says so. Blocks its thread.
-pub fn keep(schedule: Schedule, until: Instant, wakes: &[Notify], stopped: impl Fn() -> bool) {
+/// Wakes each event loop when one of its requests is due. Blocks until `until`, or until `stopped` returns true.
+pub fn run_pacer(schedule: Schedule, until: Instant, wakers: &[Notify], stopped: impl Fn() -> bool) {
     let mut next = 0_u64;
     while Instant::now() < until && !stopped() {
         let due = schedule.due(next);
@@ -85,13 +86,13 @@ pub fn keep(schedule: Schedule, until: Instant, wakes: &[Notify], stopped: impl 
         }
         for request in from..next.min(from + schedule.loops) {
             let index = usize::try_from(request % schedule.loops).unwrap_or(0);
-            if let Some(wake) = wakes.get(index) {
-                wake.notify_one();
+            if let Some(waker) = wakers.get(index) {
+                waker.notify_one();
             }
         }
     }
-    // They see for themselves that the time is up.
-    wakes.iter().for_each(Notify::notify_one);
+    // Wake all loops, so that they notice the end of the run.
+    wakers.iter().for_each(Notify::notify_one);
 }
 
 #[cfg(test)]
@@ -108,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_due_before_the_end_is_counted_by_loop() {
+    fn requests_due_before_the_end_are_counted_per_loop() {
         let start = Instant::now();
         let schedule = Schedule::new(start, 100.0, 3);
         // 0, 10, 20, ... 90 ms: ten requests, of which the first loop has four.
@@ -118,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn a_rate_that_is_no_whole_number_of_nanoseconds_does_not_drift() {
+    fn a_fractional_interval_does_not_drift() {
         let start = Instant::now();
         let schedule = Schedule::new(start, 300_000.0, 2);
         let hour = schedule.due(300_000 * 3600) - start;

@@ -1,18 +1,18 @@
-//! Sending: the senders of each event loop.
+//! Producers: the senders of each event loop.
 //!
-//! Closed loop: each connection has `depth` senders, and a sender's next message goes when the answer to the last has come.
-//! On a schedule: what is due goes out at once, over the connections in turn, as long as fewer requests are under way than
-//! allowed; what has to wait for that still counts its response time from when it was due.
+//! In a closed loop, each connection has `depth` senders, and each sender waits for a response before its next send.
+//! At a fixed rate, a request is sent as soon as it is due, round-robin over the connections, unless the in-flight
+//! limit is reached. The response time of a delayed request still starts at its scheduled send time.
 
 mod transaction;
 
-use crate::compose::{Composer, Turn};
+use crate::channel::{self, Channel};
+use crate::compose::{Composer, SendContext};
 use crate::error::Error;
-use crate::lane::{self, Lane};
 use crate::measure::Recorder;
 use crate::pace::Schedule;
-use crate::run::{ANSWERS_LIMIT, Clock, Shared, schedule};
-use crate::verify::{Ledger, Mark, Stamps};
+use crate::run::{Clock, GRACE_PERIOD, Shared, schedule};
+use crate::verify::{Ledger, MessageRange, Stamps};
 use client::{Admin, Client, Prepared, Producer, RouteQueue, SendStatus};
 use protocol::message::sys_flag::TRANSACTION_PREPARED;
 use remoting::{Connections, Invocation, RequestError};
@@ -34,32 +34,32 @@ pub struct Senders {
     index: usize,
     producer: Producer,
     connections: Connections,
-    lanes: Vec<Rc<Route>>,
+    channels: Vec<Rc<Route>>,
     composer: RefCell<Composer>,
-    /// Requests that may still go out.
+    /// The number of requests that remain to be sent.
     left: Cell<u64>,
-    under_way: Cell<usize>,
+    in_flight: Cell<usize>,
     /// Messages that received `SEND_OK`, including the warm-up.
     acknowledged: Cell<u64>,
-    /// Somebody waits for a request to end.
+    /// Notified when a request completes.
     freed: Notify,
 }
 
-/// A connection, and by topic the queues of its broker.
+/// A connection, and its broker's queues for each topic.
 #[derive(Debug)]
 struct Route {
-    lane: Lane,
+    channel: Channel,
     topics: Rc<Vec<Vec<RouteQueue>>>,
 }
 
-/// A request under way.
+/// An in-flight request.
 struct Request {
-    answer: Invocation,
+    response: Invocation,
     due: Instant,
     sent: Instant,
     messages: u64,
     bytes: u64,
-    mark: Option<Mark>,
+    range: Option<MessageRange>,
     transaction: Option<transaction::Open>,
 }
 
@@ -67,34 +67,36 @@ impl Senders {
     /// Finds the queues and opens the connections of one event loop.
     ///
     /// # Errors
-    /// When there is no queue or no connection.
+    /// When a topic has no writable queue, or a request or connection fails.
     pub async fn prepare(shared: Arc<Shared>, index: usize) -> Result<Senders, Error> {
         let options = &shared.plan.options;
-        let client = lane::client(&options.namesrv)?;
+        let client = channel::client(&options.namesrv)?;
         let brokers = queues_by_master(&client, options).await?;
         let brokers: Vec<(String, Rc<Vec<Vec<RouteQueue>>>)> = brokers
             .into_iter()
             .map(|(address, topics)| (address, Rc::new(topics)))
             .collect();
-        let connections = lane::connections();
-        let mut lanes = Vec::new();
+        let connections = channel::connections();
+        let mut channels = Vec::new();
         for number in 0..options.connections_of(index) {
-            let turn = index + number * options.loops();
-            let (address, topics) = brokers.get(turn % brokers.len().max(1)).ok_or_else(|| Error::NoQueue {
-                topic: options.topic.clone(),
-                wanted: "written",
-            })?;
-            lanes.push(Rc::new(Route {
-                lane: Lane::open(&connections, address).await?,
+            let global_index = index + number * options.loops();
+            let (address, topics) = brokers
+                .get(global_index % brokers.len().max(1))
+                .ok_or_else(|| Error::NoQueue {
+                    topic: options.topic.clone(),
+                    wanted: "writable",
+                })?;
+            channels.push(Rc::new(Route {
+                channel: Channel::open(&connections, address).await?,
                 topics: Rc::clone(topics),
             }));
         }
         let due_stamp = (shared.plan.reads.is_some()).then_some(shared.number);
-        let stamps = shared.plan.follows.then(|| Stamps::new(shared.number, index));
+        let stamps = shared.plan.verifies.then(|| Stamps::new(shared.number, index));
         Ok(Senders {
             producer: Producer::new(&client, GROUP),
             connections,
-            lanes,
+            channels,
             composer: RefCell::new(Composer::new(options, index, due_stamp, stamps)),
             left: Cell::new(share(
                 shared.plan.options.quantity,
@@ -102,7 +104,7 @@ impl Senders {
                 options.loops(),
                 index,
             )),
-            under_way: Cell::new(0),
+            in_flight: Cell::new(0),
             acknowledged: Cell::new(0),
             freed: Notify::new(),
             index,
@@ -110,9 +112,9 @@ impl Senders {
         })
     }
 
-    /// Sends until the run ends; when the last answer came, and what is known of each message if it is followed.
+    /// Sends until the run ends. Returns the time of the last response and, with `--verify`, the ledger of all sends.
     pub async fn send(self: Rc<Self>, clock: Clock, recorder: Rc<RefCell<Recorder>>) -> (Instant, Option<Ledger>) {
-        let work = Rc::new(Work {
+        let work = Rc::new(SendState {
             senders: Rc::clone(&self),
             clock,
             recorder,
@@ -121,23 +123,23 @@ impl Senders {
             Some(schedule) => work.send_on_schedule(schedule).await,
             None => Rc::clone(&work).send_closed().await,
         }
-        let last = (clock.window.until + ANSWERS_LIMIT) - Instant::now();
+        let last = (clock.window.until + GRACE_PERIOD) - Instant::now();
         let late = runtime::timeout(last, async {
-            while self.under_way.get() > 0 {
+            while self.in_flight.get() > 0 {
                 self.freed.notified().await;
             }
         });
         if late.await.is_err() {
-            let unanswered = self.under_way.get() as u64;
-            let why = format!("no answer within {ANSWERS_LIMIT:?} of the end");
-            work.recorder.borrow_mut().unsent(unanswered, &why);
+            let in_flight_count = self.in_flight.get() as u64;
+            let why = format!("no response within {GRACE_PERIOD:?} of the end");
+            work.recorder.borrow_mut().unsent(in_flight_count, &why);
         }
         let ended = Instant::now();
         let total = &self.shared.totals.acknowledged;
         total.fetch_add(self.acknowledged.get(), Ordering::Relaxed);
         if self.shared.plan.options.messages.transactions {
-            // The last commits are on their way, and nobody waits for them.
-            self.connections.close_all("the run is over", ANSWERS_LIMIT).await;
+            // Commits are one-way requests, so the last ones may still be buffered.
+            self.connections.close_all("the run has ended", GRACE_PERIOD).await;
         }
         let stamps = self.composer.borrow_mut().stamps.take();
         (ended, stamps.map(Stamps::into_ledger))
@@ -149,20 +151,20 @@ impl Senders {
         left > 0
     }
 
-    /// Sharding keys of this event loop: those that are `index` modulo the loops.
+    /// Returns how many sharding keys this event loop owns. It owns those equal to `index` modulo the number of loops.
     fn own_keys(&self) -> u64 {
         let keys = self.shared.plan.options.messages.ordered_keys;
         keys.saturating_sub(self.index as u64)
-            .div_ceil(self.shared.wakes.len() as u64)
+            .div_ceil(self.shared.wakers.len() as u64)
     }
 
-    /// The sharding key with that number among this loop's.
+    /// Returns the `number`-th sharding key of this event loop.
     fn key(&self, number: u64) -> u64 {
-        number * self.shared.wakes.len() as u64 + self.index as u64
+        number * self.shared.wakers.len() as u64 + self.index as u64
     }
 }
 
-/// Requests of one event loop out of `quantity` messages; all there are if it is 0.
+/// Returns the number of requests that one event loop sends for `quantity` messages. A quantity of 0 means no limit.
 fn share(quantity: u64, batch: usize, loops: usize, index: usize) -> u64 {
     if quantity == 0 {
         return u64::MAX;
@@ -171,7 +173,7 @@ fn share(quantity: u64, batch: usize, loops: usize, index: usize) -> u64 {
     requests.saturating_sub(index as u64).div_ceil(loops as u64)
 }
 
-/// By address of a master, and by topic: the queues that can be written. Topics that are missing are made.
+/// Returns the writable queues, grouped by master address and then by topic. Creates missing topics.
 async fn queues_by_master(
     client: &Client,
     options: &crate::options::Options,
@@ -190,7 +192,7 @@ async fn queues_by_master(
         if of_topic.is_empty() {
             return Err(Error::NoQueue {
                 topic,
-                wanted: "written",
+                wanted: "writable",
             });
         }
         for (master, queues) in of_topic {
@@ -200,17 +202,17 @@ async fn queues_by_master(
     Ok(brokers)
 }
 
-/// The senders while they send.
-struct Work {
+/// The state shared by the sending tasks of one event loop.
+struct SendState {
     senders: Rc<Senders>,
     clock: Clock,
     recorder: Rc<RefCell<Recorder>>,
 }
 
-impl Work {
+impl SendState {
     async fn send_closed(self: Rc<Self>) {
         let depth = self.senders.shared.plan.options.depth.max(1);
-        let count = self.senders.lanes.len() * depth;
+        let count = self.senders.channels.len() * depth;
         let tasks: Vec<_> = (0..count)
             .map(|sender| runtime::spawn(Rc::clone(&self).send_one_by_one(sender as u64, count as u64)))
             .collect();
@@ -219,40 +221,42 @@ impl Work {
                 task.await;
             }
         };
-        // Those that wait for an answer are counted by the caller.
-        let _late = runtime::timeout((self.clock.window.until + ANSWERS_LIMIT) - Instant::now(), all).await;
+        // The caller counts the requests that are still in flight after the timeout.
+        let _late = runtime::timeout((self.clock.window.until + GRACE_PERIOD) - Instant::now(), all).await;
     }
 
-    /// One sender: a message, its answer, the next message.
+    /// Runs one closed-loop sender, which waits for each response before its next send.
     async fn send_one_by_one(self: Rc<Self>, sender: u64, senders: u64) {
         let all = &self.senders;
         let ordered = all.shared.plan.options.messages.ordered_keys > 0;
-        // This sender's keys are those whose number is its own modulo the senders.
+        // This sender owns the keys whose number equals `sender` modulo `senders`.
         let keys = all.own_keys().saturating_sub(sender).div_ceil(senders);
         if ordered && keys == 0 {
             return;
         }
-        let place = usize::try_from(sender).unwrap_or(0) % all.lanes.len();
-        let Some(route) = all.lanes.get(place) else { return };
+        let channel_index = usize::try_from(sender).unwrap_or(0) % all.channels.len();
+        let Some(route) = all.channels.get(channel_index) else {
+            return;
+        };
         let mut number = 0;
         loop {
             let now = Instant::now();
-            if !all.shared.goes_on(&self.clock, now) || !all.take_one() {
+            if !all.shared.should_continue(&self.clock, now) || !all.take_one() {
                 return;
             }
             let key = ordered.then(|| all.key(sender + number % keys * senders));
-            let turn = Turn {
+            let context = SendContext {
                 number,
                 sender,
                 key,
                 due: now,
                 now,
             };
-            if let Some(request) = self.start(route, turn) {
+            if let Some(request) = self.start(route, context) {
                 self.finish(request).await;
             }
             number += 1;
-            if route.lane.is_closed() && !route.lane.reopen(self.clock.window.until).await {
+            if route.channel.is_closed() && !route.channel.reopen(self.clock.window.until).await {
                 return;
             }
         }
@@ -265,20 +269,20 @@ impl Work {
         let window = options.window_of(index);
         let last = schedule.requests_before(index, until).min(all.left.get());
         let mut number = 0;
-        // From here on, what is late is late by the generator.
+        // Any delay after this time is caused by the generator, not by the in-flight limit.
         let mut free_since = Instant::now();
         while number < last && !all.shared.is_stopped() {
             let (now, due) = (Instant::now(), schedule.due_in(index, number));
             if due > now {
-                all.shared.wakes[index].notified().await;
+                all.shared.wakers[index].notified().await;
                 continue;
             }
-            if all.under_way.get() >= window {
-                if now > until + ANSWERS_LIMIT {
+            if all.in_flight.get() >= window {
+                if now > until + GRACE_PERIOD {
                     break;
                 }
                 self.recorder.borrow_mut().held_back(due);
-                let limit = (until + ANSWERS_LIMIT) - now;
+                let limit = (until + GRACE_PERIOD) - now;
                 let _late = runtime::timeout(limit, self.wait_below(window)).await;
                 free_since = Instant::now();
                 continue;
@@ -288,13 +292,13 @@ impl Work {
             number += 1;
         }
         if !all.shared.is_stopped() {
-            let why = format!("never sent: {window} requests were under way until the end");
+            let why = format!("never sent: {window} requests were in flight until the end");
             self.recorder.borrow_mut().unsent(last - number, &why);
         }
     }
 
     async fn wait_below(&self, window: usize) {
-        while self.senders.under_way.get() >= window {
+        while self.senders.in_flight.get() >= window {
             self.senders.freed.notified().await;
         }
     }
@@ -303,44 +307,46 @@ impl Work {
         let all = &self.senders;
         let keys = all.own_keys();
         let key = (keys > 0).then(|| number % keys);
-        let place = usize::try_from(key.unwrap_or(number)).unwrap_or(0) % all.lanes.len();
-        let Some(route) = all.lanes.get(place) else { return };
-        let turn = Turn {
+        let channel_index = usize::try_from(key.unwrap_or(number)).unwrap_or(0) % all.channels.len();
+        let Some(route) = all.channels.get(channel_index) else {
+            return;
+        };
+        let context = SendContext {
             number,
             sender: all.index as u64,
             key: key.map(|number| all.key(number)),
             due,
             now,
         };
-        if let Some(request) = self.start(route, turn) {
+        if let Some(request) = self.start(route, context) {
             let work = Rc::clone(self);
             runtime::spawn(async move { work.finish(request).await });
         }
-        if route.lane.is_closed() {
+        if route.channel.is_closed() {
             let (route, until) = (Rc::clone(route), self.clock.window.until);
-            runtime::spawn(async move { route.lane.reopen(until).await });
+            runtime::spawn(async move { route.channel.reopen(until).await });
         }
     }
 
-    fn start(&self, route: &Route, turn: Turn) -> Option<Request> {
-        match self.try_start(route, turn) {
+    fn start(&self, route: &Route, context: SendContext) -> Option<Request> {
+        match self.try_start(route, context) {
             Ok(request) => {
-                self.senders.under_way.set(self.senders.under_way.get() + 1);
+                self.senders.in_flight.set(self.senders.in_flight.get() + 1);
                 Some(request)
             }
             Err(error) => {
-                self.recorder.borrow_mut().failed(turn.due, &error.to_string());
+                self.recorder.borrow_mut().failed(context.due, &error.to_string());
                 None
             }
         }
     }
 
-    fn try_start(&self, route: &Route, turn: Turn) -> Result<Request, RequestError> {
-        let connection = route.lane.connection();
+    fn try_start(&self, route: &Route, context: SendContext) -> Result<Request, RequestError> {
+        let connection = route.channel.connection();
         let mut composer = self.senders.composer.borrow_mut();
         let composed = composer
-            .compose(&route.topics, turn)
-            .expect("every topic of a lane has a queue");
+            .compose(&route.topics, context)
+            .expect("every topic of a channel has a queue");
         let messages = &self.senders.shared.plan.options.messages;
         let message = Prepared {
             properties: composer.properties(),
@@ -357,52 +363,52 @@ impl Work {
             .senders
             .producer
             .start_prepared(&connection, composed.queue, message, size, composed.body);
-        // Also when it could not go out: else its messages would be taken for a part of the next request.
-        let mark = composer.stamps.as_mut().map(Stamps::sent);
-        let answer = started?;
+        // Mark the messages even if the send failed. Otherwise they would be attributed to the next request.
+        let range = composer.stamps.as_mut().map(Stamps::sent);
+        let response = started?;
         Ok(Request {
-            answer,
-            due: turn.due,
-            sent: turn.now,
+            response,
+            due: context.due,
+            sent: context.now,
             messages: composed.messages,
             bytes: composed.bytes,
-            mark,
+            range,
             transaction,
         })
     }
 
     async fn finish(&self, request: Request) {
-        let answered = request.answer.await;
+        let result = request.response.await;
         let now = Instant::now();
         let mut recorder = self.recorder.borrow_mut();
-        let status = match &answered {
-            Ok(answer) => SendStatus::of(answer.response_code()),
+        let status = match &result {
+            Ok(response) => SendStatus::of(response.response_code()),
             Err(_broken) => None,
         };
-        match (status, &answered) {
+        match (status, &result) {
             (Some(SendStatus::Ok), _) => {
                 recorder.sent_ok(now, request.due, request.sent, request.messages, request.bytes);
                 self.senders.acknowledged.update(|count| count + request.messages);
             }
-            (Some(less), _) => {
-                recorder.sent_less_safe(now, request.due, request.sent, request.messages, less.name());
+            (Some(degraded), _) => {
+                recorder.sent_degraded(now, request.due, request.sent, request.messages, degraded.name());
             }
-            (None, Ok(answer)) => {
-                let remark = answer.remark().unwrap_or_default();
-                recorder.failed(request.due, &format!("{} {remark}", answer.response_code()));
+            (None, Ok(response)) => {
+                let remark = response.remark().unwrap_or_default();
+                recorder.failed(request.due, &format!("{} {remark}", response.response_code()));
             }
             (None, Err(error)) => recorder.failed(request.due, &error.to_string()),
         }
-        if let (Some(open), Some(SendStatus::Ok), Ok(answer)) = (request.transaction, status, &answered)
-            && let Err(why) = open.commit(answer)
+        if let (Some(open), Some(SendStatus::Ok), Ok(response)) = (request.transaction, status, &result)
+            && let Err(why) = open.commit(response)
         {
             recorder.failed(request.due, &why);
         }
         drop(recorder);
-        if let (Some(mark), Some(stamps)) = (request.mark, &mut self.senders.composer.borrow_mut().stamps) {
-            stamps.answered(mark, now, answered.as_ref().ok());
+        if let (Some(range), Some(stamps)) = (request.range, &mut self.senders.composer.borrow_mut().stamps) {
+            stamps.on_response(range, now, result.as_ref().ok());
         }
-        self.senders.under_way.set(self.senders.under_way.get() - 1);
+        self.senders.in_flight.set(self.senders.in_flight.get() - 1);
         self.senders.freed.notify_one();
     }
 }

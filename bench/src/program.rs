@@ -1,12 +1,12 @@
-//! `mqbench`: load on any broker that speaks RocketMQ's remoting protocol, and the truth about how it was borne.
+//! The `mqbench` command line: a load generator for any broker that supports RocketMQ's remoting protocol.
 #![expect(
     clippy::print_stdout,
     clippy::print_stderr,
-    reason = "a command line tool talks to its user"
+    reason = "a command-line tool prints its results"
 )]
 
 use crate::Error;
-use crate::apache::{Letters, translate};
+use crate::apache::{ApacheOptions, translate};
 use crate::mix::MixOptions;
 use crate::options::{Format, Options};
 use crate::report::{Findings, publish};
@@ -16,31 +16,32 @@ use clap::{CommandFactory as _, Parser, Subcommand};
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-/// Exit code of a run that went well and missed an objective or found a message wrong.
+/// Exit code of a run that completed, but missed an objective or failed verification.
 const CHECK_FAILED: u8 = 3;
 
 const EXAMPLES: &str = "Examples:
   mqbench produce --topic bench --connections 64 --depth 16 --duration 20
-          as fast as answers come: throughput
+          throughput, in a closed loop
   mqbench produce --topic bench --open-loop --rate 5000 --slo 'p99<5ms' --html run.html
-          5,000 messages a second whatever the broker does: latency; exit code 3 if p99 is 5 ms or more
+          latency at a fixed 5,000 messages per second; exit code 3 if p99 is 5 ms or more
   mqbench sweep --slo 'p99<10ms' --from 10000
           the highest rate with p99 below 10 ms
-  mqbench e2e --rate 1000 --open-loop            from when a message was due to its arrival at a reader
-  mqbench catch-up --backlog 1000000 --rate 5000 how fast a backlog is read, and what sends suffer meanwhile
+  mqbench e2e --rate 1000 --open-loop            latency from the scheduled send time to arrival at a consumer
+  mqbench catch-up --backlog 1000000 --rate 5000 speed of reading a backlog, and its effect on sends
   mqbench mix --rate 5000                        200 topics and 3 consumer groups, of which one lags
   mqbench mix --search                           the highest rate of that mix with an end-to-end p99 below 50 ms
   mqbench produce --against ours=127.0.0.1:9876@4711,apache=127.0.0.1:9877@4712 --rounds 5
-  mqbench produce --verify                       names every message that was lost, doubled, reordered or changed
+  mqbench produce --verify                       report lost, duplicated, reordered and modified messages
 
-Name servers come from --namesrv or NAMESRV_ADDR. Closed clusters: RINGMQ_ACCESS_KEY and RINGMQ_SECRET_KEY; RINGMQ_TLS=true speaks TLS. Exit codes: 0 good, 1 the run failed, 2 wrong arguments,
-3 an objective was missed or a message is wrong. How to measure honestly: docs/reference/mqbench.md.";
+Name servers: --namesrv or NAMESRV_ADDR. Credentials: RINGMQ_ACCESS_KEY and RINGMQ_SECRET_KEY. TLS: RINGMQ_TLS=true.
+Exit codes: 0 success, 1 the run failed, 2 invalid arguments, 3 an objective was missed or verification failed.
+For guidance on measuring, see docs/reference/mqbench.md.";
 
 #[derive(Debug, Parser)]
 #[command(
     name = "mqbench",
     version,
-    about = "Load on a RocketMQ-compatible broker: rates, latency percentiles, broker CPU per message",
+    about = "Load generator for RocketMQ-compatible brokers: throughput, latency percentiles and CPU per message",
     after_help = EXAMPLES
 )]
 struct Arguments {
@@ -50,74 +51,74 @@ struct Arguments {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Send messages: closed loop, or by a schedule with --rate.
+    /// Send messages, in a closed loop or at a fixed --rate.
     #[command(after_help = EXAMPLES)]
     Produce {
         #[command(flatten)]
         options: Options,
         #[command(flatten)]
-        letters: Letters,
+        apache_options: ApacheOptions,
     },
-    /// Read messages as they come, or a backlog from its beginning with --from-first.
+    /// Consume new messages, or a backlog with --from-first.
     Consume {
         #[command(flatten)]
         options: Options,
-        /// Begin at the oldest message instead of the next one.
+        /// Start at the oldest message instead of the next new one.
         #[arg(long)]
         from_first: bool,
     },
-    /// Send and read at once; latency is from when a message was due to its arrival at a reader.
+    /// Send and consume; report the latency from the scheduled send time to arrival at a consumer.
     E2e {
         #[command(flatten)]
         options: Options,
     },
-    /// Send and read at once; latency is that of the sends.
+    /// Send and consume; report the send latency.
     Mixed {
         #[command(flatten)]
         options: Options,
     },
     /// The production mix: 200 topics with skewed rates, mixed sizes, and 3 consumer groups of which one lags.
     Mix(MixOptions),
-    /// Pile messages up, then read them as fast as it goes, while more are sent if --rate is given.
+    /// Write a backlog, then consume it at maximum speed. With --rate, sends continue meanwhile.
     CatchUp {
         #[command(flatten)]
         options: Options,
-        /// Messages that are piled up first; 0 reads what is there.
+        /// Messages to write first; 0 consumes the existing backlog.
         #[arg(long, default_value_t = 0)]
         backlog: u64,
     },
-    /// Find the knee: the highest rate at which every --slo is met (p99<10ms if none is given).
+    /// Find the highest rate at which every --slo is met [default objective: p99<10ms].
     Sweep {
         #[command(flatten)]
         options: Options,
-        /// Messages a second of the first run.
+        /// Messages per second of the first run.
         #[arg(long, default_value_t = 1000.0)]
         from: f64,
-        /// How near to each other the last good and the first bad rate have to be: 0.05 is 5 %.
+        /// Stop when the highest passing and lowest failing rates differ by at most this fraction (0.05 is 5%).
         #[arg(long, default_value_t = 0.05)]
         precision: f64,
     },
-    /// Measure what this machine's disk and loopback can do at best.
+    /// Measure the limits of this machine's disk and loopback interface.
     SelfTest {
-        /// A directory on the disk to be measured.
+        /// A directory on the disk to measure.
         directory: PathBuf,
-        /// What is printed: a table or JSON.
+        /// Format of the result on standard output.
         #[arg(short, long, value_enum, default_value_t = Format::Table)]
         output: Format,
     },
 }
 
-/// The command line, for its man page.
+/// Returns the command-line definition, for man pages and shell completions.
 #[must_use]
 pub fn command_line() -> clap::Command {
     Arguments::command()
 }
 
-/// The program, from the arguments of this process to its exit code.
+/// Runs `mqbench` with the arguments of this process and returns its exit code.
 #[must_use]
 pub fn main() -> ExitCode {
     let arguments = Arguments::parse_from(translate(std::env::args()));
-    match speak_tls().and_then(|()| execute(arguments.command)) {
+    match configure_tls().and_then(|()| execute(arguments.command)) {
         Ok((text, good)) => {
             print!("{text}");
             if good {
@@ -136,9 +137,9 @@ pub fn main() -> ExitCode {
     }
 }
 
-fn speak_tls() -> Result<(), Error> {
-    let spoken = runtime::core::run_here(&crate::run::no_files(), client::environment::speak_tls());
-    spoken.map_err(Error::Loops)?.map_err(Error::Tls)
+fn configure_tls() -> Result<(), Error> {
+    let configured = runtime::core::run_here(&crate::run::no_files(), client::environment::speak_tls());
+    configured.map_err(Error::Loops)?.map_err(Error::Tls)
 }
 
 fn execute(command: Command) -> Result<(String, bool), Error> {
@@ -147,8 +148,11 @@ fn execute(command: Command) -> Result<(String, bool), Error> {
         shown(&findings, &options)
     };
     match command {
-        Command::Produce { mut options, letters } => {
-            letters.apply(&mut options)?;
+        Command::Produce {
+            mut options,
+            apache_options,
+        } => {
+            apache_options.apply(&mut options)?;
             measured(Mode::Produce, options)
         }
         Command::Consume { options, from_first } => measured(Mode::Consume { from_first }, options),
@@ -163,7 +167,7 @@ fn execute(command: Command) -> Result<(String, bool), Error> {
         } => {
             if !(from > 0.0 && precision > 0.0) {
                 return Err(Error::Arguments(
-                    "--from and --precision must be more than 0".to_owned(),
+                    "--from and --precision must be greater than 0".to_owned(),
                 ));
             }
             let findings = scenario::sweep(&options, from, precision)?;
@@ -182,10 +186,13 @@ mod tests {
     use super::*;
     use clap::CommandFactory;
 
-    fn produce(line: &str) -> Result<(Options, Letters), clap::Error> {
+    fn produce(line: &str) -> Result<(Options, ApacheOptions), clap::Error> {
         let arguments = translate(line.split_whitespace().map(str::to_owned));
         match Arguments::try_parse_from(arguments)?.command {
-            Command::Produce { options, letters } => Ok((options, letters)),
+            Command::Produce {
+                options,
+                apache_options,
+            } => Ok((options, apache_options)),
             other => panic!("{other:?}"),
         }
     }
@@ -196,18 +203,18 @@ mod tests {
     }
 
     #[test]
-    fn the_command_line_of_the_first_version_is_taken() {
+    fn the_command_line_of_the_first_version_is_accepted() {
         let line = "mqbench produce --namesrv a:1 --topic T --queues 4 --size 1024 --connections 8 --depth 2 --duration 20 \
                     --rate 100 --pid 1,2 --json out.json --warmup 1 --cores 1 --label x";
-        let (options, _letters) = produce(line).unwrap();
+        let (options, _apache_options) = produce(line).unwrap();
         assert_eq!((options.queues, options.depth, options.pid), (4, 2, vec![1, 2]));
     }
 
     #[test]
-    fn the_letters_of_apaches_producer_mean_what_they_mean_there() {
+    fn short_options_match_apaches_producer() {
         let line = "mqbench produce -n a:1 -t T -w 32 -s 128 -q 1000 -k true -l 3 -p 20 -y true -d true -e 2 -m false -a false -ri 500";
-        let (mut options, letters) = produce(line).unwrap();
-        letters.apply(&mut options).unwrap();
+        let (mut options, apache_options) = produce(line).unwrap();
+        apache_options.apply(&mut options).unwrap();
         assert_eq!((options.namesrv.as_str(), options.topic.as_str()), ("a:1", "T"));
         assert_eq!((options.connections, options.quantity, options.depth), (32, 1000, 64));
         let messages = &options.messages;
@@ -219,9 +226,9 @@ mod tests {
     }
 
     #[test]
-    fn a_letter_that_asks_for_what_is_not_done_is_refused_with_the_way_out() {
-        let (mut options, letters) = produce("mqbench produce -c true").unwrap();
-        let error = letters.apply(&mut options).unwrap_err().to_string();
+    fn an_unsupported_short_option_is_rejected_with_an_alternative() {
+        let (mut options, apache_options) = produce("mqbench produce -c true").unwrap();
+        let error = apache_options.apply(&mut options).unwrap_err().to_string();
         assert!(error.contains("--compressible"), "{error}");
     }
 }

@@ -1,4 +1,4 @@
-//! What comes out of runs: a table for people, JSON for programs, HdrHistogram files, a page with plots.
+//! Reports of runs: a text table, JSON, HdrHistogram files and an HTML page with plots.
 
 pub mod hdr;
 pub mod html;
@@ -14,29 +14,26 @@ use serde::Serialize;
 use std::path::Path;
 use summary::{Origin, Summary};
 
-/// A run and what it showed.
+/// One run and its results.
 #[derive(Clone, Debug)]
 pub struct Entry {
-    /// What plots and tables call it.
+    /// The name shown in plots and tables.
     pub name: String,
-    /// What was done: `produce`, `consume`...
+    /// The subcommand, such as `produce` or `consume`.
     pub mode: &'static str,
-    /// The command line, with what is this run's own put in.
+    /// The command-line options, with this run's overrides applied.
     pub options: Options,
-    /// What was measured.
     pub measured: Measured,
 }
 
-/// Everything that a command found.
+/// All results of one command.
 #[derive(Clone, Debug)]
 pub struct Findings {
-    /// The runs in their order.
     pub entries: Vec<Entry>,
-    /// What `--against` is about.
+    /// Set with `--against`.
     pub comparison: Option<Comparison>,
-    /// What a sweep is about.
+    /// Set by a rate search.
     pub sweep: Option<Sweep>,
-    /// Where the figures come from.
     pub origin: Origin,
 }
 
@@ -59,7 +56,7 @@ struct Single<'a> {
     origin: &'a Origin,
 }
 
-/// Writes the files that were asked for; gives what is to be printed, and whether every check was met.
+/// Writes the requested files. Returns the text to print and whether all checks passed.
 ///
 /// # Errors
 /// When a file cannot be written.
@@ -81,9 +78,9 @@ pub fn publish(findings: &Findings, output: &crate::options::Output) -> Result<(
         std::fs::write(path, log).map_err(|error| Error::file(path, error))?;
     }
     if let Some(path) = &output.hgrm {
-        // Of several runs the last: what --hgrm is for has one curve in a file.
+        // The format holds one curve per file, so only the last run is written.
         let text = findings.entries.last().map(|entry| {
-            let of = entry.measured.headline(&entry.measured.total);
+            let of = entry.measured.primary_latency(&entry.measured.total);
             hdr::percentile_distribution(of, 1000.0)
         });
         write(path, &text.unwrap_or_default())?;
@@ -92,7 +89,7 @@ pub fn publish(findings: &Findings, output: &crate::options::Output) -> Result<(
         Format::Json => json,
         Format::Table => table::text(findings, &summaries),
     };
-    // A sweep looks for the rate at which the objectives are missed: that it finds one is no failure.
+    // A sweep searches for the rate that misses the objectives, so a miss is not a failure.
     let good = summaries
         .iter()
         .all(|summary| summary.is_verified() && (findings.sweep.is_some() || summary.meets_objectives()));
@@ -112,7 +109,7 @@ fn json(findings: &Findings, summaries: &[Summary]) -> String {
             origin,
         }),
     };
-    text.expect("figures and texts are always JSON") + "\n"
+    text.expect("numbers and strings always serialize to JSON") + "\n"
 }
 
 fn write(path: &Path, text: &str) -> Result<(), Error> {

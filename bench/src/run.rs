@@ -1,8 +1,8 @@
-//! One run: event loops that send and read, the thread that keeps the schedule, the thread that adds up.
+//! One run: the event loops that send and consume, the pacer thread and the aggregator thread.
 //!
 //! ```text
-//! every event loop prepares (routes, connections, offsets) and waits; when the last is ready, the clock starts
-//!   warm-up | measured span: what is due in it counts | answers to what is under way, at most ANSWERS_LIMIT
+//! each event loop prepares (routes, connections, offsets) and waits; the clock starts when all are ready
+//!   warm-up | measurement: messages due here count | wait for in-flight requests, at most GRACE_PERIOD
 //! ```
 
 use crate::account::Usage;
@@ -27,73 +27,69 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::sync::{Arc, Barrier, OnceLock};
 use std::time::Duration;
 
-/// Longest wait for answers and deliveries when the time is up.
-pub const ANSWERS_LIMIT: Duration = Duration::from_secs(10);
-/// Intervals in which the course of a run is kept.
+/// How long to wait for responses and deliveries after the measurement ends.
+pub const GRACE_PERIOD: Duration = Duration::from_secs(10);
+/// Resolution of the time series of a run.
 const INTERVAL: Duration = Duration::from_secs(1);
 
-/// What a run consists of.
+/// The definition of a run.
 #[derive(Clone, Debug)]
 pub struct Plan {
-    /// The command line.
     pub options: Options,
-    /// Whether it sends.
     pub sends: bool,
-    /// Whether it reads, and from where.
+    /// Where consumption starts, or `None` if the run does not consume.
     pub reads: Option<ReadFrom>,
-    /// Whether every message is followed.
-    pub follows: bool,
+    /// Whether every message is verified (`--verify`).
+    pub verifies: bool,
     /// Set in the production mix, where three groups read instead of one.
     pub lag: Option<Lag>,
 }
 
 impl Plan {
-    /// Whether the run ends when its work is done, not when its time is up.
+    /// Whether the run ends when its work is done, rather than after a fixed time.
     #[must_use]
     pub fn ends_by_itself(&self) -> bool {
         self.options.quantity > 0 || self.reads == Some(ReadFrom::Backlog)
     }
 }
 
-/// What the event loops of a run share.
+/// State shared by the event loops of a run.
 #[derive(Debug)]
 pub struct Shared {
-    /// What is to be done.
     pub plan: Plan,
-    /// Tells this run's messages from others'.
+    /// A random run ID that distinguishes this run's messages from all others.
     pub number: u64,
-    /// Wakes the senders of each loop when something is due.
-    pub wakes: Vec<Notify>,
-    /// Where the queues ended before the run, when messages are followed.
+    /// Wakes the senders of each event loop when a request is due.
+    pub wakers: Vec<Notify>,
+    /// The end offsets of the queues before the run, with `--verify`.
     pub ends_before: OnceLock<Ends>,
-    /// Event loops that still send.
+    /// The number of event loops that are still sending.
     pub sending: AtomicUsize,
-    /// Event loops that still read.
+    /// The number of event loops that are still consuming.
     pub reading: AtomicUsize,
-    /// What the groups of the production mix must receive, and have received.
+    /// Messages acknowledged and received in the production mix.
     pub totals: Totals,
-    /// Messages that have been read.
+    /// The number of messages consumed.
     read: AtomicU64,
-    /// The work is done before the time is up.
+    /// Set when the work is done, which can be before the time limit.
     stop: AtomicBool,
     failed: AtomicBool,
     ready: Barrier,
     clock: OnceLock<Clock>,
 }
 
-/// The times of a run, known when every event loop is ready.
+/// The timeline of a run, fixed once every event loop is ready.
 #[derive(Clone, Copy, Debug)]
 pub struct Clock {
-    /// Sending begins: warm-up.
+    /// Start of the warm-up.
     pub start: Instant,
-    /// The measured span.
     pub window: Window,
-    /// The same begin by the wall clock, milliseconds since 1970.
+    /// Start of the measurement, in Unix milliseconds.
     pub began_ms: i64,
 }
 
 impl Clock {
-    /// A moment of this run that a message carries as nanoseconds of our clock.
+    /// Converts the monotonic nanoseconds in a message of this run to an `Instant`.
     #[must_use]
     pub fn at(&self, nanos: u64) -> Instant {
         self.start + Duration::from_nanos(nanos.saturating_sub(self.start.as_nanos()))
@@ -101,19 +97,18 @@ impl Clock {
 }
 
 impl Shared {
-    /// Whether senders should go on.
+    /// Whether senders should continue.
     #[must_use]
-    pub fn goes_on(&self, clock: &Clock, now: Instant) -> bool {
+    pub fn should_continue(&self, clock: &Clock, now: Instant) -> bool {
         now < clock.window.until && !self.stop.load(Ordering::Relaxed)
     }
 
-    /// Whether the work is done before the time is up.
     #[must_use]
     pub fn is_stopped(&self) -> bool {
         self.stop.load(Ordering::Relaxed)
     }
 
-    /// Counts messages that were read. Where nothing is sent, a quantity of them ends the run.
+    /// Counts consumed messages. A run that only consumes stops when it reaches `--quantity`.
     pub fn note_read(&self, messages: u64) {
         let read = self.read.fetch_add(messages, Ordering::Relaxed) + messages;
         let wanted = self.plan.options.quantity;
@@ -122,26 +117,26 @@ impl Shared {
         }
     }
 
-    /// Ends the run before its time is up.
+    /// Stops the run early.
     pub fn stop(&self) {
         self.stop.store(true, Ordering::Relaxed);
-        self.wakes.iter().for_each(Notify::notify_one);
+        self.wakers.iter().for_each(Notify::notify_one);
     }
 
-    /// Waits for the other event loops. Nothing else runs on this one yet, so its thread may block.
+    /// Waits for the other threads. Blocking is safe, because this event loop has no other tasks yet.
     fn begin(&self, prepared: bool) -> Result<Clock, Error> {
         if !prepared {
             self.failed.store(true, Ordering::Relaxed);
         }
         self.ready.wait();
         if self.failed.load(Ordering::Relaxed) {
-            return Err(Error::CalledOff);
+            return Err(Error::Cancelled);
         }
         Ok(*self.clock.get_or_init(|| {
             let start = Instant::now();
-            let itself = self.plan.ends_by_itself();
-            let from = start + self.plan.options.warmup(itself);
-            let until = from + self.plan.options.measured(itself);
+            let by_itself = self.plan.ends_by_itself();
+            let from = start + self.plan.options.warmup(by_itself);
+            let until = from + self.plan.options.measured(by_itself);
             let warmup = i64::try_from((from - start).as_millis()).unwrap_or(0);
             Clock {
                 start,
@@ -152,38 +147,38 @@ impl Shared {
     }
 }
 
-/// What one event loop brings home beside its reports.
+/// The result of one event loop, in addition to its interval reports.
 #[derive(Debug)]
 struct Outcome {
     ended: Instant,
     ledger: Option<Ledger>,
 }
 
-/// Makes a run.
+/// Executes one run.
 ///
 /// # Errors
-/// When routes, connections or threads cannot be had.
+/// When the options are invalid, or a route lookup, a connection or the start of a thread fails.
 pub fn run(plan: Plan, progress: Progress) -> Result<Measured, Error> {
     plan.options.check()?;
     let loops = plan.options.loops();
     let shared = Arc::new(Shared {
         number: runtime::rng::random_u64(),
         ends_before: OnceLock::new(),
-        wakes: (0..loops).map(|_index| Notify::new()).collect(),
+        wakers: (0..loops).map(|_index| Notify::new()).collect(),
         sending: AtomicUsize::new(if plan.sends { loops } else { 0 }),
         reading: AtomicUsize::new(if plan.reads.is_some() { loops } else { 0 }),
         totals: Totals::default(),
         read: AtomicU64::new(0),
         stop: AtomicBool::new(false),
         failed: AtomicBool::new(false),
-        // The event loops, the watcher of processes, the schedule and the adder.
+        // The event loops, plus the usage watcher, the pacer and the aggregator.
         ready: Barrier::new(loops + 3),
         clock: OnceLock::new(),
         plan,
     });
     let (reports, incoming) = channel();
     let (ended, end) = channel();
-    let adder = spawn_adder(&shared, incoming, progress);
+    let aggregator = spawn_aggregator(&shared, incoming, progress);
     let watcher = spawn_watcher(&shared, end);
     let pacer = spawn_pacer(&shared);
     let work = Arc::clone(&shared);
@@ -195,12 +190,12 @@ pub fn run(plan: Plan, progress: Progress) -> Result<Measured, Error> {
     let outcomes = run_cores(&cores, move |index| one_loop(Arc::clone(&work), index, reports.clone()));
     shared.stop();
     drop(ended);
-    let joined = (adder.join(), watcher.join(), pacer.join());
+    let joined = (aggregator.join(), watcher.join(), pacer.join());
     let outcomes = first_cause(outcomes.map_err(Error::Loops)?)?;
     let (Ok(Ok(mut measured)), Ok((server, own)), Ok(())) = joined else {
-        return Err(Error::CalledOff);
+        return Err(Error::Cancelled);
     };
-    let clock = shared.clock.get().ok_or(Error::CalledOff)?;
+    let clock = shared.clock.get().ok_or(Error::Cancelled)?;
     (measured.server, measured.own) = (server, own);
     measured.began_ms = clock.began_ms;
     measured.lag = shared.plan.lag;
@@ -213,28 +208,28 @@ pub fn run(plan: Plan, progress: Progress) -> Result<Measured, Error> {
         measured.caught_up_after = Some(measured.time.as_secs_f64());
     }
     let ledgers: Vec<Ledger> = outcomes.into_iter().filter_map(|outcome| outcome.ledger).collect();
-    if shared.plan.follows {
-        let begins = shared.ends_before.get().ok_or(Error::CalledOff)?;
+    if shared.plan.verifies {
+        let begins = shared.ends_before.get().ok_or(Error::Cancelled)?;
         measured.verdict = Some(verify::check(&shared.plan.options, ledgers, begins)?);
     }
     Ok(measured)
 }
 
-/// The error of the loop that failed first, not of those that were called off for it.
+/// Returns all outcomes, or the first error that is not a cancellation caused by another loop's failure.
 fn first_cause(outcomes: Vec<Result<Outcome, Error>>) -> Result<Vec<Outcome>, Error> {
     let mut good = Vec::new();
     let mut cause = None;
     for outcome in outcomes {
         match outcome {
             Ok(outcome) => good.push(outcome),
-            Err(error) if matches!(cause, None | Some(Error::CalledOff)) => cause = Some(error),
+            Err(error) if matches!(cause, None | Some(Error::Cancelled)) => cause = Some(error),
             Err(_another) => {}
         }
     }
     cause.map_or(Ok(good), Err)
 }
 
-fn spawn_adder(
+fn spawn_aggregator(
     shared: &Arc<Shared>,
     incoming: Receiver<Report>,
     progress: Progress,
@@ -242,10 +237,10 @@ fn spawn_adder(
     let shared = Arc::clone(shared);
     std::thread::spawn(move || {
         let clock = shared.begin(true)?;
-        let loops = shared.wakes.len();
+        let loops = shared.wakers.len();
         let length = clock.window.until - clock.window.from;
         let expected = (!shared.plan.ends_by_itself()).then_some(length);
-        Ok(monitor::add_up(
+        Ok(monitor::aggregate(
             &incoming,
             loops,
             interval_of(length),
@@ -262,7 +257,7 @@ fn interval_of(length: Duration) -> Duration {
 
 type Used = (Option<Usage>, Option<Usage>);
 
-/// Looks at the processes at both ends of the measured span, from a thread that does nothing else.
+/// Samples resource usage at the start and end of the measurement, on a dedicated thread.
 fn spawn_watcher(shared: &Arc<Shared>, end: Receiver<()>) -> std::thread::JoinHandle<Used> {
     let shared = Arc::clone(shared);
     std::thread::spawn(move || {
@@ -270,13 +265,13 @@ fn spawn_watcher(shared: &Arc<Shared>, end: Receiver<()>) -> std::thread::JoinHa
             return (None, None);
         };
         let (pids, own) = (&shared.plan.options.pid, [std::process::id()]);
-        let look = || (Usage::of(pids), Usage::of(&own));
+        let sample = || (Usage::of(pids), Usage::of(&own));
         if wait(&end, clock.window.from) == Waited::Ended {
             return (None, None);
         }
-        let before = look();
+        let before = sample();
         wait(&end, clock.window.until);
-        let after = look();
+        let after = sample();
         let server = (!pids.is_empty()).then(|| after.0 - before.0);
         (server, Some(after.1 - before.1))
     })
@@ -300,22 +295,22 @@ fn spawn_pacer(shared: &Arc<Shared>) -> std::thread::JoinHandle<()> {
     std::thread::spawn(move || {
         let Ok(clock) = shared.begin(true) else { return };
         if let Some(schedule) = schedule(&shared, &clock) {
-            pace::keep(schedule, clock.window.until, &shared.wakes, || shared.is_stopped());
+            pace::run_pacer(schedule, clock.window.until, &shared.wakers, || shared.is_stopped());
         }
     })
 }
 
-/// The schedule of a run that has one.
+/// Returns the send schedule, or `None` unless the run sends at a fixed rate.
 pub fn schedule(shared: &Shared, clock: &Clock) -> Option<Schedule> {
     let rate = shared
         .plan
         .options
-        .requests_a_second()
+        .requests_per_second()
         .filter(|_rate| shared.plan.sends)?;
-    Some(Schedule::new(clock.start, rate, shared.wakes.len()))
+    Some(Schedule::new(clock.start, rate, shared.wakers.len()))
 }
 
-/// The generator reads and writes no files while it measures.
+/// Returns the I/O path for the event loops. The generator does no file I/O during a run, so it needs no io_uring.
 #[must_use]
 pub fn no_files() -> IoPath {
     IoPath::Blocking(Refusal::Configured)
@@ -328,7 +323,7 @@ async fn one_loop(shared: Arc<Shared>, index: usize, reports: Sender<Report>) ->
     let clock = clock?;
     let interval = interval_of(clock.window.until - clock.window.from);
     let recorder = Rc::new(RefCell::new(Recorder::new(clock.window, interval, reports)));
-    let turning = runtime::spawn(turn(Rc::clone(&recorder)));
+    let rotation = runtime::spawn(rotate_intervals(Rc::clone(&recorder)));
     let sending = senders.map(|senders| {
         let (shared, recorder) = (Arc::clone(&shared), Rc::clone(&recorder));
         runtime::spawn(async move {
@@ -359,8 +354,8 @@ async fn one_loop(shared: Arc<Shared>, index: usize, reports: Sender<Report>) ->
         ended.push(at);
         ledger = kept;
     }
-    turning.abort();
-    recorder.borrow_mut().turn();
+    rotation.abort();
+    recorder.borrow_mut().finish_interval();
     Ok(Outcome {
         ended: ended.into_iter().max().unwrap_or(clock.window.until),
         ledger,
@@ -397,8 +392,8 @@ impl Consumers {
 }
 
 async fn prepare(shared: &Arc<Shared>, index: usize) -> Result<(Option<Rc<Senders>>, Option<Consumers>), Error> {
-    if shared.plan.follows && index == 0 {
-        // No event loop sends before this one is ready, too.
+    if shared.plan.verifies && index == 0 {
+        // No event loop starts sending until this one is also ready.
         let ends = verify::ends(&shared.plan.options).await?;
         let _first = shared.ends_before.set(ends);
     }
@@ -413,18 +408,18 @@ async fn prepare(shared: &Arc<Shared>, index: usize) -> Result<(Option<Rc<Sender
     Ok((senders, readers))
 }
 
-/// Ends the recorder's intervals in time, also while no answer comes.
-async fn turn(recorder: Rc<RefCell<Recorder>>) {
+/// Ends the recorder's intervals on time, even while no responses arrive.
+async fn rotate_intervals(recorder: Rc<RefCell<Recorder>>) {
     loop {
         let (end, until) = {
             let recorder = recorder.borrow();
             (recorder.interval_end(), recorder.window().until)
         };
-        // The last interval takes what comes late, too.
+        // The last interval stays open for late responses.
         if end >= until {
             return;
         }
         sleep_until(end).await;
-        recorder.borrow_mut().turn();
+        recorder.borrow_mut().finish_interval();
     }
 }

@@ -1,4 +1,4 @@
-//! What a command does: one run, runs in turn against several brokers, runs at growing rates.
+//! Scenarios: a single run, a comparison of brokers in rounds, or a search over increasing rates.
 
 mod comparison;
 mod sweep;
@@ -21,23 +21,22 @@ use sweep::Goal;
 /// A search of the mix ends when a passed and a failed rate are within this fraction of each other.
 const MIX_PRECISION: f64 = 0.05;
 
-/// What is measured.
+/// The workload of a run.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Mode {
-    /// Sending.
     Produce,
-    /// Reading what others send, or a backlog from its beginning.
+    /// Consumes messages from other producers, or a backlog.
     Consume {
-        /// Begin at the oldest message.
+        /// Start at the oldest message.
         from_first: bool,
     },
-    /// Sending and reading at once: the latency is that from when a message was due to its arrival at the reader.
+    /// Sends and consumes. The primary latency is from the scheduled send time to arrival at the consumer.
     EndToEnd,
-    /// Sending and reading at once: the latency is that of the sends.
+    /// Sends and consumes. The primary latency is that of the sends.
     Mixed,
-    /// Reading a backlog as fast as it goes, while messages are sent at --rate, if one is given.
+    /// Consumes a backlog at maximum speed, while sending at `--rate` if it is given.
     CatchUp {
-        /// Messages that are sent before; 0 takes what is there.
+        /// Messages to send first; 0 uses the existing backlog.
         backlog: u64,
     },
     /// The production mix: sending while three groups read, one of them with this lag. The latency is end to end.
@@ -45,7 +44,7 @@ pub enum Mode {
 }
 
 impl Mode {
-    /// What results call it.
+    /// Returns the name shown in results.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -83,10 +82,10 @@ impl Mode {
     }
 }
 
-/// Does what a mode is about, against one broker or, in rounds, against several.
+/// Runs a workload against one broker, or against several in rounds.
 ///
 /// # Errors
-/// When a run cannot be made.
+/// When a run fails.
 pub fn measure(mode: Mode, options: &Options) -> Result<Findings, Error> {
     let origin = origin(options)?;
     let (entries, comparison) = if options.output.against.is_empty() {
@@ -103,10 +102,10 @@ pub fn measure(mode: Mode, options: &Options) -> Result<Findings, Error> {
     })
 }
 
-/// Looks for the highest rate at which the objectives are met.
+/// Searches for the highest rate at which the objectives are met.
 ///
 /// # Errors
-/// When a run cannot be made.
+/// When a run fails.
 pub fn sweep(options: &Options, from: f64, precision: f64) -> Result<Findings, Error> {
     let goal = Goal {
         mode: Mode::Produce,
@@ -146,27 +145,27 @@ fn search(options: &Options, goal: Goal) -> Result<Findings, Error> {
     })
 }
 
-/// One run of a mode.
+/// Executes one run of a workload.
 fn one(mode: Mode, options: &Options, name: &str) -> Result<Entry, Error> {
-    let follows = options.checks.verify;
-    if follows && !mode.sends(options) {
+    let verifies = options.checks.verify;
+    if verifies && !mode.sends(options) {
         return Err(Error::Arguments(
-            "--verify follows messages that this run sends; use it with produce, e2e or mixed".to_owned(),
+            "--verify checks only messages that this run sends; use it with produce, e2e or mixed".to_owned(),
         ));
     }
     let progress = Progress::of(&options.output, name);
     if let Mode::CatchUp { backlog } = mode {
-        pile_up(options, backlog, &progress)?;
+        fill_backlog(options, backlog, &progress)?;
     }
     let plan = Plan {
         options: options.clone(),
         sends: mode.sends(options),
         reads: mode.reads(),
-        follows,
+        verifies,
         lag: mode.lag(),
     };
     let mut measured = run(plan, progress)?;
-    measured.leads_with_delivery = matches!(mode, Mode::EndToEnd | Mode::Mix(_));
+    measured.delivery_is_primary = matches!(mode, Mode::EndToEnd | Mode::Mix(_));
     Ok(Entry {
         name: name.to_owned(),
         mode: mode.name(),
@@ -176,7 +175,7 @@ fn one(mode: Mode, options: &Options, name: &str) -> Result<Entry, Error> {
 }
 
 /// Sends the messages that a catch-up run will read.
-fn pile_up(options: &Options, backlog: u64, progress: &Progress) -> Result<(), Error> {
+fn fill_backlog(options: &Options, backlog: u64, progress: &Progress) -> Result<(), Error> {
     if backlog == 0 {
         return Ok(());
     }
@@ -190,14 +189,14 @@ fn pile_up(options: &Options, backlog: u64, progress: &Progress) -> Result<(), E
         options: before,
         sends: true,
         reads: None,
-        follows: false,
+        verifies: false,
         lag: None,
     };
-    let piled = run(plan, progress.clone())?;
-    match piled.total.causes().next() {
+    let filled = run(plan, progress.clone())?;
+    match filled.total.causes().next() {
         None => Ok(()),
         Some((cause, count)) => Err(Error::Arguments(format!(
-            "the backlog could not be sent: {count} requests ended with {cause}"
+            "failed to send the backlog: {count} requests failed with {cause}"
         ))),
     }
 }

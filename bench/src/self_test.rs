@@ -1,5 +1,5 @@
-//! What this machine can do at best, measured in a few seconds: its disk and its loopback. Figures of a run are told in
-//! percent of it.
+//! Measures the limits of this machine's disk and loopback interface in a few seconds. The throughput of a run can be
+//! reported as a percentage of them.
 
 use crate::error::Error;
 use crate::measure::number;
@@ -11,40 +11,40 @@ use std::net::{TcpListener, TcpStream};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-/// How long each part lasts.
+/// Length of each of the four measurements.
 const SPAN: Duration = Duration::from_secs(1);
-/// Bytes of a large write, and of a chunk over loopback.
+/// Size of each sequential write, to the disk or to loopback.
 const CHUNK: usize = 1024 * 1024;
-/// Bytes that are written at most, so that a fast disk is not filled.
+/// Maximum bytes written, so that a fast disk does not fill up.
 const WRITE_MAX: u64 = 2 * 1024 * 1024 * 1024;
-/// Bytes of a small write that is synced.
+/// Size of each synced write.
 const PAGE: usize = 4096;
-/// Bytes of a ping.
+/// Size of each round-trip message.
 const PING: usize = 1024;
 
-/// The machine's ceilings.
+/// The measured limits of the machine.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize)]
 pub struct Ceilings {
-    /// Sequential writing, synced at the end: megabytes a second.
+    /// Sequential writes with one sync at the end.
     pub disk_write_mb_per_second: f64,
-    /// Writes of 4 KiB, each synced, by one thread: a second.
+    /// Writes of 4 KiB from one thread, each followed by a sync.
     pub disk_syncs_per_second: f64,
-    /// One stream over loopback: megabytes a second.
+    /// Throughput of one connection.
     pub loopback_mb_per_second: f64,
-    /// Round trips of 1 KiB over one connection of loopback: a second.
+    /// Round trips of 1 KiB on one connection.
     pub loopback_round_trips_per_second: f64,
 }
 
 impl Ceilings {
-    /// For people or programs.
+    /// Formats the limits as a table or as JSON.
     #[must_use]
     pub fn text(&self, format: Format) -> String {
         if format == Format::Json {
-            return serde_json::to_string_pretty(self).expect("figures are always JSON") + "\n";
+            return serde_json::to_string_pretty(self).expect("numbers always serialize to JSON") + "\n";
         }
         format!(
-            "{:<28}{:.0} MB/s\n{:<28}{:.0} a second\n{:<28}{:.0} MB/s\n{:<28}{:.0} a second\n",
-            "disk, sequential writing",
+            "{:<28}{:.0} MB/s\n{:<28}{:.0} per second\n{:<28}{:.0} MB/s\n{:<28}{:.0} per second\n",
+            "disk, sequential writes",
             self.disk_write_mb_per_second,
             "disk, synced 4 KiB writes",
             self.disk_syncs_per_second,
@@ -56,14 +56,14 @@ impl Ceilings {
     }
 }
 
-/// Measures the disk that holds `directory`, and loopback; some 4 s.
+/// Measures the disk that holds `directory`, and loopback. Takes about 4 s.
 ///
 /// # Errors
-/// When there is no room or no port.
+/// When the test file cannot be written, or a loopback connection fails.
 pub fn measure(directory: &Path) -> Result<Ceilings, Error> {
     let path = directory.join(format!("mqbench-self-test-{}", std::process::id()));
     let disk = File::create_new(&path).and_then(|mut file| Ok((write_rate(&mut file)?, sync_rate(&mut file)?)));
-    // The file may be missing if it could not be made.
+    // The file does not exist if its creation failed.
     let _removed = std::fs::remove_file(&path);
     let (written, synced) = disk.map_err(|error| Error::file(&path, error))?;
     Ok(Ceilings {
@@ -82,7 +82,7 @@ fn write_rate(file: &mut File) -> io::Result<f64> {
         file.write_all(&chunk)?;
         written += CHUNK as u64;
     }
-    // Without it this would measure the memory.
+    // Without the sync, this would measure the page cache.
     file.sync_data()?;
     Ok(number(written) / 1e6 / start.elapsed().as_secs_f64())
 }
@@ -99,7 +99,7 @@ fn sync_rate(file: &mut File) -> io::Result<f64> {
     Ok(number(syncs) / start.elapsed().as_secs_f64())
 }
 
-/// Two ends of a connection over loopback.
+/// Returns both ends of a new loopback connection.
 fn pair() -> io::Result<(TcpStream, TcpStream)> {
     let listener = TcpListener::bind("127.0.0.1:0")?;
     let near = TcpStream::connect(listener.local_addr()?)?;
@@ -123,7 +123,7 @@ fn stream_rate() -> io::Result<f64> {
         sent += CHUNK as u64;
     }
     drop(near);
-    // It has read all that was sent.
+    // The reader exits once it has received all data.
     let _ended = reader.join();
     Ok(number(sent) / 1e6 / start.elapsed().as_secs_f64())
 }
@@ -153,22 +153,22 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_ceiling_is_measured_and_nothing_stays_behind() {
+    fn every_ceiling_is_measured_and_the_test_file_is_deleted() {
         let directory = tempfile::tempdir().unwrap();
         let ceilings = measure(directory.path()).unwrap();
-        for figure in [
+        for value in [
             ceilings.disk_write_mb_per_second,
             ceilings.disk_syncs_per_second,
             ceilings.loopback_mb_per_second,
             ceilings.loopback_round_trips_per_second,
         ] {
-            assert!(figure.is_finite() && figure > 0.0, "{ceilings:?}");
+            assert!(value.is_finite() && value > 0.0, "{ceilings:?}");
         }
         assert_eq!(std::fs::read_dir(directory.path()).unwrap().count(), 0);
     }
 
     #[test]
-    fn a_folder_that_is_not_there_is_named() {
+    fn the_error_names_a_missing_directory() {
         let error = measure(Path::new("/nonexistent-folder")).unwrap_err().to_string();
         assert!(error.contains("/nonexistent-folder"), "{error}");
     }

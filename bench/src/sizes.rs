@@ -1,30 +1,29 @@
-//! Sizes of bodies: one size, a range, or a histogram.
+//! Distributions of body sizes: fixed, uniform or weighted.
 //!
 //! ```text
 //! 1024                    every body has 1,024 bytes
-//! 100..2000               every size from 100 to 2,000 is as likely as any other
-//! 128:80,1024:15,65536:5  80 of 100 have 128 bytes, 15 have 1,024, 5 have 65,536
+//! 100..2000               uniformly distributed from 100 to 2,000 bytes
+//! 128:80,1024:15,65536:5  80% have 128 bytes, 15% have 1,024 and 5% have 65,536
 //! ```
 
 use std::fmt;
 use std::str::FromStr;
 
-/// Largest body that may be asked for, in bytes: a frame holds 16 MiB.
+/// Maximum body size in bytes. A frame holds at most 16 MiB.
 pub const SIZE_MAX: usize = 15 * 1024 * 1024;
 
-/// Sizes of bodies, in bytes.
+/// A distribution of body sizes, in bytes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Sizes {
-    /// One for all.
     Constant(usize),
-    /// From the first to the second, both included.
+    /// Uniform, including both bounds.
     Range(usize, usize),
-    /// Size and the sum of the weights up to it; the last sum is the whole.
+    /// Sizes with their cumulative weights. The last weight is the total.
     Histogram(Vec<(usize, u64)>),
 }
 
 impl Sizes {
-    /// A size; `random` is a uniformly random number.
+    /// Picks a size. `random(n)` must return a uniformly distributed number below `n`.
     #[must_use]
     pub fn pick(&self, random: impl FnOnce(u64) -> u64) -> usize {
         match self {
@@ -36,13 +35,13 @@ impl Sizes {
             Sizes::Histogram(bins) => {
                 let whole = bins.last().map_or(0, |(_size, sum)| *sum);
                 let drawn = random(whole);
-                let place = bins.partition_point(|(_size, sum)| *sum <= drawn);
-                bins.get(place).map_or(0, |(size, _sum)| *size)
+                let index = bins.partition_point(|(_size, sum)| *sum <= drawn);
+                bins.get(index).map_or(0, |(size, _sum)| *size)
             }
         }
     }
 
-    /// The largest.
+    /// Returns the largest possible size.
     #[must_use]
     pub fn max(&self) -> usize {
         match self {
@@ -62,14 +61,14 @@ impl FromStr for Sizes {
             let bins = text.split(',').map(|bin| {
                 let (size, weight) = bin
                     .split_once(':')
-                    .ok_or_else(|| format!("{bin} is no SIZE:WEIGHT, as in 128:80,1024:20"))?;
+                    .ok_or_else(|| format!("{bin} is not a SIZE:WEIGHT pair; write, for example, 128:80,1024:20"))?;
                 let weight: u64 = number(weight)?;
                 sum = sum.checked_add(weight).ok_or("the weights are too large")?;
                 Ok((number(size)?, sum))
             });
             let bins = bins.collect::<Result<Vec<(usize, u64)>, String>>()?;
             if sum == 0 {
-                return Err("all weights are 0, so no size can be drawn".to_owned());
+                return Err("all weights are 0; at least one must be positive".to_owned());
             }
             Sizes::Histogram(bins)
         } else if let Some((least, most)) = text.split_once("..") {
@@ -83,7 +82,7 @@ impl FromStr for Sizes {
         };
         if sizes.max() > SIZE_MAX {
             return Err(format!(
-                "{} bytes do not fit a frame; at most {SIZE_MAX} do",
+                "{} bytes do not fit in a frame; use at most {SIZE_MAX}",
                 sizes.max()
             ));
         }
@@ -94,7 +93,7 @@ impl FromStr for Sizes {
 fn number<N: FromStr>(text: &str) -> Result<N, String> {
     text.trim()
         .parse()
-        .map_err(|_error| format!("{text} is no whole number; sizes are 1024, 100..2000 or 128:80,1024:20"))
+        .map_err(|_error| format!("{text} is not an integer; write, for example, 1024, 100..2000 or 128:80,1024:20"))
 }
 
 impl fmt::Display for Sizes {
@@ -104,8 +103,8 @@ impl fmt::Display for Sizes {
             Sizes::Range(least, most) => write!(f, "{least}..{most}"),
             Sizes::Histogram(bins) => {
                 let mut before = 0;
-                for (place, (size, sum)) in bins.iter().enumerate() {
-                    let comma = if place == 0 { "" } else { "," };
+                for (index, (size, sum)) in bins.iter().enumerate() {
+                    let comma = if index == 0 { "" } else { "," };
                     write!(f, "{comma}{size}:{}", sum - before)?;
                     before = *sum;
                 }
@@ -127,13 +126,13 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_size_is_refused_with_the_reason() {
+    fn an_invalid_size_is_rejected_with_the_reason() {
         for (text, why) in [
-            ("x", "no whole number"),
+            ("x", "not an integer"),
             ("9..3", "write 3..9"),
             ("5:0", "all weights are 0"),
             ("5:1,7", "SIZE:WEIGHT"),
-            ("99999999", "fit a frame"),
+            ("99999999", "fit in a frame"),
         ] {
             let error = text.parse::<Sizes>().unwrap_err();
             assert!(error.contains(why), "{text}: {error}");

@@ -1,17 +1,17 @@
-//! Following every message: what was acknowledged against what can be read, by the queue checker.
+//! `--verify`: uses the queue checker to compare the acknowledged messages with those that can be read back.
 //!
-//! While messages are sent, each body carries who sent it, its number and a checksum over all of it, and a ledger keeps what
-//! was answered: 32 bytes a message. When the run is over, every queue is read from where it ended before the run to
-//! where it ends now, and the checker compares. Nobody else may send to the topics meanwhile.
+//! Each body carries its producer ID, a sequence number and a checksum. A ledger records the outcome of each send, in
+//! 32 bytes per message. After the run, every queue is read from its previous end offset to its current one, and the
+//! checker compares the two histories. No other producer may send to the topics during the run.
 
-use crate::compose::{DUE_SIZE, Turn};
+use crate::channel;
+use crate::compose::{DUE_SIZE, SendContext};
 use crate::consume::all_queues;
 use crate::error::Error;
-use crate::lane;
 use crate::options::Options;
 use crate::run::no_files;
 use bytes::Bytes;
-use checker::body::{self, Joint, name_checksum};
+use checker::body::{self, CrcCombiner, name_checksum};
 use checker::{Cause, History, Identity, MessageId, Outcome, Poll, QueueIndex, ReaderIndex, Report, Target};
 use client::{PullConsumer, PullOptions, RouteQueue, SendStatus};
 use protocol::frame::Frame;
@@ -24,14 +24,14 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// Pulls that may fail one after the other before reading back is given up.
+/// Reading a queue is abandoned after this many consecutive failed pulls.
 const FAILURES_MAX: u32 = 20;
-/// Pause after a pull that failed.
+/// The pause after a failed pull.
 const PAUSE: Duration = Duration::from_millis(250);
-/// Messages that a pull may bring.
+/// Maximum messages per pull.
 const PULL_MAX: i32 = 64;
 
-/// A queue by its names, that other threads may have.
+/// Identifies a queue with owned strings, so that it can be sent to other threads.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 struct QueueName {
     broker: String,
@@ -49,30 +49,30 @@ impl QueueName {
     }
 
     fn in_history(&self, history: &mut History) -> QueueIndex {
-        // A broker that names a negative queue is caught as one that names a wrong one.
+        // A negative queue ID from the broker is reported as a wrong queue.
         let queue_id = u32::try_from(self.queue_id).unwrap_or(u32::MAX);
         history.queue(&self.broker, &self.topic, queue_id)
     }
 }
 
-/// What became of a message.
+/// The outcome of one send.
 #[derive(Clone, Copy, Debug)]
 struct Sent {
     began_ns: u64,
     ended_ns: u64,
-    /// [`UNKNOWN`] until it is acknowledged.
+    /// [`UNKNOWN`] until the message is acknowledged.
     queue_offset: u64,
-    /// Number of its queue in the ledger.
+    /// Index of the message's queue in the ledger.
     queue: u32,
     sharding_key: u32,
 }
 
 const NO_KEY: u32 = u32::MAX;
 const UNKNOWN: u64 = u64::MAX;
-/// Messages in a page of the ledger: one that grows as a whole would be copied again and again while the run is measured.
+/// Messages per ledger page. A single growing vector would be copied repeatedly during the measurement.
 const PAGE: usize = 8192;
 
-/// The ledger's messages by their numbers.
+/// The ledger's entries, indexed by sequence number.
 #[derive(Debug, Default)]
 struct Pages(Vec<Vec<Sent>>);
 
@@ -97,37 +97,37 @@ impl Pages {
     }
 }
 
-/// A request under way: its messages are neighbours in the ledger.
+/// The ledger entries of one in-flight request, which are contiguous.
 #[derive(Clone, Copy, Debug)]
-pub struct Mark {
+pub struct MessageRange {
     first: usize,
     count: usize,
 }
 
-/// Numbers the messages of one event loop and keeps what becomes of them.
+/// Numbers the messages of one event loop and records their outcomes.
 #[derive(Debug)]
 pub struct Stamps {
     producer: u32,
     run: u64,
     sent: Pages,
-    /// Messages that were given to a request already.
+    /// The number of messages already assigned to a request.
     taken: usize,
     queues: Vec<(QueueName, u32)>,
-    /// Queues by the addresses of their names, which live as long as the route, and their number.
+    /// Indexes into `queues`, keyed by queue ID and the addresses of the names, which live as long as the route.
     known: HashMap<(usize, usize, i32), u32>,
-    joint: Option<Rc<Joint>>,
+    combiner: Option<Rc<CrcCombiner>>,
 }
 
-/// What of a body lies behind its begin.
+/// The part of a body after its header and timestamp.
 #[derive(Clone, Copy, Debug)]
-pub enum Rest<'a> {
-    /// The bytes, of a size that has a [joint](Stamps::joint), and the CRC32 of those behind the first [`Stamps::READ`].
-    Known(&'a Joint, &'a [u8], u32),
+pub enum Tail<'a> {
+    /// A [combiner](Stamps::combiner) for this size, the bytes, and their CRC32 without the first [`Stamps::READ`].
+    Known(&'a CrcCombiner, &'a [u8], u32),
     /// Bytes of any size.
     Bytes(&'a [u8]),
 }
 
-/// What one event loop knows of its messages.
+/// The recorded sends of one event loop.
 #[derive(Debug)]
 pub struct Ledger {
     producer: u32,
@@ -135,20 +135,20 @@ pub struct Ledger {
     queues: Vec<(QueueName, u32)>,
 }
 
-/// Where every queue ended before the run.
+/// The end offset of every queue before the run, as (broker, topic, queue ID, offset).
 pub type Ends = Vec<(String, String, i32, i64)>;
 
 impl Stamps {
-    /// Bytes that a body needs at least: the checker's header, and when the message was due.
+    /// Minimum body size: the checker's header and the scheduled send time.
     pub const SIZE_MIN: usize = body::HEADER_BYTES + DUE_SIZE;
-    /// Bytes of the rest that are read for each checksum.
-    pub const READ: usize = body::BEGIN_BYTES - DUE_SIZE;
+    /// Leading bytes of the tail that are hashed for every message, even if the tail's checksum is cached.
+    pub const READ: usize = body::PREFIX_BYTES - DUE_SIZE;
 
-    /// Of event loop `index` in run `run`.
+    /// Creates the state for event loop `index` of run `run`.
     #[must_use]
     pub fn new(run: u64, index: usize) -> Stamps {
-        // Other runs' messages must not be mistaken for ours: 20 bits of the run, 12 of the loop.
-        #[expect(clippy::cast_possible_truncation, reason = "the low bits are wanted")]
+        // 20 bits of the run ID and 12 of the loop index, so that messages of other runs are not mistaken for ours.
+        #[expect(clippy::cast_possible_truncation, reason = "only the low bits are used")]
         let producer = (run as u32) << 12 | (index as u32 & 0xfff);
         Stamps {
             producer,
@@ -157,23 +157,25 @@ impl Stamps {
             taken: 0,
             queues: Vec::new(),
             known: hash_map(),
-            joint: None,
+            combiner: None,
         }
     }
 
-    /// For rests of this size that need not be read again once their checksum is known: the first size that is asked for,
-    /// since nearly all loads have one alone.
-    pub fn joint(&mut self, size: usize) -> Option<Rc<Joint>> {
-        let behind = size.checked_sub(Stamps::READ)?;
-        let joint = self.joint.get_or_insert_with(|| Rc::new(Joint::new(behind)));
-        (joint.size() == behind).then(|| Rc::clone(joint))
+    /// Returns a combiner that avoids rehashing tails of `size` bytes. Only the first requested size gets one, because
+    /// most workloads use a single size.
+    pub fn combiner(&mut self, size: usize) -> Option<Rc<CrcCombiner>> {
+        let suffix_size = size.checked_sub(Stamps::READ)?;
+        let combiner = self
+            .combiner
+            .get_or_insert_with(|| Rc::new(CrcCombiner::new(suffix_size)));
+        (combiner.size() == suffix_size).then(|| Rc::clone(combiner))
     }
 
-    /// The begin of the next message's body.
-    pub fn stamp(&mut self, queue: &RouteQueue, turn: Turn, rest: Rest<'_>) -> Bytes {
+    /// Records the next message and returns the start of its body.
+    pub fn stamp(&mut self, queue: &RouteQueue, context: SendContext, rest: Tail<'_>) -> Bytes {
         let number = self.number_of(queue);
         let topic = self.queues.get(number as usize).map_or(0, |(_name, topic)| *topic);
-        let sharding_key = turn.key.and_then(|key| u32::try_from(key).ok());
+        let sharding_key = context.key.and_then(|key| u32::try_from(key).ok());
         let identity = Identity {
             id: MessageId {
                 producer: self.producer,
@@ -184,7 +186,7 @@ impl Stamps {
             properties: 0,
         };
         self.sent.push(Sent {
-            began_ns: turn.now.as_nanos(),
+            began_ns: context.now.as_nanos(),
             ended_ns: 0,
             queue_offset: UNKNOWN,
             queue: number,
@@ -193,18 +195,18 @@ impl Stamps {
         let mut due = [0; DUE_SIZE];
         let (run_part, due_part) = due.split_at_mut(DUE_SIZE / 2);
         run_part.copy_from_slice(&self.run.to_be_bytes());
-        due_part.copy_from_slice(&turn.due.as_nanos().to_be_bytes());
+        due_part.copy_from_slice(&context.due.as_nanos().to_be_bytes());
         let mut head = [0; Stamps::SIZE_MIN];
         let (header_part, due_part) = head.split_at_mut(body::HEADER_BYTES);
         let header = match rest {
-            Rest::Known(joint, bytes, checksum) => {
-                let mut begin = [0; body::BEGIN_BYTES];
+            Tail::Known(combiner, bytes, checksum) => {
+                let mut begin = [0; body::PREFIX_BYTES];
                 let (due_part, read_part) = begin.split_at_mut(DUE_SIZE);
                 due_part.copy_from_slice(&due);
                 read_part.copy_from_slice(&bytes[..Stamps::READ]);
-                body::header_before(&identity, &begin, joint, checksum)
+                body::header_with_suffix(&identity, &begin, combiner, checksum)
             }
-            Rest::Bytes(bytes) => body::header(&identity, &[&due, bytes]),
+            Tail::Bytes(bytes) => body::header(&identity, &[&due, bytes]),
         };
         header_part.copy_from_slice(&header);
         due_part.copy_from_slice(&due);
@@ -221,30 +223,30 @@ impl Stamps {
         })
     }
 
-    /// The messages that were stamped since the last call went out as one request.
-    pub fn sent(&mut self) -> Mark {
+    /// Groups the messages stamped since the previous call into one request.
+    pub fn sent(&mut self) -> MessageRange {
         let first = std::mem::replace(&mut self.taken, self.sent.len());
-        Mark {
+        MessageRange {
             first,
             count: self.sent.len() - first,
         }
     }
 
-    /// A request was answered. Without `SEND_OK` nobody can know whether its messages are stored.
-    pub fn answered(&mut self, mark: Mark, now: Instant, answer: Option<&Frame>) {
-        let stored = answer.filter(|answer| SendStatus::of(answer.response_code()) == Some(SendStatus::Ok));
-        // Of all the fields only this one is needed, and reading all costs as much as the checksum.
-        let offset = stored.and_then(|answer| answer.ext().number::<u64>("queueOffset"));
+    /// Records the response to a request. Without `SEND_OK`, it is unknown whether the messages were stored.
+    pub fn on_response(&mut self, range: MessageRange, now: Instant, response: Option<&Frame>) {
+        let stored = response.filter(|response| SendStatus::of(response.response_code()) == Some(SendStatus::Ok));
+        // Decoding the whole header would cost as much as the checksum, and only this field is needed.
+        let offset = stored.and_then(|response| response.ext().number::<u64>("queueOffset"));
         let Some(first_offset) = offset else { return };
-        for place in 0..mark.count {
-            if let Some(sent) = self.sent.get_mut(mark.first + place) {
-                sent.queue_offset = first_offset + place as u64;
+        for position in 0..range.count {
+            if let Some(sent) = self.sent.get_mut(range.first + position) {
+                sent.queue_offset = first_offset + position as u64;
                 sent.ended_ns = now.as_nanos();
             }
         }
     }
 
-    /// What is known when the loop has ended.
+    /// Returns the ledger once the event loop has finished.
     #[must_use]
     pub fn into_ledger(self) -> Ledger {
         Ledger {
@@ -281,22 +283,22 @@ impl Ledger {
     }
 }
 
-/// What following every message has shown.
+/// The result of verification.
 #[derive(Clone, Debug, Serialize)]
 pub struct Verdict {
     /// Messages that were sent.
     pub sent: u64,
-    /// Of these, answered with `SEND_OK`.
+    /// Sent messages that received `SEND_OK`.
     pub acknowledged: u64,
-    /// Of these, without an answer that says so.
+    /// Sent messages that did not receive `SEND_OK`.
     pub unknown: u64,
     /// Messages that were read back.
     pub read: u64,
-    /// Messages that are stored more often than they were sent; allowed only where a send was repeated.
+    /// Extra copies of messages. They are allowed only after a retried send.
     pub duplicates: u64,
-    /// What is wrong, and how often.
+    /// Violation counts by class.
     pub violations: BTreeMap<String, u64>,
-    /// The first few of each, with queue and offset.
+    /// The first few violations of each class, with queue and offset.
     pub examples: Vec<String>,
     /// Queues that could not be read to their end.
     pub unread: Vec<String>,
@@ -323,13 +325,13 @@ impl Verdict {
         }
     }
 
-    /// Whether nothing is wrong and everything was looked at.
+    /// Whether all queues were read completely and no violation was found.
     #[must_use]
     pub fn is_good(&self) -> bool {
         self.violations.is_empty() && self.unread.is_empty()
     }
 
-    /// For people.
+    /// Formats the verdict for the report.
     #[must_use]
     pub fn lines(&self) -> Vec<String> {
         let mut lines = vec![format!(
@@ -340,9 +342,9 @@ impl Verdict {
             self.read,
             self.seconds,
             if self.is_good() {
-                "nothing lost, doubled, reordered or changed"
+                "nothing lost, duplicated, reordered or modified"
             } else {
-                "WRONG"
+                "FAILED"
             }
         )];
         lines.extend(
@@ -356,12 +358,12 @@ impl Verdict {
     }
 }
 
-/// Where every queue of the run's topics ends now.
+/// Returns the current end offset of every queue of the run's topics.
 ///
 /// # Errors
-/// When a broker does not tell.
+/// When a request to a name server or broker fails.
 pub async fn ends(options: &Options) -> Result<Ends, Error> {
-    let client = lane::client(&options.namesrv)?;
+    let client = channel::client(&options.namesrv)?;
     let consumer = PullConsumer::new(&client, &options.group);
     let mut ends = Ends::new();
     for (queue, _address) in all_queues(&client, options).await? {
@@ -372,10 +374,10 @@ pub async fn ends(options: &Options) -> Result<Ends, Error> {
     Ok(ends)
 }
 
-/// Reads back what a run has sent and compares.
+/// Reads back the messages of a run and compares them with the ledgers.
 ///
 /// # Errors
-/// When the queues cannot be found any more.
+/// When the route lookup fails.
 pub fn check(options: &Options, ledgers: Vec<Ledger>, begins: &Ends) -> Result<Verdict, Error> {
     let began = Instant::now();
     let mut history = History::new();
@@ -387,8 +389,8 @@ pub fn check(options: &Options, ledgers: Vec<Ledger>, begins: &Ends) -> Result<V
     Ok(Verdict::of(&history.check(), unread, began))
 }
 
-/// Reading back, by one reader that takes everything.
-struct Back {
+/// Reads back all queues, as a single unfiltered reader.
+struct ReadBack {
     consumer: PullConsumer,
     history: RefCell<History>,
     reader: ReaderIndex,
@@ -396,10 +398,10 @@ struct Back {
 }
 
 async fn read_back(options: Options, begins: Ends, mut history: History) -> Result<(History, Vec<String>), Error> {
-    let client = lane::client(&options.namesrv)?;
+    let client = channel::client(&options.namesrv)?;
     let reader = history.reader(&options.group, true);
     history.drain_began();
-    let back = Rc::new(Back {
+    let read_back_state = Rc::new(ReadBack {
         consumer: PullConsumer::new(&client, &options.group),
         history: RefCell::new(history),
         reader,
@@ -423,22 +425,22 @@ async fn read_back(options: Options, begins: Ends, mut history: History) -> Resu
         .into_iter()
         .map(|(queue, _address)| {
             let name = QueueName::of(&queue);
-            // A queue that was not there before begins at its first message.
+            // A queue that was created during the run starts at offset 0.
             let begin = begins.get(&name).copied().unwrap_or(0);
             (queue, name, begin)
         });
     let tasks: Vec<_> = queues
-        .map(|(queue, name, begin)| runtime::spawn(Rc::clone(&back).read_queue(queue, name, begin)))
+        .map(|(queue, name, begin)| runtime::spawn(Rc::clone(&read_back_state).read_queue(queue, name, begin)))
         .collect();
     for task in tasks {
         task.await;
     }
-    let history = back.history.take();
-    let unread = back.unread.take();
+    let history = read_back_state.history.take();
+    let unread = read_back_state.unread.take();
     Ok((history, unread))
 }
 
-impl Back {
+impl ReadBack {
     async fn read_queue(self: Rc<Self>, queue: RouteQueue, name: QueueName, begin: i64) {
         let index = name.in_history(&mut self.history.borrow_mut());
         let (mut next, mut failures) = (begin, 0);
@@ -455,7 +457,7 @@ impl Back {
                         self.history.borrow_mut().drained(index, end);
                         return;
                     }
-                    // A broker that does not move on would be read for ever.
+                    // Count a pull without progress as a failure, or this loop would never end.
                     failures = if after > next { 0 } else { failures + 1 };
                     next = after;
                 }
@@ -464,20 +466,23 @@ impl Back {
                     if failures < FAILURES_MAX {
                         runtime::sleep(PAUSE).await;
                     } else {
-                        self.give_up(&name, next, &error.to_string());
+                        self.abandon(&name, next, &error.to_string());
                         return;
                     }
                 }
             }
             if failures >= FAILURES_MAX {
-                self.give_up(&name, next, "the broker does not move on");
+                self.abandon(&name, next, "pulls do not advance the offset");
                 return;
             }
         }
     }
 
-    fn give_up(&self, name: &QueueName, next: i64, why: &str) {
-        let text = format!("{}/{}/{} from {next} on: {why}", name.broker, name.topic, name.queue_id);
+    fn abandon(&self, name: &QueueName, next: i64, why: &str) {
+        let text = format!(
+            "{}/{}/{} from offset {next}: {why}",
+            name.broker, name.topic, name.queue_id
+        );
         self.unread.borrow_mut().push(text);
     }
 
@@ -517,7 +522,7 @@ impl Back {
     }
 }
 
-/// How far a pull has come.
+/// The next offset and the queue's end offset, from a pull response.
 struct Pulled {
     next: i64,
     end: i64,

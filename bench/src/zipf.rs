@@ -1,14 +1,14 @@
-//! Zipf's law over topics: the topic of rank r is drawn with a probability in proportion to 1 / r^s.
+//! Zipf distribution over topics: the topic of rank r is chosen with a probability proportional to 1 / r^s.
 
-/// Which of `n` things comes next.
+/// Picks indexes with a Zipf distribution.
 #[derive(Clone, Debug)]
 pub struct Zipf {
-    /// Sums of the probabilities up to each thing; the last is 1.
+    /// Cumulative probabilities. The last is 1.
     sums: Vec<f64>,
 }
 
 impl Zipf {
-    /// Over `count` things with exponent `exponent`; 0 makes all alike.
+    /// Creates a distribution over `count` indexes. An exponent of 0 makes it uniform.
     #[must_use]
     pub fn new(count: usize, exponent: f64) -> Zipf {
         #[expect(clippy::cast_precision_loss, reason = "there are fewer topics than 2^52")]
@@ -24,7 +24,7 @@ impl Zipf {
         Zipf { sums }
     }
 
-    /// A thing, 0 being the most likely; `random` is uniform over all u64.
+    /// Picks an index; 0 is the most likely. `random` must be uniformly distributed over all of `u64`.
     #[must_use]
     pub fn pick(&self, random: u64) -> usize {
         #[expect(clippy::cast_precision_loss, reason = "53 bits are left")]
@@ -43,7 +43,7 @@ mod tests {
         let draws = 100_000_u64;
         let mut counts = [0_u64; 10];
         for number in 0..draws {
-            // Evenly spaced instead of random: the shares come out exact.
+            // Evenly spaced inputs make the proportions exact.
             counts[zipf.pick(number * (u64::MAX / draws))] += 1;
         }
         let harmonic: f64 = (1..=10).map(|rank| 1.0 / f64::from(rank)).sum();
@@ -57,7 +57,7 @@ mod tests {
     }
 
     #[test]
-    fn exponent_zero_makes_all_alike_and_both_ends_are_reached() {
+    fn exponent_zero_is_uniform_and_reaches_both_ends() {
         let zipf = Zipf::new(4, 0.0);
         assert_eq!(
             [0, u64::MAX / 4 + 1, u64::MAX].map(|random| zipf.pick(random)),

@@ -1,4 +1,4 @@
-//! Name server and broker in one, in a thread of the test: it stalls, drops, doubles and swaps as the test wants.
+//! A fake name server and broker on a test thread. It can stall, and can drop, duplicate, swap and corrupt messages.
 
 use bytes::BytesMut;
 use protocol::body::route::{BrokerData, QueueData, TopicRouteData};
@@ -28,29 +28,29 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::channel;
 use std::time::Duration;
 
-/// The broker's name in routes, and so in what a checker says.
+/// The broker's name in routes and in the checker's reports.
 pub(crate) const BROKER: &str = "fake";
 
-/// What is wrong with the broker. Messages are numbered as they come, from 0.
+/// The faults to inject. Messages are numbered from 0, in order of arrival.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Faults {
-    /// From the arrival of this message, it delays all responses to sends for this long.
+    /// After this message arrives, delay all send responses for this long.
     pub(crate) stall: Option<(u64, Duration)>,
-    /// It closes the connection of each of these send requests, numbered from 0, and does not store them.
+    /// Close the connection instead of storing these send requests, which are numbered from 0.
     pub(crate) hang_up: Range<u64>,
-    /// It acknowledges this message and keeps nothing of it.
+    /// Acknowledge this message without storing it.
     pub(crate) drop: Option<u64>,
-    /// It keeps this message twice.
+    /// Store this message twice.
     pub(crate) double: Option<u64>,
-    /// It keeps this message behind the next one of the same queue.
+    /// Store this message after the next one of the same queue.
     pub(crate) swap: Option<u64>,
-    /// It flips a bit of this message's body.
+    /// Flip one bit of this message's body.
     pub(crate) flip: Option<u64>,
-    /// It answers sends with this code instead of SUCCESS.
+    /// Respond to sends with this code instead of SUCCESS.
     pub(crate) code: Option<ResponseCode>,
 }
 
-/// What the broker has seen.
+/// Counters of the fake broker.
 #[derive(Debug, Default)]
 pub(crate) struct Counts {
     /// Committed transactions.
@@ -61,9 +61,9 @@ pub(crate) struct Counts {
     pub(crate) groups: AtomicU64,
 }
 
-/// The running server; it ends with this value.
+/// The running server. Dropping it stops the server.
 pub(crate) struct Fake {
-    /// Address of its name server.
+    /// The name server address.
     pub(crate) namesrv: String,
     pub(crate) counts: Arc<Counts>,
     stop: Option<oneshot::Sender<()>>,
@@ -84,7 +84,7 @@ impl Fake {
                 faults,
                 counts: counted,
                 queues_per_topic: queues,
-                places: RefCell::default(),
+                queue_indexes: RefCell::default(),
                 queues: RefCell::default(),
                 received: Cell::new(0),
                 send_requests: Cell::new(0),
@@ -118,7 +118,7 @@ impl Drop for Fake {
     }
 }
 
-/// A stored message; one that was dropped has its place and no body.
+/// A stored message. A dropped message has an offset but an empty body.
 struct Stored {
     queue_offset: i64,
     body: Vec<u8>,
@@ -130,12 +130,12 @@ struct Node {
     counts: Arc<Counts>,
     queues_per_topic: usize,
     /// The index in `queues` for each topic and queue id.
-    places: RefCell<BTreeMap<(String, i32), usize>>,
+    queue_indexes: RefCell<BTreeMap<(String, i32), usize>>,
     queues: RefCell<Vec<Vec<Stored>>>,
     received: Cell<u64>,
     send_requests: Cell<u64>,
     stall_end: Cell<Option<Instant>>,
-    /// The queue whose last message is to change places with the next.
+    /// The queue whose last message must be swapped with the next.
     swapping: Cell<Option<usize>>,
 }
 
@@ -159,43 +159,43 @@ impl Node {
         })
     }
 
-    fn place(&self, topic: &str, queue_id: i32) -> usize {
-        let mut places = self.places.borrow_mut();
-        *places.entry((topic.to_owned(), queue_id)).or_insert_with(|| {
+    fn queue_index(&self, topic: &str, queue_id: i32) -> usize {
+        let mut queue_indexes = self.queue_indexes.borrow_mut();
+        *queue_indexes.entry((topic.to_owned(), queue_id)).or_insert_with(|| {
             let mut queues = self.queues.borrow_mut();
             queues.push(Vec::new());
             queues.len() - 1
         })
     }
 
-    /// Stores the messages of a request; the queue, and the offset of the first.
+    /// Stores the messages of a request. Returns the queue ID and the offset of the first message.
     fn store(&self, request: &Frame) -> (i32, i64) {
         let header = SendHeader::decode(request.ext()).unwrap();
-        let place = self.place(&header.topic, header.queue_id);
-        let first = self.end(place);
+        let queue_index = self.queue_index(&header.topic, header.queue_id);
+        let first = self.end(queue_index);
         if header.batch {
             for item in BatchItems::new(request.body()) {
-                self.store_one(place, item.unwrap().body);
+                self.store_one(queue_index, item.unwrap().body);
             }
         } else {
-            self.store_one(place, request.body());
+            self.store_one(queue_index, request.body());
         }
         (header.queue_id, first)
     }
 
-    fn end(&self, place: usize) -> i64 {
-        self.queues.borrow()[place]
+    fn end(&self, queue_index: usize) -> i64 {
+        self.queues.borrow()[queue_index]
             .last()
             .map_or(0, |last| last.queue_offset + 1)
     }
 
-    fn store_one(&self, place: usize, body: &[u8]) {
+    fn store_one(&self, queue_index: usize, body: &[u8]) {
         let number = self.received.replace(self.received.get() + 1);
         let is = |fault: Option<u64>| fault == Some(number);
         if let Some((_first, length)) = self.faults.stall.filter(|(first, _length)| *first == number) {
             self.stall_end.set(Some(Instant::now() + length));
         }
-        let queue_offset = self.end(place);
+        let queue_offset = self.end(queue_index);
         let mut body = if is(self.faults.drop) {
             Vec::new()
         } else {
@@ -204,7 +204,7 @@ impl Node {
         if is(self.faults.flip) {
             *body.last_mut().unwrap() ^= 1;
         }
-        let queue = &mut self.queues.borrow_mut()[place];
+        let queue = &mut self.queues.borrow_mut()[queue_index];
         if is(self.faults.double) {
             queue.push(Stored {
                 queue_offset,
@@ -216,18 +216,18 @@ impl Node {
             queue_offset: queue_offset + i64::from(is(self.faults.double)),
             body,
         });
-        if self.swapping.get() == Some(place) {
+        if self.swapping.get() == Some(queue_index) {
             self.swapping.set(None);
             let last = queue.len() - 1;
             let (head, tail) = queue.split_at_mut(last);
             std::mem::swap(&mut head[last - 1].body, &mut tail[0].body);
         }
         if is(self.faults.swap) {
-            self.swapping.set(Some(place));
+            self.swapping.set(Some(queue_index));
         }
     }
 
-    fn answer_send(&self, request: &Frame, (queue_id, queue_offset): (i32, i64), out: &mut BytesMut) {
+    fn write_send_response(&self, request: &Frame, (queue_id, queue_offset): (i32, i64), out: &mut BytesMut) {
         let code = self.faults.code.unwrap_or(ResponseCode::SUCCESS);
         let mut writer = HeaderWriter::response(out, Serialize::Json, code, request.opaque());
         let stored = SendResponse {
@@ -245,7 +245,7 @@ impl Node {
     /// Delays an empty response, so that consumers that expect long polling do not spin.
     fn pull(&self, connection: &Rc<Connection>, request: &Frame) {
         let mut response = BytesMut::new();
-        if self.answer_pull(request, &mut response) {
+        if self.write_pull_response(request, &mut response) {
             connection.reply(|out| out.extend_from_slice(&response));
             return;
         }
@@ -257,17 +257,17 @@ impl Node {
     }
 
     /// Returns whether the response has messages.
-    fn answer_pull(&self, request: &Frame, out: &mut BytesMut) -> bool {
+    fn write_pull_response(&self, request: &Frame, out: &mut BytesMut) -> bool {
         let header = PullHeader::decode(request.ext()).unwrap();
-        let place = self.place(&header.topic, header.queue_id);
-        let end = self.end(place);
+        let queue_index = self.queue_index(&header.topic, header.queue_id);
+        let end = self.end(queue_index);
         let queues = self.queues.borrow();
         let from = usize::try_from(header.queue_offset).unwrap();
         let most = usize::try_from(header.max_msg_nums).unwrap();
-        let given = queues[place].iter().skip(from).take(most);
-        let next = header.queue_offset + i64::try_from(given.len()).unwrap();
+        let selected = queues[queue_index].iter().skip(from).take(most);
+        let next = header.queue_offset + i64::try_from(selected.len()).unwrap();
         let mut records = BytesMut::new();
-        for stored in given.filter(|stored| !stored.body.is_empty()) {
+        for stored in selected.filter(|stored| !stored.body.is_empty()) {
             record(&header.topic, header.queue_id, stored, &mut records);
         }
         let code = if records.is_empty() {
@@ -311,8 +311,8 @@ fn record(topic: &str, queue_id: i32, stored: &Stored, out: &mut BytesMut) {
     fields.encode(out).unwrap();
 }
 
-/// Answers with an offset, or with nothing but a code.
-fn answer(request: &Frame, code: ResponseCode, offset: Option<i64>, out: &mut BytesMut) {
+/// Writes a response with a code and an optional offset.
+fn write_response(request: &Frame, code: ResponseCode, offset: Option<i64>, out: &mut BytesMut) {
     let mut writer = HeaderWriter::response(out, Serialize::Json, code, request.opaque());
     if let Some(offset) = offset {
         writer.put_i64("offset", offset);
@@ -329,19 +329,19 @@ impl Handler for Node {
                     .hang_up
                     .contains(&self.send_requests.replace(self.send_requests.get() + 1))
                 {
-                    connection.close(CloseReason::Ours("the test wants it"));
+                    connection.close(CloseReason::Ours("injected fault"));
                     return;
                 }
-                let mut answer = BytesMut::new();
-                self.answer_send(&request, self.store(&request), &mut answer);
+                let mut response = BytesMut::new();
+                self.write_send_response(&request, self.store(&request), &mut response);
                 match self.stall_end.get().filter(|end| Instant::now() < *end) {
-                    None => connection.reply(|out| out.extend_from_slice(&answer)),
+                    None => connection.reply(|out| out.extend_from_slice(&response)),
                     Some(end) => {
                         self.counts.stalled.fetch_add(1, Ordering::Relaxed);
                         let connection = Rc::clone(connection);
                         runtime::spawn(async move {
                             runtime::sleep_until(end).await;
-                            connection.reply(|out| out.extend_from_slice(&answer));
+                            connection.reply(|out| out.extend_from_slice(&response));
                         });
                     }
                 }
@@ -355,15 +355,15 @@ impl Handler for Node {
             RequestCode::PULL_MESSAGE => self.pull(connection, &request),
             RequestCode::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP => {
                 self.counts.groups.fetch_add(1, Ordering::Relaxed);
-                connection.reply(|out| answer(&request, ResponseCode::SUCCESS, None, out));
+                connection.reply(|out| write_response(&request, ResponseCode::SUCCESS, None, out));
             }
             RequestCode::GET_MIN_OFFSET => {
-                connection.reply(|out| answer(&request, ResponseCode::SUCCESS, Some(0), out));
+                connection.reply(|out| write_response(&request, ResponseCode::SUCCESS, Some(0), out));
             }
             RequestCode::GET_MAX_OFFSET => {
                 let field = |name| request.ext().get(name).unwrap().into_cow();
-                let end = self.end(self.place(&field("topic"), field("queueId").parse().unwrap()));
-                connection.reply(|out| answer(&request, ResponseCode::SUCCESS, Some(end), out));
+                let end = self.end(self.queue_index(&field("topic"), field("queueId").parse().unwrap()));
+                connection.reply(|out| write_response(&request, ResponseCode::SUCCESS, Some(end), out));
             }
             RequestCode::GET_ROUTEINFO_BY_TOPIC => connection.reply(|out| {
                 let body = self.route();
@@ -372,7 +372,7 @@ impl Handler for Node {
                     .unwrap();
                 out.extend_from_slice(&body);
             }),
-            _ => connection.reply(|out| answer(&request, ResponseCode::REQUEST_CODE_NOT_SUPPORTED, None, out)),
+            _ => connection.reply(|out| write_response(&request, ResponseCode::REQUEST_CODE_NOT_SUPPORTED, None, out)),
         }
     }
 }

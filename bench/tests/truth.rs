@@ -1,8 +1,5 @@
-//! Proof that figures and verdicts are true: against a broker whose faults are known.
-#![expect(
-    clippy::unwrap_used,
-    reason = "a test that meets an error it does not expect has failed"
-)]
+//! Checks measurements and verification results against a broker with known faults.
+#![expect(clippy::unwrap_used, reason = "an unexpected error fails the test")]
 
 mod fake;
 mod mix;
@@ -32,8 +29,8 @@ fn produce(fake: &Fake, line: &str) -> Measured {
 
 /// 800 messages, one every 2.5 ms. One connection keeps them in order.
 const SCHEDULE: &str = "--rate 400 --duration 2 --warmup 0 --connections 1";
-/// The message that is due k places after the first stalled one waits at least 500 - 2.5 k ms. The slowest 1% are 8
-/// messages. A slow machine can only increase these times.
+/// The k-th message after the first stalled one waits at least 500 - 2.5 k ms. The slowest 1% are 8 messages.
+/// A slow machine can only increase these times.
 const STALLED_P99_MIN_MS: f64 = 500.0 - 2.5 * 9.0;
 
 /// A broker that sends no responses for 500 ms after message 100 arrives.
@@ -125,11 +122,11 @@ fn delivery_counts_from_when_a_message_was_due_and_nothing_stays_unread() {
     );
     // The broker's born timestamps are 0. No message can be older than the run, however slow the machine is.
     assert!(Duration::from_micros(total.delivery.min()) <= started.elapsed());
-    assert_eq!(measured.headline(total).max(), total.delivery.max());
+    assert_eq!(measured.primary_latency(total).max(), total.delivery.max());
 }
 
 #[test]
-fn reading_ends_when_so_many_messages_are_read() {
+fn consumption_stops_at_the_requested_quantity() {
     let fake = Fake::start(4, Faults::default());
     let _sent = produce(&fake, "--quantity 4000 --connections 2");
     let read = |line: &str| {
@@ -143,9 +140,9 @@ fn reading_ends_when_so_many_messages_are_read() {
     assert_eq!(all.total.received, 4_000);
 }
 
-/// Others read these keys; and a page that needs the network is none that can be kept.
+/// Scripts depend on these JSON keys. The HTML page must work offline, so that it can be archived.
 #[test]
-fn files_hold_what_their_readers_look_for() {
+fn output_files_have_the_expected_content() {
     let fake = Fake::start(2, Faults::default());
     let folder = tempfile::tempdir().unwrap();
     let path = |name: &str| folder.path().join(name).display().to_string();
@@ -182,7 +179,7 @@ fn files_hold_what_their_readers_look_for() {
     assert!(read(&hlog).contains("Tag=response,") && read(&hgrm).contains("#[Max "));
 }
 
-/// What following all of so many messages shows, sent in batches of 100 to two queues.
+/// Sends `quantity` messages to two queues in batches of 100, and returns the result of `--verify`.
 fn verdict(quantity: u64, faults: Faults) -> Verdict {
     let fake = Fake::start(2, faults);
     let line = format!("--quantity {quantity} --batch 100 --size 60 --connections 2 --depth 4 --verify");
@@ -191,11 +188,11 @@ fn verdict(quantity: u64, faults: Faults) -> Verdict {
     verdict
 }
 
-/// Offsets at which a verdict's examples name this class.
+/// Returns the offsets of the verdict's examples of this class.
 fn named(verdict: &Verdict, class: &str) -> Vec<u64> {
     let prefix = format!("{class} in {BROKER}/T/");
-    let behind = verdict.examples.iter().filter_map(|text| text.strip_prefix(&prefix));
-    behind
+    let suffixes = verdict.examples.iter().filter_map(|text| text.strip_prefix(&prefix));
+    suffixes
         .map(|text| {
             let (_queue, rest) = text.split_once(" at ").unwrap();
             rest.split([',', ':']).next().unwrap().parse().unwrap()
@@ -203,9 +200,9 @@ fn named(verdict: &Verdict, class: &str) -> Vec<u64> {
         .collect()
 }
 
-/// What could not go out, since its connection was closed, must not be taken for a part of the next request.
+/// Messages that could not be sent on a closed connection must not be attributed to the next request.
 #[test]
-fn an_outage_makes_errors_and_no_losses() {
+fn an_outage_causes_errors_but_no_losses() {
     let hang_up = 1_000..1_005;
     let fake = Fake::start(
         2,
@@ -228,18 +225,18 @@ fn an_outage_makes_errors_and_no_losses() {
 }
 
 #[test]
-fn a_good_broker_is_called_good() {
+fn a_correct_broker_passes_verification() {
     let verdict = verdict(100_000, Faults::default());
     assert!(verdict.is_good(), "{:#?}", verdict.lines());
     assert_eq!(verdict.read, 100_000);
 }
 
-/// Of a million messages one is dropped, one kept twice, one pair swapped, and one changed by a bit.
+/// Among a million messages, one is dropped, one is duplicated, two are swapped and one has a flipped bit.
 #[test]
-fn what_happens_to_one_message_of_a_million_is_named_with_its_offset() {
+fn a_fault_in_one_message_of_a_million_is_reported_with_its_offset() {
     let faults = Faults {
         drop: Some(333_333),
-        // The last of its batch, so that the answer's offsets are right for all others.
+        // The last message of its batch, so that the offsets in the response stay correct for all others.
         double: Some(555_599),
         swap: Some(777_717),
         flip: Some(999_000),
@@ -254,7 +251,7 @@ fn what_happens_to_one_message_of_a_million_is_named_with_its_offset() {
     assert_eq!(
         offsets.len(),
         3,
-        "one is there twice, two have changed places: {lines:#?}"
+        "one message is duplicated and two are swapped: {lines:#?}"
     );
     let pair = |one: &u64| offsets.iter().any(|other| one.abs_diff(*other) == 1);
     assert_eq!(offsets.iter().filter(|offset| pair(offset)).count(), 2, "{lines:#?}");

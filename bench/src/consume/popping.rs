@@ -1,5 +1,5 @@
-//! Popping: each queue has one pop after the other, and all that one gives is acknowledged in one batch: before the next, or when as many messages
-//! as wanted are in hand.
+//! Pop consumption: each queue has one pop in flight at a time. The messages of a pop are acknowledged in one batch,
+//! either before the next pop or, with `--in-in_flight`, once the number of in-flight messages exceeds the limit.
 
 use super::HOLD;
 use crate::options::Options;
@@ -18,28 +18,28 @@ use std::collections::VecDeque;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// What is in hand of one queue, the oldest first.
+/// The in-flight pops of one queue, oldest first.
 #[derive(Debug, Default)]
-pub(super) struct Hand {
+pub(super) struct InFlight {
     popped: VecDeque<Popped>,
     messages: u64,
 }
 
-impl Hand {
-    pub(super) fn take(&mut self, popped: Popped) {
+impl InFlight {
+    pub(super) fn push(&mut self, popped: Popped) {
         self.messages += popped.messages();
         self.popped.push_back(popped);
     }
 
-    /// What has to be acknowledged for that no more than `most` messages stay.
-    pub(super) fn give(&mut self, most: u64) -> Option<Popped> {
+    /// Removes and returns the oldest pop if more than `most` messages are in flight.
+    pub(super) fn pop_excess(&mut self, most: u64) -> Option<Popped> {
         let first = (self.messages > most).then(|| self.popped.pop_front()).flatten()?;
         self.messages -= first.messages();
         Some(first)
     }
 }
 
-/// Messages that were popped, to be acknowledged.
+/// The data needed to acknowledge the messages of one pop.
 #[derive(Debug)]
 pub(super) struct Popped {
     header: PopMessageResponse,
@@ -52,10 +52,10 @@ impl Popped {
     }
 }
 
-/// Pops from a queue: the records, and what acknowledges them; `None` if nothing came.
+/// Pops from a queue. Returns the records and their receipt, or `None` if the poll timed out.
 ///
 /// # Errors
-/// In words, for the table of failures.
+/// The cause of the failure, as text for the report.
 pub(super) async fn pop(
     connection: &Rc<Connection>,
     queue: &RouteQueue,
@@ -77,27 +77,27 @@ pub(super) async fn pop(
         attempt_id: None,
     };
     let request = connection.request(RequestCode::POP_MESSAGE, |writer| header.encode(writer), Bytes::new());
-    let answer = request.map_err(|error| error.to_string())?.await;
-    let answer = answer.map_err(|error| error.to_string())?;
-    match answer.response_code() {
+    let response = request.map_err(|error| error.to_string())?.await;
+    let response = response.map_err(|error| error.to_string())?;
+    match response.response_code() {
         ResponseCode::SUCCESS => {}
         ResponseCode::POLLING_TIMEOUT => return Ok(None),
-        code => return Err(format!("{code}: {}", answer.remark().unwrap_or_default())),
+        code => return Err(format!("{code}: {}", response.remark().unwrap_or_default())),
     }
-    let header = PopMessageResponse::decode(answer.ext()).map_err(|error| error.to_string())?;
+    let header = PopMessageResponse::decode(response.ext()).map_err(|error| error.to_string())?;
     let texts = PopTexts {
         start_offsets: header.start_offset_info.clone().unwrap_or_default(),
         offsets: header.msg_offset_info.clone().unwrap_or_default(),
         order_counts: String::new(),
     };
     let queues = texts.read().map_err(|error| error.to_string())?;
-    Ok(Some((answer.into_body(), Popped { header, queues })))
+    Ok(Some((response.into_body(), Popped { header, queues })))
 }
 
-/// Acknowledges all that a pop gave.
+/// Acknowledges all messages of one pop.
 ///
 /// # Errors
-/// In words.
+/// The cause of the failure, as text for the report.
 pub(super) async fn acknowledge(
     connection: &Rc<Connection>,
     queue: &RouteQueue,
@@ -123,10 +123,10 @@ pub(super) async fn acknowledge(
         acks: popped.queues.iter().map(ack).collect(),
     };
     let request = connection.request(RequestCode::BATCH_ACK_MESSAGE, |_writer| {}, to_java_json(&body).into());
-    let answer = request.map_err(|error| error.to_string())?.await;
-    let answer = answer.map_err(|error| error.to_string())?;
-    match answer.response_code() {
+    let response = request.map_err(|error| error.to_string())?.await;
+    let response = response.map_err(|error| error.to_string())?;
+    match response.response_code() {
         ResponseCode::SUCCESS => Ok(()),
-        code => Err(format!("{code}: {}", answer.remark().unwrap_or_default())),
+        code => Err(format!("{code}: {}", response.remark().unwrap_or_default())),
     }
 }

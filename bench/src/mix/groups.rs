@@ -1,17 +1,17 @@
 //! The consumer groups of the production mix, on one event loop.
 //!
-//! Each group has its own connections and one task per queue. A queue belongs to the same event loop in all groups. Reading
-//! ends when every group has received as many messages as the broker acknowledged. Held pulls are then abandoned, because
-//! Apache RocketMQ checks their timeouts only every 5 s.
+//! Each group has its own connections and one task per queue. A queue belongs to the same event loop in all groups.
+//! Reading ends when every group has received as many messages as the broker acknowledged. Held pulls are then
+//! abandoned, because Apache RocketMQ checks their timeouts only every 5 s.
 
 use super::history::History;
 use super::{GROUPS, LAGGING, Lag, group_names};
+use crate::channel::{self, Channel, ChannelPool};
 use crate::compose::due_of;
 use crate::consume::all_queues;
 use crate::error::Error;
-use crate::lane::{self, Lane, Lanes};
 use crate::measure::{Recorder, number};
-use crate::run::{ANSWERS_LIMIT, Clock, Shared};
+use crate::run::{Clock, GRACE_PERIOD, Shared};
 use client::{Admin, PullConsumer, PullOptions, RouteQueue};
 use protocol::body::group::SubscriptionGroupConfig;
 use protocol::message::record::Records;
@@ -62,7 +62,7 @@ struct Queue {
     route: RouteQueue,
     address: String,
     /// The connection of each group.
-    lanes: Vec<Rc<Lane>>,
+    channels: Vec<Rc<Channel>>,
     first_offset: i64,
     history: RefCell<History>,
 }
@@ -74,25 +74,25 @@ impl Groups {
     /// When a request or a connection fails.
     pub async fn prepare(shared: Arc<Shared>, index: usize, lag: Lag) -> Result<Groups, Error> {
         let options = &shared.plan.options;
-        let client = lane::client(&options.namesrv)?;
+        let client = channel::client(&options.namesrv)?;
         let names = group_names(options);
         let all = all_queues(&client, options).await?;
         if index == 0 {
             create_groups(&Admin::new(&client), &names, &all).await?;
         }
         let consumers = names.map(|name| PullConsumer::new(&client, &name));
-        let mut pools = [(); GROUPS].map(|()| Lanes::new(options.connections_of(index)));
+        let mut pools = [(); GROUPS].map(|()| ChannelPool::new(options.connections_of(index)));
         let mut queues = Vec::new();
         for (route, address) in all.into_iter().skip(index).step_by(options.loops()) {
-            let mut lanes = Vec::new();
+            let mut channels = Vec::new();
             for pool in &mut pools {
-                lanes.push(pool.next(&address).await?);
+                channels.push(pool.next(&address).await?);
             }
             queues.push(Queue {
                 first_offset: consumers[0].max_offset(&route).await?,
                 route,
                 address,
-                lanes,
+                channels,
                 history: RefCell::default(),
             });
         }
@@ -109,14 +109,14 @@ impl Groups {
     /// Reads until every group has every message, or the time is up. Returns the time of the end.
     pub async fn read(self: Rc<Self>, clock: Clock, recorder: Rc<RefCell<Recorder>>) -> Instant {
         let mut tasks = Vec::new();
-        for place in 0..self.queues.len() {
+        for queue_index in 0..self.queues.len() {
             for group in 0..GROUPS {
-                let reader = Reader::new(&self, group, place, clock, &recorder);
+                let reader = Reader::new(&self, group, queue_index, clock, &recorder);
                 tasks.push(runtime::spawn(reader.read()));
             }
         }
         runtime::sleep_until(clock.window.until).await;
-        let deadline = clock.window.until + ANSWERS_LIMIT;
+        let deadline = clock.window.until + GRACE_PERIOD;
         // An earlier drain would add to the latency of the last measured messages.
         self.wait_for(0..LAGGING, deadline).await;
         self.draining.set(true);
@@ -142,7 +142,7 @@ impl Groups {
 
     fn report_missing(&self, recorder: &mut Recorder) {
         for (group, name) in group_names(&self.shared.plan.options).iter().enumerate() {
-            let cause = format!("not received by group {name} within {ANSWERS_LIMIT:?} of the end");
+            let cause = format!("not received by group {name} within {GRACE_PERIOD:?} of the end");
             recorder.unsent(self.shared.totals.missing(group), &cause);
         }
     }
@@ -167,7 +167,7 @@ async fn create_groups(admin: &Admin, names: &[String], queues: &[(RouteQueue, S
 struct Reader {
     groups: Rc<Groups>,
     group: usize,
-    place: usize,
+    queue_index: usize,
     next_offset: i64,
     options: PullOptions,
     clock: Clock,
@@ -175,12 +175,18 @@ struct Reader {
 }
 
 impl Reader {
-    fn new(groups: &Rc<Groups>, group: usize, place: usize, clock: Clock, recorder: &Rc<RefCell<Recorder>>) -> Reader {
+    fn new(
+        groups: &Rc<Groups>,
+        group: usize,
+        queue_index: usize,
+        clock: Clock,
+        recorder: &Rc<RefCell<Recorder>>,
+    ) -> Reader {
         Reader {
             groups: Rc::clone(groups),
             group,
-            place,
-            next_offset: groups.queues[place].first_offset,
+            queue_index,
+            next_offset: groups.queues[queue_index].first_offset,
             options: PullOptions {
                 max: groups.shared.plan.options.pull_max,
                 hold: HOLD,
@@ -192,7 +198,7 @@ impl Reader {
     }
 
     fn queue(&self) -> &Queue {
-        &self.groups.queues[self.place]
+        &self.groups.queues[self.queue_index]
     }
 
     async fn read(self) {
@@ -215,7 +221,7 @@ impl Reader {
     async fn read_old_messages(mut self) {
         let (lag, pull_max) = (self.groups.lag, self.options.max);
         // The queues are polled at different times, so that the load is even.
-        let phase = number(self.place as u64) / number(self.groups.queues.len() as u64);
+        let phase = number(self.queue_index as u64) / number(self.groups.queues.len() as u64);
         let mut poll_at = self.clock.start + lag.poll_interval().mul_f64(phase);
         loop {
             runtime::sleep_until(poll_at).await;
@@ -242,15 +248,15 @@ impl Reader {
             Err(cause) => {
                 self.recorder.borrow_mut().failed(Instant::now(), &cause);
                 runtime::sleep(RETRY_PAUSE).await;
-                let deadline = self.clock.window.until + ANSWERS_LIMIT;
-                self.queue().lanes[self.group].reopen(deadline).await;
+                let deadline = self.clock.window.until + GRACE_PERIOD;
+                self.queue().channels[self.group].reopen(deadline).await;
             }
         }
     }
 
     async fn try_pull(&self) -> Result<i64, String> {
         let (queue, consumer) = (self.queue(), &self.groups.consumers[self.group]);
-        let connection = queue.lanes[self.group].connection();
+        let connection = queue.channels[self.group].connection();
         let pull = consumer.start_pull(&connection, &queue.route, self.next_offset, &self.options);
         let response = pull.map_err(|error| error.to_string())?.await;
         let response = response.map_err(|error| error.to_string())?;
@@ -265,7 +271,7 @@ impl Reader {
         let mut recorder = self.recorder.borrow_mut();
         let mut messages = 0;
         for record in Records::new(records) {
-            let record = record.map_err(|error| format!("a record cannot be read: {error}"))?;
+            let record = record.map_err(|error| format!("failed to decode a record: {error}"))?;
             recorder.received(now, 1, record.size() as u64);
             // An overloaded broker may still be storing messages of the previous run.
             if let Some(due) = due_of(record.body, shared.number) {

@@ -1,5 +1,4 @@
-//! Ends of transactions: each message is committed as soon as its half is stored, without waiting for what the broker says to that, as Java's client
-//! does it.
+//! Commits transactions as the Java client does: with a one-way request, as soon as the half message is stored.
 
 use bytes::Bytes;
 use client::{Decision, Producer, RouteQueue};
@@ -9,7 +8,7 @@ use protocol::request_code::RequestCode;
 use remoting::Connection;
 use std::rc::Rc;
 
-/// A transaction that is to be committed.
+/// A transaction that is not committed yet.
 #[derive(Debug)]
 pub(super) struct Open {
     pub(super) connection: Rc<Connection>,
@@ -18,17 +17,17 @@ pub(super) struct Open {
 }
 
 impl Open {
-    /// Commits it; `answer` is that to its half.
+    /// Commits the transaction. `response` is the broker's response to the half message.
     ///
     /// # Errors
-    /// In words, for the table of failures.
-    pub(super) fn commit(self, answer: &Frame) -> Result<(), String> {
+    /// The cause of the failure, as text for the report.
+    pub(super) fn commit(self, response: &Frame) -> Result<(), String> {
         let peer = self.connection.peer().to_string();
-        let half = Producer::result(&peer, &self.queue, answer).map_err(|error| error.to_string())?;
+        let half = Producer::result(&peer, &self.queue, response).map_err(|error| error.to_string())?;
         let end = self.producer.end_of(&half, Decision::Commit);
         let end = end.map_err(|error| error.to_string())?;
         let code = RequestCode::END_TRANSACTION;
         let sent = self.connection.notify(code, |writer| end.encode(writer), Bytes::new());
-        sent.map_err(|error| format!("a transaction stays open: {error}"))
+        sent.map_err(|error| format!("failed to commit a transaction: {error}"))
     }
 }

@@ -1,4 +1,4 @@
-//! Files that the tools of HdrHistogram read: interval logs, percentile distributions.
+//! Output for the HdrHistogram tools: interval logs and percentile distributions.
 
 use crate::measure::number;
 use crate::report::Entry;
@@ -9,11 +9,11 @@ use std::fmt::Write;
 use std::io;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-/// An interval log of runs: values in microseconds; tags `response`, `service` and `delivery`, with the run's name in front
-/// if there are several. The column of maxima is in milliseconds.
+/// Encodes an interval log, with values in microseconds and maxima in milliseconds. The tags are `response`, `service`
+/// and `delivery`, prefixed with the run's name if there are several runs.
 ///
 /// # Errors
-/// When a histogram cannot be written; writing to memory, that would be a bug of the format.
+/// When a histogram cannot be serialized. The output goes to memory, so this would be a bug.
 pub fn interval_log(entries: &[Entry]) -> io::Result<Vec<u8>> {
     let began = entries.iter().map(|entry| entry.measured.began_ms).min().unwrap_or(0);
     let base = wall_clock(began);
@@ -48,7 +48,7 @@ pub fn interval_log(entries: &[Entry]) -> io::Result<Vec<u8>> {
     Ok(out)
 }
 
-/// A tag may hold neither blanks nor commas.
+/// Builds a tag, which must not contain spaces or commas.
 fn tag(runs: usize, name: &str, track: &str) -> String {
     if runs < 2 {
         return track.to_owned();
@@ -70,7 +70,7 @@ fn wall_clock(millis: i64) -> SystemTime {
     UNIX_EPOCH + Duration::from_millis(u64::try_from(millis).unwrap_or(0))
 }
 
-/// The percentile distribution, as the Java library prints it; values are divided by `divisor`.
+/// Formats the percentile distribution as the Java library does. Values are divided by `divisor`.
 #[must_use]
 pub fn percentile_distribution(histogram: &Histogram<u64>, divisor: f64) -> String {
     const TICKS_PER_HALF_DISTANCE: u32 = 5;
@@ -110,12 +110,12 @@ pub fn percentile_distribution(histogram: &Histogram<u64>, divisor: f64) -> Stri
     text
 }
 
-/// Sub-buckets for the digits that are kept: the power of two that holds twice 10 to their number.
+/// Returns the sub-bucket count: 2 × 10^digits, rounded up to a power of two.
 fn sub_buckets(histogram: &Histogram<u64>) -> u64 {
     (2 * 10_u64.pow(u32::from(histogram.sigfig()))).next_power_of_two()
 }
 
-/// Buckets that are needed up to the highest value that can be told apart; each doubles the span of the one before.
+/// Returns the number of buckets needed for the highest trackable value. Each bucket doubles the range.
 fn buckets(histogram: &Histogram<u64>) -> u32 {
     let spans = (histogram.high() / sub_buckets(histogram)).max(1);
     spans.ilog2() + 2
@@ -188,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn a_percentile_distribution_has_the_columns_and_the_foot_of_the_java_library() {
+    fn a_percentile_distribution_has_the_format_of_the_java_library() {
         let mut histogram = crate::measure::histogram();
         (1..=1000).for_each(|value| histogram.record(value * 1000).unwrap());
         let text = percentile_distribution(&histogram, 1000.0);

@@ -1,4 +1,4 @@
-//! One page that needs nothing else: no scripts, no fonts, no network. It follows the reader's light or dark setting.
+//! A self-contained HTML report without scripts, fonts or network access. It follows the browser's light or dark theme.
 
 use crate::measure::{number, percentile_ms};
 use crate::report::plot::{Axis, Chart, Line, Scale, Stroke};
@@ -7,7 +7,7 @@ use crate::report::{Entry, Findings, table};
 use hdrhistogram::Histogram;
 use std::fmt::Write;
 
-/// Runs that get a colour of their own; further ones begin again.
+/// The number of distinct line colours. They repeat if there are more runs.
 pub const COLOURS: usize = 6;
 
 const STYLE: &str = "
@@ -32,7 +32,7 @@ svg circle.hit{fill:transparent;stroke:none}svg circle.hit:hover{fill:currentCol
 pre{overflow-x:auto;background:var(--card);border:1px solid var(--line);border-radius:8px;padding:.8rem;font-size:13px}
 ";
 
-/// The page.
+/// Renders the report.
 #[must_use]
 pub fn page(findings: &Findings, summaries: &[Summary]) -> String {
     let entries = &findings.entries;
@@ -58,9 +58,9 @@ pub fn page(findings: &Findings, summaries: &[Summary]) -> String {
             escape(&table::text(findings, summaries))
         );
     }
-    figures(&mut page, summaries);
+    measurements(&mut page, summaries);
     checks(&mut page, summaries);
-    page.push_str("<h2>Latency and course</h2>");
+    page.push_str("<h2>Latency and throughput</h2>");
     legend(&mut page, entries);
     for chart in charts(findings) {
         page.push_str(&chart.figure());
@@ -80,8 +80,8 @@ fn colours() -> String {
         .collect()
 }
 
-/// The colour of each run: rounds of one broker share one.
-fn colour_of(entries: &[Entry], place: usize) -> usize {
+/// Returns the colour index of a run. All rounds of one broker have the same colour.
+fn colour_of(entries: &[Entry], index: usize) -> usize {
     let name = |entry: &Entry| {
         entry
             .name
@@ -89,7 +89,7 @@ fn colour_of(entries: &[Entry], place: usize) -> usize {
             .map_or(entry.name.clone(), |(name, _round)| name.to_owned())
     };
     let mut names: Vec<String> = Vec::new();
-    for entry in entries.iter().take(place + 1) {
+    for entry in entries.iter().take(index + 1) {
         if !names.contains(&name(entry)) {
             names.push(name(entry));
         }
@@ -100,8 +100,8 @@ fn colour_of(entries: &[Entry], place: usize) -> usize {
 fn legend(page: &mut String, entries: &[Entry]) {
     page.push_str("<div class=\"legend\">");
     let mut last = None;
-    for (place, entry) in entries.iter().enumerate() {
-        let colour = colour_of(entries, place);
+    for (index, entry) in entries.iter().enumerate() {
+        let colour = colour_of(entries, index);
         let name = entry
             .name
             .rsplit_once(" #")
@@ -126,11 +126,11 @@ fn warnings(page: &mut String, summaries: &[Summary]) {
     }
 }
 
-fn figures(page: &mut String, summaries: &[Summary]) {
+fn measurements(page: &mut String, summaries: &[Summary]) {
     page.push_str(
-        "<h2>Figures</h2><div class=\"wide\"><table><tr><th>run</th><th>messages/s</th><th>MB/s</th><th>time</th><th>p50 ms</th>\
+        "<h2>Measurements</h2><div class=\"wide\"><table><tr><th>run</th><th>messages/s</th><th>MB/s</th><th>time</th><th>p50 ms</th>\
          <th>p90</th><th>p99</th><th>p99.9</th><th>p99.99</th><th>max</th><th>errors</th><th>server us/msg</th>\
-         <th>msg/s a core</th></tr>",
+         <th>msg/s per core</th></tr>",
     );
     let optional =
         |value: Option<f64>, digits: usize| value.map_or("-".to_owned(), |value| format!("{value:.digits$}"));
@@ -144,25 +144,25 @@ fn figures(page: &mut String, summaries: &[Summary]) {
             ("response", &summary.response_ms),
             ("service", &summary.service_ms),
             ("delivery", &summary.delivery_ms),
-            ("generator's own delay", &summary.generator_lag_ms),
+            ("generator delay", &summary.generator_lag_ms),
         ];
-        for (place, (track, latency)) in tracks
+        for (index, (track, latency)) in tracks
             .into_iter()
             .chain(summary.group_latencies())
             .filter_map(|(name, of)| Some((name, of.as_ref()?)))
             .enumerate()
         {
-            let run = if place == 0 {
+            let run = if index == 0 {
                 escape(&summary.name)
             } else {
                 String::new()
             };
-            let rates = if place == 0 {
+            let rates = if index == 0 {
                 [summary.messages_per_second, summary.megabytes_per_second].map(|value| format!("{value:.0}"))
             } else {
                 [String::new(), String::new()]
             };
-            let rest = if place == 0 {
+            let rest = if index == 0 {
                 [summary.errors.to_string(), costs[0].clone(), costs[1].clone()]
             } else {
                 [String::new(), String::new(), String::new()]
@@ -264,7 +264,7 @@ fn origin(page: &mut String, findings: &Findings) {
             ),
         ));
     }
-    page.push_str("<h2>Where this comes from</h2><div class=\"wide\"><table>");
+    page.push_str("<h2>Environment</h2><div class=\"wide\"><table>");
     for (name, value) in rows {
         let _row = write!(
             page,
@@ -282,9 +282,9 @@ fn charts(findings: &Findings) -> Vec<Chart> {
         let mut points: Vec<(f64, f64)> = sweep.steps.iter().map(|step| (step.rate, step.p99_ms)).collect();
         points.sort_by(|a, b| a.0.total_cmp(&b.0));
         charts.push(Chart {
-            title: "p99 of the latency by rate".to_owned(),
+            title: "p99 latency by rate".to_owned(),
             caption: "Each point is an open-loop run.".to_owned(),
-            x: Axis::new("messages due a second", Scale::Linear),
+            x: Axis::new("scheduled messages per second", Scale::Linear),
             y: Axis::new("milliseconds", Scale::Log),
             lines: vec![Line::new("p99", 0, Stroke::Solid, points)],
         });
@@ -296,7 +296,7 @@ fn charts(findings: &Findings) -> Vec<Chart> {
     charts
 }
 
-/// The tracks of a run that have something to show. In a closed loop service time is response time.
+/// Returns the run's non-empty histograms. A closed loop omits the service time, which equals the response time.
 fn tracks(entry: &Entry) -> Vec<(&'static str, Stroke, &Histogram<u64>)> {
     let total = &entry.measured.total;
     let paced = entry.options.pace.rate > 0.0;
@@ -313,24 +313,24 @@ fn tracks(entry: &Entry) -> Vec<(&'static str, Stroke, &Histogram<u64>)> {
 
 fn by_percentile(entries: &[Entry]) -> Chart {
     let mut lines = Vec::new();
-    for (place, entry) in entries.iter().enumerate() {
+    for (index, entry) in entries.iter().enumerate() {
         for (track, stroke, histogram) in tracks(entry) {
             let points = histogram.iter_quantiles(4).filter_map(|step| {
                 let left = 1.0 - step.quantile_iterated_to();
-                // The maximum stands where the one message that it is would be.
+                // Plot the maximum of n messages at the quantile 1 - 1/n.
                 let inverse = 1.0 / left.max(1.0 / number(histogram.len()));
                 inverse
                     .is_finite()
                     .then(|| (inverse, number(step.value_iterated_to()) / 1000.0))
             });
             let name = format!("{} {track}", entry.name);
-            lines.push(Line::new(&name, colour_of(entries, place), stroke, points.collect()));
+            lines.push(Line::new(&name, colour_of(entries, index), stroke, points.collect()));
         }
     }
     Chart {
         title: "Latency by percentile".to_owned(),
-        caption: "Solid: response time, from when a message was due. Dashed: service time, from when it was sent. \
-                  Dotted: delivery time, from due to read. The right end is the slowest message."
+        caption: "Solid: response time, from the scheduled send time. Dashed: service time, from the actual send time. \
+                  Dotted: delivery time, from the scheduled send time to consumption. The right end is the slowest message."
             .to_owned(),
         x: Axis::new("percentile", Scale::Percentile),
         y: Axis::new("milliseconds", Scale::Log),
@@ -340,8 +340,8 @@ fn by_percentile(entries: &[Entry]) -> Chart {
 
 fn rates(entries: &[Entry]) -> Chart {
     let mut lines = Vec::new();
-    for (place, entry) in entries.iter().enumerate() {
-        let colour = colour_of(entries, place);
+    for (index, entry) in entries.iter().enumerate() {
+        let colour = colour_of(entries, index);
         let of = |count: fn(&crate::measure::Tally) -> u64| {
             let intervals = entry.measured.intervals.iter();
             let points: Vec<(f64, f64)> = intervals
@@ -372,21 +372,21 @@ fn rates(entries: &[Entry]) -> Chart {
         }
     }
     Chart {
-        title: "Messages a second over time".to_owned(),
-        caption: "Solid: acknowledged with SEND_OK. Dotted: read.".to_owned(),
+        title: "Throughput over time".to_owned(),
+        caption: "Solid: acknowledged with SEND_OK. Dotted: consumed.".to_owned(),
         x: Axis::new("seconds", Scale::Linear),
-        y: Axis::new("messages a second", Scale::Linear),
+        y: Axis::new("messages per second", Scale::Linear),
         lines,
     }
 }
 
 fn over_time(entries: &[Entry]) -> Chart {
     let mut lines = Vec::new();
-    for (place, entry) in entries.iter().enumerate() {
-        let colour = colour_of(entries, place);
+    for (index, entry) in entries.iter().enumerate() {
+        let colour = colour_of(entries, index);
         for (name, percentile, stroke) in [("p99", 99.0, Stroke::Solid), ("p50", 50.0, Stroke::Dashed)] {
             let points = entry.measured.intervals.iter().filter_map(|one| {
-                let value = percentile_ms(entry.measured.headline(&one.tally), percentile);
+                let value = percentile_ms(entry.measured.primary_latency(&one.tally), percentile);
                 (!value.is_nan()).then_some((one.begin + one.seconds / 2.0, value))
             });
             lines.push(Line::new(
@@ -399,14 +399,14 @@ fn over_time(entries: &[Entry]) -> Chart {
     }
     Chart {
         title: "Latency over time".to_owned(),
-        caption: "Solid: p99 of each interval. Dashed: its median.".to_owned(),
+        caption: "Solid: p99 of each interval. Dashed: median.".to_owned(),
         x: Axis::new("seconds", Scale::Linear),
         y: Axis::new("milliseconds", Scale::Log),
         lines,
     }
 }
 
-/// Text as it may stand in HTML.
+/// Escapes text for use in HTML.
 #[must_use]
 pub fn escape(text: &str) -> String {
     text.replace('&', "&amp;")
@@ -420,7 +420,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn text_of_others_stays_text() {
+    fn html_special_characters_are_escaped() {
         assert_eq!(escape("<b>&\"x\""), "&lt;b&gt;&amp;&quot;x&quot;");
     }
 }

@@ -1,4 +1,4 @@
-//! Line charts as SVG, drawn here so that a page needs no script.
+//! Renders line charts as SVG, so that the report needs no script.
 
 use crate::report::html::escape;
 use std::fmt::Write;
@@ -9,21 +9,19 @@ const LEFT: f64 = 74.0;
 const RIGHT: f64 = 20.0;
 const TOP: f64 = 14.0;
 const BOTTOM: f64 = 46.0;
-/// A chart with more points than this has no marks to point at: they would only hide each other.
+/// A chart with more points than this has no hover markers, because they would overlap.
 const MARKS_MAX: usize = 1500;
 
-/// How values become places.
+/// How values map to positions on an axis.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Scale {
-    /// In proportion, from 0.
+    /// Linear, starting at 0.
     Linear,
-    /// By their logarithm.
     Log,
-    /// Values are 1 / (1 - quantile), placed by their logarithm and labelled as percentiles.
+    /// Values are 1 / (1 - quantile), on a logarithmic scale, and labelled as percentiles.
     Percentile,
 }
 
-/// An axis.
 #[derive(Clone, Debug)]
 pub struct Axis {
     label: &'static str,
@@ -31,7 +29,6 @@ pub struct Axis {
 }
 
 impl Axis {
-    /// An axis.
     #[must_use]
     pub fn new(label: &'static str, scale: Scale) -> Axis {
         Axis { label, scale }
@@ -40,25 +37,23 @@ impl Axis {
 
 /// How a line is drawn.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[expect(missing_docs, reason = "they say it")]
 pub enum Stroke {
     Solid,
     Dashed,
     Dotted,
 }
 
-/// A line.
+/// One data series of a chart.
 #[derive(Clone, Debug)]
 pub struct Line {
     name: String,
     colour: usize,
     stroke: Stroke,
-    /// Its points from left to right.
+    /// Points in ascending order of x.
     pub points: Vec<(f64, f64)>,
 }
 
 impl Line {
-    /// A line.
     #[must_use]
     pub fn new(name: &str, colour: usize, stroke: Stroke, points: Vec<(f64, f64)>) -> Line {
         Line {
@@ -73,19 +68,14 @@ impl Line {
 /// A chart: all lines share both axes.
 #[derive(Clone, Debug)]
 pub struct Chart {
-    /// Above it.
     pub title: String,
-    /// Below it.
     pub caption: String,
-    /// From left to right.
     pub x: Axis,
-    /// From below to above.
     pub y: Axis,
-    /// What is drawn.
     pub lines: Vec<Line>,
 }
 
-/// A scale with its ends, ready to place values.
+/// A scale and its range.
 struct Span {
     scale: Scale,
     low: f64,
@@ -105,7 +95,7 @@ impl Span {
             Scale::Linear => Span {
                 scale,
                 low: 0.0,
-                // A little room, so that a level line does not lie on the edge.
+                // Leave a margin, so that a flat line is not drawn on the border.
                 high: if high > 0.0 { high * 1.05 } else { 1.0 },
             },
             Scale::Log => {
@@ -125,8 +115,8 @@ impl Span {
         }
     }
 
-    /// The place of a value: 0 to 1.
-    fn place(&self, value: f64) -> f64 {
+    /// Returns the position of a value on the axis, from 0 to 1.
+    fn position(&self, value: f64) -> f64 {
         let share = match self.scale {
             Scale::Linear => (value - self.low) / (self.high - self.low),
             Scale::Log | Scale::Percentile => (value.max(self.low) / self.low).log10() / (self.high / self.low).log10(),
@@ -156,7 +146,7 @@ impl Span {
         powers
     }
 
-    /// Some five steps of 1, 2 or 5 times a power of ten.
+    /// Returns about five ticks, spaced by 1, 2 or 5 times a power of ten.
     fn linear_ticks(&self) -> Vec<(f64, String)> {
         let raw = self.high / 5.0;
         let power = 10_f64.powf(raw.log10().floor());
@@ -182,7 +172,7 @@ fn percentile(inverse: f64) -> String {
     format!("{}%", text.trim_end_matches('0').trim_end_matches('.'))
 }
 
-/// A number in few letters: 0.05, 2.5k, 1M.
+/// Formats a number compactly: 0.05, 25k, 1M.
 fn short(value: f64) -> String {
     let (value, unit) = if value >= 1e6 {
         (value / 1e6, "M")
@@ -196,7 +186,7 @@ fn short(value: f64) -> String {
 }
 
 impl Chart {
-    /// The chart with its title and caption.
+    /// Renders the chart with its title and caption.
     #[must_use]
     pub fn figure(&self) -> String {
         format!(
@@ -209,26 +199,26 @@ impl Chart {
 
     fn svg(&self) -> String {
         let points = || self.lines.iter().flat_map(|line| line.points.iter());
-        let across = Span::of(self.x.scale, points().map(|(x, _y)| *x));
-        let up = Span::of(self.y.scale, points().map(|(_x, y)| *y));
+        let x_span = Span::of(self.x.scale, points().map(|(x, _y)| *x));
+        let y_span = Span::of(self.y.scale, points().map(|(_x, y)| *y));
         let mut svg = format!(
             "<svg viewBox=\"0 0 {WIDTH} {HEIGHT}\" role=\"img\" aria-label=\"{}\">",
             escape(&self.title)
         );
-        self.draw_axes(&mut svg, &across, &up);
+        self.draw_axes(&mut svg, &x_span, &y_span);
         let marks = points().count() <= MARKS_MAX;
         for line in &self.lines {
-            draw_line(&mut svg, line, &across, &up, marks);
+            draw_line(&mut svg, line, &x_span, &y_span, marks);
         }
         svg.push_str("</svg>");
         svg
     }
 
-    fn draw_axes(&self, svg: &mut String, across: &Span, up: &Span) {
+    fn draw_axes(&self, svg: &mut String, x_span: &Span, y_span: &Span) {
         let (right, bottom) = (WIDTH - RIGHT, HEIGHT - BOTTOM);
         // Writing to a string cannot fail.
-        for (value, text) in up.ticks() {
-            let y = y_of(up.place(value));
+        for (value, text) in y_span.ticks() {
+            let y = y_of(y_span.position(value));
             let _tick = write!(
                 svg,
                 "<line class=\"grid\" x1=\"{LEFT}\" x2=\"{right}\" y1=\"{y:.1}\" y2=\"{y:.1}\"/>\
@@ -237,8 +227,8 @@ impl Chart {
                 y + 4.0
             );
         }
-        for (value, text) in across.ticks() {
-            let x = x_of(across.place(value));
+        for (value, text) in x_span.ticks() {
+            let x = x_of(x_span.position(value));
             let _tick = write!(
                 svg,
                 "<line class=\"grid\" x1=\"{x:.1}\" x2=\"{x:.1}\" y1=\"{TOP}\" y2=\"{bottom}\"/>\
@@ -268,7 +258,7 @@ fn y_of(share: f64) -> f64 {
     HEIGHT - BOTTOM - share * (HEIGHT - TOP - BOTTOM)
 }
 
-fn draw_line(svg: &mut String, line: &Line, across: &Span, up: &Span, marks: bool) {
+fn draw_line(svg: &mut String, line: &Line, x_span: &Span, y_span: &Span, marks: bool) {
     let dash = match line.stroke {
         Stroke::Solid => "",
         Stroke::Dashed => " dash",
@@ -276,12 +266,12 @@ fn draw_line(svg: &mut String, line: &Line, across: &Span, up: &Span, marks: boo
     };
     let mut path = String::new();
     let mut hits = String::new();
-    for (place, (x, y)) in line.points.iter().enumerate() {
-        let (left, top) = (x_of(across.place(*x)), y_of(up.place(*y)));
-        let letter = if place == 0 { 'M' } else { 'L' };
+    for (position, (x, y)) in line.points.iter().enumerate() {
+        let (left, top) = (x_of(x_span.position(*x)), y_of(y_span.position(*y)));
+        let letter = if position == 0 { 'M' } else { 'L' };
         let _step = write!(path, "{letter}{left:.1} {top:.1}");
         if marks {
-            let at = match across.scale {
+            let at = match x_span.scale {
                 Scale::Percentile => percentile(*x),
                 Scale::Linear | Scale::Log => short(*x),
             };
@@ -311,7 +301,7 @@ mod tests {
         let span = Span::of(Scale::Percentile, [1.0, 10_000.0].into_iter());
         let labels: Vec<String> = span.ticks().into_iter().map(|(_value, text)| text).collect();
         assert_eq!(labels, ["0%", "90%", "99%", "99.9%", "99.99%"]);
-        assert!((span.place(100.0) - 0.5).abs() < 1e-9);
+        assert!((span.position(100.0) - 0.5).abs() < 1e-9);
     }
 
     #[test]
@@ -321,7 +311,7 @@ mod tests {
         assert_eq!(labels, ["0", "20k", "40k", "60k", "80k"]);
         let span = Span::of(Scale::Log, [0.07, 400.0].into_iter());
         assert_eq!((span.low, span.high), (0.01, 1000.0));
-        assert!(span.place(0.07) > 0.0 && span.place(400.0) < 1.0);
+        assert!(span.position(0.07) > 0.0 && span.position(400.0) < 1.0);
     }
 
     #[test]
@@ -337,17 +327,17 @@ mod tests {
             ],
         };
         let svg = chart.svg();
-        // An axis has a little room beyond the highest value.
+        // An axis has a margin beyond the highest value.
         let half = 0.5 / 1.05;
         let end = format!("L{:.1} {:.1}", x_of(half), y_of(half));
         assert!(
             svg.contains(&end),
-            "a line ends at half of the longer one's values:\n{svg}"
+            "the shorter line must end at half the values of the longer one:\n{svg}"
         );
     }
 
     #[test]
-    fn nothing_to_draw_is_drawn_all_the_same() {
+    fn an_empty_chart_still_has_ticks() {
         let span = Span::of(Scale::Log, std::iter::empty());
         assert!(span.ticks().len() >= 2);
     }

@@ -1,4 +1,4 @@
-//! The figures of one run, as they stand in tables and JSON.
+//! The summary of one run, as shown in tables and JSON.
 
 use crate::account::Usage;
 use crate::machine::Machine;
@@ -7,19 +7,19 @@ use crate::mix::{LAGGING, group_names};
 use crate::report::Entry;
 use crate::self_test::Ceilings;
 use crate::sizes::Sizes;
-use crate::slo::{Figure, Slo};
+use crate::slo::{Metric, Slo};
 use crate::verify::Verdict;
 use hdrhistogram::Histogram;
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// The generator fell behind when one in a hundred of its sends came later than this after it could.
+/// The generator counts as behind schedule when the p99 of its own delay exceeds this.
 pub const LAG_MAX_MS: f64 = 1.0;
-/// The generator is at its limit when it uses more than this share of its event loops' CPUs.
+/// The generator counts as saturated when its CPU usage per event loop exceeds this fraction.
 const BUSY_MAX: f64 = 0.9;
 
-/// Where figures come from.
+/// The environment in which the results were measured.
 #[derive(Clone, Debug, Serialize)]
 pub struct Origin {
     /// The generator's machine.
@@ -30,13 +30,12 @@ pub struct Origin {
     pub brokers: BTreeMap<String, String>,
     /// The command line.
     pub command: Vec<String>,
-    /// What disk and loopback can do at best.
+    /// The limits of the disk and loopback, with `--self-test`.
     pub ceilings: Option<Ceilings>,
 }
 
 /// A latency distribution, in milliseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize)]
-#[expect(missing_docs, reason = "percentiles")]
 pub struct LatencyMs {
     pub mean: f64,
     pub p50: f64,
@@ -50,7 +49,7 @@ pub struct LatencyMs {
 }
 
 impl LatencyMs {
-    /// Of a histogram of microseconds; zeros if it is empty, as JSON has no NaN.
+    /// Summarizes a histogram of microseconds. An empty one yields zeros, because JSON has no NaN.
     #[must_use]
     pub fn of(histogram: &Histogram<u64>) -> LatencyMs {
         let at = |percentile| {
@@ -73,22 +72,21 @@ impl LatencyMs {
     }
 }
 
-/// What a process cost.
+/// Resource usage of the server or the generator.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize)]
 pub struct Cost {
-    /// CPU time for a message, microseconds.
+    /// CPU time per message, in microseconds.
     pub cpu_us_per_message: Option<f64>,
-    /// CPUs that it kept busy.
+    /// Average number of busy CPUs.
     pub cpus_busy: Option<f64>,
-    /// Messages for each second of CPU time: what a core does.
+    /// Messages per second of CPU time.
     pub messages_per_second_per_core: Option<f64>,
-    /// System calls of the read and write families for a message; io_uring makes none.
+    /// Read and write system calls per message. io_uring operations are not counted.
     pub io_calls_per_message: Option<f64>,
-    /// Context switches for a message.
     pub context_switches_per_message: Option<f64>,
-    /// Bytes that went towards the disks for each byte of a message.
+    /// Bytes written to disk per message byte.
     pub write_amplification: Option<f64>,
-    /// Flushes of the machine's disks for a message, whoever asked for them.
+    /// Flushes of all disks of the machine per message, including those caused by other processes.
     pub disk_flushes_per_message: Option<f64>,
 }
 
@@ -112,45 +110,42 @@ impl Cost {
     }
 }
 
-/// An objective and what came of it.
+/// An objective and its outcome.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct Objective {
-    /// What was asked for.
+    /// The objective in `--slo` syntax.
     pub objective: String,
-    /// What was measured.
+    /// The measured value.
     pub value: f64,
-    /// Whether it is good enough.
     pub met: bool,
 }
 
 /// A size in JSON: a number, or the text of a range or histogram.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 #[serde(untagged)]
-#[expect(missing_docs, reason = "either form of a size")]
 pub enum SizeText {
     Bytes(usize),
     Text(String),
 }
 
-/// Shares of the machine's ceilings that a run reached, in percent.
+/// The throughput of a run as a percentage of the machine's limits.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize)]
 pub struct CeilingPercent {
-    /// Of sequential writing, by the bytes of the bodies.
+    /// Body bytes per second relative to sequential disk writes.
     pub disk_write: f64,
-    /// Of one stream over loopback, by the bytes of the bodies.
+    /// Body bytes per second relative to one loopback stream.
     pub loopback: f64,
 }
 
 /// The results of one consumer group of the production mix.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct GroupSummary {
-    /// The name of the group.
     pub name: String,
     /// The planned lag; 0 for a group that reads new messages.
     pub planned_lag_ms: f64,
     /// Received messages that were due during the measurement.
     pub received_messages: u64,
-    /// From when a message was due to its arrival. For the lagging group, this is its lag.
+    /// Latency from the scheduled send time to arrival. For the lagging group, this is its lag.
     pub delivery_ms: Option<LatencyMs>,
 }
 
@@ -179,12 +174,8 @@ impl GroupSummary {
     }
 }
 
-/// The figures of one run.
+/// The results of one run. See docs/reference/mqbench.md for the definitions.
 #[derive(Clone, Debug, Serialize)]
-#[expect(
-    missing_docs,
-    reason = "the names say what they are, with their units; docs/reference/mqbench.md explains each"
-)]
 pub struct Summary {
     pub name: String,
     pub label: String,
@@ -230,7 +221,6 @@ pub struct Summary {
 }
 
 impl Summary {
-    /// Of a run.
     #[must_use]
     pub fn of(entry: &Entry, ceilings: Option<&Ceilings>) -> Summary {
         let (options, measured) = (&entry.options, &entry.measured);
@@ -264,9 +254,9 @@ impl Summary {
             received_messages: total.received,
             received_per_second: number(total.received) / seconds,
             caught_up_after_seconds: measured.caught_up_after,
-            latency_ms: LatencyMs::of(measured.headline(total)),
+            latency_ms: LatencyMs::of(measured.primary_latency(total)),
             response_ms: LatencyMs::of_any(&total.response),
-            // In a closed loop it is the response time.
+            // In a closed loop, the service time equals the response time.
             service_ms: LatencyMs::of_any(&total.service).filter(|_service| options.pace.rate > 0.0),
             delivery_ms: LatencyMs::of_any(&total.delivery),
             acknowledgement_ms: LatencyMs::of_any(&total.acknowledgement),
@@ -305,7 +295,7 @@ impl Summary {
         self.objectives.iter().all(|objective| objective.met)
     }
 
-    /// Whether nothing that was followed went wrong.
+    /// Whether verification passed or was not requested.
     #[must_use]
     pub fn is_verified(&self) -> bool {
         self.verify.as_ref().is_none_or(Verdict::is_good)
@@ -321,37 +311,37 @@ fn objective(slo: &Slo, measured: &Measured) -> Objective {
     }
 }
 
-/// The figure that an objective is about.
+/// Returns the measured value that an objective applies to.
 #[must_use]
 pub fn value(slo: &Slo, measured: &Measured) -> f64 {
-    match slo.figure {
-        Figure::Percentile(percentile) => percentile_ms(measured.headline(&measured.total), percentile),
-        Figure::Rate => measured.rate(),
-        Figure::Errors => number(measured.total.errors()),
+    match slo.metric {
+        Metric::Percentile(percentile) => percentile_ms(measured.primary_latency(&measured.total), percentile),
+        Metric::Rate => measured.rate(),
+        Metric::Errors => number(measured.total.errors()),
     }
 }
 
-/// What makes the figures say less than they seem to.
+/// Describes conditions that make the results less reliable.
 fn warnings(entry: &Entry, lag: Option<&LatencyMs>, generator: Option<&Cost>) -> Vec<String> {
     let mut warnings = Vec::from_iter(entry.measured.excess_lag());
     let (options, total) = (&entry.options, &entry.measured.total);
     if let Some(lag) = lag.filter(|lag| lag.p99 > LAG_MAX_MS) {
         warnings.push(format!(
-            "the generator fell behind its schedule: p99 of its own delay is {:.3} ms, which the response times contain; \
-             give it idle CPUs or a lower --rate",
+            "the generator fell behind its schedule: p99 of its own delay is {:.3} ms, and response times include it; \
+             run it on idle CPUs or lower --rate",
             lag.p99
         ));
     }
     if total.held_back > 0 {
         warnings.push(if options.pace.open_loop {
             format!(
-                "{} requests waited since {} were under way (--in-flight-max): from there on the loop was not open",
+                "{} requests were delayed because {} were in flight (--in-flight-max), so the loop was not fully open",
                 total.held_back, options.pace.in_flight_max
             )
         } else {
             format!(
-                "{} requests waited since {} were under way (--connections x --depth); their response times count from \
-                 when they were due",
+                "{} requests were delayed because {} were in flight (--connections x --depth); their response times start at \
+                 the scheduled send time",
                 total.held_back,
                 options.connections.max(1) * options.depth.max(1)
             )
@@ -363,7 +353,7 @@ fn warnings(entry: &Entry, lag: Option<&LatencyMs>, generator: Option<&Cost>) ->
         .filter(|busy| *busy > BUSY_MAX * loops)
     {
         warnings.push(format!(
-            "the generator was at its own limit: {busy:.2} CPUs busy with {loops} event loops; the server may be faster \
+            "the generator was saturated: {busy:.2} CPUs busy with {loops} event loops; the server may be faster \
              than this shows"
         ));
     }
@@ -371,7 +361,7 @@ fn warnings(entry: &Entry, lag: Option<&LatencyMs>, generator: Option<&Cost>) ->
         warnings.push("nothing was measured".to_owned());
     }
     if entry.measured.time < Duration::from_secs(1) {
-        warnings.push("less than a second was measured".to_owned());
+        warnings.push("the measurement lasted less than one second".to_owned());
     }
     warnings
 }

@@ -1,10 +1,10 @@
-//! Tables for people.
+//! Human-readable text reports.
 
 use crate::report::Findings;
 use crate::report::summary::{Cost, LatencyMs, Summary};
 use std::fmt::Write;
 
-/// Everything a command found.
+/// Formats all results of a command.
 #[must_use]
 pub fn text(findings: &Findings, summaries: &[Summary]) -> String {
     let mut text = String::new();
@@ -30,14 +30,17 @@ fn row(text: &mut String, name: &str, value: &str) {
     let _written = writeln!(text, "{name:<28}{value}");
 }
 
-/// One run.
+/// Formats the results of one run.
 fn one(summary: &Summary) -> String {
     let mut text = String::new();
     let mut put = |name: &str, value: String| row(&mut text, name, &value);
-    put("messages a second", format!("{:.0}", summary.messages_per_second));
-    put("MB a second", format!("{:.1}", summary.megabytes_per_second));
+    put("messages per second", format!("{:.0}", summary.messages_per_second));
+    put("MB per second", format!("{:.1}", summary.megabytes_per_second));
     if summary.received_messages > 0 && summary.received_messages != summary.messages {
-        put("messages read a second", format!("{:.0}", summary.received_per_second));
+        put(
+            "messages read per second",
+            format!("{:.0}", summary.received_per_second),
+        );
     }
     if let Some(seconds) = summary.caught_up_after_seconds {
         put("caught up after", format!("{seconds:.2} s"));
@@ -52,10 +55,10 @@ fn one(summary: &Summary) -> String {
         put("", format!("{count} x {why}"));
     }
     if let Some(cpu) = summary.server_cpu_seconds_per_million {
-        put("server CPU s a million", format!("{cpu:.2}"));
+        put("server CPU s per million", format!("{cpu:.2}"));
     }
     if let Some(cpu) = summary.generator_cpu_seconds_per_million {
-        put("generator CPU s a million", format!("{cpu:.2}"));
+        put("generator CPU s per million", format!("{cpu:.2}"));
     }
     latencies(&mut text, summary);
     if let Some(server) = &summary.server {
@@ -68,14 +71,14 @@ fn one(summary: &Summary) -> String {
     text
 }
 
-/// All distributions side by side, when there are several.
+/// Appends a table of the latency distributions, if there is more than one.
 fn latencies(text: &mut String, summary: &Summary) {
     let all = [
-        ("response (from due)", &summary.response_ms),
-        ("service (from sent)", &summary.service_ms),
-        ("delivery (due to read)", &summary.delivery_ms),
+        ("response (from schedule)", &summary.response_ms),
+        ("service (from send)", &summary.service_ms),
+        ("delivery (end to end)", &summary.delivery_ms),
         ("acknowledgements", &summary.acknowledgement_ms),
-        ("generator's own delay", &summary.generator_lag_ms),
+        ("generator delay", &summary.generator_lag_ms),
     ];
     let known: Vec<(&str, &LatencyMs)> = all
         .into_iter()
@@ -99,13 +102,13 @@ fn latencies(text: &mut String, summary: &Summary) {
 
 fn cost(text: &mut String, cost: &Cost) {
     let all = [
-        ("server CPU us a message", cost.cpu_us_per_message, 2),
+        ("server CPU us per message", cost.cpu_us_per_message, 2),
         ("server CPUs busy", cost.cpus_busy, 2),
-        ("messages/s a server core", cost.messages_per_second_per_core, 0),
-        ("read/write calls a message", cost.io_calls_per_message, 3),
-        ("switches a message", cost.context_switches_per_message, 3),
-        ("bytes written a body byte", cost.write_amplification, 2),
-        ("disk flushes a message", cost.disk_flushes_per_message, 4),
+        ("messages/s per server core", cost.messages_per_second_per_core, 0),
+        ("I/O calls per message", cost.io_calls_per_message, 3),
+        ("switches per message", cost.context_switches_per_message, 3),
+        ("bytes written per body byte", cost.write_amplification, 2),
+        ("disk flushes per message", cost.disk_flushes_per_message, 4),
     ];
     for (name, value, digits) in all {
         if let Some(value) = value {

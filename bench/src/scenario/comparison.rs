@@ -1,5 +1,5 @@
-//! Several brokers in interleaved rounds: each has its turn in each round, so that what changes on the machine meanwhile
-//! (heat, neighbours, the disk's own housekeeping) meets all of them alike.
+//! Compares brokers in interleaved rounds. Each round runs every broker once, so that drift in the machine (heat, noisy
+//! neighbours, background work of the disk) affects all of them equally.
 
 use super::{Mode, one};
 use crate::error::Error;
@@ -9,45 +9,39 @@ use crate::report::Entry;
 use serde::Serialize;
 use std::fmt::Write;
 
-/// One broker of a comparison: a figure for each round.
+/// The results of one broker, with one value per round.
 #[derive(Clone, Debug, Serialize)]
 pub struct Contender {
-    /// Its name.
     pub name: String,
-    /// Messages a second, by round.
     pub messages_per_second: Vec<f64>,
-    /// p99 of the latency, by round.
     pub p99_ms: Vec<f64>,
-    /// CPU microseconds of the server for a message, by round; empty without its PID.
+    /// Empty if no PID was given.
     pub server_cpu_us_per_message: Vec<f64>,
-    /// Failed requests, by round.
+    /// Failed requests.
     pub errors: Vec<u64>,
-    /// Compared with the first; `None` of the first itself.
+    /// Ratios to the baseline; `None` for the baseline itself.
     pub ratio: Option<Ratios>,
 }
 
-/// How a broker compares with the first.
+/// Ratios of a broker's results to those of the baseline, which is the first broker.
 #[derive(Clone, Copy, Debug, Serialize)]
 pub struct Ratios {
-    /// Of the messages a second: more is better.
+    /// Higher is better.
     pub messages_per_second: Ratio,
-    /// Of p99: less is better.
+    /// Lower is better.
     pub p99: Ratio,
 }
 
-/// A ratio within each round, and its spread over the rounds.
+/// The median and range of the per-round ratios.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize)]
 pub struct Ratio {
-    /// The middle one.
     pub median: f64,
-    /// The smallest.
     pub min: f64,
-    /// The largest.
     pub max: f64,
 }
 
 impl Ratio {
-    /// Round by round, `these` to `those`. `None` if there is no round in which both are numbers.
+    /// Divides `these` by `those`, round by round. Returns `None` if no round has a finite ratio.
     #[must_use]
     pub fn of(these: &[f64], those: &[f64]) -> Option<Ratio> {
         let ratios = these.iter().zip(those).map(|(this, that)| this / that);
@@ -62,7 +56,7 @@ impl Ratio {
     }
 }
 
-/// The middle one of sorted numbers; the mean of the two in the middle if there is none.
+/// Returns the median of sorted numbers. For an even count, this is the mean of the middle two.
 fn median(sorted: &[f64]) -> Option<f64> {
     let upper = *sorted.get(sorted.len() / 2)?;
     let lower = *sorted.get((sorted.len() - 1) / 2)?;
@@ -75,17 +69,16 @@ fn median_of(numbers: &[f64]) -> f64 {
     median(&sorted).unwrap_or(f64::NAN)
 }
 
-/// What a comparison shows.
+/// The result of a comparison.
 #[derive(Clone, Debug, Serialize)]
 pub struct Comparison {
-    /// Rounds that were made.
     pub rounds: usize,
-    /// The brokers; the first is what the others are compared with.
+    /// The brokers, baseline first.
     pub contenders: Vec<Contender>,
 }
 
 impl Comparison {
-    /// A table for people.
+    /// Formats the comparison as a table.
     #[must_use]
     pub fn text(&self) -> String {
         let mut text = String::new();
@@ -108,7 +101,7 @@ impl Comparison {
                 format!("{cpu:.2}")
             };
             let ratios = one.ratio.map_or_else(
-                || "1 (compared with)".to_owned(),
+                || "1 (baseline)".to_owned(),
                 |ratio| format!("{:<26}{}", show(ratio.messages_per_second), show(ratio.p99)),
             );
             let _row = writeln!(
@@ -121,7 +114,7 @@ impl Comparison {
                 one.errors.iter().sum::<u64>(),
             );
         }
-        text.push_str("medians of the rounds; ratios are taken within each round: median (least to most)\n");
+        text.push_str("medians of the rounds; ratios are calculated within each round: median (min to max)\n");
         text
     }
 }
@@ -130,16 +123,16 @@ fn show(ratio: Ratio) -> String {
     format!("{:.3} ({:.3} to {:.3})", ratio.median, ratio.min, ratio.max)
 }
 
-/// Runs the rounds. The brokers begin in turn, so that none is always the first after a pause.
+/// Runs all rounds. The order rotates, so that no broker always runs first.
 pub(super) fn rounds(mode: Mode, options: &Options) -> Result<(Vec<Entry>, Comparison), Error> {
     let targets = &options.output.against;
     let rounds = options.output.rounds.max(1);
     let mut runs: Vec<Vec<Measured>> = vec![Vec::new(); targets.len()];
     let mut entries = Vec::new();
     for round in 0..rounds {
-        for turn in 0..targets.len() {
-            let place = (round + turn) % targets.len();
-            let (Some(target), Some(runs)) = (targets.get(place), runs.get_mut(place)) else {
+        for step in 0..targets.len() {
+            let index = (round + step) % targets.len();
+            let (Some(target), Some(runs)) = (targets.get(index), runs.get_mut(index)) else {
                 continue;
             };
             let name = format!("{} #{}", target.name, round + 1);
@@ -163,7 +156,7 @@ pub(super) fn rounds(mode: Mode, options: &Options) -> Result<(Vec<Entry>, Compa
             });
         }
     }
-    // Runs of one broker stand together in tables and plots.
+    // Group the runs by broker for tables and plots.
     entries.sort_by_key(|entry| {
         let name = entry.name.rsplit_once(" #").map_or("", |(name, _round)| name);
         targets.iter().position(|target| target.name == name)
@@ -179,7 +172,7 @@ fn of_target(options: &Options, target: &Target) -> Options {
 }
 
 fn contender(name: &str, runs: &[Measured]) -> Contender {
-    let p99 = |run: &Measured| percentile_ms(run.headline(&run.total), 99.0);
+    let p99 = |run: &Measured| percentile_ms(run.primary_latency(&run.total), 99.0);
     Contender {
         name: name.to_owned(),
         messages_per_second: runs.iter().map(Measured::rate).collect(),
@@ -196,13 +189,13 @@ mod tests {
 
     #[test]
     fn a_ratio_is_taken_within_each_round() {
-        // The machine was half as fast in the second round; the ratio of the medians over all would be 1.5.
+        // The machine was half as fast in the second round. The ratio of the overall medians would be 1.5.
         let ratio = Ratio::of(&[200.0, 100.0, 210.0], &[100.0, 50.0, 100.0]).unwrap();
         assert!((ratio.median - 2.0).abs() < 1e-9 && (ratio.min - 2.0).abs() < 1e-9 && (ratio.max - 2.1).abs() < 1e-9);
     }
 
     #[test]
-    fn a_round_without_a_figure_is_left_out() {
+    fn a_round_without_a_result_is_skipped() {
         let ratio = Ratio::of(&[f64::NAN, 6.0, 8.0], &[1.0, 2.0, 2.0]).unwrap();
         assert!((ratio.median - 3.5).abs() < 1e-9);
         assert_eq!(Ratio::of(&[f64::NAN], &[1.0]), None);

@@ -1,7 +1,7 @@
-//! The knee: the highest rate at which a broker still meets the objectives.
+//! Finds the knee: the highest rate at which a broker still meets the objectives.
 //!
-//! The rate doubles from a first guess until a run misses them, then the gap is halved until it is narrow. Every run is an
-//! open loop: a closed one would slow down with the server and never show the knee.
+//! The rate doubles until a run misses them, and the search then bisects. Every run is an open loop, because a closed
+//! loop slows down with the server and never reaches the knee.
 
 use super::{Mode, one};
 use crate::error::Error;
@@ -9,19 +9,18 @@ use crate::measure::{number, percentile_ms};
 use crate::options::Options;
 use crate::report::Entry;
 use crate::report::summary::{LAG_MAX_MS, value};
-use crate::slo::{Figure, Slo};
+use crate::slo::{Metric, Slo};
 use serde::Serialize;
 use std::fmt::Write;
 use std::time::{Duration, Instant};
 
-/// The objective of a sweep that is given none.
 const DEFAULT_OBJECTIVE: &str = "p99<10ms";
-/// A rate is kept up when at least this share of it was answered in time.
+/// A run passes only if the broker acknowledges at least this fraction of the scheduled rate.
 const KEPT_UP: f64 = 0.98;
-/// Runs at most.
+/// Maximum number of runs.
 const STEPS_MAX: usize = 40;
 
-/// What to search for.
+/// The parameters of a search.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Goal {
     pub(super) mode: Mode,
@@ -35,9 +34,9 @@ pub(super) struct Goal {
 /// A run at one rate.
 #[derive(Clone, Debug, Serialize)]
 pub struct Step {
-    /// Messages a second that were due.
+    /// Scheduled messages per second.
     pub rate: f64,
-    /// Messages a second that were answered.
+    /// Acknowledged messages per second.
     pub answered: f64,
     /// Median of the response time (in the mix, of the delivery time), milliseconds.
     pub p50_ms: f64,
@@ -49,27 +48,26 @@ pub struct Step {
     pub server_cpu_us_per_message: Option<f64>,
     /// Requests that failed.
     pub errors: u64,
-    /// Whether it is below the knee; if not, `why`.
+    /// Whether the run passed.
     pub good: bool,
-    /// What was missed.
+    /// The reason, if the run did not pass.
     pub why: Option<String>,
 }
 
-/// What a sweep shows.
+/// The result of a sweep.
 #[derive(Clone, Debug, Serialize)]
 pub struct Sweep {
-    /// The objectives.
     pub objectives: Vec<String>,
-    /// The runs in their order.
+    /// The runs in order of execution.
     pub steps: Vec<Step>,
-    /// The highest rate at which they were met; `None` if they were at none.
+    /// The highest rate that met the objectives, or `None` if no rate did.
     pub knee: Option<f64>,
-    /// Whether a higher rate was tried and missed them.
+    /// Whether a higher rate was tried and failed.
     pub knee_is_certain: bool,
 }
 
 impl Sweep {
-    /// A table for people.
+    /// Formats the sweep as a table.
     #[must_use]
     pub fn text(&self) -> String {
         let mut text = format!(
@@ -88,25 +86,25 @@ impl Sweep {
                 step.generator_lag_p99_ms,
                 step.server_cpu_us_per_message
                     .map_or("-".to_owned(), |cpu| format!("{cpu:.2}")),
-                step.why.as_deref().unwrap_or("good"),
+                step.why.as_deref().unwrap_or("passed"),
             );
         }
         let objectives = self.objectives.join(" and ");
         text += &match self.knee {
-            Some(knee) if self.knee_is_certain => format!("knee: {knee:.0} messages a second with {objectives}\n"),
-            Some(knee) => format!("no knee up to {knee:.0} messages a second with {objectives}\n"),
+            Some(knee) if self.knee_is_certain => format!("knee: {knee:.0} messages per second with {objectives}\n"),
+            Some(knee) => format!("no knee up to {knee:.0} messages per second with {objectives}\n"),
             None => format!("no rate met {objectives}; start lower with --from (mix: --rate)\n"),
         };
         text
     }
 }
 
-/// Which rate to try next.
+/// Chooses the next rate to try.
 #[derive(Clone, Copy, Debug)]
 struct Search {
-    /// The highest that was good.
+    /// The highest rate that passed.
     good: Option<f64>,
-    /// The lowest that was not.
+    /// The lowest rate that failed.
     bad: Option<f64>,
     precision: f64,
 }
@@ -124,7 +122,7 @@ impl Search {
         match (self.good, self.bad) {
             (None, None) => Some(first),
             (Some(good), None) => Some(good * 2.0),
-            // Nothing was good yet: look far below, but not for ever.
+            // No rate has passed yet: reduce it sharply, down to a thousandth of the first.
             (None, Some(bad)) => (bad > first / 1000.0).then_some(bad / 4.0),
             (Some(good), Some(bad)) => (bad / good > 1.0 + self.precision).then(|| f64::midpoint(good, bad)),
         }
@@ -133,7 +131,7 @@ impl Search {
 
 pub(super) fn find_knee(options: &Options, goal: Goal) -> Result<(Vec<Entry>, Sweep), Error> {
     if !options.output.against.is_empty() {
-        let text = "a sweep looks at one broker: sweep each, and compare the knees".to_owned();
+        let text = "a rate search does not support --against; run it once per broker".to_owned();
         return Err(Error::Arguments(text));
     }
     let mut options = options.clone();
@@ -185,7 +183,7 @@ pub(super) fn find_knee(options: &Options, goal: Goal) -> Result<(Vec<Entry>, Sw
 fn missed_only_in_the_tail(step: &Step, objectives: &[Slo]) -> bool {
     let mut latencies = objectives
         .iter()
-        .filter(|slo| matches!(slo.figure, Figure::Percentile(_)));
+        .filter(|slo| matches!(slo.metric, Metric::Percentile(_)));
     !step.good && step.answered >= KEPT_UP * step.rate && latencies.all(|slo| slo.is_met_by(step.p50_ms))
 }
 
@@ -196,9 +194,9 @@ fn step(entry: &Entry, objectives: &[Slo]) -> Step {
     let missed = objectives.iter().find(|slo| !slo.is_met_by(value(slo, measured)));
     let late = percentile_ms(&total.lag, 99.0) > LAG_MAX_MS;
     let why = if let Some(slo) = missed {
-        // A knee of the generator must not be taken for one of the broker.
+        // Do not mistake the generator's limit for the broker's.
         let whose = if late {
-            ", though the generator itself was late"
+            ", but the generator fell behind its schedule"
         } else {
             ""
         };
@@ -206,7 +204,10 @@ fn step(entry: &Entry, objectives: &[Slo]) -> Step {
     } else if total.errors() > 0 {
         Some(format!("{} errors", total.errors()))
     } else if answered < KEPT_UP * rate {
-        Some(format!("answers {:.0} % of it", 100.0 * answered / rate))
+        Some(format!(
+            "acknowledged only {:.0} % of the rate",
+            100.0 * answered / rate
+        ))
     } else {
         measured.excess_lag()
     };
@@ -217,8 +218,8 @@ fn step(entry: &Entry, objectives: &[Slo]) -> Step {
     Step {
         rate,
         answered,
-        p50_ms: at(measured.headline(total), 50.0),
-        p99_ms: at(measured.headline(total), 99.0),
+        p50_ms: at(measured.primary_latency(total), 50.0),
+        p99_ms: at(measured.primary_latency(total), 99.0),
         generator_lag_p99_ms: at(&total.lag, 99.0),
         server_cpu_us_per_message: measured.server_cpu_us_per_message(),
         errors: total.errors(),

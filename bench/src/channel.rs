@@ -1,4 +1,4 @@
-//! One connection to a broker that is made again when it breaks.
+//! Connections to brokers that can be reopened after a failure, and a pool of them.
 
 use crate::error::Error;
 use client::{Client, environment};
@@ -10,12 +10,11 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// How long connecting may take.
 const CONNECT_LIMIT: Duration = Duration::from_secs(5);
-/// Between two attempts to connect again.
+/// The pause between reconnection attempts.
 const PAUSE: Duration = Duration::from_millis(50);
 
-/// Bounds for a load generator: what a stalled server does not read waits here, and is measured.
+/// Generous limits, so that requests to a stalled server queue up here and count in the latency.
 fn limits() -> Limits {
     Limits {
         output_max: 1 << 30,
@@ -24,7 +23,7 @@ fn limits() -> Limits {
     }
 }
 
-/// A client that signs if the environment has credentials.
+/// Creates a client that signs its requests if the environment has credentials.
 ///
 /// # Errors
 /// When no name server is given.
@@ -36,55 +35,54 @@ pub fn client(namesrv: &str) -> Result<Client, Error> {
     Ok(client)
 }
 
-/// No connections yet, to brokers; they sign as [`client`] does.
+/// Creates an empty set of broker connections that sign their requests as [`client`] does.
 #[must_use]
 pub fn connections() -> Connections {
     Connections::new(limits()).signing(environment::credentials())
 }
 
-/// A connection and where it leads to.
+/// A connection to one broker that can be reopened.
 #[derive(Debug)]
-pub struct Lane {
+pub struct Channel {
     address: SocketAddr,
     connections: Connections,
     connection: RefCell<Rc<Connection>>,
 }
 
-impl Lane {
-    /// A new connection.
+impl Channel {
+    /// Connects to the broker at `address`.
     ///
     /// # Errors
     /// [`Error::BadAddress`] and [`Error::NoConnection`].
-    pub async fn open(connections: &Connections, address: &str) -> Result<Lane, Error> {
+    pub async fn open(connections: &Connections, address: &str) -> Result<Channel, Error> {
         let socket = address.parse().map_err(|error| Error::BadAddress {
             address: address.to_owned(),
             error,
         })?;
         let connection = connect(connections, socket).await?;
-        Ok(Lane {
+        Ok(Channel {
             address: socket,
             connections: connections.clone(),
             connection: RefCell::new(connection),
         })
     }
 
-    /// The connection as it is now.
+    /// Returns the current connection.
     #[must_use]
     pub fn connection(&self) -> Rc<Connection> {
         Rc::clone(&self.connection.borrow())
     }
 
-    /// Whether it is broken.
     #[must_use]
     pub fn is_closed(&self) -> bool {
         self.connection.borrow().is_closed()
     }
 
-    /// Makes the connection again if it is broken, trying until `until`. Whether there is one.
+    /// Reconnects if the connection is closed, retrying until `until`. Returns whether it is open.
     pub async fn reopen(&self, until: Instant) -> bool {
         while self.is_closed() && Instant::now() < until {
             match connect(&self.connections, self.address).await {
-                // Of several tasks that share the lane, one makes the connection that all use.
+                // Several tasks can share a channel. The first new connection wins.
                 Ok(connection) if self.is_closed() => *self.connection.borrow_mut() = connection,
                 Ok(_second) => {}
                 Err(_refused) => runtime::sleep(PAUSE).await,
@@ -94,20 +92,20 @@ impl Lane {
     }
 }
 
-/// A fixed number of connections per broker, which queues share in turn.
+/// A fixed number of connections per broker, assigned to queues round-robin.
 #[derive(Debug)]
-pub struct Lanes {
+pub struct ChannelPool {
     connections: Connections,
     per_broker: usize,
     assigned: usize,
-    open: BTreeMap<(String, usize), Rc<Lane>>,
+    open: BTreeMap<(String, usize), Rc<Channel>>,
 }
 
-impl Lanes {
-    /// Connections are opened when they are first needed.
+impl ChannelPool {
+    /// Creates an empty pool. Connections are opened on first use.
     #[must_use]
-    pub fn new(per_broker: usize) -> Lanes {
-        Lanes {
+    pub fn new(per_broker: usize) -> ChannelPool {
+        ChannelPool {
             connections: connections(),
             per_broker: per_broker.max(1),
             assigned: 0,
@@ -115,19 +113,19 @@ impl Lanes {
         }
     }
 
-    /// The connection for the next queue, which is on the broker at `address`.
+    /// Returns the channel for the next queue of the broker at `address`.
     ///
     /// # Errors
-    /// As [`Lane::open`].
-    pub async fn next(&mut self, address: &str) -> Result<Rc<Lane>, Error> {
+    /// As [`Channel::open`].
+    pub async fn next(&mut self, address: &str) -> Result<Rc<Channel>, Error> {
         let key = (address.to_owned(), self.assigned % self.per_broker);
         self.assigned += 1;
-        if let Some(lane) = self.open.get(&key) {
-            return Ok(Rc::clone(lane));
+        if let Some(channel) = self.open.get(&key) {
+            return Ok(Rc::clone(channel));
         }
-        let lane = Rc::new(Lane::open(&self.connections, address).await?);
-        self.open.insert(key, Rc::clone(&lane));
-        Ok(lane)
+        let channel = Rc::new(Channel::open(&self.connections, address).await?);
+        self.open.insert(key, Rc::clone(&channel));
+        Ok(channel)
     }
 }
 
@@ -139,6 +137,6 @@ async fn connect(connections: &Connections, address: SocketAddr) -> Result<Rc<Co
     let attempt = runtime::timeout(CONNECT_LIMIT, connections.connect(address, Rc::new(NoRequests))).await;
     match attempt {
         Ok(connected) => connected.map_err(|error| no_connection(error.to_string())),
-        Err(_late) => Err(no_connection(format!("no answer within {CONNECT_LIMIT:?}"))),
+        Err(_late) => Err(no_connection(format!("timed out after {CONNECT_LIMIT:?}"))),
     }
 }
