@@ -1,92 +1,67 @@
-//! The body of a checked message: who sent it, as what, and whether it is whole.
+//! The body of a checked message, which identifies the message and carries a checksum.
 //!
-//! Layout, big-endian; [`HEADER_BYTES`] bytes and then filler up to the wanted size:
+//! The layout is big-endian: a header of [`HEADER_BYTES`] bytes, then filler up to the requested size.
 //!
-//! | byte | what |
+//! | byte | content |
 //! |---|---|
 //! | 0 | magic `RMQCHECK` |
 //! | 8 | size of the whole body, u32 |
-//! | 12 | CRC32 of the whole body with these four bytes zero, u32 |
+//! | 12 | CRC32 of the whole body with this field set to zero, u32 |
 //! | 16 | producer, u32 |
 //! | 20 | sharding key, u32; `u32::MAX`: none |
-//! | 24 | sequence of the producer, u64 |
+//! | 24 | the producer's sequence number, u64 |
 //! | 32 | CRC32 of the topic's name, u32 |
-//! | 36 | CRC32 of the properties that the producer set, u32; 0: it does not say |
-//! | 40 | filler: bytes drawn from producer and sequence, so that no two bodies look alike |
+//! | 36 | CRC32 of the properties that the producer set, u32; 0: not recorded |
+//! | 40 | filler: pseudorandom bytes seeded by producer and sequence, so that all bodies differ |
 
 use crate::history::MessageId;
 
-/// Bytes of the fixed part, and so the smallest body.
+/// Size of the header, which is also the minimum body size.
 pub const HEADER_BYTES: usize = 40;
 
 const MAGIC: u64 = u64::from_be_bytes(*b"RMQCHECK");
 const CHECKSUM: std::ops::Range<usize> = 12..16;
 const NO_KEY: u32 = u32::MAX;
 
-/// What a body says about its message.
+/// The fields of a body's header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Identity {
-    /// Who sent it, and as which of its messages.
     pub id: MessageId,
     /// The key by which the producer chose the queue.
     pub sharding_key: Option<u32>,
-    /// [`name_checksum`] of the topic it was sent to.
+    /// [`name_checksum`] of the destination topic.
     pub topic: u32,
-    /// [`name_checksum`] of the properties that it was sent with; 0 when the producer does not say.
+    /// [`name_checksum`] of the properties at send time; 0 if the producer did not record them.
     pub properties: u32,
 }
 
-/// Why bytes are not the body of a checked message, or no longer.
+/// The reason that a body failed verification.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BodyError {
-    /// Too short to be one.
-    #[error("a body of {size} bytes is shorter than the {HEADER_BYTES} bytes that every checked body has")]
-    Short {
-        /// Its size.
-        size: usize,
-    },
-    /// It begins with something else.
-    #[error("the body begins with {found:#018x} and not with the magic {MAGIC:#018x}")]
-    Magic {
-        /// What is there instead.
-        found: u64,
-    },
-    /// Cut or joined.
-    #[error("the body has {found} bytes and says that it has {expected}")]
-    Size {
-        /// What it says.
-        expected: u32,
-        /// What it has.
-        found: usize,
-    },
-    /// Some bit is wrong.
-    #[error("the body's checksum is {expected:#010x} and its bytes make {found:#010x}")]
-    Checksum {
-        /// What it says.
-        expected: u32,
-        /// What its bytes make.
-        found: u32,
-    },
-    /// The body is whole and its properties are others.
-    #[error("the body says that the properties' checksum is {expected:#010x} and they make {found:#010x}")]
-    Properties {
-        /// What it says.
-        expected: u32,
-        /// What the properties that came with it make.
-        found: u32,
-    },
+    #[error("the body has {size} bytes, fewer than the {HEADER_BYTES} bytes of the header")]
+    Short { size: usize },
+    #[error("wrong magic number in the body: expected {MAGIC:#018x}, found {found:#018x}")]
+    Magic { found: u64 },
+    /// The body was truncated or extended.
+    #[error("body size mismatch: expected {expected} bytes, found {found}")]
+    Size { expected: u32, found: usize },
+    #[error("body checksum mismatch: expected {expected:#010x}, found {found:#010x}")]
+    Checksum { expected: u32, found: u32 },
+    /// The body is intact, but the properties differ from those that were sent.
+    #[error("properties checksum mismatch: expected {expected:#010x}, found {found:#010x}")]
+    Properties { expected: u32, found: u32 },
 }
 
-/// The checksum by which a body names a topic or its properties.
+/// Returns the checksum that identifies a topic or a set of properties in a body.
 #[must_use]
 pub fn name_checksum(text: &[u8]) -> u32 {
     crc32fast::hash(text)
 }
 
-/// A body of `size` bytes, or of [`HEADER_BYTES`] when that is less.
+/// Encodes a body of `size` bytes, but of at least [`HEADER_BYTES`].
 ///
 /// # Panics
-/// When `size` is no u32.
+/// When `size` does not fit in a `u32`.
 #[must_use]
 pub fn encode(identity: &Identity, size: usize) -> Vec<u8> {
     let mut filler = Vec::with_capacity(size.saturating_sub(HEADER_BYTES));
@@ -96,11 +71,11 @@ pub fn encode(identity: &Identity, size: usize) -> Vec<u8> {
     body
 }
 
-/// The fixed part of a body whose filler is the caller's: these parts, one behind the other. For load generators, which
-/// have no time to make bytes.
+/// Encodes the header for a body whose filler is the concatenation of `filler`. Load generators use this to avoid
+/// generating bytes for each message.
 ///
 /// # Panics
-/// When the body's size is no u32.
+/// When the body size does not fit in a `u32`.
 #[must_use]
 pub fn header(identity: &Identity, filler: &[&[u8]]) -> [u8; HEADER_BYTES] {
     let size = HEADER_BYTES + filler.iter().map(|part| part.len()).sum::<usize>();
@@ -112,29 +87,34 @@ pub fn header(identity: &Identity, filler: &[&[u8]]) -> [u8; HEADER_BYTES] {
     header
 }
 
-/// Bytes of the header and of what [`header_before`] reads: a whole block for the checksum, which is slow by the byte.
+/// Bytes that [`header_with_suffix`] hashes, including the header. CRC32 is slow on less than a full block.
 const BLOCK: usize = 64;
-/// Bytes that [`header_before`] reads.
-pub const BEGIN_BYTES: usize = BLOCK - HEADER_BYTES;
+/// Bytes of filler that [`header_with_suffix`] hashes.
+pub const PREFIX_BYTES: usize = BLOCK - HEADER_BYTES;
 
-/// As [`header`] for the filler `begin` and behind it an ending with this checksum and of the size that `joint` is for. For
-/// load generators whose bodies end with the same bytes again and again.
+/// Like [`header`], for a filler that consists of `prefix` and a suffix whose checksum is `suffix`. `combiner` must
+/// match the size of the suffix. Load generators use this to avoid rehashing a suffix that many bodies share.
 ///
 /// # Panics
-/// When the body's size is no u32.
+/// When the body size does not fit in a `u32`.
 #[must_use]
-pub fn header_before(identity: &Identity, begin: &[u8; BEGIN_BYTES], joint: &Joint, ending: u32) -> [u8; HEADER_BYTES] {
-    let mut header = without_checksum(identity, BLOCK + joint.size);
+pub fn header_with_suffix(
+    identity: &Identity,
+    prefix: &[u8; PREFIX_BYTES],
+    combiner: &CrcCombiner,
+    suffix: u32,
+) -> [u8; HEADER_BYTES] {
+    let mut header = without_checksum(identity, BLOCK + combiner.size);
     let mut block = [0; BLOCK];
-    let (header_part, begin_part) = block.split_at_mut(HEADER_BYTES);
+    let (header_part, prefix_part) = block.split_at_mut(HEADER_BYTES);
     header_part.copy_from_slice(&header);
-    begin_part.copy_from_slice(begin);
-    let all = joint.join(crc32fast::hash(&block), ending);
+    prefix_part.copy_from_slice(prefix);
+    let all = combiner.join(crc32fast::hash(&block), suffix);
     header[CHECKSUM].copy_from_slice(&all.to_be_bytes());
     header
 }
 
-/// The bytes of the checksum are zero.
+/// Encodes the header with a zero checksum.
 fn without_checksum(identity: &Identity, size: usize) -> [u8; HEADER_BYTES] {
     let mut header = [0; HEADER_BYTES];
     header[..8].copy_from_slice(&MAGIC.to_be_bytes());
@@ -147,19 +127,19 @@ fn without_checksum(identity: &Identity, size: usize) -> [u8; HEADER_BYTES] {
     header
 }
 
-/// Makes the checksum of two byte strings out of theirs, the second of a size that is known before.
+/// Computes the CRC32 of two concatenated byte strings from their CRC32s, for a fixed size of the second string.
 ///
-/// What bytes behind it do to a checksum is linear in its bits: a table for each of its bytes holds what they come to.
+/// Appending bytes transforms a CRC linearly, so the effect is precomputed in one table per byte of the CRC.
 #[derive(Clone, Debug)]
-pub struct Joint {
+pub struct CrcCombiner {
     size: usize,
     tables: Box<[[u32; 256]; 4]>,
 }
 
-impl Joint {
-    /// For second strings of `size` bytes.
+impl CrcCombiner {
+    /// Creates a combiner for suffixes of `size` bytes.
     #[must_use]
-    pub fn new(size: usize) -> Joint {
+    pub fn new(size: usize) -> CrcCombiner {
         let shifted = |crc: u32| {
             let mut hasher = crc32fast::Hasher::new_with_initial_len(crc, 0);
             hasher.combine(&crc32fast::Hasher::new_with_initial_len(0, size as u64));
@@ -169,14 +149,14 @@ impl Joint {
         for (table, byte) in tables.iter_mut().zip(0..) {
             let bits: [u32; 8] = std::array::from_fn(|bit| shifted(1 << (byte * 8 + bit)));
             for (entry, value) in table.iter_mut().zip(0_u32..) {
-                let set = bits.iter().zip(0..).filter(|(_bit, place)| value >> place & 1 == 1);
+                let set = bits.iter().zip(0..).filter(|(_bit, index)| value >> index & 1 == 1);
                 *entry = set.fold(0, |all, (bit, _place)| all ^ bit);
             }
         }
-        Joint { size, tables }
+        CrcCombiner { size, tables }
     }
 
-    /// Bytes of the second strings.
+    /// Returns the suffix size in bytes.
     #[must_use]
     pub fn size(&self) -> usize {
         self.size
@@ -188,10 +168,10 @@ impl Joint {
     }
 }
 
-/// What a body says, when it is whole.
+/// Verifies a body and decodes its header.
 ///
 /// # Errors
-/// When it is no body of a checked message, or not the bytes that were sent.
+/// When the body is corrupt or does not belong to a checked message.
 pub fn decode(body: &[u8]) -> Result<Identity, BodyError> {
     if body.len() < HEADER_BYTES {
         return Err(BodyError::Short { size: body.len() });
@@ -224,10 +204,10 @@ pub fn decode(body: &[u8]) -> Result<Identity, BodyError> {
     })
 }
 
-/// The same for a message with these properties, in the form in which its producer took their checksum.
+/// Like [`decode`], but also verifies `properties`, which must be encoded as the producer hashed them.
 ///
 /// # Errors
-/// As [`decode`], and [`BodyError::Properties`] when the producer says something else about them.
+/// As [`decode`], and [`BodyError::Properties`] when the checksum of the properties differs.
 pub fn decode_with(body: &[u8], properties: &[u8]) -> Result<Identity, BodyError> {
     let identity = decode(body)?;
     let (expected, found) = (identity.properties, name_checksum(properties));
@@ -249,7 +229,7 @@ fn checksum(body: &[u8]) -> u32 {
     hasher.finalize()
 }
 
-/// Appends filler up to `size`: a xorshift generator that starts at the message's identity.
+/// Appends filler up to `size` bytes, from a xorshift generator seeded with the message ID.
 fn fill(body: &mut Vec<u8>, id: MessageId, size: usize) {
     let mut state = (u64::from(id.producer) << 32 ^ id.sequence).wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1;
     while body.len() < size {
@@ -276,7 +256,7 @@ mod tests {
     };
 
     #[test]
-    fn a_body_of_any_size_says_what_it_was_made_of() {
+    fn a_body_of_any_size_round_trips() {
         for size in [0, HEADER_BYTES, 41, 47, 48, 1_000, 70_001] {
             let body = encode(&IDENTITY, size);
             assert_eq!(body.len(), size.max(HEADER_BYTES));
@@ -290,7 +270,7 @@ mod tests {
     }
 
     #[test]
-    fn a_header_before_a_filler_in_parts_makes_a_whole_body() {
+    fn a_header_for_a_multipart_filler_is_valid() {
         let mut body = header(&IDENTITY, &[b"abc", b"", b"defgh"]).to_vec();
         body.extend_from_slice(b"abcdefgh");
         assert_eq!(decode(&body), Ok(IDENTITY));
@@ -307,21 +287,21 @@ mod tests {
     }
 
     #[test]
-    fn a_header_is_the_same_whether_the_ending_is_read_or_its_checksum_is_joined() {
+    fn a_combined_checksum_equals_the_direct_one() {
         for size in [0, 1, 7, 1000, 70_000] {
-            let ending: Vec<u8> = (0..size).map(|at| u8::try_from(at * 31 % 251).unwrap()).collect();
-            let joined = header_before(
+            let suffix: Vec<u8> = (0..size).map(|at| u8::try_from(at * 31 % 251).unwrap()).collect();
+            let joined = header_with_suffix(
                 &IDENTITY,
-                &[7; BEGIN_BYTES],
-                &Joint::new(size),
-                crc32fast::hash(&ending),
+                &[7; PREFIX_BYTES],
+                &CrcCombiner::new(size),
+                crc32fast::hash(&suffix),
             );
-            assert_eq!(joined, header(&IDENTITY, &[&[7; BEGIN_BYTES], &ending]), "{size}");
+            assert_eq!(joined, header(&IDENTITY, &[&[7; PREFIX_BYTES], &suffix]), "{size}");
         }
     }
 
     #[test]
-    fn a_cut_body_and_a_foreign_one_are_named() {
+    fn truncated_and_foreign_bodies_are_rejected() {
         let body = encode(&IDENTITY, 90);
         assert_eq!(
             decode(&body[..89]),
@@ -335,18 +315,27 @@ mod tests {
     }
 
     #[test]
-    fn other_properties_than_were_sent_are_noticed() {
-        let said = Identity {
+    fn modified_properties_are_detected() {
+        let identity = Identity {
             properties: name_checksum(b"TAGS=a"),
             ..IDENTITY
         };
-        let (body, silent) = (encode(&said, 90), encode(&Identity { properties: 0, ..said }, 90));
-        assert_eq!(decode_with(&body, b"TAGS=a"), Ok(said));
+        let (body, unrecorded) = (
+            encode(&identity, 90),
+            encode(
+                &Identity {
+                    properties: 0,
+                    ..identity
+                },
+                90,
+            ),
+        );
+        assert_eq!(decode_with(&body, b"TAGS=a"), Ok(identity));
         assert!(matches!(
             decode_with(&body, b"TAGS=b"),
             Err(BodyError::Properties { .. })
         ));
-        assert!(decode_with(&silent, b"TAGS=b").is_ok());
+        assert!(decode_with(&unrecorded, b"TAGS=b").is_ok());
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! What happened in a run, as it is recorded.
+//! Records the events of a run.
 
 use crate::body::name_checksum;
 use crate::pages::Pages;
@@ -7,19 +7,17 @@ use crate::reader::{Reader, ReaderIndex};
 use crate::report::Report;
 use std::collections::BTreeMap;
 
-/// The recorder's time: any number that does not go back, one clock for a whole history.
+/// A timestamp in any unit. The whole history must use one monotonic clock.
 pub type Tick = u64;
 
-/// A message, as its producer numbers it. Numbers of one producer should lie close together: tables follow them.
+/// Identifies a message. A producer's sequence numbers should be dense, because they index a paged table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct MessageId {
-    /// The producer.
     pub producer: u32,
-    /// Its how many-th message.
     pub sequence: u64,
 }
 
-/// A queue of a broker, of one life of its topic.
+/// Identifies a queue of a broker. A topic that is deleted and recreated has new queues.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct QueueIndex(u32);
 
@@ -29,28 +27,23 @@ impl QueueIndex {
     }
 }
 
-/// Where a message is sent to.
+/// The destination of a send.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Target<'a> {
     /// Any queue of a topic.
     Topic(&'a str),
-    /// This queue and no other.
+    /// One specific queue.
     Queue(QueueIndex),
 }
 
-/// How a send ended. One that never ends is unknown.
+/// The outcome of a send. A send that never completes is `Unknown`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Outcome {
-    /// SEND_OK, with the place.
-    Acknowledged {
-        /// The queue.
-        queue: QueueIndex,
-        /// The place in it.
-        queue_offset: u64,
-    },
-    /// Refused before anything was stored, so it must never be seen.
+    /// `SEND_OK`, with the reported position.
+    Acknowledged { queue: QueueIndex, queue_offset: u64 },
+    /// Rejected before anything was stored, so the message must never be read.
     Rejected,
-    /// No answer, or one that leaves it open.
+    /// No response, or a response that does not show whether the message was stored.
     Unknown,
 }
 
@@ -61,22 +54,22 @@ pub(crate) enum State {
     Acknowledged,
 }
 
-/// One message's sending.
+/// The recorded send of one message.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Sent {
     pub(crate) began: Tick,
     pub(crate) ended: Tick,
     pub(crate) queue_offset: u64,
-    /// Where the answer says it lies.
+    /// The queue reported in the response.
     pub(crate) queue: u32,
-    /// A queue's index, or a topic's checksum.
+    /// A queue index if `to_queue` is set, otherwise a topic checksum.
     pub(crate) target: u32,
     pub(crate) sharding_key: u32,
-    /// How often it went out; 0: it was never sent.
+    /// Send attempts; 0 if the message was never sent.
     pub(crate) attempts: u8,
     pub(crate) to_queue: bool,
     pub(crate) state: State,
-    /// The check came by it where no answer said that it was.
+    /// Set when the check finds the message at an offset that no response reported.
     pub(crate) seen: bool,
 }
 
@@ -101,31 +94,31 @@ impl Sent {
     }
 }
 
-/// A power cut that may take what was acknowledged not long before.
+/// A power cut that may lose the messages acknowledged within `window` before it.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Cut {
+pub(crate) struct PowerCut {
     pub(crate) tick: Tick,
     pub(crate) window: Tick,
 }
 
 #[derive(Debug, Default)]
 pub(crate) struct Broker {
-    pub(crate) cuts: Vec<Cut>,
-    pub(crate) damage_allowed: bool,
+    pub(crate) cuts: Vec<PowerCut>,
+    pub(crate) corruption_allowed: bool,
 }
 
 impl Broker {
     pub(crate) fn epochs(&self) -> u16 {
-        u16::try_from(self.cuts.len()).expect("the cuts of a broker are counted by a u16")
+        u16::try_from(self.cuts.len()).expect("the number of power cuts fits in a u16")
     }
 
     pub(crate) fn epoch_at(&self, tick: Tick) -> u16 {
         let before = self.cuts.partition_point(|cut| cut.tick <= tick);
-        u16::try_from(before).expect("the cuts of a broker are counted by a u16")
+        u16::try_from(before).expect("the number of power cuts fits in a u16")
     }
 }
 
-/// Everything that happened in one run.
+/// All recorded events of one run.
 #[derive(Debug, Default)]
 pub struct History {
     broker_names: BTreeMap<String, usize>,
@@ -136,12 +129,11 @@ pub struct History {
     pub(crate) readers: Vec<Reader>,
     pub(crate) producers: BTreeMap<u32, Pages<Sent>>,
     pub(crate) draining: bool,
-    /// What is wrong as far as one can say at once.
+    /// Counts and violations found during recording.
     pub(crate) report: Report,
 }
 
 impl History {
-    /// An empty history.
     #[must_use]
     pub fn new() -> History {
         History::default()
@@ -156,13 +148,13 @@ impl History {
         self.brokers.len() - 1
     }
 
-    /// The queue of that name; after [`History::topic_deleted`] it is another one.
+    /// Returns the index of a queue. After [`History::topic_deleted`], the same name gets a new index.
     pub fn queue(&mut self, broker: &str, topic: &str, queue_id: u32) -> QueueIndex {
         let name = (broker.to_owned(), topic.to_owned(), queue_id);
         if let Some(&known) = self.queue_names.get(&name) {
             return known;
         }
-        let index = QueueIndex(u32::try_from(self.queues.len()).expect("a history has fewer queues than a u32 counts"));
+        let index = QueueIndex(u32::try_from(self.queues.len()).expect("the number of queues fits in a u32"));
         let label = format!("{broker}/{topic}/{queue_id}");
         let broker = self.broker(broker);
         self.queues.push(Queue::new(label, broker, topic));
@@ -170,9 +162,9 @@ impl History {
         index
     }
 
-    /// A reader of a group. One that `takes_all` subscribes to every message, so that what it is not given is missing.
+    /// Adds a reader to a group. With `takes_all` it has no filter, so any message that it skips counts as missing.
     pub fn reader(&mut self, group: &str, takes_all: bool) -> ReaderIndex {
-        let next = u32::try_from(self.group_names.len()).expect("a history has fewer groups than a u32 counts");
+        let next = u32::try_from(self.group_names.len()).expect("the number of groups fits in a u32");
         let group = *self.group_names.entry(group.to_owned()).or_insert(next);
         self.readers.push(Reader {
             group,
@@ -182,7 +174,7 @@ impl History {
         ReaderIndex(self.readers.len() - 1)
     }
 
-    /// A producer begins to send a message.
+    /// Records the start of a send.
     pub fn send_began(&mut self, id: MessageId, tick: Tick, target: Target<'_>, sharding_key: Option<u32>) {
         let (target, to_queue) = match target {
             Target::Topic(name) => (name_checksum(name.as_bytes()), false),
@@ -199,13 +191,13 @@ impl History {
         self.report.sent += 1;
     }
 
-    /// A producer sends a message once more, since it does not know what became of it.
+    /// Records that a producer retries a send whose outcome is unknown.
     pub fn send_retried(&mut self, id: MessageId) {
         let sent = self.sent_mut(id);
         sent.attempts = sent.attempts.saturating_add(1);
     }
 
-    /// A send ended.
+    /// Records the outcome of a send.
     pub fn send_ended(&mut self, id: MessageId, tick: Tick, outcome: Outcome) {
         let sent = self.sent_mut(id);
         match outcome {
@@ -228,24 +220,28 @@ impl History {
         producer.get_mut(id.sequence)
     }
 
-    /// Somebody was told the end of a queue: the offset that its next message gets.
-    pub fn queue_end_seen(&mut self, queue: QueueIndex, asked: Tick, answered: Tick, end: u64) {
+    /// Records a reported end offset of a queue, which is the offset of its next message.
+    pub fn queue_end_seen(&mut self, queue: QueueIndex, requested: Tick, responded: Tick, end: u64) {
         let ends = &mut self.queues[queue.index()].ends;
-        ends.push(EndSeen { asked, answered, end });
+        ends.push(EndSeen {
+            requested,
+            responded,
+            end,
+        });
     }
 
-    /// Somebody was told the begin of a queue: the lowest offset that is kept.
+    /// Records a reported minimum offset of a queue.
     pub fn queue_begin_seen(&mut self, queue: QueueIndex, begin: u64) {
         let queue = &mut self.queues[queue.index()];
         queue.begin = queue.begin.max(begin);
     }
 
-    /// Retention may take the oldest messages of a queue.
+    /// Allows retention to delete the oldest messages of a queue.
     pub fn allow_retention(&mut self, queue: QueueIndex) {
         self.queues[queue.index()].retention = true;
     }
 
-    /// Nothing of a topic is asked for any more; a topic of the same name that comes later is another.
+    /// Records the deletion of a topic. Its messages are not checked, and a later topic of the same name is distinct.
     pub fn topic_deleted(&mut self, topic: &str) {
         let gone: Vec<_> = self
             .queue_names
@@ -260,25 +256,26 @@ impl History {
         }
     }
 
-    /// The power of a broker was cut, and by its promise what it acknowledged within `window` before may be gone: per
-    /// queue the newest messages, without a hole.
+    /// Records a power cut. The broker may lose messages acknowledged within `window` before it, but only the newest of
+    /// each queue, without leaving a gap.
     pub fn power_cut(&mut self, broker: &str, tick: Tick, window: Tick) {
         let broker = self.broker(broker);
-        self.brokers[broker].cuts.push(Cut { tick, window });
+        self.brokers[broker].cuts.push(PowerCut { tick, window });
     }
 
-    /// The medium of a broker was damaged: it may leave out messages, and still must give out no wrong ones.
+    /// Records disk corruption on a broker. The broker may skip messages, but must never deliver corrupt ones.
+    #[deprecated = "RENAME allow_corruption"]
     pub fn allow_damage(&mut self, broker: &str) {
         let broker = self.broker(broker);
-        self.brokers[broker].damage_allowed = true;
+        self.brokers[broker].corruption_allowed = true;
     }
 
-    /// From here on somebody reads everything that is there, once, from every queue's begin.
+    /// Records the start of the drain: the final pass that reads every queue once, from its minimum offset.
     pub fn drain_began(&mut self) {
         self.draining = true;
     }
 
-    /// The reading of everything came to the end of a queue, at this offset.
+    /// Records that the drain reached the end of a queue at offset `end`.
     pub fn drained(&mut self, queue: QueueIndex, end: u64) {
         self.queues[queue.index()].drained_to = Some(end);
     }
@@ -287,7 +284,6 @@ impl History {
         self.brokers[self.queues[queue.index()].broker].epoch_at(tick)
     }
 
-    /// All queues with their indexes.
     pub(crate) fn queue_indexes(&self) -> impl Iterator<Item = QueueIndex> + use<> {
         (0..u32::try_from(self.queues.len()).unwrap_or(u32::MAX)).map(QueueIndex)
     }

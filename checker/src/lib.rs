@@ -1,13 +1,12 @@
-//! The queue checker: takes the history of a run (what was sent, what was answered, what was read) and says what was lost,
-//! made up, given out of order, or damaged.
+//! The queue checker: searches the history of a run (sends, responses and reads) for lost, invented, reordered and
+//! corrupt messages.
 //!
-//! It knows nothing of brokers and does no I/O: whoever drives a broker (the simulator, the kill loop, a load generator)
-//! records into a [`History`] as things happen, and at the end asks [`History::check`]. Time is the recorder's: any number
-//! that grows, the same for the whole history (here called a tick).
+//! It is independent of the broker and does no I/O. A driver (the simulator, a fault test or a load generator) records
+//! events in a [`History`], and calls [`History::check`] at the end. Time is measured in ticks of any monotonic clock.
 //!
-//! A message is known by what its body says ([`body`]): producer, sequence, topic, sharding key, and a checksum over all.
-//! Memory: about 40 bytes a message sent and 16 a message stored, whatever number of times it is read; checking is
-//! O(n log n).
+//! The [`body`] identifies a message: it contains the producer, sequence number, topic, sharding key and a checksum.
+//! The checker uses about 40 bytes per sent message and 16 per stored message, regardless of how often it is read.
+//! Checking takes O(n log n) time.
 
 pub mod body;
 mod check;

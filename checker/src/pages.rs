@@ -1,10 +1,10 @@
-//! A table by number whose used numbers lie together: pages of entries, made when first touched.
+//! A sparse array for clustered indexes. Pages of entries are allocated on first write.
 
 use std::collections::BTreeMap;
 
 const PAGE: usize = 256;
 
-/// Entries by number. Memory follows the numbers that were used, so that one wild number costs one page.
+/// A sparse array. Memory is proportional to the pages in use, so an outlying index costs only one page.
 #[derive(Clone, Debug)]
 pub(crate) struct Pages<T> {
     pages: BTreeMap<u64, Vec<T>>,
@@ -12,7 +12,7 @@ pub(crate) struct Pages<T> {
 }
 
 impl<T: Clone> Pages<T> {
-    /// A table in which every entry is `empty`.
+    /// Creates an array in which every entry is `empty`.
     pub(crate) fn new(empty: T) -> Pages<T> {
         Pages {
             pages: BTreeMap::new(),
@@ -21,26 +21,26 @@ impl<T: Clone> Pages<T> {
     }
 
     pub(crate) fn get(&self, number: u64) -> &T {
-        let (page, place) = split(number);
-        self.pages.get(&page).map_or(&self.empty, |entries| &entries[place])
+        let (page, index) = split(number);
+        self.pages.get(&page).map_or(&self.empty, |entries| &entries[index])
     }
 
     pub(crate) fn get_mut(&mut self, number: u64) -> &mut T {
-        let (page, place) = split(number);
+        let (page, index) = split(number);
         let empty = &self.empty;
         let entries = self.pages.entry(page).or_insert_with(|| vec![empty.clone(); PAGE]);
-        &mut entries[place]
+        &mut entries[index]
     }
 
-    /// Every entry of every touched page, by number; from the end it goes backwards.
+    /// Iterates over all entries of the allocated pages, in index order.
     pub(crate) fn iter(&self) -> impl DoubleEndedIterator<Item = (u64, &T)> {
         self.pages.iter().flat_map(|(page, entries)| {
             let first = page * PAGE as u64;
-            (0..PAGE).map(move |place| (first + place as u64, &entries[place]))
+            (0..PAGE).map(move |index| (first + index as u64, &entries[index]))
         })
     }
 
-    /// Every entry of the touched pages from `from` on and below `to`, by number.
+    /// Iterates over the entries of the allocated pages in `from..to`, in index order.
     pub(crate) fn range(&self, from: u64, to: u64) -> impl Iterator<Item = (u64, &T)> {
         let pages = self.pages.range(split(from).0..=split(to).0);
         pages
@@ -50,8 +50,8 @@ impl<T: Clone> Pages<T> {
 }
 
 fn split(number: u64) -> (u64, usize) {
-    let place = usize::try_from(number % PAGE as u64).expect("a remainder of a page's size is a usize");
-    (number / PAGE as u64, place)
+    let index = usize::try_from(number % PAGE as u64).expect("an index within a page fits in a usize");
+    (number / PAGE as u64, index)
 }
 
 #[cfg(test)]
@@ -59,7 +59,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn entries_are_kept_apart_and_come_in_order() {
+    fn entries_are_independent_and_iterate_in_order() {
         let mut pages = Pages::new(0);
         for number in [u64::MAX, 0, 255, 256, 1 << 40] {
             *pages.get_mut(number) = number % 1_000 + 1;

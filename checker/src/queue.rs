@@ -1,18 +1,18 @@
-//! What is known of one queue.
+//! The recorded state of one queue.
 
 use crate::history::{MessageId, Tick};
 use crate::pages::Pages;
 use std::collections::BTreeMap;
 
-/// What a reader last saw at one place of a queue.
+/// The most recently read content of one queue offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Slot {
     pub(crate) sequence: u64,
     pub(crate) producer: u32,
-    /// How many power cuts that may lose messages the broker had had when the poll began.
+    /// The number of lossy power cuts that the broker had when the poll started.
     pub(crate) epoch: u16,
     pub(crate) content: Content,
-    /// Whether it was seen in the last reading of everything.
+    /// Whether the drain read this slot.
     pub(crate) drained: bool,
 }
 
@@ -20,7 +20,7 @@ pub(crate) struct Slot {
 pub(crate) enum Content {
     Nothing,
     Message,
-    /// Bytes that are no whole body.
+    /// A body that failed verification.
     Corrupt,
 }
 
@@ -45,15 +45,15 @@ impl Slot {
     }
 }
 
-/// An answer about the end of a queue.
+/// An end offset that the broker reported, with the times of the request and the response.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct EndSeen {
-    pub(crate) asked: Tick,
-    pub(crate) answered: Tick,
+    pub(crate) requested: Tick,
+    pub(crate) responded: Tick,
     pub(crate) end: u64,
 }
 
-/// Places that a reader went past without being given them.
+/// A range of offsets that a reader passed without receiving messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Hole {
     pub(crate) from: u64,
@@ -63,25 +63,25 @@ pub(crate) struct Hole {
 
 #[derive(Debug)]
 pub(crate) struct Queue {
-    /// Broker, topic and number, for people.
+    /// `broker/topic/queue ID`, for reports.
     pub(crate) label: String,
     pub(crate) broker: usize,
     /// Checksum of the topic's name.
     pub(crate) topic: u32,
-    /// A retry or dead letter topic: what lies there was sent elsewhere before.
-    pub(crate) returned: bool,
+    /// Whether this is a retry or dead-letter topic, whose messages were first sent to another topic.
+    pub(crate) is_retry_or_dlq: bool,
     pub(crate) slots: Pages<Slot>,
-    /// The highest begin (minimal offset) that was heard of.
+    /// The highest minimum offset that the broker reported.
     pub(crate) begin: u64,
     pub(crate) retention: bool,
     pub(crate) deleted: bool,
-    /// One past the highest place that was seen.
+    /// One past the highest offset that was read.
     pub(crate) seen_end: u64,
-    /// Where the reading of everything came to the end.
+    /// The offset at which the drain reached the end of the queue.
     pub(crate) drained_to: Option<u64>,
     pub(crate) ends: Vec<EndSeen>,
     pub(crate) holes: Vec<Hole>,
-    /// By group: one past the highest place that was given to it.
+    /// For each group, one past the highest offset delivered to it.
     pub(crate) delivered: BTreeMap<u32, u64>,
 }
 
@@ -91,7 +91,7 @@ impl Queue {
             label,
             broker,
             topic: crate::body::name_checksum(topic.as_bytes()),
-            returned: topic.starts_with("%RETRY%") || topic.starts_with("%DLQ%"),
+            is_retry_or_dlq: topic.starts_with("%RETRY%") || topic.starts_with("%DLQ%"),
             slots: Pages::new(Slot::EMPTY),
             begin: 0,
             retention: false,
@@ -104,7 +104,7 @@ impl Queue {
         }
     }
 
-    /// The first place that must still be there.
+    /// Returns the lowest offset that must still exist.
     pub(crate) fn kept_from(&self) -> u64 {
         if self.retention { self.begin } else { 0 }
     }

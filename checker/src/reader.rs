@@ -1,4 +1,4 @@
-//! Readers: where each stands in each queue, and what a poll may give it.
+//! Tracks the position of each reader in each queue, and validates the result of each poll.
 
 use crate::body::{BodyError, Identity};
 use crate::history::{History, MessageId, QueueIndex, Tick};
@@ -6,48 +6,48 @@ use crate::queue::{Content, Slot};
 use crate::report::{Class, Violation};
 use std::collections::BTreeMap;
 
-/// One consumer.
+/// Identifies a consumer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ReaderIndex(pub(crate) usize);
 
-/// Why a reader stands where it stands; duplicates are counted by it.
+/// The event that last set a reader's position. Duplicates are counted by cause.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Cause {
-    /// Its first place.
+    /// The initial position.
     Start,
-    /// It was started again and asked how far its group had come.
+    /// The reader restarted and resumed from its group's offset.
     Restart,
-    /// The queue came from another member of its group.
+    /// The queue was reassigned from another member of the group.
     Rebalance,
-    /// Its user wanted another place.
+    /// The application chose another offset.
     Seek,
-    /// The broker said that the place does not exist.
+    /// The broker reported that the offset does not exist.
     Corrected,
-    /// Only of duplicates: a producer sent again what it had no answer to.
+    /// Only for duplicates: a producer retried a send that had no response.
     SendRetry,
 }
 
-/// One answered poll.
+/// A completed poll.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Poll {
-    /// When it was asked.
+    /// Time of the request.
     pub began: Tick,
-    /// When the answer was there.
+    /// Time of the response.
     pub ended: Tick,
-    /// The queue offset that was asked for.
+    /// The requested queue offset.
     pub from: u64,
-    /// The queue offset at which the broker says to go on.
+    /// The next queue offset, from the response.
     pub next: u64,
-    /// The queue's begin as the answer says.
+    /// The queue's minimum offset, from the response.
     pub queue_begin: u64,
-    /// The queue's end as the answer says.
+    /// The queue's end offset, from the response.
     pub queue_end: u64,
 }
 
 #[derive(Debug)]
 pub(crate) struct Reader {
     pub(crate) group: u32,
-    /// Takes all messages, so that one which it is not given is missing.
+    /// Whether the reader has no filter, so that any message that it skips counts as missing.
     pub(crate) takes_all: bool,
     pub(crate) positions: BTreeMap<QueueIndex, Position>,
 }
@@ -59,7 +59,7 @@ pub(crate) struct Position {
 }
 
 impl History {
-    /// A reader of a group takes its place in a queue anew.
+    /// Records that a reader's position in a queue was set.
     pub fn positioned(&mut self, reader: ReaderIndex, queue: QueueIndex, queue_offset: u64, cause: Cause) {
         let reader = &mut self.readers[reader.0];
         let position = Position {
@@ -67,7 +67,7 @@ impl History {
             cause,
         };
         reader.positions.insert(queue, position);
-        // Who goes on where its group was must not leave anything out.
+        // A reader that resumes from its group's offset must not skip messages.
         if reader.takes_all && matches!(cause, Cause::Restart | Cause::Rebalance) {
             let state = &mut self.queues[queue.index()];
             let epoch = self.brokers[state.broker].epochs();
@@ -77,7 +77,7 @@ impl History {
         }
     }
 
-    /// A poll was answered, with these messages: queue offset, and what the body says.
+    /// Records a completed poll. Each message is given as its queue offset and its decoded body.
     pub fn polled(
         &mut self,
         reader: ReaderIndex,
@@ -91,8 +91,11 @@ impl History {
             cause: Cause::Start,
         });
         if poll.from != position.next {
-            let detail = format!("it stood at {} and asked from {}", position.next, poll.from);
-            self.found_in(Class::NonMonotonicPoll, queue, poll.from, None, detail);
+            let detail = format!(
+                "the reader was at offset {}, but polled from {}",
+                position.next, poll.from
+            );
+            self.report_violation(Class::NonMonotonicPoll, queue, poll.from, None, detail);
         }
         self.queue_begin_seen(queue, poll.queue_begin);
         self.queue_end_seen(queue, poll.began, poll.ended, poll.queue_end);
@@ -102,22 +105,25 @@ impl History {
         for (offset, body) in messages {
             self.report.reads += 1;
             if offset < expected {
-                let detail = format!("the poll from {} gave it where {expected} was the least", poll.from);
+                let detail = format!(
+                    "the poll from {} returned it, but the offset must be at least {expected}",
+                    poll.from
+                );
                 let id = body.as_ref().ok().map(|identity| identity.id);
-                self.found_in(Class::NonMonotonicPoll, queue, offset, id, detail);
+                self.report_violation(Class::NonMonotonicPoll, queue, offset, id, detail);
             } else if takes_all {
                 let state = &mut self.queues[queue.index()];
                 state.add_hole(expected.max(poll.queue_begin), offset, began_epoch);
             }
-            self.given(reader, queue, offset, &body, began_epoch, position.cause);
+            self.record_delivery(reader, queue, offset, &body, began_epoch, position.cause);
             expected = expected.max(offset.saturating_add(1));
         }
         if poll.next < expected {
             let detail = format!(
-                "after a poll up to {expected} the broker says to go on at {}",
+                "after a poll up to {expected} the broker returned the next offset {}",
                 poll.next
             );
-            self.found_in(Class::NonMonotonicPoll, queue, poll.next, None, detail);
+            self.report_violation(Class::NonMonotonicPoll, queue, poll.next, None, detail);
         } else if takes_all {
             let state = &mut self.queues[queue.index()];
             state.add_hole(expected.max(poll.queue_begin), poll.next, began_epoch);
@@ -129,8 +135,8 @@ impl History {
         self.readers[reader.0].positions.insert(queue, next);
     }
 
-    /// One message of a poll.
-    fn given(
+    /// Records the delivery of one message of a poll.
+    fn record_delivery(
         &mut self,
         reader: ReaderIndex,
         queue: QueueIndex,
@@ -157,12 +163,12 @@ impl History {
                     drained,
                     ..slot
                 };
-                return self.found_in(Class::CorruptBody, queue, offset, None, error.to_string());
+                return self.report_violation(Class::CorruptBody, queue, offset, None, error.to_string());
             }
         };
-        if !state.returned && identity.topic != state.topic {
-            let detail = format!("its body says that the topic's checksum is {:#010x}", identity.topic);
-            self.found_in(Class::WrongQueue, queue, offset, Some(identity.id), detail);
+        if !state.is_retry_or_dlq && identity.topic != state.topic {
+            let detail = format!("its body has the checksum of another topic, {:#010x}", identity.topic);
+            self.report_violation(Class::WrongQueue, queue, offset, Some(identity.id), detail);
         }
         if slot.holds(identity.id) && again {
             self.report.duplicate(cause);
@@ -171,13 +177,13 @@ impl History {
             if slot.epoch == epoch && slot.epoch == now_epoch {
                 let other = slot.id();
                 let detail = format!(
-                    "message {} of producer {} was read there before",
+                    "message {} of producer {} was previously read at this offset",
                     other.sequence, other.producer
                 );
-                return self.found_in(Class::DuplicateOffset, queue, offset, Some(identity.id), detail);
+                return self.report_violation(Class::DuplicateOffset, queue, offset, Some(identity.id), detail);
             }
             if epoch < slot.epoch {
-                // The answer was under way while the power was cut: what is known is newer.
+                // The response was in flight during a power cut, so the slot already has newer content.
                 return;
             }
         }
@@ -191,7 +197,7 @@ impl History {
         };
     }
 
-    pub(crate) fn found_in(
+    pub(crate) fn report_violation(
         &mut self,
         class: Class,
         queue: QueueIndex,

@@ -1,49 +1,48 @@
-//! What a check found, in numbers and with examples.
+//! The result of a check: counts, and examples of violations.
 
 use crate::history::{MessageId, Tick};
 use crate::reader::Cause;
 use std::collections::BTreeMap;
 use std::fmt;
 
-/// What can be wrong. `Duplicates` are not here: they are allowed, and counted in [`Report::duplicates`].
+/// A class of violation. Duplicates are allowed, and are counted in [`Report::duplicates`] instead.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Class {
-    /// Acknowledged, and not there any more.
+    /// An acknowledged message no longer exists.
     Lost,
-    /// A reader went past it while it was not given out; it was there later.
+    /// A reader skipped a message that was readable later.
     LostThenReread,
-    /// Nobody sent it, or it was refused.
+    /// A message was read that was never sent, or whose send was rejected.
     Phantom,
-    /// One place in a queue with two messages.
+    /// Two messages have the same queue offset.
     DuplicateOffset,
-    /// One message, sent once, at two places, or not where the answer said.
+    /// A message that was sent once has two offsets, or is not at its acknowledged offset.
     InconsistentOffset,
-    /// A place in a queue that no message has.
+    /// A queue offset has no message.
     Gap,
-    /// A message stands before one that was acknowledged before it was sent.
+    /// A message precedes another that was acknowledged before the first was sent.
     Reorder,
-    /// A reader was given what lies before where it had asked, or before what it had been given.
+    /// A poll returned an offset below the requested one, or below one that it had already returned.
     NonMonotonicPoll,
-    /// The end of a queue went back behind an acknowledged message.
+    /// A reported end offset does not cover an acknowledged message.
     StaleEnd,
-    /// The bytes are not those that were sent.
+    /// A body differs from the one that was sent.
     CorruptBody,
-    /// It lies in another topic or queue than it was sent to.
+    /// A message is in a different topic or queue than it was sent to.
     WrongQueue,
 }
 
-/// One thing that is wrong.
+/// One violation that the checker found.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Violation {
-    /// What.
     pub class: Class,
-    /// In which queue: broker, topic and number.
+    /// `broker/topic/queue ID`.
     pub queue: String,
-    /// Where in it, when that is known.
+    /// The affected offset, if known.
     pub queue_offset: u64,
-    /// With which message, when that is known.
+    /// The affected message, if known.
     pub id: Option<MessageId>,
-    /// In words.
+    /// A human-readable explanation.
     pub detail: String,
 }
 
@@ -57,58 +56,61 @@ impl fmt::Display for Violation {
     }
 }
 
-/// Examples that are kept of each class.
+/// Maximum number of examples per class.
 const EXAMPLES_MAX: u64 = 10;
 
-/// What a history amounts to.
+/// The result of checking a history.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Report {
-    /// Messages whose sending began.
+    /// Messages whose send started.
     pub sent: u64,
-    /// Of these: acknowledged.
+    /// Sent messages that were acknowledged.
     pub acknowledged: u64,
-    /// Of these: refused for certain.
+    /// Sent messages that were definitely rejected.
     pub rejected: u64,
-    /// Of these: nobody knows.
+    /// Sent messages with an unknown outcome.
     pub unknown: u64,
-    /// Of the unknown: they are there.
+    /// Messages with an unknown outcome that turned out to be stored.
     pub unknown_stored: u64,
-    /// Messages given out, each time counted.
+    /// Deliveries, including repeated ones.
     pub reads: u64,
-    /// Messages given out or stored once more than needed, by cause.
+    /// Redundant deliveries or stored copies, by cause.
     pub duplicates: BTreeMap<Cause, u64>,
-    /// Acknowledged and behind the place to which anybody has read.
+    /// Acknowledged messages beyond the highest offset that any reader reached.
     pub unseen: u64,
-    /// Acknowledged and taken by retention.
+    /// Acknowledged messages that retention deleted.
     pub expired: u64,
-    /// Acknowledged and gone with their topic.
+    /// Acknowledged messages whose topic was deleted.
     pub deleted: u64,
-    /// Acknowledged and gone with a power cut whose loss was promised: recent, and nothing older than what is left.
+    /// Acknowledged messages that a power cut was allowed to lose: recent ones, at the end of their queue.
+    #[deprecated = "RENAME lost_to_power_cut"]
     pub cut_off: u64,
-    /// Of these: the longest time from an acknowledgement to the cut that took it.
+    /// The longest time from an acknowledgement to the power cut that lost the message.
+    #[deprecated = "RENAME power_cut_loss_window"]
     pub cut_off_window: Tick,
-    /// Acknowledged and not given out by a broker whose medium was damaged; allowed where that was said before.
+    /// Acknowledged messages that a broker did not deliver after its disk was declared corrupt.
+    #[deprecated = "RENAME lost_to_corruption"]
     pub damaged: u64,
-    /// How often each class was found.
+    /// Violation counts by class.
     pub violations: BTreeMap<Class, u64>,
-    /// The first few of each class.
+    /// The first few violations of each class.
     pub examples: Vec<Violation>,
 }
 
 impl Report {
-    /// Whether nothing is wrong.
+    /// Whether there are no violations.
     #[must_use]
     pub fn is_ok(&self) -> bool {
         self.violations.is_empty()
     }
 
-    /// How often a class was found.
+    /// Returns the number of violations of a class.
     #[must_use]
     pub fn count(&self, class: Class) -> u64 {
         self.violations.get(&class).copied().unwrap_or(0)
     }
 
-    /// Adds what another history amounts to.
+    /// Merges the report of another history into this one.
     pub fn add(&mut self, other: Report) {
         let counts = [
             (&mut self.sent, other.sent),
@@ -159,7 +161,7 @@ impl fmt::Display for Report {
         write!(
             f,
             "sent {}, acknowledged {}, rejected {}, unknown {} ({} stored), reads {}, unseen {}, expired {}, deleted {}, \
-             cut off {}, damaged {}; duplicates:",
+             lost to power cuts {}, lost to corruption {}; duplicates:",
             self.sent,
             self.acknowledged,
             self.rejected,

@@ -1,10 +1,7 @@
-//! Healthy histories, in which the checker finds nothing, and the same with one thing wrong, which it must find: that and
-//! nothing else.
+//! Valid histories, which must pass the checker, and the same histories with one injected fault. The checker must
+//! report that fault and nothing else.
 
-#![expect(
-    clippy::unwrap_used,
-    reason = "a test that meets an error it does not expect has failed"
-)]
+#![expect(clippy::unwrap_used, reason = "an unexpected error fails the test")]
 
 use checker::body::{self, name_checksum};
 use checker::{Cause, Class, History, Identity, MessageId, Outcome, Poll, QueueIndex, ReaderIndex, Report, Target};
@@ -14,30 +11,30 @@ const QUEUES: u32 = 3;
 const PRODUCERS: u32 = 2;
 const EACH: u64 = 40;
 
-/// One message's sending, as it will be recorded.
+/// A send that will be recorded.
 #[derive(Clone, Copy, Debug)]
 struct Send {
     id: MessageId,
     began: u64,
     ended: u64,
     queue: u32,
-    /// What the answer says; `None`: no answer.
+    /// The offset in the response, or `None` if there was no response.
     acknowledged: Option<u64>,
     rejected: bool,
     attempts: u8,
 }
 
-/// A run that has not been recorded yet, so that something can be planted in it.
+/// A run that has not been recorded yet, so that faults can be injected.
 #[derive(Clone, Debug)]
 struct Run {
     sends: Vec<Send>,
-    /// By queue: offset, and the body that is read there.
+    /// For each queue, the offsets and bodies that the reader receives.
     stored: Vec<Vec<(u64, Vec<u8>)>>,
     tick: u64,
     drain: bool,
     retention: bool,
     takes_all: bool,
-    /// A power cut at this tick that may take this many ticks.
+    /// The tick of a power cut, and its loss window.
     cut: Option<(u64, u64)>,
     damage: bool,
 }
@@ -59,7 +56,7 @@ fn stored_body(id: MessageId, queue: u32) -> Vec<u8> {
     body::encode(&identity(id, queue), 64)
 }
 
-/// Two producers send in turn to three queues, one message after the other, and everything is acknowledged.
+/// Two producers alternately send to three queues, one message at a time. Every send is acknowledged.
 fn healthy() -> Run {
     let mut run = Run {
         sends: Vec::new(),
@@ -92,7 +89,7 @@ fn healthy() -> Run {
 }
 
 impl Run {
-    /// The send whose message lies there.
+    /// Returns the send that was acknowledged with this position.
     fn send_at(&mut self, queue: u32, queue_offset: u64) -> &mut Send {
         let found = |send: &&mut Send| send.queue == queue && send.acknowledged == Some(queue_offset);
         self.sends.iter_mut().find(found).unwrap()
@@ -103,7 +100,7 @@ impl Run {
         self.stored[place].last().map_or(0, |last| last.0 + 1)
     }
 
-    /// Records the sends and lets one reader read everything.
+    /// Records the sends, and one reader that reads all queues.
     fn record(&self) -> (History, Vec<QueueIndex>, ReaderIndex) {
         let mut history = History::new();
         let queues: Vec<QueueIndex> = (0..QUEUES).map(|queue| history.queue("b", TOPIC, queue)).collect();
@@ -144,7 +141,7 @@ impl Run {
         (history, queues, reader)
     }
 
-    /// Polls of seven messages from the queue's begin to its end.
+    /// Reads a whole queue in polls of seven messages.
     fn read_all(&self, history: &mut History, reader: ReaderIndex, queue: QueueIndex, queues: &[QueueIndex]) {
         let stored = &self.stored[queues.iter().position(|known| *known == queue).unwrap()];
         let begin = stored.first().map_or(0, |first| first.0);
@@ -170,7 +167,7 @@ impl Run {
     }
 }
 
-/// Exactly these classes, each so often.
+/// Asserts that the report has exactly these classes and counts.
 #[track_caller]
 fn assert_found(report: &Report, expected: &[(Class, u64)]) {
     let found: Vec<(Class, u64)> = report
@@ -204,7 +201,7 @@ fn an_acknowledged_message_that_is_not_there_is_lost() {
     let mut run = healthy();
     run.stored[1].remove(5);
     assert_found(&run.check(), &[(Class::Lost, 1)]);
-    // The last one leaves no hole: only the drain shows it.
+    // Losing the last message leaves no gap, so only the drain detects it.
     let mut run = healthy();
     run.stored[1].pop();
     let report = run.check();
@@ -316,7 +313,7 @@ fn an_unknown_message_may_be_there_or_not() {
 fn two_messages_at_one_place_are_a_duplicate_offset() {
     let run = healthy();
     let (mut history, queues, reader) = run.record();
-    // A message whose answer never came, read where another was read before.
+    // A message with an unknown outcome is read at an offset where another was read before.
     history.send_began(id(1, EACH), run.tick + 1, Target::Queue(queues[0]), None);
     history.positioned(reader, queues[0], 2, Cause::Seek);
     let poll = Poll {
@@ -339,7 +336,7 @@ fn one_place_acknowledged_twice_is_a_duplicate_offset_and_one_of_the_two_is_lost
     let victim = victim.id;
     run.stored[0].retain(|(_offset, bytes)| body::decode(bytes).unwrap().id != victim);
     let report = run.check();
-    // Acknowledged there twice, and read there as another; and of the place behind nobody knows.
+    // One offset is acknowledged twice and holds the other message. The next offset has no known message.
     assert_found(
         &report,
         &[(Class::Lost, 1), (Class::DuplicateOffset, 2), (Class::Gap, 1)],
@@ -352,11 +349,11 @@ fn a_message_sent_once_at_two_places_has_no_consistent_offset() {
     let end = run.stored[0].len() as u64;
     let twice = run.stored[0][3].1.clone();
     run.stored[0].push((end, twice));
-    // That the second place lies behind later messages is no reorder: those were sent after the first place was given.
+    // The second copy follows later messages. That is not a reorder, because the first copy precedes them.
     let report = run.check();
     assert_eq!(report.count(Class::InconsistentOffset), 1, "{report}");
     assert_eq!(report.violations.len(), 1, "{report}");
-    // Sent twice it is a duplicate that may be.
+    // If the send was retried, the duplicate is allowed.
     run.send_at(0, 3).attempts = 2;
     let report = run.check();
     assert_found(&report, &[]);
@@ -367,7 +364,7 @@ fn a_message_sent_once_at_two_places_has_no_consistent_offset() {
 fn a_message_elsewhere_than_its_answer_said_has_no_consistent_offset() {
     let mut run = healthy();
     let end = run.stored[0].len() as u64;
-    // The last one's place was told as the one behind it.
+    // The response to the last message reported an offset that is too high by one.
     run.send_at(0, end - 1).acknowledged = Some(end);
     run.stored[0].push((end + 1, stored_body(id(0, EACH), 0)));
     run.sends.push(Send {
@@ -391,7 +388,7 @@ fn a_place_that_nobody_knows_is_a_gap() {
     let moved = last.0;
     run.send_at(2, moved - 3).acknowledged = Some(moved);
     assert_found(&run.check(), &[(Class::Gap, 1)]);
-    // A reader that takes only some messages says nothing about those between.
+    // A reader with a filter may skip offsets.
     run.takes_all = false;
     assert_found(&run.check(), &[]);
 }
@@ -399,7 +396,7 @@ fn a_place_that_nobody_knows_is_a_gap() {
 #[test]
 fn a_message_before_one_that_was_acknowledged_before_it_was_sent_is_out_of_order() {
     let mut run = healthy();
-    // Places 0 and 4 are of the same producer, sent one after the other.
+    // Offsets 0 and 4 hold messages that one producer sent sequentially.
     let (one, other) = (run.send_at(1, 0).id, run.send_at(1, 4).id);
     assert_eq!(one.producer, other.producer);
     run.send_at(1, 0).acknowledged = Some(u64::MAX);
@@ -415,7 +412,7 @@ fn a_message_before_one_that_was_acknowledged_before_it_was_sent_is_out_of_order
 #[test]
 fn a_sharding_key_keeps_its_order_over_producers() {
     let mut run = healthy();
-    // Places 0 and 1 are of different producers with one key.
+    // Offsets 0 and 1 hold messages of different producers with the same key.
     let (one, other) = (run.send_at(1, 0).id, run.send_at(1, 1).id);
     assert_ne!(one.producer, other.producer);
     run.send_at(1, 0).acknowledged = Some(u64::MAX);
@@ -424,7 +421,7 @@ fn a_sharding_key_keeps_its_order_over_producers() {
     run.stored[1][0].1 = stored_body(other, 1);
     run.stored[1][1].1 = stored_body(one, 1);
     assert_found(&run.check(), &[(Class::Reorder, 1)]);
-    // At the same time either may come first.
+    // Concurrent sends may be stored in either order.
     let began = run.send_at(1, 0).began.min(run.send_at(1, 1).began);
     run.send_at(1, 0).began = began;
     run.send_at(1, 1).began = began;
@@ -475,7 +472,7 @@ fn an_end_behind_an_acknowledged_message_is_stale() {
     let (mut history, queues, _reader) = run.record();
     let end = run.end(queues[1], &queues);
     history.queue_end_seen(queues[1], run.tick + 1, run.tick + 2, end - 1);
-    // Asked before the last acknowledgements it may have been true.
+    // This end offset was requested before the acknowledgements, so it is valid.
     history.queue_end_seen(queues[1], 1, 2, 0);
     assert_found(&history.check(), &[(Class::StaleEnd, 1)]);
 }
@@ -530,7 +527,7 @@ fn a_power_cut_may_take_the_newest_within_its_window_and_nothing_else() {
         run.stored[0].truncate(left);
         run
     };
-    // Places of queue 0 are acknowledged six ticks apart at most.
+    // The messages of queue 0 are acknowledged at most six ticks apart.
     let report = Run {
         cut: Some((base.tick + 1, 20)),
         ..base.clone()
@@ -545,7 +542,7 @@ fn a_power_cut_may_take_the_newest_within_its_window_and_nothing_else() {
     }
     .check();
     assert!(report.count(Class::Lost) >= 1, "too old to be lost: {report}");
-    // Not the newest: one behind it is left.
+    // The lost message is not the newest: a later one survived.
     let mut run = healthy();
     let last = run.stored[0].len() - 1;
     run.stored[0].remove(last - 1);
@@ -553,14 +550,14 @@ fn a_power_cut_may_take_the_newest_within_its_window_and_nothing_else() {
     assert_found(&run.check(), &[(Class::Lost, 1)]);
 }
 
-/// An answer that is read after the cut still belongs to the life before it.
+/// A response that arrives after a power cut can belong to the previous epoch.
 #[test]
 fn a_power_cut_may_take_a_message_whose_answer_comes_after_it() {
     let mut run = healthy();
     let place = run.stored[0].len() as u64 - 1;
     let cut = run.send_at(0, place).ended;
     run.cut = Some((cut, 0));
-    // Stored before the cut, answered behind it, and its place is given to another message.
+    // The message is stored before the cut and acknowledged after it. Its offset is then reused.
     run.send_at(0, place).ended = cut + 1;
     run.tick += 2;
     let next = Send {
@@ -575,7 +572,7 @@ fn a_power_cut_may_take_a_message_whose_answer_comes_after_it() {
     let report = run.check();
     assert_found(&report, &[]);
     assert_eq!(report.cut_off, 1);
-    // Sent only after the cut, it must be there.
+    // A message that was sent after the cut must exist.
     run.send_at(0, place).began = cut + 1;
     assert_found(&run.check(), &[(Class::Lost, 1), (Class::DuplicateOffset, 2)]);
 }
