@@ -1,18 +1,20 @@
-//! Fuzz targets: every decoder of bytes from outside, and what must hold whatever the bytes are.
+//! Fuzz targets: the decoders of external input, and the invariants that must hold for any input.
 //!
-//! A target is a function of bytes that panics when a claim does not hold. The same functions run three ways: over the corpora of
-//! `corpus/` and bounded broken copies of them in `cargo test` (`tests/corpus.rs`), under libFuzzer with coverage by
-//! `cargo xtask fuzz`, and one input at a time to replay a find.
+//! A target is a function that takes bytes and panics if an invariant is violated. Targets run in three ways: in
+//! `cargo test` (`tests/corpus.rs`), on the inputs in `corpus/` and a bounded number of mutations; under libFuzzer with
+//! coverage guidance, with `cargo xtask fuzz`; and on a single input, to reproduce a failure.
 //!
-//! Claims beside "no panic": what is read, written and read again is the same; what arrives in parts reads as what arrives at
-//! once; a store that opened serves nothing that its own decoders refuse, takes a message, and opens again with the same contents.
+//! Besides not panicking, the invariants are:
+//! - A decoded value survives an encode and decode round trip.
+//! - Input decodes the same whether it arrives in chunks or all at once.
+//! - A store that opens serves only valid records, accepts a message, and reopens with the same contents.
 #![expect(
     clippy::unwrap_used,
     clippy::panic,
-    reason = "a claim that does not hold ends a target by a panic"
+    reason = "a target reports a violated invariant by panicking"
 )]
 
-#[expect(dead_code, reason = "the golden tests read more of it")]
+#[expect(dead_code, reason = "only the golden tests use the rest")]
 #[path = "../../protocol/tests/common/golden_data.rs"]
 mod golden_data;
 mod mutate;
@@ -27,23 +29,23 @@ mod wire;
 pub use mutate::Random;
 pub use seeds::seeds;
 
-/// A function of bytes, and what it is called.
+/// A fuzz target.
 #[derive(Clone, Copy, Debug)]
 pub struct Target {
-    /// Name on the command line and of the folder under `corpus/`.
+    /// The name on the command line, and of the directory under `corpus/`.
     pub name: &'static str,
-    /// Panics if a claim does not hold for these bytes.
+    /// Panics if the input violates an invariant.
     pub run: fn(&[u8]),
-    /// Most bytes of an input that are worth trying.
+    /// The maximum useful input size, in bytes.
     pub input_max: usize,
-    /// How much of a number of inputs for all targets it takes, beside the others: an input that needs a simulated world costs
-    /// as much as a thousand that do not.
+    /// The target's weight when a total number of inputs is divided among all targets. An input that needs a simulation
+    /// costs as much as a thousand others.
     pub share: u32,
 }
 
-const SHARE_OF_A_WORLD: u32 = 1;
-/// All keys of a broker, read, written and read again, with a hint for each that is misspelt.
-const SHARE_OF_SETTINGS: u32 = 50;
+const SIMULATED_SHARE: u32 = 1;
+/// Each input loads, writes and reloads all broker settings, and computes a hint for each misspelled key.
+const SETTINGS_SHARE: u32 = 50;
 
 const fn target(name: &'static str, run: fn(&[u8]), input_max: usize) -> Target {
     Target {
@@ -54,18 +56,18 @@ const fn target(name: &'static str, run: fn(&[u8]), input_max: usize) -> Target 
     }
 }
 
-const fn world(name: &'static str, run: fn(&[u8]), input_max: usize) -> Target {
+const fn simulated_target(name: &'static str, run: fn(&[u8]), input_max: usize) -> Target {
     Target {
-        share: SHARE_OF_A_WORLD,
+        share: SIMULATED_SHARE,
         ..target(name, run, input_max)
     }
 }
 
 impl Target {
-    /// Whether each input builds a simulated world.
+    /// Whether each input runs in its own simulation.
     #[must_use]
-    pub fn is_world(&self) -> bool {
-        self.share == SHARE_OF_A_WORLD
+    pub fn is_simulated(&self) -> bool {
+        self.share == SIMULATED_SHARE
     }
 }
 
@@ -88,25 +90,25 @@ pub const TARGETS: &[Target] = &[
     target("topic_text", text::topic_text, 512),
     target("properties_file", text::properties_file, 1024),
     Target {
-        share: SHARE_OF_SETTINGS,
+        share: SETTINGS_SHARE,
         ..target("broker_config", text::broker_config, 1024)
     },
     target("name_server_config", text::name_server_config, 1024),
     target("consumer_offsets", text::consumer_offsets, 1024),
     target("metadata", text::metadata, 1024),
     target("store_file", store_files::store_file, 8192),
-    world("recovery", recovery::recovery, 4096),
-    world("connection", server::connection, 4096),
-    world("controller", server::controller, 4096),
+    simulated_target("recovery", recovery::recovery, 4096),
+    simulated_target("connection", server::connection, 4096),
+    simulated_target("controller", server::controller, 4096),
 ];
 
-/// The target of that name.
+/// Looks up a target by name.
 #[must_use]
 pub fn find(name: &str) -> Option<&'static Target> {
     TARGETS.iter().find(|target| target.name == name)
 }
 
-/// Takes the first byte as a choice among `count`.
+/// Uses the first byte to select one of `count` alternatives. Returns the selection and the remaining bytes.
 fn choose(bytes: &[u8], count: usize) -> Option<(usize, &[u8])> {
     let (first, rest) = bytes.split_first()?;
     Some((usize::from(*first) % count, rest))

@@ -5,16 +5,19 @@ use bytes::{Bytes, BytesMut};
 use protocol::frame::split_frame;
 use proxy::decoders::GRPC;
 
-/// Which request, then its bytes.
+/// Input: a byte that selects the request type, then the request.
 pub(crate) fn grpc(input: &[u8]) {
     let Some((kind, input)) = choose(input, GRPC.len()) else {
         return;
     };
     let named = GRPC[kind](Bytes::copy_from_slice(input));
-    assert!(named.unwrap_or(0) <= input.len(), "it names more than it has bytes");
+    assert!(
+        named.unwrap_or(0) <= input.len(),
+        "the request has more resources than bytes"
+    );
 }
 
-/// An ignored byte, so that the seeds of frames fit, then a frame.
+/// Input: an ignored byte, so that the seeds of the `frame` target can be reused, then a frame.
 pub(crate) fn proxy_remoting(input: &[u8]) {
     let Some((_ignored, input)) = choose(input, 1) else {
         return;

@@ -1,10 +1,11 @@
-//! Recovery of a shard from arbitrary bytes: the engine itself, over a simulated disk.
+//! Recovers a shard from arbitrary bytes, using the real engine on a simulated disk.
 //!
-//! Input: a mode, then either the bytes of a log (mode bit 0) or edits of the files of a sound store, five bytes each: file,
-//! position u16, operation, value. With bit 1 the checksums of the log's batches are made right afterwards, so that what lies
-//! behind them is reached; a log like that says what its writer meant, however odd.
+//! The input starts with a mode byte. If bit 0 is set, the rest is the content of a commitlog. Otherwise it is a list
+//! of edits to the files of a valid store, five bytes each: file, position (u16), operation and value. If bit 1 is set,
+//! the batch checksums are then recomputed, to reach the code after checksum verification. Such a log counts as
+//! authentic, however unusual its content.
 
-use crate::store_files::mend_log;
+use crate::store_files::fix_log_checksums;
 use engine::inspect::KIND_DELETE_TOPIC;
 use engine::{AppendError, Hooks, NewMessage, ReadRequest, Shard, StoreOptions, prepare_store};
 use protocol::message::record::Records;
@@ -19,21 +20,21 @@ use std::time::Duration;
 const ROOT: &str = "/store";
 const SEGMENT_SIZE: usize = 64 << 10;
 const EDITS_MAX: usize = 64;
-/// Reads of one queue: a hostile log may claim offsets far apart.
+/// Maximum reads per queue, because a malformed log can contain offsets that are far apart.
 const READS_MAX: usize = 300;
-/// Virtual time in which a small store is open and read.
+/// Virtual time limit for opening and reading a small store.
 const LIMIT: Duration = Duration::from_secs(60);
 
-/// Files of a store with their bytes up to the last that is not zero, and their lengths.
+/// The files of a store: path, content without trailing zeros, and full length.
 type Files = Vec<(PathBuf, Vec<u8>, usize)>;
-/// Topic and queue to offset and body of each message.
+/// The offset and body of each message, by topic and queue.
 type Contents = BTreeMap<(String, u32), Vec<(i64, Vec<u8>)>>;
 
 pub(crate) fn recovery(input: &[u8]) {
     let Some((&mode, input)) = input.split_first() else {
         return;
     };
-    let mut files = SOUND.clone();
+    let mut files = VALID_STORE.clone();
     if mode & 1 == 0 {
         for edit in input.chunks_exact(5).take(EDITS_MAX) {
             apply(edit, &mut files);
@@ -41,33 +42,33 @@ pub(crate) fn recovery(input: &[u8]) {
     } else {
         let (_, log, size) = files.iter_mut().find(|(path, ..)| is_log(path)).unwrap();
         *log = input[..input.len().min(*size)].to_vec();
-        // What the indexes and the checkpoint say is of another log.
+        // The indexes and the checkpoint describe a different log.
         files.retain(|(path, ..)| is_log(path) || path.ends_with("store.json"));
     }
     if mode & 2 != 0 {
         files
             .iter_mut()
             .filter(|(path, ..)| is_log(path))
-            .for_each(|(_, log, _)| mend_log(log));
+            .for_each(|(_, log, _)| fix_log_checksums(log));
     }
     check(files, mode & 2 == 0);
 }
 
-/// Writes the files, opens, reads, appends, ends the process, opens and reads again.
-fn check(files: Files, checksums_hold: bool) {
-    let (simulation, node) = world();
-    on(&simulation, node, write(files));
-    let Some(first) = on(&simulation, node, open_and_read(checksums_hold, true)) else {
+/// Writes the files, then opens, appends to and reads the store. Kills the process, reopens the store and compares.
+fn check(files: Files, checksums_are_original: bool) {
+    let (simulation, node) = start_simulation();
+    run_on(&simulation, node, write(files));
+    let Some(first) = run_on(&simulation, node, open_and_read(checksums_are_original, true)) else {
         return;
     };
     simulation.kill(node);
     simulation.restart(node);
-    let second = on(&simulation, node, open_and_read(checksums_hold, false));
-    let second = second.expect("a store that has opened opens again");
-    assert_eq!(second, first, "a second start finds something else");
+    let second = run_on(&simulation, node, open_and_read(checksums_are_original, false));
+    let second = second.expect("a store that opened once must reopen");
+    assert_eq!(second, first, "the contents differ after a restart");
 }
 
-fn world() -> (Simulation, NodeId) {
+fn start_simulation() -> (Simulation, NodeId) {
     let options = Options {
         faults: Faults::none(),
         ..Options::default()
@@ -78,9 +79,9 @@ fn world() -> (Simulation, NodeId) {
     (simulation, node)
 }
 
-fn on<T: 'static>(simulation: &Simulation, node: NodeId, task: impl Future<Output = T> + 'static) -> T {
+fn run_on<T: 'static>(simulation: &Simulation, node: NodeId, task: impl Future<Output = T> + 'static) -> T {
     let outcome = simulation.block_on(node, task, LIMIT);
-    outcome.unwrap_or_else(|stopped| panic!("it hangs: {stopped}"))
+    outcome.unwrap_or_else(|stopped| panic!("the task did not finish: {stopped}"))
 }
 
 fn store_options() -> StoreOptions {
@@ -138,18 +139,18 @@ async fn write(files: Files) {
     }
 }
 
-/// What the store holds; `None` if it does not open, which it may refuse.
-async fn open_and_read(checksums_hold: bool, append_one: bool) -> Option<Contents> {
+/// Returns the contents of the store, or `None` if it fails to open, which is allowed.
+async fn open_and_read(checksums_are_original: bool, append_one: bool) -> Option<Contents> {
     let layout = prepare_store(&store_options()).await.ok()?;
     let (shard, _recovered) = Shard::open(&layout, ShardId::ZERO, Hooks::default()).await.ok()?;
     if append_one {
-        append_patiently(&shard, "new", 0, b"after the start").await;
+        append_with_retry(&shard, "new", 0, b"after the start").await;
     }
     let mut queues = Vec::new();
     shard.for_each_queue(|_, topic, queue_id, _| queues.push((topic.to_owned(), queue_id)));
     let mut contents = Contents::new();
     for (topic, queue_id) in queues {
-        let messages = read_queue(&shard, &topic, queue_id, checksums_hold).await;
+        let messages = read_queue(&shard, &topic, queue_id, checksums_are_original).await;
         if !messages.is_empty() {
             contents.insert((topic, queue_id), messages);
         }
@@ -161,7 +162,7 @@ async fn open_and_read(checksums_hold: bool, append_one: bool) -> Option<Content
     Some(contents)
 }
 
-async fn read_queue(shard: &Shard, topic: &str, queue_id: u32, checksums_hold: bool) -> Vec<(i64, Vec<u8>)> {
+async fn read_queue(shard: &Shard, topic: &str, queue_id: u32, checksums_are_original: bool) -> Vec<(i64, Vec<u8>)> {
     let mut found = Vec::new();
     let queue = shard.queue(topic, queue_id).unwrap();
     let (min, max) = shard.bounds(queue);
@@ -177,17 +178,17 @@ async fn read_queue(shard: &Shard, topic: &str, queue_id: u32, checksums_hold: b
             max_bytes: None,
             filter: None,
         };
-        // What is damaged is refused, with an error that says where.
+        // A read of corrupt data may fail, with an error that includes the location.
         let Ok(result) = shard.read(&request).await else {
             from = QueueOffset(from.0 + 1);
             continue;
         };
-        assert!(result.next > from, "a read gets nowhere: {result:?}");
+        assert!(result.next > from, "the read made no progress: {result:?}");
         for part in &result.records {
             for record in Records::new(part) {
-                let record = record.expect("what is served is a record");
-                if checksums_hold {
-                    record.check_body().expect("what is served is as it was written");
+                let record = record.expect("served records must be valid");
+                if checksums_are_original {
+                    record.check_body().expect("served bodies must be intact");
                 }
                 found.push((record.queue_offset.0, record.body.to_vec()));
             }
@@ -197,7 +198,7 @@ async fn read_queue(shard: &Shard, topic: &str, queue_id: u32, checksums_hold: b
     found
 }
 
-async fn append_patiently(shard: &Shard, topic: &str, queue_id: u32, body: &[u8]) {
+async fn append_with_retry(shard: &Shard, topic: &str, queue_id: u32, body: &[u8]) {
     let message = NewMessage {
         queue: shard.queue(topic, queue_id).unwrap(),
         topic,
@@ -219,22 +220,22 @@ async fn append_patiently(shard: &Shard, topic: &str, queue_id: u32, body: &[u8]
         match shard.append(&message) {
             Ok(appended) => return shard.committed(appended.batch).await.unwrap(),
             Err(AppendError::Busy { .. }) => runtime::sleep(Duration::from_millis(1)).await,
-            Err(error) => panic!("a store that opened takes no message: {error}"),
+            Err(error) => panic!("the store opened, but rejected a message: {error}"),
         }
     }
 }
 
 /// A store with messages before and after its checkpoint, metadata and a deleted topic.
-static SOUND: LazyLock<Files> = LazyLock::new(|| {
-    let (simulation, node) = world();
-    on(&simulation, node, async {
+static VALID_STORE: LazyLock<Files> = LazyLock::new(|| {
+    let (simulation, node) = start_simulation();
+    run_on(&simulation, node, async {
         let layout = prepare_store(&store_options()).await.unwrap();
         let (shard, _) = Shard::open(&layout, ShardId::ZERO, Hooks::default()).await.unwrap();
         for number in 0_u8..12 {
-            append_patiently(&shard, "t", u32::from(number % 2), &[number; 40]).await;
+            append_with_retry(&shard, "t", u32::from(number % 2), &[number; 40]).await;
             match number {
                 3 => drop(shard.append_metadata(1, b"metadata").unwrap()),
-                5 => append_patiently(&shard, "gone", 0, b"deleted").await,
+                5 => append_with_retry(&shard, "gone", 0, b"deleted").await,
                 7 => drop(shard.delete_queues("gone").unwrap()),
                 8 => shard.checkpoint().await.unwrap(),
                 _ => {}
@@ -244,11 +245,11 @@ static SOUND: LazyLock<Files> = LazyLock::new(|| {
     });
     simulation.kill(node);
     simulation.restart(node);
-    on(&simulation, node, read_all_files())
+    run_on(&simulation, node, read_all_files())
 });
 const _: () = assert!(
     KIND_DELETE_TOPIC > engine::META_KIND_MAX,
-    "a deleted topic is a record of the engine's"
+    "topic deletion must be an engine-internal record kind"
 );
 
 async fn read_all_files() -> Files {
@@ -272,12 +273,12 @@ async fn read_all_files() -> Files {
     files
 }
 
-/// The log of a sound store: what a raw input begins as.
-pub(crate) fn sound_log() -> Vec<u8> {
-    SOUND.iter().find(|(path, ..)| is_log(path)).unwrap().1.clone()
+/// Returns the commitlog of the valid store, as a seed for raw inputs.
+pub(crate) fn valid_log() -> Vec<u8> {
+    VALID_STORE.iter().find(|(path, ..)| is_log(path)).unwrap().1.clone()
 }
 
-/// The small files of a sound store, to be read one by one.
-pub(crate) fn sound_files() -> impl Iterator<Item = (&'static Path, &'static [u8])> {
-    SOUND.iter().map(|(path, bytes, _)| (path.as_path(), &bytes[..]))
+/// Returns the files of the valid store, as seeds for the individual decoders.
+pub(crate) fn valid_files() -> impl Iterator<Item = (&'static Path, &'static [u8])> {
+    VALID_STORE.iter().map(|(path, bytes, _)| (path.as_path(), &bytes[..]))
 }

@@ -1,5 +1,5 @@
-//! A whole server against the bytes of one connection: sniffing, frames in parts, dispatch, handlers. It is the name server or its controller, in
-//! a simulated network, so that a run is small and repeats exactly.
+//! Fuzzes a whole server through one connection: protocol detection, partial frames, dispatch and handlers. The server
+//! is the name server or its controller, on a simulated network, so that runs are small and deterministic.
 
 use crate::choose;
 use bytes::{Bytes, BytesMut};
@@ -15,7 +15,7 @@ use std::time::Duration;
 
 const NAME_SERVER: &str = "10.0.0.1:9876";
 const CONTROLLER: &str = "10.0.0.1:9878";
-/// Virtual time in which a server that is well answers.
+/// Virtual time within which a healthy server responds.
 const LIMIT: Duration = Duration::from_secs(1);
 
 pub(crate) fn connection(input: &[u8]) {
@@ -26,7 +26,7 @@ pub(crate) fn controller(input: &[u8]) {
     try_port(CONTROLLER, RequestCode::CONTROLLER_GET_METADATA_INFO, input);
 }
 
-/// How finely the bytes are parted, then the bytes. Whatever they are, another client's request is served afterwards.
+/// Input: a byte that selects the chunk size, then the data. The server must still serve another client afterwards.
 fn try_port(address: &'static str, probe: RequestCode, input: &[u8]) {
     let Some((step, input)) = choose(input, 64) else { return };
     let input = input.to_vec();
@@ -41,12 +41,12 @@ fn try_port(address: &'static str, probe: RequestCode, input: &[u8]) {
     simulation.start(peer, runtime::signal::terminated);
     simulation.run_for(Duration::from_millis(if address == CONTROLLER { 5000 } else { 10 }));
     let task = async move {
-        hostile(address, input, step * 16 + 1).await;
-        honest(address, probe).await
+        send_input(address, input, step * 16 + 1).await;
+        send_probe(address, probe).await
     };
     match simulation.block_on(peer, task, Duration::from_secs(60)) {
-        Ok(code) => assert_eq!(code, ResponseCode::SUCCESS, "an honest client"),
-        Err(stopped) => panic!("an honest client waits: {stopped}"),
+        Ok(code) => assert_eq!(code, ResponseCode::SUCCESS, "a valid request must succeed"),
+        Err(stopped) => panic!("the client did not finish: {stopped}"),
     }
 }
 
@@ -61,10 +61,10 @@ async fn serve(with_controller: bool) {
     std::future::pending::<()>().await;
 }
 
-/// Writes the bytes and reads what comes, until nothing comes any more or the server hangs up.
-async fn hostile(address: &str, input: Vec<u8>, step: usize) {
+/// Sends the input in chunks, then reads until the server is idle or closes the connection.
+async fn send_input(address: &str, input: Vec<u8>, step: usize) {
     let stream = TcpStream::connect(address.parse().unwrap()).await.unwrap();
-    let mut answers = BytesMut::new();
+    let mut responses = BytesMut::new();
     for part in input.chunks(step) {
         if stream.try_write(&[IoSlice::new(part)]).is_err() {
             break;
@@ -72,15 +72,15 @@ async fn hostile(address: &str, input: Vec<u8>, step: usize) {
         runtime::sleep(Duration::from_millis(1)).await;
     }
     let quiet = Duration::from_millis(50);
-    while let Ok(Ok(count)) = runtime::timeout(quiet, stream.read(&mut answers)).await {
+    while let Ok(Ok(count)) = runtime::timeout(quiet, stream.read(&mut responses)).await {
         if count == 0 {
             break;
         }
     }
 }
 
-async fn honest(address: &str, code: RequestCode) -> ResponseCode {
+async fn send_probe(address: &str, code: RequestCode) -> ResponseCode {
     let client = RpcClient::new(Connections::new(Limits::default()), Rc::new(NoRequests));
-    let answer = client.invoke(address, code, |_| {}, Bytes::new(), LIMIT).await;
-    answer.expect("the server answers").response_code()
+    let response = client.invoke(address, code, |_| {}, Bytes::new(), LIMIT).await;
+    response.expect("the server must respond").response_code()
 }

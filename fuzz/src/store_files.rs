@@ -1,5 +1,5 @@
-//! Files of a store by the decoders that recovery and `mqstore` use. Their checksums are made right where the first byte asks
-//! for it: else nothing behind a checksum would ever be reached.
+//! Fuzzes the decoders of store files that recovery and `mqstore` use. The first byte can request that checksums be
+//! recomputed, because the code after checksum verification would otherwise be unreachable.
 
 use crate::choose;
 use engine::inspect::{
@@ -7,46 +7,46 @@ use engine::inspect::{
     Seal, decode_directory, key_page_is_sound, key_run_pages, key_runs, kind_and_size, own_offset,
 };
 
-/// Behind the magic number of a sealed file or a page of the consume queue.
+/// Offset of the checksum in a sealed file or a consume queue page, right after the magic number.
 const CHECKSUM_AT: usize = 4;
-/// Of a seal.
+/// Offset of the checksum in a seal.
 const SEAL_CHECKSUM_AT: usize = 72;
 
-/// Kind of the file and whether to mend its checksum, then the file.
+/// Input: a byte that selects the file type and whether to recompute its checksum, then the file.
 pub(crate) fn store_file(input: &[u8]) {
     let Some((choice, input)) = choose(input, 16) else {
         return;
     };
-    let mend = choice % 2 == 1;
+    let fix_checksums = choice % 2 == 1;
     let mut bytes = input.to_vec();
-    let mend_sealed = |bytes: &mut Vec<u8>| {
-        if mend {
-            mend_checksum(bytes, CHECKSUM_AT, CHECKSUM_AT + 4);
+    let fix_sealed = |bytes: &mut Vec<u8>| {
+        if fix_checksums {
+            fix_checksum(bytes, CHECKSUM_AT, CHECKSUM_AT + 4);
         }
     };
     match choice / 2 {
-        0 => control_records(&mut bytes, mend),
+        0 => control_records(&mut bytes, fix_checksums),
         1 => {
-            mend_sealed(&mut bytes);
+            fix_sealed(&mut bytes);
             if let Ok(checkpoint) = Checkpoint::decode(&bytes) {
                 assert!(checkpoint.metadata.len() <= bytes.len() && checkpoint.damage.len() <= bytes.len());
             }
         }
         2 => {
-            mend_sealed(&mut bytes);
+            fix_sealed(&mut bytes);
             if let Ok(manifest) = Manifest::decode(&bytes) {
                 assert!(manifest.files.len() <= bytes.len() / 4);
             }
         }
         3 => {
-            mend_sealed(&mut bytes);
+            fix_sealed(&mut bytes);
             if let Ok(runs) = decode_directory(&bytes, 0, 0) {
                 assert!(runs <= bytes.len());
             }
         }
-        4 => queue_page(&mut bytes, mend),
+        4 => queue_page(&mut bytes, fix_checksums),
         5 => {
-            mend_sealed(&mut bytes);
+            fix_sealed(&mut bytes);
             if let Ok(runs) = key_runs(&bytes, 0) {
                 assert!(runs.len() <= bytes.len() / 8);
             }
@@ -60,16 +60,16 @@ pub(crate) fn store_file(input: &[u8]) {
     }
 }
 
-/// Writes the CRC-32 of what is from `from` on to `at`.
-fn mend_checksum(bytes: &mut [u8], at: usize, from: usize) {
+/// Writes the CRC32 of `bytes[from..]` at offset `at`.
+fn fix_checksum(bytes: &mut [u8], at: usize, from: usize) {
     if bytes.len() >= from {
         let crc = crc32fast::hash(&bytes[from..]);
         bytes[at..at + 4].copy_from_slice(&crc.to_be_bytes());
     }
 }
 
-/// Makes the checksums of all seals right that stand where a record ends: of the batch, of the seal before, of the seal.
-pub(crate) fn mend_log(log: &mut [u8]) {
+/// Recomputes the three checksums (batch, previous seal, own) of every seal that starts on a record boundary.
+pub(crate) fn fix_log_checksums(log: &mut [u8]) {
     const PREVIOUS_AT: usize = 64;
     const BATCH_CRC_AT: usize = 68;
     let (mut at, mut batch_start, mut previous) = (0, 0, None::<[u8; 4]>);
@@ -92,13 +92,13 @@ pub(crate) fn mend_log(log: &mut [u8]) {
     }
 }
 
-fn control_records(bytes: &mut [u8], mend: bool) {
-    if mend {
-        mend_log(bytes);
+fn control_records(bytes: &mut [u8], fix_checksums: bool) {
+    if fix_checksums {
+        fix_log_checksums(bytes);
     }
     let mut at = 0;
     while let Some((kind, size)) = kind_and_size(&bytes[at..]) {
-        assert!(size > 0, "a record of no bytes at {at}");
+        assert!(size > 0, "empty record at {at}");
         let Some(record) = bytes.get(at..at + size) else { return };
         let _offset = own_offset(kind, record);
         match kind {
@@ -118,10 +118,10 @@ fn control_records(bytes: &mut [u8], mend: bool) {
     }
 }
 
-fn queue_page(bytes: &mut Vec<u8>, mend: bool) {
-    if mend {
+fn queue_page(bytes: &mut Vec<u8>, fix_checksums: bool) {
+    if fix_checksums {
         bytes.resize(PAGE_SIZE, 0);
-        mend_checksum(bytes, CHECKSUM_AT, CHECKSUM_AT + 4);
+        fix_checksum(bytes, CHECKSUM_AT, CHECKSUM_AT + 4);
     }
     let Ok(page) = Page::check(bytes, 0, 0) else { return };
     let entries = page.runs().map(|run| match run.content {
@@ -130,7 +130,7 @@ fn queue_page(bytes: &mut Vec<u8>, mend: bool) {
     });
     assert!(
         entries.sum::<usize>() <= PAGE_SIZE / 20,
-        "more entries than a page has room for"
+        "more entries than fit in a page"
     );
 }
 
@@ -140,5 +140,8 @@ fn key_page(bytes: &[u8]) {
     page.resize(KEY_PAGE_SIZE, 0);
     let sealed = key_page_is_sound(0, 0, &page);
     page[KEY_PAGE_SIZE - 1] ^= 1;
-    assert!(!(sealed && key_page_is_sound(0, 0, &page)), "a flipped bit passes");
+    assert!(
+        !(sealed && key_page_is_sound(0, 0, &page)),
+        "a flipped bit was not detected"
+    );
 }

@@ -1,4 +1,4 @@
-//! Texts: properties of messages, tag expressions, configuration files, and the broker's own metadata.
+//! Fuzzes text formats: message properties, filter expressions, configuration files and broker metadata.
 
 use crate::choose;
 use broker::config::{BrokerConfig, Machine, Sources};
@@ -20,7 +20,7 @@ pub(crate) fn message_properties(input: &[u8]) {
     for (name, value) in properties::iter(&text) {
         assert!(
             properties::get(&text, name).is_some(),
-            "{name}={value} is listed, but not there"
+            "{name}={value} is listed, but its lookup fails"
         );
     }
     properties::keys(&text).for_each(drop);
@@ -46,7 +46,7 @@ pub(crate) fn tags(input: &[u8]) {
     let Ok(data) = SubscriptionData::of_tags("topic", &text) else {
         return;
     };
-    // Blanks and bars are no tag in a pull, and no filter in a heartbeat.
+    // Only spaces and `|` is an empty tag list in a pull, but an invalid filter in a heartbeat.
     let Ok(filter) = filter else { return };
     let again: SubscriptionData = from_slice(&to_java_json(&data)).unwrap();
     assert_eq!(to_java_json(&again), to_java_json(&data));
@@ -59,7 +59,7 @@ pub(crate) fn tags(input: &[u8]) {
     }
 }
 
-/// An SQL92 expression; behind a zero, properties to evaluate it for.
+/// An SQL92 expression, optionally followed by a zero byte and the properties to evaluate it on.
 pub(crate) fn sql(input: &[u8]) {
     let text = String::from_utf8_lossy(input);
     let (expression, text) = text.split_once('\0').unwrap_or((&text, "a\u{1}7\u{2}b\u{1}x\u{2}"));
@@ -67,7 +67,7 @@ pub(crate) fn sql(input: &[u8]) {
         Ok(sql) => {
             let found = sql.evaluate(|name| properties::get(text, name));
             assert_eq!(sql.matches(|name| properties::get(text, name)), found == Ok(Some(true)));
-            // What is in parentheses is worth the same.
+            // Parentheses must not change the result.
             if let Ok(again) = Sql::parse(&format!("({expression}\n)")) {
                 assert_eq!(
                     again.evaluate(|name| properties::get(text, name)),
@@ -76,20 +76,20 @@ pub(crate) fn sql(input: &[u8]) {
                 );
             }
         }
-        Err(mistake) => assert!((1..=expression.chars().count() + 1).contains(&mistake.at), "{mistake}"),
+        Err(error) => assert!((1..=expression.chars().count() + 1).contains(&error.at), "{error}"),
     }
 }
 
-/// A topic as a line of text, and Java properties as a name server's answer carries them.
+/// A topic configuration as a text line, and Java properties as found in a name server response.
 pub(crate) fn topic_text(input: &[u8]) {
     let text = String::from_utf8_lossy(input);
     let entries = properties_text::parse(&text);
     assert!(entries.is_sorted_by_key(|entry| entry.line));
-    // As Java's, the writer escapes nothing, so not every value lasts; but every key stands in a line of its own.
+    // Like Java's, the writer escapes nothing, so some values do not round-trip. Each key still gets its own line.
     let written = properties_text::write(entries.iter().map(|entry| (entry.key.as_str(), entry.value.as_str())));
     assert!(written.lines().count() >= entries.len());
     if let Some(topic) = TopicConfig::from_text(&text) {
-        // A line holds name, numbers of queues, permission and filter type, separated by blanks.
+        // A line has the name, queue counts, permission and filter type, separated by spaces.
         let line = topic.to_text();
         if let Some(again) = TopicConfig::from_text(&line) {
             assert_eq!(again.to_text(), line);
@@ -118,7 +118,7 @@ pub(crate) fn properties_file(input: &[u8]) {
     assert_eq!(pairs(&file::parse(&changed).unwrap()), expected, "changed: {changed:?}");
 }
 
-/// Settings that were read, written out and read again are the same.
+/// Checks that settings survive a round trip through their text form.
 fn check_settings(defaults: &Settings, text: &str) {
     let mut settings = defaults.clone();
     let _update = settings.check_update(text);
@@ -127,13 +127,13 @@ fn check_settings(defaults: &Settings, text: &str) {
     }
     let shown = settings.to_text();
     let mut again = defaults.clone();
-    // Secrets are shown as stars, which is what is read again.
+    // Secrets are printed as asterisks, and are read back as such.
     if again.read_file("shown.conf", &shown).is_ok() {
         assert_eq!(again.to_text(), shown);
     }
 }
 
-/// A broker.conf, and a change of it from afar.
+/// A broker.conf, and the same text as a runtime configuration update.
 pub(crate) fn broker_config(input: &[u8]) {
     let text = String::from_utf8_lossy(input);
     check_settings(&broker::config::table().defaults(), &text);
@@ -168,7 +168,7 @@ fn machine() -> &'static Machine {
     &MACHINE
 }
 
-/// A namesrv.conf, and a change of it from afar.
+/// A namesrv.conf, and the same text as a runtime configuration update.
 pub(crate) fn name_server_config(input: &[u8]) {
     check_settings(&namesrv::config::TABLE.defaults(), &String::from_utf8_lossy(input));
 }
@@ -176,9 +176,9 @@ pub(crate) fn name_server_config(input: &[u8]) {
 /// consumerOffset.json.
 pub(crate) fn consumer_offsets(input: &[u8]) {
     let Ok(read) = OffsetsFile::parse(input) else { return };
-    let (taken, refused) = read.offsets();
+    let (accepted, rejected) = read.offsets();
     let listed: usize = read.offset_table.values().map(|queues| queues.len().max(1)).sum();
-    assert!(taken.len() + refused.len() <= listed);
+    assert!(accepted.len() + rejected.len() <= listed);
     assert_eq!(OffsetsFile::parse(&read.to_text()).unwrap(), read);
 }
 

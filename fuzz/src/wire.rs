@@ -1,4 +1,4 @@
-//! What comes by the wire: frames, headers, bodies, and the records and batches in them.
+//! Fuzzes wire formats: frames, headers, bodies, and the records and batches in them.
 
 use crate::choose;
 use crate::golden_data::{BODY_CLASSES, HEADER_CLASSES, copy_body, copy_header, copy_record};
@@ -15,7 +15,7 @@ use protocol::request_code::RequestCode;
 use protocol::version::Version;
 use std::io::Write;
 
-/// Bytes of a connection: the frames in them, whether they come at once or in parts.
+/// Checks that a byte stream yields the same frames whether it arrives in chunks or all at once.
 pub(crate) fn frame(input: &[u8]) {
     let Some((step, input)) = choose(input, 64) else { return };
     let at_once = split_all(&mut BytesMut::from(input));
@@ -23,31 +23,35 @@ pub(crate) fn frame(input: &[u8]) {
     let mut in_parts = Vec::new();
     for part in input.chunks(step + 1) {
         arrived.put_slice(part);
-        if !split_on(&mut arrived, &mut in_parts) {
+        if !split_into(&mut arrived, &mut in_parts) {
             break;
         }
     }
-    assert_eq!(at_once.len(), in_parts.len(), "parts make other frames than the whole");
+    assert_eq!(at_once.len(), in_parts.len(), "chunking changed the number of frames");
     for (one, other) in at_once.iter().zip(&in_parts) {
         assert_eq!(fields(one), fields(other));
         assert_eq!(one.body(), other.body());
-        check_written_again(one);
+        check_round_trip(one);
     }
 }
 
 fn split_all(bytes: &mut BytesMut) -> Vec<Frame> {
     let mut frames = Vec::new();
-    split_on(bytes, &mut frames);
+    split_into(bytes, &mut frames);
     frames
 }
 
-/// Whether the bytes are still worth something.
-fn split_on(bytes: &mut BytesMut, frames: &mut Vec<Frame>) -> bool {
+/// Moves all complete frames to `frames`. Returns false if the stream is malformed.
+fn split_into(bytes: &mut BytesMut, frames: &mut Vec<Frame>) -> bool {
     loop {
         let (size, before) = (frame_size(bytes), bytes.len());
         match split_frame(bytes) {
             Ok(Some(frame)) => {
-                assert_eq!(size, Ok(Some(before - bytes.len())), "a frame has the size it tells");
+                assert_eq!(
+                    size,
+                    Ok(Some(before - bytes.len())),
+                    "a frame must have its declared size"
+                );
                 frames.push(frame);
             }
             Ok(None) => {
@@ -65,11 +69,11 @@ fn fields(frame: &Frame) -> Fields {
     let ext = frame.ext().map(|(key, value)| {
         let mut pushed = String::new();
         value.push_to(&mut pushed);
-        assert!(pushed.len() <= value.length_max(), "a value keeps its bound");
+        assert!(pushed.len() <= value.length_max(), "a value exceeds its maximum length");
         assert_eq!(pushed, value.to_cow());
         (key.into_owned(), pushed)
     });
-    // The binary form has no empty remark, only none.
+    // The binary encoding does not distinguish an empty remark from a missing one.
     let remark = frame.remark().filter(|remark| !remark.is_empty());
     (
         frame.code(),
@@ -80,27 +84,29 @@ fn fields(frame: &Frame) -> Fields {
     )
 }
 
-/// What was read, written by us, reads as the same.
-fn check_written_again(frame: &Frame) {
+/// Checks that a decoded frame survives a round trip in both encodings.
+fn check_round_trip(frame: &Frame) {
     let read = fields(frame);
     for serialize in [Serialize::Json, Serialize::Binary] {
         let mut out = BytesMut::new();
         let mut writer = HeaderWriter::request(&mut out, serialize, RequestCode(read.0), read.1, read.2);
         read.3.iter().for_each(|remark| writer.set_remark(remark));
         read.4.iter().for_each(|(key, value)| writer.put(key, value));
-        // A key or value may be too long for the other form.
+        // A key or value may be too long for the other encoding.
         if writer.finish(frame.body().len()).is_err() {
             continue;
         }
         out.put_slice(frame.body());
-        // What may have been read with more nesting or fields than a writer makes is not written.
-        let again = split_frame(&mut out).unwrap().expect("what is written is whole");
+        // The decoder accepts more nesting and fields than the encoder produces; these are not written.
+        let again = split_frame(&mut out)
+            .unwrap()
+            .expect("an encoded frame must be complete");
         assert_eq!(fields(&again), read, "{serialize:?}");
         assert_eq!(again.body(), frame.body());
     }
 }
 
-/// One header by the type of any request or response: class, form, header.
+/// Decodes a header as any request or response type. Input: class, encoding, header.
 pub(crate) fn header(input: &[u8]) {
     let Some((class, input)) = choose(input, HEADER_CLASSES.len()) else {
         return;
@@ -118,9 +124,9 @@ pub(crate) fn header(input: &[u8]) {
     let Some(once) = copied(class, &frame) else { return };
     let again = split_frame(&mut BytesMut::from(&once[..]))
         .unwrap()
-        .expect("it is whole");
-    let twice = copied(class, &again).unwrap_or_else(|| panic!("{class}: what is written does not read"));
-    assert_eq!(once, twice, "{class}: reads otherwise than it was written");
+        .expect("an encoded frame must be complete");
+    let twice = copied(class, &again).unwrap_or_else(|| panic!("{class}: failed to decode the encoded header"));
+    assert_eq!(once, twice, "{class}: the header changed in a round trip");
 }
 
 fn copied(class: &str, frame: &Frame) -> Option<BytesMut> {
@@ -131,7 +137,7 @@ fn copied(class: &str, frame: &Frame) -> Option<BytesMut> {
     Some(out)
 }
 
-/// Any JSON, as lenient as fastjson's: what is read, written with quotes and no more than that, reads as the same.
+/// Checks that JSON, parsed as leniently as fastjson does, survives a round trip through a minimal encoder.
 pub(crate) fn json(input: &[u8]) {
     if let Ok(value) = Value::parse(input) {
         let mut text = Vec::new();
@@ -173,7 +179,7 @@ fn write_json(value: &Value, out: &mut Vec<u8>) {
     }
 }
 
-/// A JSON body by the type of any class: class, body.
+/// Decodes a JSON body as any class. Input: class, body.
 pub(crate) fn body(input: &[u8]) {
     let Some((class, input)) = choose(input, BODY_CLASSES.len()) else {
         return;
@@ -182,16 +188,16 @@ pub(crate) fn body(input: &[u8]) {
     let Some(Ok(once)) = copy_body(class, input) else {
         return;
     };
-    let twice = copy_body(class, &once).expect("a class that is read");
+    let twice = copy_body(class, &once).expect("the class has a decoder");
     let twice = twice.unwrap_or_else(|error| panic!("{class}: {error} in {}", String::from_utf8_lossy(&once)));
     assert_eq!(
         String::from_utf8_lossy(&once),
         String::from_utf8_lossy(&twice),
-        "{class}: reads otherwise than it was written"
+        "{class}: the body changed in a round trip"
     );
 }
 
-/// A broker's registration: form, body; in the third form we deflate what is then inflated.
+/// A broker registration. Input: encoding, body. The third encoding compresses the input before decoding it.
 pub(crate) fn registration(input: &[u8]) {
     let Some((form, input)) = choose(input, 6) else { return };
     let version = [Version::V5_5_0, Version(300)][form % 2];
@@ -205,7 +211,7 @@ pub(crate) fn registration(input: &[u8]) {
         }
     };
     let Ok(read) = read else { return };
-    // As JSON all of it lasts; the compressed form has topics as text lines, which hold less.
+    // JSON is lossless. The compressed encoding stores topics as text lines, which have fewer fields.
     let plain = RegisterBrokerBody::decode(&read.encode(false), false, Version::V5_5_0).unwrap();
     assert_eq!(plain, read);
     if let Ok(packed) = RegisterBrokerBody::decode(&read.encode(true), true, Version::V5_5_0) {
@@ -214,24 +220,26 @@ pub(crate) fn registration(input: &[u8]) {
     }
 }
 
-/// Records as they are stored and as a pull's answer carries them; with an odd first byte their body checksums are made right.
+/// Records as stored and as returned by a pull. If the first byte is odd, the body checksums are recomputed.
 pub(crate) fn record(input: &[u8]) {
-    let Some((mend, input)) = choose(input, 2) else { return };
+    let Some((fix_checksums, input)) = choose(input, 2) else {
+        return;
+    };
     let mut bytes = input.to_vec();
-    if mend == 1 {
-        mend_body_checksums(&mut bytes);
+    if fix_checksums == 1 {
+        fix_body_checksums(&mut bytes);
     }
     let mut at = 0;
     for record in Records::new(&bytes) {
         let Ok(view) = record else { break };
-        // Only texts can be written again: other properties go on as they lie, with the whole record.
+        // Only UTF-8 properties can be re-encoded. Other properties are passed on unchanged, with the whole record.
         if std::str::from_utf8(view.properties).is_ok() {
             let copy = copy_record(&view);
             if view.check_body().is_ok() {
                 assert_eq!(
                     copy,
                     &bytes[at..at + view.size()],
-                    "a sound record is written as it was read"
+                    "a valid record must re-encode to the same bytes"
                 );
             }
             let again = RecordView::decode(&copy).unwrap();
@@ -244,17 +252,17 @@ pub(crate) fn record(input: &[u8]) {
     }
 }
 
-fn mend_body_checksums(bytes: &mut [u8]) {
-    /// Behind size and magic.
+fn fix_body_checksums(bytes: &mut [u8]) {
+    /// After the size and the magic number.
     const BODY_CRC_AT: usize = 8;
-    let mut mended = Vec::new();
+    let mut checksums = Vec::new();
     let mut at = 0;
     for record in Records::new(bytes) {
         let Ok(view) = record else { break };
-        mended.push((at + BODY_CRC_AT, crc32fast::hash(view.body) & 0x7fff_ffff));
+        checksums.push((at + BODY_CRC_AT, crc32fast::hash(view.body) & 0x7fff_ffff));
         at += view.size();
     }
-    for (at, crc) in mended {
+    for (at, crc) in checksums {
         bytes[at..at + 4].copy_from_slice(&crc.to_be_bytes());
     }
 }
@@ -266,7 +274,7 @@ pub(crate) fn batch(input: &[u8]) {
     };
     let mut written = BytesMut::new();
     for item in &items {
-        // Bytes that are no UTF-8 grow when they become replacement characters, and may then be too long.
+        // Invalid UTF-8 grows when it is converted to replacement characters, and may then be too long.
         if put_item(&mut written, item).is_err() {
             return;
         }
@@ -274,7 +282,7 @@ pub(crate) fn batch(input: &[u8]) {
     assert_eq!(BatchItems::new(&written).collect_all().unwrap(), items);
 }
 
-/// Message ids as text, by the broker and by a client.
+/// Message IDs as text: offset message IDs and unique IDs.
 pub(crate) fn message_id(input: &[u8]) {
     let text = String::from_utf8_lossy(input);
     if let Ok(id) = OffsetMessageId::decode(&text) {

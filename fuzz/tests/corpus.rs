@@ -1,10 +1,10 @@
-//! Every target over its corpus, the seeds, and bounded broken copies of both: what `cargo test` runs where libFuzzer is not built.
+//! Runs every target on its corpus, its seeds and a bounded number of mutations, without libFuzzer.
 //!
-//! `FUZZ_TEST_INPUTS` sets how many broken copies are tried for each target.
+//! `FUZZ_TEST_INPUTS` sets the number of mutations per target.
 #![expect(
     clippy::unwrap_used,
     clippy::print_stderr,
-    reason = "a test fails by a panic and says which input it was"
+    reason = "a test fails by panicking, and prints the failing input"
 )]
 
 use fuzz::{Random, TARGETS, Target, seeds};
@@ -12,11 +12,11 @@ use std::fs;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::PathBuf;
 
-/// Targets that build a world for each input take tens of microseconds to milliseconds; the others less.
+/// Mutations per target. Simulated targets get fewer, because an input takes up to milliseconds.
 const INPUTS: usize = 100;
-const INPUTS_OF_A_WORLD: usize = 20;
+const SIMULATED_INPUTS: usize = 20;
 
-/// The decoders of what any client can send, and the memory that they may take.
+/// Decoders that any client can reach. Their peak allocation must stay within the bound below.
 const NETWORK_TARGETS: [&str; 5] = ["grpc", "proxy_remoting", "http", "connection", "controller"];
 const ALLOCATION_BASE: u64 = 64 << 20;
 const ALLOCATION_PER_BYTE: u64 = 4;
@@ -40,7 +40,7 @@ fn run(target: &Target, input: &[u8]) {
         let bound = ALLOCATION_BASE + ALLOCATION_PER_BYTE * input.len() as u64;
         assert!(
             peak <= bound || !is_bounded,
-            "{} bytes made it allocate {peak}",
+            "an input of {} bytes caused a peak allocation of {peak} bytes",
             input.len()
         );
     };
@@ -48,7 +48,7 @@ fn run(target: &Target, input: &[u8]) {
         let kept = std::env::temp_dir().join(format!("fuzz-{}-{:08x}", target.name, input.len()));
         fs::write(&kept, input).unwrap();
         eprintln!(
-            "the input is in {}; again: cargo xtask fuzz --target {} --replay FILE",
+            "saved the input to {}; to reproduce: cargo xtask fuzz --target {} --replay FILE",
             kept.display(),
             target.name
         );
@@ -73,24 +73,24 @@ fn check(target: &Target, inputs: usize) {
 }
 
 #[test]
-fn decoders_keep_their_claims_on_the_corpus_and_broken_copies_of_it() {
-    let decoders = TARGETS.iter().filter(|target| !target.is_world());
+fn decoder_invariants_hold_on_the_corpus_and_its_mutations() {
+    let decoders = TARGETS.iter().filter(|target| !target.is_simulated());
     decoders.for_each(|target| check(target, INPUTS));
 }
 
 #[test]
-fn recovery_keeps_its_claims_on_the_corpus_and_broken_copies_of_it() {
-    check(fuzz::find("recovery").unwrap(), INPUTS_OF_A_WORLD);
+fn recovery_invariants_hold_on_the_corpus_and_its_mutations() {
+    check(fuzz::find("recovery").unwrap(), SIMULATED_INPUTS);
 }
 
 #[test]
-fn a_server_keeps_its_claims_on_the_corpus_and_broken_copies_of_it() {
+fn server_invariants_hold_on_the_corpus_and_its_mutations() {
     for name in ["connection", "controller"] {
-        check(fuzz::find(name).unwrap(), INPUTS_OF_A_WORLD);
+        check(fuzz::find(name).unwrap(), SIMULATED_INPUTS);
     }
 }
 
-/// Mutation does not find these: a million empty elements in a list.
+/// Lists of a million empty elements, which mutation does not generate.
 #[test]
 fn long_lists_of_empty_elements_stay_within_the_allocation_bound() {
     let length = |size: usize| {

@@ -1,7 +1,9 @@
-//! libFuzzer on one target, named by `FUZZ_TARGET`: one program for all, so that one build and one link do. `cargo xtask fuzz`
-//! builds and runs it, and asks it by `FUZZ_ASK` what targets there are (`list`) or for a target's seeds (a folder to write to).
+//! The libFuzzer driver. `FUZZ_TARGET` selects the target, so that one binary serves all of them.
+//!
+//! `cargo xtask fuzz` builds and runs it. `FUZZ_ASK=list` prints the targets, and `FUZZ_ASK=DIR` writes the seeds of
+//! the selected target to that directory.
 #![no_main]
-#![expect(clippy::print_stdout, reason = "the list is for xtask to read")]
+#![expect(clippy::print_stdout, reason = "xtask reads the list from standard output")]
 
 use std::path::Path;
 use std::process::exit;
@@ -9,26 +11,26 @@ use std::sync::LazyLock;
 
 static TARGET: LazyLock<&fuzz::Target> = LazyLock::new(|| {
     let name = std::env::var("FUZZ_TARGET").unwrap_or_default();
-    fuzz::find(&name).expect("FUZZ_TARGET names a target; `cargo xtask fuzz --list` lists them")
+    fuzz::find(&name).expect("FUZZ_TARGET must name a target; see `cargo xtask fuzz --list`")
 });
 
-fn answer(question: &str) -> std::io::Result<()> {
-    if question == "list" {
+fn handle_request(request: &str) -> std::io::Result<()> {
+    if request == "list" {
         for target in fuzz::TARGETS {
             println!("{} {} {}", target.name, target.input_max, target.share);
         }
         return Ok(());
     }
     for (number, seed) in fuzz::seeds(TARGET.name).iter().enumerate() {
-        std::fs::write(Path::new(question).join(format!("seed-{number:03}")), seed)?;
+        std::fs::write(Path::new(request).join(format!("seed-{number:03}")), seed)?;
     }
     Ok(())
 }
 
 libfuzzer_sys::fuzz_target!(
     init: {
-        if let Ok(question) = std::env::var("FUZZ_ASK") {
-            exit(i32::from(answer(&question).is_err()));
+        if let Ok(request) = std::env::var("FUZZ_ASK") {
+            exit(i32::from(handle_request(&request).is_err()));
         }
     },
     |data: &[u8]| (TARGET.run)(data)
