@@ -1,7 +1,7 @@
 //! `cargo xtask bench`: measures RingMQ and Apache RocketMQ in alternating rounds, and prints a Markdown table.
 //!
-//! Every measurement gets new servers and an empty store, so a row has the same result alone as among the others. Only the
-//! table goes to standard output.
+//! Every measurement gets new servers and an empty store, so a row has the same result alone as among the others. Only
+//! the table goes to standard output.
 
 mod cluster;
 mod programs;

@@ -1,7 +1,8 @@
-//! Programs for servers, in an archive: built, loaded, and built again with what the load has told the compiler.
+//! `cargo xtask dist`: builds the release archive and the Debian package, with profile-guided optimization (PGO).
 //!
-//! Profile-guided optimisation (<https://doc.rust-lang.org/rustc/profile-guided-optimization.html>): the compiler lays out and inlines
-//! by how often each branch was taken. The profile is of this very source, so it is made here and not kept in the repository.
+//! The programs are built with instrumentation, run under load, and rebuilt with the recorded profile
+//! (<https://doc.rust-lang.org/rustc/profile-guided-optimization.html>). A profile is valid only for the exact source,
+//! so it is generated on each run and is not checked in.
 
 mod files;
 mod old_glibc;
@@ -13,7 +14,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// What is in the archive. All of them are in the package `ringmq`.
+/// The programs in the archive. All belong to the package `ringmq`.
 const PROGRAMS: [&str; 9] = [
     "mqbroker",
     "mqnamesrv",
@@ -28,40 +29,40 @@ const PROGRAMS: [&str; 9] = [
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Options {
-    /// Build as `cargo build --release` does: half the time, more CPU a message.
+    /// Skip profile-guided optimization: the build takes half the time, but the broker uses more CPU per message.
     #[arg(long)]
     no_profile: bool,
-    /// Leave out the archive.
+    /// Do not create the archive or the Debian package.
     #[arg(long)]
     no_archive: bool,
     /// Programs to build.
     #[arg(long, value_delimiter = ',', value_parser = PROGRAMS, default_values = PROGRAMS)]
     only: Vec<String>,
-    /// Build nothing: pack the programs that are in this folder.
+    /// Package the programs in this directory instead of building them.
     #[arg(long, value_name = "DIR")]
     programs: Option<PathBuf>,
-    /// The oldest C library that the programs are to run with: 2.28 is that of RHEL 8, Debian 11 has 2.31. `own` links with this machine's.
+    /// Oldest glibc to support: RHEL 8 has 2.28 and Debian 11 has 2.31. `own` links against this machine's version.
     #[arg(long, value_name = "VERSION", default_value = "2.28")]
     glibc: String,
 }
 
-/// Folders of one run, all below `target/dist`.
-struct Places {
+/// The output directory (`target/dist`) and the target triple of a build.
+struct Builder {
     top: PathBuf,
     host: String,
 }
 
 pub(crate) fn run(options: &Options) -> Result<(), String> {
-    let places = Places {
+    let builder = Builder {
         top: run::target().join("dist"),
         host: host()?,
     };
     let built = match &options.programs {
         Some(programs) => std::path::absolute(programs).map_err(|error| format!("{}: {error}", programs.display()))?,
-        None => places.make(options)?,
+        None => builder.build_optimized(options)?,
     };
-    let name = format!("ringmq-{}-{}", env!("CARGO_PKG_VERSION"), places.host);
-    let folder = places.top.join(&name);
+    let name = format!("ringmq-{}-{}", env!("CARGO_PKG_VERSION"), builder.host);
+    let folder = builder.top.join(&name);
     files::gather(&folder, &built, &options.only)?;
     println!("programs: {}", folder.join("bin").display());
     if options.no_archive {
@@ -70,18 +71,24 @@ pub(crate) fn run(options: &Options) -> Result<(), String> {
     let archive = format!("{name}.tar.gz");
     run::check(
         "tar",
-        &["-C", text(&places.top), "-czf", text(&places.top.join(&archive)), &name],
+        &[
+            "-C",
+            text(&builder.top),
+            "-czf",
+            text(&builder.top.join(&archive)),
+            &name,
+        ],
     )?;
-    let mut made = vec![archive];
-    made.extend(package::deb(&places.top, &folder)?);
-    checksums(&places.top, &made)?;
-    for file in &made {
-        println!("made: {}", places.top.join(file).display());
+    let mut artifacts = vec![archive];
+    artifacts.extend(package::deb(&builder.top, &folder)?);
+    checksums(&builder.top, &artifacts)?;
+    for file in &artifacts {
+        println!("made: {}", builder.top.join(file).display());
     }
     Ok(())
 }
 
-/// `SHA256SUMS`, as `sha256sum --check` reads it.
+/// Writes `SHA256SUMS` in the format of `sha256sum --check`.
 fn checksums(folder: &Path, files: &[String]) -> Result<(), String> {
     let mut command = Command::new("sha256sum");
     let output = command.current_dir(folder).args(files).output();
@@ -89,9 +96,9 @@ fn checksums(folder: &Path, files: &[String]) -> Result<(), String> {
     write(&folder.join("SHA256SUMS"), &output.stdout)
 }
 
-impl Places {
-    /// Builds the programs; returns where they are.
-    fn make(&self, options: &Options) -> Result<PathBuf, String> {
+impl Builder {
+    /// Builds the programs and returns their directory.
+    fn build_optimized(&self, options: &Options) -> Result<PathBuf, String> {
         let flags = if options.no_profile {
             String::new()
         } else {
@@ -99,23 +106,23 @@ impl Places {
         };
         let linker = match options.glibc.as_str() {
             "own" => None,
-            // Nobody takes them to another machine.
+            // Without an archive, the programs run only on this machine.
             _ if options.no_archive => None,
             version => Some(old_glibc::linker(&self.top, version)?),
         };
         self.build("build", &options.only, &flags, linker.as_deref())
     }
 
-    /// Builds programs that count, loads them, and puts together what they have counted.
+    /// Builds instrumented programs, runs the training load, and merges the raw profiles.
     fn make_profile(&self) -> Result<PathBuf, String> {
         let profdata = profdata()?;
         let counts = self.top.join("counts");
-        renew(&counts)?;
-        let counted = ["mqbroker", "mqnamesrv", "mqbench"].map(str::to_owned);
+        recreate_directory(&counts)?;
+        let instrumented = ["mqbroker", "mqnamesrv", "mqbench"].map(str::to_owned);
         let flags = format!("-Cprofile-generate={}", counts.display());
-        let programs = self.build("counting", &counted, &flags, None)?;
+        let programs = self.build("counting", &instrumented, &flags, None)?;
         let data = self.top.join("training");
-        renew(&data)?;
+        recreate_directory(&data)?;
         let trained = training::run(&programs, &data);
         remove(&data)?;
         trained?;
@@ -124,10 +131,10 @@ impl Places {
         Ok(profile)
     }
 
-    /// Builds programs in a folder of their own, where cargo finds them again next time; returns where they are.
+    /// Builds programs in a dedicated target directory, which later runs reuse. Returns the directory of the programs.
     fn build(&self, folder: &str, programs: &[String], flags: &str, linker: Option<&Path>) -> Result<PathBuf, String> {
         let target = self.top.join(folder);
-        // With a target named, the flags are not for build scripts and macros.
+        // With --target, RUSTFLAGS does not apply to build scripts and macros.
         let mut arguments = vec!["build", "--release", "--target", &self.host, "--package", "ringmq"];
         for program in programs {
             arguments.extend(["--bin", program]);
@@ -143,15 +150,15 @@ impl Places {
     }
 }
 
-/// The target that the compiler builds for by itself.
+/// Returns the compiler's host target triple.
 fn host() -> Result<String, String> {
     let version = output_of(Command::new("rustc").arg("-vV"))?;
     let host = version.lines().find_map(|line| line.strip_prefix("host: "));
     host.map(str::to_owned)
-        .ok_or_else(|| format!("rustc -vV names no host: {version}"))
+        .ok_or_else(|| format!("rustc -vV printed no host triple: {version}"))
 }
 
-/// The compiler's own tool for profiles, fetched if it is missing: another version of it may not read this one's counts.
+/// Returns the toolchain's `llvm-profdata`, installing it if needed. Other versions may not read its raw profiles.
 fn profdata() -> Result<PathBuf, String> {
     let libraries = output_of(Command::new("rustc").args(["--print", "target-libdir"]))?;
     let tool = Path::new(libraries.trim()).with_file_name("bin").join("llvm-profdata");
@@ -162,7 +169,7 @@ fn profdata() -> Result<PathBuf, String> {
         Ok(tool)
     } else {
         Err(format!(
-            "{} is not there; fix: rustup component add llvm-tools, or cargo xtask dist --no-profile",
+            "{} does not exist; run `rustup component add llvm-tools`, or pass --no-profile",
             tool.display()
         ))
     }
@@ -180,8 +187,8 @@ fn text(path: &Path) -> &str {
     path.to_str().unwrap_or_default()
 }
 
-fn make(folder: &Path) -> Result<(), String> {
-    fs::create_dir_all(folder).map_err(|error| format!("cannot make {}: {error}", folder.display()))
+fn create_directory(folder: &Path) -> Result<(), String> {
+    fs::create_dir_all(folder).map_err(|error| format!("cannot create {}: {error}", folder.display()))
 }
 
 fn remove(folder: &Path) -> Result<(), String> {
@@ -191,9 +198,9 @@ fn remove(folder: &Path) -> Result<(), String> {
     }
 }
 
-fn renew(folder: &Path) -> Result<(), String> {
+fn recreate_directory(folder: &Path) -> Result<(), String> {
     remove(folder)?;
-    make(folder)
+    create_directory(folder)
 }
 
 fn copy(from: &Path, to: &Path) -> Result<(), String> {
@@ -203,22 +210,22 @@ fn copy(from: &Path, to: &Path) -> Result<(), String> {
 
 fn write(path: &Path, contents: impl AsRef<[u8]>) -> Result<(), String> {
     if let Some(folder) = path.parent() {
-        make(folder)?;
+        create_directory(folder)?;
     }
     fs::write(path, contents).map_err(|error| format!("cannot write {}: {error}", path.display()))
 }
 
-/// Writes a file that may be run.
+/// Writes an executable file.
 fn write_program(path: &Path, contents: impl AsRef<[u8]>) -> Result<(), String> {
     use std::os::unix::fs::PermissionsExt as _;
     write(path, contents)?;
     fs::set_permissions(path, fs::Permissions::from_mode(0o755))
-        .map_err(|error| format!("cannot make {} a program: {error}", path.display()))
+        .map_err(|error| format!("cannot make {} executable: {error}", path.display()))
 }
 
-/// Copies a folder with all that is in it.
+/// Copies a directory recursively.
 fn copy_all(from: &Path, to: &Path) -> Result<(), String> {
-    make(to)?;
+    create_directory(to)?;
     for entry in fs::read_dir(from).map_err(|error| format!("cannot list {}: {error}", from.display()))? {
         let entry = entry.map_err(|error| format!("cannot list {}: {error}", from.display()))?;
         let (from, to) = (entry.path(), to.join(entry.file_name()));

@@ -1,20 +1,20 @@
-//! Real faults under real servers: builds what they need, and runs `tests/faults` at length.
+//! Builds the release programs and runs the long fault, chaos and soak tests against real servers.
 
 use crate::run;
 use clap::{Args, ValueEnum};
 
 #[derive(Debug, Args)]
 pub(crate) struct Options {
-    /// Run only these; separated by commas.
+    /// Run only these faults, separated by commas.
     #[arg(long)]
     only: Option<String>,
-    /// Run the same script against another broker: its counts are printed and not judged.
+    /// Run the same faults against another broker. Its results are printed, but not checked.
     #[arg(long, value_enum, requires = "apache_lib")]
     against: Option<Peer>,
-    /// The folder of Apache RocketMQ's jars.
+    /// The directory with Apache RocketMQ's jars.
     #[arg(long, env = "RINGMQ_TEST_APACHE_LIB")]
     apache_lib: Option<String>,
-    /// About how long each fault may take.
+    /// Approximate time limit for each fault.
     #[arg(long, default_value_t = 10)]
     minutes: u64,
 }
@@ -29,7 +29,7 @@ pub(crate) fn run(options: &Options) -> Result<(), String> {
     let minutes = options.minutes.to_string();
     let library = match (options.against, &options.apache_lib) {
         (Some(Peer::Apache), Some(library)) => format!("RINGMQ_TEST_APACHE_LIB={library}"),
-        // Set for other commands: without --against it is ours that is tested.
+        // The variable may be set for other commands. Without --against, RingMQ must be tested.
         _ => "--unset=RINGMQ_TEST_APACHE_LIB".to_owned(),
     };
     let mut arguments = vec![
@@ -51,10 +51,10 @@ pub(crate) fn run(options: &Options) -> Result<(), String> {
 
 #[derive(Debug, Args)]
 pub(crate) struct ChaosOptions {
-    /// How long things are broken; without it, some seconds.
+    /// How long to inject faults [default: a few seconds].
     #[arg(long)]
     minutes: Option<u64>,
-    /// What is drawn: a run that failed names its seed.
+    /// Seed of the random fault schedule. A failed run prints its seed.
     #[arg(long)]
     seed: Option<u64>,
 }
@@ -73,7 +73,7 @@ pub(crate) fn chaos(options: &ChaosOptions) -> Result<(), String> {
 
 #[derive(Debug, Args)]
 pub(crate) struct SoakOptions {
-    /// How long the churn lasts.
+    /// Length of the test.
     #[arg(long, default_value_t = 30)]
     minutes: u64,
 }

@@ -1,15 +1,14 @@
-//! What the tests need beside Rust: looked for first, installed if it is missing and we may, named if we may not.
+//! Checks for the tools that the tests need besides Rust. Installs missing ones if permitted, and otherwise lists them.
 
 use crate::run;
 use std::os::unix::fs::MetadataExt as _;
 
 struct Requirement {
-    /// What to run to see whether it is there.
+    /// A command that succeeds if the tool is installed.
     program: &'static str,
     arguments: &'static [&'static str],
-    /// Debian's package.
+    /// The Debian package that provides the tool.
     package: &'static str,
-    /// What for.
     needed_for: &'static str,
 }
 
@@ -60,13 +59,13 @@ const CLIENTS: &[Requirement] = &[
         program: "prometheus",
         arguments: &["--version"],
         package: "prometheus",
-        needed_for: "the alert rules and the board for Grafana",
+        needed_for: "the alert rules and the Grafana dashboard",
     },
     Requirement {
         program: "faketime",
         arguments: &["--version"],
         package: "faketime",
-        needed_for: "wall clocks that jump",
+        needed_for: "wall clock jumps",
     },
     Requirement {
         program: "ip",
@@ -104,7 +103,7 @@ const CLIENTS: &[Requirement] = &[
 pub(crate) fn clients() -> Result<(), String> {
     let missing: Vec<&Requirement> = CLIENTS
         .iter()
-        .filter(|tool| !run::answers(tool.program, tool.arguments))
+        .filter(|tool| !run::succeeds(tool.program, tool.arguments))
         .collect();
     if missing.is_empty() {
         return Ok(());
@@ -121,13 +120,13 @@ pub(crate) fn clients() -> Result<(), String> {
     run::check("apt-get", &["update", "-q"]).map_err(|error| format!("{error}; {advice}"))?;
     let mut arguments = vec!["install", "-y", "-q", "--no-install-recommends"];
     arguments.extend(packages);
-    // In this run level no package starts a server of its own.
+    // This run level keeps the packages from starting their services.
     run::check_with("apt-get", &arguments, &[("RUNLEVEL", "1")]).map_err(|error| format!("{error}; {advice}"))
 }
 
-/// Makes sure that cargo-deny is there. A debug build of it is enough and takes a third of the time.
+/// Installs cargo-deny if it is missing. A debug build is sufficient and takes a third of the time.
 pub(crate) fn cargo_deny() -> Result<(), String> {
-    if run::answers("cargo", &["deny", "--version"]) {
+    if run::succeeds("cargo", &["deny", "--version"]) {
         return Ok(());
     }
     run::check("cargo", &["install", "--quiet", "--debug", "--locked", "cargo-deny"])

@@ -1,14 +1,14 @@
-//! Running other programs.
+//! Runs external programs.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-/// Runs a program with our own input and output; an error names it and its status.
+/// Runs a program with inherited standard streams. An error includes the command and its exit status.
 pub(crate) fn check(program: &str, arguments: &[&str]) -> Result<(), String> {
     check_with(program, arguments, &[])
 }
 
-/// As [`check`], with environment variables.
+/// Like [`check`], with additional environment variables.
 pub(crate) fn check_with(program: &str, arguments: &[&str], variables: &[(&str, &str)]) -> Result<(), String> {
     println!("+ {program} {}", arguments.join(" "));
     let status = Command::new(program)
@@ -20,12 +20,12 @@ pub(crate) fn check_with(program: &str, arguments: &[&str], variables: &[(&str, 
     if status.success() {
         Ok(())
     } else {
-        Err(format!("{program} {} ended with {status}", arguments.join(" ")))
+        Err(format!("{program} {} failed with {status}", arguments.join(" ")))
     }
 }
 
-/// Whether a program is there and answers.
-pub(crate) fn answers(program: &str, arguments: &[&str]) -> bool {
+/// Runs a program silently, and returns whether it exists and exits successfully.
+pub(crate) fn succeeds(program: &str, arguments: &[&str]) -> bool {
     Command::new(program)
         .args(arguments)
         .stdin(Stdio::null())
@@ -35,12 +35,12 @@ pub(crate) fn answers(program: &str, arguments: &[&str]) -> bool {
         .is_ok_and(|status| status.success())
 }
 
-/// The top folder of this workspace.
+/// Returns the root directory of the workspace.
 pub(crate) fn workspace() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap_or(Path::new("."))
 }
 
-/// The folder that cargo builds in.
+/// Returns Cargo's target directory.
 pub(crate) fn target() -> PathBuf {
     std::env::var_os("CARGO_TARGET_DIR").map_or_else(|| workspace().join("target"), PathBuf::from)
 }

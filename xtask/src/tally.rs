@@ -1,7 +1,7 @@
 //! Counts test results over all suites in the output of `cargo test`, and separates skipped tests from failed ones.
 //!
-//! The runner reports a test that calls `skip::because` as failed. Such a test prints `test NAME ... skipped: REASON` first, so
-//! a suite whose failures are all announced that way has not failed.
+//! The runner reports a test that calls `skip::because` as failed. Such a test prints `test NAME ... skipped: REASON`
+//! first, so a suite whose failures are all announced that way has not failed.
 
 use std::fmt;
 

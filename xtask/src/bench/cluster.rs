@@ -78,7 +78,7 @@ impl<'a> Cluster<'a> {
         if !output.status.success() {
             let message = String::from_utf8_lossy(&output.stderr);
             return Err(format!(
-                "mqbench {arguments} ended with {}: {}",
+                "mqbench {arguments} failed with {}: {}",
                 output.status,
                 message.trim()
             ));

@@ -43,7 +43,7 @@ fn build() -> Result<PathBuf, String> {
 }
 
 fn apache_jars(options: &Options) -> Result<PathBuf, String> {
-    if !run::answers("java", &["-version"]) {
+    if !run::succeeds("java", &["-version"]) {
         return Err("java is not installed; install Java 17, or pass --brokers ringmq".to_owned());
     }
     let directory = options.apache_lib.clone().map_or_else(download, Ok)?;
@@ -65,7 +65,7 @@ fn download() -> Result<PathBuf, String> {
     // Maven writes this jar before it copies the others, so a failed download must remove it.
     let marker = output.join("apache.jar");
     if modified(&marker) < modified(&project) || !output.join("lib").is_dir() {
-        if !run::answers("mvn", &["--version"]) {
+        if !run::succeeds("mvn", &["--version"]) {
             return Err("mvn is not installed; install Maven, or pass Apache's jars with --apache-lib".to_owned());
         }
         let mut maven = Command::new("mvn");
@@ -83,6 +83,6 @@ fn execute(command: &mut Command) -> Result<(), String> {
     let status = command.current_dir(run::workspace()).stdout(std::io::stderr()).status();
     match status.map_err(|error| format!("cannot run {text}: {error}"))? {
         status if status.success() => Ok(()),
-        status => Err(format!("{text} ended with {status}")),
+        status => Err(format!("{text} failed with {status}")),
     }
 }

@@ -1,7 +1,7 @@
 //! A temporary directory and a process group that do not outlive this process.
 //!
-//! A shell waits for the end of a pipe from this process, then kills the group and deletes the directory. The pipe also ends
-//! after Ctrl-C, a panic or `kill -9`, so every exit uses the same cleanup and no signal handler is needed.
+//! A shell waits for the end of a pipe from this process, then kills the group and deletes the directory. The pipe also
+//! ends after Ctrl-C, a panic or `kill -9`, so every exit uses the same cleanup and no signal handler is needed.
 
 use std::io::{self, Write};
 use std::os::unix::process::CommandExt;

@@ -54,7 +54,8 @@ impl Table {
         )
     }
 
-    /// The median, and its text. The text shows if some rounds had no result, because the median then favors the broker.
+    /// The median, and its text. The text shows if some rounds had no result, because the median then favors the
+    /// broker.
     fn cell(&self, metric: &Metric, broker: Broker) -> (Option<f64>, String) {
         let rounds = self
             .values

@@ -1,12 +1,13 @@
-//! What the archive holds: programs, their documentation, and files that a server begins with.
+//! The contents of the archive: programs, documentation, sample configurations and deployment files.
 //!
-//! `bin` has scripts, since people start Apache's programs by `sh mqbroker`; the programs themselves are in `lib/ringmq`.
+//! `bin` contains wrapper scripts, because Apache's programs are commonly started as `sh mqbroker`. The executables are
+//! in `lib/ringmq`.
 
-use super::{copy, copy_all, make, renew, text, write, write_program};
+use super::{copy, copy_all, create_directory, recreate_directory, text, write, write_program};
 use crate::run;
 use std::path::Path;
 
-/// Files that are the same on every machine: path in the archive and text.
+/// Platform-independent files: the path in the archive, and the content.
 const FILES: [(&str, &str); 18] = [
     ("conf/namesrv.conf", include_str!("files/conf/namesrv.conf")),
     ("conf/broker.conf", include_str!("files/conf/broker.conf")),
@@ -71,20 +72,20 @@ const FILES: [(&str, &str); 18] = [
 ];
 const WRAPPER: &str = include_str!("files/wrapper");
 
-/// Lays out what the archive holds.
+/// Assembles the contents of the archive in `folder`.
 pub(super) fn gather(folder: &Path, built: &Path, programs: &[String]) -> Result<(), String> {
-    renew(folder)?;
+    recreate_directory(folder)?;
     let library = folder.join("lib/ringmq");
-    make(&library)?;
+    create_directory(&library)?;
     for program in programs {
         let packed = library.join(program);
         copy(&built.join(program), &packed)?;
-        // Nine tenths of a program are lines for debuggers. The tool comes with the linker.
+        // Debug line tables are 90% of an executable. `strip` is installed with the linker.
         run::check("strip", &["--strip-debug", text(&packed)])?;
         let script = folder.join("bin").join(program);
         write_program(&script, WRAPPER)?;
-        if !run::answers(text(&script), &["-h"]) {
-            return Err(format!("{} -h fails", script.display()));
+        if !run::succeeds(text(&script), &["-h"]) {
+            return Err(format!("{} -h failed", script.display()));
         }
     }
     for (path, text) in FILES {
@@ -118,7 +119,7 @@ mod tests {
     use std::process::Command;
 
     #[test]
-    fn the_words_of_the_container_start_their_programs() {
+    fn container_roles_start_their_programs() {
         let folder = std::env::temp_dir().join(format!("ringmq-entrypoint-{}", std::process::id()));
         for program in ["mqnamesrv", "mqbroker", "mqcontroller", "mqproxy", "mqadmin"] {
             write_program(&folder.join(program), "#!/bin/sh\necho ${0##*/} \"$@\"\n").unwrap();

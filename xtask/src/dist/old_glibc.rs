@@ -1,15 +1,15 @@
-//! A linker for a C library older than this machine's, so that the programs run on servers that are some years old: that of Zig, which
-//! has the symbols of every version of glibc, from the Python package `ziglang`.
+//! Links against an older glibc than this machine's, so that the programs run on older distributions. Uses Zig's
+//! linker, from the Python package `ziglang`, which has the symbols of every glibc version.
 
 use super::{text, write_program};
 use crate::run;
 use std::path::{Path, PathBuf};
 
-/// A program that links as `cc` does, for this version of glibc.
+/// Writes a `cc`-compatible linker script for this glibc version, and returns its path.
 pub(super) fn linker(top: &Path, version: &str) -> Result<PathBuf, String> {
     let tools = top.join("zig");
     let python = tools.join("bin/python3");
-    if !run::answers(text(&python), &["-m", "ziglang", "version"]) {
+    if !run::succeeds(text(&python), &["-m", "ziglang", "version"]) {
         run::check("python3", &["-m", "venv", text(&tools)])?;
         run::check(text(&python), &["-m", "pip", "install", "--quiet", "ziglang"])?;
     }

@@ -1,16 +1,16 @@
-//! A package for Debian and its kin, made of what the archive holds.
+//! Builds a Debian package from the contents of the archive.
 //!
-//! Programs are in `/usr/lib/ringmq`, scripts of their names in `/usr/bin`, configurations in `/etc/ringmq`, messages in
-//! `/var/lib/ringmq`. The services run as a user of their own and start when somebody enables them.
+//! Executables go in `/usr/lib/ringmq`, wrapper scripts in `/usr/bin`, configuration in `/etc/ringmq` and data in
+//! `/var/lib/ringmq`. The services run as a dedicated user, and are not enabled automatically.
 
-use super::{copy, copy_all, renew, text, write, write_program};
+use super::{copy, copy_all, recreate_directory, text, write, write_program};
 use crate::run;
 use std::path::Path;
 
-/// Makes the package; `None` on a machine without dpkg-deb.
+/// Builds the package and returns its file name, or `None` if dpkg-deb is not installed.
 pub(super) fn deb(top: &Path, folder: &Path) -> Result<Option<String>, String> {
-    if !run::answers("dpkg-deb", &["--version"]) {
-        println!("no package: dpkg-deb is not there");
+    if !run::succeeds("dpkg-deb", &["--version"]) {
+        println!("skipping the Debian package: dpkg-deb is not installed");
         return Ok(None);
     }
     let architecture = match std::env::consts::ARCH {
@@ -19,12 +19,12 @@ pub(super) fn deb(top: &Path, folder: &Path) -> Result<Option<String>, String> {
         other => other,
     };
     let root = top.join("deb");
-    renew(&root)?;
+    recreate_directory(&root)?;
     copy_all(&folder.join("bin"), &root.join("usr/bin"))?;
     copy_all(&folder.join("lib/ringmq"), &root.join("usr/lib/ringmq"))?;
     copy_all(&folder.join("systemd"), &root.join("usr/lib/systemd/system"))?;
     for file in ["broker.conf", "namesrv.conf"] {
-        super::make(&root.join("etc/ringmq"))?;
+        super::create_directory(&root.join("etc/ringmq"))?;
         copy(&folder.join("conf").join(file), &root.join("etc/ringmq").join(file))?;
     }
     let documents = root.join("usr/share/doc/ringmq");
@@ -45,7 +45,7 @@ pub(super) fn deb(top: &Path, folder: &Path) -> Result<Option<String>, String> {
         ("fish", "usr/share/fish/vendor_completions.d"),
     ] {
         let pages = folder.join("share").join(from);
-        // `ringmq` writes them, if it is among the programs.
+        // These exist only if `ringmq`, which generates them, was built.
         if pages.exists() {
             copy_all(&pages, &root.join(to))?;
         }
@@ -80,9 +80,9 @@ fn description(architecture: &str) -> String {
          Depends: libc6 (>= 2.28), passwd\n\
          Section: net\n\
          Priority: optional\n\
-         Description: message broker that takes the place of Apache RocketMQ\n\
-         \x20The same wire protocol, clients, properties files and tools.\n\
-         \x20Start it by: systemctl enable --now ringmq-namesrv ringmq-broker\n",
+         Description: message broker compatible with Apache RocketMQ\n\
+         \x20Supports the same wire protocol, clients, properties files and tools.\n\
+         \x20To start it, run: systemctl enable --now ringmq-namesrv ringmq-broker\n",
         env!("CARGO_PKG_VERSION")
     )
 }

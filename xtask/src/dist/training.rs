@@ -1,5 +1,5 @@
-//! The load that tells the compiler what a broker does all day: sends of all sizes of batches, reads as they come and from the
-//! beginning, a slave that follows, in both flush modes. It says nothing of speed, so the machine may be busy.
+//! The training load for profile-guided optimization: sends at several depths and sizes, tail and backlog reads, and
+//! replication to a slave, in both flush modes. It does not measure speed, so the machine may be busy.
 
 use std::fs;
 use std::io::{BufRead, BufReader};
@@ -7,10 +7,10 @@ use std::net::{Ipv4Addr, TcpListener};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
-/// Messages of one step: enough for the counters to tell what is common from what is rare.
+/// Messages per step: enough for the profile to distinguish hot paths from cold ones.
 const MESSAGES: &str = "200000";
 
-/// What the generator is asked to do, one after the other.
+/// The `mqbench` commands, in order.
 const STEPS: [&[&str]; 5] = [
     &["produce", "--connections", "64", "--depth", "1", "--quantity", MESSAGES],
     &[
@@ -37,11 +37,11 @@ const STEPS: [&[&str]; 5] = [
     &["consume", "--from-first", "--group", "training", "--quantity", MESSAGES],
 ];
 
-/// A server that is ended, and waited for, when it is dropped: only then are its counts written.
+/// A server that is stopped and awaited on drop. It writes its profile only when it exits.
 struct Server(Child);
 
 impl Server {
-    /// Starts a server and waits until it says that it is there.
+    /// Starts a server and waits for its `boot success` line.
     fn start(program: &Path, arguments: &[&str]) -> Result<Server, String> {
         let child = Command::new(program)
             .args(arguments)
@@ -49,12 +49,12 @@ impl Server {
             .spawn()
             .map_err(|error| format!("cannot start {}: {error}", program.display()))?;
         let mut server = Server(child);
-        let output = server.0.stdout.take().ok_or("a server has no output")?;
+        let output = server.0.stdout.take().ok_or("cannot capture the server's output")?;
         let mut lines = BufReader::new(output).lines().map_while(Result::ok);
         if !lines.any(|line| line.contains("boot success")) {
-            return Err(format!("{} has ended before its boot success", program.display()));
+            return Err(format!("{} exited during startup", program.display()));
         }
-        // Nobody reads on, but a full pipe would stop the server.
+        // Discard further output, because a full pipe would block the server.
         std::thread::spawn(move || lines.for_each(drop));
         Ok(server)
     }
@@ -62,9 +62,9 @@ impl Server {
 
 impl Drop for Server {
     fn drop(&mut self) {
-        let asked = Command::new("kill").arg(self.0.id().to_string()).status();
-        if !asked.is_ok_and(|status| status.success()) {
-            eprintln!("xtask: cannot ask process {} to end", self.0.id());
+        let signalled = Command::new("kill").arg(self.0.id().to_string()).status();
+        if !signalled.is_ok_and(|status| status.success()) {
+            eprintln!("xtask: cannot send SIGTERM to process {}", self.0.id());
             return;
         }
         if let Err(error) = self.0.wait() {
@@ -73,13 +73,13 @@ impl Drop for Server {
     }
 }
 
-/// Loads the programs, which write what they have counted when they end. The servers' stores are in `data`.
+/// Runs the training load. The servers keep their stores in `data`, and write their profiles on exit.
 pub(super) fn run(programs: &Path, data: &Path) -> Result<(), String> {
     for flush in ["ASYNC_FLUSH", "SYNC_FLUSH"] {
         let [name_server, master, slave] = free_ports()?;
         let address = format!("127.0.0.1:{name_server}");
         let folder = data.join(flush);
-        fs::create_dir(&folder).map_err(|error| format!("cannot make {}: {error}", folder.display()))?;
+        fs::create_dir(&folder).map_err(|error| format!("cannot create {}: {error}", folder.display()))?;
         let write = |name: &str, text: String| {
             let path = folder.join(name);
             fs::write(&path, text).map_err(|error| format!("cannot write {}: {error}", path.display()))?;
@@ -114,7 +114,7 @@ fn load(generator: &Path, step: &[&str], address: &str, data: &Path) -> Result<(
     let done = Command::new(generator)
         .args(step)
         .args(["--namesrv", address])
-        // Its own counts are not for the servers: what is hot there would make what is hot here look cold.
+        // Exclude the generator's profile, because its hot paths would make those of the servers look cold.
         .env("LLVM_PROFILE_FILE", data.join("generator.profraw"))
         .output()
         .map_err(|error| format!("cannot start {}: {error}", generator.display()))?;
@@ -122,18 +122,18 @@ fn load(generator: &Path, step: &[&str], address: &str, data: &Path) -> Result<(
         return Ok(());
     }
     Err(format!(
-        "mqbench {} ended with {}: {}",
+        "mqbench {} failed with {}: {}",
         step.join(" "),
         done.status,
         String::from_utf8_lossy(&done.stderr)
     ))
 }
 
-/// Ports for a name server, a master and a slave. A broker takes the one two below and the one above as well.
+/// Finds ports for a name server, a master and a slave. A broker also listens two ports below its own, and one above.
 fn free_ports() -> Result<[u16; 3], String> {
     let is_free = |port: u16| TcpListener::bind((Ipv4Addr::LOCALHOST, port)).is_ok();
     let mut bases = (20_000..30_000_u16).step_by(20);
     let base = bases.find(|&base| [0, 8, 10, 11, 14, 16, 17].iter().all(|more| is_free(base + more)));
-    let base = base.ok_or("no seven ports between 20000 and 30000 are free")?;
+    let base = base.ok_or("cannot find seven free ports between 20000 and 30000")?;
     Ok([base, base + 10, base + 16])
 }

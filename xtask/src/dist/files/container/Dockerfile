@@ -1,8 +1,8 @@
-# RingMQ with the words, user, ports and volumes of Apache RocketMQ's image. In the unpacked archive:
+# RingMQ with the same commands, user, ports and volumes as Apache RocketMQ's image. Run in the unpacked archive:
 #   docker build -f container/Dockerfile -t ringmq .
 #   docker run -d --network host --security-opt seccomp=container/seccomp.json ringmq nameserver
 #   docker run -d --network host --security-opt seccomp=container/seccomp.json -e NAMESRV_ADDR=127.0.0.1:9876 ringmq broker
-# Without the profile io_uring is refused, and the broker reads and writes by threads instead.
+# Without the seccomp profile, Docker blocks io_uring and the broker falls back to thread-based I/O.
 FROM debian:stable-slim
 RUN groupadd --gid 3000 rocketmq && useradd --uid 3000 --gid rocketmq --create-home rocketmq
 ENV ROCKETMQ_HOME=/home/rocketmq/ringmq

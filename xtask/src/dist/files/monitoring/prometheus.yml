@@ -1,4 +1,4 @@
-# What Prometheus needs to ask brokers with metricsExporterType=PROM.
+# Prometheus configuration that scrapes brokers with metricsExporterType=PROM.
 global:
   scrape_interval: 15s
 rule_files: [alerts.yml]
