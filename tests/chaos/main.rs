@@ -1,9 +1,10 @@
-//! Kills, pauses and partitions of real processes on the hosts of a rehearsal, while the simulator's own producers and consumers
-//! use the cluster over real sockets; then a time without faults, everything is read back, and the checker judges.
+//! Kills, pauses and partitions real processes on testbed hosts while the simulator's producers and consumers use the
+//! cluster over real sockets. After a fault-free period, all messages are read back and verified by the checker.
 //!
-//! Two masters, a slave each, three name servers, on three hosts. `cargo xtask chaos --minutes 10` runs it at length; without
-//! `--minutes` it is a matter of seconds. What is drawn, and when, follows from the seed; what the machine makes of it does not.
-#![expect(clippy::print_stdout, reason = "a test program talks to its user")]
+//! The cluster has two masters with one slave each and three name servers, on three hosts. `cargo xtask chaos --minutes
+//! 10` is a long run; without `--minutes` the test takes seconds. The seed determines the faults and their timing, but
+//! not how the machine schedules the processes.
+#![expect(clippy::print_stdout, reason = "a test program prints its results")]
 
 mod nemesis;
 mod traffic;
@@ -13,25 +14,25 @@ use nemesis::Nemesis;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
-use tests::servers_on_hosts::Rehearsal;
+use tests::servers_on_hosts::Testbed;
 use traffic::Traffic;
 
-/// How long the short form breaks things.
+/// Duration of fault injection in a short run.
 const SHORT: Duration = Duration::from_secs(7);
-/// Between two events on average: a hundred in ten minutes, and more in the short form.
+/// Average time between two faults: 100 in ten minutes. A short run injects them more often.
 const INTERVAL: Duration = Duration::from_secs(6);
 const SHORT_INTERVAL: Duration = Duration::from_millis(700);
 
 #[derive(Debug, Parser)]
-#[command(about = "Kills, pauses and cuts off real brokers and name servers, and counts what is lost")]
+#[command(about = "Kills, pauses and partitions real brokers and name servers, and counts lost messages")]
 struct Arguments {
-    /// The long form: so many minutes of faults.
+    /// Inject faults for this many minutes (default: a few seconds).
     #[arg(long)]
     minutes: Option<u64>,
-    /// What is drawn; another one each time if it is not given.
+    /// Seed for the choice and timing of faults (default: random).
     #[arg(long)]
     seed: Option<u64>,
-    /// Accepted for the sake of callers that pass it to every test program.
+    /// Ignored; accepted because callers pass it to every test program.
     #[arg(long, short, hide = true)]
     quiet: bool,
     /// This suite has no ignored tests.
@@ -45,7 +46,7 @@ fn main() -> ExitCode {
         return ExitCode::SUCCESS;
     }
     let begin = Instant::now();
-    let servers = match Rehearsal::new(traffic::CLIENTS) {
+    let servers = match Testbed::new(traffic::CLIENTS) {
         Ok(servers) => servers,
         Err(why) => {
             println!("chaos ... skipped: {why}\ntest result: ok. 0 passed; 0 failed; 1 ignored; finished in 0.0s");
@@ -57,11 +58,11 @@ fn main() -> ExitCode {
         Some(minutes) => (Duration::from_secs(minutes * 60), INTERVAL),
         None => (SHORT, SHORT_INTERVAL),
     };
-    let played = catch_unwind(AssertUnwindSafe(|| play(&servers, seed, length, interval)));
-    let failure = match played {
+    let outcome = catch_unwind(AssertUnwindSafe(|| run_chaos(&servers, seed, length, interval)));
+    let failure = match outcome {
         Ok(Ok(())) => None,
         Ok(Err(failure)) => Some(failure),
-        Err(_panic) => Some("it could not be played to its end".to_owned()),
+        Err(_panic) => Some("the test panicked".to_owned()),
     };
     let took = begin.elapsed().as_secs_f64();
     match failure {
@@ -70,21 +71,21 @@ fn main() -> ExitCode {
             ExitCode::SUCCESS
         }
         Some(failure) => {
-            println!("chaos ... FAILED: {failure}\nagain: cargo xtask chaos --seed {seed}");
+            println!("chaos ... FAILED: {failure}\nto reproduce: cargo xtask chaos --seed {seed}");
             println!("test result: FAILED. 0 passed; 1 failed; 0 ignored; finished in {took:.1}s");
             ExitCode::FAILURE
         }
     }
 }
 
-fn play(servers: &Rehearsal, seed: u64, length: Duration, interval: Duration) -> Result<(), String> {
+fn run_chaos(servers: &Testbed, seed: u64, length: Duration, interval: Duration) -> Result<(), String> {
     println!("chaos with seed {seed} for {length:?}");
     let mut nemesis = Nemesis::new(servers, seed);
     let traffic = Traffic::start(servers)?;
-    nemesis.rage(length, interval);
-    nemesis.mend_everything();
-    let verdict = traffic.judge();
-    println!("{}", nemesis.figures());
+    nemesis.inject_faults(length, interval);
+    nemesis.repair_all();
+    let verdict = traffic.verify();
+    println!("{}", nemesis.summary());
     nemesis.check_processes()?;
     verdict
 }

@@ -1,16 +1,16 @@
-//! What happens to the processes and hosts, drawn from a seed.
+//! Injects process and network faults, chosen from a seed.
 
 use std::collections::BTreeMap;
 use std::process::Command;
 use std::time::{Duration, Instant};
 use tests::harness::{Process, Waits};
-use tests::servers_on_hosts::{Rehearsal, name_servers};
+use tests::servers_on_hosts::{Testbed, name_servers};
 
-/// The longest time that something stays broken.
+/// Maximum duration of a fault.
 const OUTAGE_MAX: Duration = Duration::from_secs(4);
 const SERVERS: [u8; 3] = [1, 2, 3];
 
-/// One process, and how it is started.
+/// A server process and the host on which it runs.
 struct Service {
     name: &'static str,
     host: u8,
@@ -18,19 +18,19 @@ struct Service {
     paused: bool,
 }
 
-/// What is mended, and when.
-enum Mending {
+/// The action that ends a fault.
+enum Repair {
     Start(usize),
     Resume(usize),
     Reconnect(u8),
 }
 
 pub(crate) struct Nemesis<'a> {
-    servers: &'a Rehearsal,
+    servers: &'a Testbed,
     services: Vec<Service>,
     cut_off: Vec<u8>,
     waits: Waits,
-    later: Vec<(Instant, Mending)>,
+    later: Vec<(Instant, Repair)>,
     counts: BTreeMap<String, u32>,
 }
 
@@ -45,13 +45,13 @@ const SERVICES: [(&str, u8); 7] = [
 ];
 
 impl<'a> Nemesis<'a> {
-    /// Starts everything.
-    pub(crate) fn new(servers: &'a Rehearsal, seed: u64) -> Nemesis<'a> {
+    /// Starts all servers.
+    pub(crate) fn new(servers: &'a Testbed, seed: u64) -> Nemesis<'a> {
         let mut nemesis = Nemesis {
             servers,
             services: Vec::new(),
             cut_off: Vec::new(),
-            // Neighbouring seeds would begin alike.
+            // Scrambles the seed, because adjacent seeds would start with similar values.
             waits: Waits::new(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15)),
             later: Vec::new(),
             counts: BTreeMap::new(),
@@ -74,31 +74,31 @@ impl<'a> Nemesis<'a> {
         nemesis
     }
 
-    /// Breaks something every now and then.
-    pub(crate) fn rage(&mut self, length: Duration, interval: Duration) {
+    /// Injects faults at random times for `length`.
+    pub(crate) fn inject_faults(&mut self, length: Duration, interval: Duration) {
         let end = Instant::now() + length;
         let mut next = Instant::now();
         while Instant::now() < end {
             if Instant::now() >= next {
-                self.break_something();
-                // On average it is the interval.
+                self.inject_fault();
+                // The mean delay is `interval`.
                 next = Instant::now() + self.waits.wait(interval * 2);
             }
-            self.mend_what_is_due(Instant::now());
+            self.repair_due(Instant::now());
             std::thread::sleep(Duration::from_millis(5));
         }
     }
 
-    fn break_something(&mut self) {
-        let mend = Instant::now() + Duration::from_millis(50) + self.waits.wait(OUTAGE_MAX);
+    fn inject_fault(&mut self) {
+        let repair = Instant::now() + Duration::from_millis(50) + self.waits.wait(OUTAGE_MAX);
         let kind = self.waits.below(3);
         if kind == 2 {
             let host = SERVERS[self.draw(SERVERS.len())];
             if !self.cut_off.contains(&host) {
                 self.servers.hosts.cut_off(host);
                 self.cut_off.push(host);
-                self.later.push((mend, Mending::Reconnect(host)));
-                self.count("a host cut off");
+                self.later.push((repair, Repair::Reconnect(host)));
+                self.count("a host partitioned");
             }
             return;
         }
@@ -113,14 +113,14 @@ impl<'a> Nemesis<'a> {
             Some(process) if kind == 0 => {
                 process.kill();
                 service.paused = false;
-                self.later.push((mend, Mending::Start(which)));
+                self.later.push((repair, Repair::Start(which)));
                 self.count(&format!("{what} killed"));
             }
             Some(process) if !service.paused => {
                 process.pause();
                 service.process = Some(process);
                 service.paused = true;
-                self.later.push((mend, Mending::Resume(which)));
+                self.later.push((repair, Repair::Resume(which)));
                 self.count(&format!("{what} paused"));
             }
             other => service.process = other,
@@ -128,52 +128,52 @@ impl<'a> Nemesis<'a> {
     }
 
     fn draw(&mut self, bound: usize) -> usize {
-        let drawn = self.waits.below(u64::try_from(bound).expect("a few"));
-        usize::try_from(drawn).expect("a few")
+        let drawn = self.waits.below(u64::try_from(bound).expect("the bound fits in u64"));
+        usize::try_from(drawn).expect("the value is below the bound")
     }
 
     fn count(&mut self, what: &str) {
         *self.counts.entry(what.to_owned()).or_insert(0) += 1;
     }
 
-    fn mend_what_is_due(&mut self, now: Instant) {
+    fn repair_due(&mut self, now: Instant) {
         let (due, later) = std::mem::take(&mut self.later)
             .into_iter()
             .partition(|(when, _what)| *when <= now);
         self.later = later;
         for (_when, what) in due {
-            self.mend(&what);
+            self.repair(&what);
         }
     }
 
-    fn mend(&mut self, what: &Mending) {
+    fn repair(&mut self, what: &Repair) {
         match *what {
-            Mending::Start(which) => {
+            Repair::Start(which) => {
                 let service = &mut self.services[which];
                 let started = Process::start(service.name, &mut command(self.servers, service.name, service.host));
                 service.process = Some(started);
             }
-            Mending::Resume(which) => {
+            Repair::Resume(which) => {
                 let service = &mut self.services[which];
                 service.paused = false;
                 if let Some(process) = &service.process {
                     process.resume();
                 }
             }
-            Mending::Reconnect(host) => {
+            Repair::Reconnect(host) => {
                 self.servers.hosts.reconnect(host);
                 self.cut_off.retain(|cut| *cut != host);
             }
         }
     }
 
-    /// Everything runs again and is connected.
-    pub(crate) fn mend_everything(&mut self) {
-        self.mend_what_is_due(Instant::now() + OUTAGE_MAX * 2);
+    /// Ends all faults, so that every server runs and is reachable.
+    pub(crate) fn repair_all(&mut self) {
+        self.repair_due(Instant::now() + OUTAGE_MAX * 2);
     }
 
-    /// What happened, how often.
-    pub(crate) fn figures(&self) -> String {
+    /// Returns the number of injected faults by kind.
+    pub(crate) fn summary(&self) -> String {
         let words: Vec<String> = self
             .counts
             .iter()
@@ -183,7 +183,7 @@ impl<'a> Nemesis<'a> {
     }
 
     /// # Errors
-    /// When one of the processes has ended by itself.
+    /// If a process exited unexpectedly.
     pub(crate) fn check_processes(&mut self) -> Result<(), String> {
         for service in &mut self.services {
             let running = service.process.as_mut().is_some_and(Process::is_running);
@@ -193,7 +193,7 @@ impl<'a> Nemesis<'a> {
                     .take()
                     .map(|process| process.finish(Duration::from_secs(1)).1);
                 return Err(format!(
-                    "{} does not run:\n{}",
+                    "{} is not running:\n{}",
                     service.name,
                     lines.unwrap_or_default().join("\n")
                 ));
@@ -207,7 +207,7 @@ fn file(name: &str) -> String {
     format!("{name}.properties")
 }
 
-fn command(servers: &Rehearsal, name: &str, host: u8) -> Command {
+fn command(servers: &Testbed, name: &str, host: u8) -> Command {
     if name.starts_with("namesrv") {
         return servers.command(host, "mqnamesrv");
     }
@@ -216,7 +216,7 @@ fn command(servers: &Rehearsal, name: &str, host: u8) -> Command {
     command
 }
 
-/// Segments stay however full the machine's disk is: what is missing in the end was lost.
+/// Forced cleaning is disabled, so a message that is missing at the end was lost, not deleted by retention.
 fn configuration(name: &str) -> String {
     let (master, role, id, port) = match name.strip_suffix("-s") {
         Some(master) => (master, "SLAVE", 1, 10_931),

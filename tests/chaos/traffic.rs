@@ -1,9 +1,9 @@
-//! The simulator's producers and consumers, on a host of their own, and what the checker says of what they saw.
+//! Runs the simulator's producers and consumers on a separate host, and checks their history.
 
 use checker::Class;
 use client::Admin;
 use protocol::body::topic::TopicStatsTable;
-use simulation::producers::{QUEUES, TOPIC, every_queue_takes_a_message, new_client, topic_config};
+use simulation::producers::{QUEUES, TOPIC, new_client, send_to_every_queue, topic_config};
 use simulation::recorder::{Recorder, Shared};
 use simulation::{Options, Plan, consumers, producers};
 use std::rc::Rc;
@@ -12,8 +12,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::channel;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
-use tests::load::on_a_loop;
-use tests::servers_on_hosts::Rehearsal;
+use tests::load::run_on_loop;
+use tests::servers_on_hosts::Testbed;
 
 /// The clients' host.
 pub(crate) const CLIENTS: u8 = 4;
@@ -21,10 +21,10 @@ const MASTERS: [(&str, &str, &str); 2] = [
     ("broker-1", "10.0.0.2:10911", "10.0.0.3:10931"),
     ("broker-2", "10.0.0.3:10911", "10.0.0.2:10931"),
 ];
-/// How soon every queue takes messages again after everything was mended. A client keeps a route for 30 s.
+/// Every queue must accept messages within this time after the faults end. Clients cache routes for 30 s.
 const SEND_LIMIT: Duration = Duration::from_secs(60);
 const DRAIN_LIMIT: Duration = Duration::from_secs(60);
-const COPY_LIMIT: Duration = Duration::from_secs(60);
+const REPLICATION_LIMIT: Duration = Duration::from_secs(60);
 
 pub(crate) struct Traffic {
     stop: Arc<AtomicBool>,
@@ -32,18 +32,18 @@ pub(crate) struct Traffic {
 }
 
 impl Traffic {
-    /// Makes the topic and begins; returns when messages are acknowledged.
+    /// Creates the topic and starts the clients. Returns after the first acknowledgement.
     ///
     /// # Errors
-    /// When none is within a minute.
-    pub(crate) fn start(servers: &Rehearsal) -> Result<Traffic, String> {
+    /// If no message is acknowledged within a minute.
+    pub(crate) fn start(servers: &Testbed) -> Result<Traffic, String> {
         let stop = Arc::new(AtomicBool::new(false));
         let (started, first) = channel();
         let stopped = Arc::clone(&stop);
         let prefix = servers.hosts.prefix(CLIENTS);
         let thread = std::thread::spawn(move || {
             tests::hosts::enter(&prefix);
-            on_a_loop(async move {
+            run_on_loop(async move {
                 let recorder = Rc::<Recorder>::default();
                 begin(&recorder).await?;
                 while recorder.acknowledged.get() == 0 {
@@ -51,23 +51,23 @@ impl Traffic {
                 }
                 started
                     .send(())
-                    .map_err(|_gone| "nobody waits for the traffic".to_owned())?;
+                    .map_err(|_gone| "the test stopped waiting for the traffic".to_owned())?;
                 let longest = watch(&recorder, &stopped).await;
                 end(&recorder, longest).await
             })
         });
         match first.recv_timeout(Duration::from_secs(60)) {
             Ok(()) => Ok(Traffic { stop, thread }),
-            Err(_late) if thread.is_finished() => Err(format!("the traffic has not begun: {:?}", thread.join())),
+            Err(_late) if thread.is_finished() => Err(format!("failed to start the traffic: {:?}", thread.join())),
             Err(_late) => Err("no message was acknowledged within a minute".to_owned()),
         }
     }
 
-    /// Ends the traffic, reads everything back and judges.
+    /// Stops the traffic, reads all messages back and verifies them.
     ///
     /// # Errors
-    /// What is wrong.
-    pub(crate) fn judge(self) -> Result<(), String> {
+    /// Describes the violations.
+    pub(crate) fn verify(self) -> Result<(), String> {
         self.stop.store(true, Ordering::Relaxed);
         self.thread.join().map_err(|_panic| "the traffic panicked".to_owned())?
     }
@@ -77,7 +77,7 @@ async fn begin(recorder: &Shared) -> Result<(), String> {
     let admin = Admin::new(&new_client());
     for (_name, master, _slave) in MASTERS {
         let made = admin.create_topic(master, &topic_config(TOPIC)).await;
-        made.map_err(|error| format!("the topic is not made: {error}"))?;
+        made.map_err(|error| format!("failed to create the topic: {error}"))?;
     }
     for (name, ..) in MASTERS {
         for queue_id in 0..QUEUES.unsigned_abs() {
@@ -98,7 +98,7 @@ fn names() -> Vec<String> {
     MASTERS.iter().map(|(name, ..)| (*name).to_owned()).collect()
 }
 
-/// Until it is to stop; gives the longest time in which no message at all was acknowledged.
+/// Runs until `stop` is set. Returns the longest period without any acknowledgement.
 async fn watch(recorder: &Shared, stop: &AtomicBool) -> Duration {
     let (mut last, mut since, mut longest) = (0, Instant::now(), Duration::ZERO);
     while !stop.load(Ordering::Relaxed) {
@@ -113,36 +113,36 @@ async fn watch(recorder: &Shared, stop: &AtomicBool) -> Duration {
 }
 
 async fn end(recorder: &Shared, longest: Duration) -> Result<(), String> {
-    let mended = Instant::now();
-    let deaf = every_queue_takes_a_message(Rc::clone(recorder), names(), SEND_LIMIT).await;
-    if !deaf.is_empty() {
+    let repaired = Instant::now();
+    let unwritable = send_to_every_queue(Rc::clone(recorder), names(), SEND_LIMIT).await;
+    if !unwritable.is_empty() {
         return Err(format!(
-            "these take no message {SEND_LIMIT:?} after everything was mended: {deaf:?}"
+            "these queues accept no messages {SEND_LIMIT:?} after all faults ended: {unwritable:?}"
         ));
     }
-    let healed = mended.elapsed();
+    let healed = repaired.elapsed();
     recorder.stopping.set(true);
-    // Requests under way end: an answer is waited for at most 1.5 s, a held pull somewhat longer.
+    // Lets in-flight requests finish: the request timeout is 1.5 s, and somewhat more for a held pull.
     runtime::sleep(Duration::from_secs(3)).await;
     recorder.history.borrow_mut().drain_began();
     let brokers = names().into_iter().map(|name| (name, false)).collect();
     let unread = consumers::drain(Rc::clone(recorder), brokers, DRAIN_LIMIT, false).await;
-    let copied = await_copies().await;
-    let complaints = recorder.complaints.take();
+    let replicated = await_replication().await;
+    let violations = recorder.violations.take();
     let report = recorder.history.take().check();
     println!(
-        "every queue takes messages {healed:?} after the mending; longest time without an acknowledgement {longest:?}\n{report}"
+        "all queues accepted messages {healed:?} after the faults ended; longest time without an acknowledgement {longest:?}\n{report}"
     );
-    // A slave that is behind says so, and that is not its master's end.
+    // A lagging slave reports a lower end offset than its master, which is not a violation.
     let wrong: Vec<Class> = report
         .violations
         .keys()
-        .copied()
+        .replicated()
         .filter(|class| *class != Class::StaleEnd)
         .collect();
-    let mut failures = complaints;
+    let mut failures = violations;
     failures.extend(unread);
-    failures.extend(copied.err());
+    failures.extend(replicated.err());
     if !wrong.is_empty() {
         failures.push(format!("the checker found {wrong:?}"));
     }
@@ -156,8 +156,8 @@ async fn end(recorder: &Shared, longest: Duration) -> Result<(), String> {
     }
 }
 
-/// Waits until every slave has as much of each queue as its master.
-async fn await_copies() -> Result<(), String> {
+/// Waits until every slave has the same end offsets as its master.
+async fn await_replication() -> Result<(), String> {
     let begin = Instant::now();
     for (name, master, slave) in MASTERS {
         let admin = Admin::new(&new_client());
@@ -165,7 +165,7 @@ async fn await_copies() -> Result<(), String> {
             let (of_master, of_slave) = (ends(&admin, master).await, ends(&admin, slave).await);
             match (&of_master, &of_slave) {
                 (Ok(one), Ok(other)) if one == other => break,
-                _ if begin.elapsed() > COPY_LIMIT => {
+                _ if begin.elapsed() > REPLICATION_LIMIT => {
                     return Err(format!(
                         "the slave of {name} has {of_slave:?}, its master {of_master:?}"
                     ));
@@ -174,10 +174,7 @@ async fn await_copies() -> Result<(), String> {
             }
         }
     }
-    println!(
-        "every slave has what its master has, {:?} after the reading",
-        begin.elapsed()
-    );
+    println!("all slaves caught up {:?} after the read-back", begin.elapsed());
     Ok(())
 }
 

@@ -1,4 +1,4 @@
-//! The three servers of docs/operating/deployment.md, and what an operator on a fourth host sees of them.
+//! The three servers of docs/operating/deployment.md, observed from a fourth host.
 
 use client::{Admin, Client};
 use std::collections::BTreeMap;
@@ -9,21 +9,21 @@ use tests::disks::{Ext4, Journal, Loop};
 use tests::fake_clock::FakeClock;
 use tests::harness::{Process, Release, apache_server, binary, boot};
 use tests::hosts::address;
-use tests::load::on_a_loop;
+use tests::load::run_on_loop;
 use tests::samples;
-use tests::servers_on_hosts::{Rehearsal, name_servers};
+use tests::servers_on_hosts::{Testbed, name_servers};
 
 pub(crate) const SERVERS: [u8; 3] = [1, 2, 3];
 pub(crate) const CLIENTS: u8 = 4;
-/// The brokers that clients send to.
+/// The replica group that clients send to.
 pub(crate) const WATCHED: &str = "broker-a";
 const OTHER: &str = "broker-b";
 const LIMIT: Duration = Duration::from_secs(90);
-/// A server that is cut off holds up nobody who looks for longer.
-const QUESTION_LIMIT: Duration = Duration::from_millis(500);
+/// Timeout of one status request, so that a partitioned server does not block polling.
+const ATTEMPT_TIMEOUT: Duration = Duration::from_millis(500);
 const DISK_SIZE: u64 = 1 << 30;
 
-/// A process of the cluster, by its host.
+/// A process of the cluster, identified by its host.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Service {
     NameServer(u8),
@@ -31,7 +31,7 @@ pub(crate) enum Service {
 }
 
 pub(crate) const NAME_SERVERS: [Service; 3] = [Service::NameServer(1), Service::NameServer(2), Service::NameServer(3)];
-/// As their files say.
+/// The initial roles, as set in the configuration files.
 pub(crate) const MASTERS: [Service; 2] = [Service::Broker(WATCHED, 2), Service::Broker(OTHER, 3)];
 pub(crate) const SLAVES: [Service; 2] = [Service::Broker(WATCHED, 3), Service::Broker(OTHER, 2)];
 
@@ -46,41 +46,41 @@ impl Service {
     }
 }
 
-/// Whose programs are started.
+/// The implementation and version to run.
 pub(crate) enum Programs {
-    Today,
+    Current,
     Released(Release),
     Apache(PathBuf),
 }
 
-/// Fields end in this order: processes before their disks, disks before the folders that they lie in.
+/// Field order is drop order: processes before their disks, and disks before the directories that contain them.
 pub(crate) struct Cluster {
     running: BTreeMap<Service, Process>,
     disks: BTreeMap<u8, (Ext4, Loop)>,
     clocks: BTreeMap<u8, FakeClock>,
-    /// Their addresses, by host.
+    /// Controller addresses by host.
     controllers: BTreeMap<u8, String>,
-    pub(crate) servers: Rehearsal,
-    /// These two hold for what is started from now on.
+    pub(crate) servers: Testbed,
+    /// `programs` and `elects` apply to processes that are started later.
     pub(crate) programs: Programs,
     pub(crate) elects: bool,
 }
 
 impl Cluster {
-    /// Hosts on which nothing runs yet.
+    /// Creates the hosts without starting any process.
     pub(crate) fn new(programs: Programs) -> Result<Cluster, String> {
         Ok(Cluster {
             running: BTreeMap::new(),
             disks: BTreeMap::new(),
             clocks: BTreeMap::new(),
             controllers: SERVERS.map(|host| (host, controller(host))).into(),
-            servers: Rehearsal::new(CLIENTS)?,
+            servers: Testbed::new(CLIENTS)?,
             programs,
             elects: true,
         })
     }
 
-    /// Gives the watched brokers disks of their own.
+    /// Puts each broker of the watched group on its own disk.
     pub(crate) fn add_disks(&mut self) {
         for host in [MASTERS[0].host(), SLAVES[0].host()] {
             let home = self.servers.home(host);
@@ -90,7 +90,7 @@ impl Cluster {
         }
     }
 
-    /// Gives each server a wall clock of its own.
+    /// Sets up a separate wall clock for each server.
     pub(crate) fn add_clocks(&mut self) {
         self.clocks = SERVERS
             .map(|host| (host, FakeClock::new(&self.servers.home(host))))
@@ -105,12 +105,12 @@ impl Cluster {
         &self.clocks[&host]
     }
 
-    /// The folder of a broker's store.
+    /// The store directory of a broker.
     pub(crate) fn store(&self, name: &str, host: u8) -> PathBuf {
         self.servers.home(host).join(name).join("store")
     }
 
-    /// Starts whatever does not run.
+    /// Starts all services that are not running.
     pub(crate) fn start(&mut self) {
         for service in Service::all() {
             if !self.runs(service) {
@@ -129,18 +129,23 @@ impl Cluster {
     }
 
     pub(crate) fn kill(&mut self, service: Service) {
-        self.running.remove(&service).expect("it runs").kill();
+        self.running.remove(&service).expect("the service is running").kill();
     }
 
     pub(crate) fn stop(&mut self, service: Service) {
-        let (status, lines) = self.running.remove(&service).expect("it runs").stop(LIMIT);
+        let (status, lines) = self
+            .running
+            .remove(&service)
+            .expect("the service is running")
+            .stop(LIMIT);
         assert!(status.success(), "{service:?}: {status}:\n{}", lines.join("\n"));
     }
 
-    /// A controller is lost with its store, and a new one at another address takes its place, as docs/operating/deployment.md says.
+    /// Destroys a controller and its store, and replaces it with one at another address, as described in
+    /// docs/operating/deployment.md.
     pub(crate) fn move_controller(&mut self, host: u8) {
         self.kill(Service::NameServer(host));
-        std::fs::remove_dir_all(self.servers.home(host).join("controller")).expect("it had a store");
+        std::fs::remove_dir_all(self.servers.home(host).join("controller")).expect("the controller has a store");
         self.controllers.insert(host, format!("{}:9888", address(host)));
         self.start();
         for (other, address) in self.controllers.iter().filter(|(other, _address)| **other != host) {
@@ -154,11 +159,17 @@ impl Cluster {
                 &self.peers(),
             ];
             let mqadmin = tests::harness::Client::mqadmin_command(&update).within(&self.servers.hosts.prefix(CLIENTS));
-            let (_status, said) = mqadmin.start_with(&[]).finish(LIMIT);
+            let (_status, printed) = mqadmin.start_with(&[]).finish(LIMIT);
             let kept = std::fs::read_to_string(self.servers.home(*other).join("namesrv.conf"));
-            assert!(kept.expect("its file is there").contains("9888"), "{said:?}");
+            assert!(
+                kept.expect("the configuration file exists").contains("9888"),
+                "{printed:?}"
+            );
         }
-        let new = self.running.get_mut(&Service::NameServer(host)).expect("it runs");
+        let new = self
+            .running
+            .get_mut(&Service::NameServer(host))
+            .expect("the service is running");
         new.await_line("vote", LIMIT, |line| line.contains("and votes"));
     }
 
@@ -175,7 +186,7 @@ impl Cluster {
             Service::Broker(name, _) => ("mqbroker", name, self.broker_file(name, host)),
         };
         let mut command = match &self.programs {
-            Programs::Today => Command::new(binary(program)),
+            Programs::Current => Command::new(binary(program)),
             Programs::Released(release) => Command::new(release.program(program)),
             Programs::Apache(jars) => apache_server(jars, program, &self.servers.home(host)),
         };
@@ -197,7 +208,8 @@ impl Cluster {
         )
     }
 
-    /// Segments are small, so that a full disk is met soon, and stay however full it is: what is missing in the end was lost.
+    /// Segments are small, so that a full disk takes effect quickly. Forced cleaning is disabled, so a message that is
+    /// missing at the end was lost.
     fn broker_file(&self, name: &'static str, host: u8) -> String {
         let (role, port) = match MASTERS.contains(&Service::Broker(name, host)) {
             true => ("ASYNC_MASTER", 10_911),
@@ -212,17 +224,20 @@ impl Cluster {
             name_servers(&SERVERS)
         );
         if self.elects {
-            // Apache promises what ours does with the last key only.
+            // Apache gives the same guarantee as RingMQ only with `allAckInSyncStateSet`.
             let controllers = SERVERS.map(controller).join(";");
             text += &format!("enableControllerMode=true\ncontrollerAddr={controllers}\nallAckInSyncStateSet=true\n");
         }
         text
     }
 
-    /// Waits until all brokers are in sync and routes say who is master; gives the host and the epoch of the watched one.
+    /// Waits until all brokers are in sync and all routes have the current master. Returns the host and epoch of the
+    /// watched group's master.
     pub(crate) fn await_in_sync(&self) -> (u8, i32) {
-        let (host, epoch) = self.await_answer("brokers in sync", async |admin, asked| {
-            let groups = admin.replicas(asked, &[WATCHED, OTHER].map(str::to_owned)).await;
+        let (host, epoch) = self.poll_until("brokers in sync", async |admin, controller_address| {
+            let groups = admin
+                .replicas(controller_address, &[WATCHED, OTHER].map(str::to_owned))
+                .await;
             let groups = groups.ok()?.replicas_info_table;
             let brokers = groups.values().flat_map(|group| &group.in_sync_replicas);
             let watched = groups
@@ -236,42 +251,48 @@ impl Cluster {
         (host, epoch)
     }
 
-    /// Waits until a name server leads clients to a master on this host.
+    /// Waits until a name server's route points to a master on `host`.
     pub(crate) fn await_route(&self, name_server: u8, host: u8) {
-        self.await_answer(&format!("route to a master on {host}"), async |admin, _asked| {
-            let cluster = admin.cluster_info_of(&name_servers(&[name_server])).await.ok()?;
-            let master = cluster.broker_addr_table.get(WATCHED)?.broker_addrs.get(&0)?;
-            (host_of(master)? == host).then_some(())
-        });
+        self.poll_until(
+            &format!("route to a master on {host}"),
+            async |admin, _controller_address| {
+                let cluster = admin.cluster_info_of(&name_servers(&[name_server])).await.ok()?;
+                let master = cluster.broker_addr_table.get(WATCHED)?.broker_addrs.get(&0)?;
+                (host_of(master)? == host).then_some(())
+            },
+        );
     }
 
-    /// The host of the controller that leads.
+    /// Returns the host of the controller leader.
     pub(crate) fn await_leader(&self) -> u8 {
-        self.await_answer("controller that leads", async |admin, asked| {
-            let said = admin.controller_metadata(asked).await.ok()?;
-            host_of(asked).filter(|_host| said.controller_leader_address.as_deref() == Some(asked))
+        self.poll_until("controller leader", async |admin, controller_address| {
+            let metadata = admin.controller_metadata(controller_address).await.ok()?;
+            host_of(controller_address)
+                .filter(|_host| metadata.controller_leader_address.as_deref() == Some(controller_address))
         })
     }
 
-    /// Asks from the clients' host, with one controller after the other, until there is an answer.
-    fn await_answer<T: Send>(&self, what: &str, ask: impl AsyncFn(&Admin, &str) -> Option<T> + Sync) -> T {
+    /// Polls the controllers in turn from the clients' host until one attempt succeeds.
+    fn poll_until<T: Send>(&self, what: &str, attempt: impl AsyncFn(&Admin, &str) -> Option<T> + Sync) -> T {
         let (hosts, controllers) = (&self.servers.hosts, &self.controllers);
-        let asking = || {
+        let polling = || {
             hosts.enter(CLIENTS);
-            on_a_loop(async {
-                let client = Client::new(&name_servers(&SERVERS)).expect("name servers are given");
+            run_on_loop(async {
+                let client = Client::new(&name_servers(&SERVERS)).expect("the name server addresses are valid");
                 let (admin, begin) = (Admin::new(&client), Instant::now());
-                for asked in controllers.values().cycle().take_while(|_host| begin.elapsed() < LIMIT) {
-                    if let Ok(Some(answer)) = runtime::timeout(QUESTION_LIMIT, ask(&admin, asked)).await {
-                        return Some(answer);
+                for controller_address in controllers.values().cycle().take_while(|_host| begin.elapsed() < LIMIT) {
+                    if let Ok(Some(response)) =
+                        runtime::timeout(ATTEMPT_TIMEOUT, attempt(&admin, controller_address)).await
+                    {
+                        return Some(response);
                     }
                     runtime::sleep(Duration::from_millis(10)).await;
                 }
                 None
             })
         };
-        let answer = std::thread::scope(|scope| scope.spawn(asking).join().expect("asking does not panic"));
-        answer.unwrap_or_else(|| panic!("no {what} within {LIMIT:?}; RINGMQ_TEST_ECHO=1 shows the logs"))
+        let response = std::thread::scope(|scope| scope.spawn(polling).join().expect("polling does not panic"));
+        response.unwrap_or_else(|| panic!("no {what} within {LIMIT:?}; RINGMQ_TEST_ECHO=1 shows the logs"))
     }
 }
 

@@ -1,39 +1,39 @@
-//! A cluster under the load of Java clients, in which faults come and go.
+//! Injects and repairs faults in a cluster under load from Java clients.
 //!
-//! One client asks for routes each second: its longest time without SEND_OK is the figure. The other one keeps its routes for half a minute, as
-//! clients do by default, so it goes on sending to a master that is none any more. What that one acknowledged would be missing in the end, or
-//! share a queue offset with another message.
+//! One client refreshes its routes every second; its longest time without SEND_OK is the measured result. The other
+//! caches routes for the default 30 s, so it keeps sending to a former master. If that broker acknowledged a message,
+//! the message would be missing at the end or share a queue offset with another one.
 
 use crate::cluster::{CLIENTS, Cluster, MASTERS, SERVERS, SLAVES, Service};
-use crate::faults::{Fault, Mending};
+use crate::faults::{Fault, Repair};
 use checker::Report;
 use std::time::{Duration, Instant};
 use tests::harness::{JavaLoad, Waits, assert_nothing_lost, seed};
 use tests::servers_on_hosts::name_servers;
 
-/// Messages that show that sending goes on.
+/// Number of acknowledged messages which shows that sending has resumed.
 const SOME: u64 = 200;
-/// How long a fault lasts that nobody takes over for: longer than anybody in the cluster waits for anybody.
+/// Duration of a fault that causes no failover; longer than every timeout in the cluster.
 const OUTAGE: Duration = Duration::from_secs(3);
 const POLL: Duration = Duration::from_secs(1);
 
-/// A server, by what runs on it.
+/// Selects a host by the role that it currently has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum At {
     Master,
     Slave,
-    /// The controller that leads.
+    /// The controller leader.
     Leader,
-    /// Controllers are started again until the master's leads.
+    /// Controllers are restarted until the leader is on the master's host.
     MasterAndLeader,
 }
 
-/// What must happen while faults last.
+/// The expected behavior while the faults last.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Then {
     SlaveTakesOver,
-    SendsGoOn,
-    /// Nobody may be elected, and nobody has a majority for going on alone.
+    SendsContinue,
+    /// No broker is eligible for election, and the master cannot get a majority to continue alone.
     NothingIsAcknowledged,
 }
 
@@ -67,17 +67,17 @@ impl Drill {
         }
     }
 
-    /// Lets these faults happen at once and mends them; gives the longest time without SEND_OK.
-    pub(crate) fn play(&mut self, faults: &[(At, Fault)], then: Then) -> Duration {
+    /// Injects these faults together, then repairs them. Returns the longest time without SEND_OK.
+    pub(crate) fn inject(&mut self, faults: &[(At, Fault)], then: Then) -> Duration {
         if faults.iter().any(|(at, _fault)| *at == At::MasterAndLeader) {
             self.move_leader_to_master();
         }
         self.gap();
-        // Anywhere between two looks of the client.
+        // Starts at a random point between two route refreshes.
         std::thread::sleep(self.waits.wait(POLL));
         let ((master, epoch), leader) = (self.cluster.await_in_sync(), self.cluster.await_leader());
         let slave = MASTERS[0].host() + SLAVES[0].host() - master;
-        // The worst choice, where the whole server is hit.
+        // The worst choice if the master's whole host fails.
         self.quick.choose_name_server(&name_servers(&[master]));
         let begin = Instant::now();
         let inflict = |(at, fault): &(At, Fault)| {
@@ -88,7 +88,7 @@ impl Drill {
             };
             fault.inflict(&mut self.cluster, host)
         };
-        let mendings: Vec<Mending> = faults.iter().map(inflict).collect();
+        let repairs: Vec<Repair> = faults.iter().map(inflict).collect();
         print!("{faults:?}: ");
         let gap = match then {
             Then::SlaveTakesOver => {
@@ -101,24 +101,24 @@ impl Drill {
                 print!("new master in the routes after {:.2?}, ", begin.elapsed());
                 self.gap()
             }
-            Then::SendsGoOn => {
+            Then::SendsContinue => {
                 std::thread::sleep(OUTAGE);
                 self.gap()
             }
             Then::NothingIsAcknowledged => self.assert_silence(),
         };
-        mendings.into_iter().for_each(|mend| mend(&mut self.cluster));
+        repairs.into_iter().for_each(|repair| repair(&mut self.cluster));
         self.cluster.start();
         let elections = self.cluster.await_in_sync().1 - epoch;
         println!(
-            "no SEND_OK for {gap:.2?}, while it is mended for {:.2?}; elections: {elections}",
+            "no SEND_OK for {gap:.2?}, and for {:.2?} during the repair; elections: {elections}",
             self.gap()
         );
         gap
     }
 
     fn assert_silence(&mut self) -> Duration {
-        // Answers that were under way come in the first part.
+        // In-flight responses arrive during the first sleep.
         let [before, after] = [POLL, OUTAGE].map(|time| {
             std::thread::sleep(time);
             self.quick.acknowledged() + self.stale.acknowledged()
@@ -133,42 +133,43 @@ impl Drill {
             if leader == master {
                 return;
             }
-            // Raft draws its election timeout once per start, so a controller that drew a long one loses every election.
+            // Raft draws its election timeout once per start, so a controller that drew a long one loses every
+            // election.
             let restarted = if attempt % 4 == 0 { master } else { leader };
             self.cluster.kill(Service::NameServer(restarted));
             self.cluster.await_leader();
             self.cluster.start();
         }
-        panic!("the controller beside the master never leads");
+        panic!("the controller on the master's host never became the leader");
     }
 
-    /// Stops and starts these, one after the other.
+    /// Restarts these services one at a time.
     pub(crate) fn restart(&mut self, why: &str, services: impl IntoIterator<Item = Service>) {
         for service in services {
             self.gap();
             self.cluster.stop(service);
             self.cluster.start();
-            // The client looks for routes meanwhile.
+            // Lets the client refresh its routes.
             std::thread::sleep(POLL);
             println!("{why}, {service:?}: no SEND_OK for {:.2?}", self.gap());
         }
     }
 
-    /// Waits until sending goes on; gives the longest time without SEND_OK since the last call.
+    /// Waits until sending resumes. Returns the longest time without SEND_OK since the last call.
     fn gap(&mut self) -> Duration {
         self.quick.await_more(SOME);
         self.quick.longest_gap()
     }
 
-    /// Reads everything back.
+    /// Stops the load and reads all messages back.
     pub(crate) fn end(self) -> [Report; 2] {
         let reports = [self.quick.result(), self.stale.result()];
         reports.iter().for_each(|report| println!("{report}"));
         reports
     }
 
-    /// The same; what was acknowledged must be there, once and in order.
-    pub(crate) fn judge(self) {
+    /// Like `end`, and asserts that every acknowledged message is stored once and in order.
+    pub(crate) fn verify(self) {
         let seed = self.seed;
         self.end()
             .iter()

@@ -1,4 +1,4 @@
-//! What may happen to a server, and how it is mended.
+//! Faults that can be injected into a host, and their repairs.
 
 use crate::cluster::{Cluster, SERVERS, Service, WATCHED};
 use std::time::Duration;
@@ -6,7 +6,7 @@ use tests::disks::{Filler, Frozen};
 
 const FROZEN_MAX: Duration = Duration::from_secs(120);
 
-/// Of the watched broker on a server, unless the name says otherwise.
+/// A fault affects the watched broker on a host, unless its name indicates otherwise.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Fault {
     /// kill -9.
@@ -15,29 +15,29 @@ pub(crate) enum Fault {
     Stopped,
     /// SIGSTOP.
     Paused,
-    /// Killed, and it comes back with an empty store.
+    /// Killed, then restarted with an empty store.
     Replaced,
     ControllerKilled,
     ControllerPaused,
-    /// Nothing of it is heard any more, not even the end of its connections.
+    /// The host goes silent without closing its connections.
     ServerLost,
-    /// Nothing of the other servers reaches it; clients do.
+    /// Packets from the other servers are dropped; packets from clients arrive.
     ServerDeaf,
-    /// Nothing of it reaches the other servers; clients hear it.
+    /// Packets to the other servers are dropped; packets to clients arrive.
     ServerMute,
-    /// By so many seconds.
+    /// The wall clock jumps by this many seconds.
     ClockJumps(i64),
     DiskFrozen,
     DiskFull,
-    /// Every call fails, and what was not synced is gone.
+    /// Every I/O call fails, and unsynced data is lost.
     DiskFails,
 }
 
-/// Undoes a fault, but for the start of what has ended.
-pub(crate) type Mending = Box<dyn FnOnce(&mut Cluster)>;
+/// Undoes a fault, but does not restart processes.
+pub(crate) type Repair = Box<dyn FnOnce(&mut Cluster)>;
 
 impl Fault {
-    pub(crate) fn inflict(self, cluster: &mut Cluster, host: u8) -> Mending {
+    pub(crate) fn inflict(self, cluster: &mut Cluster, host: u8) -> Repair {
         let (broker, controller) = (Service::Broker(WATCHED, host), Service::NameServer(host));
         let others = SERVERS.into_iter().filter(|other| *other != host);
         match self {
@@ -56,8 +56,8 @@ impl Fault {
                 there.for_each(|service| cluster.kill(service));
                 return Box::new(move |cluster| cluster.servers.hosts.reconnect(host));
             }
-            Fault::ServerDeaf => return cut_ways(cluster, others.map(|other| (other, host)).collect()),
-            Fault::ServerMute => return cut_ways(cluster, others.map(|other| (host, other)).collect()),
+            Fault::ServerDeaf => return partition_links(cluster, others.map(|other| (other, host)).collect()),
+            Fault::ServerMute => return partition_links(cluster, others.map(|other| (host, other)).collect()),
             Fault::ClockJumps(seconds) => {
                 cluster.clock(host).set(seconds);
                 return Box::new(move |cluster| cluster.clock(host).set(0));
@@ -77,22 +77,22 @@ impl Fault {
     }
 }
 
-fn pause(cluster: &Cluster, service: Service) -> Mending {
+fn pause(cluster: &Cluster, service: Service) -> Repair {
     cluster.process(service).pause();
     Box::new(move |cluster| cluster.process(service).resume())
 }
 
-fn cut_ways(cluster: &Cluster, ways: Vec<(u8, u8)>) -> Mending {
-    for (from, to) in &ways {
-        cluster.servers.hosts.cut_way(*from, *to);
+fn partition_links(cluster: &Cluster, links: Vec<(u8, u8)>) -> Repair {
+    for (from, to) in &links {
+        cluster.servers.hosts.partition_one_way(*from, *to);
     }
     Box::new(move |cluster| {
-        for (from, to) in ways {
-            cluster.servers.hosts.mend_way(from, to);
+        for (from, to) in links {
+            cluster.servers.hosts.heal_one_way(from, to);
         }
     })
 }
 
-fn until_dropped(fault: impl Sized + 'static) -> Mending {
+fn until_dropped(fault: impl Sized + 'static) -> Repair {
     Box::new(move |_cluster| drop(fault))
 }

@@ -1,5 +1,5 @@
-//! The wall clock of the broker jumps by an hour, forwards and back (libfaketime under the real program): no live segment is
-//! deleted, no client is forgotten, held pulls are answered when they should be.
+//! The broker's wall clock jumps forward and back by an hour (using libfaketime). No live segment may be deleted, no
+//! client may expire, and held pulls must return on time.
 
 use crate::Plan;
 use crate::kill::assert_clean;
@@ -8,21 +8,21 @@ use protocol::body::heartbeat::ConsumerData;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use tests::fake_clock::FakeClock;
 use tests::harness::{FlushMode, Separate, Setup, seed};
-use tests::load::{Load, Options, check, on_a_loop, read_back};
+use tests::load::{Load, Options, check, read_back, run_on_loop};
 
 const HOUR: i64 = 3600;
-/// The clock of the broker, ahead of ours by so many seconds, one after the other.
+/// Successive offsets of the broker's clock from the test's clock, in seconds.
 const JUMPS: [i64; 5] = [HOUR, 0, -HOUR, HOUR, -HOUR];
 const GROUP: &str = "clock_group";
 const HOLD: Duration = Duration::from_secs(2);
-/// libfaketime looks at its file once a second.
+/// libfaketime reads its file once per second.
 const NOTICE_LIMIT: Duration = Duration::from_secs(10);
-const ANSWER_LIMIT: Duration = Duration::from_secs(30);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 
 pub(crate) fn run(plan: &Plan) {
     let dir = tempfile::Builder::new().prefix("ringmq-clock-").tempdir().unwrap();
     let clock = FakeClock::new(dir.path());
-    // Retention looks every second of every hour. Three hours are kept: no message is as old, by any of the clocks.
+    // Retention runs every second, at all hours. No message reaches the retention time of three hours on any clock.
     let hours: Vec<String> = (0..24).map(|hour| format!("{hour:02}")).collect();
     let setup = Setup::new(FlushMode::Sync)
         .line("mappedFileSizeCommitLog=8388608")
@@ -37,15 +37,15 @@ pub(crate) fn run(plan: &Plan) {
     let namesrv = servers.ports.namesrv_address();
     let broker = servers.ports.broker_address();
     let load = Load::start(&namesrv, &Options::new("clock"));
-    load.await_more(1_000, ANSWER_LIMIT);
+    load.await_more(1_000, RESPONSE_TIMEOUT);
     let jumps = plan.choose(4, 20);
-    let late = on_a_loop(watch(&namesrv, &broker, &clock, jumps));
-    load.await_more(1_000, ANSWER_LIMIT);
+    let late = run_on_loop(watch(&namesrv, &broker, &clock, jumps));
+    load.await_more(1_000, RESPONSE_TIMEOUT);
     let history = load.stop();
-    assert!(servers.broker().is_running(), "the broker has ended");
+    assert!(servers.broker().is_running(), "the broker exited");
     let received = read_back(&namesrv, &history.topic).unwrap_or_else(|problem| panic!("{problem}"));
-    // At a clean end libfaketime removes what it keeps in /dev/shm.
-    assert!(servers.stop_broker(), "the broker ends cleanly");
+    // On a clean exit, libfaketime removes its files in /dev/shm.
+    assert!(servers.stop_broker(), "the broker exits cleanly");
     let verdict = check(&history, None, &received);
     println!(
         "  jumps={jumps} of up to two hours: {verdict}; held pulls late by at most {late:.0?}; clients saw: {}",
@@ -55,8 +55,8 @@ pub(crate) fn run(plan: &Plan) {
     assert_eq!(history.failed(), 0, "sends failed: {}", history.reasons());
 }
 
-/// Jumps, and looks after each whether the consumer is still known and held pulls are answered in time. Returns how late the
-/// latest of these was.
+/// Steps the clock, and checks after each step that the consumer is still registered and that a held pull returns on
+/// time. Returns the largest delay of a held pull.
 async fn watch(namesrv: &str, broker: &str, clock: &FakeClock, jumps: usize) -> Duration {
     let client = Client::new(namesrv).unwrap();
     let (admin, producer) = (Admin::new(&client), Producer::new(&client, "clock_producer"));
@@ -72,10 +72,10 @@ async fn watch(namesrv: &str, broker: &str, clock: &FakeClock, jumps: usize) -> 
     for &ahead in JUMPS.iter().cycle().take(jumps) {
         let held = runtime::spawn(hold(consumer.clone(), queue.clone()));
         clock.set(ahead);
-        let took = held.await.expect("a pull that is held is answered");
+        let took = held.await.expect("the held pull completes");
         assert!(
             took >= HOLD - Duration::from_millis(100),
-            "a held pull was answered after {took:?}, not {HOLD:?}"
+            "a held pull returned after {took:?}, not {HOLD:?}"
         );
         latest = latest.max(took.saturating_sub(HOLD));
         await_clock(&producer, &consumer, &queue, ahead).await;
@@ -86,7 +86,7 @@ async fn watch(namesrv: &str, broker: &str, clock: &FakeClock, jumps: usize) -> 
     latest
 }
 
-/// Pulls from the end of a queue and returns how long the broker held that.
+/// Pulls at the end of a queue and returns how long the broker held the request.
 async fn hold(consumer: PullConsumer, queue: RouteQueue) -> Duration {
     let max = consumer.max_offset(&queue).await.unwrap();
     let begin = Instant::now();
@@ -99,7 +99,7 @@ async fn hold(consumer: PullConsumer, queue: RouteQueue) -> Duration {
     begin.elapsed()
 }
 
-/// Sends until the broker's clock, which it writes into messages, is where it was put: else the library does not bite.
+/// Sends until the store timestamps show the new clock offset, which proves that libfaketime is in effect.
 async fn await_clock(producer: &Producer, consumer: &PullConsumer, queue: &RouteQueue, ahead: i64) {
     let end = Instant::now() + NOTICE_LIMIT;
     loop {
@@ -118,7 +118,7 @@ async fn await_clock(producer: &Producer, consumer: &PullConsumer, queue: &Route
         }
         assert!(
             Instant::now() < end,
-            "the broker's clock is {off_ms} ms from where it was put: libfaketime does not bite"
+            "the broker's clock is {off_ms} ms from the requested time: libfaketime has no effect"
         );
         runtime::sleep(Duration::from_millis(50)).await;
     }

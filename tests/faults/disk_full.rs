@@ -1,5 +1,5 @@
-//! The disk fills under load, by a file that is not the broker's, and is emptied again. Sends fail while there is no room,
-//! reads go on, and sends are taken again without a restart.
+//! Another file fills the disk under load and is then deleted. Sends fail while the disk is full, reads continue, and
+//! sends resume without a restart.
 
 use crate::Plan;
 use crate::kill::assert_clean;
@@ -10,7 +10,7 @@ use tests::load::{Load, Options, check, count, read_back};
 
 const DISK_SIZE: u64 = 3 << 30;
 const FULL_LIMIT: Duration = Duration::from_secs(60);
-/// Without an acknowledgement for so long the disk counts as full for every queue.
+/// After this long without an acknowledgement, every queue is assumed to reject sends.
 const QUIET: Duration = Duration::from_millis(500);
 
 pub(crate) fn run(plan: &Plan) {
@@ -18,7 +18,8 @@ pub(crate) fn run(plan: &Plan) {
     let dir = tempfile::Builder::new().prefix("ringmq-disk-full-").tempdir().unwrap();
     let device = Loop::of_new_file(&dir.path().join("disk"), DISK_SIZE);
     let disk = Ext4::make(device.device(), &dir.path().join("mnt"), Journal::With);
-    // Segments are preallocated: small ones, so that a full disk is met soon. Without forced deletion nothing may go.
+    // Segments are preallocated, so small ones make a full disk take effect quickly. With forced cleaning disabled, no
+    // message may be deleted.
     let setup = Setup::new(FlushMode::Sync)
         .store(&disk.path().join("store"))
         .line("mappedFileSizeCommitLog=8388608")
@@ -33,7 +34,7 @@ pub(crate) fn run(plan: &Plan) {
         let filler = Filler::fill(disk.path());
         await_quiet(&load);
         full.push(filled.elapsed());
-        // What was taken before can be read while nothing can be written.
+        // Stored messages remain readable while writes fail.
         let received = read_back(&namesrv, "disk_full").unwrap_or_else(|problem| panic!("cycle {cycle}: {problem}"));
         assert!(count(&received) > 0, "cycle {cycle}: nothing could be read");
         drop(filler);
@@ -44,7 +45,7 @@ pub(crate) fn run(plan: &Plan) {
     let verdict = check(&history, None, &received);
     let slowest = back.iter().max().copied().unwrap_or_default();
     println!(
-        "  cycles={cycles}: {verdict}; back after room: slowest {slowest:.0?}; until every queue refused: {:.0?}; clients saw: {}",
+        "  cycles={cycles}: {verdict}; slowest recovery after space was freed: {slowest:.0?}; until every queue refused: {:.0?}; clients saw: {}",
         full.iter().max().copied().unwrap_or_default(),
         history.reasons()
     );

@@ -1,5 +1,5 @@
-//! kill -9 again and again. The short form uses our own client; the long one has 150 kills and two million messages
-//! acknowledged to Java's client, and as many kills with ours.
+//! Repeated kill -9. A short run uses the `client` crate. A long run has 150 kills and two million acknowledged
+//! messages with the Java client, and as many kills with the `client` crate.
 
 use crate::{Plan, against_apache};
 use checker::Report;
@@ -9,7 +9,7 @@ use tests::load::{Load, Options, check, read_back};
 
 const KILLS: u64 = 150;
 const ACKNOWLEDGED: u64 = 2_000_000;
-const ANSWER_LIMIT: Duration = Duration::from_secs(120);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(120);
 const WAIT_MAX: Duration = Duration::from_millis(200);
 
 pub(crate) fn in_async_flush(plan: &Plan) {
@@ -29,7 +29,7 @@ fn run(plan: &Plan, flush: FlushMode) {
     }
 }
 
-/// Kills and starts the broker; returns the longest time to `boot success` and the sum.
+/// Kills and restarts the broker. Updates the maximum and total time to `boot success` in `starts`.
 fn kill_and_start(servers: &mut Separate, starts: &mut (Duration, Duration)) {
     servers.kill_broker();
     let start = Instant::now();
@@ -46,11 +46,11 @@ fn own_client(flush: FlushMode, kills: u64, between: u64) {
     let load = Load::start(&namesrv, &Options::new("kill_own"));
     let mut starts = (Duration::ZERO, Duration::ZERO);
     for _ in 0..kills {
-        load.await_more(between, ANSWER_LIMIT);
+        load.await_more(between, RESPONSE_TIMEOUT);
         std::thread::sleep(waits.wait(WAIT_MAX));
         kill_and_start(&mut servers, &mut starts);
     }
-    load.await_more(between, ANSWER_LIMIT);
+    load.await_more(between, RESPONSE_TIMEOUT);
     let history = load.stop();
     let received = read_back(&namesrv, &history.topic).unwrap_or_else(|problem| panic!("{problem}, seed {seed}"));
     let verdict = check(&history, None, &received);
@@ -84,7 +84,7 @@ fn report(
     begin: Instant,
     counts: &str,
 ) {
-    let mean = starts.1 / u32::try_from(kills.max(1)).expect("few kills");
+    let mean = starts.1 / u32::try_from(kills.max(1)).expect("the number of kills fits in u32");
     println!(
         "  {client}, {flush:?} flush: kills={kills} {counts}; start mean {mean:.0?}, slowest {:.0?}; {:.0?} in all, seed {seed}",
         starts.0,

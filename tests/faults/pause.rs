@@ -1,4 +1,5 @@
-//! The broker stands still, as on a machine that is out of memory or a virtual machine that is moved, and goes on.
+//! The broker is paused and resumed, as happens under memory pressure or during the live migration of a virtual
+//! machine.
 
 use crate::Plan;
 use crate::kill::assert_clean;
@@ -7,7 +8,7 @@ use tests::harness::{FlushMode, Separate, Waits, seed};
 use tests::load::{Load, Options, check, read_back};
 
 const AFTER_PAUSE: Duration = Duration::from_secs(30);
-/// Between a tenth of a second and a minute; most are short, as a minute of standing still shows no more than ten seconds.
+/// Pauses in milliseconds, from 100 ms to a minute. Most are short, because a minute reveals no more than ten seconds.
 const LONG: [u64; 12] = [100, 300, 1_000, 100, 3_000, 200, 500, 10_000, 100, 1_000, 60_000, 2_000];
 
 pub(crate) fn run(plan: &Plan) {
@@ -40,7 +41,7 @@ pub(crate) fn run(plan: &Plan) {
     let received = read_back(&namesrv, &history.topic).unwrap_or_else(|problem| panic!("{problem}"));
     let verdict = check(&history, None, &received);
     println!(
-        "  pauses={} of {} to {} ms: {verdict}; slowest first answer after a pause {slowest:.0?}; clients saw: {}; seed {seed}",
+        "  pauses={} of {} to {} ms: {verdict}; slowest first response after a pause {slowest:.0?}; clients saw: {}; seed {seed}",
         pauses.len(),
         pauses.iter().min().unwrap(),
         pauses.iter().max().unwrap(),

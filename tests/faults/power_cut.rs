@@ -1,7 +1,7 @@
-//! A power cut under a whole broker: ext4 is told to forget everything that is not on its device, under load.
+//! Power cuts under load: ext4 is shut down and discards all data that has not reached its device.
 //!
-//! In sync flush nothing acknowledged may be missing afterwards. In async flush a suffix of each sender's messages may be,
-//! not older than the flush interval and what one sync takes.
+//! With sync flush, no acknowledged message may be lost. With async flush, a suffix of each sender's messages may be
+//! lost, but none older than the flush interval plus the duration of one sync.
 
 use crate::{Plan, against_apache};
 use checker::{Class, Report};
@@ -11,8 +11,8 @@ use tests::harness::{FlushMode, Separate, Setup, Waits, seed};
 use tests::load::{Load, Options, check, check_after_power_cut, read_back};
 
 const DISK_SIZE: u64 = 2 << 30;
-const ANSWER_LIMIT: Duration = Duration::from_secs(60);
-/// flushIntervalCommitLog is 500 ms; a sync under load on a busy machine takes its time too.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
+/// flushIntervalCommitLog is 500 ms; the rest allows for a slow sync on a busy machine.
 const SETTLED: Duration = Duration::from_millis(1_500);
 const WINDOW_MAX: Duration = Duration::from_millis(1_500);
 
@@ -50,7 +50,7 @@ struct Totals {
     slowest: Duration,
 }
 
-/// Cuts until there are enough cuts; a long run may stop at its end, but not before ten.
+/// Runs `cycles` power cuts. A long run stops at its deadline, but not before ten cuts.
 fn cut(flush: FlushMode, cycles: u64, end: Option<Instant>, waits: &mut Waits, totals: &mut Totals) {
     let dir = tempfile::Builder::new().prefix("ringmq-power-cut-").tempdir().unwrap();
     let device = Loop::of_new_file(&dir.path().join("disk"), DISK_SIZE);
@@ -65,8 +65,8 @@ fn cut(flush: FlushMode, cycles: u64, end: Option<Instant>, waits: &mut Waits, t
             break;
         }
         let load = Load::start(&namesrv, &Options::new(&format!("cut_{cycle}")));
-        load.await_more(300, ANSWER_LIMIT);
-        // In async flush the topic itself must have had its time to become durable.
+        load.await_more(300, RESPONSE_TIMEOUT);
+        // With async flush, the topic needs time to become durable.
         std::thread::sleep(SETTLED + waits.wait(Duration::from_millis(800)));
         disk.pull_the_plug();
         servers.kill_broker();
@@ -85,6 +85,6 @@ fn cut(flush: FlushMode, cycles: u64, end: Option<Instant>, waits: &mut Waits, t
         totals.with_loss += u64::from(verdict.cut_off + verdict.count(Class::Lost) > 0);
         totals.verdict.add(verdict);
     }
-    // The broker goes before its disk.
+    // The broker must exit before its disk is unmounted.
     drop(servers);
 }

@@ -1,8 +1,9 @@
-//! Power cuts at any point of a disk's life, through a real ext4 and with the real broker: a disk that remembers its writes
-//! lies under a broker in sync flush; afterwards it is shown as it would have been when power went at many moments, with
-//! unflushed writes kept, dropped and torn. The broker starts on each, and everything acknowledged before must be there.
+//! Power cuts at arbitrary points, with a real ext4 and the real broker. A broker with sync flush runs on a disk that
+//! records its writes. From the recording, the test builds the disk image for a power cut at each of many points, with
+//! unflushed writes kept, dropped or torn. The broker starts on each image and must have all messages acknowledged
+//! before that point.
 //!
-//! The control is a disk that lies about its last flushes: if nothing were missing then, the check would see nothing.
+//! The control is a disk that ignores its last flushes. It must lose messages, or else the check is ineffective.
 
 use crate::Plan;
 use checker::{Class, Report};
@@ -12,12 +13,12 @@ use tests::disks::{Ext4, Fate, Journal, Loop, RecordedDisk, Recording};
 use tests::harness::{FlushMode, Separate, Setup, Waits, seed};
 use tests::load::{History, Load, Options, check, read_back};
 
-/// Small, as it is written anew for each state; large enough that no retention by disk use begins.
+/// Small, because the image is rewritten for each state, but large enough not to trigger retention by disk usage.
 const DISK_SIZE: usize = 160 << 20;
-const ANSWER_LIMIT: Duration = Duration::from_secs(60);
-/// Flushes that the lying disk of the control forgets: more than a batch of each shard needs.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
+/// Number of flushes that the control ignores: more than one batch on each shard needs.
 const IGNORED_FLUSHES: usize = 40;
-/// States of one recording: a new one shows the disk other moments.
+/// States per recording. Each new recording adds different write sequences.
 const STATES_OF_ONE: usize = 120;
 
 pub(crate) fn run(plan: &Plan) {
@@ -27,7 +28,7 @@ pub(crate) fn run(plan: &Plan) {
     let mut honest = Totals::default();
     let mut lying = Totals::default();
     let (mut harmed, mut unflushed) = (0, 0);
-    // A long run ends with its time, and says how far it came.
+    // A long run stops at its deadline and reports the number of states that it checked.
     let end = plan.end();
     let is_over = |states: usize| states >= wanted || (states >= 8 && end.is_some_and(|end| Instant::now() >= end));
     while !is_over(honest.states) {
@@ -61,14 +62,14 @@ pub(crate) fn run(plan: &Plan) {
         }
     }
     println!(
-        "  power cuts through ext4={} {}; states with unflushed writes={harmed}, such writes={unflushed}; {:.0?} in all, {:.0?} a state; seed {seed}",
+        "  power cuts through ext4={} {}; states with unflushed writes={harmed}, such writes={unflushed}; {:.0?} in all, {:.0?} per state; seed {seed}",
         honest.states,
         honest.verdict,
         begin.elapsed(),
         begin.elapsed() / u32::try_from(honest.states + lying.states).unwrap()
     );
     println!(
-        "  control, a disk that lies about {IGNORED_FLUSHES} flushes: states={} of which {} lost something, {} messages of {} acknowledged",
+        "  control, a disk that ignores {IGNORED_FLUSHES} flushes: states={} of which {} lost something, {} messages of {} acknowledged",
         lying.states,
         lying.with_loss,
         lying.verdict.count(Class::Lost),
@@ -76,11 +77,11 @@ pub(crate) fn run(plan: &Plan) {
     );
     assert_eq!(
         lying.with_loss, lying.states,
-        "the control must lose: the check sees nothing"
+        "the control lost nothing, so the check is ineffective"
     );
 }
 
-/// Keeps a disk for those who look into a failure: no seed brings back the same writes.
+/// Saves the image for debugging, because no seed reproduces the same writes.
 fn keep(image: &[u8], seed: u64) -> String {
     let path = std::env::temp_dir().join(format!("ringmq-power-cut-{seed}.img"));
     match std::fs::write(&path, image) {
@@ -104,19 +105,23 @@ impl Totals {
     }
 }
 
-/// A folder in memory, if there is one: images are written whole for each state.
+/// A temporary directory, in memory if possible, because each state writes a full image.
 fn in_memory() -> tempfile::TempDir {
     let mut builder = tempfile::Builder::new();
     builder.prefix("ringmq-replay-");
     let made = builder.tempdir_in("/dev/shm").or_else(|_| builder.tempdir());
-    made.expect("a temporary folder can be made")
+    made.expect("a temporary directory")
 }
 
-/// Moments after the load's first acknowledgements, in order.
+/// Returns sorted random operation indexes after the first acknowledgements.
 fn cuts(recording: &Recording, history: &History, count: usize, waits: &mut Waits) -> Vec<usize> {
-    let settled = history.acknowledged(None).nth(100).expect("more was acknowledged").at;
+    let settled = history
+        .acknowledged(None)
+        .nth(100)
+        .expect("more than 100 messages were acknowledged")
+        .at;
     let first = (0..recording.len()).find(|&at| recording.at(at) > settled);
-    let first = first.expect("the load goes on after its first messages");
+    let first = first.expect("the load continues after its first messages");
     let span = u64::try_from(recording.len() - first).unwrap();
     let mut cuts: Vec<usize> = (0..count)
         .map(|_| first + usize::try_from(waits.below(span)).unwrap())
@@ -133,7 +138,7 @@ fn fate(waits: &mut Waits) -> Fate {
     }
 }
 
-/// Name server and broker, and the place where the broker's disk is mounted.
+/// The name server, the broker and the mount point of the broker's disk.
 struct Stage<'a> {
     dir: &'a Path,
     servers: Separate,
@@ -146,7 +151,7 @@ impl Stage<'_> {
         let recorded = RecordedDisk::mount(&dir.join("fuse"), DISK_SIZE);
         let device = Loop::of(recorded.file(), true);
         let disk = Ext4::make(device.device(), &dir.join("mnt"), Journal::With);
-        // Segments of one MiB, so that new ones are begun under way.
+        // Segments of 1 MiB make the log roll over during the recording.
         let setup = Setup::new(FlushMode::Sync)
             .store(&disk.path().join("store"))
             .line("maxMessageSize=65536")
@@ -160,12 +165,12 @@ impl Stage<'_> {
         }
     }
 
-    /// A broker under load on the disk, killed at the end.
+    /// Records the disk while the broker is under load, then kills the broker.
     fn record(&mut self, messages: u64, waits: &mut Waits) -> (Recording, History) {
-        let (_, _, recorded) = self.disk.as_ref().expect("the disk is there");
+        let (_, _, recorded) = self.disk.as_ref().expect("the disk is mounted");
         recorded.record();
         let load = Load::start(&self.namesrv, &Options::new("replay"));
-        load.await_more(messages + waits.below(messages), ANSWER_LIMIT);
+        load.await_more(messages + waits.below(messages), RESPONSE_TIMEOUT);
         let recording = recorded.recording();
         let history = load.stop();
         self.servers.kill_broker();
@@ -173,7 +178,7 @@ impl Stage<'_> {
         (recording, history)
     }
 
-    /// Starts the broker on an image and holds what it gives out against what was acknowledged until then.
+    /// Starts the broker on an image and compares its messages with those acknowledged before `until`.
     fn show(&mut self, image: &[u8], history: &History, until: Instant) -> Report {
         let file = self.dir.join("image");
         std::fs::write(&file, image).unwrap_or_else(|error| panic!("cannot write {}: {error}", file.display()));
@@ -182,7 +187,7 @@ impl Stage<'_> {
         self.servers.start_broker();
         let received = match read_back(&self.namesrv, &history.topic) {
             Ok(received) => received,
-            // A disk that lies may lose the topic too: then all of its messages are gone.
+            // A disk that ignores flushes may also lose the topic, and with it all messages.
             Err(problem) if problem.starts_with("no route") => Vec::new(),
             Err(problem) => panic!("{problem}"),
         };

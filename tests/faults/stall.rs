@@ -1,5 +1,5 @@
-//! Every write waits, as on a device that has stopped answering: the process stays alive, no send is acknowledged, other requests
-//! are answered as ever, and all goes on when the device does.
+//! All writes block, as on an unresponsive device. The process stays alive, no send is acknowledged, other requests are
+//! served normally, and sends resume when the device does.
 
 use crate::kill::assert_clean;
 use crate::{Plan, against_apache};
@@ -7,12 +7,12 @@ use client::{Client, PullConsumer, PullOptions};
 use std::time::{Duration, Instant};
 use tests::disks::{Ext4, Frozen, Journal, Loop};
 use tests::harness::{FlushMode, Separate, Setup, seed};
-use tests::load::{Load, Options, check, on_a_loop, read_back};
+use tests::load::{Load, Options, check, read_back, run_on_loop};
 
 const DISK_SIZE: u64 = 1 << 30;
-const ANSWER_LIMIT: Duration = Duration::from_secs(30);
-/// Answers whose sync ended before the freeze may still be on their way for so long.
-const UNDER_WAY: Duration = Duration::from_millis(200);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
+/// Time for in-flight responses to arrive whose sync completed before the freeze.
+const IN_FLIGHT: Duration = Duration::from_millis(200);
 
 pub(crate) fn run(plan: &Plan) {
     for flush in [FlushMode::Sync, FlushMode::Async] {
@@ -35,25 +35,25 @@ fn freeze(plan: &Plan, flush: FlushMode) {
         ..Options::new("stall")
     };
     let load = Load::start(&namesrv, &options);
-    load.await_more(1_000, ANSWER_LIMIT);
+    load.await_more(1_000, RESPONSE_TIMEOUT);
     let frozen = Frozen::freeze(disk.path(), stall * 2);
-    std::thread::sleep(UNDER_WAY);
+    std::thread::sleep(IN_FLIGHT);
     let quiet = Instant::now();
-    let others = ask_meanwhile(&namesrv, quiet + stall);
-    assert!(servers.broker().is_running(), "the broker has ended");
+    let others = request_meanwhile(&namesrv, quiet + stall);
+    assert!(servers.broker().is_running(), "the broker exited");
     let thaw = Instant::now();
     let false_ok = load.history().acknowledged_since(quiet);
     drop(frozen);
-    let back = load.await_more(500, ANSWER_LIMIT);
+    let back = load.await_more(500, RESPONSE_TIMEOUT);
     let history = load.stop();
     let failed = history.failed_since(quiet);
     let received = read_back(&namesrv, &history.topic).unwrap_or_else(|problem| panic!("{problem}"));
     let verdict = check(&history, None, &received);
     println!(
         "  {flush:?} flush, frozen for {:.1?}: acknowledged meanwhile={false_ok} failed={failed}; {} other requests meanwhile, slowest {:.0?}, failed {}; \
-         500 messages taken {back:.0?} after the thaw; {verdict}; clients saw: {}",
+         500 messages accepted {back:.0?} after the thaw; {verdict}; clients saw: {}",
         thaw - quiet,
-        others.answered,
+        others.completed,
         others.slowest,
         others.failed,
         history.reasons()
@@ -62,7 +62,7 @@ fn freeze(plan: &Plan, flush: FlushMode) {
         assert_eq!(false_ok, 0, "sends were acknowledged while nothing could be written");
         assert!(failed > 0, "no send failed: the disk was not stalled");
         assert_eq!(others.failed, 0, "requests that need no disk failed");
-        assert!(others.answered > 0, "no request was served while the disk was stalled");
+        assert!(others.completed > 0, "no request was served while the disk was stalled");
     }
     assert_clean(&verdict, seed());
     drop(servers);
@@ -70,26 +70,26 @@ fn freeze(plan: &Plan, flush: FlushMode) {
 
 #[derive(Debug, Default)]
 struct Others {
-    answered: u64,
+    completed: u64,
     failed: u64,
     slowest: Duration,
 }
 
-/// Asks for ends of queues and pulls the newest messages, on a connection of its own.
-fn ask_meanwhile(namesrv: &str, until: Instant) -> Others {
-    on_a_loop(async {
+/// Queries max offsets and pulls the newest messages, on a separate connection.
+fn request_meanwhile(namesrv: &str, until: Instant) -> Others {
+    run_on_loop(async {
         let client = Client::new(namesrv).unwrap();
         let consumer = PullConsumer::new(&client, "stall_reader");
         let queues = consumer.queues("stall").await.unwrap();
         let mut others = Others::default();
         for queue in queues.iter().cycle().take_while(|_| Instant::now() < until) {
             let begin = Instant::now();
-            let asked = async {
+            let request = async {
                 let max = consumer.max_offset(queue).await?;
                 consumer.pull(queue, (max - 8).max(0), &PullOptions::default()).await
             };
-            match asked.await {
-                Ok(pulled) if !pulled.records.is_empty() => others.answered += 1,
+            match request.await {
+                Ok(pulled) if !pulled.records.is_empty() => others.completed += 1,
                 _ => others.failed += 1,
             }
             others.slowest = others.slowest.max(begin.elapsed());

@@ -1,4 +1,4 @@
-//! How fast and how small: cold starts, memory at rest and under load, and the restart after a kill on a large log.
+//! Measures cold start time, memory when idle and under load, and restart time after a kill with a large log.
 
 use crate::Plan;
 use bytes::Bytes;
@@ -10,7 +10,7 @@ use protocol::response_code::ResponseCode;
 use std::process::Command;
 use std::time::{Duration, Instant};
 use tests::harness::{FlushMode, PortBlock, Process, Separate, anonymous_bytes, binary, resident_bytes};
-use tests::load::{Load, Options, check, on_a_loop, read_back};
+use tests::load::{Load, Options, check, read_back, run_on_loop};
 
 const START_LIMIT: Duration = Duration::from_secs(60);
 const LOG_SIZE: u64 = 5 << 30;
@@ -20,7 +20,7 @@ pub(crate) fn cold(plan: &Plan) {
     let rounds = plan.choose(3, 11);
     let mut namesrv: Vec<(Duration, u64)> = (0..rounds).map(|_| start_name_server()).collect();
     namesrv.sort_unstable();
-    println!("  mqnamesrv: first answer after {}", spread(&namesrv));
+    println!("  mqnamesrv: first response after {}", spread(&namesrv));
     let mut servers = Separate::start(FlushMode::Async);
     let mut broker: Vec<(Duration, u64)> = (0..rounds).map(|_| restart_broker(&mut servers)).collect();
     broker.sort_unstable();
@@ -34,7 +34,7 @@ pub(crate) fn cold(plan: &Plan) {
     }
 }
 
-/// Starts one and returns the time to its first answer and its memory.
+/// Starts a name server. Returns the time to its first response and its resident memory.
 fn start_name_server() -> (Duration, u64) {
     let dir = tempfile::tempdir().unwrap();
     let ports = PortBlock::free();
@@ -43,56 +43,59 @@ fn start_name_server() -> (Duration, u64) {
     let mut command = Command::new(binary("mqnamesrv"));
     let begin = Instant::now();
     let process = Process::start("mqnamesrv", command.arg("-c").arg(conf));
-    let asked = first_answer(&ports.namesrv_address(), Ask::Cluster);
+    let responded = first_response(&ports.namesrv_address(), Probe::Cluster);
     let allocated = anonymous_bytes(process.pid());
     assert!(
         allocated < 8 * MIB,
         "an idle name server has allocated {allocated} bytes"
     );
-    (asked - begin, resident_bytes(process.pid()))
+    (responded - begin, resident_bytes(process.pid()))
 }
 
-/// Ends the broker cleanly and starts it; returns the time to its first accepted message and its memory then.
+/// Restarts the broker cleanly. Returns the time to its first accepted message and its resident memory at that point.
 fn restart_broker(servers: &mut Separate) -> (Duration, u64) {
-    assert!(servers.stop_broker(), "the broker ends cleanly");
+    assert!(servers.stop_broker(), "the broker exits cleanly");
     let address = servers.ports.broker_address();
     let begin = Instant::now();
-    let asking = std::thread::spawn(move || first_answer(&address, Ask::Send));
+    let probing = std::thread::spawn(move || first_response(&address, Probe::Send));
     servers.start_broker();
-    let took = asking.join().expect("the broker takes messages") - begin;
+    let took = probing.join().expect("the broker accepts messages") - begin;
     (took, resident_bytes(servers.broker().pid()))
 }
 
 #[derive(Clone, Copy)]
-enum Ask {
+enum Probe {
     Cluster,
     Send,
 }
 
-/// Asks again and again until there is an answer that says yes.
-fn first_answer(address: &str, ask: Ask) -> Instant {
-    on_a_loop(async {
+/// Repeats a request until it succeeds.
+fn first_response(address: &str, probe: Probe) -> Instant {
+    run_on_loop(async {
         let end = Instant::now() + START_LIMIT;
         loop {
-            // A new one each time: one that was refused waits longer and longer before it connects again.
+            // A new client for each attempt avoids the reconnect backoff.
             let client = Client::new(address).unwrap();
-            let answer = match ask {
-                Ask::Cluster => client
+            let response = match probe {
+                Probe::Cluster => client
                     .ask(address, RequestCode::GET_BROKER_CLUSTER_INFO, &NoFields, Bytes::new())
                     .await
                     .ok(),
-                Ask::Send => send(&client, address).await,
+                Probe::Send => send(&client, address).await,
             };
-            if answer.is_some_and(|answer| answer.response_code() == ResponseCode::SUCCESS) {
+            if response.is_some_and(|response| response.response_code() == ResponseCode::SUCCESS) {
                 return Instant::now();
             }
-            assert!(Instant::now() < end, "no answer from {address} within {START_LIMIT:?}");
+            assert!(
+                Instant::now() < end,
+                "no response from {address} within {START_LIMIT:?}"
+            );
             runtime::sleep(Duration::from_millis(1)).await;
         }
     })
 }
 
-/// A message to a topic that every broker has, without asking the name server where.
+/// Sends a message directly to the broker, without a route lookup, using the default topic that every broker has.
 async fn send(client: &Client, address: &str) -> Option<protocol::frame::Frame> {
     let header = SendHeader {
         producer_group: "cold".into(),
@@ -113,16 +116,16 @@ async fn send(client: &Client, address: &str) -> Option<protocol::frame::Frame> 
     let limit = Duration::from_secs(1);
     let body = Bytes::from_static(b"first");
     let fill = |writer: &mut protocol::header_writer::HeaderWriter<'_>| header.encode_v2(writer);
-    let asked = client
+    let request = client
         .rpc()
         .invoke(address, RequestCode::SEND_MESSAGE_V2, fill, body, limit);
-    asked.await.ok()
+    request.await.ok()
 }
 
 fn spread(sorted: &[(Duration, u64)]) -> String {
     let rss: Vec<u64> = sorted.iter().map(|(_, rss)| *rss).collect();
     format!(
-        "{:.1?} (median of {}; {:.1?} to {:.1?}), RSS at rest {:.1} to {:.1} MB",
+        "{:.1?} (median of {}; {:.1?} to {:.1?}), idle RSS {:.1} to {:.1} MB",
         sorted[sorted.len() / 2].0,
         sorted.len(),
         sorted[0].0,
@@ -137,7 +140,7 @@ fn mb(bytes: u64) -> f64 {
     bytes as f64 / 1e6
 }
 
-/// The largest RSS that was seen, and what the load generator said.
+/// Returns the peak RSS and the output of the load generator.
 fn under_load() -> String {
     let mut servers = Separate::start(FlushMode::Async);
     let mut command = Command::new(binary("mqbench"));
@@ -175,7 +178,7 @@ fn under_load() -> String {
     format!("RSS at most {:.1} MB; {}", mb(largest), lines.join(" | "))
 }
 
-/// kill -9 of a broker under load on a log of 5 GB, and the time until it takes a message again.
+/// Kills a broker under load with a 5 GB log, and measures the time until it accepts a message again.
 pub(crate) fn large_log(plan: &Plan) {
     let size = plan.choose(128 * MIB, LOG_SIZE);
     let mut servers = Separate::start(FlushMode::Async);
@@ -191,9 +194,9 @@ pub(crate) fn large_log(plan: &Plan) {
         servers.kill_broker();
         let address = servers.ports.broker_address();
         let begin = Instant::now();
-        let asking = std::thread::spawn(move || first_answer(&address, Ask::Send));
+        let probing = std::thread::spawn(move || first_response(&address, Probe::Send));
         servers.start_broker();
-        starts.push(asking.join().expect("the broker takes messages") - begin);
+        starts.push(probing.join().expect("the broker accepts messages") - begin);
         load.await_more(500, START_LIMIT);
     }
     let history = load.stop();

@@ -1,10 +1,10 @@
-//! The device below a broker in sync flush begins to fail its writes: after a failed sync the kernel marks the pages clean,
-//! so that a second sync says all is well. What is acknowledged after that is gone.
+//! The device of a broker with sync flush starts to fail writes. After a failed sync the kernel marks the pages clean,
+//! so a second sync succeeds. Any message acknowledged after that would be lost.
 //!
-//! (Not on a loop device over a full tmpfs: Linux 6.18 reports a write of which only a part found room as done, so that disk
-//! lies before it fails.)
+//! A loop device on a full tmpfs is unsuitable: Linux 6.18 reports a partial write as complete, so that disk loses data
+//! silently before it fails.
 //!
-//! The same script runs against Apache's broker with `--against apache`: then the counts are printed and not judged.
+//! With `--against apache`, the same test runs against Apache's broker and prints the counts without asserting them.
 
 use crate::{Plan, against_apache};
 use checker::Report;
@@ -14,10 +14,10 @@ use tests::disks::{Ext4, Journal, Loop, RecordedDisk, Zram};
 use tests::harness::{FlushMode, Separate, Setup};
 use tests::load::{History, Load, Options, check, count, read_back};
 
-/// zram holds zeros for nothing, so it can be large; the FUSE disk lies in memory as it is.
+/// zram needs no memory for zero pages, so it can be large. The FUSE disk is held in memory in full.
 const ZRAM_SIZE: u64 = 3 << 30;
 const FUSE_SIZE: usize = 1 << 30;
-const ANSWER_LIMIT: Duration = Duration::from_secs(60);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub(crate) fn on_fuse(plan: &Plan) {
     let dir = tempfile::Builder::new().prefix("ringmq-sync-error-").tempdir().unwrap();
@@ -33,7 +33,7 @@ pub(crate) fn on_fuse(plan: &Plan) {
     );
 }
 
-/// A disk that fails; works again when the value goes.
+/// Makes a disk fail until dropped.
 struct Failing<'a>(&'a RecordedDisk);
 
 impl<'a> Failing<'a> {
@@ -62,7 +62,7 @@ pub(crate) fn on_zram(plan: &Plan) {
     );
 }
 
-/// A zram without room; has room again when the value goes.
+/// Limits the memory of a zram device until dropped.
 struct Limited<'a>(&'a Zram);
 
 impl<'a> Limited<'a> {
@@ -79,7 +79,7 @@ impl Drop for Limited<'_> {
 }
 
 fn script<B>(what: &str, plan: &Plan, device: &Path, at: &Path, break_it: impl FnOnce() -> B) {
-    // Without a journal, the file system does not go read-only at the first error: syncs after it go on, and lie.
+    // Without a journal, the file system does not become read-only at the first error, so later syncs falsely succeed.
     let mut disk = Ext4::make(device, at, Journal::Without);
     let setup = Setup::new(FlushMode::Sync)
         .store(&disk.path().join("store"))
@@ -92,7 +92,7 @@ fn script<B>(what: &str, plan: &Plan, device: &Path, at: &Path, break_it: impl F
         ..Options::new("sync_error")
     };
     let load = Load::start(&namesrv, &options);
-    load.await_more(500, ANSWER_LIMIT);
+    load.await_more(500, RESPONSE_TIMEOUT);
     let begin = Instant::now();
     let broken = break_it();
     let at_break = Instant::now();
@@ -148,14 +148,14 @@ fn report(what: &str, history: &History, verdict: &Report, seen: &Seen) {
     if against_apache() {
         return;
     }
-    assert!(verdict.is_ok(), "acknowledged and gone: {verdict}");
+    assert!(verdict.is_ok(), "acknowledged messages were lost: {verdict}");
     assert_eq!(after_failure, 0, "acknowledged after a failed sync of the same log");
-    assert!(first_failure.is_some(), "no send failed: the device did not");
+    assert!(first_failure.is_some(), "no send failed, so the fault was not injected");
     assert!(
         history.every_queue_failed_since(seen.begin),
         "not every shard was fenced"
     );
-    assert!(seen.alive, "the broker has ended");
+    assert!(seen.alive, "the broker exited");
 }
 
 fn ms(time: Option<Duration>) -> String {

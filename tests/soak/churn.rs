@@ -80,7 +80,7 @@ impl Cluster {
         .await;
     }
 
-    /// One application's life, on connections of its own.
+    /// Runs one application from start to finish, on its own connections.
     async fn session(self, number: u64) {
         let (client, topic) = (self.client(), format!("soak_{number}"));
         let (admin, groups) = (

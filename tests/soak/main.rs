@@ -1,7 +1,8 @@
-//! A churn soak: topics, groups, connections, pops, timers and transactions are created and deleted on a master with a slave.
+//! A churn soak: topics, groups, connections, pops, timers and transactions are created and deleted on a master with a
+//! slave.
 //!
-//! Every round removes all that it created, so tables, metric series, files, descriptors and memory must level off on both
-//! brokers. The test runs a few rounds; `RINGMQ_SOAK_MINUTES` (`cargo xtask soak`) makes it run for that long.
+//! Every round removes all that it created, so tables, metric series, files, descriptors and memory must level off on
+//! both brokers. The test runs a few rounds; `RINGMQ_SOAK_MINUTES` (`cargo xtask soak`) makes it run for that long.
 #![expect(clippy::unwrap_used, reason = "an unexpected error fails the test")]
 
 mod churn;
@@ -12,7 +13,7 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 use tests::disks::Tmpfs;
 use tests::harness::{PortBlock, Process, binary, boot, setting, write};
-use tests::load::on_a_loop;
+use tests::load::run_on_loop;
 use usage::Usage;
 
 const SAMPLES: u32 = 30;
@@ -20,7 +21,8 @@ const SAMPLES: u32 = 30;
 const SESSIONS: u64 = 4;
 /// Each shard keeps a reserve of 28 MiB and up to two consume queue files of 16 MiB.
 const DISK_SIZE: usize = 384 << 20;
-/// With the defaults, the workload fills the space between forced cleaning and a full disk before the next retention pass.
+/// With the defaults, the workload fills the space between forced cleaning and a full disk before the next retention
+/// pass.
 const RETENTION: &str = "cleanResourceInterval=500\ndiskMaxUsedSpaceRatio=60\ndiskSpaceCleanForciblyRatio=70\n";
 /// Enough to fill the disks, so that a long run samples the steady state however fast the machine is.
 const WARM_UP_ROUNDS: u64 = 400;
@@ -66,7 +68,7 @@ fn resource_use_levels_off_under_churn() {
         master: brokers[0].ports.broker_address(),
         long_delay: (length / 10).max(Duration::from_secs(1)),
     };
-    let samples = on_a_loop(async {
+    let samples = run_on_loop(async {
         cluster.await_slave().await;
         let mut rounds = 0;
         while !length.is_zero() && rounds < WARM_UP_ROUNDS {
@@ -90,8 +92,8 @@ fn resource_use_levels_off_under_churn() {
     assert_levels_off(&samples, !length.is_zero());
 }
 
-/// The least value in the last third of the run is compared with the greatest in the first third, so that a sample taken just
-/// before a periodic cleanup does not count as growth.
+/// The least value in the last third of the run is compared with the greatest in the first third, so that a sample
+/// taken just before a periodic cleanup does not count as growth.
 fn assert_levels_off(samples: &[[Usage; 2]], long: bool) {
     let (early, late) = (&samples[..samples.len() / 3], &samples[2 * samples.len() / 3..]);
     for (broker, name) in ["master", "slave"].into_iter().enumerate() {

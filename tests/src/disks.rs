@@ -1,7 +1,8 @@
-//! Disks that can be filled, frozen, cut off and broken: loop devices, small file systems, zram, a disk of our own by FUSE.
+//! Disks that can be filled, frozen, shut down and made to fail: loop devices, small file systems, zram and a FUSE
+//! disk.
 //!
-//! They need root and devices that not every machine has: [`missing`] says what is not there. Whatever is made is undone when
-//! its value goes, in a panic too.
+//! They need root and devices that some machines lack; [`missing`] reports which. Each resource is released on drop,
+//! including after a panic.
 
 mod ext4;
 mod frozen;
@@ -22,12 +23,12 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-/// How long the kernel may take to let go of what a killed process held.
+/// Time allowed for the kernel to release the resources of a killed process.
 const RELEASE_LIMIT: Duration = Duration::from_secs(20);
 
-/// What a fault needs from the machine.
+/// A machine capability that a fault needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Means {
+pub enum Requirement {
     /// Root, and loop devices with ext4 on them.
     LoopExt4,
     /// `fsfreeze`.
@@ -36,32 +37,33 @@ pub enum Means {
     Fuse,
     /// zram devices.
     Zram,
-    /// The library that fakes the wall clock.
+    /// libfaketime.
     FakeTime,
 }
 
-/// Why the machine cannot do this, if it cannot.
-pub fn missing(means: &[Means]) -> Option<String> {
-    let lacks = |means: &Means| match means {
-        Means::LoopExt4 if !rustix::process::geteuid().is_root() => Some("root"),
-        Means::LoopExt4 if !Path::new("/dev/loop-control").exists() => Some("loop devices"),
-        Means::LoopExt4 if !runs("mkfs.ext4", &["-V"]) => Some("mkfs.ext4"),
-        Means::Freeze if !runs("fsfreeze", &["--version"]) => Some("fsfreeze"),
-        Means::Fuse if !Path::new("/dev/fuse").exists() => Some("FUSE"),
-        Means::Zram if !may_make_zram() => Some("zram"),
-        Means::FakeTime if faketime().is_none() => Some("libfaketime"),
+/// Describes the requirements that this machine does not meet, if any.
+pub fn missing(requirements: &[Requirement]) -> Option<String> {
+    let lacks = |requirement: &Requirement| match requirement {
+        Requirement::LoopExt4 if !rustix::process::geteuid().is_root() => Some("root"),
+        Requirement::LoopExt4 if !Path::new("/dev/loop-control").exists() => Some("loop devices"),
+        Requirement::LoopExt4 if !runs("mkfs.ext4", &["-V"]) => Some("mkfs.ext4"),
+        Requirement::Freeze if !runs("fsfreeze", &["--version"]) => Some("fsfreeze"),
+        Requirement::Fuse if !Path::new("/dev/fuse").exists() => Some("FUSE"),
+        Requirement::Zram if !may_make_zram() => Some("zram"),
+        Requirement::FakeTime if faketime().is_none() => Some("libfaketime"),
         _ => None,
     };
-    let lacking: Vec<&str> = means.iter().filter_map(lacks).collect();
+    let lacking: Vec<&str> = requirements.iter().filter_map(lacks).collect();
     (!lacking.is_empty()).then(|| format!("no {}", lacking.join(", no ")))
 }
 
-/// Where new devices are forbidden, nobody may read the file that makes one, root neither. To read it would make one.
+/// Checks only the file mode, because reading the file creates a device. Where new devices are forbidden, not even root
+/// may read it.
 fn may_make_zram() -> bool {
     std::fs::metadata(ram::HOT_ADD).is_ok_and(|file| file.permissions().mode() & 0o400 != 0)
 }
 
-/// Where libfaketime's library for programs with threads is.
+/// The path of the multithreaded libfaketime library.
 pub fn faketime() -> Option<PathBuf> {
     let folders = std::fs::read_dir("/usr/lib").ok()?;
     let libraries = folders
@@ -75,7 +77,7 @@ fn runs(program: &str, arguments: &[&str]) -> bool {
     output.is_ok_and(|output| output.status.success())
 }
 
-/// Runs a program to its end and returns what it printed.
+/// Runs a program to completion and returns its standard output.
 fn run(program: &str, arguments: &[&str]) -> Result<String, String> {
     let output = Command::new(program)
         .args(arguments)
@@ -85,7 +87,7 @@ fn run(program: &str, arguments: &[&str]) -> Result<String, String> {
         return Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned());
     }
     Err(format!(
-        "{program} {} ended with {}: {}",
+        "{program} {} exited with {}: {}",
         arguments.join(" "),
         output.status,
         String::from_utf8_lossy(&output.stderr).trim()
@@ -96,7 +98,7 @@ fn must(program: &str, arguments: &[&str]) -> String {
     run(program, arguments).unwrap_or_else(|problem| panic!("{problem}"))
 }
 
-/// Runs it again until the kernel does it: files of a killed process with a ring close a little after its end.
+/// Retries a program until it succeeds: the files of a killed io_uring process close shortly after it exits.
 fn until_released(program: &str, arguments: &[&str]) -> Result<(), String> {
     let end = Instant::now() + RELEASE_LIMIT;
     loop {

@@ -1,26 +1,26 @@
-//! Everything that system tests need to run real processes: where they are, ports, the processes, and the clients of other languages.
+//! Support for system tests with real processes: paths, ports, servers, and clients in other languages.
 //!
-//! A harness function that cannot go on panics with the reason: it only ever runs inside a test.
+//! Harness functions run only inside tests, so they panic on failure.
 
 mod admin_table;
 mod apache;
 mod clients;
 pub mod grpc_topics;
 mod java_load;
-mod places;
+mod paths;
 mod ports;
 mod process;
 mod releases;
 mod servers;
 mod waits;
 
-pub use admin_table::{Row, Values, judge, read as admin_rows};
+pub use admin_table::{Row, Values, read as admin_rows, run_row};
 pub use apache::{apache_jars, apache_server};
 pub use clients::{Client, Report, build_maven};
 pub use java_load::{JavaLoad, assert_nothing_lost};
-pub use places::{binary, clients_dir, workspace};
+pub use paths::{binary, clients_dir, workspace};
 pub use ports::PortBlock;
-pub use process::{Process, anonymous_bytes, figure, resident_bytes};
+pub use process::{Process, anonymous_bytes, counter, resident_bytes};
 pub use releases::Release;
 pub use servers::{Cluster, FlushMode, Proxy, Separate, Setup, Up, boot, write};
 pub use waits::{Waits, seed, setting};

@@ -1,8 +1,7 @@
-//! Hosts of a rehearsal: network namespaces on one bridge, with addresses that exist only inside them.
+//! Testbed hosts: network namespaces on one bridge, with addresses that exist only inside them.
 //!
-//! The bridge is in a namespace of its own, so that nothing of this machine's network changes. All goes with the value.
-//! A host can be cut off: its port at the bridge passes nothing on, and nobody is told, as with a cable that was pulled at the
-//! far end of a switch.
+//! The bridge has its own namespace, so the machine's network does not change. All namespaces are deleted on drop. A
+//! host can be partitioned: the bridge silently drops its packets, as if a cable behind a switch were pulled.
 
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 use std::fs::File;
@@ -10,7 +9,7 @@ use std::os::fd::AsFd as _;
 use std::process::Command;
 use std::sync::atomic::{AtomicU32, Ordering};
 
-/// Some hosts on one network.
+/// A set of hosts on one network.
 #[derive(Debug)]
 pub struct Hosts {
     prefix: String,
@@ -20,10 +19,10 @@ pub struct Hosts {
 static NEXT: AtomicU32 = AtomicU32::new(0);
 
 impl Hosts {
-    /// So many hosts: 10.0.0.1, 10.0.0.2...
+    /// Creates `count` hosts with the addresses 10.0.0.1, 10.0.0.2 and so on.
     ///
     /// # Errors
-    /// Why this machine cannot have any.
+    /// If this machine cannot create network namespaces.
     pub fn new(count: u8) -> Result<Hosts, String> {
         if !rustix::process::geteuid().is_root() {
             return Err("network namespaces need root".to_owned());
@@ -53,7 +52,7 @@ impl Hosts {
             let address = format!("{}/24", address(host));
             ip(&["-n", &name, "address", "add", &address, "dev", "eth0"])?;
             ip(&["-n", &name, "link", "set", "eth0", "up"])?;
-            // Brokers that are not told an address take the one of the default route.
+            // A broker without a configured address uses that of the default route.
             ip(&["-n", &name, "route", "add", "default", "dev", "eth0"])?;
         }
         Ok(())
@@ -67,12 +66,13 @@ impl Hosts {
         format!("{}-{host}", self.prefix)
     }
 
-    /// What to put before a command that is to run on a host. Not `ip netns exec`: that copies all mounts, and keeps disks of tests mounted.
+    /// The command prefix that runs a program on a host. `ip netns exec` is unsuitable: it copies all mounts, which
+    /// keeps test disks mounted.
     pub fn prefix(&self, host: u8) -> Vec<String> {
         vec!["nsenter".to_owned(), format!("--net=/run/netns/{}", self.name(host))]
     }
 
-    /// A program on a host.
+    /// A command that runs `program` on a host.
     pub fn command(&self, host: u8, program: impl AsRef<std::ffi::OsStr>) -> Command {
         let prefix = self.prefix(host);
         let mut command = Command::new(&prefix[0]);
@@ -81,24 +81,24 @@ impl Hosts {
         command
     }
 
-    /// Takes the network away from a host, without a word to anybody: its link stays up. (Closing the bridge's port would not do: the
-    /// kernel opens it again when it hears, up to a second late, that the link is up.)
+    /// Silently partitions a host; its link stays up. Disabling the bridge port is not enough, because the kernel
+    /// enables it again on the link-up event, which can be a second late.
     pub fn cut_off(&self, host: u8) {
         self.set_port(host, &["nomaster"]);
     }
 
-    /// Gives it back.
+    /// Ends the partition of a host.
     pub fn reconnect(&self, host: u8) {
         self.set_port(host, &["master", "bridge"]);
     }
 
-    /// What one host sends to another gets lost, and nobody is told; the way back stays. It is sent to a card that no host has.
-    pub fn cut_way(&self, from: u8, to: u8) {
+    /// Silently drops packets in one direction, by sending them to a MAC address that no host has.
+    pub fn partition_one_way(&self, from: u8, to: u8) {
         self.set_neighbour(from, &["replace", &address(to), "lladdr", "02:00:00:00:00:00"]);
     }
 
-    /// It arrives again.
-    pub fn mend_way(&self, from: u8, to: u8) {
+    /// Ends a one-way partition.
+    pub fn heal_one_way(&self, from: u8, to: u8) {
         self.set_neighbour(from, &["flush", "to", &address(to), "nud", "all"]);
     }
 
@@ -113,13 +113,13 @@ impl Hosts {
         set.unwrap_or_else(|error| panic!("{error}"));
     }
 
-    /// Moves this thread to a host; the threads that it starts are there too.
+    /// Moves this thread, and the threads that it starts later, to a host.
     pub fn enter(&self, host: u8) {
         enter(&self.prefix(host));
     }
 }
 
-/// As [`Hosts::enter`], by what [`Hosts::prefix`] gave.
+/// Like [`Hosts::enter`], for a prefix from [`Hosts::prefix`].
 pub fn enter(prefix: &[String]) {
     let path = prefix.last().and_then(|word| word.strip_prefix("--net="));
     let path = path.expect("a prefix names a host");
@@ -159,7 +159,7 @@ impl Drop for Hosts {
             if let Err(error) = ip(&["netns", "delete", &name])
                 && !error.contains("No such file")
             {
-                eprintln!("a namespace is left behind: {error}");
+                eprintln!("failed to delete a namespace: {error}");
             }
         }
     }
@@ -180,25 +180,25 @@ mod unit {
         std::thread::scope(|scope| {
             let listening = scope.spawn(|| {
                 hosts.enter(2);
-                TcpListener::bind(to).expect("the address is of this host")
+                TcpListener::bind(to).expect("the address belongs to this host")
             });
-            let listener = listening.join().expect("it listens");
+            let listener = listening.join().expect("the listener is bound");
             let client = scope.spawn(|| {
                 hosts.enter(1);
                 connect()
                     .and_then(|mut s| s.write_all(b"x"))
                     .expect("they reach each other");
                 hosts.cut_off(2);
-                assert!(connect().is_err(), "nothing passes");
+                assert!(connect().is_err(), "the partitioned host is reachable");
                 hosts.reconnect(2);
                 connect().expect("they reach each other again");
             });
             let mut got = [0];
-            let (mut accepted, _peer) = listener.accept().expect("somebody connects");
-            accepted.read_exact(&mut got).expect("a byte comes");
+            let (mut accepted, _peer) = listener.accept().expect("the other host connects");
+            accepted.read_exact(&mut got).expect("a byte arrives");
             assert_eq!(&got, b"x");
-            // The listener stays until then.
-            client.join().expect("the other host is content");
+            // The listener must stay open until the client has finished.
+            client.join().expect("the client's assertions hold");
         });
     }
 }

@@ -1,18 +1,20 @@
-//! Tests of RingMQ as a whole: `harness` starts and stops real processes, `disks` breaks what they stand on, `load` sends and
-//! checks; `system/` holds the tests, `faults/` what needs root and minutes.
+//! Support for end-to-end tests: `harness` starts and stops real processes, `disks` injects disk faults, and `load`
+//! sends and verifies messages. The tests are in `system/`; those that need root and run for minutes are in `faults/`.
 //!
-//! Settings by environment, all optional:
-//! - `RINGMQ_BIN_DIR`: where the programs are; else the folder of the profile that the tests were built with.
-//! - `RINGMQ_TEST_NAMESRV=host:port`: the client tests use this cluster and start nothing (a control against another broker).
-//! - `RINGMQ_TEST_APACHE_LIB=dir`: start Apache's servers from the jars in this folder instead of ours (the same control, kills included).
-//! - `RINGMQ_APACHE_LIB=dir`: Apache's jars, for tests that run its servers beside ours; otherwise Maven downloads them.
-//! - `RINGMQ_RELEASED=dir`: holds `COMMIT/bin.tar.xz` for each earlier release; otherwise they are built from git history.
-//! - `RINGMQ_TEST_ECHO=1`: shows what the processes print, as it comes.
-//! - `RINGMQ_TEST_KILLS=n`: how often the kill loops kill (5).
-//! - `RINGMQ_TEST_PORTS=n`: the first port of this run (22200); 700 ports from it on are used.
-//! - `RINGMQ_TEST_SEED=n`: the seed of their waiting times, printed by each run.
+//! Environment variables, all optional:
+//! - `RINGMQ_BIN_DIR`: the directory of the programs; by default that of the tests' build profile.
+//! - `RINGMQ_TEST_NAMESRV=host:port`: the client tests use this cluster and start none, for example to validate them
+//!   against another broker.
+//! - `RINGMQ_TEST_APACHE_LIB=dir`: starts Apache's servers from these jars instead of RingMQ's, also in the kill tests.
+//! - `RINGMQ_APACHE_LIB=dir`: Apache's jars, for tests that run both implementations; otherwise Maven downloads them.
+//! - `RINGMQ_RELEASED=dir`: holds `COMMIT/bin.tar.xz` for each earlier release; otherwise they are built from git
+//!   history.
+//! - `RINGMQ_TEST_ECHO=1`: prints the output of child processes as it arrives.
+//! - `RINGMQ_TEST_KILLS=n`: the number of kills in each kill loop (default: 5).
+//! - `RINGMQ_TEST_PORTS=n`: the first of the 700 ports that this run uses (default: 22200).
+//! - `RINGMQ_TEST_SEED=n`: the seed for the timing of kill loops; each run prints its seed.
 
-#![expect(clippy::print_stderr, reason = "a test that cannot clean up says so")]
+#![expect(clippy::print_stderr, reason = "a test reports failed cleanup")]
 
 pub mod disks;
 pub mod fake_clock;

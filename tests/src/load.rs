@@ -1,8 +1,9 @@
-//! A load of our own client that notes every answer with its time, and the check of what a broker gives back.
+//! A load generator on the `client` crate that records every response with its time, and the check of the messages read
+//! back.
 //!
-//! A sender numbers its messages and sends each once, waiting for the answer: SEND_OK is acknowledged, everything else is
-//! unsure, and may be there or not. Sender s always sends to queue s mod queues, so per queue the numbers of a sender only
-//! grow. Each body says whose it is, which number it has, and whether it is whole; the queue checker judges.
+//! Each sender numbers its messages, sends each once and waits for the response. SEND_OK is an acknowledgement; after
+//! any other outcome the message may or may not be stored. Sender s always uses queue s mod queues, so its numbers
+//! increase within that queue. Each body contains the sender, the number and a checksum, which the checker verifies.
 
 mod check;
 mod history;
@@ -10,9 +11,9 @@ mod readback;
 mod recorded;
 
 pub use check::{check, check_after_power_cut};
-pub use history::{Answer, History};
+pub use history::{History, Response};
 pub use readback::{Pull, count, read_back};
-pub use recorded::judge_recording;
+pub use recorded::check_recording;
 
 use bytes::Bytes;
 use checker::body::{encode, name_checksum};
@@ -28,28 +29,28 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-/// How long a topic may take from its making until the name server knows it.
+/// Time allowed for a new topic to appear at the name server.
 const ROUTE_LIMIT: Duration = Duration::from_secs(30);
-/// How long a sender rests after a failure: a broker that is gone is not hammered.
+/// A sender's pause after a failure, so that it does not spin while the broker is down.
 const AFTER_FAILURE: Duration = Duration::from_millis(20);
 
-/// What to send.
+/// The parameters of a load.
 #[derive(Clone, Debug)]
 pub struct Options {
     pub topic: String,
     pub queues: u32,
-    /// Senders, each with one message under way. They share one connection.
+    /// Number of senders, each with one message in flight. They share one connection.
     pub senders: u32,
-    /// Bytes of a body.
+    /// Body size in bytes.
     pub size: usize,
-    /// How long an answer is waited for.
+    /// Request timeout.
     pub limit: Duration,
-    /// Pause of a sender between an answer and its next message.
+    /// A sender's pause between a response and its next send.
     pub gap: Duration,
 }
 
 impl Options {
-    /// 32 senders to 8 queues, as fast as the answers come.
+    /// 32 senders and 8 queues, without pauses.
     pub fn new(topic: &str) -> Options {
         Options {
             topic: topic.to_owned(),
@@ -62,7 +63,7 @@ impl Options {
     }
 }
 
-/// A load under way; ends with the value.
+/// A running load, stopped on drop.
 #[derive(Debug)]
 pub struct Load {
     shared: Arc<Shared>,
@@ -77,7 +78,7 @@ struct Shared {
 }
 
 impl Load {
-    /// Makes the topic and begins to send.
+    /// Creates the topic and starts sending.
     pub fn start(namesrv: &str, options: &Options) -> Load {
         let shared = Arc::new(Shared {
             stop: AtomicBool::new(false),
@@ -87,14 +88,14 @@ impl Load {
         let (ready, started) = channel();
         let (namesrv, options, of_thread) = (namesrv.to_owned(), options.clone(), Arc::clone(&shared));
         let thread = std::thread::spawn(move || {
-            on_a_loop(async move {
-                let client = Client::new(&namesrv).expect("a name server is given");
-                let queues = make_topic(&client, &options).await;
-                ready.send(()).expect("the starter waits");
+            run_on_loop(async move {
+                let client = Client::new(&namesrv).expect("the name server address is valid");
+                let queues = create_topic(&client, &options).await;
+                ready.send(()).expect("the caller is waiting");
                 send_until_stopped(client, queues, options, of_thread).await;
             });
         });
-        // The thread has said why when it ended without a word.
+        // If the thread exited without signaling, its panic message has the reason.
         started.recv().expect("the load starts");
         Load {
             shared,
@@ -107,13 +108,13 @@ impl Load {
         self.shared.acknowledged.load(Ordering::Relaxed)
     }
 
-    /// Waits until so many more messages are acknowledged, and returns how long that took.
+    /// Waits for `more` additional acknowledgements, and returns the elapsed time.
     pub fn await_more(&self, more: u64, limit: Duration) -> Duration {
         let (from, begin) = (self.acknowledged(), Instant::now());
         while self.acknowledged() < from + more {
             assert!(
                 begin.elapsed() < limit,
-                "{} of {more} messages were acknowledged within {limit:?}; answers so far: {}",
+                "{} of {more} messages were acknowledged within {limit:?}; failures so far: {}",
                 self.acknowledged() - from,
                 self.history().reasons()
             );
@@ -122,7 +123,7 @@ impl Load {
         begin.elapsed()
     }
 
-    /// What has been answered so far.
+    /// The history so far.
     pub fn history(&self) -> History {
         self.shared.lock().clone()
     }
@@ -132,7 +133,7 @@ impl Load {
         self.shared.lock().failed()
     }
 
-    /// Waits for the answers under way, at most their limit, and returns everything.
+    /// Waits for in-flight sends to complete or time out, and returns the history.
     pub fn stop(mut self) -> History {
         self.end();
         self.history()
@@ -141,7 +142,7 @@ impl Load {
     fn end(&mut self) {
         self.shared.stop.store(true, Ordering::Relaxed);
         if let Some(thread) = self.thread.take() {
-            // A panic of the senders has been printed; what was answered until then stands.
+            // A sender's panic has already been printed, and the history up to it remains valid.
             drop(thread.join());
         }
     }
@@ -159,15 +160,15 @@ impl Shared {
     }
 }
 
-/// Runs a client's work on an event loop of this thread.
-pub fn on_a_loop<F: Future>(work: F) -> F::Output {
-    run_here(&IoPath::Blocking(Refusal::Configured), work).expect("an event loop can be made")
+/// Runs a future on an event loop on this thread.
+pub fn run_on_loop<F: Future>(work: F) -> F::Output {
+    run_here(&IoPath::Blocking(Refusal::Configured), work).expect("an event loop can be created")
 }
 
-/// Makes the topic on the only master and waits until clients can find it.
-pub async fn make_topic(client: &Client, options: &Options) -> Vec<RouteQueue> {
+/// Creates the topic on the only master and waits until it has a route.
+pub async fn create_topic(client: &Client, options: &Options) -> Vec<RouteQueue> {
     let end = Instant::now() + ROUTE_LIMIT;
-    let queues = i32::try_from(options.queues).expect("few queues");
+    let queues = i32::try_from(options.queues).expect("the queue count fits in i32");
     let topic = TopicConfig {
         topic_name: options.topic.clone(),
         read_queue_nums: queues,
@@ -216,14 +217,14 @@ async fn send(producer: Producer, sender: u32, queue: RouteQueue, options: Rc<Op
     while !shared.stop.load(Ordering::Relaxed) {
         shared.lock().sent(sender, number);
         let message = Message::new(&options.topic, body(&options.topic, sender, number, options.size));
-        let answer = match producer.send_to(&queue, &message).await {
+        let response = match producer.send_to(&queue, &message).await {
             Ok(result) if result.status == SendStatus::Ok => Ok(result.queue_offset.unsigned_abs()),
             Ok(result) => Err(format!("{:?}", result.status)),
             Err(error) => Err(reason(&error)),
         };
-        let failed = answer.is_err();
-        // Noted before it is counted: who has seen the count finds the answer.
-        shared.lock().answered(sender, number, answer);
+        let failed = response.is_err();
+        // Recorded before it is counted, so a thread that sees the count also finds the response.
+        shared.lock().completed(sender, number, response);
         if failed {
             runtime::sleep(AFTER_FAILURE).await;
         } else {
@@ -236,19 +237,19 @@ async fn send(producer: Producer, sender: u32, queue: RouteQueue, options: Rc<Op
     }
 }
 
-/// What a client sees of a failure, without what differs from message to message.
+/// Describes a failure without the parts that differ between messages.
 fn reason(error: &client::Error) -> String {
     match error {
         client::Error::Refused { code, remark, .. } => {
             let remark: String = remark.chars().filter(|c| !c.is_ascii_digit()).take(110).collect();
             format!("{code}: {remark}")
         }
-        client::Error::NoAnswer { error, .. } => format!("no answer: {error}"),
+        client::Error::NoAnswer { error, .. } => format!("no response: {error}"),
         other => other.to_string(),
     }
 }
 
-/// What the queue checker knows a message by.
+/// Builds a body that identifies the message to the checker.
 fn body(topic: &str, sender: u32, number: u32, size: usize) -> Bytes {
     let identity = Identity {
         id: MessageId {

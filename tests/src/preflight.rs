@@ -1,8 +1,9 @@
-//! The corpus of broken configurations in `tests/preflight`, and what a broker says of each.
+//! The corpus of invalid configurations in `tests/preflight`, with the finding that a broker must report for each.
 //!
-//! A case is a file: `issue` (whose trouble it was), `machine` (what is prepared), `expect` (stop, warning or notice), `where`
-//! (file and line, or `-`), `says` and `fix` (words of the finding), then the configuration files, each after `== NAME`.
-//! `{DIR}`, `{NAMESRV}`, `{PORT}`, `{TAKEN}` and `{PORT+n}` stand for what a run has.
+//! A case is a file with these fields: `issue` (the original report), `machine` (the host condition to prepare),
+//! `expect` (stop, warning or notice), `where` (file and line, or `-`), and `says` and `fix` (parts of the finding).
+//! The configuration files follow, each after `== NAME`. `{DIR}`, `{NAMESRV}`, `{PORT}`, `{TAKEN}` and `{PORT+n}` are
+//! replaced at run time.
 
 use crate::harness::workspace;
 use std::net::TcpListener;
@@ -24,12 +25,12 @@ pub struct Case {
     files: Vec<(String, String)>,
 }
 
-/// All of them, by name.
+/// All cases, sorted by name.
 pub fn corpus() -> Vec<Case> {
     let folder = workspace().join("tests/preflight");
     let entries = std::fs::read_dir(&folder).unwrap_or_else(|e| panic!("{}: {e}", folder.display()));
     let mut cases: Vec<Case> = entries
-        .map(|entry| entry.expect("a folder can be listed").path())
+        .map(|entry| entry.expect("a directory can be listed").path())
         .filter(|path| path.extension().is_some_and(|kind| kind == "case"))
         .map(|path| {
             let name = path.file_stem().expect("a file has a name").to_string_lossy();
@@ -57,7 +58,7 @@ impl Case {
                 "where" => &mut case.place,
                 "says" => &mut case.says,
                 "fix" => &mut case.fix,
-                other => panic!("{name}: what is {other}?"),
+                other => panic!("{name}: unknown field {other}"),
             };
             value.clone_into(field);
         }
@@ -98,7 +99,7 @@ impl Staged {
         let dir = tempfile::Builder::new()
             .prefix("preflight-")
             .tempdir()
-            .expect("a temporary folder can be made");
+            .expect("a temporary directory");
         let listener = TcpListener::bind("127.0.0.1:0").expect("there is a free port");
         let taken = listener.local_addr().expect("a listener has an address").port();
         let staged = Staged {
@@ -115,7 +116,7 @@ impl Staged {
         match case.machine.as_str() {
             "file" => staged.write("file", "no directory"),
             "store-of-tomorrow" => {
-                std::fs::create_dir(staged.dir.path().join("store")).expect("a folder can be made");
+                std::fs::create_dir(staged.dir.path().join("store")).expect("a directory can be created");
                 staged.write("store/store.json", "{}");
                 let file = std::fs::File::options()
                     .append(true)
@@ -125,7 +126,7 @@ impl Staged {
                     .expect("a file's time can be set");
             }
             "small-disk" | "read-only" => {
-                std::fs::create_dir(staged.dir.path().join("disk")).expect("a folder can be made");
+                std::fs::create_dir(staged.dir.path().join("disk")).expect("a directory can be created");
             }
             _ => {}
         }
@@ -152,7 +153,7 @@ impl Staged {
             })
     }
 
-    /// The configuration files, in their order.
+    /// The configuration files, in order.
     pub fn files(&self) -> Vec<PathBuf> {
         self.case
             .files
@@ -165,7 +166,7 @@ impl Staged {
         self.dir.path()
     }
 
-    /// The program on a machine as the case wants it.
+    /// A command that runs the program under the host condition of the case.
     pub fn command(&self, program: &Path, arguments: &[&str]) -> Command {
         let disk = self.dir.path().join("disk").display().to_string();
         let mount = |options: &str| format!("mount -t tmpfs -o {options} none {disk}");
@@ -187,15 +188,15 @@ impl Staged {
         command
     }
 
-    /// Whether a text has the key or the value that is wrong.
+    /// Whether a text mentions the invalid key or value.
     pub fn names(&self, text: &str) -> bool {
         let says = self.fill(&self.case.says);
         let words = says.split(['=', ' ', ',']).filter(|word| word.len() > 3);
         words.into_iter().any(|word| text.contains(word))
     }
 
-    /// The line of the output that says what is expected, and what is missing in it.
-    pub fn judge(&self, output: &str) -> Result<String, String> {
+    /// Returns the output line with the expected finding, or an error that describes the missing part.
+    pub fn verify(&self, output: &str) -> Result<String, String> {
         let (says, fix) = (self.fill(&self.case.says), self.fill(&self.case.fix));
         let level = format!("{}: ", self.case.expect);
         let found = output
@@ -210,7 +211,7 @@ impl Staged {
         };
         for wanted in [place, fix] {
             if !line.contains(&wanted) {
-                return Err(format!("{line:?} does not say {wanted:?}"));
+                return Err(format!("{line:?} does not contain {wanted:?}"));
             }
         }
         Ok(line.to_owned())
@@ -239,17 +240,17 @@ mod unit {
     }
 
     #[test]
-    fn a_finding_must_say_level_place_value_and_fix() {
+    fn a_finding_must_contain_level_location_value_and_fix() {
         let staged = Staged::new(&Case::parse("01-x", CASE), "127.0.0.1:1", 1000);
         let good = "stop: listenPort=1001 in /d/a.conf line 2 is bad; fix: mend it";
-        assert_eq!(staged.judge(&format!("x\n{good}\n")), Ok(good.to_owned()));
+        assert_eq!(staged.verify(&format!("x\n{good}\n")), Ok(good.to_owned()));
         for (word, without) in [
             ("stop", "warning"),
             ("1001", "1002"),
             ("line 2", "line 3"),
             ("mend", "cry"),
         ] {
-            assert!(staged.judge(&good.replace(word, without)).is_err(), "{without}");
+            assert!(staged.verify(&good.replace(word, without)).is_err(), "{without}");
         }
     }
 }

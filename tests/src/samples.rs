@@ -1,6 +1,6 @@
-//! The files of RocketMQ's distribution/conf, made from what they say: keys, values and spelling.
+//! Reproduces the sample files of RocketMQ's distribution/conf, with the same keys, values and spelling.
 
-/// A file with its folder's name and its own.
+/// A sample file with its directory and name.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Sample {
     pub folder: &'static str,
@@ -34,7 +34,7 @@ pub fn broker(folder: &'static str, broker_name: &str, role: &str) -> Sample {
     )
 }
 
-/// The masters that run as they are, each with its slave if the folder has one.
+/// The master samples that run unchanged, each with its slave if the directory has one.
 pub fn runnable() -> Vec<(Sample, Option<Sample>)> {
     let mut found = vec![(
         sample(
@@ -63,7 +63,8 @@ pub fn runnable() -> Vec<(Sample, Option<Sample>)> {
     found
 }
 
-/// Apache's samples in which brokers elect a master: the files of one group, each with the program that it is for. All run on one machine.
+/// Apache's samples with master election. Each entry has the files of one cluster and their programs, all for one
+/// machine.
 pub fn electing() -> Vec<(&'static str, Vec<(&'static str, Sample)>)> {
     let peers = "n0-127.0.0.1:9878;n1-127.0.0.1:9868;n2-127.0.0.1:9858";
     let controllers = |folder, name: &str, more: &[&str]| {
@@ -114,7 +115,7 @@ pub fn electing() -> Vec<(&'static str, Vec<(&'static str, Sample)>)> {
     ]
 }
 
-/// The two brokers of `controller/quick-start`, which name one controller there; here all that a group of three has.
+/// The two brokers of `controller/quick-start`. The originals list one controller; these list all three.
 fn controlled() -> [Sample; 2] {
     [0, 1].map(|number| {
         let store = format!("/tmp/rmqstore/node0{number}");
@@ -157,7 +158,7 @@ fn dledger_brokers() -> [Sample; 3] {
     })
 }
 
-/// The brokers' files for features that are not built, with the key that the one line must name.
+/// Broker samples for unsupported features, each with the key that the error must name.
 pub fn refused() -> Vec<(Sample, &'static str)> {
     let mut found = Vec::new();
     for number in ["1", "2"] {

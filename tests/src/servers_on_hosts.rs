@@ -1,4 +1,4 @@
-//! Our programs on the hosts of a rehearsal, each host with a home folder of its own.
+//! Runs RingMQ's programs on testbed hosts, each with its own home directory.
 
 use crate::harness::{Process, binary};
 use crate::hosts::{Hosts, address};
@@ -9,27 +9,27 @@ use tempfile::TempDir;
 
 const BOOT_LIMIT: Duration = Duration::from_secs(60);
 
-/// Hosts with homes.
+/// Hosts and their home directories.
 #[derive(Debug)]
-pub struct Rehearsal {
+pub struct Testbed {
     pub hosts: Hosts,
     homes: TempDir,
 }
 
-impl Rehearsal {
+impl Testbed {
     /// # Errors
-    /// Why this machine cannot have any.
-    pub fn new(hosts: u8) -> Result<Rehearsal, String> {
+    /// If this machine cannot create the hosts.
+    pub fn new(hosts: u8) -> Result<Testbed, String> {
         let homes = tempfile::Builder::new()
             .prefix("ringmq-hosts-")
-            // For those who look into a failure.
+            // Keeps the files for debugging.
             .disable_cleanup(std::env::var_os("RINGMQ_TEST_KEEP").is_some())
             .tempdir()
             .map_err(|error| error.to_string())?;
         for host in 1..=hosts {
             std::fs::create_dir(homes.path().join(address(host))).map_err(|error| error.to_string())?;
         }
-        Ok(Rehearsal {
+        Ok(Testbed {
             hosts: Hosts::new(hosts)?,
             homes,
         })
@@ -46,12 +46,12 @@ impl Rehearsal {
         path
     }
 
-    /// One of our programs on a host.
+    /// A command that runs a RingMQ program on a host.
     pub fn command(&self, host: u8, program: &str) -> Command {
         self.on(host, &Command::new(binary(program)))
     }
 
-    /// Any program on a host, with its arguments and variables.
+    /// Moves a command to a host, keeping its arguments and environment.
     pub fn on(&self, host: u8, program: &Command) -> Command {
         let mut command = self.hosts.command(host, program.get_program());
         let variables = program.get_envs().filter_map(|(name, value)| Some((name, value?)));
@@ -60,7 +60,7 @@ impl Rehearsal {
         command
     }
 
-    /// A name server on its usual port.
+    /// Starts a name server on its default port.
     pub fn name_server(&self, host: u8) -> Process {
         started(
             &format!("mqnamesrv on {}", address(host)),
@@ -68,7 +68,7 @@ impl Rehearsal {
         )
     }
 
-    /// A broker with a file, and the name servers by `-n` unless that is empty.
+    /// Starts a broker with a configuration file. `name_servers` is passed as `-n` unless it is empty.
     pub fn broker(&self, host: u8, file: &Path, name_servers: &str) -> Process {
         let mut command = self.command(host, "mqbroker");
         command.arg("-c").arg(file);
@@ -86,7 +86,7 @@ fn started(name: &str, command: &mut Command) -> Process {
     process
 }
 
-/// `-n` of clients and brokers: a name server on each of these hosts.
+/// The `-n` value for name servers on these hosts.
 pub fn name_servers(hosts: &[u8]) -> String {
     let addresses: Vec<String> = hosts.iter().map(|host| format!("{}:9876", address(*host))).collect();
     addresses.join(";")

@@ -1,4 +1,4 @@
-//! A closed cluster: real clients that sign in, and every request of the broker's table from everybody who may not send it.
+//! A cluster with authentication: real clients sign in, and every broker request is denied to users without permission.
 
 #[path = "access/clients.rs"]
 mod clients;
@@ -59,7 +59,7 @@ fn admin(ports: PortBlock, user: &str, command: &str) -> (bool, String) {
     admin_with(ports, (user, &format!("{user}-secret")), command)
 }
 
-/// Makes a change in the whole cluster, once it has a master.
+/// Runs a cluster-wide mqadmin command as root, retrying until the cluster has a master.
 fn as_root(ports: PortBlock, command: &str) {
     let began = std::time::Instant::now();
     while let (false, output) = admin(ports, "root", &format!("{command} -c DefaultCluster")) {
@@ -68,8 +68,8 @@ fn as_root(ports: PortBlock, command: &str) {
     }
 }
 
-/// A cluster that nobody gets into but root and whom root lets in.
-fn closed() -> Separate {
+/// A cluster with authentication and authorization, in which root is the only user.
+fn secured_cluster() -> Separate {
     let setup = Setup::new(FlushMode::Async)
         .line_of_both(&SECURED.join(
             "
@@ -81,16 +81,16 @@ fn closed() -> Separate {
 }
 
 fn on_this_core<T>(work: impl Future<Output = T>) -> T {
-    runtime::core::run_here(&IoPath::Blocking(Refusal::Configured), work).expect("an event loop can be made")
+    runtime::core::run_here(&IoPath::Blocking(Refusal::Configured), work).expect("an event loop can be created")
 }
 
-async fn let_in(admin: &Admin, broker: &str, name: &str, rules: &[(&str, Action)]) {
+async fn add_user(admin: &Admin, broker: &str, name: &str, rules: &[(&str, Action)]) {
     let user = UserInfo {
         username: Some(name.to_owned()),
         password: Some(format!("{name}-secret")),
         ..UserInfo::default()
     };
-    admin.create_user(broker, &user).await.expect("root makes users");
+    admin.create_user(broker, &user).await.expect("root can create users");
     let entry = |(resource, action): &(&str, Action)| PolicyEntryInfo {
         resource: Some((*resource).to_owned()),
         actions: action
@@ -109,19 +109,19 @@ async fn let_in(admin: &Admin, broker: &str, name: &str, rules: &[(&str, Action)
             entries: rules.iter().map(entry).collect(),
         }],
     };
-    admin.set_acl(broker, &acl).await.expect("root gives rights");
+    admin.set_acl(broker, &acl).await.expect("root can grant permissions");
 }
 
-/// An operator of the cluster.
+/// An admin client that signs as root.
 fn root(servers: &Separate) -> Admin {
-    let client = OwnClient::new(&servers.ports.namesrv_address()).expect("there is a name server");
+    let client = OwnClient::new(&servers.ports.namesrv_address()).expect("the name server address is valid");
     client.sign_as(Credentials::new("root", "root-secret"));
     Admin::new(&client)
 }
 
 #[test]
-fn java_clients_sign_in_and_do_what_they_may() {
-    let servers = closed();
+fn java_clients_are_authenticated_and_authorized() {
+    let servers = secured_cluster();
     let name_server = servers.ports.namesrv_address();
     let signed = |client: Client, name: &str| client.signed(name, &format!("{name}-secret"));
     signed(Client::java_scenarios("push*", "ROCKETMQ"), "root")
@@ -134,22 +134,25 @@ fn java_clients_sign_in_and_do_what_they_may() {
                 topic_name: topic.to_owned(),
                 ..TopicConfig::default()
             };
-            admin.create_topic(&broker, &config).await.expect("root makes topics");
+            admin
+                .create_topic(&broker, &config)
+                .await
+                .expect("root can create topics");
         }
         let rules = [
             ("Topic:shop", Action::Pub),
             ("Topic:shop", Action::Sub),
             ("Group:shop_group", Action::Sub),
         ];
-        let_in(&admin, &broker, "seller", &rules).await;
+        add_user(&admin, &broker, "seller", &rules).await;
     });
-    let over_tls = signed(Client::strangers("shop"), "seller").property("tls.enable", "true");
+    let over_tls = signed(Client::unauthorized("shop"), "seller").property("tls.enable", "true");
     over_tls.run(&name_server).assert_all_passed(5);
 }
 
 #[test]
-fn grpc_clients_sign_in_by_tls_and_do_what_they_may() {
-    let servers = closed();
+fn grpc_clients_are_authenticated_and_authorized_over_tls() {
+    let servers = secured_cluster();
     on_this_core(async {
         let (admin, broker) = (root(&servers), servers.ports.broker_address());
         for topic in ["grpc_send", "grpc_push", "grpc_refused"] {
@@ -157,7 +160,10 @@ fn grpc_clients_sign_in_by_tls_and_do_what_they_may() {
                 topic_name: topic.to_owned(),
                 ..TopicConfig::default()
             };
-            admin.create_topic(&broker, &config).await.expect("root makes topics");
+            admin
+                .create_topic(&broker, &config)
+                .await
+                .expect("root can create topics");
         }
         let rules = [
             ("Topic:grpc_send", Action::Pub),
@@ -165,10 +171,10 @@ fn grpc_clients_sign_in_by_tls_and_do_what_they_may() {
             ("Topic:grpc_push", Action::Pub),
             ("Topic:grpc_push", Action::Sub),
             ("Group:grpc_push_group", Action::Sub),
-            // Each of them alone is not enough to consume.
+            // A group permission without a topic permission is not enough to consume.
             ("Group:grpc_refused_group", Action::Sub),
         ];
-        let_in(&admin, &broker, "seller", &rules).await;
+        add_user(&admin, &broker, "seller", &rules).await;
     });
     let proxy = Proxy::start_with(servers.ports, SECURED_PROXY);
     let run = |name: &str, secret: &str, scenarios: &[&str]| {
@@ -195,7 +201,7 @@ fn grpc_clients_sign_in_by_tls_and_do_what_they_may() {
 #[test]
 fn idle_connections_do_not_lock_users_out_under_a_low_descriptor_limit() {
     use rustix::process::{Pid, Resource, Rlimit, prlimit};
-    let servers = closed();
+    let servers = secured_cluster();
     let limit = Rlimit {
         current: Some(256),
         maximum: Some(256),
@@ -208,7 +214,7 @@ fn idle_connections_do_not_lock_users_out_under_a_low_descriptor_limit() {
     assert!(succeeded, "{output}");
 }
 
-/// What is asked for in the names that a row reads.
+/// Writes `mine` into the header fields that a row's access check reads.
 fn fields(row: &Row, out: &mut HeaderWriter<'_>) {
     match row.access {
         Access::Topic(_, topic) => out.put(topic, "mine"),
@@ -221,7 +227,7 @@ fn fields(row: &Row, out: &mut HeaderWriter<'_>) {
     }
 }
 
-/// A body that names the topic or group `mine`, for those that are judged by it.
+/// A body that names the topic or group `mine`, for requests that are authorized by their body.
 fn body(row: &Row) -> Bytes {
     let text = match row.code {
         RequestCode::HEART_BEAT => r#"{"clientID":"c","consumerDataSet":[{"groupName":"mine"}]}"#,
@@ -240,9 +246,9 @@ fn body(row: &Row) -> Bytes {
     Bytes::from_static(text.as_bytes())
 }
 
-/// Whether the broker has let a request pass: what the handler then made of it does not matter.
-fn passed(answer: &Frame) -> bool {
-    let remark = answer.remark().unwrap_or_default();
+/// Whether a request passed the access checks, whatever its handler returned.
+fn passed(response: &Frame) -> bool {
+    let remark = response.remark().unwrap_or_default();
     let refusals = [
         "not signed",
         "check signature failed",
@@ -251,19 +257,19 @@ fn passed(answer: &Frame) -> bool {
     ];
     let refused = refusals.iter().any(|text| remark.contains(text));
     assert!(
-        !refused || answer.response_code() == ResponseCode::NO_PERMISSION,
+        !refused || response.response_code() == ResponseCode::NO_PERMISSION,
         "{remark}"
     );
     !refused
 }
 
 #[test]
-fn every_request_is_served_to_who_may_send_it_and_to_nobody_else() {
-    let servers = closed();
+fn every_request_is_served_only_to_authorized_users() {
+    let servers = secured_cluster();
     on_this_core(async {
         let admin = root(&servers);
         let broker = servers.ports.broker_address();
-        // The fast port, where nothing is held.
+        // The fast port, which holds no requests.
         let fast = format!("127.0.0.1:{}", servers.ports.broker - 2);
         let speaker = |credentials| {
             let connections = Connections::new(Limits::default()).signing(credentials);
@@ -287,8 +293,8 @@ fn every_request_is_served_to_who_may_send_it_and_to_nobody_else() {
                 Access::Topics(_) | Access::Groups(_) => ["Topic:*", "Group:*", "Cluster:none"],
                 _ => ["Topic:mine", "Group:mine", "Cluster:DefaultCluster"],
             };
-            let_in(&admin, &broker, &user, &own.map(|resource| (resource, action))).await;
-            let_in(
+            add_user(&admin, &broker, &user, &own.map(|resource| (resource, action))).await;
+            add_user(
                 &admin,
                 &broker,
                 &other,
@@ -296,7 +302,7 @@ fn every_request_is_served_to_who_may_send_it_and_to_nobody_else() {
             )
             .await;
             let senders = [
-                ("nobody", None, false),
+                ("no credentials", None, false),
                 ("a wrong secret", Some((user.as_str(), "wrong".to_owned())), false),
                 (
                     "an unknown name",
@@ -304,35 +310,39 @@ fn every_request_is_served_to_who_may_send_it_and_to_nobody_else() {
                     false,
                 ),
                 (
-                    "another's rights",
+                    "another user's permissions",
                     Some((other.as_str(), format!("{other}-secret"))),
                     false,
                 ),
-                ("the right", Some((user.as_str(), format!("{user}-secret"))), true),
+                (
+                    "the required permission",
+                    Some((user.as_str(), format!("{user}-secret"))),
+                    true,
+                ),
             ];
             for (who, credentials, expected) in senders {
                 let rpc = speaker(credentials.map(|(name, secret)| Credentials::new(name, &secret)));
-                // One that is let in and held has no answer within the time.
+                // An authorized request that is held gets no response within the limit.
                 let limit = if expected && row.held {
                     Duration::from_millis(300)
                 } else {
                     LIMIT
                 };
                 for port in [&broker, &fast] {
-                    let answer = rpc
+                    let response = rpc
                         .invoke(port, row.code, |out| fields(row, out), body(row), limit)
                         .await;
-                    let served = match &answer {
-                        Ok(answer) => passed(answer),
+                    let served = match &response {
+                        Ok(response) => passed(response),
                         Err(remoting::RequestError::TimedOut { .. }) => expected && row.held,
                         Err(error) => panic!("{} as {who} at {port}: {error}", row.code),
                     };
                     if served != expected {
-                        wrong.push(format!("{} as {who} at {port}: {answer:?}", row.code));
+                        wrong.push(format!("{} as {who} at {port}: {response:?}", row.code));
                     }
                 }
             }
-            // A signature is for one request: the same one with other words is refused.
+            // A signature covers one request, so it is rejected with different fields.
             let rpc = speaker(None);
             let stolen =
                 Credentials::new(&user, &format!("{user}-secret")).fields(protocol::ext::ExtFields::Empty, b"");
@@ -341,22 +351,22 @@ fn every_request_is_served_to_who_may_send_it_and_to_nobody_else() {
                 stolen.iter().for_each(|(name, value)| out.put(name, value));
                 out.put("more", "x");
             };
-            let answer = rpc.invoke(&broker, row.code, replay, body(row), LIMIT).await;
-            if answer.as_ref().is_ok_and(passed) {
+            let response = rpc.invoke(&broker, row.code, replay, body(row), LIMIT).await;
+            if response.as_ref().is_ok_and(passed) {
                 wrong.push(format!(
-                    "{} with the signature of another request: {answer:?}",
+                    "{} with the signature of another request: {response:?}",
                     row.code
                 ));
             }
         }
         assert!(wrong.is_empty(), "{} are wrong:\n{}", wrong.len(), wrong.join("\n"));
-        name_server_is_closed(&servers).await;
+        assert_name_server_requires_authentication(&servers).await;
     });
 }
 
 #[test]
-fn a_message_is_judged_by_the_topic_that_it_lies_in() {
-    let servers = closed();
+fn access_to_a_message_is_authorized_by_its_stored_topic() {
+    let servers = secured_cluster();
     on_this_core(async {
         let (admin, broker) = (root(&servers), servers.ports.broker_address());
         for topic in ["mine", "secret"] {
@@ -364,7 +374,10 @@ fn a_message_is_judged_by_the_topic_that_it_lies_in() {
                 topic_name: topic.to_owned(),
                 ..TopicConfig::default()
             };
-            admin.create_topic(&broker, &config).await.expect("root makes topics");
+            admin
+                .create_topic(&broker, &config)
+                .await
+                .expect("root can create topics");
         }
         let rules = [
             ("Topic:mine", Action::Pub),
@@ -372,9 +385,9 @@ fn a_message_is_judged_by_the_topic_that_it_lies_in() {
             ("Topic:mine", Action::Get),
             ("Group:mine", Action::Sub),
         ];
-        let_in(&admin, &broker, "spy", &rules).await;
+        add_user(&admin, &broker, "spy", &rules).await;
         let client = |name: &str| {
-            let client = OwnClient::new(&servers.ports.namesrv_address()).expect("there is a name server");
+            let client = OwnClient::new(&servers.ports.namesrv_address()).expect("the name server address is valid");
             client.sign_as(Credentials::new(name, &format!("{name}-secret")));
             client
         };
@@ -401,9 +414,9 @@ fn a_message_is_judged_by_the_topic_that_it_lies_in() {
                 max_reconsume_times: Some(0),
             };
             let read = spy.ask_any(&broker, RequestCode::VIEW_MESSAGE_BY_ID, &view, Bytes::new());
-            let read = read.await.expect("it answers");
+            let read = read.await.expect("the server responds");
             let copied = spy.ask_any(&broker, RequestCode::CONSUMER_SEND_MSG_BACK, &back, Bytes::new());
-            let copied = copied.await.expect("it answers");
+            let copied = copied.await.expect("the server responds");
             assert_eq!(
                 (passed(&read), passed(&copied)),
                 (expected, expected),
@@ -413,20 +426,20 @@ fn a_message_is_judged_by_the_topic_that_it_lies_in() {
     });
 }
 
-/// The codes of a name server that need a right, as it prints them itself.
+/// The name server's request codes that need a permission, from its own reference output.
 fn name_server_codes() -> Vec<RequestCode> {
     let printed = Command::new(binary("mqnamesrv")).arg("--requests-reference").output();
     let printed = String::from_utf8(printed.expect("mqnamesrv runs").stdout).expect("it prints text");
     let rows = printed.lines().filter_map(|line| {
         let mut cells = line.split('|').map(str::trim).skip(1);
         let code = cells.next()?.parse().ok()?;
-        let right = cells.nth(1)?;
-        (right != "none").then_some(RequestCode(code))
+        let permission = cells.nth(1)?;
+        (permission != "none").then_some(RequestCode(code))
     });
     rows.collect()
 }
 
-async fn name_server_is_closed(servers: &Separate) {
+async fn assert_name_server_requires_authentication(servers: &Separate) {
     let address = servers.ports.namesrv_address();
     let codes = name_server_codes();
     assert!(codes.len() > 20, "{codes:?}");
@@ -436,16 +449,16 @@ async fn name_server_is_closed(servers: &Separate) {
         ("stranger", "root-secret", false),
         ("root", "root-secret", true),
     ] {
-        let client = OwnClient::new(&address).expect("there is a name server");
+        let client = OwnClient::new(&address).expect("the name server address is valid");
         if !name.is_empty() {
             client.sign_as(Credentials::new(name, secret));
         }
         for &code in &codes {
-            let answer = client.ask_any(&address, code, &NoFields, Bytes::new()).await;
-            let answer = answer.expect("it answers");
-            assert_eq!(passed(&answer), expected, "{code} as {name:?}: {answer:?}");
+            let response = client.ask_any(&address, code, &NoFields, Bytes::new()).await;
+            let response = response.expect("the server responds");
+            assert_eq!(passed(&response), expected, "{code} as {name:?}: {response:?}");
         }
     }
-    let info = root(servers).cluster_info().await.expect("root is let in");
+    let info = root(servers).cluster_info().await.expect("root is authorized");
     assert!(to_java_json(&info).len() > 2);
 }

@@ -1,17 +1,17 @@
-//! Unmodified clients of RocketMQ against a running cluster: one test a client, each with all of its scenarios.
+//! Unmodified RocketMQ clients against a running cluster: one test per client, each with all of its scenarios.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use tests::harness::{Client, Cluster, Report};
 
-/// One client at a time: scenarios measure times, and mqadmin takes away the broker's write permission for a moment.
-static TURN: Mutex<()> = Mutex::new(());
+/// Clients run one at a time: scenarios measure times, and mqadmin briefly revokes the broker's write permission.
+static EXCLUSIVE: Mutex<()> = Mutex::new(());
 
-fn turn() -> MutexGuard<'static, ()> {
-    TURN.lock().unwrap_or_else(PoisonError::into_inner)
+fn exclusive() -> MutexGuard<'static, ()> {
+    EXCLUSIVE.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 fn run(client: &Client) -> Report {
-    let _turn = turn();
+    let _guard = exclusive();
     let cluster = Cluster::on_two_cores();
     client.run(&cluster.namesrv())
 }

@@ -1,4 +1,5 @@
-//! The console in a real browser. Who has changed its pages looks at all of them: `cargo test -p tests --test console -- --ignored`. What it answers to programs is in `ringmq/tests/http.rs`.
+//! The console in a real browser. After changing its pages, check all of them with `cargo test -p tests --test console
+//! -- --ignored`. Its HTTP API is tested in `ringmq/tests/http.rs`.
 
 use std::env;
 use std::fs;
@@ -7,25 +8,25 @@ use tests::harness::{Client, FlushMode, PortBlock, Process, Separate, Setup, Up,
 
 const START_LIMIT: Duration = Duration::from_secs(60);
 
-/// `RINGMQ_SHOTS` names a folder for pictures of all pages.
-fn shots() -> Vec<String> {
+/// `RINGMQ_SHOTS` names a directory for screenshots of all pages.
+fn screenshots() -> Vec<String> {
     let folder = env::var("RINGMQ_SHOTS").ok();
     folder
         .map(|folder| vec!["--shots".to_owned(), folder])
         .unwrap_or_default()
 }
 
-fn look(arguments: &[&str], least: usize) {
-    let shots = shots();
+fn browse(arguments: &[&str], least: usize) {
+    let screenshots = screenshots();
     let all: Vec<&str> = arguments
         .iter()
         .copied()
-        .chain(shots.iter().map(String::as_str))
+        .chain(screenshots.iter().map(String::as_str))
         .collect();
     Client::browser().run_with(&all).assert_all_passed(least);
 }
 
-fn look_at_an_open_cluster(more: &[&str], least: usize) {
+fn browse_without_authentication(more: &[&str], least: usize) {
     let port = PortBlock::free().broker;
     let setup = Setup::new(FlushMode::Async)
         .line("metricsExporterType=PROM")
@@ -37,24 +38,24 @@ fn look_at_an_open_cluster(more: &[&str], least: usize) {
     let mut arguments = vec!["--url", &url, "--namesrv", &namesrv];
     arguments.extend(["--broker", &broker, "--mqadmin", &mqadmin]);
     arguments.extend(more);
-    look(&arguments, least);
+    browse(&arguments, least);
 }
 
 #[test]
-fn a_browser_shows_what_there_is_as_text_and_asks_before_it_changes_anything() {
-    look_at_an_open_cluster(&["--brief", "yes"], 2);
+fn the_console_renders_data_as_text_and_confirms_changes() {
+    browse_without_authentication(&["--brief", "yes"], 2);
 }
 
 #[test]
 #[ignore = "takes minutes where there is no graphics card"]
 fn every_page_in_both_languages_on_a_phone_and_a_large_screen() {
-    look_at_an_open_cluster(&[], 4);
+    browse_without_authentication(&[], 4);
 }
 
 #[test]
 #[ignore = "takes minutes where there is no graphics card"]
-fn who_signs_in_sees_a_closed_cluster() {
-    let folder = tempfile::tempdir().expect("a temporary folder");
+fn a_signed_in_user_sees_a_secured_cluster() {
+    let folder = tempfile::tempdir().expect("a temporary directory");
     let (ports, port) = (PortBlock::free(), PortBlock::free().broker);
     let mut command = Up::command(folder.path(), ports);
     command.args(["--secure", "--http-port", &port.to_string()]);
@@ -62,7 +63,8 @@ fn who_signs_in_sees_a_closed_cluster() {
     up.await_line("line that starts with `ready`", START_LIMIT, |line| {
         line.starts_with("ready")
     });
-    let file = fs::read_to_string(folder.path().join("conf/tools.yml")).expect("it has written who may do what");
+    let file =
+        fs::read_to_string(folder.path().join("conf/tools.yml")).expect("`ringmq up` has written the credentials");
     let value = |name: &str| {
         let line = file.lines().find_map(|line| line.strip_prefix(name));
         let value = line
@@ -73,7 +75,7 @@ fn who_signs_in_sees_a_closed_cluster() {
         value.to_owned()
     };
     let url = format!("http://127.0.0.1:{port}");
-    look(
+    browse(
         &[
             "--url",
             &url,

@@ -1,13 +1,9 @@
-//! The disk fills up: a real broker on a small file system of its own. Sends are refused with a code on which clients try another
-//! broker, reads go on, a restart works, sends go on by themselves when there is room again, and what was acknowledged is there.
+//! A real broker on a small file system that fills up. Sends are rejected with a code that makes clients try another
+//! broker, reads continue, a restart works, sends resume when space is freed, and no acknowledged message is lost.
 //!
 //! Needs permission to mount a tmpfs.
 
-#![expect(
-    clippy::unwrap_used,
-    clippy::panic,
-    reason = "a test stops where something is not as it should be"
-)]
+#![expect(clippy::unwrap_used, clippy::panic, reason = "an unexpected error fails the test")]
 
 use bytes::Bytes;
 use client::{Admin, Client, Error, Message, Producer, PullConsumer, PullOptions, PullStatus, RouteQueue};
@@ -45,7 +41,7 @@ impl SmallDisk {
         self.0.path().join("ballast")
     }
 
-    /// Somebody else takes all space that is left.
+    /// Fills the remaining space with another file.
     fn fill(&self) {
         let mut file = std::fs::File::create(self.ballast()).unwrap();
         let block = vec![1; 1 << 20];
@@ -104,7 +100,7 @@ impl Load {
         producer.send_to(&Load::queue(), &message).await.map(drop)
     }
 
-    /// Sends until the broker refuses; gives the numbers that were acknowledged, and the refusal.
+    /// Sends until the broker rejects a message. Returns the acknowledged numbers and the error.
     async fn send_until_refused(&self, from: usize) -> (BTreeSet<u64>, Error) {
         let producer = Producer::new(&self.client(), GROUP);
         let mut acknowledged = BTreeSet::new();
@@ -117,7 +113,7 @@ impl Load {
         panic!("{MESSAGES_MAX} messages of {BODY_SIZE} bytes fit onto a disk of {DISK_SIZE}");
     }
 
-    /// How long it takes until a send is taken again.
+    /// Returns the time until a send is accepted again.
     async fn await_send(&self, number: usize) -> Duration {
         let producer = Producer::new(&self.client(), GROUP);
         let start = Instant::now();
@@ -130,7 +126,7 @@ impl Load {
         }
     }
 
-    /// The numbers of all messages that are there.
+    /// The numbers of all stored messages.
     async fn read_all(&self) -> BTreeSet<u64> {
         let (consumer, queue) = (PullConsumer::new(&self.client(), GROUP), Load::queue());
         let mut numbers = BTreeSet::new();
@@ -160,7 +156,7 @@ fn assert_all_there(load: &Load, acknowledged: &BTreeSet<u64>, when: &str) {
     );
 }
 
-fn assert_says_full(refusal: &Error) {
+fn assert_disk_full_error(refusal: &Error) {
     assert_eq!(refusal.code(), Some(ResponseCode::SERVICE_NOT_AVAILABLE), "{refusal}");
     assert!(refusal.to_string().contains("is full"), "{refusal}");
 }
@@ -187,35 +183,35 @@ fn a_full_disk_refuses_sends_until_there_is_room_and_loses_nothing() {
     let disk = SmallDisk::mount();
     let (mut servers, load) = start(&disk, "cleanFileForciblyEnable=false\n");
     let (mut acknowledged, refusal) = run(load.send_until_refused(0));
-    assert_says_full(&refusal);
+    assert_disk_full_error(&refusal);
     assert!(
         acknowledged.len() > DISK_SIZE / 4 / BODY_SIZE,
         "only {} fitted",
         acknowledged.len()
     );
 
-    // Now not a byte is left for anybody, index files and checkpoints included.
+    // Leaves no space at all, even for index files and checkpoints.
     disk.fill();
     assert_all_there(&load, &acknowledged, "on a full disk");
     servers.kill_broker();
     servers.start_broker();
     assert_all_there(&load, &acknowledged, "after kill -9 on a full disk");
-    // Segments that have their space already may take some more.
+    // Preallocated segments may still accept some messages.
     let (more, refusal) = run(load.send_until_refused(MESSAGES_MAX));
-    assert_says_full(&refusal);
+    assert_disk_full_error(&refusal);
     acknowledged.extend(more);
     assert!(servers.stop_broker(), "a clean stop on a full disk");
     servers.start_broker();
     assert_all_there(&load, &acknowledged, "after a clean stop on a full disk");
     let (more, refusal) = run(load.send_until_refused(2 * MESSAGES_MAX));
-    assert_says_full(&refusal);
+    assert_disk_full_error(&refusal);
     acknowledged.extend(more);
 
     std::fs::remove_file(disk.ballast()).unwrap();
-    // What was free when sends were refused may be too little for a segment: there must be more room than that.
+    // The space that was free when sends were rejected may be less than a segment, so the disk must also grow.
     disk.0.resize(2 * DISK_SIZE);
     let took = run(load.await_send(3 * MESSAGES_MAX));
-    println!("sends went on {took:?} after there was room");
+    println!("sends resumed {took:?} after space was freed");
     acknowledged.insert(3 * MESSAGES_MAX as u64);
     servers.kill_broker();
     servers.start_broker();
@@ -223,14 +219,14 @@ fn a_full_disk_refuses_sends_until_there_is_room_and_loses_nothing() {
 }
 
 #[test]
-fn retention_makes_room_on_a_full_disk_once_it_may() {
+fn forced_cleaning_frees_a_full_disk_once_enabled() {
     let disk = SmallDisk::mount();
     let (servers, load) = start(
         &disk,
         "cleanFileForciblyEnable=false\ndiskSpaceWarningLevelRatio=70\ndiskSpaceCleanForciblyRatio=60\n",
     );
     let (acknowledged, refusal) = run(load.send_until_refused(0));
-    assert_says_full(&refusal);
+    assert_disk_full_error(&refusal);
     let changed = async {
         let client = load.client();
         let change = [("cleanFileForciblyEnable", "true")];
@@ -238,12 +234,12 @@ fn retention_makes_room_on_a_full_disk_once_it_may() {
     };
     run(changed).unwrap();
     let took = run(load.await_send(MESSAGES_MAX));
-    println!("sends went on {took:?} after retention might delete");
+    println!("sends resumed {took:?} after forced cleaning was enabled");
     assert!(
         took < RESUME_LIMIT,
-        "sends went on {took:?} after retention might delete"
+        "sends resumed {took:?} after forced cleaning was enabled"
     );
-    // The oldest went, and the newest did not.
+    // The oldest messages were deleted, and the newest were kept.
     let left = run(load.read_all());
     assert!(
         left.contains(&(MESSAGES_MAX as u64)) && left.len() < acknowledged.len(),
@@ -251,6 +247,9 @@ fn retention_makes_room_on_a_full_disk_once_it_may() {
         left.len()
     );
     let newest: BTreeSet<u64> = acknowledged.iter().rev().take(left.len() / 2).copied().collect();
-    assert!(left.is_superset(&newest), "newer messages went before older ones");
+    assert!(
+        left.is_superset(&newest),
+        "newer messages were deleted before older ones"
+    );
     drop(servers);
 }

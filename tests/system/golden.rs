@@ -1,4 +1,4 @@
-//! Apache's own classes read what our types write: `tests/golden/README.md` tells how.
+//! Apache's classes decode the bytes that RingMQ encodes; see `tests/golden/README.md`.
 
 use std::process::Command;
 use std::time::Duration;
@@ -6,12 +6,12 @@ use tests::harness::{Process, build_maven, workspace};
 
 /// A build of one small example, or a JVM's start, on a busy machine.
 const LIMIT: Duration = Duration::from_secs(300);
-/// Headers in two forms, bodies, records, batch, ids: fewer checks mean that some were not reached.
+/// Covers both header formats, bodies, records, batches and IDs. A lower count means that checks were skipped.
 const CHECKS_MIN: u32 = 300;
 
 #[test]
-fn apaches_classes_read_what_ours_write() {
-    let ours = tempfile::tempdir().expect("a temporary folder");
+fn apaches_classes_decode_our_encodings() {
+    let ours = tempfile::tempdir().expect("a temporary directory");
     let mut cargo = Command::new(env!("CARGO"));
     cargo
         .current_dir(workspace())
@@ -28,7 +28,7 @@ fn apaches_classes_read_what_ours_write() {
     let (status, lines) = Process::start("golden_out", &mut cargo).finish(LIMIT);
     assert!(
         status.success(),
-        "golden_out ended with {status}:\n{}",
+        "golden_out exited with {status}:\n{}",
         lines.join("\n")
     );
 

@@ -1,4 +1,4 @@
-//! RocketMQ's gRPC clients of 5.x, unmodified, against the service in front of a broker.
+//! RocketMQ's unmodified 5.x gRPC clients against a proxy and a broker.
 
 use std::process::Command;
 use tests::harness::{Client, FlushMode, PortBlock, Proxy, Separate, Setup, binary, grpc_topics};
@@ -9,8 +9,8 @@ fn mqadmin(ports: PortBlock, command: &str) {
         .args(["-n", &ports.namesrv_address(), "-c", "DefaultCluster"])
         .output()
         .expect("mqadmin runs");
-    let said = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success(), "mqadmin {command}: {said}");
+    let printed = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success(), "mqadmin {command}: {printed}");
 }
 
 /// A cluster with the topics of the scenarios, and a proxy in front of it.
@@ -36,7 +36,7 @@ fn grpc_clients_for_java_python_node_and_rust() {
 }
 
 #[test]
-fn bad_input_is_refused_by_what_is_wrong_with_it_and_harms_nobody_else() {
+fn bad_input_is_rejected_with_its_reason_and_affects_no_other_client() {
     let (_servers, proxy) = served();
     let arguments = ["--endpoints", proxy.endpoints.as_str(), "--prefix", "grpc"];
     Client::python_grpc_script("bad_input.py")
@@ -44,9 +44,9 @@ fn bad_input_is_refused_by_what_is_wrong_with_it_and_harms_nobody_else() {
         .assert_all_passed(5);
 }
 
-/// Producers and consumers of the remoting protocol, who take the proxy for name server and broker.
+/// Remoting producers and consumers that use the proxy as both name server and broker.
 #[test]
-fn java_clients_of_the_remoting_protocol_by_the_proxy() {
+fn java_remoting_clients_work_through_the_proxy() {
     let servers = Separate::on_two_cores(FlushMode::Async);
     let proxy = Proxy::start(servers.ports);
     for (scenarios, least) in [
@@ -58,7 +58,7 @@ fn java_clients_of_the_remoting_protocol_by_the_proxy() {
     ] {
         let client = Client::java_scenarios(scenarios, "JSON").property("ringmq.proxy", &proxy.remoting);
         let mut report = client.run(&servers.ports.namesrv_address());
-        // They go to the port two below their broker's, which only brokers have.
+        // These scenarios use the VIP port, which only brokers have.
         report.failed.retain(|failed| !failed.contains("_vip_channel"));
         report.assert_all_passed(least);
     }

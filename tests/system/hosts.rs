@@ -12,12 +12,12 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 use tempfile::TempDir;
 use tests::harness::{FlushMode, PortBlock, Process, Separate, Setup, binary, boot, write};
-use tests::load::{Load, Options, check, on_a_loop, read_back};
+use tests::load::{Load, Options, check, read_back, run_on_loop};
 
 const LIMIT: Duration = Duration::from_secs(60);
 
-/// Executes its arguments under a seccomp filter that imitates Linux 4.18 without IPv6 in a strict sandbox: ENOSYS for every
-/// system call added since (424 and up) and for the optional older ones, and EAFNOSUPPORT for IPv6 sockets.
+/// Executes its arguments under a seccomp filter that imitates Linux 4.18 without IPv6 in a strict sandbox: ENOSYS for
+/// every system call added since (424 and up) and for the optional older ones, and EAFNOSUPPORT for IPv6 sockets.
 const OLD_KERNEL: &str = r#"
 import ctypes, errno, os, platform, socket, struct, sys
 # socket, statx, preadv2, sync_file_range, fallocate
@@ -101,7 +101,7 @@ impl Host {
     }
 
     fn admin<T>(&self, work: impl AsyncFnOnce(Admin) -> T) -> T {
-        on_a_loop(async { work(Admin::new(&Client::new(&self.ports.namesrv_address()).unwrap())).await })
+        run_on_loop(async { work(Admin::new(&Client::new(&self.ports.namesrv_address()).unwrap())).await })
     }
 
     fn update_broker(&self, key: &str, value: &str) {

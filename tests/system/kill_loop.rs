@@ -1,8 +1,9 @@
-//! The broker is ended again and again while clients send: what was acknowledged is there, once, whole and in order.
+//! The broker is repeatedly killed or stopped while clients send. Every acknowledged message must be stored once,
+//! intact and in order.
 //!
-//! A Java client sends from eight threads, each message once, and records every acknowledgement; the queue checker judges. Between two ends of the
-//! broker at least `ACKS_BETWEEN` messages are acknowledged, so that each end hits a broker at work. Then everything is read
-//! back. `faults/kill.rs` does the same at size.
+//! A Java client sends from eight threads without retries, and records every acknowledgement for the checker. At least
+//! `ACKS_BETWEEN` messages are acknowledged between two kills, so each kill hits a busy broker. Then all messages are
+//! read back. `faults/kill.rs` does the same on a larger scale.
 
 use checker::Report;
 use std::time::{Duration, Instant};
@@ -17,7 +18,7 @@ enum End {
     Terminate,
 }
 
-/// Returns what the checker says and the longest time from start to `boot success`.
+/// Returns the checker's report and the longest time from start to `boot success`.
 fn broken_broker(flush: FlushMode, end: End, ends: u64, seed: u64) -> (Report, Duration) {
     let mut waits = Waits::new(seed);
     let mut servers = Separate::on_two_cores(flush);
@@ -28,7 +29,7 @@ fn broken_broker(flush: FlushMode, end: End, ends: u64, seed: u64) -> (Report, D
         std::thread::sleep(waits.wait(WAIT_MAX));
         match end {
             End::Kill => servers.kill_broker(),
-            End::Terminate => assert!(servers.stop_broker(), "the broker ends cleanly"),
+            End::Terminate => assert!(servers.stop_broker(), "the broker exits cleanly"),
         }
         let start = Instant::now();
         servers.start_broker();

@@ -1,11 +1,12 @@
-//! Metrics where they end up: at an OpenTelemetry collector, in the log, and in Prometheus, with the board and the rules that come with the package.
+//! Metrics export to an OpenTelemetry collector, to the log, and to Prometheus with the packaged dashboard and alert
+//! rules.
 
 use std::fs;
 use std::process::Command;
 use std::time::Duration;
 use tests::harness::{Client, FlushMode, PortBlock, Process, Separate, Setup, binary, boot, workspace, write};
 
-/// Three messages, so that there is something to tell.
+/// Sends three messages, so that the metrics are not empty.
 fn send(servers: &Separate) {
     for body in ["one", "two", "three"] {
         let output = Command::new(binary("mqadmin"))
@@ -13,8 +14,8 @@ fn send(servers: &Separate) {
             .args(["-n", &servers.ports.namesrv_address()])
             .output()
             .expect("mqadmin runs");
-        let said = String::from_utf8_lossy(&output.stderr);
-        assert!(output.status.success(), "{said}");
+        let printed = String::from_utf8_lossy(&output.stderr);
+        assert!(output.status.success(), "{printed}");
     }
 }
 
@@ -28,9 +29,9 @@ fn exporting(target: &str) -> Setup {
         .line("metricsLabel=zone:a")
 }
 
-/// The collector begins after the broker: what it was not there for comes with the next round.
+/// The collector starts after the broker, and receives the earlier counts with the next export.
 #[test]
-fn a_collector_is_sent_what_was_counted() {
+fn a_collector_receives_the_metrics() {
     let port = PortBlock::free().broker.to_string();
     let servers = Separate::with(&exporting(&format!("http://127.0.0.1:{port}")));
     send(&servers);
@@ -41,9 +42,9 @@ fn a_collector_is_sent_what_was_counted() {
 }
 
 #[test]
-fn a_collector_with_tls_is_believed_by_this_machines_certificates() {
+fn a_tls_collector_is_verified_with_the_system_certificates() {
     skip::unless_installed("openssl");
-    let folder = tempfile::tempdir().expect("a temporary folder");
+    let folder = tempfile::tempdir().expect("a temporary directory");
     let pem = folder.path().join("collector.pem").display().to_string();
     let made = Command::new("openssl")
         .args([
@@ -68,7 +69,7 @@ fn a_collector_with_tls_is_believed_by_this_machines_certificates() {
         .expect("openssl runs");
     assert!(made.status.success(), "{}", String::from_utf8_lossy(&made.stderr));
     let both = [&pem, &format!("{pem}.certificate")].map(|path| std::fs::read(path).expect("openssl has written it"));
-    std::fs::write(&pem, both.concat()).expect("the folder is writable");
+    std::fs::write(&pem, both.concat()).expect("the directory is writable");
 
     let port = PortBlock::free().broker.to_string();
     let setup = exporting(&format!("127.0.0.1:{port}")).variable("SSL_CERT_FILE", &format!("{pem}.certificate"));
@@ -94,9 +95,9 @@ fn the_log_has_a_line_for_each_series() {
     servers.broker().await_line("line of three messages", limit, stored);
 }
 
-/// A master under load with a slave, and a real Prometheus that asks it, by the files of the package.
+/// A master under load with a slave, scraped by a real Prometheus that uses the packaged configuration.
 #[test]
-fn every_panel_of_the_board_has_data_and_the_rules_give_alerts() {
+fn every_dashboard_panel_has_data_and_the_alert_rules_fire() {
     skip::unless_installed("promtool");
     let (other, port) = (PortBlock::free(), PortBlock::free().broker.to_string());
     let setup = Setup::new(FlushMode::Async)
@@ -105,7 +106,7 @@ fn every_panel_of_the_board_has_data_and_the_rules_give_alerts() {
     let servers = Separate::with(&setup);
     let (namesrv, broker) = (servers.ports.namesrv_address(), servers.ports.broker_address());
 
-    let folder = tempfile::tempdir().expect("a temporary folder");
+    let folder = tempfile::tempdir().expect("a temporary directory");
     let master = fs::read_to_string(servers.conf_file()).expect("the master has a configuration");
     let name = master
         .lines()
@@ -144,10 +145,10 @@ fn every_panel_of_the_board_has_data_and_the_rules_give_alerts() {
     let shipped = workspace().join("xtask/src/dist/files/monitoring");
     let file = |name: &str| fs::read_to_string(shipped.join(name)).expect("the package has it");
     write(folder.path(), "alerts.yml", &file("alerts.yml"));
-    let asks = file("prometheus.yml")
+    let scrape_config = file("prometheus.yml")
         .replace("5557", &port)
         .replace("15s", "1s\n  evaluation_interval: 1s");
-    let conf = write(folder.path(), "prometheus.yml", &asks);
+    let conf = write(folder.path(), "prometheus.yml", &scrape_config);
     let checked = Command::new("promtool")
         .args(["check", "config"])
         .arg(&conf)
@@ -162,17 +163,17 @@ fn every_panel_of_the_board_has_data_and_the_rules_give_alerts() {
             .arg(format!("--storage.tsdb.path={}", folder.path().join("data").display()))
             .arg(format!("--web.listen-address={address}")),
     );
-    prometheus.await_line("word that it is ready", Duration::from_secs(60), |line| {
+    prometheus.await_line("the ready line", Duration::from_secs(60), |line| {
         line.contains("ready to receive web requests")
     });
 
-    let board = shipped.join("grafana.json").display().to_string();
+    let dashboard = shipped.join("grafana.json").display().to_string();
     let (prometheus, console) = (format!("http://{address}"), format!("http://127.0.0.1:{port}"));
     let arguments = [
         "--prometheus",
         &prometheus,
         "--board",
-        &board,
+        &dashboard,
         "--broker",
         &broker,
         "--console",

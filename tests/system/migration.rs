@@ -4,27 +4,27 @@ use std::path::PathBuf;
 use std::process::Command;
 use std::time::{Duration, Instant};
 use tests::harness::{
-    Client, JavaLoad, PortBlock, Process, apache_jars, apache_server, assert_nothing_lost, binary, boot, figure, write,
+    Client, JavaLoad, PortBlock, Process, apache_jars, apache_server, assert_nothing_lost, binary, boot, counter, write,
 };
 
 const LIMIT: Duration = Duration::from_secs(120);
-/// Acknowledged before the slave comes, while it copies, and after it has taken over.
+/// Messages acknowledged in each phase: before the slave starts, while it replicates, and after it has taken over.
 const ACKS: u64 = 1000;
 
-/// An Apache name server and master, and room for a broker of ours with the same name.
+/// An Apache name server and master, and ports for a RingMQ broker with the same name.
 struct Machines {
     dir: tempfile::TempDir,
     jars: PathBuf,
     ports: PortBlock,
     own: PortBlock,
-    /// Ends with the value.
+    /// Stopped on drop.
     _namesrv: Process,
 }
 
 impl Machines {
     fn start() -> Machines {
         let jars = apache_jars();
-        let dir = tempfile::tempdir().expect("a temporary folder");
+        let dir = tempfile::tempdir().expect("a temporary directory");
         let (ports, own) = (PortBlock::free(), PortBlock::free());
         let conf = format!("listenPort={}\nbindAddress=127.0.0.1\n", ports.namesrv);
         let file = write(dir.path(), "namesrv.conf", &conf);
@@ -48,7 +48,7 @@ impl Machines {
         self.dir.path().join(name)
     }
 
-    /// Runs mqstore on two stores, and gives what it has printed.
+    /// Runs mqstore on two stores and returns its output.
     fn mqstore(&self, command: &str, from: &str, to: &str, more: &[&str]) -> String {
         let mut mqstore = Command::new(binary("mqstore"));
         mqstore
@@ -76,7 +76,7 @@ impl Machines {
 
     /// Apache's master on the store of this name.
     fn apache_master(&self, name: &str) -> Process {
-        // Small files, so that the copy crosses the end of some.
+        // Small files make replication cross file boundaries.
         let more = format!(
             "storePathCommitLog={}\nmappedFileSizeCommitLog=1048576\n",
             self.store(name).join("commitlog").display()
@@ -99,32 +99,32 @@ impl Machines {
 
 #[test]
 #[ignore = "long: runs Apache's servers"]
-fn a_broker_takes_the_place_of_an_apache_master_under_load_and_nothing_is_lost() {
+fn a_broker_replaces_an_apache_master_under_load_without_loss() {
     let machines = Machines::start();
     let apache = machines.apache_master("apache");
     let mut load = JavaLoad::start(&machines.namesrv(), "it_migration");
-    // An application with producers that try again and a push consumer, which are not told of anything.
+    // An application with retrying producers and a push consumer, unaware of the migration.
     let mut application =
         Client::scene("it_application").start_with(&["--namesrv", &machines.namesrv(), "--gap", "20"]);
     application.await_line("start of the senders", LIMIT, |line| line == "STARTED");
     load.await_more(ACKS);
     let mut slave = machines.ours("SLAVE", 1);
-    slave.await_line("the copy to have caught up", LIMIT, |line| {
+    slave.await_line("the slave to catch up", LIMIT, |line| {
         line.contains("is here up to where it ended when the copy began")
     });
     load.await_more(ACKS);
-    // A kill in the middle of the copy: it goes on where it was.
+    // After a kill, replication resumes at the same position.
     slave.kill();
     load.await_more(ACKS);
     let mut slave = machines.ours("SLAVE", 1);
-    slave.await_line("the copy to have caught up", LIMIT, |line| {
+    slave.await_line("the slave to catch up", LIMIT, |line| {
         line.contains("is here up to where it ended when the copy began")
     });
     load.await_more(ACKS);
     let stopping = Instant::now();
     let (_status, _lines) = apache.stop(LIMIT);
     let stopped = Instant::now();
-    slave.await_line("the master's end to be seen", LIMIT, |line| {
+    slave.await_line("the slave to detect the master's exit", LIMIT, |line| {
         line.contains("not copying the Apache master")
     });
     let (status, lines) = slave.stop(LIMIT);
@@ -141,18 +141,18 @@ fn a_broker_takes_the_place_of_an_apache_master_under_load_and_nothing_is_lost()
         taken - ready,
     );
     assert_nothing_lost(&result, 5 * ACKS, 0);
-    application.say("stop");
+    application.write_line("stop");
     let line = application.await_line("RESULT", LIMIT, |line| line.starts_with("RESULT "));
     println!("the application: {line}");
     assert!(
-        figure(&line, "acknowledged") > 0 && figure(&line, "missing") == 0,
+        counter(&line, "acknowledged") > 0 && counter(&line, "missing") == 0,
         "{line}"
     );
-    assert_eq!(figure(&line, "back"), 0, "offsets were turned back: {line}");
+    assert_eq!(counter(&line, "back"), 0, "offsets moved backward: {line}");
     drop(master);
 }
 
-/// Runs the client of messages of every kind; its line of counts.
+/// Runs the client that uses every message type, and returns its result line.
 fn moving(mode: &str, namesrv: &str) -> String {
     let mut client = Client::moving(mode).start(namesrv);
     let wanted = if mode == "write" { "WRITTEN" } else { "RESULT " };
@@ -161,7 +161,7 @@ fn moving(mode: &str, namesrv: &str) -> String {
 
 #[test]
 #[ignore = "long: runs Apache's servers"]
-fn an_imported_store_is_consumed_from_where_it_stood_and_apache_starts_on_its_export() {
+fn an_imported_store_keeps_its_offsets_and_apache_starts_on_its_export() {
     let machines = Machines::start();
     let apache = machines.apache_master("apache");
     moving("write", &machines.namesrv());
@@ -184,7 +184,7 @@ fn an_imported_store_is_consumed_from_where_it_stood_and_apache_starts_on_its_ex
         ("by_key", 1),
         ("normal", 400),
     ] {
-        assert_eq!(figure(&result, what), count, "{what}: {result}");
+        assert_eq!(counter(&result, what), count, "{what}: {result}");
     }
     let (status, lines) = ours.stop(LIMIT);
     assert!(status.success(), "{status}:\n{}", lines.join("\n"));
@@ -201,10 +201,10 @@ fn an_imported_store_is_consumed_from_where_it_stood_and_apache_starts_on_its_ex
         ("transactions", 10),
         ("delayed", 10),
         ("next", 100),
-        // The one more.
+        // The additional message.
         ("lag", 1),
     ] {
-        assert_eq!(figure(&result, what), count, "{what}: {result}");
+        assert_eq!(counter(&result, what), count, "{what}: {result}");
     }
     drop(back);
 }

@@ -1,4 +1,5 @@
-//! Our mqadmin against a running broker: the rows by which the published one is judged, and those of what it has not.
+//! RingMQ's mqadmin against a running broker: the test cases for Apache's mqadmin, and those for the additional
+//! commands.
 
 use bytes::Bytes;
 use client::{Admin, Client, Message, Producer, PullConsumer};
@@ -23,12 +24,12 @@ use std::rc::Rc;
 use std::sync::mpsc::{Receiver, Sender, TryRecvError, channel};
 use std::thread;
 use std::time::{Duration, Instant};
-use tests::harness::{Cluster, Values, admin_rows, binary, judge, workspace};
+use tests::harness::{Cluster, Values, admin_rows, binary, run_row, workspace};
 
 const BODIES: usize = 8;
 const QUEUES: i32 = 4;
 
-/// Answers for a push consumer: what it says of itself, and that it has handled a message it is given.
+/// Imitates a push consumer: returns its running info, and reports success for a directly consumed message.
 #[derive(Default)]
 struct Consumer {
     info: RefCell<Bytes>,
@@ -50,21 +51,21 @@ impl Handler for Consumer {
         let size = body.len();
         let write = |out: &mut bytes::BytesMut| {
             let header = HeaderWriter::response(out, request.serialize(), code, request.opaque());
-            header.finish(size).expect("a short answer fits a frame");
+            header.finish(size).expect("a short response fits in a frame");
         };
         connection.reply_parts(write, [body]);
     }
 }
 
-/// A topic of 4 queues with 8 messages, an online consumer group that has consumed them, and an online producer; they stay until
-/// `stop` is dropped.
+/// A topic of 4 queues with 8 messages, an online consumer group that has consumed them, and an online producer; they
+/// stay until `stop` is dropped.
 async fn prepare(namesrv: String, ready: Sender<Values>, stop: Receiver<()>) {
     let handler = Rc::new(Consumer::default());
-    let consumer =
-        Client::with_handler(&namesrv, Rc::clone(&handler) as Rc<dyn Handler>).expect("a name server is given");
-    let producer = Client::new(&namesrv).expect("a name server is given");
+    let consumer = Client::with_handler(&namesrv, Rc::clone(&handler) as Rc<dyn Handler>)
+        .expect("the name server address is valid");
+    let producer = Client::new(&namesrv).expect("the name server address is valid");
     let admin = Admin::new(&producer);
-    let info = admin.cluster_info().await.expect("the name server answers");
+    let info = admin.cluster_info().await.expect("the name server responds");
     let data = info.broker_addr_table.values().next().expect("a broker is registered");
     let broker = data.broker_addrs[&0].clone();
     let (topic, group, trace_topic) = ("AdminOrders", "AdminGroup", "AdminTraces");
@@ -75,7 +76,10 @@ async fn prepare(namesrv: String, ready: Sender<Values>, stop: Receiver<()>) {
             write_queue_nums: queues,
             ..TopicConfig::default()
         };
-        admin.create_topic(&broker, &config).await.expect("a topic can be made");
+        admin
+            .create_topic(&broker, &config)
+            .await
+            .expect("a topic can be created");
     }
     let reader = PullConsumer::new(&consumer, group);
     let sender = Producer::new(&producer, "AdminProducer");
@@ -114,11 +118,11 @@ async fn prepare(namesrv: String, ready: Sender<Values>, stop: Receiver<()>) {
     consumer
         .heartbeat(&broker, &[], &consumers)
         .await
-        .expect("a consumer may come");
+        .expect("the consumer's heartbeat succeeds");
     producer
         .heartbeat(&broker, &["AdminProducer".to_owned()], &[])
         .await
-        .expect("a producer may come");
+        .expect("the producer's heartbeat succeeds");
     let mut last = None;
     for (number, queue) in queues.iter().cycle().take(BODIES).enumerate() {
         let message = Message::new(topic, format!("body{number}"))
@@ -164,27 +168,27 @@ async fn prepare(namesrv: String, ready: Sender<Values>, stop: Receiver<()>) {
     ];
     let values = values.map(|(name, value)| (name.to_owned(), value));
     ready.send(values.into()).expect("the test waits for it");
-    let mut told = Instant::now();
+    let mut last_heartbeat = Instant::now();
     while stop.try_recv() == Err(TryRecvError::Empty) {
-        if told.elapsed() > Duration::from_secs(10) {
-            told = Instant::now();
+        if last_heartbeat.elapsed() > Duration::from_secs(10) {
+            last_heartbeat = Instant::now();
             consumer
                 .heartbeat(&broker, &[], &consumers)
                 .await
-                .expect("a consumer may stay");
+                .expect("the consumer's heartbeat succeeds");
         }
         runtime::sleep(Duration::from_millis(20)).await;
     }
 }
 
-/// Runs `work` while the prepared clients are there.
+/// Runs `work` while the prepared clients are online.
 fn with_clients(namesrv: &str, work: impl FnOnce(Values)) {
     let (ready, values) = channel();
     let (alive, stop) = channel();
     let namesrv = namesrv.to_owned();
     let clients = thread::spawn(move || {
         let no_files = IoPath::Blocking(Refusal::Configured);
-        runtime::core::run_here(&no_files, prepare(namesrv, ready, stop)).expect("an event loop can be made");
+        runtime::core::run_here(&no_files, prepare(namesrv, ready, stop)).expect("an event loop can be created");
     });
     work(
         values
@@ -198,7 +202,7 @@ fn with_clients(namesrv: &str, work: impl FnOnce(Values)) {
 #[test]
 fn our_mqadmin_passes_the_rows_of_the_published_one_and_its_own() {
     let cluster = Cluster::for_clients();
-    let directory = tempfile::tempdir().expect("a temporary folder can be made");
+    let directory = tempfile::tempdir().expect("a temporary directory");
     let write =
         |name: &str, text: &str| std::fs::write(directory.path().join(name), text).expect("a file can be written");
     write(
@@ -213,7 +217,7 @@ fn our_mqadmin_passes_the_rows_of_the_published_one_and_its_own() {
         let failed: Vec<String> = rows
             .iter()
             .filter_map(|row| {
-                judge(row, &mqadmin, directory.path(), &mut values)
+                run_row(row, &mqadmin, directory.path(), &mut values)
                     .err()
                     .map(|reason| format!("{}: {reason}", row.name))
             })
@@ -227,11 +231,11 @@ fn our_mqadmin_passes_the_rows_of_the_published_one_and_its_own() {
         );
     });
     println!("{} rows passed", rows.len());
-    every_command_that_works_is_in_a_row(&table);
+    assert_every_command_is_covered(&table);
 }
 
-/// A command that no row runs is a command that may not work.
-fn every_command_that_works_is_in_a_row(table: &Path) {
+/// Asserts that the table covers every supported command.
+fn assert_every_command_is_covered(table: &Path) {
     let text = std::fs::read_to_string(table).expect("the table can be read");
     let run: BTreeSet<&str> = text
         .lines()
@@ -256,7 +260,7 @@ fn every_command_that_works_is_in_a_row(table: &Path) {
 }
 
 #[test]
-fn the_table_in_the_documentation_is_what_mqadmin_says() {
+fn the_documented_command_table_matches_mqadmin() {
     let output = Command::new(binary("mqadmin"))
         .args(["commands", "--markdown"])
         .output()
@@ -266,6 +270,6 @@ fn the_table_in_the_documentation_is_what_mqadmin_says() {
         .expect("docs/reference/mqadmin.md can be read");
     assert!(
         page.contains(table.trim_end()),
-        "docs/reference/mqadmin.md has another table than `mqadmin commands --markdown`: put that into it"
+        "the table in docs/reference/mqadmin.md is out of date; replace it with the output of `mqadmin commands --markdown`"
     );
 }

@@ -1,7 +1,8 @@
-//! The Debian package, installed by dpkg and run as its systemd units specify: as its own user, with a read-only /etc and /usr,
-//! and with 1,024 descriptors.
+//! The Debian package, installed by dpkg and run as its systemd units specify: as its own user, with a read-only /etc
+//! and /usr, and with 1,024 descriptors.
 //!
-//! Everything happens in private mount and network namespaces, on overlays, so the machine's files and users do not change.
+//! Everything happens in private mount and network namespaces, on overlays, so the machine's files and users do not
+//! change.
 #![expect(clippy::unwrap_used, reason = "an unexpected error fails the test")]
 
 use std::fs;
@@ -13,7 +14,8 @@ use tests::harness::{Process, binary, boot};
 const LIMIT: Duration = Duration::from_secs(300);
 const OPEN_FILES: usize = 1024;
 
-/// Arguments: a scratch directory and the package. A private /run hides the machine's systemd from the maintainer scripts.
+/// Arguments: a scratch directory and the package. A private /run hides the machine's systemd from the maintainer
+/// scripts.
 const INSTALL: &str = r#"
 set -e
 mount -t tmpfs tmpfs /run

@@ -1,10 +1,10 @@
-//! The broker is killed again and again while consumers pop and acknowledge: every message that was acknowledged to its sender is consumed, and
-//! none comes again after its consumer has been told that it is done.
+//! The broker is repeatedly killed while consumers pop and ack. Every acknowledged send must be consumed, and no
+//! message may be redelivered after its ack succeeded.
 //!
-//! Consumers never fail: they repeat an acknowledgement until it is answered. So a message comes twice only if a kill took the answer to its
-//! first pop along, or the record of it. `RINGMQ_TEST_KILLS=150` does it at size.
+//! Consumers never fail, and retry each ack until it succeeds. A message is therefore delivered twice only if a kill
+//! lost the response to its first pop, or the record of that pop. Set `RINGMQ_TEST_KILLS=150` for a long run.
 
-#![expect(clippy::print_stdout, reason = "the figures are what it is run for")]
+#![expect(clippy::print_stdout, reason = "the test reports its measurements")]
 
 use checker::MessageId;
 use checker::body::decode;
@@ -14,17 +14,17 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 use tests::harness::{FlushMode, Separate, Waits, seed, setting};
-use tests::load::{Load, Options, on_a_loop};
+use tests::load::{Load, Options, run_on_loop};
 
 const TOPIC: &str = "it_pop_kills";
 const GROUP: &str = "it_pop_kills_group";
 const CONSUMERS: u32 = 8;
-/// What a consumer that a kill has robbed of an answer waits for.
+/// The delay before redelivery if a kill loses a pop response.
 const INVISIBLE: Duration = Duration::from_secs(5);
 const DONE_BETWEEN: u64 = 200;
 const LIMIT: Duration = Duration::from_secs(60);
 
-/// What became of one message. Times are milliseconds of the wall clock, which broker and consumers share.
+/// The deliveries and the ack of one message. Times are wall-clock milliseconds, which the broker and consumers share.
 #[derive(Debug, Default)]
 struct Fate {
     popped_ms: Vec<i64>,
@@ -40,7 +40,7 @@ struct Consumers {
 
 impl Consumers {
     fn note(&self, message: MessageId, change: impl FnOnce(&mut Fate)) {
-        let mut fates = self.fates.lock().expect("no consumer panics with it");
+        let mut fates = self.fates.lock().expect("no consumer panics while holding the lock");
         change(fates.entry(message).or_default());
     }
 
@@ -71,7 +71,7 @@ async fn consume(client: Client, consumers: Arc<Consumers>) {
     while !consumers.stop.load(Ordering::Relaxed) {
         match consumer.pop(&any_queue, &options).await {
             Ok(popped) => {
-                let identify = |popped: &Popped| decode(&popped.message.body).expect("a whole body").id;
+                let identify = |popped: &Popped| decode(&popped.message.body).expect("the body is intact").id;
                 for popped in &popped {
                     let popped_ms = popped.receipt.pop_time;
                     consumers.note(identify(popped), |fate| fate.popped_ms.push(popped_ms));
@@ -88,11 +88,11 @@ async fn consume(client: Client, consumers: Arc<Consumers>) {
     }
 }
 
-/// Says that a message is done until the broker has heard it.
+/// Retries an ack until it succeeds.
 async fn acknowledge(consumer: &PopConsumer, popped: &Popped) {
     let begin = Instant::now();
     while let Err(error) = consumer.acknowledge(popped).await {
-        assert!(begin.elapsed() < LIMIT, "an acknowledgement is not taken: {error}");
+        assert!(begin.elapsed() < LIMIT, "the ack keeps failing: {error}");
         runtime::sleep(Duration::from_millis(20)).await;
     }
 }
@@ -111,8 +111,8 @@ fn kills_under_pop_load(flush: FlushMode) {
     let name_server = servers.ports.namesrv_address();
     let of_thread = Arc::clone(&consumers);
     let thread = std::thread::spawn(move || {
-        on_a_loop(async move {
-            let client = Client::new(&name_server).expect("a name server is given");
+        run_on_loop(async move {
+            let client = Client::new(&name_server).expect("the name server address is valid");
             let tasks: Vec<_> = (0..CONSUMERS)
                 .map(|_consumer| runtime::spawn(consume(client.clone(), Arc::clone(&of_thread))))
                 .collect();
@@ -132,11 +132,14 @@ fn kills_under_pop_load(flush: FlushMode) {
     consumers.await_more(DONE_BETWEEN);
     let history = load.stop();
     let missing = || {
-        let fates = consumers.fates.lock().expect("no consumer panics with it");
+        let fates = consumers
+            .fates
+            .lock()
+            .expect("no consumer panics while holding the lock");
         let is_done = |message: &MessageId| fates.get(message).is_some_and(|fate| fate.done_ms.is_some());
-        let acknowledged = history.acknowledged(None).map(|answer| MessageId {
-            producer: answer.sender,
-            sequence: answer.number.into(),
+        let acknowledged = history.acknowledged(None).map(|response| MessageId {
+            producer: response.sender,
+            sequence: response.number.into(),
         });
         acknowledged.filter(|message| !is_done(message)).count()
     };
@@ -149,22 +152,24 @@ fn kills_under_pop_load(flush: FlushMode) {
         );
         std::thread::sleep(Duration::from_millis(50));
     }
-    // What would come again has time to.
+    // Leaves time for any redelivery.
     std::thread::sleep(INVISIBLE + Duration::from_secs(1));
     consumers.stop.store(true, Ordering::Relaxed);
-    thread.join().expect("the consumers end well");
+    thread.join().expect("the consumers do not panic");
     let fates = consumers.fates.lock().expect("the consumers have ended");
     let (mut twice, mut wrong) = (0, Vec::new());
     for (message, fate) in fates.iter() {
         let done_ms = fate.done_ms.unwrap_or(i64::MAX);
         if fate.popped_ms.iter().any(|&popped_ms| popped_ms > done_ms) {
-            wrong.push(format!("{message:?} came again after it was done: {fate:?}"));
+            wrong.push(format!("{message:?} was redelivered after its ack: {fate:?}"));
         }
         for pair in fate.popped_ms.windows(2) {
             twice += 1;
             let (first, second) = (pair[0].min(pair[1]), pair[0].max(pair[1]));
             if !killed_ms.iter().any(|&killed| (first..=second).contains(&killed)) {
-                wrong.push(format!("{message:?} came twice without a kill between: {fate:?}"));
+                wrong.push(format!(
+                    "{message:?} was delivered twice without a kill in between: {fate:?}"
+                ));
             }
         }
     }
@@ -180,11 +185,11 @@ fn kills_under_pop_load(flush: FlushMode) {
 }
 
 #[test]
-fn kill_9_under_pop_load_loses_nothing_and_brings_nothing_back_that_was_done() {
+fn kill_9_in_async_flush_loses_nothing_and_redelivers_no_acked_message() {
     kills_under_pop_load(FlushMode::Async);
 }
 
 #[test]
-fn the_same_in_sync_flush() {
+fn kill_9_in_sync_flush_loses_nothing_and_redelivers_no_acked_message() {
     kills_under_pop_load(FlushMode::Sync);
 }

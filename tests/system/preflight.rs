@@ -1,5 +1,5 @@
-//! Broken configurations, each taken from a real report: refused or reported before anything starts, with file, line, key,
-//! value and fix. The control runs Apache's broker with the same files.
+//! Broken configurations, each taken from a real report: refused or reported before anything starts, with file, line,
+//! key, value and fix. The control runs Apache's broker with the same files.
 
 use std::collections::BTreeMap;
 use std::process::{Command, Stdio};
@@ -21,7 +21,7 @@ fn verify(staged: &Staged) -> Result<(), String> {
     let files = staged.files();
     let files: Vec<&str> = files
         .iter()
-        .map(|file| file.to_str().expect("a path of a test"))
+        .map(|file| file.to_str().expect("test paths are UTF-8"))
         .collect();
     let mut command = match files.as_slice() {
         [one] => staged.command(&binary("mqbroker"), &["--check", "-c", one]),
@@ -30,7 +30,7 @@ fn verify(staged: &Staged) -> Result<(), String> {
     let output = command
         .output()
         .unwrap_or_else(|e| panic!("cannot run {command:?}: {e}"));
-    let line = staged.judge(&String::from_utf8_lossy(&[output.stdout, output.stderr].concat()))?;
+    let line = staged.verify(&String::from_utf8_lossy(&[output.stdout, output.stderr].concat()))?;
     if (output.status.code() == Some(253)) == line.starts_with("stop: ") {
         Ok(())
     } else {
@@ -53,7 +53,7 @@ fn verify_cases(at_least: usize, wanted: impl Fn(&Case) -> bool) {
 }
 
 #[test]
-fn every_broken_configuration_is_reported_with_place_and_fix() {
+fn every_broken_configuration_is_reported_with_location_and_fix() {
     verify_cases(50, |case| case.machine == "none");
 }
 
@@ -62,16 +62,16 @@ fn every_unsuitable_machine_is_reported_with_a_fix() {
     verify_cases(10, |case| case.machine != "none");
 }
 
-/// What Apache's broker makes of a configuration.
+/// How Apache's broker handles a configuration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Apache {
-    /// It starts and says nothing of what is wrong.
-    AcceptedInSilence,
-    /// It ends, and its output has neither key nor value.
-    EndedWithoutAWord,
-    /// It ends and names the key or the value.
+    /// It starts without reporting the problem.
+    AcceptedSilently,
+    /// It exits without naming the key or the value.
+    ExitedWithoutReason,
+    /// It exits and names the key or the value.
     RefusedByName,
-    /// It has neither started nor ended: on a busy machine that says nothing.
+    /// It neither started nor exited in time, which is inconclusive on a busy machine.
     Undecided,
 }
 
@@ -82,7 +82,7 @@ fn apache(jars: &str, home: &std::path::Path, staged: &Staged) -> (Apache, Strin
     let home_option = format!("-Duser.home={}", home.display());
     let classes = format!("{jars}/*");
     let command = |file: &std::path::Path| {
-        let file = file.to_str().expect("a path of a test");
+        let file = file.to_str().expect("test paths are UTF-8");
         let arguments = [
             "-Xmx320m",
             "-XX:+UseSerialGC",
@@ -109,7 +109,7 @@ fn apache(jars: &str, home: &std::path::Path, staged: &Staged) -> (Apache, Strin
         broker.await_line("`boot success`", JVM_LIMIT, |line| line.contains("boot success"));
         broker
     };
-    // They run until the last one has been tried.
+    // The other brokers keep running until the last file has been tried.
     let _running: Vec<Process> = before.iter().map(start).collect();
     outcome(staged, &mut command(last))
 }
@@ -128,14 +128,14 @@ fn outcome(staged: &Staged, command: &mut Command) -> (Apache, String) {
         let ended = child.try_wait().expect("a child can be waited for");
         let text = std::fs::read_to_string(&log).unwrap_or_default();
         if text.contains("boot success") {
-            break (Apache::AcceptedInSilence, text);
+            break (Apache::AcceptedSilently, text);
         }
         if ended.is_some() {
-            // The folder's name has nothing to say.
-            let said = text.replace(&staged.dir().display().to_string(), "");
-            let what = match staged.names(&said) {
+            // The directory name must not count as a mention of the key or value.
+            let printed = text.replace(&staged.dir().display().to_string(), "");
+            let what = match staged.names(&printed) {
                 true => Apache::RefusedByName,
-                false => Apache::EndedWithoutAWord,
+                false => Apache::ExitedWithoutReason,
             };
             break (what, text);
         }
@@ -144,7 +144,7 @@ fn outcome(staged: &Staged, command: &mut Command) -> (Apache, String) {
         }
         std::thread::sleep(Duration::from_millis(20));
     };
-    // An error means that it has ended already.
+    // An error means that the process has already exited.
     drop(child.kill());
     drop(child.wait());
     outcome
@@ -152,15 +152,15 @@ fn outcome(staged: &Staged, command: &mut Command) -> (Apache, String) {
 
 #[test]
 #[ignore = "long: starts Apache's broker once per case"]
-fn apache_is_asked_the_same() {
+fn apache_is_run_with_the_same_configurations() {
     let jars = apache_jars().display().to_string();
-    let data = tempfile::tempdir().expect("a temporary folder");
-    // A name server of ours serves both.
+    let data = tempfile::tempdir().expect("a temporary directory");
+    // Apache's brokers also use RingMQ's name server.
     let up = tests::harness::Up::start(data.path(), PortBlock::free());
     let mut counts: BTreeMap<Apache, Vec<String>> = BTreeMap::new();
     for case in corpus() {
         require_machine(&case);
-        let home = tempfile::tempdir().expect("a temporary folder");
+        let home = tempfile::tempdir().expect("a temporary directory");
         let staged = Staged::new(&case, &up.ports.namesrv_address(), PortBlock::free().broker);
         let (what, text) = apache(&jars, home.path(), &staged);
         let last = text.lines().rfind(|line| !line.trim().is_empty()).unwrap_or_default();

@@ -19,7 +19,7 @@ fn broker(program: &Path, dir: &Path, (name, role, id): (&str, &str, u32), port:
     boot(name, &mut command)
 }
 
-/// Sends until the slave has the message too.
+/// Retries a send until it returns SEND_OK, which requires the slave.
 fn send(namesrv: &str, body: &str) {
     let began = Instant::now();
     loop {
@@ -28,24 +28,24 @@ fn send(namesrv: &str, body: &str) {
             "message", "send", "-t", "Museum", "-p", body, "-o", "json", "-n", namesrv,
         ]);
         let output = mqadmin.output().expect("mqadmin starts");
-        let said = String::from_utf8_lossy(&output.stdout);
-        if said.contains("\"SEND_OK\"") {
+        let printed = String::from_utf8_lossy(&output.stdout);
+        if printed.contains("\"SEND_OK\"") {
             return;
         }
         let errors = String::from_utf8_lossy(&output.stderr);
-        assert!(began.elapsed() < LIMIT, "no slave has {body:?} yet:\n{said}{errors}");
+        assert!(began.elapsed() < LIMIT, "no slave has {body:?} yet:\n{printed}{errors}");
         std::thread::sleep(Duration::from_millis(100));
     }
 }
 
-fn slave_copies_master(master: &Path, slave: &Path) {
-    let dir = tempfile::tempdir().expect("a temporary folder");
+fn slave_replicates_master(master: &Path, slave: &Path) {
+    let dir = tempfile::tempdir().expect("a temporary directory");
     let (ports, of_slave) = (PortBlock::free(), PortBlock::free());
     let conf = format!("listenPort={}\nbindAddress=127.0.0.1\n", ports.namesrv);
     let file = write(dir.path(), "namesrv.conf", &conf);
     let _namesrv = boot("mqnamesrv", Command::new(binary("mqnamesrv")).arg("-c").arg(file));
     let namesrv = ports.namesrv_address();
-    std::fs::create_dir(dir.path().join("master")).expect("a new folder");
+    std::fs::create_dir(dir.path().join("master")).expect("a directory can be created");
     let mut tar = Command::new("tar");
     tar.arg("xzf")
         .arg(workspace().join("tests/stores/6702b96/store.tar.gz"));
@@ -73,25 +73,25 @@ fn slave_copies_master(master: &Path, slave: &Path) {
     assert!(status.success(), "{}", lines.join("\n"));
 }
 
-/// Runs one of today's tools.
+/// Runs a tool of the current version.
 fn tool(name: &str, arguments: &[&str], namesrv: &str) -> String {
     let mut command = Command::new(binary(name));
     let output = command.args(arguments).args(["-n", namesrv]).output();
     let output = output.expect("a tool can be run");
-    let said = String::from_utf8_lossy(&output.stdout).into_owned();
+    let printed = String::from_utf8_lossy(&output.stdout).into_owned();
     assert!(
         output.status.success(),
-        "{name} {arguments:?}:\n{said}{}",
+        "{name} {arguments:?}:\n{printed}{}",
         String::from_utf8_lossy(&output.stderr)
     );
-    said
+    printed
 }
 
-/// Waits until a broker knows a user that its master was told of.
+/// Waits until a broker has the user that was created on its master.
 fn await_user(broker: &str, namesrv: &str) {
     let began = Instant::now();
     while !tool("mqadmin", &["listUser", "-b", broker], namesrv).contains("anna") {
-        assert!(began.elapsed() < LIMIT, "{broker} does not come to know the user");
+        assert!(began.elapsed() < LIMIT, "{broker} did not receive the user");
         std::thread::sleep(Duration::from_millis(100));
     }
 }
@@ -103,12 +103,12 @@ fn a_released_slave_replicates_a_new_store_restarts_and_is_upgraded_and_promoted
 
 /// The store has several shards, and records of kinds that the release does not know.
 fn upgrade_and_promote_slave(release: Release) {
-    let dir = tempfile::tempdir().expect("a temporary folder");
+    let dir = tempfile::tempdir().expect("a temporary directory");
     let (ports, of_slave) = (PortBlock::free(), PortBlock::free());
     let conf = format!("listenPort={}\nbindAddress=127.0.0.1\n", ports.namesrv);
     let file = write(dir.path(), "namesrv.conf", &conf);
     let _namesrv = boot("mqnamesrv", Command::new(binary("mqnamesrv")).arg("-c").arg(file));
-    let (namesrv, today, before) = (ports.namesrv_address(), binary("mqbroker"), release.program("mqbroker"));
+    let (namesrv, current, before) = (ports.namesrv_address(), binary("mqbroker"), release.program("mqbroker"));
     let start = |program: &Path, name: &str, role: &str| {
         let (id, port) = (
             u32::from(role == "SLAVE"),
@@ -120,7 +120,7 @@ fn upgrade_and_promote_slave(release: Release) {
         let (status, lines) = process.stop(LIMIT);
         assert!(status.success(), "{status}:\n{}", lines.join("\n"));
     };
-    let one = start(&today, "one", "SYNC_MASTER");
+    let one = start(&current, "one", "SYNC_MASTER");
     let other = start(&before, "other", "SLAVE");
     let master = ports.broker_address();
     tool(
@@ -143,12 +143,12 @@ fn upgrade_and_promote_slave(release: Release) {
     let other = start(&before, "other", "SLAVE");
     (0..6).for_each(|number| send(&namesrv, &format!("second {number}")));
     stop(other);
-    let other = start(&today, "other", "SLAVE");
+    let other = start(&current, "other", "SLAVE");
     (0..6).for_each(|number| send(&namesrv, &format!("third {number}")));
     await_user(&of_slave.broker_address(), &namesrv);
     [other, one].into_iter().for_each(stop);
-    let other = start(&today, "other", "SYNC_MASTER");
-    let one = start(&today, "one", "SLAVE");
+    let other = start(&current, "other", "SYNC_MASTER");
+    let one = start(&current, "one", "SLAVE");
     (0..6).for_each(|number| send(&namesrv, &format!("fourth {number}")));
     [one, other].into_iter().for_each(stop);
     let stores = ["one", "other"].map(|name| dir.path().join(name).display().to_string());
@@ -159,15 +159,15 @@ fn upgrade_and_promote_slave(release: Release) {
 }
 
 #[test]
-fn a_released_slave_follows_a_master_of_today() {
+fn a_released_slave_replicates_a_current_master() {
     for release in Release::ALL {
-        slave_copies_master(&binary("mqbroker"), &release.program("mqbroker"));
+        slave_replicates_master(&binary("mqbroker"), &release.program("mqbroker"));
     }
 }
 
 #[test]
-fn a_slave_of_today_follows_a_released_master() {
+fn a_current_slave_replicates_a_released_master() {
     for release in Release::ALL {
-        slave_copies_master(&release.program("mqbroker"), &binary("mqbroker"));
+        slave_replicates_master(&release.program("mqbroker"), &binary("mqbroker"));
     }
 }

@@ -1,27 +1,27 @@
-//! RocketMQ's sample files as they are: those of masters and slaves run, those with controllers and of DLedger groups elect another master when
-//! one dies, those of what is not built stop with one line.
+//! RocketMQ's unchanged sample files. Master and slave samples run, controller and DLedger samples elect a new master
+//! after a crash, and samples of unsupported features fail with a one-line error.
 
 use std::time::{Duration, Instant};
 use tests::harness::Process;
 use tests::samples::{electing, refused, runnable};
-use tests::servers_on_hosts::{Rehearsal, name_servers};
+use tests::servers_on_hosts::{Testbed, name_servers};
 
 const LIMIT: Duration = Duration::from_secs(30);
 
 fn stop(process: Process) {
     let (status, lines) = process.stop(LIMIT);
-    assert!(status.success(), "it ended with {status}:\n{}", lines.join("\n"));
+    assert!(status.success(), "it exited with {status}:\n{}", lines.join("\n"));
 }
 
 #[test]
 fn every_sample_of_masters_and_slaves_runs_unchanged() {
-    // They name neither port nor path, so master and slave are on hosts of their own.
-    let servers = Rehearsal::new(2).unwrap_or_else(|why| skip::because(&why));
+    // The samples set neither port nor path, so master and slave need separate hosts.
+    let servers = Testbed::new(2).unwrap_or_else(|why| skip::because(&why));
     let _name_server = servers.name_server(1);
     let mut files = 0;
     for (master, slave) in runnable() {
         for host in [1, 2] {
-            // A store of its own for each.
+            // Each sample starts with an empty store.
             drop(std::fs::remove_dir_all(servers.home(host).join("store")));
         }
         let file = servers.write(1, &master.name, &master.text);
@@ -38,31 +38,31 @@ fn every_sample_of_masters_and_slaves_runs_unchanged() {
     assert_eq!(files, 12);
 }
 
-/// Runs our mqadmin beside the servers, and gives what it prints if it succeeds.
-fn mqadmin(servers: &Rehearsal, arguments: &[&str]) -> Option<String> {
+/// Runs mqadmin on the servers' host, and returns its output if it succeeds.
+fn mqadmin(servers: &Testbed, arguments: &[&str]) -> Option<String> {
     let output = servers.command(1, "mqadmin").args(arguments).output();
     let output = output.expect("mqadmin can be run");
-    let said = String::from_utf8_lossy(&output.stdout).into_owned();
-    output.status.success().then_some(said)
+    let printed = String::from_utf8_lossy(&output.stdout).into_owned();
+    output.status.success().then_some(printed)
 }
 
-/// Sends until a message is acknowledged; gives the time it took.
-fn send_one(servers: &Rehearsal) -> Duration {
+/// Sends until a message is acknowledged, and returns the elapsed time.
+fn send_one(servers: &Testbed) -> Duration {
     let begun = Instant::now();
     let send = ["message", "send", "-t", "Elects", "-p", "x", "-o", "json"];
-    while !mqadmin(servers, &send).is_some_and(|said| said.contains("\"SEND_OK\"")) {
-        assert!(begun.elapsed() < LIMIT, "nobody takes a message");
+    while !mqadmin(servers, &send).is_some_and(|printed| printed.contains("\"SEND_OK\"")) {
+        assert!(begun.elapsed() < LIMIT, "no broker accepts a message");
     }
     begun.elapsed()
 }
 
 #[test]
-fn every_sample_with_an_election_runs_unchanged_and_goes_on_when_the_master_dies() {
+fn every_sample_with_an_election_runs_unchanged_and_fails_over() {
     for (name, files) in electing() {
-        let servers = Rehearsal::new(1).unwrap_or_else(|why| skip::because(&why));
+        let servers = Testbed::new(1).unwrap_or_else(|why| skip::because(&why));
         drop(std::fs::remove_dir_all("/tmp/rmqstore"));
         let begun = Instant::now();
-        // All at once: none of them serves before a majority of controllers does.
+        // Started together, because none is ready before a majority of the controllers is.
         let start = |(program, sample): (&'static str, tests::samples::Sample)| {
             let file = servers.write(1, &sample.name, &sample.text);
             let mut command = servers.command(1, program);
@@ -80,17 +80,20 @@ fn every_sample_with_an_election_runs_unchanged_and_goes_on_when_the_master_dies
             ("DefaultCluster", "broker-a")
         };
         let topic = ["updateTopic", "-c", cluster, "-t", "Elects", "-r", "4", "-w", "4"];
-        assert!(mqadmin(&servers, &topic).is_some(), "{name}: a topic is made");
+        assert!(
+            mqadmin(&servers, &topic).is_some(),
+            "{name}: failed to create the topic"
+        );
         send_one(&servers);
         let controller = if is_dledger {
             "127.0.0.1:40911"
         } else {
             "127.0.0.1:9878"
         };
-        let asked = ["getSyncStateSet", "-a", controller, "-b", group, "-o", "json"];
+        let query = ["getSyncStateSet", "-a", controller, "-b", group, "-o", "json"];
         let master = loop {
-            let said = mqadmin(&servers, &asked).unwrap_or_default();
-            let groups: serde_json::Value = serde_json::from_str(&said).unwrap_or_default();
+            let printed = mqadmin(&servers, &query).unwrap_or_default();
+            let groups: serde_json::Value = serde_json::from_str(&printed).unwrap_or_default();
             let group = &groups[group];
             let others = group["notInSyncReplicas"].as_array();
             let all = group["inSyncReplicas"]
@@ -101,7 +104,7 @@ fn every_sample_with_an_election_runs_unchanged_and_goes_on_when_the_master_dies
             }
             assert!(
                 begun.elapsed() < LIMIT,
-                "{name}: they do not come to be in sync: {said}"
+                "{name}: the brokers are not in sync: {printed}"
             );
         };
         let port = master.rsplit(':').next().expect("an address has a port");
@@ -110,17 +113,15 @@ fn every_sample_with_an_election_runs_unchanged_and_goes_on_when_the_master_dies
             .position(|(text, _process)| text.contains(&format!("listenPort={port}\n")));
         running.remove(place.expect("the master is one of them")).1.kill();
         let gap = send_one(&servers);
-        println!(
-            "{name}: all serve after {ready:?}; the master is killed, and {gap:?} later another one takes messages"
-        );
+        println!("{name}: all ready after {ready:?}; a new master accepted messages {gap:?} after the kill");
         drop(running);
         drop(std::fs::remove_dir_all("/tmp/rmqstore"));
     }
 }
 
 #[test]
-fn samples_of_what_is_not_built_stop_with_one_line_that_says_so() {
-    let folder = tempfile::tempdir().expect("a temporary folder");
+fn samples_of_unsupported_features_fail_with_a_one_line_error() {
+    let folder = tempfile::tempdir().expect("a temporary directory");
     for (sample, key) in refused() {
         let file = folder.path().join(&sample.name);
         std::fs::write(&file, &sample.text).expect("a file can be written");

@@ -1,28 +1,29 @@
-//! Three servers, as docs/operating/deployment.md sets them up: a name server on each, two masters, each one's slave on the other one's host.
-//! With the real Java client and the published mqadmin: a master is killed under load, comes back, and then every broker is
-//! restarted, one after the other; with synchronous masters the slave has all that was acknowledged. Figures are printed.
-#![expect(clippy::print_stdout, reason = "the figures are what it is run for")]
+//! Three hosts, set up as in docs/operating/deployment.md: a name server on each, and two masters, each with its slave
+//! on the other's host. With the real Java client and the published mqadmin, a master is killed under load and
+//! restarted, and then all brokers get a rolling restart. With SYNC_MASTER, the slave must have every acknowledged
+//! message. Timings are printed.
+#![expect(clippy::print_stdout, reason = "the test reports its measurements")]
 
 use std::time::{Duration, Instant};
-use tests::harness::{Client, Process, figure};
+use tests::harness::{Client, Process, counter};
 use tests::samples::broker;
-use tests::servers_on_hosts::{Rehearsal, name_servers};
+use tests::servers_on_hosts::{Testbed, name_servers};
 
 const LIMIT: Duration = Duration::from_secs(60);
-/// The clients' host, beside the three servers.
+/// The clients' host, in addition to the three servers.
 const CLIENTS: u8 = 4;
-/// Messages that must go on between two events, through each of two masters.
+/// Messages that each master must accept between two events.
 const BETWEEN: u64 = 150;
 const THREADS: u64 = 4;
 
-/// What slaves beside a master on one host need beside their sample file.
+/// The lines that a slave needs in addition to its sample file when it shares a host with a master.
 const BESIDE_A_MASTER: &str = "listenPort=10931\nstorePathRootDir=store-slave\n";
 
 /// Four brokers with segments of 1 GiB would reserve 16 GiB of the test's disk.
 const SMALL_SEGMENTS: &str = "mappedFileSizeCommitLog=67108864\n";
 
 struct Scene {
-    servers: Rehearsal,
+    servers: Testbed,
     names: String,
     /// By file name: host, and the process while it runs.
     brokers: Vec<(u8, &'static str, Option<Process>)>,
@@ -31,14 +32,14 @@ struct Scene {
 impl Scene {
     /// Follows docs/operating/deployment.md, with the files of one of the official folders.
     fn set_up(folder: &'static str, role: &str) -> Result<(Scene, Vec<Process>), String> {
-        let servers = Rehearsal::new(CLIENTS)?;
+        let servers = Testbed::new(CLIENTS)?;
         let name_server_processes = [1, 2, 3].map(|host| servers.name_server(host)).into_iter().collect();
         let mut scene = Scene {
             servers,
             names: name_servers(&[1, 2, 3]),
             brokers: Vec::new(),
         };
-        scene.copy_the_files(folder, role);
+        scene.write_configurations(folder, role);
         for (host, file) in [
             (2, "broker-a.properties"),
             (3, "broker-b.properties"),
@@ -51,8 +52,8 @@ impl Scene {
         Ok((scene, name_server_processes))
     }
 
-    /// The official files, and for the slaves the two lines that `ringmq check` asks for.
-    fn copy_the_files(&self, folder: &'static str, role: &str) {
+    /// Writes the official samples, and adds the two lines that `ringmq check` requires for the slaves.
+    fn write_configurations(&self, folder: &'static str, role: &str) {
         for (host, master, slave) in [(2, "broker-a", "broker-b"), (3, "broker-b", "broker-a")] {
             let master = broker(folder, master, role);
             let slave = broker(folder, slave, "SLAVE");
@@ -68,19 +69,19 @@ impl Scene {
                     String::from_utf8_lossy(&output.stdout).into_owned(),
                 )
             };
-            let (code, said) = check();
-            assert_eq!(code, Some(253), "{said}");
+            let (code, printed) = check();
+            assert_eq!(code, Some(253), "{printed}");
             assert!(
-                said.contains("needs port 10911") && said.contains("is its storePathRootDir too"),
-                "{said}"
+                printed.contains("needs port 10911") && printed.contains("is its storePathRootDir too"),
+                "{printed}"
             );
             self.servers.write(
                 host,
                 &slave.name,
                 &(slave.text.clone() + BESIDE_A_MASTER + SMALL_SEGMENTS),
             );
-            let (code, said) = check();
-            assert_eq!(code, Some(0), "{said}");
+            let (code, printed) = check();
+            assert_eq!(code, Some(0), "{printed}");
         }
     }
 
@@ -100,7 +101,7 @@ impl Scene {
     }
 
     fn take(&mut self, file: &str) -> Process {
-        self.place(file).1.take().expect("it runs")
+        self.place(file).1.take().expect("the broker is running")
     }
 
     fn mqadmin(&self, arguments: &[&str]) -> String {
@@ -109,7 +110,7 @@ impl Scene {
         lines.join("\n")
     }
 
-    /// Waits until the published mqadmin shows these brokers, name and id.
+    /// Waits until the published mqadmin lists these broker names and IDs.
     fn await_list(&self, wanted: &[(&str, &str)]) {
         let end = Instant::now() + LIMIT;
         loop {
@@ -137,7 +138,7 @@ const ALL: [(&str, &str); 4] = [
     ("broker-b", "1"),
 ];
 
-/// The Java program.
+/// The Java load generator.
 struct Load(Process);
 
 impl Load {
@@ -149,26 +150,26 @@ impl Load {
         Load(process)
     }
 
-    fn ask(&mut self, command: &str) -> String {
-        self.0.say(command);
+    fn request(&mut self, command: &str) -> String {
+        self.0.write_line(command);
         self.0.await_line("COUNT", LIMIT, |line| line.starts_with("COUNT "))
     }
 
-    fn figure(&mut self, name: &str) -> u64 {
-        figure(&self.ask("count"), name)
+    fn counter(&mut self, name: &str) -> u64 {
+        counter(&self.request("count"), name)
     }
 
-    /// Waits until a figure has grown by so much; gives the time it took.
+    /// Waits until a counter has grown by `more`, and returns the elapsed time.
     fn await_more(&mut self, name: &str, more: u64) -> Duration {
-        let least = self.figure(name) + more;
-        self.await_figure(name, least)
+        let least = self.counter(name) + more;
+        self.await_counter(name, least)
     }
 
-    fn await_figure(&mut self, name: &str, least: u64) -> Duration {
+    fn await_counter(&mut self, name: &str, least: u64) -> Duration {
         let begin = Instant::now();
         loop {
-            let line = self.ask("count");
-            if figure(&line, name) >= least {
+            let line = self.request("count");
+            if counter(&line, name) >= least {
                 return begin.elapsed();
             }
             assert!(begin.elapsed() < LIMIT, "{name} is not {least} yet: {line}");
@@ -177,62 +178,62 @@ impl Load {
     }
 }
 
-/// Kills broker-a's master while what it has is not all consumed, and gives how much of what it acknowledged its slave lacks.
+/// Kills broker-a's master while it has unconsumed messages. Returns how many acknowledged messages its slave lacks.
 fn kill_a_master(scene: &mut Scene, load: &mut Load) -> u64 {
-    for figure in ["sent_a", "sent_b", "consumed_a"] {
-        load.await_more(figure, BETWEEN);
+    for counter in ["sent_a", "sent_b", "consumed_a"] {
+        load.await_more(counter, BETWEEN);
     }
-    // What is not consumed yet when the master dies is what its slave has to give.
-    load.ask("hold");
+    // The slave must serve the messages that are unconsumed when the master dies.
+    load.request("hold");
     load.await_more("sent_a", BETWEEN);
     let killed = Instant::now();
     scene.take("broker-a.properties").kill();
-    let before = load.ask("count");
+    let before = load.request("count");
     load.await_more("sent_b", BETWEEN);
     println!(
         "producers sent {BETWEEN} more through broker-b {:?} after the kill",
         killed.elapsed()
     );
-    load.ask("go");
-    let read = load.await_figure("consumed_a", figure(&before, "consumed_a") + BETWEEN / 2);
+    load.request("go");
+    let read = load.await_counter("consumed_a", counter(&before, "consumed_a") + BETWEEN / 2);
     println!(
-        "the slave gave {} of broker-a's rest within {read:?}; at the kill: {before}",
+        "the slave served {} of broker-a's backlog within {read:?}; at the kill: {before}",
         BETWEEN / 2
     );
-    let (mut lacking, mut since) = (load.figure("missing_a"), Instant::now());
+    let (mut lacking, mut since) = (load.counter("missing_a"), Instant::now());
     while lacking > 0 && since.elapsed() < Duration::from_secs(3) {
         std::thread::sleep(Duration::from_millis(20));
-        let now = load.figure("missing_a");
+        let now = load.counter("missing_a");
         if now != lacking {
             (lacking, since) = (now, Instant::now());
         }
     }
-    println!("of what broker-a's master acknowledged the slave lacks {lacking}");
+    println!("the slave lacks {lacking} messages that broker-a's master acknowledged");
     lacking
 }
 
-/// Starts it again, and waits until producers use it.
-fn bring_it_back(scene: &mut Scene, load: &mut Load) {
+/// Restarts broker-a's master and waits until producers use it.
+fn restart_master(scene: &mut Scene, load: &mut Load) {
     let took = scene.start("broker-a.properties");
     let again = load.await_more("sent_a", BETWEEN);
-    println!("broker-a's master is up {took:?} after its start and takes messages {again:?} later");
+    println!("broker-a's master was ready {took:?} after its start and accepted messages {again:?} later");
 }
 
-/// Ends the load; all that was acknowledged must have been consumed.
-fn judge(mut load: Load) {
-    load.0.say("stop");
+/// Stops the load and asserts that every acknowledged message was consumed.
+fn verify(mut load: Load) {
+    load.0.write_line("stop");
     let result = load
         .0
         .await_line("RESULT", LIMIT * 2, |line| line.starts_with("RESULT "));
     println!("{result}");
-    assert_eq!(figure(&result, "missing"), 0, "{result}");
-    assert_eq!(figure(&result, "back"), 0, "{result}");
-    // A send without an answer is sent again elsewhere: one a thread and broken connection.
-    assert!(figure(&result, "twice") <= 4 * THREADS, "{result}");
+    assert_eq!(counter(&result, "missing"), 0, "{result}");
+    assert_eq!(counter(&result, "back"), 0, "{result}");
+    // A send without a response is retried elsewhere, which may cause one duplicate per thread and broken connection.
+    assert!(counter(&result, "twice") <= 4 * THREADS, "{result}");
 }
 
 #[test]
-fn a_cluster_of_three_servers_goes_on_when_a_master_dies_and_while_all_brokers_are_restarted() {
+fn a_cluster_of_three_servers_survives_a_master_crash_and_a_rolling_restart() {
     let begin = Instant::now();
     let (mut scene, _name_servers) =
         Scene::set_up("2m-2s-async", "ASYNC_MASTER").unwrap_or_else(|why| skip::because(&why));
@@ -241,9 +242,9 @@ fn a_cluster_of_three_servers_goes_on_when_a_master_dies_and_while_all_brokers_a
     let mut load = Load::start(&scene);
     kill_a_master(&mut scene, &mut load);
     scene.await_list(&ALL[1..]);
-    bring_it_back(&mut scene, &mut load);
+    restart_master(&mut scene, &mut load);
     scene.await_list(&ALL);
-    let failed = load.figure("failed");
+    let failed = load.counter("failed");
     for file in [
         "broker-b-s.properties",
         "broker-a-s.properties",
@@ -252,28 +253,28 @@ fn a_cluster_of_three_servers_goes_on_when_a_master_dies_and_while_all_brokers_a
     ] {
         let begin = Instant::now();
         let (status, lines) = scene.take(file).stop(LIMIT);
-        assert!(status.success(), "{file} ended with {status}:\n{}", lines.join("\n"));
+        assert!(status.success(), "{file} exited with {status}:\n{}", lines.join("\n"));
         let stopped = begin.elapsed();
         let started = scene.start(file);
         println!("{file} stopped in {stopped:?} and was up again after {started:?}");
         load.await_more("sent_a", BETWEEN);
         load.await_more("sent_b", BETWEEN);
     }
-    let line = load.ask("count");
+    let line = load.request("count");
     assert_eq!(
-        figure(&line, "failed"),
+        counter(&line, "failed"),
         failed,
-        "a restart is nothing that a client does not retry: {line}"
+        "client retries must mask a restart: {line}"
     );
-    judge(load);
+    verify(load);
 }
 
 #[test]
-fn what_a_sync_master_has_acknowledged_is_at_its_slave_when_it_dies() {
+fn the_slave_of_a_killed_sync_master_has_every_acknowledged_message() {
     let (mut scene, _name_servers) =
         Scene::set_up("2m-2s-sync", "SYNC_MASTER").unwrap_or_else(|why| skip::because(&why));
     let mut load = Load::start(&scene);
     assert_eq!(kill_a_master(&mut scene, &mut load), 0);
-    bring_it_back(&mut scene, &mut load);
-    judge(load);
+    restart_master(&mut scene, &mut load);
+    verify(load);
 }

@@ -1,14 +1,16 @@
-//! Hostile frames over real sockets against the real servers, while an honest client sends and reads.
+//! Sends malformed frames to the real servers over real sockets, while a well-behaved client sends and reads.
 //!
-//! Nothing of the honest client's is lost, no answer stays away, both servers live and grow by no more than 64 MiB. Figures are
-//! printed: the servers' growth, and the honest client's latency beside the spray and beside its control, in turns: the same
-//! attackers, but at a sink that throws away what it reads. What differs is what the servers do, and not what making
-//! the frames takes from a machine that all of them share. `RINGMQ_TEST_SPRAY_FRAMES` and `RINGMQ_TEST_SPRAY_CONNECTIONS`
-//! set the number of frames and of slow connections, `RINGMQ_TEST_SPRAY_RATE` the frames a second, `RINGMQ_TEST_SPRAY_ROUNDS` the turns.
+//! That client must lose no message and get every response. Both servers must stay alive and grow by at most 64 MiB.
+//! The test prints their growth, and the client's latency in alternating rounds of spray and control. The control sends
+//! the same frames to a sink that discards them, which separates the servers' work from the cost of generating frames
+//! on the same machine.
+//!
+//! `RINGMQ_TEST_SPRAY_FRAMES` and `RINGMQ_TEST_SPRAY_CONNECTIONS` set the number of frames and of slow connections,
+//! `RINGMQ_TEST_SPRAY_RATE` the frames per second, and `RINGMQ_TEST_SPRAY_ROUNDS` the number of rounds.
 #![expect(
     clippy::unwrap_used,
     clippy::print_stdout,
-    reason = "a test fails by a panic, and prints its figures"
+    reason = "an unexpected error fails the test, which prints its measurements"
 )]
 
 use bytes::BytesMut;
@@ -27,18 +29,18 @@ use std::time::{Duration, Instant};
 use tests::harness::{FlushMode, Separate, Setup, resident_bytes};
 
 const TOPIC: &str = "honest";
-/// Sends to the first are timed, the others fill caches.
+/// Sends to the first queue are timed; the other queues fill the caches.
 const QUEUES: u64 = 5;
 const SPRAYERS: u64 = 4;
-/// Longer than any answer to an honest client may take; a stall is what this test is there to find.
-const ANSWER_LIMIT: Duration = Duration::from_secs(10);
-/// What a server may grow by, in KiB.
+/// Response timeout of the well-behaved client. Exceeding it is a stall, which this test must detect.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
+/// Maximum memory growth of a server, in KiB.
 const GROWTH_MAX: u64 = 64 << 10;
-/// A slow connection gives a byte each time: slow enough that what it costs is a place, and not the processor.
+/// Interval between two bytes of a slow connection, long enough that it costs a connection slot but no CPU.
 const TRICKLE: Duration = Duration::from_millis(256);
-/// Slow peers know nothing of each other: their bytes come spread over that time, in as many portions.
+/// Slow peers are independent, so their writes are spread over the interval in this many groups.
 const TRICKLE_PORTIONS: u32 = 128;
-/// Frames written in one go.
+/// Frames per write.
 const PIPELINED: usize = 16;
 
 fn number(variable: &str, default: u64) -> u64 {
@@ -47,12 +49,12 @@ fn number(variable: &str, default: u64) -> u64 {
 }
 
 fn connect(address: &str) -> TcpStream {
-    let stream = TcpStream::connect(address).unwrap_or_else(|error| panic!("{address} takes no connection: {error}"));
+    let stream = TcpStream::connect(address).unwrap_or_else(|error| panic!("failed to connect to {address}: {error}"));
     stream.set_nodelay(true).unwrap();
     stream
 }
 
-/// One connection that does as it should.
+/// A well-behaved connection.
 struct Honest {
     stream: TcpStream,
     arrived: BytesMut,
@@ -68,7 +70,7 @@ impl Honest {
 
     fn with(address: &str, queue: u64, body_size: usize) -> Honest {
         let stream = connect(address);
-        stream.set_read_timeout(Some(ANSWER_LIMIT)).unwrap();
+        stream.set_read_timeout(Some(RESPONSE_TIMEOUT)).unwrap();
         Honest {
             stream,
             arrived: BytesMut::new(),
@@ -78,7 +80,7 @@ impl Honest {
         }
     }
 
-    fn ask(&mut self, code: RequestCode, fields: impl Fn(&mut HeaderWriter<'_>), body: &[u8]) -> Frame {
+    fn request(&mut self, code: RequestCode, fields: impl Fn(&mut HeaderWriter<'_>), body: &[u8]) -> Frame {
         let mut out = BytesMut::new();
         let mut writer = HeaderWriter::request(&mut out, Serialize::Json, code, 1, 0);
         fields(&mut writer);
@@ -92,7 +94,7 @@ impl Honest {
             let mut part = [0; 64 << 10];
             let count = match self.stream.read(&mut part) {
                 Err(error) if error.kind() == ErrorKind::Interrupted => continue,
-                count => count.expect("an honest client is answered"),
+                count => count.expect("a well-behaved client gets a response"),
             };
             assert!(count > 0, "the server hung up on an honest client");
             self.arrived.extend_from_slice(&part[..count]);
@@ -115,13 +117,18 @@ impl Honest {
             writer.put_i64("flag", 0);
             writer.put("properties", "");
         };
-        let answer = self.ask(RequestCode::SEND_MESSAGE, fields, &body);
-        assert_eq!(answer.response_code(), ResponseCode::SUCCESS, "{:?}", answer.remark());
+        let response = self.request(RequestCode::SEND_MESSAGE, fields, &body);
+        assert_eq!(
+            response.response_code(),
+            ResponseCode::SUCCESS,
+            "{:?}",
+            response.remark()
+        );
         self.sent += 1;
         start.elapsed()
     }
 
-    /// The numbers that the queue holds from an offset on, and the next offset.
+    /// Returns the message numbers from an offset on, and the next offset.
     fn pull(&mut self, from: u64) -> (Vec<u64>, u64) {
         let queue = self.queue.cast_signed();
         let fields = |writer: &mut HeaderWriter<'_>| {
@@ -136,16 +143,21 @@ impl Honest {
             writer.put("subscription", "*");
             writer.put_i64("subVersion", 0);
         };
-        let answer = self.ask(RequestCode::PULL_MESSAGE, fields, b"");
-        assert_eq!(answer.response_code(), ResponseCode::SUCCESS, "{:?}", answer.remark());
-        let numbers: Vec<u64> = Records::new(answer.body())
+        let response = self.request(RequestCode::PULL_MESSAGE, fields, b"");
+        assert_eq!(
+            response.response_code(),
+            ResponseCode::SUCCESS,
+            "{:?}",
+            response.remark()
+        );
+        let numbers: Vec<u64> = Records::new(response.body())
             .map(|record| u64::from_be_bytes(record.unwrap().body[..8].try_into().unwrap()))
             .collect();
         let next = from + numbers.len() as u64;
         (numbers, next)
     }
 
-    /// A send each millisecond, every message read back; what each send took.
+    /// Sends once per millisecond and reads every message back. Returns the send latencies.
     fn work_until(&mut self, done: impl Fn() -> bool) -> Vec<Duration> {
         let mut latencies = Vec::new();
         let mut read = self.sent;
@@ -172,9 +184,9 @@ impl Honest {
     }
 }
 
-/// Fills what a broker that has worked for a while keeps in memory, so that growth is by what is sprayed alone.
+/// Fills the broker's caches, so that later growth is caused only by the spray.
 fn warm_up(address: &str) {
-    // Not the queue that is looked at later.
+    // Skips the queue that is measured later.
     for queue in 1..QUEUES {
         let mut honest = Honest::with(address, queue, 16 << 10);
         for _ in 0..1_000 {
@@ -196,10 +208,11 @@ fn report(what: &str, latencies: &mut [Duration]) {
     );
 }
 
-/// Sound frames by Apache's classes, under any code and broken or not; or bytes that are no frame.
+/// Generates frames encoded by Apache's classes, with arbitrary codes and optional mutations, or bytes that are not a
+/// frame.
 struct Hostile {
     random: Random,
-    sound: Vec<Frame>,
+    valid: Vec<Frame>,
 }
 
 impl Hostile {
@@ -207,14 +220,14 @@ impl Hostile {
         let parse = |seed: Vec<u8>| split_frame(&mut BytesMut::from(&seed[1..])).ok().flatten();
         Hostile {
             random: Random::new(seed),
-            sound: fuzz::seeds("frame").into_iter().filter_map(parse).collect(),
+            valid: fuzz::seeds("frame").into_iter().filter_map(parse).collect(),
         }
     }
 
     fn frame(&mut self) -> Vec<u8> {
         match self.random.below(16) {
             0 => (0..self.random.below(200)).map(|_| self.random.byte()).collect(),
-            // More than any frame may have; a header longer than its frame; half a frame of the greatest size.
+            // An oversized frame; a header longer than its frame; the start of a frame of maximum size.
             1 => vec![0x7f, 0xff, 0xff, 0xff, 0, 0, 0, 1],
             2 => vec![0, 0, 0, 8, 0, 0xff, 0xff, 0xff, 1, 2, 3, 4],
             3 => vec![1, 0, 0, 0, 0, 0, 0, 2, b'{', b'}', 1, 2, 3],
@@ -223,15 +236,15 @@ impl Hostile {
             6 => self.written(b"", |writer| {
                 (0..300).for_each(|number| writer.put(&format!("key{number}"), "v"));
             }),
-            7..=10 => self.sound(),
+            7..=10 => self.valid(),
             _ => {
-                let sound = self.sound();
-                self.random.mutate(&sound)
+                let valid = self.valid();
+                self.random.mutate(&valid)
             }
         }
     }
 
-    /// Any code, most of them served, some of them by nobody.
+    /// A random request code. Most are supported, and some are not.
     fn code(&mut self) -> RequestCode {
         let code = [10, 11, 12, 310, 320, 34, 36, 105, 1000][self.random.below(9)];
         match self.random.below(3) {
@@ -252,16 +265,16 @@ impl Hostile {
         out.to_vec()
     }
 
-    fn sound(&mut self) -> Vec<u8> {
-        let frame = self.sound[self.random.below(self.sound.len())].clone();
+    fn valid(&mut self) -> Vec<u8> {
+        let frame = self.valid[self.random.below(self.valid.len())].clone();
         self.written(frame.body(), |writer| {
             frame.ext().for_each(|(key, value)| writer.put(&key, &value.to_cow()));
         })
     }
 
-    /// Sprays until `frames` are sent by all. A connection that the server closes is made again.
+    /// Sends frames until the shared budget `left` is used up. Reconnects if the server closes the connection.
     fn spray(&mut self, address: &str, left: &AtomicU64, pause: Duration) {
-        give_way();
+        use_idle_priority();
         let mut stream = connect_hostile(address);
         let mut due = Instant::now();
         while left
@@ -271,9 +284,9 @@ impl Hostile {
             .is_ok()
         {
             let bytes: Vec<u8> = (0..PIPELINED).flat_map(|_| self.frame()).collect();
-            let mut answers = [0; 64 << 10];
+            let mut responses = [0; 64 << 10];
             let gone = match stream.write_all(&bytes) {
-                Ok(()) => match stream.read(&mut answers) {
+                Ok(()) => match stream.read(&mut responses) {
                     Ok(count) => count == 0,
                     Err(error) => !matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut),
                 },
@@ -288,18 +301,18 @@ impl Hostile {
     }
 }
 
-/// Attackers have machines of their own; here they are not to take the processor from the server. A low priority is not
-/// enough: the scheduler lets such a thread end its slice of some ms while a server that was just woken waits.
-fn give_way() {
+/// Puts this thread in the idle scheduling class, because real peers would not share the server's CPU. A low priority
+/// is not enough: the thread would finish its time slice of some milliseconds while a woken server waits.
+fn use_idle_priority() {
     let thread = rustix::thread::gettid().as_raw_nonzero().to_string();
     let done = Command::new("chrt").args(["--idle", "--pid", "0", &thread]).status();
     assert!(
         done.is_ok_and(|status| status.success()),
-        "chrt of util-linux lets a thread run when all others are idle"
+        "failed to set the idle scheduling class with chrt from util-linux"
     );
 }
 
-/// Waits a little for answers, and never long for the server to read.
+/// Connects with short read and write timeouts.
 fn connect_hostile(address: &str) -> TcpStream {
     let stream = connect(address);
     stream.set_read_timeout(Some(Duration::from_millis(2))).unwrap();
@@ -307,9 +320,9 @@ fn connect_hostile(address: &str) -> TcpStream {
     stream
 }
 
-/// Connections that each give a byte of a frame now and then.
+/// Opens slow connections that each send a frame one byte at a time.
 fn trickle(address: [&str; 2], connections: u64, ended: &AtomicBool) {
-    give_way();
+    use_idle_priority();
     let bytes = fuzz::seeds("frame").swap_remove(0);
     let open = |number: u64| TcpStream::connect(address[usize::from(number % 2 == 1)]).ok();
     let mut streams: Vec<TcpStream> = (0..connections).filter_map(open).collect();
@@ -321,7 +334,7 @@ fn trickle(address: [&str; 2], connections: u64, ended: &AtomicBool) {
     for byte in bytes[1..].iter().cycle() {
         for some in streams.chunks_mut(portion) {
             for stream in some {
-                // A server may have had enough of it.
+                // The server may have closed the connection.
                 let _gone = stream.write(&[*byte]);
             }
             thread::sleep(TRICKLE / TRICKLE_PORTIONS);
@@ -332,14 +345,14 @@ fn trickle(address: [&str; 2], connections: u64, ended: &AtomicBool) {
     }
 }
 
-/// Reads and throws away, as long as the test lives.
+/// Starts a listener that discards all input until the test ends.
 fn sink() -> String {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap().to_string();
     thread::spawn(move || {
         for mut stream in listener.incoming().flatten() {
             thread::spawn(move || {
-                give_way();
+                use_idle_priority();
                 io::copy(&mut stream, &mut io::sink())
             });
         }
@@ -347,24 +360,24 @@ fn sink() -> String {
     address
 }
 
-/// Takes connections and never looks at them again: the kernel has room for what slow peers give.
-fn deaf() -> String {
+/// Starts a listener that accepts connections but never reads; the socket buffers hold the slow peers' bytes.
+fn non_reader() -> String {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap().to_string();
     thread::spawn(move || listener.incoming().collect::<Vec<_>>());
     address
 }
 
-/// What is sprayed in one turn, and how.
+/// The parameters of one round.
 struct Spray {
     frames: u64,
     connections: u64,
-    /// Of one sprayer, between what it writes in one go.
+    /// A sprayer's pause between two writes.
     pause: Duration,
 }
 
 impl Spray {
-    /// What the honest client's sends took meanwhile.
+    /// Runs one round and returns the send latencies of the well-behaved client.
     fn at(&self, frames_to: [&str; 2], trickle_to: [&str; 2], seed: u64, honest: &mut Honest) -> Vec<Duration> {
         let (left, ended) = (AtomicU64::new(self.frames), AtomicBool::new(false));
         thread::scope(|scope| {
@@ -375,17 +388,17 @@ impl Spray {
             };
             let sprayers: Vec<_> = (0..SPRAYERS).map(sprayer).collect();
             scope.spawn(|| trickle(trickle_to, self.connections, &ended));
-            // Also when the honest client finds something wrong: a scope waits for its threads.
-            let _end = Ends(&ended, &left);
+            // Needed on a failed assertion too, because the scope waits for its threads.
+            let _end = StopGuard(&ended, &left);
             honest.work_until(|| sprayers.iter().all(thread::ScopedJoinHandle::is_finished))
         })
     }
 }
 
-/// Ends a turn when it goes.
-struct Ends<'a>(&'a AtomicBool, &'a AtomicU64);
+/// Stops the threads of a round on drop.
+struct StopGuard<'a>(&'a AtomicBool, &'a AtomicU64);
 
-impl Drop for Ends<'_> {
+impl Drop for StopGuard<'_> {
     fn drop(&mut self) {
         self.0.store(true, Ordering::Relaxed);
         self.1.store(0, Ordering::Relaxed);
@@ -402,13 +415,13 @@ fn hostile_frames_neither_kill_nor_stall_a_server_nor_lose_a_message_of_others()
         connections: number("RINGMQ_TEST_SPRAY_CONNECTIONS", 200),
         pause: Duration::from_micros((1_000_000 * SPRAYERS * PIPELINED as u64).checked_div(rate).unwrap_or(0)),
     };
-    // Sound frames under a send's code are stored: what is kept in memory of that has its own bound, which is not looked for here.
+    // Valid send frames are stored. The caches for them have their own limits, which are not under test here.
     let setup = Setup::new(FlushMode::Async)
         .line("tailCacheBytes=4194304")
         .line("coldCacheBytes=4194304");
     let mut servers = Separate::with(&setup);
     let addresses = [servers.ports.broker_address(), servers.ports.namesrv_address()];
-    let (sink, deaf) = (sink(), deaf());
+    let (sink, non_reader) = (sink(), non_reader());
     warm_up(&addresses[0]);
     let mut honest = Honest::new(&addresses[0]);
     let before = servers.pids().map(|pid| resident_bytes(pid) / 1024);
@@ -417,12 +430,12 @@ fn hostile_frames_neither_kill_nor_stall_a_server_nor_lose_a_message_of_others()
     let start = Instant::now();
     for round in 0..rounds {
         let seed = 1 + round * SPRAYERS;
-        beside_control.extend(spray.at([&sink; 2], [&deaf; 2], seed, &mut honest));
+        beside_control.extend(spray.at([&sink; 2], [&non_reader; 2], seed, &mut honest));
         let servers = [&*addresses[0], &*addresses[1]];
         beside_spray.extend(spray.at(servers, servers, seed, &mut honest));
     }
     println!(
-        "{} hostile frames beside {} slow connections, and as many at a sink, in {rounds} turns and {:?}",
+        "{} hostile frames beside {} slow connections, and as many at a sink, in {rounds} rounds and {:?}",
         spray.frames * rounds,
         spray.connections,
         start.elapsed()
@@ -430,8 +443,8 @@ fn hostile_frames_neither_kill_nor_stall_a_server_nor_lose_a_message_of_others()
     report("the control", &mut beside_control);
     report("the spray", &mut beside_spray);
     honest.check_all();
-    // Sound frames make topics, and those are kept as anybody's would be.
-    let topics = honest.ask(RequestCode::GET_ALL_TOPIC_CONFIG, |_| {}, b"");
+    // Valid frames create topics, which are kept like any others.
+    let topics = honest.request(RequestCode::GET_ALL_TOPIC_CONFIG, |_| {}, b"");
     let topics = String::from_utf8_lossy(topics.body()).matches("\"topicName\"").count();
     println!("{topics} topics by now");
     for (name, (pid, before)) in ["broker", "name server"]
@@ -445,9 +458,9 @@ fn hostile_frames_neither_kill_nor_stall_a_server_nor_lose_a_message_of_others()
             "the {name} has grown from {before} to {after} KiB"
         );
     }
-    // The name server, too, still answers those who ask properly.
-    let mut asked = Honest::new(&addresses[1]);
-    let answer = asked.ask(RequestCode::GET_BROKER_CLUSTER_INFO, |_| {}, b"");
-    assert_eq!(answer.response_code(), ResponseCode::SUCCESS);
-    assert!(servers.stop_broker(), "the broker ends cleanly");
+    // The name server must also still respond to valid requests.
+    let mut name_server = Honest::new(&addresses[1]);
+    let response = name_server.request(RequestCode::GET_BROKER_CLUSTER_INFO, |_| {}, b"");
+    assert_eq!(response.response_code(), ResponseCode::SUCCESS);
+    assert!(servers.stop_broker(), "the broker exits cleanly");
 }

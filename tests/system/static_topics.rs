@@ -1,4 +1,5 @@
-//! A static topic over two brokers: the published Java client sends to it and consumes from it while the published mqadmin moves its queues.
+//! A static topic on two brokers: the published Java client sends and consumes while the published mqadmin moves its
+//! queues.
 
 use std::collections::BTreeMap;
 use std::process::Command;
@@ -10,8 +11,8 @@ const RUN_LIMIT: Duration = Duration::from_secs(240);
 const STOP_LIMIT: Duration = Duration::from_secs(30);
 
 #[test]
-fn clients_go_on_while_queues_are_moved_and_nothing_is_lost() {
-    let data = tempfile::tempdir().expect("a temporary folder can be made");
+fn clients_continue_without_loss_while_queues_are_moved() {
+    let data = tempfile::tempdir().expect("a temporary directory");
     let mut command = Command::new(binary("ringmq"));
     command
         .args(["up", "2m-noslave", "--data"])
@@ -24,17 +25,17 @@ fn clients_go_on_while_queues_are_moved_and_nothing_is_lost() {
     });
     let (status, lines) = Client::static_topics().start("127.0.0.1:23276").finish(RUN_LIMIT);
     println!("{}", lines.join("\n"));
-    // Its servers are processes of their own, and outlive it where it is killed.
+    // The servers are separate processes, which would outlive a killed `ringmq up`.
     cluster.stop(STOP_LIMIT);
-    assert!(status.success(), "the clients end with {status}");
+    assert!(status.success(), "the clients exited with {status}");
     let result = lines.iter().find_map(|line| line.strip_prefix("RESULT "));
-    let figures: BTreeMap<&str, i64> = result
-        .expect("a line of figures")
+    let counters: BTreeMap<&str, i64> = result
+        .expect("the clients print a RESULT line")
         .split(' ')
-        .filter_map(|figure| figure.split_once('='))
+        .filter_map(|counter| counter.split_once('='))
         .map(|(name, value)| (name, value.parse().expect("a number")))
         .collect();
-    assert!(figures["sent"] > 1000, "too few messages to say anything");
+    assert!(counters["sent"] > 1000, "too few messages for a meaningful result");
     for nothing in [
         "failed",
         "backward",
@@ -43,6 +44,6 @@ fn clients_go_on_while_queues_are_moved_and_nothing_is_lost() {
         "out_of_order",
         "twice",
     ] {
-        assert_eq!(figures[nothing], 0, "{nothing}");
+        assert_eq!(counters[nothing], 0, "{nothing}");
     }
 }

@@ -1,6 +1,6 @@
-//! `ringmq up 2m2s` with three name servers, as a user has it, and a master that is killed again and again while a real Java client sends to it.
-//! Printed: how long it takes until messages of that broker are acknowledged again. Judged: nothing acknowledged is lost, made up or out of
-//! order, and the killed broker comes back as a slave.
+//! `ringmq up 2m2s` with three name servers, and a master that is repeatedly killed while a real Java client sends to
+//! it. The test prints the time until sends are acknowledged again. It verifies that no acknowledged message is lost,
+//! invented or reordered, and that the killed broker rejoins as a slave.
 
 use client::{Admin, Client};
 use protocol::body::controller::ReplicasInfo;
@@ -15,12 +15,12 @@ const NAME_SERVERS: &str = "127.0.0.1:23176;127.0.0.1:23177;127.0.0.1:23178";
 const CONTROLLER: &str = "127.0.0.1:23197";
 const LIMIT: Duration = Duration::from_secs(60);
 
-/// A cluster, which ends with the value.
+/// A cluster that is stopped on drop.
 struct Cluster(tempfile::TempDir);
 
 impl Cluster {
     fn start() -> Cluster {
-        let cluster = Cluster(tempfile::tempdir().expect("a temporary folder can be made"));
+        let cluster = Cluster(tempfile::tempdir().expect("a temporary directory"));
         cluster.up();
         cluster
     }
@@ -35,7 +35,7 @@ impl Cluster {
         command.env_remove("NAMESRV_ADDR").output().expect("ringmq can be run")
     }
 
-    /// Starts whatever does not run.
+    /// Starts all services that are not running.
     fn up(&self) {
         let output = self.ringmq(&[
             "up",
@@ -48,11 +48,11 @@ impl Cluster {
             "--port",
             "23111",
         ]);
-        let said = (
+        let printed = (
             String::from_utf8_lossy(&output.stdout),
             String::from_utf8_lossy(&output.stderr),
         );
-        assert!(output.status.success(), "{}{}", said.0, said.1);
+        assert!(output.status.success(), "{}{}", printed.0, printed.1);
     }
 
     /// kill -9 of the service at an address.
@@ -73,28 +73,28 @@ impl Drop for Cluster {
     }
 }
 
-/// Waits until both brokers of a name have all messages, and says how they are.
+/// Waits until both brokers of a group are in sync, and returns the group's state.
 fn in_sync(group: &str) -> ReplicasInfo {
     let end = Instant::now() + LIMIT;
     loop {
-        let asked = run_here(&IoPath::Blocking(Refusal::Configured), async {
-            let client = Client::new(NAME_SERVERS).expect("name servers are given");
+        let response = run_here(&IoPath::Blocking(Refusal::Configured), async {
+            let client = Client::new(NAME_SERVERS).expect("the name server addresses are valid");
             Admin::new(&client).replicas(CONTROLLER, &[group.to_owned()]).await
         });
-        let asked = asked.expect("an event loop can be made");
-        if let Ok(info) = &asked
+        let response = response.expect("an event loop can be created");
+        if let Ok(info) = &response
             && let Some(found) = info.replicas_info_table.get(group)
             && found.in_sync_replicas.len() == 2
         {
             return found.clone();
         }
-        assert!(Instant::now() < end, "{group} does not come to be in sync: {asked:?}");
+        assert!(Instant::now() < end, "{group} is not in sync: {response:?}");
         std::thread::sleep(Duration::from_millis(50));
     }
 }
 
 #[test]
-fn a_java_client_goes_on_when_the_master_it_sends_to_is_killed() {
+fn a_java_client_continues_when_its_master_is_killed() {
     let kills = setting("RINGMQ_TEST_KILLS", 3);
     let cluster = Cluster::start();
     let mut load = JavaLoad::start_with(&[], "it_takeover", &["--namesrv", NAME_SERVERS, "--poll", "1000"]);
@@ -109,7 +109,10 @@ fn a_java_client_goes_on_when_the_master_it_sends_to_is_killed() {
         gaps.push(load.longest_gap());
         cluster.up();
         let after = in_sync(&group);
-        assert_ne!(after.master_address, before.master_address, "it comes back as a slave");
+        assert_ne!(
+            after.master_address, before.master_address,
+            "the killed master must rejoin as a slave"
+        );
         assert!(after.master_epoch > before.master_epoch);
     }
     let report = load.result();

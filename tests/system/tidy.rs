@@ -17,7 +17,7 @@ fn short(path: &Path) -> String {
 }
 
 #[test]
-fn every_rust_file_begins_by_saying_what_it_holds() {
+fn every_rust_file_starts_with_a_summary() {
     let files = source_files(&workspace(), &["rs"]);
     assert!(files.len() > 20, "found only {} files", files.len());
     let silent: Vec<String> = files
@@ -25,13 +25,15 @@ fn every_rust_file_begins_by_saying_what_it_holds() {
         .filter(|path| {
             let text = read(path);
             let first = text.lines().next().unwrap_or("");
-            first.strip_prefix("//! ").is_none_or(|said| said.trim().len() < 10)
+            first
+                .strip_prefix("//! ")
+                .is_none_or(|printed| printed.trim().len() < 10)
         })
         .map(|path| short(path))
         .collect();
     assert!(
         silent.is_empty(),
-        "these files do not begin with a line `//! what it holds`: {silent:#?}"
+        "these files do not start with a `//!` summary line: {silent:#?}"
     );
 }
 
@@ -46,8 +48,8 @@ fn no_file_is_called_mod_rs() {
 }
 
 #[test]
-fn what_is_left_to_do_has_an_issue_number() {
-    // Spelled in two parts, or this file would name them itself.
+fn every_reminder_has_an_issue_number() {
+    // Split in two, so that this file does not match.
     let words = [concat!("TO", "DO"), concat!("FIX", "ME"), concat!("XX", "X ")];
     let mut found = Vec::new();
     for path in source_files(&workspace(), &["rs", "java", "go", "py", "sh", "toml"]) {
@@ -65,7 +67,7 @@ fn what_is_left_to_do_has_an_issue_number() {
     }
     assert!(
         found.is_empty(),
-        "do it, or write the issue's number behind it as (#12): {found:#?}"
+        "resolve these, or add an issue number such as (#12): {found:#?}"
     );
 }
 
@@ -278,7 +280,7 @@ fn every_durability_guarantee_names_its_test() {
 }
 
 #[test]
-fn a_definition_is_told_from_a_longer_name() {
+fn a_definition_does_not_match_a_longer_name() {
     assert!(defines("pub fn append(&self)", "append"));
     assert!(defines(
         "pub struct Store;\n impl Store { fn open() {} }",

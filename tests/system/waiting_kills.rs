@@ -1,7 +1,9 @@
-//! The broker is killed, or loses its power, again and again while timers are delivered and transactions end: none is lost, none comes twice, none too early.
+//! The broker is repeatedly killed, or loses power, while timer messages are delivered and transactions end. No message
+//! may be lost, duplicated or delivered early.
 //!
-//! What was not answered may have been stored or not, so it may come once. A producer that gets no answer to its commit or rollback says it again.
-//! `RINGMQ_TEST_KILLS=20 RINGMQ_TEST_TIMERS=100000` is the long form; every tenth message is a transaction.
+//! A send without a response may or may not be stored, so it may be delivered once. Producers retry a commit or
+//! rollback until it succeeds. For a long run, set `RINGMQ_TEST_KILLS=20 RINGMQ_TEST_TIMERS=100000`. Every tenth
+//! message is transactional.
 
 use client::{Client, Decision, Message, Producer, PullConsumer, PullOptions, RouteQueue, SendResult, SendStatus};
 use protocol::message::properties::names;
@@ -12,9 +14,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
-use tests::disks::{Ext4, Journal, Loop, Means, missing};
+use tests::disks::{Ext4, Journal, Loop, Requirement, missing};
 use tests::harness::{FlushMode, Separate, Setup, Waits, seed, setting};
-use tests::load::{Options, make_topic, on_a_loop};
+use tests::load::{Options, create_topic, run_on_loop};
 
 const TOPIC: &str = "it_waiting_kills";
 const GROUP: &str = "it_waiting_kills_producer";
@@ -23,7 +25,7 @@ const LONGEST_DELAY_MS: u64 = 8_000;
 const LIMIT: Duration = Duration::from_secs(60);
 const AFTER_FAILURE: Duration = Duration::from_millis(20);
 
-/// How often a message must come.
+/// How often a message must be delivered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Fate {
     Once,
@@ -33,33 +35,33 @@ enum Fate {
 
 type Fates = Rc<RefCell<BTreeMap<String, Fate>>>;
 
-/// A message that came.
-struct Came {
+/// A delivered message.
+struct Delivery {
     body: String,
     stored_ms: i64,
     due_ms: Option<i64>,
 }
 
-async fn send_all(namesrv: String, messages: u64, answered: Arc<AtomicU64>) -> BTreeMap<String, Fate> {
-    let client = Client::new(&namesrv).expect("a name server is given");
+async fn send_all(namesrv: String, messages: u64, completed: Arc<AtomicU64>) -> BTreeMap<String, Fate> {
+    let client = Client::new(&namesrv).expect("the name server address is valid");
     client.set_request_limit(Duration::from_secs(3));
-    let queues = make_topic(&client, &Options::new(TOPIC)).await;
+    let queues = create_topic(&client, &Options::new(TOPIC)).await;
     let producer = Producer::new(&client, GROUP);
     let fates: Fates = Rc::default();
     let senders: Vec<_> = (0..SENDERS)
         .map(|sender| {
-            let queue = queues[usize::try_from(sender).expect("few") % queues.len()].clone();
+            let queue = queues[usize::try_from(sender).expect("the value fits in usize") % queues.len()].clone();
             let producer = producer.clone();
-            let (fates, answered) = (Rc::clone(&fates), Arc::clone(&answered));
+            let (fates, completed) = (Rc::clone(&fates), Arc::clone(&completed));
             runtime::spawn(async move {
-                for number in (sender..messages).step_by(usize::try_from(SENDERS).expect("few")) {
+                for number in (sender..messages).step_by(usize::try_from(SENDERS).expect("the value fits in usize")) {
                     let (body, fate) = if number / SENDERS % 10 == 9 {
                         transaction(&producer, &queue, number).await
                     } else {
                         timer(&producer, &queue, number).await
                     };
                     fates.borrow_mut().insert(body, fate);
-                    answered.fetch_add(1, Ordering::Relaxed);
+                    completed.fetch_add(1, Ordering::Relaxed);
                 }
             })
         })
@@ -105,16 +107,16 @@ async fn transaction(producer: &Producer, queue: &RouteQueue, number: u64) -> (S
     (body, if commit { Fate::Once } else { Fate::Never })
 }
 
-/// Reads the topic from its begin until it has had so many messages, and a moment longer for any too many.
-async fn read_all(namesrv: String, wanted: usize) -> Vec<Came> {
-    let client = Client::new(&namesrv).expect("a name server is given");
+/// Reads the topic from the start until it has `wanted` messages, and a little longer to catch extra ones.
+async fn read_all(namesrv: String, wanted: usize) -> Vec<Delivery> {
+    let client = Client::new(&namesrv).expect("the name server address is valid");
     let consumer = PullConsumer::new(&client, "it_waiting_kills_reader");
     let queues = consumer.queues(TOPIC).await.expect("the topic has a route");
     let mut next = vec![0; queues.len()];
-    let (mut came, mut progress) = (Vec::new(), Instant::now());
+    let (mut delivered, mut progress) = (Vec::new(), Instant::now());
     let patience = |count| if count < wanted { LIMIT } else { Duration::from_secs(3) };
-    while progress.elapsed() < patience(came.len()) {
-        let before = came.len();
+    while progress.elapsed() < patience(delivered.len()) {
+        let before = delivered.len();
         for (queue, next) in queues.iter().zip(&mut next) {
             let options = PullOptions::default();
             let pulled = consumer
@@ -122,7 +124,7 @@ async fn read_all(namesrv: String, wanted: usize) -> Vec<Came> {
                 .await
                 .expect("a queue can be read");
             for message in pulled.messages().expect("messages can be read") {
-                came.push(Came {
+                delivered.push(Delivery {
                     body: String::from_utf8_lossy(&message.body).into_owned(),
                     stored_ms: message.store_timestamp,
                     due_ms: message
@@ -132,22 +134,22 @@ async fn read_all(namesrv: String, wanted: usize) -> Vec<Came> {
             }
             *next = pulled.next_begin_offset;
         }
-        if came.len() > before {
+        if delivered.len() > before {
             progress = Instant::now();
         } else {
             runtime::sleep(Duration::from_millis(20)).await;
         }
     }
-    came
+    delivered
 }
 
-fn judge(fates: &BTreeMap<String, Fate>, came: &[Came], seed: u64) {
+fn verify(fates: &BTreeMap<String, Fate>, delivered: &[Delivery], seed: u64) {
     let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
-    for message in came {
+    for message in delivered {
         *counts.entry(&message.body).or_default() += 1;
         assert!(
             message.due_ms.is_none_or(|due_ms| message.stored_ms >= due_ms),
-            "{} came early, seed {seed}",
+            "{} was delivered early, seed {seed}",
             message.body
         );
     }
@@ -169,22 +171,22 @@ fn judge(fates: &BTreeMap<String, Fate>, came: &[Came], seed: u64) {
     );
 }
 
-/// Says what has come.
-fn kill_while_much_waits(mut servers: Separate, mut end_broker: impl FnMut(&mut Separate)) -> String {
+/// Returns a summary of the deliveries.
+fn kill_with_pending_messages(mut servers: Separate, mut end_broker: impl FnMut(&mut Separate)) -> String {
     let (seed, kills) = (seed(), setting("RINGMQ_TEST_KILLS", 5));
     let messages = setting("RINGMQ_TEST_TIMERS", 6_000);
     let mut waits = Waits::new(seed);
     let namesrv = servers.ports.namesrv_address();
-    let answered = Arc::new(AtomicU64::new(0));
-    let (of_thread, name_server) = (Arc::clone(&answered), namesrv.clone());
-    let senders = thread::spawn(move || on_a_loop(send_all(name_server, messages, of_thread)));
+    let completed = Arc::new(AtomicU64::new(0));
+    let (of_thread, name_server) = (Arc::clone(&completed), namesrv.clone());
+    let senders = thread::spawn(move || run_on_loop(send_all(name_server, messages, of_thread)));
     for kill in 1..=kills {
         let begin = Instant::now();
-        while answered.load(Ordering::Relaxed) < messages * kill / (kills + 1) {
+        while completed.load(Ordering::Relaxed) < messages * kill / (kills + 1) {
             assert!(
                 begin.elapsed() < LIMIT,
-                "too slow: {} answers, seed {seed}",
-                answered.load(Ordering::Relaxed)
+                "too slow: {} responses, seed {seed}",
+                completed.load(Ordering::Relaxed)
             );
             thread::sleep(Duration::from_millis(1));
         }
@@ -193,46 +195,46 @@ fn kill_while_much_waits(mut servers: Separate, mut end_broker: impl FnMut(&mut 
         servers.start_broker();
     }
     let fates = senders.join().expect("the senders end");
-    // Some more while the last ones fall due.
+    // More kills while the last timers become due.
     for _kill in 0..2 {
         thread::sleep(Duration::from_millis(1_000) + waits.wait(Duration::from_secs(1)));
         end_broker(&mut servers);
         servers.start_broker();
     }
     let wanted = fates.values().filter(|&&fate| fate == Fate::Once).count();
-    let came = on_a_loop(read_all(namesrv, wanted));
-    let mut late: Vec<i64> = came
+    let delivered = run_on_loop(read_all(namesrv, wanted));
+    let mut late: Vec<i64> = delivered
         .iter()
         .filter_map(|message| Some(message.stored_ms - message.due_ms?))
         .collect();
     late.sort_unstable();
-    judge(&fates, &came, seed);
+    verify(&fates, &delivered, seed);
     format!(
-        "{} ends: {messages} messages, {wanted} wanted, {} came; late by {} ms in the middle; seed {seed}",
+        "{} kills: {messages} messages, {wanted} expected, {} delivered; median delay {} ms; seed {seed}",
         kills + 2,
-        came.len(),
+        delivered.len(),
         late.get(late.len() / 2).copied().unwrap_or(0)
     )
 }
 
 #[test]
-fn kill_9_in_async_flush_loses_nothing_that_waits_and_delivers_nothing_twice() {
+fn kill_9_in_async_flush_delivers_each_pending_message_once() {
     let servers = Separate::on_two_cores(FlushMode::Async);
-    println!("{}", kill_while_much_waits(servers, Separate::kill_broker));
+    println!("{}", kill_with_pending_messages(servers, Separate::kill_broker));
 }
 
 #[test]
-fn kill_9_in_sync_flush_loses_nothing_that_waits_and_delivers_nothing_twice() {
+fn kill_9_in_sync_flush_delivers_each_pending_message_once() {
     let servers = Separate::on_two_cores(FlushMode::Sync);
-    println!("{}", kill_while_much_waits(servers, Separate::kill_broker));
+    println!("{}", kill_with_pending_messages(servers, Separate::kill_broker));
 }
 
 #[test]
-fn a_power_cut_in_sync_flush_loses_nothing_that_waits_and_delivers_nothing_twice() {
-    if let Some(why) = missing(&[Means::LoopExt4]) {
+fn a_power_cut_in_sync_flush_delivers_each_pending_message_once() {
+    if let Some(why) = missing(&[Requirement::LoopExt4]) {
         skip::because(&why);
     }
-    let dir = tempfile::tempdir().expect("a temporary folder can be made");
+    let dir = tempfile::tempdir().expect("a temporary directory");
     let device = Loop::of_new_file(&dir.path().join("disk"), 2 << 30);
     let mut disk = Ext4::make(device.device(), &dir.path().join("mnt"), Journal::With);
     let setup = Setup::new(FlushMode::Sync)
@@ -244,5 +246,5 @@ fn a_power_cut_in_sync_flush_loses_nothing_that_waits_and_delivers_nothing_twice
         disk.unmount();
         disk.mount_again();
     };
-    println!("{}", kill_while_much_waits(Separate::with(&setup), cut_power));
+    println!("{}", kill_with_pending_messages(Separate::with(&setup), cut_power));
 }

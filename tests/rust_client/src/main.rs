@@ -1,7 +1,7 @@
 //! Sends and receives with the published Rust client of RocketMQ: `rust_client --namesrv HOST:PORT`.
 //!
-//! Prints one line each, `PASS name (ms)` or `FAIL name: reason`, then `TOTAL passed=N failed=M ms=T`; exit status 1
-//! when one failed. Topics are created on demand: the first message goes out before its consumer starts.
+//! Prints `PASS name (ms)` or `FAIL name: reason` for each scenario, then `TOTAL passed=N failed=M ms=T`. Exits with
+//! status 1 if a scenario failed. Topics are created on demand: the first message is sent before its consumer starts.
 
 #![recursion_limit = "512"]
 
@@ -70,7 +70,7 @@ impl World {
         Ok(())
     }
 
-    /// Consumes until as many messages came as expected and compares them as multisets.
+    /// Consumes the expected number of messages and compares them with `expected`, ignoring order.
     async fn consume(&self, expression: &str, mut expected: Vec<String>) -> Outcome {
         let got = Arc::new(Mutex::new(Vec::new()));
         let mut consumer = DefaultMQPushConsumer::builder(self.runtime.clone())
@@ -161,7 +161,7 @@ async fn tags(world: &World) -> Outcome {
             world.send(&producer, &format!("{tag}{i}"), tag).await?;
         }
     }
-    // No blanks: this client takes the hash of a tag with the blanks around it, which no message has.
+    // No spaces: this client includes surrounding spaces in a tag's hash, which then matches no message.
     world.consume("AaAa||third", numbered("AaAa", 5)).await?;
     producer.shutdown().await;
     Ok(())

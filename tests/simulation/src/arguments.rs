@@ -1,43 +1,44 @@
-//! The command line.
+//! Command-line arguments of the simulator.
 
 use clap::{Parser, ValueEnum};
 use runtime::sim::FaultKind;
 use simulation::Options;
 use simulation::operator::plan::Action;
 
-/// Plays a whole cluster in a simulated world, seed after seed.
+/// Runs a whole cluster in a deterministic simulator, once per seed.
 #[derive(Clone, Debug, Parser)]
 #[command(
     name = "simulate",
-    after_help = "Examples:\n  simulate --seeds 2000           two thousand seeds from 0 on\n  simulate --from 77 --seeds 1    seed 77 alone\n  \
-                  simulate --from 77 --seeds 1 --log    the same, and what the servers log\n  simulate --shrink 77            what of seed 77 is needed to fail"
+    after_help = "Examples:\n  simulate --seeds 2000           run seeds 0 to 1999\n  simulate --from 77 --seeds 1    run only seed 77\n  \
+                  simulate --from 77 --seeds 1 --log    the same, with the servers' logs\n  simulate --shrink 77            minimize the failure of seed 77"
 )]
 pub(crate) struct Arguments {
-    /// How many seeds are played.
+    /// Number of seeds to run.
     #[arg(long, default_value_t = 100)]
     pub(crate) seeds: u64,
     /// The first seed.
     #[arg(long, default_value_t = 0)]
     pub(crate) from: u64,
-    /// Stop after so many minutes, even if seeds are left.
+    /// Stop after this many minutes, even if seeds remain.
     #[arg(long)]
     pub(crate) minutes: Option<f64>,
-    /// Processes at a time; as many as there are CPUs if it is not given.
+    /// Number of worker processes (default: the number of CPUs).
     #[arg(long)]
     pub(crate) jobs: Option<u64>,
-    /// A kind of fault that never happens, for example PowerCut. May be given several times.
+    /// Disable a fault kind, for example PowerCut. May be repeated.
     #[arg(long = "off", value_parser = fault_kind)]
     pub(crate) off: Vec<FaultKind>,
-    /// The share of the usual length of a seed.
+    /// Length of each run, in percent of the default.
     #[arg(long, default_value_t = 100)]
     pub(crate) length_percent: u64,
-    /// Give each broker a slave; of some synchronous masters the disk is lost in the end, and the slave is read.
+    /// Add a slave to each broker. Some synchronous masters lose their disk at the end, and their slave is read
+    /// instead.
     #[arg(long)]
     pub(crate) replicated: bool,
-    /// Give each broker name two brokers, of which controllers elect the master.
+    /// Run two brokers per replica group, with controllers that elect the master.
     #[arg(long, conflicts_with = "replicated")]
     pub(crate) elected: bool,
-    /// Also consumers that pop, timers, and transactions.
+    /// Add pop consumers, timer messages and transactions.
     #[arg(long)]
     pub(crate) waiting: bool,
     /// Run one broker group with every message type while an operator changes, wipes, restores and elects.
@@ -46,33 +47,33 @@ pub(crate) struct Arguments {
     /// Run that group with transient system errors and wall clock steps. May be combined with --operator.
     #[arg(long, conflicts_with_all = ["replicated", "elected", "waiting", "canary"])]
     pub(crate) transient: bool,
-    /// An action of --operator or --transient that never happens. May be given several times.
+    /// Disable an action of --operator or --transient. May be repeated.
     #[arg(long, value_name = "ACTION")]
     pub(crate) without: Vec<Action>,
     /// Plant a bug, disks that ignore syncs, and succeed only if the checker catches it in at least half of the seeds.
     #[arg(long)]
     pub(crate) canary: bool,
-    /// Play every seed twice and compare what happened.
+    /// Run every seed twice and verify that the runs are identical.
     #[arg(long)]
     pub(crate) twice: bool,
-    /// Write what the servers log to standard error.
+    /// Write the servers' logs to standard error.
     #[arg(long)]
     pub(crate) log: bool,
-    /// Make this failing seed smaller: switch off what it does not need to fail.
+    /// Minimize this failing seed by disabling everything that the failure does not need.
     #[arg(long)]
     pub(crate) shrink: Option<u64>,
-    /// End at the first seed that fails.
+    /// Stop at the first failing seed.
     #[arg(long)]
     pub(crate) first: bool,
-    /// Plant old bugs of clusters, one by one, and find each.
+    /// Run mutation tests: insert known cluster bugs one at a time and verify that each is detected.
     #[cfg(feature = "museum")]
     #[arg(long)]
     pub(crate) museum: bool,
-    /// Plant this one.
+    /// Insert this known bug.
     #[cfg(feature = "museum")]
     #[arg(long)]
     pub(crate) planted: Option<runtime::planted::Bug>,
-    /// Play every so many-th seed, in this process.
+    /// Run every Nth seed in this process.
     #[arg(long, hide = true)]
     pub(crate) worker: Option<u64>,
 }
@@ -81,12 +82,12 @@ fn fault_kind(text: &str) -> Result<FaultKind, String> {
     let found = FaultKind::ALL.into_iter().find(|kind| kind.to_string() == text);
     found.ok_or_else(|| {
         let known: Vec<String> = FaultKind::ALL.iter().map(ToString::to_string).collect();
-        format!("there is no such kind of fault; there are {}", known.join(", "))
+        format!("unknown fault kind; expected one of: {}", known.join(", "))
     })
 }
 
 impl Arguments {
-    /// What they mean for one seed.
+    /// The options for one seed.
     pub(crate) fn options(&self) -> Options {
         Options {
             off: self.off.iter().copied().collect(),
@@ -102,13 +103,13 @@ impl Arguments {
         }
     }
 
-    /// How many processes play.
+    /// The number of worker processes.
     pub(crate) fn jobs(&self) -> u64 {
         let cpus = std::thread::available_parallelism().map_or(1, |count| count.get() as u64);
         self.jobs.unwrap_or(cpus).clamp(1, self.seeds.max(1))
     }
 
-    /// Arguments that give a seed the same options.
+    /// Returns the command-line arguments that reproduce these options.
     pub(crate) fn option_words(&self) -> Vec<String> {
         let mut words: Vec<String> = self
             .off

@@ -1,4 +1,4 @@
-//! The machines: two name servers, two brokers, their slaves if they have any, producers, consumers.
+//! The simulated machines: name servers, two brokers with optional slaves, producers and consumers.
 
 use crate::plan::{BrokerPlan, Plan, SlavePlan};
 use broker::config::{BrokerConfig, Machine, Sources};
@@ -16,81 +16,66 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The name servers, as clients are told of them.
+/// The name server addresses that clients use.
 pub const NAME_SERVERS: &str = "10.0.0.1:9876;10.0.0.2:9876";
-/// The controllers, where there are any: in the name servers and a third one, which only they use.
+/// The controller addresses in controller mode. The third controller's name server is not used by clients or brokers.
 pub(crate) const CONTROLLERS: &str = "10.0.0.1:9878;10.0.0.2:9878;10.0.0.3:9878";
-/// The file from which brokers are told that their configuration came.
+/// The path that brokers see as their configuration file.
 pub(crate) const CONFIG_FILE: &str = "simulated.conf";
-/// The cluster's name.
 pub const CLUSTER: &str = "simulated";
 
-/// A world with its machines.
+/// A simulation and its machines.
 #[derive(Debug)]
 pub struct Cluster {
-    /// The world.
     pub simulation: Simulation,
-    /// Machines of name servers.
     pub name_servers: Vec<NodeId>,
-    /// Machines of brokers.
     pub brokers: Vec<BrokerNode>,
-    /// The producers' machine.
     pub producers: NodeId,
-    /// The consumers' machine.
     pub consumers: NodeId,
-    /// Controllers say who is master.
+    /// Whether controllers elect the masters.
     pub elects: bool,
-    /// A disk without anything on it.
     pub empty_disk: DiskImage,
 }
 
 /// A broker and its machine.
 #[derive(Debug)]
 pub struct BrokerNode {
-    /// Its machine.
     pub node: NodeId,
-    /// brokerName.
     pub name: String,
-    /// Where clients reach it.
+    /// The address that clients connect to.
     pub address: String,
-    /// What it is like.
     pub plan: BrokerPlan,
-    /// How its process is.
     pub state: Rc<ProcessState>,
-    /// Its slave, if it has one.
     pub slave: Option<SlaveNode>,
 }
 
 /// A slave and its machine.
 #[derive(Debug)]
 pub struct SlaveNode {
-    /// Its machine.
     pub node: NodeId,
-    /// What it is like.
     pub plan: SlavePlan,
-    /// How its process is.
     pub state: Rc<ProcessState>,
-    /// From its next start on the name servers, and so the consumers, know of it. A slave that is behind its master shows an older
-    /// queue, which nothing in a history tells apart from a queue that has lost something.
+    /// Whether the slave registers with the name servers from its next start on, so that consumers can read from it. A
+    /// lagging slave shows a shorter queue, which the checker cannot distinguish from data loss.
     pub registers: Rc<Cell<bool>>,
 }
 
-/// What is known of a broker's process.
+/// The observed state of a broker process.
 #[derive(Debug, Default)]
 pub struct ProcessState {
-    /// It serves.
+    /// Whether the broker serves requests.
     pub ready: Cell<bool>,
     /// Why the last start failed.
     pub failure: RefCell<Option<String>>,
-    /// Its health check and metrics, if they are served.
-    pub questions: Option<Questions>,
+    /// Access to the health check and metrics, if enabled.
+    pub monitor: Option<Questions>,
 }
 
 impl ProcessState {
     /// The state of a process that serves its health check and metrics.
     pub(crate) fn observed() -> ProcessState {
         ProcessState {
-            questions: Some(Questions::default()),
+            monitor: Some(Questions::default()),
             ..ProcessState::default()
         }
     }
@@ -101,7 +86,7 @@ fn ip(network: u8, last: u8) -> IpAddr {
 }
 
 impl Cluster {
-    /// Machines that work, with processes that start.
+    /// Creates the machines without faults and starts their processes.
     #[must_use]
     pub fn new(plan: &Plan) -> Cluster {
         let options = sim::Options {
@@ -121,7 +106,7 @@ impl Cluster {
                 node
             })
             .collect();
-        // Nothing has run yet.
+        // No process has run yet, so this disk is empty.
         let empty_disk = simulation.disk(name_servers[0]);
         let brokers = (1_u8..)
             .zip(&plan.brokers)
@@ -153,7 +138,7 @@ impl Cluster {
         nodes
     }
 
-    /// Machines of brokers and slaves.
+    /// The machines of masters and slaves.
     pub fn servers(&self) -> impl Iterator<Item = NodeId> {
         self.brokers.iter().flat_map(|broker| {
             let slave = broker.slave.iter().map(|slave| slave.node);
@@ -161,7 +146,7 @@ impl Cluster {
         })
     }
 
-    /// Whether every broker serves.
+    /// Whether every broker is ready.
     #[must_use]
     pub fn all_ready(&self) -> bool {
         self.brokers.iter().all(|broker| {
@@ -178,7 +163,8 @@ pub(crate) fn peer_list(controllers: &str) -> String {
     peers.join(";")
 }
 
-/// `controller` is the number of the one in it, if it has one; `controllers` are the addresses of all.
+/// Runs a name server. `controller` is the number of its embedded controller, if any, and `controllers` lists all
+/// controller addresses.
 pub(crate) async fn name_server(controller: Option<u8>, controllers: String) {
     let mut settings = namesrv::config::TABLE.defaults();
     let mut text =
@@ -192,20 +178,20 @@ pub(crate) async fn name_server(controller: Option<u8>, controllers: String) {
     }
     settings
         .read_file("simulated.conf", text)
-        .expect("the simulated name server's configuration is one");
-    // Its disk may fail: then the process ends, and is started again from outside.
+        .expect("the simulated name server's configuration is valid");
+    // After a disk failure the process exits, and the supervisor restarts it.
     if let Ok(_server) = NameServer::start(settings, None, |_name| None).await {
         std::future::pending::<()>().await;
     }
 }
 
-/// What the cores of one process of a broker share.
+/// State shared by the cores of one broker process.
 #[derive(Default)]
-struct Life {
+struct Process {
     broker: OnceCell<Arc<Broker>>,
     prepared: Notify,
     failed: Notify,
-    /// For cores that start after the failure.
+    /// Needed by cores that start after `failed` was notified.
     has_failed: Cell<bool>,
 }
 
@@ -235,13 +221,13 @@ impl BrokerNode {
 }
 
 impl BrokerNode {
-    /// Whether this master and its disk are gone in the end, and its slave is read instead.
+    /// Whether this master and its disk are lost at the end, so that its slave is read instead.
     #[must_use]
     pub fn is_lost(&self) -> bool {
         self.slave.as_ref().is_some_and(|slave| slave.plan.master_is_lost)
     }
 
-    /// Whether what is read in the end is up: the broker, or the slave of one that is lost.
+    /// Whether the broker for the final read is ready: the master, or the slave of a lost master.
     #[must_use]
     pub fn is_readable(&self) -> bool {
         match &self.slave {
@@ -297,12 +283,12 @@ pub(crate) fn start_process(
     let cores = usize::from(configured().0.cores);
     simulation.start_cores(node, cores, move || {
         shared.ready.set(false);
-        let (life, shared) = (Rc::<Life>::default(), Rc::clone(&shared));
+        let (process, shared) = (Rc::<Process>::default(), Rc::clone(&shared));
         let (config, store) = configured();
         move |core| {
             run_core(
                 core,
-                Rc::clone(&life),
+                Rc::clone(&process),
                 Rc::clone(&shared),
                 config.clone(),
                 store.clone(),
@@ -311,13 +297,19 @@ pub(crate) fn start_process(
     });
 }
 
-/// One core of a broker. As in a real process, a core that fails ends them all.
-async fn run_core(core: usize, life: Rc<Life>, state: Rc<ProcessState>, config: BrokerConfig, mut store: StoreOptions) {
-    if life.has_failed.get() {
+/// Runs one core of a broker. As in a real process, the failure of one core stops all of them.
+async fn run_core(
+    core: usize,
+    process: Rc<Process>,
+    state: Rc<ProcessState>,
+    config: BrokerConfig,
+    mut store: StoreOptions,
+) {
+    if process.has_failed.get() {
         return;
     }
-    let failed = life.failed.notified();
-    let prepared = life.prepared.notified();
+    let failed = process.failed.notified();
+    let prepared = process.prepared.notified();
     let work = async {
         if core == 0 {
             let cores = usize::from(config.cores);
@@ -325,18 +317,21 @@ async fn run_core(core: usize, life: Rc<Life>, state: Rc<ProcessState>, config: 
             broker::roles::enlist(&mut settings).await?;
             let (layout, origin) = broker::serving::start::open_store(&settings, &mut store).await?;
             let broker = Broker::with_origin(settings, layout, cores, origin);
-            if let Some(questions) = &state.questions {
-                broker.answer(questions.clone());
+            if let Some(monitor) = &state.monitor {
+                broker.answer(monitor.clone());
             }
-            assert!(life.broker.set(broker).is_ok(), "core 0 prepares the store once");
-            life.prepared.notify_waiters();
+            assert!(process.broker.set(broker).is_ok(), "core 0 prepares the store once");
+            process.prepared.notify_waiters();
         } else {
             prepared.await;
         }
-        let broker = life.broker.get().expect("the broker is made before it is told of");
+        let broker = process
+            .broker
+            .get()
+            .expect("the broker is created before the cores are notified");
         if core == 0 {
-            runtime::spawn(be_ready(Arc::clone(broker), Rc::clone(&state)));
-            runtime::spawn(stop_when_asked(Arc::clone(broker)));
+            runtime::spawn(report_ready(Arc::clone(broker), Rc::clone(&state)));
+            runtime::spawn(stop_on_signal(Arc::clone(broker)));
         }
         let ended = Arc::clone(broker).run_core(core).await;
         ended.map_err(|error| error.to_string())
@@ -346,27 +341,27 @@ async fn run_core(core: usize, life: Rc<Life>, state: Rc<ProcessState>, config: 
     if let Either::First(Err(error)) = outcome {
         tracing::error!(error, "the broker exits");
         *state.failure.borrow_mut() = Some(error);
-        life.has_failed.set(true);
-        life.failed.notify_waiters();
+        process.has_failed.set(true);
+        process.failed.notify_waiters();
     }
 }
 
-async fn be_ready(broker: Arc<Broker>, state: Rc<ProcessState>) {
+async fn report_ready(broker: Arc<Broker>, state: Rc<ProcessState>) {
     broker.ready().await;
     *state.failure.borrow_mut() = None;
     state.ready.set(true);
 }
 
-async fn stop_when_asked(broker: Arc<Broker>) {
+async fn stop_on_signal(broker: Arc<Broker>) {
     if runtime::signal::terminated().await.is_ok() {
         broker.stop();
     }
 }
 
-/// Producers are asked about their transactions sooner than in days of real life, and never given up.
+/// Transaction checks come sooner than in production, and the broker never gives up on a transaction.
 const TRANSACTIONS: &str = "transactionTimeOut=1000\ntransactionCheckInterval=1000\ntransactionCheckMax=100000\n";
 
-/// What a broker's configuration has more when controllers say who is master; nothing otherwise.
+/// The additional broker configuration for controller mode; empty in other modes.
 fn election(plan: &Plan) -> String {
     if !plan.elected {
         return String::new();
@@ -393,7 +388,7 @@ fn slave_config(of_master: &str, master: &str, address: IpAddr, plan: &SlavePlan
     load(master, address, (plan.flush, plan.cores, plan.flush_interval), &more)
 }
 
-/// A configuration as a file would give it, so that what reads configurations is part of the run.
+/// Builds the configuration from text, so that the simulation also covers the configuration parser.
 fn load(
     name: &str,
     address: IpAddr,
@@ -430,11 +425,11 @@ pub(crate) fn parse(name: &str, address: IpAddr, cores: usize, text: &str) -> Br
     };
     match BrokerConfig::load(&sources) {
         Ok((config, _notices)) => config,
-        Err(error) => panic!("the simulated broker's configuration is refused: {error:?}"),
+        Err(error) => panic!("invalid configuration of the simulated broker: {error:?}"),
     }
 }
 
-/// Sizes and times at which a run of seconds meets everything that a real broker meets in days.
+/// Scales sizes and intervals down, so that a run of seconds reaches the states that take a real broker days.
 fn store_options(config: &BrokerConfig, (segment_size, cores): (u64, usize), retention: bool) -> StoreOptions {
     let retention = Retention {
         reserved: if retention {

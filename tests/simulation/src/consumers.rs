@@ -1,4 +1,5 @@
-//! Consumers: a group that goes on where it was, one that wants some tags only, and the reading of everything at the end.
+//! Pull consumers: a group that resumes from its committed offsets, a group that filters by tag, and the final read of
+//! all queues.
 
 use crate::producers::{TOPIC, new_client, properties_text, queues_of};
 use crate::recorder::{Shared, now};
@@ -9,7 +10,7 @@ use runtime::rng::random_below;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// One queue as one reader of a group reads it.
+/// One consumer's view of one queue.
 struct QueueReader {
     recorder: Shared,
     client: Client,
@@ -18,11 +19,11 @@ struct QueueReader {
     index: QueueIndex,
     reader: ReaderIndex,
     tags: &'static str,
-    /// Masters are elected: what was seen before must be there.
+    /// Set in controller mode: every message that was seen earlier must still exist.
     compares: bool,
 }
 
-/// Who reads queues, and as what.
+/// A consumer group and its identity in the history.
 struct Group {
     client: Client,
     consumer: PullConsumer,
@@ -52,7 +53,7 @@ impl Group {
     }
 }
 
-/// Starts the consumers on this machine: for every queue one of each group.
+/// Starts one consumer per group and queue on the current machine.
 pub fn start(recorder: &Shared, brokers: &[String]) {
     let client = new_client();
     for (name, tags) in [("everything", "*"), ("some", "a || c")] {
@@ -67,7 +68,8 @@ pub fn start(recorder: &Shared, brokers: &[String]) {
     }
 }
 
-/// Starts consumers that only look, for clusters whose masters change: nobody may see what an election takes away.
+/// Starts consumers that only record what they see, for clusters with failover: an election must never remove a message
+/// that a consumer has seen.
 pub fn watch(recorder: &Shared, brokers: &[String]) {
     let client = new_client();
     for queue in brokers.iter().flat_map(|broker| queues_of(broker, TOPIC)) {
@@ -75,13 +77,13 @@ pub fn watch(recorder: &Shared, brokers: &[String]) {
             compares: true,
             ..Group::new(&client, recorder, "watchers", false).of(recorder, queue)
         };
-        runtime::spawn(reader.look());
+        runtime::spawn(reader.observe());
     }
 }
 
 impl QueueReader {
-    /// Pulls what comes, wherever the client believes that the master is.
-    async fn look(self) {
+    /// Pulls new messages from the master in the client's route, which may be stale.
+    async fn observe(self) {
         let mut offset = 0;
         while !self.recorder.stopping.get() {
             let options = PullOptions {
@@ -108,7 +110,7 @@ impl QueueReader {
         }
     }
 
-    /// What lies there in the end is what consumers that pop must have had.
+    /// Records the stored messages, all of which pop consumers must receive.
     fn keep(&self, result: &PullResult) {
         let mut kept = self.recorder.pops.kept.borrow_mut();
         let Some(kept) = kept.get_mut(&self.queue.broker_name) else {
@@ -121,11 +123,11 @@ impl QueueReader {
         }
     }
 
-    /// Pulls, saves its place at times, and at times starts again from what was saved.
+    /// Pulls, occasionally commits the offset, and occasionally restarts from the committed offset.
     async fn consume(self) {
         let mut cause = Cause::Start;
         while !self.recorder.stopping.get() {
-            if let Some(offset) = self.saved_place().await {
+            if let Some(offset) = self.committed_offset().await {
                 self.position(offset, cause);
                 self.pull_for_a_while(offset).await;
                 cause = if random_below(2) == 0 {
@@ -138,7 +140,7 @@ impl QueueReader {
         }
     }
 
-    async fn saved_place(&self) -> Option<u64> {
+    async fn committed_offset(&self) -> Option<u64> {
         let saved = match self.consumer.committed_offset(&self.queue).await.ok()? {
             Some(saved) => saved,
             None => self.consumer.min_offset(&self.queue).await.ok()?,
@@ -168,13 +170,13 @@ impl QueueReader {
             }
             if random_below(10) == 0 {
                 let place = i64::try_from(offset).unwrap_or(i64::MAX);
-                // A place that is not saved is consumed again after the next start.
+                // If the commit fails, the messages are consumed again after the next restart.
                 let _saved = self.consumer.commit_offset(&self.queue, place).await;
             }
         }
     }
 
-    /// One pull, and where to go on; whether there was something.
+    /// Pulls once. Returns the next offset and whether messages were found.
     async fn pull(&self, offset: u64, options: &PullOptions) -> Option<(u64, bool)> {
         let began = now();
         let place = i64::try_from(offset).unwrap_or(i64::MAX);
@@ -196,7 +198,7 @@ impl QueueReader {
                 drop(history);
                 let queue = &self.queue;
                 self.recorder
-                    .complain(format!("a pull of {queue:?} from {from} gave no records: {error}"));
+                    .report_violation(format!("failed to decode the pull of {queue:?} from {from}: {error}"));
                 return (next, false);
             }
         };
@@ -216,23 +218,24 @@ impl QueueReader {
     }
 }
 
-/// What a message says of itself, if body and properties are those that were sent.
+/// Returns the identity in a message's body, after verifying the body and properties.
 fn identify(message: &ReceivedMessage) -> Result<Identity, BodyError> {
     let properties = properties_text(message.tag(), message.property(names::KEYS));
     checker::body::decode_with(&message.body, properties.as_bytes())
 }
 
-/// Reads every queue of the topic from begin to end, and says which could not be read within `limit`. `compares` it with what [`watch`] saw.
+/// Reads every queue of the topic completely, and returns the failures of those that could not be read within `limit`.
+/// With `compares`, the messages are compared with those that [`watch`] saw.
 pub async fn drain(recorder: Shared, brokers: Vec<(String, bool)>, limit: Duration, compares: bool) -> Vec<String> {
     let client = new_client();
     let mut failures = Vec::new();
-    for (broker, damaged) in brokers {
+    for (broker, corrupt) in brokers {
         for queue in queues_of(&broker, TOPIC) {
             let reader = QueueReader {
                 compares,
                 ..Group::new(&client, &recorder, "drain", true).of(&recorder, queue)
             };
-            if let Err(failure) = reader.read_everything(damaged, limit).await {
+            if let Err(failure) = reader.read_everything(corrupt, limit).await {
                 failures.push(format!("{:?}: {failure}", reader.queue));
             }
         }
@@ -241,12 +244,13 @@ pub async fn drain(recorder: Shared, brokers: Vec<(String, bool)>, limit: Durati
 }
 
 impl QueueReader {
-    /// The queue's begin. A name server that was told late of a broker hears of it with the next registration.
+    /// Returns the queue's min offset. Retries, because a name server may learn of a broker only at its next
+    /// registration.
     async fn begin(&self, deadline: u64) -> Result<u64, String> {
         loop {
             match self.consumer.min_offset(&self.queue).await {
                 Ok(begin) => return Ok(begin.unsigned_abs()),
-                Err(error) if now() >= deadline => return Err(format!("its begin: {error}")),
+                Err(error) if now() >= deadline => return Err(format!("failed to get the min offset: {error}")),
                 Err(_not_yet) => {
                     self.client.forget_route(&self.queue.topic);
                     runtime::sleep(Duration::from_millis(500)).await;
@@ -255,9 +259,8 @@ impl QueueReader {
         }
     }
 
-    /// Reads from the begin to what is the end when it is reached. On a damaged medium a place that cannot be read is left
-    /// out.
-    async fn read_everything(&self, damaged: bool, limit: Duration) -> Result<(), String> {
+    /// Reads from the min offset until it reaches the max offset. On a corrupt disk, unreadable offsets are skipped.
+    async fn read_everything(&self, corrupt: bool, limit: Duration) -> Result<(), String> {
         let deadline = now().saturating_add(u64::try_from(limit.as_nanos()).unwrap_or(u64::MAX));
         let mut offset = self.begin(deadline).await?;
         self.position(offset, Cause::Start);
@@ -273,7 +276,9 @@ impl QueueReader {
                     self.keep(&result);
                     if result.status == PullStatus::NoNewMessage && next == offset {
                         let end = self.consumer.max_offset(&self.queue).await;
-                        let end = end.map_err(|error| format!("its end: {error}"))?.unsigned_abs();
+                        let end = end
+                            .map_err(|error| format!("failed to get the max offset: {error}"))?
+                            .unsigned_abs();
                         if end <= offset && self.compares {
                             self.recorder.see_end(self.index, end);
                         }
@@ -281,16 +286,16 @@ impl QueueReader {
                             self.recorder.history.borrow_mut().drained(self.index, end);
                             return Ok(());
                         }
-                        if damaged {
+                        if corrupt {
                             offset += 1;
                             self.position(offset, Cause::Start);
                         }
-                        last_error = format!("nothing at {offset} although the end is {end}");
+                        last_error = format!("no message at {offset} although the max offset is {end}");
                     } else {
                         offset = next;
                     }
                 }
-                Err(error) if damaged => {
+                Err(error) if corrupt => {
                     last_error = error.to_string();
                     offset += 1;
                     self.position(offset, Cause::Start);
@@ -302,7 +307,7 @@ impl QueueReader {
             }
         }
         Err(format!(
-            "not read to its end within {limit:?}, at {offset}: {last_error}"
+            "failed to read to the end within {limit:?}, at {offset}: {last_error}"
         ))
     }
 

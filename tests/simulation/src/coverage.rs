@@ -1,6 +1,6 @@
-//! What a run of many seeds must have come by, or it has not tested it.
+//! The code paths that a run of many seeds must cover.
 
-/// Marked places in the code (`runtime::mark!`).
+/// Coverage marks (`runtime::mark!`) that must be hit.
 pub const MARKS: [&str; 12] = [
     "write waits: the disk is behind",
     "torn tail cut",

@@ -1,15 +1,14 @@
-//! A whole cluster in a simulated world, from a seed: name servers, brokers with all their cores, producers and consumers,
-//! while disks, network, clocks and machines fail; then a time without faults; then the verdict of the checker.
+//! Deterministic simulation of a whole cluster from a seed: name servers, multi-core brokers, producers and consumers
+//! run while disks, the network, clocks and machines fail. After a fault-free period, the checker verifies the history.
 //!
-//! [`run`] plays one seed: [`cluster`] builds the world, [`producers`] and [`consumers`] use it and record what happens,
-//! [`nemesis`] breaks it, [`judge`] heals it, reads everything back and checks. What a seed breaks is drawn from it
-//! ([`plan`]): each kind of fault is on in half of the seeds. [`operator`] is a second scenario with its own workload and
-//! stronger properties, for `--operator` and `--transient`.
+//! [`run`] runs one seed: [`cluster`] builds the machines, [`producers`] and [`consumers`] generate and record the
+//! workload, [`nemesis`] injects faults, and [`verify`] waits for recovery, reads all messages back and checks them.
+//! The seed selects the faults ([`plan`]): each kind is enabled in half of the seeds. [`operator`] is a second scenario
+//! with its own workload and stronger properties, for `--operator` and `--transient`.
 
 pub mod cluster;
 pub mod consumers;
 pub mod coverage;
-pub mod judge;
 pub mod nemesis;
 pub mod operator;
 pub mod plan;
@@ -19,6 +18,7 @@ pub mod recorder;
 pub mod regressions;
 pub mod run;
 pub mod totals;
+pub mod verify;
 pub mod waiting;
 
 pub use plan::{Options, Plan};

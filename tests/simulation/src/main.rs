@@ -1,11 +1,11 @@
-//! `simulate`: plays seeds on several processes, prints what they did, and fails when one of them does.
+//! `simulate`: runs seeds in several processes, prints their totals, and fails if any seed fails.
 //!
-//! A seed plays in a worker process, since a release build ends at a panic: the first process reads what its workers print,
-//! counts a worker that dies as a failure of the seed it was at, and starts another behind it.
+//! Seeds run in worker processes, because a release build aborts on panic. The parent process reads their output. If a
+//! worker dies, the parent counts its current seed as failed and starts a new worker at the next seed.
 #![expect(
     clippy::print_stdout,
     clippy::print_stderr,
-    reason = "a command line tool talks to its user"
+    reason = "a command-line tool prints its results"
 )]
 
 mod arguments;
@@ -31,7 +31,7 @@ fn main() -> ExitCode {
     let outcome = match (arguments.worker, arguments.shrink) {
         (Some(worker), _) => worker::work(&arguments, worker),
         (None, Some(seed)) => shrink::shrink(&arguments, seed),
-        (None, None) => team::play(&arguments),
+        (None, None) => team::run_all(&arguments),
     };
     end(outcome)
 }

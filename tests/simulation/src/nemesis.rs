@@ -1,4 +1,4 @@
-//! Breaks things by a seed's plan, and mends each after a while.
+//! Injects the faults of a seed's plan, and repairs each after a random time.
 
 use crate::cluster::{BrokerNode, Cluster, SlaveNode};
 use crate::plan::Plan;
@@ -9,37 +9,36 @@ use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// How long a process may take to end when it is asked to.
+/// Time allowed for a graceful shutdown.
 const STOP_LIMIT: Duration = Duration::from_secs(10);
-/// How much more than the flush interval may be gone after a power cut: the time that a flush itself takes, on a disk that
-/// stalls or in a process that stands still.
+/// How far beyond the flush interval a power cut may lose messages: the duration of a flush on a stalled disk or in a
+/// paused process.
 const FLUSH_SLACK: Duration = Duration::from_secs(8);
-/// How long a batch may be the last one while clients send.
+/// Maximum time until another batch follows while clients are sending.
 const NEXT_BATCH: Duration = Duration::from_secs(1);
 
-/// What comes to an end later.
+/// The action that ends a fault.
 #[derive(Clone, Copy, Debug)]
-enum Mending {
+enum Repair {
     Restart(NodeId),
     Resume(NodeId),
     Heal(NodeId, NodeId),
     Space(NodeId),
 }
 
-/// Breaks one cluster.
+/// The fault injector of one cluster.
 #[derive(Debug)]
 pub struct Nemesis<'a> {
     cluster: &'a Cluster,
     plan: &'a Plan,
     recorder: Shared,
-    /// What is broken, and until when in virtual nanoseconds.
-    broken: Vec<(u64, Mending)>,
-    /// Brokers that may have lost something that they had acknowledged.
+    /// Pending repairs, with their due times in virtual nanoseconds.
+    broken: Vec<(u64, Repair)>,
+    /// Brokers that may have lost acknowledged data.
     cut: RefCell<BTreeSet<String>>,
 }
 
 impl<'a> Nemesis<'a> {
-    /// One that has broken nothing yet.
     #[must_use]
     pub fn new(cluster: &'a Cluster, plan: &'a Plan, recorder: &Shared) -> Nemesis<'a> {
         Nemesis {
@@ -51,8 +50,8 @@ impl<'a> Nemesis<'a> {
         }
     }
 
-    /// Runs the world while things fail.
-    pub fn rage(&mut self) {
+    /// Runs the simulation with faults enabled.
+    pub fn inject_faults(&mut self) {
         let simulation = &self.cluster.simulation;
         for node in &self.cluster.name_servers {
             simulation.set_faults(*node, self.plan.name_servers.clone());
@@ -66,20 +65,20 @@ impl<'a> Nemesis<'a> {
         simulation.set_faults(self.cluster.producers, self.plan.clients.clone());
         simulation.set_faults(self.cluster.consumers, self.plan.clients.clone());
         let end = self.now() + nanos(self.plan.faults_for);
-        let mut forget_at = self.plan.controllers_forget.map(|after| self.now() + nanos(after));
+        let mut forget_at = self.plan.wipe_controllers_after.map(|after| self.now() + nanos(after));
         while self.now() < end {
             if forget_at.take_if(|at| *at <= self.now()).is_some() {
                 self.lose_controllers_disks();
             }
             simulation.run_for(Duration::from_millis(20 + simulation.draw(230)));
-            self.mend_what_is_due();
-            self.restart_what_has_ended();
+            self.repair_due();
+            self.restart_exited();
             self.disturb();
         }
     }
 
-    /// Ends all faults, and starts every server anew, since a fenced shard stays so until then.
-    pub fn mend_everything(&mut self) {
+    /// Ends all faults and restarts every server, because a fenced shard recovers only by a restart.
+    pub fn repair_all(&mut self) {
         let simulation = &self.cluster.simulation;
         simulation.set_all_faults(&Faults::none());
         simulation.heal_all();
@@ -95,13 +94,14 @@ impl<'a> Nemesis<'a> {
         }
         for broker in &self.cluster.brokers {
             if let Some(slave) = &broker.slave {
-                self.note_forgotten_pages_of_slave(broker, slave);
+                self.note_discarded_pages_of_slave(broker, slave);
                 simulation.kill(slave.node);
                 slave.registers.set(broker.is_lost());
                 simulation.restart(slave.node);
             }
             if broker.is_lost() {
-                // With its disk. If it had lost the end of its log and gone on, the slave may have the old end still: another history.
+                // The master's disk is lost too. If the master had lost the end of its log and continued, the slave may
+                // still have the old, divergent end.
                 if self.cut.borrow().contains(&broker.name) {
                     self.note_loss(broker, u64::MAX);
                 }
@@ -117,12 +117,12 @@ impl<'a> Nemesis<'a> {
         }
     }
 
-    /// All controllers come back without what they had agreed on.
+    /// Restarts all controllers with empty disks.
     fn lose_controllers_disks(&mut self) {
         for &node in &self.cluster.name_servers {
             self.cluster.simulation.crash(node);
             self.cluster.simulation.set_disk(node, self.cluster.empty_disk.clone());
-            self.later(Mending::Restart(node));
+            self.later(Repair::Restart(node));
         }
     }
 
@@ -148,10 +148,10 @@ impl<'a> Nemesis<'a> {
             }
             if self.rolls(name_servers, FaultKind::PowerCut) {
                 self.cluster.simulation.crash(node);
-                self.later(Mending::Restart(node));
+                self.later(Repair::Restart(node));
             } else if self.rolls(name_servers, FaultKind::Kill) {
                 self.cluster.simulation.kill(node);
-                self.later(Mending::Restart(node));
+                self.later(Repair::Restart(node));
             }
         }
         let faults = |node: &NodeId| {
@@ -180,18 +180,18 @@ impl<'a> Nemesis<'a> {
         if self.rolls(faults, FaultKind::PowerCut) {
             self.note_power_cut(broker);
             simulation.crash(node);
-            self.later(Mending::Restart(node));
+            self.later(Repair::Restart(node));
         } else if self.rolls(faults, FaultKind::Kill) {
             if simulation.draw(3) == 0 {
                 self.stop(broker);
             } else {
                 self.kill(broker);
             }
-            self.later(Mending::Restart(node));
+            self.later(Repair::Restart(node));
         }
         if self.rolls(faults, FaultKind::DiskFull) {
             simulation.set_disk_capacity(node, 0);
-            self.later(Mending::Space(node));
+            self.later(Repair::Space(node));
         }
     }
 
@@ -202,21 +202,21 @@ impl<'a> Nemesis<'a> {
             return;
         }
         if self.rolls(faults, FaultKind::PowerCut) {
-            // It gets from its master what it loses, if that still is there.
+            // The slave replicates lost data again, unless its master is lost too.
             if slave.plan.master_is_lost && slave.plan.flush == FlushMode::Async {
                 let window = nanos(slave.plan.flush_interval + FLUSH_SLACK);
                 self.note_loss(broker, window);
             }
             simulation.crash(node);
-            self.later(Mending::Restart(node));
+            self.later(Repair::Restart(node));
         } else if self.rolls(faults, FaultKind::Kill) {
-            self.note_forgotten_pages_of_slave(broker, slave);
+            self.note_discarded_pages_of_slave(broker, slave);
             simulation.kill(node);
-            self.later(Mending::Restart(node));
+            self.later(Repair::Restart(node));
         }
         if self.rolls(faults, FaultKind::DiskFull) {
             simulation.set_disk_capacity(node, 0);
-            self.later(Mending::Space(node));
+            self.later(Repair::Space(node));
         }
     }
 
@@ -224,7 +224,7 @@ impl<'a> Nemesis<'a> {
         let simulation = &self.cluster.simulation;
         if self.rolls(faults, FaultKind::Pause) && simulation.is_running(node) {
             simulation.pause(node);
-            self.later(Mending::Resume(node));
+            self.later(Repair::Resume(node));
         }
         if self.rolls(faults, FaultKind::ClockJump) {
             let hour = 3_600_000;
@@ -238,7 +238,7 @@ impl<'a> Nemesis<'a> {
         }
     }
 
-    /// Cuts a machine off from another one.
+    /// Partitions a machine from a random other one.
     fn cut_off(&mut self, node: NodeId, kind: FaultKind) {
         let (simulation, nodes) = (&self.cluster.simulation, self.cluster.nodes());
         let place = simulation.draw(u64::try_from(nodes.len()).unwrap_or(1));
@@ -251,74 +251,74 @@ impl<'a> Nemesis<'a> {
             (_, 0) => simulation.partition_one_way(node, other),
             (_, _) => simulation.partition_one_way(other, node),
         }
-        self.later(Mending::Heal(node, other));
+        self.later(Repair::Heal(node, other));
     }
 
-    fn later(&mut self, mending: Mending) {
+    fn later(&mut self, repair: Repair) {
         let longest = nanos(self.plan.outage).max(1);
         let until = self.now() + self.cluster.simulation.draw(longest);
-        self.broken.push((until, mending));
+        self.broken.push((until, repair));
     }
 
-    fn mend_what_is_due(&mut self) {
+    fn repair_due(&mut self) {
         let (now, simulation) = (self.now(), &self.cluster.simulation);
-        let (due, later) = self.broken.drain(..).partition(|(until, _mending)| *until <= now);
+        let (due, later) = self.broken.drain(..).partition(|(until, _repair)| *until <= now);
         self.broken = later;
-        let due: Vec<(u64, Mending)> = due;
-        for (_until, mending) in due {
-            match mending {
-                Mending::Restart(node) if !simulation.is_running(node) => simulation.restart(node),
-                // It was started meanwhile.
-                Mending::Restart(_) => {}
-                Mending::Resume(node) => simulation.resume(node),
-                Mending::Heal(one, other) => simulation.heal(one, other),
-                Mending::Space(node) => simulation.set_disk_capacity(node, 1 << 30),
+        let due: Vec<(u64, Repair)> = due;
+        for (_until, repair) in due {
+            match repair {
+                Repair::Restart(node) if !simulation.is_running(node) => simulation.restart(node),
+                // Already restarted.
+                Repair::Restart(_) => {}
+                Repair::Resume(node) => simulation.resume(node),
+                Repair::Heal(one, other) => simulation.heal(one, other),
+                Repair::Space(node) => simulation.set_disk_capacity(node, 1 << 30),
             }
         }
     }
 
-    /// What a supervisor does with a server that could not start or gave up.
-    fn restart_what_has_ended(&mut self) {
+    /// Acts as a supervisor: schedules the restart of servers that failed to start or exited.
+    fn restart_exited(&mut self) {
         let broken = |node: NodeId| {
-            let waits = |mending: &Mending| matches!(mending, Mending::Restart(broken) if *broken == node);
-            self.broken.iter().any(|(_until, mending)| waits(mending))
+            let waits = |repair: &Repair| matches!(repair, Repair::Restart(broken) if *broken == node);
+            self.broken.iter().any(|(_until, repair)| waits(repair))
         };
         let servers = self.cluster.servers().chain(self.cluster.name_servers.iter().copied());
         let ended: Vec<NodeId> = servers
             .filter(|node| !self.cluster.simulation.is_running(*node) && !broken(*node))
             .collect();
         for node in ended {
-            self.later(Mending::Restart(node));
+            self.later(Repair::Restart(node));
         }
     }
 
     fn stop(&self, broker: &BrokerNode) {
         let simulation = &self.cluster.simulation;
         simulation.stop(broker.node);
-        // One that is paused, or whose disk stalls, does not stop in time and is killed.
+        // A paused broker, or one with a stalled disk, does not stop in time and is killed.
         let _in_time = simulation.run_until(|| !simulation.is_running(broker.node), STOP_LIMIT);
         if simulation.is_running(broker.node) {
             simulation.kill(broker.node);
         }
-        // Not before its end: until then it may still give out what the kernel is going to forget.
-        self.note_forgotten_pages(broker);
+        // Recorded only after the exit: until then the broker may still serve data that the kernel will discard.
+        self.note_discarded_pages(broker);
     }
 
     fn kill(&self, broker: &BrokerNode) {
-        self.note_forgotten_pages(broker);
-        self.note_fresh_rot(broker);
+        self.note_discarded_pages(broker);
+        self.note_recent_corruption(broker);
         self.cluster.simulation.kill(broker.node);
     }
 
-    /// The loss that asynchronous flush allows.
+    /// Records the loss that async flush allows.
     fn note_power_cut(&self, broker: &BrokerNode) {
         if broker.plan.flush == FlushMode::Async {
             self.note_loss(broker, nanos(broker.plan.flush_interval + FLUSH_SLACK));
         }
     }
 
-    /// What was acknowledged within so many nanoseconds before now may be gone. Where a slave has that and can be asked for it, only what was
-    /// not acknowledged may go, though it could be read already.
+    /// Records that data acknowledged in the last `window` nanoseconds may be lost. If a reachable slave has that data,
+    /// only unacknowledged data may be lost, even if it was already readable.
     fn note_loss(&self, broker: &BrokerNode, window: u64) {
         if self.plan.elected {
             return;
@@ -338,23 +338,23 @@ impl<'a> Nemesis<'a> {
         history.power_cut(&broker.name, at, window_of_messages);
     }
 
-    fn note_forgotten_pages_of_slave(&self, broker: &BrokerNode, slave: &SlaveNode) {
+    fn note_discarded_pages_of_slave(&self, broker: &BrokerNode, slave: &SlaveNode) {
         let forgets = slave.plan.flush == FlushMode::Async && slave.plan.faults.get(FaultKind::SyncError) > 0;
         if slave.plan.master_is_lost && forgets {
             self.note_loss(broker, u64::MAX);
         }
     }
 
-    /// That a batch was durable is said by the seal of a later one, written after the sync. Until then rot in it looks like a write that
-    /// the kill has ended, and the log is cut there: with the message its place is gone.
-    fn note_fresh_rot(&self, broker: &BrokerNode) {
-        if broker.plan.damaged() {
+    /// Only the seal of a later batch, written after the sync, proves that a batch was durable. Until then, corruption
+    /// in the batch looks like a torn write, so recovery truncates the log there and the queue offsets are reused.
+    fn note_recent_corruption(&self, broker: &BrokerNode) {
+        if broker.plan.corrupt() {
             self.note_loss(broker, nanos(broker.plan.flush_interval + NEXT_BATCH));
         }
     }
 
-    /// After a failed sync the kernel forgets what it has not written, power or not; the shard is fenced then.
-    fn note_forgotten_pages(&self, broker: &BrokerNode) {
+    /// After a failed sync, the kernel discards the unwritten pages even without a power cut. The shard is then fenced.
+    fn note_discarded_pages(&self, broker: &BrokerNode) {
         if broker.plan.flush == FlushMode::Async && broker.plan.faults.get(FaultKind::SyncError) > 0 {
             self.note_loss(broker, u64::MAX);
         }

@@ -1,17 +1,20 @@
 //! Operator mode: one broker group under a mixed workload while an operator works on it and machines fail.
 //!
-//! A seed draws a topology, topics and a subset of actions ([`plan`]). [`site`] runs the machines, [`producers`] and [`consumers`]
-//! record what they observe in the [`ledger`], and [`actions`] does what an operator or bad luck does. In the end [`verify`] checks:
+//! A seed selects a topology, topics and a subset of actions ([`plan`]). [`site`] runs the machines, [`producers`] and
+//! [`consumers`] record what they observe in the [`ledger`], and [`actions`] performs operator actions and failures. At
+//! the end, [`verify`] checks:
 //!
-//! - Every acknowledged message is delivered to each subscribed group, unless retention or an explicit command removed it. Retention
-//!   may not remove pending timers, retries, half messages, in-flight messages or the newest value of a compacted key.
+//! - Every acknowledged message is delivered to each subscribed group, unless retention or an explicit command removed
+//!   it. Retention may not remove pending timers, retries, half messages, in-flight messages or the newest value of a
+//!   compacted key.
 //! - Queue offsets never go back, one broker acknowledges per epoch, and ordered consumers see FIFO order.
 //! - An acknowledged message is on `minInSyncReplicas` disks.
 //! - Master, slaves, restarted brokers and brokers with rebuilt indexes have the same [`digest`].
 //! - Deleting everything returns tables and metric series to their initial size.
 //! - The loss of every copy is reported, and a failed sync fences the shard.
 //!
-//! A broker that refuses to continue is correct if it keeps all data and logs how to resolve the situation ([`recovery`]).
+//! A broker that refuses to continue is correct if it keeps all data and logs how to resolve the situation
+//! ([`recovery`]).
 
 mod actions;
 mod configuration;

@@ -1,4 +1,4 @@
-//! What a seed is about: drawn from it, apart from what the command line switches off.
+//! The plan of a seed: its machines and faults, derived from the seed and limited by the command line.
 
 use crate::operator::plan::Action;
 use engine::FlushMode;
@@ -6,26 +6,28 @@ use runtime::sim::{FaultKind, Faults, MILLION};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// What a seed may do, so that one that fails can be made smaller.
+/// Selects the scenario and limits its faults, so that a failing seed can be minimized.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Options {
-    /// Kinds of faults that are never on.
+    /// Disabled fault kinds.
     pub off: BTreeSet<FaultKind>,
-    /// The share of the usual length, in percent.
+    /// Length of the run, in percent of the default.
     pub length_percent: u64,
-    /// Each broker has a slave. Some are SYNC_MASTER, and of some of those the master's disk is lost in the end.
+    /// Each broker has a slave. Some masters are SYNC_MASTER, and some of those lose their disk at the end.
     pub replicated: bool,
-    /// Each broker name has two brokers, of which controllers in three name servers elect the master. Nothing acknowledged may be lost.
+    /// Each replica group has two brokers, and controllers in three name servers elect the master. No acknowledged
+    /// message may be lost.
     pub elected: bool,
-    /// Also consumers that pop, timers, and transactions. Clocks do not jump then: what waits would wait for hours.
+    /// Adds pop consumers, timer messages and transactions. Clock jumps are disabled, because they would delay pending
+    /// messages by hours.
     pub waiting: bool,
-    /// Plants a bug: disks ignore syncs without the checker being told, so that seeds must fail.
+    /// Plants a bug that the checker does not expect: disks ignore syncs, so seeds must fail.
     pub canary: bool,
     /// Runs the scenario of [`crate::operator`] with operator actions.
     pub operator: bool,
     /// Runs that scenario with transient system errors and clock steps.
     pub transient: bool,
-    /// Actions of that scenario that never happen.
+    /// Disabled actions of that scenario.
     pub without: BTreeSet<Action>,
     /// That scenario writes the servers' log to standard error.
     pub log: bool,
@@ -48,8 +50,8 @@ impl Default for Options {
     }
 }
 
-/// What may take away messages that a broker without sync flush has acknowledged.
-const FORGETFUL: [FaultKind; 7] = [
+/// Faults that may lose acknowledged messages with async flush.
+const LOSSY: [FaultKind; 7] = [
     FaultKind::DroppedWrite,
     FaultKind::ReorderedWrite,
     FaultKind::TornWrite,
@@ -59,7 +61,7 @@ const FORGETFUL: [FaultKind; 7] = [
     FaultKind::PowerCut,
 ];
 
-/// Kinds that any machine of the cluster may meet.
+/// Faults that apply to every machine.
 const ANYWHERE: [FaultKind; 11] = [
     FaultKind::PartialRead,
     FaultKind::PartialWrite,
@@ -74,7 +76,7 @@ const ANYWHERE: [FaultKind; 11] = [
     FaultKind::ClockJump,
 ];
 
-/// Kinds of machines with a disk.
+/// Faults that apply to machines with a disk.
 const SERVERS: [FaultKind; 12] = [
     FaultKind::DroppedWrite,
     FaultKind::ReorderedWrite,
@@ -90,97 +92,87 @@ const SERVERS: [FaultKind; 12] = [
     FaultKind::Kill,
 ];
 
-/// Kinds that one broker without a replica cannot hide, only tell.
-const DAMAGE: [FaultKind; 2] = [FaultKind::BitRot, FaultKind::MisdirectedWrite];
+/// Corruption faults, which a broker without a replica can report but not mask.
+const CORRUPTION: [FaultKind; 2] = [FaultKind::BitRot, FaultKind::MisdirectedWrite];
 
-/// Every kind that a run of many seeds must have come by. `LyingSync` is for canaries: no store outlives it.
+/// All fault kinds that a run of many seeds must cover. `LyingSync` is only for canaries, because no store survives it.
 #[must_use]
 pub fn kinds() -> Vec<FaultKind> {
-    let all = ANYWHERE.iter().chain(&SERVERS).chain(&DAMAGE);
+    let all = ANYWHERE.iter().chain(&SERVERS).chain(&CORRUPTION);
     all.copied().collect()
 }
 
-/// One seed's world.
+/// The machines, workload and faults of one seed.
 #[derive(Clone, Debug)]
 pub struct Plan {
-    /// The seed.
     pub seed: u64,
     /// Faults of the clients' machines.
     pub clients: Faults,
     /// Faults of the name servers' machines.
     pub name_servers: Faults,
-    /// Of each broker.
     pub brokers: Vec<BrokerPlan>,
-    /// How long things fail.
+    /// Duration of the fault phase.
     pub faults_for: Duration,
-    /// The longest time something stays broken.
+    /// Maximum duration of one fault.
     pub outage: Duration,
-    /// Old segments go.
+    /// Whether retention deletes old segments.
     pub retention: bool,
-    /// Between two messages of a producer, at most.
+    /// Maximum pause between two sends of a producer.
     pub pause_between_sends: Duration,
-    /// Bodies have up to so many bytes.
     pub body_bytes_max: u64,
-    /// Whether this seed's disks lie.
+    /// Whether disks ignore syncs.
     pub canary: bool,
-    /// Controllers say who is master.
+    /// Whether controllers elect the masters.
     pub elected: bool,
-    /// There are consumers that pop, timers and transactions too.
+    /// Whether the workload includes pop consumers, timer messages and transactions.
     pub waiting: bool,
-    /// The only one of the three controllers that brokers are told of; they are told of all without it.
+    /// The only controller in the brokers' `controllerAddr`; `None` lists all three.
     pub named_controller: Option<u8>,
-    /// After so long the disks of all controllers are lost at once.
-    pub controllers_forget: Option<Duration>,
+    /// The time after which all controllers lose their disks at once.
+    pub wipe_controllers_after: Option<Duration>,
 }
 
 /// One broker of a seed.
 #[derive(Clone, Debug)]
 pub struct BrokerPlan {
-    /// When a message counts as stored.
     pub flush: FlushMode,
-    /// Event loops.
     pub cores: usize,
-    /// What its machine does.
     pub faults: Faults,
-    /// Bytes of a segment.
+    /// Segment size in bytes.
     pub segment_size: u64,
-    /// How often an asynchronous log is made durable.
+    /// Sync interval with async flush.
     pub flush_interval: Duration,
-    /// Its slave, if it has one.
     pub slave: Option<SlavePlan>,
 }
 
-/// The slave of a broker, and what its master does with it.
+/// The slave of a broker, and the replication mode of its master.
 #[derive(Clone, Debug)]
 pub struct SlavePlan {
     /// The master is a SYNC_MASTER.
     pub synchronous: bool,
-    /// While things still fail, the master and its disk go for ever, and everything is read from the slave.
+    /// The master and its disk are lost permanently at the end of the fault phase, and the slave is read instead.
     pub master_is_lost: bool,
-    /// When a message counts as stored on the slave.
     pub flush: FlushMode,
-    /// Event loops.
     pub cores: usize,
-    /// What its machine does.
     pub faults: Faults,
-    /// How often an asynchronous log is made durable.
+    /// Sync interval with async flush.
     pub flush_interval: Duration,
-    /// It and its connections are well, so that its master loses nothing, not even by a power cut while it flushes asynchronously.
+    /// The slave and its connections have no faults, so its master loses nothing, even in a power cut with async flush.
     pub calm: bool,
 }
 
 impl BrokerPlan {
-    /// Whether its medium may take away what was safe.
+    /// Whether the disk may corrupt durable data.
     #[must_use]
-    pub fn damaged(&self) -> bool {
-        DAMAGE.iter().any(|kind| self.faults.get(*kind) > 0)
+    pub fn corrupt(&self) -> bool {
+        CORRUPTION.iter().any(|kind| self.faults.get(*kind) > 0)
     }
 }
 
 impl SlavePlan {
     fn new(seed: u64, number: u64, swarm: impl Fn(u64, &[FaultKind]) -> Faults) -> SlavePlan {
-        // Numbers of their own: a seed is the same world without slaves.
-        let mut rng = fastrand_of(seed ^ (number + 1) << 50);
+        // A separate generator keeps the rest of the plan the same with and without slaves.
+        let mut rng = seeded_rng(seed ^ (number + 1) << 50);
         let faults = swarm(seed ^ (number + 5) << 40, &[&ANYWHERE[..], &SERVERS[..]].concat());
         let sync_errors = faults.get(FaultKind::SyncError) / 4;
         let synchronous = rng.below(3) > 0;
@@ -201,10 +193,10 @@ impl SlavePlan {
 }
 
 impl Plan {
-    /// What a seed does.
+    /// Derives the plan from a seed.
     #[must_use]
     pub fn new(seed: u64, options: &Options) -> Plan {
-        let mut rng = fastrand_of(seed);
+        let mut rng = seeded_rng(seed);
         let canary = options.canary;
         let without = |mut faults: Faults| {
             for kind in &options.off {
@@ -216,19 +208,19 @@ impl Plan {
             faults
         };
         let swarm = |seed, allowed: &[FaultKind]| without(Faults::swarm(seed, allowed));
-        let damaged_broker = (rng.below(6) == 0).then(|| rng.below(2));
+        let corrupt_broker = (rng.below(6) == 0).then(|| rng.below(2));
         let mut brokers = Vec::new();
         for number in 0..2_u64 {
             let mut allowed = [&ANYWHERE[..], &SERVERS[..]].concat();
-            // Nobody mends a damaged log from its copy yet.
+            // A corrupt log is not yet repaired from a replica.
             let has_slave = options.replicated || options.elected;
-            let damaged = damaged_broker == Some(number) && !has_slave;
-            if damaged {
-                allowed.extend(DAMAGE);
+            let corrupt = corrupt_broker == Some(number) && !has_slave;
+            if corrupt {
+                allowed.extend(CORRUPTION);
             }
             let mut faults = swarm(seed ^ (number + 1) << 40, &allowed);
-            if damaged && rng.below(2) == 0 && !options.off.contains(&FaultKind::BitRot) {
-                // Reads of files are rare, since most come from memory.
+            if corrupt && rng.below(2) == 0 && !options.off.contains(&FaultKind::BitRot) {
+                // A high rate is needed, because most reads are served from memory.
                 faults.set(FaultKind::BitRot, MILLION / 50);
             }
             if canary {
@@ -237,7 +229,7 @@ impl Plan {
                     .with(FaultKind::DroppedWrite, MILLION)
                     .with(FaultKind::PowerCut, MILLION / 2);
             }
-            // A log that makes durable what it writes meets such an error too often to get on.
+            // At the full rate, a log that syncs every write would fail too often to make progress.
             let sync_errors = faults.get(FaultKind::SyncError) / 4;
             brokers.push(BrokerPlan {
                 flush: if canary || rng.below(2) == 0 {
@@ -259,7 +251,7 @@ impl Plan {
             brokers,
             faults_for: Duration::from_millis((3_000 + rng.below(5_000)) * options.length_percent / 100),
             outage: Duration::from_millis(100 << rng.below(6)),
-            // A slave that lacks what its master has deleted must be made anew by people.
+            // A slave that lacks segments which its master has deleted must be rebuilt manually.
             retention: rng.below(4) == 0 && !options.replicated && !options.elected && !options.waiting,
             pause_between_sends: Duration::from_millis(4 << rng.below(5)),
             body_bytes_max: 100 << rng.below(7),
@@ -267,7 +259,7 @@ impl Plan {
             elected: options.elected,
             waiting: options.waiting,
             named_controller: None,
-            controllers_forget: None,
+            wipe_controllers_after: None,
         };
         if options.elected {
             plan.elect();
@@ -277,25 +269,26 @@ impl Plan {
         plan
     }
 
-    /// Two brokers of a name flush alike. Where they do not wait for their disks, these lose nothing: both at once could.
+    /// Adapts the plan to controller mode. Both brokers of a group use the same flush mode. With async flush, faults
+    /// that lose unsynced data are disabled, because both brokers could lose it at once.
     fn elect(&mut self) {
-        let mut rng = fastrand_of(self.seed ^ 7 << 50);
+        let mut rng = seeded_rng(self.seed ^ 7 << 50);
         self.named_controller = (rng.below(2) == 0).then(|| 1 + u8::try_from(rng.below(3)).unwrap_or(0));
         let forget_after = Duration::from_millis(500 + rng.below(3_500));
-        self.controllers_forget = (rng.below(6) == 0).then_some(forget_after);
+        self.wipe_controllers_after = (rng.below(6) == 0).then_some(forget_after);
         for broker in &mut self.brokers {
             let Some(slave) = &mut broker.slave else { continue };
             slave.flush = broker.flush;
             slave.master_is_lost = false;
             if broker.flush == FlushMode::Async {
                 for faults in [&mut broker.faults, &mut slave.faults] {
-                    FORGETFUL.iter().for_each(|kind| faults.set(*kind, 0));
+                    LOSSY.iter().for_each(|kind| faults.set(*kind, 0));
                 }
             }
         }
     }
 
-    /// Nothing happens to slaves or between them and their masters. Masters die as before, by power cuts above all.
+    /// Disables faults on slaves and on their links to the masters. Masters still fail, mainly by power cuts.
     fn calm_slaves(&mut self) {
         let between = [FaultKind::Partition, FaultKind::OneWayPartition, FaultKind::Pause];
         for faults in [&mut self.clients, &mut self.name_servers] {
@@ -311,14 +304,14 @@ impl Plan {
     }
 }
 
-/// Numbers from a seed, apart from those of the simulation.
-pub(crate) struct Draws(u64);
+/// A seeded random number generator that is independent of the simulation's.
+pub(crate) struct Rng(u64);
 
-pub(crate) fn fastrand_of(seed: u64) -> Draws {
-    Draws(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) ^ 0x706c_616e)
+pub(crate) fn seeded_rng(seed: u64) -> Rng {
+    Rng(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) ^ 0x706c_616e)
 }
 
-impl Draws {
+impl Rng {
     /// splitmix64.
     pub(crate) fn below(&mut self, bound: u64) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
@@ -338,7 +331,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_seed_is_the_same_plan_whatever_is_switched_off() {
+    fn disabling_faults_does_not_change_the_rest_of_a_plan() {
         let all = Plan::new(7, &Options::default());
         let off = Options {
             off: kinds().into_iter().collect(),

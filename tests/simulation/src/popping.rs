@@ -1,4 +1,5 @@
-//! Consumers that pop: each message that is there in the end has come to one of them, and none comes again after its acknowledgement was answered.
+//! Pop consumers. Every message that is stored at the end must have been delivered, and none may be redelivered after
+//! its ack succeeded.
 
 use crate::producers::{TOPIC, new_client};
 use crate::recorder::{Recorder, Shared, now};
@@ -12,26 +13,26 @@ use std::time::Duration;
 
 const GROUP: &str = "poppers";
 const CONSUMERS: usize = 3;
-/// How long they wait for each other at most.
+/// Upper bound of the random part of an invisible time.
 const INVISIBLE_MAX_MS: u64 = 2_000;
 
-/// A message at its place: one that was sent twice lies at two.
+/// A message with its queue and offset. A message that was sent twice has two places.
 pub type Place = (QueueIndex, u64, MessageId);
 
-/// What consumers that pop have seen. It is no part of any machine.
+/// The observations of pop consumers. They belong to no machine, so they survive all faults.
 #[derive(Debug, Default)]
 pub struct Pops {
-    came: RefCell<BTreeSet<Place>>,
-    done: RefCell<BTreeMap<Place, Done>>,
-    /// Those that came again afterwards, and from which broker.
-    again: RefCell<Vec<(Rc<str>, Place, Done)>>,
-    /// What lies in the end in the queues of each broker that is popped from.
+    delivered: RefCell<BTreeSet<Place>>,
+    acked: RefCell<BTreeMap<Place, Ack>>,
+    /// Messages that were redelivered after their ack, with the broker's name.
+    redelivered: RefCell<Vec<(Rc<str>, Place, Ack)>>,
+    /// By broker: the messages in its queues at the end of the run.
     pub kept: RefCell<BTreeMap<Rc<str>, BTreeSet<Place>>>,
 }
 
-/// An acknowledgement: when it was sent, and when the broker had said that it knows.
+/// A successful ack: the times of its request and its response.
 #[derive(Clone, Copy, Debug)]
-struct Done {
+struct Ack {
     began: Tick,
     ended: Tick,
 }
@@ -40,7 +41,7 @@ struct Popper {
     recorder: Shared,
     client: Client,
     consumer: PopConsumer,
-    /// Any queue of one broker.
+    /// Addresses any queue of one broker.
     queue: RouteQueue,
 }
 
@@ -59,7 +60,7 @@ pub fn start(recorder: &Shared, brokers: &[String]) {
     }
 }
 
-/// Pops until everything that lies in a broker's queues has come; gives what has not.
+/// Pops until all messages in a broker's queues have been delivered. Returns those still missing after `limit`.
 pub async fn finish(recorder: Shared, broker: String, limit: Duration) -> Vec<Place> {
     let kept = recorder
         .pops
@@ -70,11 +71,11 @@ pub async fn finish(recorder: Shared, broker: String, limit: Duration) -> Vec<Pl
     let popper = Popper::new(&recorder, &broker);
     let deadline = now().saturating_add(u64::try_from(limit.as_nanos()).unwrap_or(u64::MAX));
     loop {
-        let missing: Vec<Place> = kept.difference(&recorder.pops.came.borrow()).copied().collect();
+        let missing: Vec<Place> = kept.difference(&recorder.pops.delivered.borrow()).copied().collect();
         if missing.is_empty() || now() >= deadline {
             return missing;
         }
-        // They stay in hand: to acknowledge thousands takes its time.
+        // The messages stay in flight, because acknowledging thousands would be slow.
         popper.pop(32, limit * 10).await;
     }
 }
@@ -94,7 +95,8 @@ impl Popper {
         }
     }
 
-    /// Some messages are done at once, some are kept for another time, and some are forgotten, as by a consumer that dies.
+    /// Acknowledges some messages at once, changes the invisible time of some, and abandons the rest, like a consumer
+    /// that crashes.
     async fn consume(&self) {
         while !self.recorder.stopping.get() {
             let invisible = Duration::from_millis(200 + random_below(INVISIBLE_MAX_MS));
@@ -104,7 +106,7 @@ impl Popper {
                     0 => {}
                     1 => {
                         let time = Duration::from_millis(random_below(INVISIBLE_MAX_MS));
-                        // Somebody else may have it by now.
+                        // Another consumer may have received it by now.
                         let kept = self.consumer.keep(&mut popped, time).await;
                         if kept.is_ok() && random_below(2) == 0 {
                             self.acknowledge(&popped).await;
@@ -123,10 +125,10 @@ impl Popper {
             invisible,
             hold: Duration::from_millis(random_below(2) * 500),
         };
-        let asked = now();
+        let requested = now();
         match self.consumer.pop(&self.queue, &options).await {
             Ok(popped) => {
-                popped.iter().for_each(|popped| self.note(popped, asked));
+                popped.iter().for_each(|popped| self.note(popped, requested));
                 popped
             }
             Err(_away) => {
@@ -137,14 +139,14 @@ impl Popper {
         }
     }
 
-    fn note(&self, popped: &Popped, asked: Tick) {
+    fn note(&self, popped: &Popped, requested: Tick) {
         let Some(place) = self.place(popped) else { return };
         let pops = &self.recorder.pops;
-        pops.came.borrow_mut().insert(place);
-        let done = pops.done.borrow().get(&place).copied();
-        if let Some(done) = done.filter(|done| done.ended < asked) {
+        pops.delivered.borrow_mut().insert(place);
+        let acked = pops.acked.borrow().get(&place).copied();
+        if let Some(acked) = acked.filter(|acked| acked.ended < requested) {
             let broker = Rc::clone(&self.queue.broker_name);
-            pops.again.borrow_mut().push((broker, place, done));
+            pops.redelivered.borrow_mut().push((broker, place, acked));
         }
     }
 
@@ -153,8 +155,8 @@ impl Popper {
         if self.consumer.acknowledge(popped).await.is_ok()
             && let Some(place) = self.place(popped)
         {
-            let done = Done { began, ended: now() };
-            self.recorder.pops.done.borrow_mut().entry(place).or_insert(done);
+            let acked = Ack { began, ended: now() };
+            self.recorder.pops.acked.borrow_mut().entry(place).or_insert(acked);
         }
     }
 
@@ -163,7 +165,7 @@ impl Popper {
             queue_id: popped.message.queue_id,
             ..self.queue.clone()
         };
-        // What is damaged is for those who pull to tell.
+        // Corrupt bodies are reported by the pull consumers.
         let identity = checker::body::decode(&popped.message.body).ok()?;
         let offset = popped.message.queue_offset.unsigned_abs();
         Some((self.recorder.queue(&queue), offset, identity.id))
@@ -171,23 +173,23 @@ impl Popper {
 }
 
 impl Pops {
-    /// How many messages have come.
+    /// The number of delivered messages.
     #[must_use]
     pub fn count(&self) -> u64 {
-        self.came.borrow().len() as u64
+        self.delivered.borrow().len() as u64
     }
 }
 
 impl Recorder {
-    /// Messages that came again although they were done, unless their broker may have lost that.
+    /// Describes messages that were redelivered after their ack, unless the broker may have lost the ack.
     #[must_use]
-    pub fn popped_again(&self) -> Vec<String> {
-        let again = self.pops.again.borrow();
-        let wrong = again
+    pub fn redeliveries(&self) -> Vec<String> {
+        let redelivered = self.pops.redelivered.borrow();
+        let wrong = redelivered
             .iter()
-            .filter(|(broker, _place, done)| !self.may_have_lost(broker, (done.began, done.ended), false));
+            .filter(|(broker, _place, acked)| !self.may_have_lost(broker, (acked.began, acked.ended), false));
         wrong
-            .map(|(broker, place, done)| format!("{broker} gave out {place:?} again, which was done: {done:?}"))
+            .map(|(broker, place, acked)| format!("{broker} redelivered {place:?} after its ack: {acked:?}"))
             .collect()
     }
 }

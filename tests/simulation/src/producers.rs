@@ -1,4 +1,4 @@
-//! Producers, each in its own way: one message after the other, many at once, batches, with retries.
+//! Producers with different send modes: sequential, pipelined, batched, and with retries.
 
 use crate::cluster::{CLUSTER, NAME_SERVERS};
 use crate::plan::Plan;
@@ -15,43 +15,48 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The topic that lives as long as the run.
+/// The topic that exists for the whole run.
 pub const TOPIC: &str = "orders";
-/// Its queues on each broker.
+/// Queues per broker.
 pub const QUEUES: i32 = 3;
-/// How long a client waits for an answer.
+/// The clients' request timeout.
 pub(crate) const REQUEST_LIMIT: Duration = Duration::from_millis(1_500);
-/// Sends under way of a producer that does not wait for answers.
+/// Maximum in-flight sends of the pipelined producer.
 const DEPTH: usize = 16;
 const BATCH_MAX: u64 = 8;
 
-/// How a producer goes about it.
+/// How a producer sends.
 #[derive(Clone, Copy, Debug)]
-enum Way {
-    /// One after the other, the queue chosen by sharding key, each sent once.
+enum SendMode {
+    /// Sequential, to the queue of a sharding key, without retries.
     Ordered,
-    /// One after the other, any queue, again at another broker when there is no answer.
+    /// Sequential, to any queue, with a retry on another broker if there is no response.
     Retrying,
-    /// Many at a time, each sent once.
-    Deep,
+    /// Many concurrent sends, without retries.
+    Pipelined,
     /// Several messages in one request.
     Batches,
 }
 
-const WAYS: [Way; 4] = [Way::Ordered, Way::Retrying, Way::Deep, Way::Batches];
+const SEND_MODES: [SendMode; 4] = [
+    SendMode::Ordered,
+    SendMode::Retrying,
+    SendMode::Pipelined,
+    SendMode::Batches,
+];
 
-/// A client with the limits of this run.
+/// Creates a client with the simulation's request timeout.
 ///
 /// # Panics
-/// Never: the name servers' addresses are given.
+/// Never: the name server addresses are constant.
 #[must_use]
 pub fn new_client() -> Client {
-    let client = Client::new(NAME_SERVERS).expect("name servers are given");
+    let client = Client::new(NAME_SERVERS).expect("the name server addresses are valid");
     client.set_request_limit(REQUEST_LIMIT);
     client
 }
 
-/// One producer's means.
+/// The state of one producer.
 struct Sender {
     recorder: Shared,
     client: Client,
@@ -63,21 +68,21 @@ struct Sender {
 
 /// Starts the producers on this machine.
 pub fn start(recorder: &Shared, plan: &Plan) {
-    for (number, way) in (0..).zip(WAYS) {
+    for (number, mode) in (0..).zip(SEND_MODES) {
         let sender = Sender::new(recorder, number, plan.body_bytes_max);
         let pause = plan.pause_between_sends;
-        runtime::spawn(async move { Rc::new(sender).produce(way, pause).await });
+        runtime::spawn(async move { Rc::new(sender).produce(mode, pause).await });
     }
     let (recorder, body_bytes_max) = (Rc::clone(recorder), plan.body_bytes_max);
-    let number = u32::try_from(WAYS.len()).unwrap_or(u32::MAX);
+    let number = u32::try_from(SEND_MODES.len()).unwrap_or(u32::MAX);
     runtime::spawn(async move {
         let sender = Rc::new(Sender::new(&recorder, number, body_bytes_max));
-        sender.use_topics_that_come_and_go().await;
+        sender.churn_topics().await;
     });
 }
 
-/// Sends to every queue of the topic, again and again, until each has taken a message; says which has not.
-pub async fn every_queue_takes_a_message(recorder: Shared, brokers: Vec<String>, limit: Duration) -> Vec<RouteQueue> {
+/// Sends to every queue of the topic until each has accepted a message. Returns the queues that did not within `limit`.
+pub async fn send_to_every_queue(recorder: Shared, brokers: Vec<String>, limit: Duration) -> Vec<RouteQueue> {
     let sender = Sender::new(&recorder, 100, 200);
     let mut left: Vec<RouteQueue> = brokers.iter().flat_map(|broker| queues_of(broker, TOPIC)).collect();
     let deadline = now().saturating_add(u64::try_from(limit.as_nanos()).unwrap_or(u64::MAX));
@@ -107,7 +112,6 @@ pub fn queues_of(broker: &str, topic: &str) -> impl Iterator<Item = RouteQueue> 
     })
 }
 
-/// The settings of a topic.
 #[must_use]
 pub fn topic_config(topic: &str) -> TopicConfig {
     TopicConfig {
@@ -131,18 +135,18 @@ impl Sender {
         }
     }
 
-    async fn produce(self: Rc<Self>, way: Way, pause: Duration) {
+    async fn produce(self: Rc<Self>, mode: SendMode, pause: Duration) {
         let free = Arc::new(Semaphore::new(DEPTH));
         while !self.recorder.stopping.get() {
-            match way {
-                Way::Ordered => {
+            match mode {
+                SendMode::Ordered => {
                     let key = u32::try_from(random_below(20)).unwrap_or(0);
                     if let Some(queue) = self.queue_for(u64::from(key)).await {
                         self.send_to(&queue, Some(key)).await;
                     }
                 }
-                Way::Retrying => self.send_with_retries().await,
-                Way::Deep => {
+                SendMode::Retrying => self.send_with_retries().await,
+                SendMode::Pipelined => {
                     let (sender, free) = (Rc::clone(&self), Arc::clone(&free));
                     let permit = free.acquire_owned().await;
                     runtime::spawn(async move {
@@ -152,13 +156,13 @@ impl Sender {
                         drop(permit);
                     });
                 }
-                Way::Batches => self.send_batch().await,
+                SendMode::Batches => self.send_batch().await,
             }
             self.recorder.pause(pause).await;
         }
     }
 
-    /// The queue of a key: of all that there are, whether their brokers are up or not, so that a key keeps its queue.
+    /// Maps a key to a queue. Queues of unavailable brokers count too, so that a key keeps its queue.
     async fn queue_for(&self, key: u64) -> Option<RouteQueue> {
         let queues = self.producer.queues(TOPIC).await.ok()?;
         let place = key % u64::try_from(queues.len()).ok()?.max(1);
@@ -189,7 +193,7 @@ impl Sender {
         (id, message)
     }
 
-    /// Sends one message to a queue, once. Says whether it was acknowledged.
+    /// Sends one message to a queue without retries. Returns whether it was acknowledged.
     async fn send_to(&self, queue: &RouteQueue, sharding_key: Option<u32>) -> bool {
         let (id, message) = self.new_message(&queue.topic, sharding_key);
         let index = self.recorder.queue(queue);
@@ -203,8 +207,8 @@ impl Sender {
             self.client.forget_route(&queue.topic);
         }
         let outcome = match &sent {
-            Err(error) if surely_refused(error) => Outcome::Rejected,
-            // A deleted topic's queue is not asked for again by its name.
+            Err(error) if is_definite_rejection(error) => Outcome::Rejected,
+            // A deleted topic's queue is not looked up by name again.
             Ok(result) if result.status == SendStatus::Ok => Outcome::Acknowledged {
                 queue: index,
                 queue_offset: result.queue_offset.unsigned_abs(),
@@ -225,11 +229,11 @@ impl Sender {
     fn began_with_retries(&self, id: MessageId) {
         let mut history = self.recorder.history.borrow_mut();
         history.send_began(id, now(), Target::Topic(TOPIC), None);
-        // The client's own retries are not told one by one.
+        // The client does not report its individual retries.
         history.send_retried(id);
     }
 
-    /// Of a send with retries the last refusal says nothing about the attempts before.
+    /// With retries, a final rejection does not rule out that an earlier attempt stored the message.
     fn outcome_of(&self, sent: &Result<SendResult, Error>, place_in_batch: u64) -> Outcome {
         match sent {
             Ok(result) if result.status == SendStatus::Ok => Outcome::Acknowledged {
@@ -263,15 +267,15 @@ impl Sender {
         }
     }
 
-    /// Makes a topic, sends to it, deletes it, and does the same again under its name.
-    async fn use_topics_that_come_and_go(&self) {
+    /// Repeatedly creates a topic, sends to it and deletes it, reusing the name.
+    async fn churn_topics(&self) {
         let admin = Admin::new(&self.client);
         let mut name = 0;
         while !self.recorder.stopping.get() {
             let topic = format!("passing-{name}");
             if self.create_everywhere(&admin, &topic).await {
                 for _message in 0..10 {
-                    // Nobody reads these topics at the end, so they have to be gone by then.
+                    // The final read skips these topics, so they must be deleted by then.
                     if self.recorder.stopping.get() {
                         break;
                     }
@@ -284,7 +288,7 @@ impl Sender {
                 }
             }
             self.recorder.history.borrow_mut().topic_deleted(&topic);
-            // After a deletion that was not answered, another may still come late: the name is burnt.
+            // A deletion without a response may still take effect later, so the name is not reused.
             let deleted = admin.delete_topic(CLUSTER, &topic).await;
             name += u64::from(deleted.is_err());
             runtime::sleep(Duration::from_millis(random_below(400))).await;
@@ -304,7 +308,7 @@ impl Sender {
     }
 }
 
-/// A message's tag and keys, as their checksum in the body is made.
+/// The text of a message's tag and keys over which the checksum in its body is computed.
 #[must_use]
 pub fn properties_text(tag: Option<&str>, keys: Option<&str>) -> String {
     format!("tag {tag:?}, keys {keys:?}")
@@ -315,8 +319,8 @@ fn pick(queues: &[RouteQueue]) -> Option<RouteQueue> {
     queues.get(usize::try_from(place).ok()?).cloned()
 }
 
-/// Refusals that the broker gives before it stores anything.
-fn surely_refused(error: &Error) -> bool {
+/// Whether the broker rejected the send before storing anything.
+fn is_definite_rejection(error: &Error) -> bool {
     error.code().is_some_and(|code| {
         matches!(
             code,

@@ -1,4 +1,4 @@
-//! What clients write down: the history, and virtual time as its ticks.
+//! Records the clients' history, with virtual time as its ticks.
 
 use crate::popping::Pops;
 use crate::waiting::Waiting;
@@ -9,37 +9,34 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// Shared by everything that records. It is no part of any machine, so nothing that fails takes it away.
+/// Shared by all clients. It belongs to no machine, so it survives all faults.
 #[derive(Debug, Default)]
 pub struct Recorder {
-    /// What happened.
     pub history: RefCell<History>,
-    /// Producers go on until this is set.
+    /// Set to stop the workload.
     pub stopping: Cell<bool>,
-    /// Nothing fails any more: what is sent from then on finds little that is new, and costs the time of further seeds.
+    /// Set after the faults to slow the producers down: further sends find few bugs and take time from other seeds.
     pub calm: Cell<bool>,
     /// Messages acknowledged so far.
     pub acknowledged: Cell<u64>,
-    /// What went wrong beside the history, in words: a promise that is not about a message.
-    pub complaints: RefCell<Vec<String>>,
-    /// What consumers that pop have seen.
+    /// Violations that the checker's history does not cover.
+    pub violations: RefCell<Vec<String>>,
     pub pops: Pops,
     /// Timers and transactions that were sent.
     pub waiting: RefCell<Waiting>,
-    /// When brokers lost something, by their names.
+    /// By broker name: the events in which it may have lost data.
     pub losses: RefCell<BTreeMap<String, Vec<Loss>>>,
-    /// Where masters are elected: what consumers have seen, and where.
+    /// In controller mode: the message that consumers saw at each queue offset.
     pub seen: RefCell<BTreeMap<(QueueIndex, u64), MessageId>>,
 }
 
-/// A broker has lost the end of its log.
+/// An event in which a broker may have lost the end of its log.
 #[derive(Clone, Copy, Debug)]
 pub struct Loss {
-    /// When.
     pub at: Tick,
-    /// How long before that it may have been answered.
+    /// Requests that completed up to this long before `at` may be lost.
     pub window: Tick,
-    /// The same for messages that slaves had in time.
+    /// The window for messages, which slaves may have replicated in time.
     pub window_of_messages: Tick,
 }
 
@@ -61,17 +58,18 @@ impl Recorder {
             .queue(&queue.broker_name, &queue.topic, number)
     }
 
-    /// A consumer was given a message. It must be there ever after: a master's end dies with it only where nobody has seen it.
+    /// Records a delivery. The message must stay at this offset: a failover may drop only messages that no consumer has
+    /// seen.
     pub fn see(&self, queue: QueueIndex, queue_offset: u64, id: MessageId) {
         let before = self.seen.borrow_mut().insert((queue, queue_offset), id);
         if let Some(before) = before.filter(|before| *before != id) {
-            self.complain(format!(
+            self.report_violation(format!(
                 "{queue:?} has {id:?} at {queue_offset}, where a consumer saw {before:?}"
             ));
         }
     }
 
-    /// A queue ends there now that nothing fails any more.
+    /// Checks that no consumer saw a message at or after the queue's final end offset.
     pub fn see_end(&self, queue: QueueIndex, end: u64) {
         let lost = self
             .seen
@@ -80,12 +78,12 @@ impl Recorder {
             .next()
             .map(|seen| format!("{seen:?}"));
         if let Some(lost) = lost {
-            self.complain(format!("{queue:?} ends at {end}, and a consumer saw {lost}"));
+            self.report_violation(format!("{queue:?} ends at {end}, and a consumer saw {lost}"));
         }
     }
 
-    /// A broker whose disk harms what it holds may lose anything at any time.
-    pub fn damaged(&self, broker: &str) {
+    /// Records that a broker's disk corrupts data, so that it may lose anything at any time.
+    pub fn corrupt(&self, broker: &str) {
         let anything = Loss {
             at: Tick::MAX,
             window: Tick::MAX,
@@ -94,8 +92,8 @@ impl Recorder {
         self.losses.borrow_mut().insert(broker.to_owned(), vec![anything]);
     }
 
-    /// Whether a broker may have lost what it did between these two ticks, the second of which is that of its answer. One about a `message`
-    /// says whether slaves have it in time.
+    /// Whether a broker may have lost the effect of a request that was sent at `began` and completed at `ended`.
+    /// `message` selects the window for messages.
     pub fn may_have_lost(&self, broker: &str, (began, ended): (Tick, Tick), message: bool) -> bool {
         let losses = self.losses.borrow();
         let mut losses = losses.get(broker).into_iter().flatten();
@@ -105,15 +103,15 @@ impl Recorder {
         })
     }
 
-    /// Lets a client wait between two messages, `longest` at most while things fail.
+    /// Pauses a client between two sends, for at most `longest` during the fault phase.
     pub async fn pause(&self, longest: Duration) {
         let longest = u64::try_from(longest.as_micros()).unwrap_or(u64::MAX).max(1);
         let times = if self.calm.get() { 16 } else { 1 };
         runtime::sleep(Duration::from_micros(runtime::rng::random_below(longest) * times)).await;
     }
 
-    /// Notes a broken promise that is not about a message.
-    pub fn complain(&self, what: String) {
-        self.complaints.borrow_mut().push(what);
+    /// Records a violation that the checker's history does not cover.
+    pub fn report_violation(&self, what: String) {
+        self.violations.borrow_mut().push(what);
     }
 }

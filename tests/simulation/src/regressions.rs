@@ -1,6 +1,6 @@
-//! Seeds that once failed, with what they found. They are played whenever tests run.
+//! Seeds that once failed, with the bugs that they found. The tests always run them.
 
-/// Seeds of `--operator`, by what each found.
+/// Seeds of `--operator`.
 pub const OPERATOR_SEEDS: [(u64, &str); 10] = [
     (
         2064,
@@ -41,7 +41,7 @@ pub const OPERATOR_SEEDS: [(u64, &str); 10] = [
     ),
 ];
 
-/// Seeds of `--transient`, by what each found.
+/// Seeds of `--transient`.
 pub const TRANSIENT_SEEDS: [(u64, &str); 3] = [
     (72, "a checkpoint that had failed on a slave was never retried"),
     (
@@ -51,50 +51,50 @@ pub const TRANSIENT_SEEDS: [(u64, &str); 3] = [
     (154, "delay progress that the log had refused was never saved"),
 ];
 
-/// Seeds by what each found.
+/// Seeds of the default scenario.
 pub const SEEDS: [(u64, &str); 14] = [
     (
         105,
-        "a restarted broker is missing at one name server until it registers again: what its last process sent comes late",
+        "a restarted broker was missing from one name server until it registered again, because a request of its previous process arrived late",
     ),
-    (247, "the same, with brokers that stand still"),
+    (247, "the same, with paused brokers"),
     (
         2231,
-        "nothing in the broker: the loss that a failed sync allows was noted before the process had ended",
+        "a test bug: the loss that a failed sync allows was recorded before the process had exited",
     ),
     (391, "the same, with power cuts and half-open connections"),
     (
         13990,
-        "messages that could not be read: a batch was checked only if the cache held all of its blocks",
+        "unreadable messages: a batch was verified only if the cache held all of its blocks",
     ),
     (
         54744,
-        "queue offsets given out twice: behind a damaged checkpoint the one before was found, which said that the log ended there",
+        "reused queue offsets: after a corrupt checkpoint, recovery used the previous one and took its position as the end of the log",
     ),
     (207_195, "the same"),
     (
         342_935,
-        "a consumer led past a message that a failed sync had harmed in the page cache and that was whole on the disk",
+        "a consumer skipped a message that a failed sync had corrupted in the page cache but that was intact on disk",
     ),
     (
         335_173,
-        "nothing in the broker: rot in a batch that nothing says yet was durable is cut off as a torn write after a kill, and its places with it",
+        "a test bug: after a kill, corruption in a batch not yet proven durable is truncated as a torn write, and its offsets are reused",
     ),
     (
         317_495,
-        "nothing in the broker: a producer had not come to the deletion of its topic when everything was read",
+        "a test bug: a producer had not yet deleted its topic at the final read",
     ),
-    (13994, "the same, with power cuts that asynchronous flush pays for"),
+    (13994, "the same, with power cuts under async flush"),
     (
         702_221,
-        "a batch that ended with its block, so close to the segment's end that the seal which ends the segment had no room",
+        "a batch ended on a block boundary so close to the segment's end that the segment's final seal did not fit",
     ),
     (
         2_005_352,
-        "a fenced shard had acknowledged messages in memory alone until a power cut, long after the disk was well again",
+        "a fenced shard kept acknowledged messages only in memory until a power cut, long after the disk had recovered",
     ),
     (
         188,
-        "a broker that ended when its fenced shard wrote again: a write over two segments had failed in the second",
+        "a broker exited when its fenced shard wrote again: a write across two segments had failed in the second",
     ),
 ];

@@ -1,29 +1,29 @@
-//! One seed from its begin to its verdict.
+//! Runs one seed and returns its verdict.
 
 use crate::cluster::Cluster;
 use crate::nemesis::Nemesis;
 use crate::plan::{Options, Plan};
 use crate::producers::{QUEUES, TOPIC, new_client, topic_config};
 use crate::recorder::{Recorder, Shared};
-use crate::{consumers, judge, popping, producers, waiting};
+use crate::{consumers, popping, producers, verify, waiting};
 use client::Admin;
 use runtime::sim::Report as WorldReport;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// Virtual time for a cluster without faults to come up.
+/// Virtual time within which a cluster without faults must start.
 const SETUP_LIMIT: Duration = Duration::from_secs(30);
 
-/// What became of a seed.
+/// The result of one seed.
 #[derive(Debug)]
 pub struct Outcome {
-    /// What the world did.
+    /// The simulator's statistics.
     pub world: WorldReport,
-    /// Messages that came to consumers that pop.
+    /// Messages delivered to pop consumers.
     pub popped: u64,
     /// Timers and transactions that were sent.
     pub waited: u64,
-    /// What the checker says.
+    /// The checker's report.
     pub messages: checker::Report,
     /// Equal in two runs of one seed.
     pub trace_hash: u64,
@@ -31,10 +31,10 @@ pub struct Outcome {
     pub failure: Option<String>,
 }
 
-/// Plays one seed.
+/// Runs one seed.
 ///
 /// # Panics
-/// When code of the cluster does: that is a failure too.
+/// If the code under test panics, which also counts as a failure.
 #[must_use]
 pub fn run(seed: u64, options: &Options) -> Outcome {
     if options.operator || options.transient {
@@ -43,16 +43,16 @@ pub fn run(seed: u64, options: &Options) -> Outcome {
     let plan = Plan::new(seed, options);
     let recorder = Rc::<Recorder>::default();
     let cluster = Cluster::new(&plan);
-    let verdict = play(&cluster, &plan, &recorder);
+    let verdict = run_scenario(&cluster, &plan, &recorder);
     let (world, trace_hash) = (cluster.simulation.report(), cluster.simulation.trace_hash());
-    // The world's tasks hold the recorder.
+    // The simulation's tasks hold references to the recorder.
     drop(cluster);
-    let recorder = Rc::try_unwrap(recorder).expect("nothing of the world outlives it");
-    let mut complaints = recorder.popped_again();
-    complaints.extend(recorder.complaints.take());
+    let recorder = Rc::try_unwrap(recorder).expect("no task outlives the simulation");
+    let mut violations = recorder.redeliveries();
+    violations.extend(recorder.violations.take());
     let messages = recorder.history.take().check();
     let mut failures: Vec<String> = verdict.err().into_iter().collect();
-    failures.extend(complaints);
+    failures.extend(violations);
     if !messages.is_ok() {
         failures.push(messages.to_string());
     }
@@ -66,7 +66,7 @@ pub fn run(seed: u64, options: &Options) -> Outcome {
     }
 }
 
-fn play(cluster: &Cluster, plan: &Plan, recorder: &Shared) -> Result<(), String> {
+fn run_scenario(cluster: &Cluster, plan: &Plan, recorder: &Shared) -> Result<(), String> {
     set_up(cluster, plan, recorder)?;
     let names: Vec<String> = cluster.brokers.iter().map(|broker| broker.name.clone()).collect();
     let simulation = &cluster.simulation;
@@ -78,8 +78,8 @@ fn play(cluster: &Cluster, plan: &Plan, recorder: &Shared) -> Result<(), String>
     });
     simulation.on(cluster.consumers, || {
         if plan.elected {
-            // Who reads from a slave, or from a master that does not know yet that it is none, sees an older queue, which a history cannot
-            // tell from one that has lost something.
+            // A slave or a deposed master may serve a shorter queue, which the checker cannot distinguish from data
+            // loss.
             consumers::watch(recorder, &names);
         } else {
             consumers::start(recorder, &names);
@@ -89,19 +89,19 @@ fn play(cluster: &Cluster, plan: &Plan, recorder: &Shared) -> Result<(), String>
         }
     });
     let mut nemesis = Nemesis::new(cluster, plan, recorder);
-    nemesis.rage();
-    nemesis.mend_everything();
-    // Seeds of the first kind have found what they found with a load that goes on.
+    nemesis.inject_faults();
+    nemesis.repair_all();
+    // The regression seeds of the default scenario reproduce their bugs only under full load.
     recorder.calm.set(plan.elected || plan.waiting);
-    judge::heal_and_drain(cluster, plan, recorder)
+    verify::heal_and_drain(cluster, plan, recorder)
 }
 
-/// Lets the cluster come up, makes the topic, and tells the history what this seed's promises are.
+/// Starts the cluster, creates the topics, and tells the checker which losses this seed allows.
 fn set_up(cluster: &Cluster, plan: &Plan, recorder: &Shared) -> Result<(), String> {
     let simulation = &cluster.simulation;
     simulation
         .run_until(|| cluster.all_ready(), SETUP_LIMIT)
-        .map_err(|stopped| format!("the cluster does not come up: {stopped}"))?;
+        .map_err(|stopped| format!("the cluster failed to start: {stopped}"))?;
     let addresses: Vec<String> = cluster.brokers.iter().map(|broker| broker.address.clone()).collect();
     let waits = plan.waiting;
     let creating = async move {
@@ -115,15 +115,15 @@ fn set_up(cluster: &Cluster, plan: &Plan, recorder: &Shared) -> Result<(), Strin
     };
     simulation
         .block_on(cluster.producers, creating, SETUP_LIMIT)
-        .map_err(|stopped| format!("topics are not made: {stopped}"))?
-        .map_err(|error| format!("topics are not made: {error}"))?;
-    // Then they are durable in asynchronous flush too.
+        .map_err(|stopped| format!("failed to create the topics: {stopped}"))?
+        .map_err(|error| format!("failed to create the topics: {error}"))?;
+    // Lets the topics become durable with async flush.
     simulation.run_for(Duration::from_secs(2));
     let mut history = recorder.history.borrow_mut();
     for broker in &cluster.brokers {
-        if broker.plan.damaged() {
+        if broker.plan.corrupt() {
             history.allow_damage(&broker.name);
-            recorder.damaged(&broker.name);
+            recorder.corrupt(&broker.name);
         }
         for queue_id in 0..QUEUES.unsigned_abs() {
             let queue = history.queue(&broker.name, TOPIC, queue_id);

@@ -1,4 +1,4 @@
-//! Makes a failing seed smaller: kinds of faults that it does not need are switched off, and it is made shorter.
+//! Minimizes a failing seed by disabling unneeded fault kinds and shortening the run.
 
 use crate::arguments::Arguments;
 use clap::ValueEnum;
@@ -8,7 +8,7 @@ use std::process::{Command, Stdio};
 /// Prints the smallest options with which the seed still fails.
 ///
 /// # Errors
-/// When it does not fail.
+/// If the seed does not fail.
 pub(crate) fn shrink(arguments: &Arguments, seed: u64) -> Result<(), String> {
     let mut smallest = arguments.clone();
     if !fails(&smallest, seed)? {
@@ -61,7 +61,7 @@ pub(crate) fn shrink(arguments: &Arguments, seed: u64) -> Result<(), String> {
     Ok(())
 }
 
-/// Plays the seed in a process of its own, since it may panic.
+/// Runs the seed in a separate process, because it may panic.
 fn fails(arguments: &Arguments, seed: u64) -> Result<bool, String> {
     let program = std::env::current_exe().map_err(|error| format!("cannot find this program: {error}"))?;
     let status = Command::new(program)
@@ -71,6 +71,6 @@ fn fails(arguments: &Arguments, seed: u64) -> Result<bool, String> {
         .stdout(Stdio::null())
         .stderr(Stdio::null())
         .status()
-        .map_err(|error| format!("cannot play seed {seed}: {error}"))?;
+        .map_err(|error| format!("cannot run seed {seed}: {error}"))?;
     Ok(!status.success())
 }

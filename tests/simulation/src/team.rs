@@ -1,4 +1,4 @@
-//! The first process: starts workers, reads what they print, and gives the verdict.
+//! The parent process: starts workers, reads their output and reports the verdict.
 
 use crate::arguments::Arguments;
 use crate::worker::{BEGIN, END, FAILED};
@@ -7,21 +7,21 @@ use std::io::{BufRead, BufReader};
 use std::process::{Command, Stdio};
 use std::time::Instant;
 
-/// What one worker process came to.
+/// The results of one worker process.
 #[derive(Debug, Default)]
 struct Work {
     totals: Totals,
     /// Seeds that failed, and why.
     failures: Vec<(u64, String)>,
-    /// The seed at which it died, if it did.
+    /// The seed during which the worker died, if any.
     died_at: Option<u64>,
 }
 
-/// Plays all seeds and prints what they did.
+/// Runs all seeds and prints their totals.
 ///
 /// # Errors
-/// When a seed failed, or too much was never come by.
-pub(crate) fn play(arguments: &Arguments) -> Result<(), String> {
+/// If a seed failed, or a required fault kind or mark was never hit.
+pub(crate) fn run_all(arguments: &Arguments) -> Result<(), String> {
     let jobs = arguments.jobs();
     let start = Instant::now();
     let works: Vec<Result<Work, String>> = std::thread::scope(|scope| {
@@ -57,17 +57,17 @@ pub(crate) fn play(arguments: &Arguments) -> Result<(), String> {
     verdict(arguments, &totals, failures.len())
 }
 
-/// Plays seeds one after the other up to the first that fails, and says why it does.
+/// Runs seeds in order until one fails. Returns that seed and its failure.
 ///
 /// # Errors
-/// When no worker can be had.
+/// If a worker cannot be started.
 #[cfg(feature = "museum")]
 pub(crate) fn first_failure(arguments: &Arguments) -> Result<Option<(u64, String)>, String> {
     let work = keep_working(arguments, 0, 1, Instant::now())?;
     Ok(work.failures.into_iter().next())
 }
 
-/// Only the checker's report of lost messages counts: a seed that panics or hangs says nothing about the checker.
+/// Only the checker's report of lost messages counts: a seed that panics or hangs does not test the checker.
 fn canary_verdict(totals: &Totals) -> Result<(), String> {
     let (caught, seeds) = (totals.get("seeds-with-loss"), totals.get("seeds"));
     if caught == 0 || caught * 2 < seeds {
@@ -86,19 +86,19 @@ fn verdict(arguments: &Arguments, totals: &Totals, failures: usize) -> Result<()
     let missing = totals.missing();
     if totals.get("seeds") >= COVERAGE_SEEDS && arguments.option_words().is_empty() && !missing.is_empty() {
         return Err(format!(
-            "these were never come by, so nothing was tested of them: {}",
+            "these faults and marks were never hit, so they are untested: {}",
             missing.join(", ")
         ));
     }
     Ok(())
 }
 
-#[expect(clippy::cast_precision_loss, reason = "a rate for people")]
+#[expect(clippy::cast_precision_loss, reason = "the rate is only displayed")]
 fn rate(seeds: u64, seconds: f64) -> f64 {
     seeds as f64 / seconds * 600.0
 }
 
-/// How to see a failure again.
+/// Returns the command that reproduces a failure.
 fn replay(arguments: &Arguments, seed: u64) -> String {
     let options: String = arguments.option_words().iter().map(|word| format!(" {word}")).collect();
     let twice = if arguments.twice { " --twice" } else { "" };
@@ -116,7 +116,7 @@ fn commit() -> String {
         .unwrap_or_else(|| "unknown".to_owned())
 }
 
-/// Runs workers until the seeds of this place are played: one that died is followed by another, behind its last seed.
+/// Runs one job's share of the seeds. If a worker dies, a new one continues with the next seed.
 fn keep_working(arguments: &Arguments, place: u64, jobs: u64, start: Instant) -> Result<Work, String> {
     let mut all = Work::default();
     let end = arguments.from.saturating_add(arguments.seeds);
@@ -136,7 +136,7 @@ fn keep_working(arguments: &Arguments, place: u64, jobs: u64, start: Instant) ->
         all.totals.count("failed", 1);
         all.failures.push((
             died_at,
-            "its process died: the panic is above, on standard error".to_owned(),
+            "the worker process died; see the panic above, on standard error".to_owned(),
         ));
         if arguments.first {
             break;
@@ -146,7 +146,7 @@ fn keep_working(arguments: &Arguments, place: u64, jobs: u64, start: Instant) ->
     Ok(all)
 }
 
-/// Runs one worker process to its end.
+/// Runs one worker process to completion.
 fn worker(arguments: &Arguments, from: u64, end: u64, jobs: u64, minutes: Option<f64>) -> Result<Work, String> {
     let program = std::env::current_exe().map_err(|error| format!("cannot find this program: {error}"))?;
     let mut command = Command::new(program);

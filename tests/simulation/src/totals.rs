@@ -1,4 +1,4 @@
-//! What many seeds did, added up over processes: each prints its own as one line, which the first one reads.
+//! Totals over many seeds. Each worker prints its totals as one line, and the parent process adds them up.
 
 use crate::coverage::MARKS;
 use crate::plan::kinds;
@@ -7,7 +7,7 @@ use checker::Class;
 use std::collections::BTreeMap;
 use std::fmt;
 
-/// A worker's line with totals begins so.
+/// The prefix of a worker's totals line.
 pub const TOTALS: &str = "TOTALS";
 /// Fewer seeds may miss a kind of fault or a mark by chance.
 pub const COVERAGE_SEEDS: u64 = 2_000;
@@ -19,7 +19,7 @@ pub struct Totals {
 }
 
 impl Totals {
-    /// Adds what one seed did.
+    /// Adds the counts of one seed.
     pub fn add(&mut self, outcome: &Outcome) {
         let (world, messages) = (&outcome.world, &outcome.messages);
         let virtual_ms = u64::try_from(world.virtual_time.as_millis()).unwrap_or(u64::MAX);
@@ -56,18 +56,16 @@ impl Totals {
         }
     }
 
-    /// Adds to one count.
     pub fn count(&mut self, name: &str, more: u64) {
         *self.counts.entry(name.to_owned()).or_insert(0) += more;
     }
 
-    /// One count.
     #[must_use]
     pub fn get(&self, name: &str) -> u64 {
         self.counts.get(name).copied().unwrap_or(0)
     }
 
-    /// Adds what another process printed; `line` is [`Totals::to_line`]'s.
+    /// Adds a line that [`Totals::to_line`] produced in another process.
     pub fn add_line(&mut self, line: &str) {
         for (name, count) in line.split_whitespace().filter_map(|word| word.split_once('=')) {
             if let Ok(count) = count.parse() {
@@ -76,14 +74,14 @@ impl Totals {
         }
     }
 
-    /// Everything in one line.
+    /// Formats all counts as one line.
     #[must_use]
     pub fn to_line(&self) -> String {
         let words = self.counts.iter().map(|(name, count)| format!(" {name}={count}"));
         format!("{TOTALS}{}", words.collect::<String>())
     }
 
-    /// Kinds of faults and marks that were never come by.
+    /// The fault kinds and marks that were never hit.
     #[must_use]
     pub fn missing(&self) -> Vec<String> {
         let kinds = kinds().into_iter().map(|kind| format!("fault:{kind}"));

@@ -1,5 +1,5 @@
-//! Messages that wait: timers, and transactions whose producers decide late, twice, or only when they are asked. Each that was taken comes once, and
-//! none that was rolled back does.
+//! Timer messages, and transactions whose producers decide late, twice, or only on a transaction check. Each
+//! acknowledged message must be delivered once, and a rolled-back message never.
 
 use crate::cluster::NAME_SERVERS;
 use crate::producers::{REQUEST_LIMIT, new_client, queues_of};
@@ -21,23 +21,22 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// The topic of what waits.
+/// The topic for timer and transactional messages.
 pub const TOPIC: &str = "later";
 const GROUP: &str = "deciders";
-/// The first producer's number; others have smaller ones.
+/// The number of the first producer here; the other producers have lower numbers.
 const FIRST: u32 = 1_000;
 const TIMERS: u32 = 2;
 const TRANSACTIONS: u32 = 2;
 const DELAY_MAX_MS: u64 = 4_000;
-/// Time between two heartbeats: a broker that was started again knows no producer.
+/// Heartbeat interval. A restarted broker knows a producer only after its next heartbeat.
 const HEARTBEAT: Duration = Duration::from_millis(500);
 
-/// What was sent, and when its broker had said that it has it.
+/// The sent messages, with the times of their acknowledgements.
 #[derive(Debug, Default)]
 pub struct Waiting(BTreeMap<MessageId, Sent>);
 
 impl Waiting {
-    /// How many there are.
     #[must_use]
     pub fn count(&self) -> u64 {
         self.0.len() as u64
@@ -51,7 +50,7 @@ struct Sent {
     stored: Option<Tick>,
 }
 
-/// How often a message may come.
+/// How often a message must be delivered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Fate {
     Once,
@@ -59,7 +58,7 @@ enum Fate {
     Never,
 }
 
-/// Answers brokers that ask about half messages.
+/// Responds to transaction checks.
 struct Decider(Producer);
 
 impl Handler for Decider {
@@ -67,14 +66,14 @@ impl Handler for Decider {
         if !request.is_oneway() {
             connection.finish_request();
         }
-        let asks = request.request_code() == RequestCode::CHECK_TRANSACTION_STATE;
-        let half = RecordView::decode(request.body()).ok().filter(|_half| asks);
+        let is_check = request.request_code() == RequestCode::CHECK_TRANSACTION_STATE;
+        let half = RecordView::decode(request.body()).ok().filter(|_half| is_check);
         let Some(identity) = half.and_then(|half| decode(half.body).ok()) else {
             return;
         };
-        if let Ok(question) = CheckTransactionStateRequest::decode(request.ext()) {
-            let end = self.0.answer_to(question, decision(identity.id));
-            // A broker that does not hear it asks again.
+        if let Ok(check) = CheckTransactionStateRequest::decode(request.ext()) {
+            let end = self.0.answer_to(check, decision(identity.id));
+            // The broker repeats the check if this is lost.
             let _sent = connection.notify(RequestCode::END_TRANSACTION, |out| end.encode(out), Bytes::new());
         }
     }
@@ -92,7 +91,7 @@ fn decision(id: MessageId) -> Decision {
     }
 }
 
-/// One producer's means.
+/// The state of one producer.
 struct Sender {
     recorder: Shared,
     client: Client,
@@ -105,7 +104,7 @@ struct Sender {
 pub fn start(recorder: &Shared, brokers: &[String], pause: Duration) {
     for number in FIRST..FIRST + TIMERS + TRANSACTIONS {
         let decider = Rc::new(Decider(Producer::new(&new_client(), GROUP)));
-        let client = Client::with_handler(NAME_SERVERS, decider).expect("name servers are given");
+        let client = Client::with_handler(NAME_SERVERS, decider).expect("the name server addresses are valid");
         client.set_request_limit(REQUEST_LIMIT);
         let sender = Sender {
             recorder: Rc::clone(recorder),
@@ -115,13 +114,13 @@ pub fn start(recorder: &Shared, brokers: &[String], pause: Duration) {
             next: Cell::new(0),
         };
         let queues: Vec<RouteQueue> = brokers.iter().flat_map(|broker| queues_of(broker, TOPIC)).collect();
-        runtime::spawn(keep_known(sender.client.clone()));
+        runtime::spawn(send_heartbeats(sender.client.clone()));
         runtime::spawn(async move { sender.produce(&queues, pause).await });
     }
 }
 
-/// Has every broker know this producer for as long as its machine runs: they ask about half messages until the end.
-async fn keep_known(client: Client) {
+/// Sends heartbeats to every master until the end of the run, so that the producer receives transaction checks.
+async fn send_heartbeats(client: Client) {
     let groups = [GROUP.to_owned()];
     loop {
         match client.route(TOPIC).await {
@@ -181,16 +180,16 @@ impl Sender {
         if let Some(sent) = self.recorder.waiting.borrow_mut().0.get_mut(&id) {
             sent.stored = Some(now());
         }
-        // A quarter is left for the broker to ask about, and a quarter is said twice.
+        // A quarter of the transactions is left to the broker's check, and some are ended twice.
         let times = if is_transaction(id) { random_below(4).min(2) } else { 0 };
         for _time in 0..times {
             runtime::sleep(Duration::from_millis(random_below(100))).await;
-            let _heard = self.producer.end_transaction(&half, decision(id)).await;
+            let _ended = self.producer.end_transaction(&half, decision(id)).await;
         }
     }
 }
 
-/// Reads the topic on these brokers until everything has come that must; gives what is wrong.
+/// Reads the topic on these brokers until all required messages have arrived. Returns the violations.
 pub async fn finish(recorder: Shared, brokers: Vec<String>, limit: Duration) -> Vec<String> {
     let client = new_client();
     let consumer = PullConsumer::new(&client, "waiters");
@@ -201,7 +200,7 @@ pub async fn finish(recorder: Shared, brokers: Vec<String>, limit: Duration) -> 
         .map(|queue| (queue, 0))
         .collect();
     let fates = recorder.fates(&brokers);
-    let (mut came, mut wrong) = (BTreeMap::<MessageId, u32>::new(), Vec::new());
+    let (mut delivered, mut wrong) = (BTreeMap::<MessageId, u32>::new(), Vec::new());
     loop {
         for (queue, next) in &mut places {
             loop {
@@ -211,13 +210,15 @@ pub async fn finish(recorder: Shared, brokers: Vec<String>, limit: Duration) -> 
                 };
                 for message in pulled.messages().unwrap_or_default() {
                     if let Ok(identity) = decode(&message.body) {
-                        *came.entry(identity.id).or_default() += 1;
+                        *delivered.entry(identity.id).or_default() += 1;
                     }
                     let due = message
                         .property(names::TIMER_OUT_MS)
                         .and_then(|due| due.parse::<i64>().ok());
                     if due.is_some_and(|due| message.store_timestamp < due) {
-                        wrong.push(format!("{queue:?}: a timer came before {due:?}: {message:?}"));
+                        wrong.push(format!(
+                            "{queue:?}: a timer message was delivered before {due:?}: {message:?}"
+                        ));
                     }
                 }
                 if pulled.next_begin_offset <= *next {
@@ -226,14 +227,14 @@ pub async fn finish(recorder: Shared, brokers: Vec<String>, limit: Duration) -> 
                 *next = pulled.next_begin_offset;
             }
         }
-        let is_missing = |(id, fate): &(&MessageId, &Fate)| **fate == Fate::Once && !came.contains_key(id);
+        let is_missing = |(id, fate): &(&MessageId, &Fate)| **fate == Fate::Once && !delivered.contains_key(id);
         if now() >= deadline || !fates.iter().any(|entry| is_missing(&entry)) {
             break;
         }
         runtime::sleep(Duration::from_millis(500)).await;
     }
     for (id, fate) in &fates {
-        let count = came.get(id).copied().unwrap_or(0);
+        let count = delivered.get(id).copied().unwrap_or(0);
         let is_right = match fate {
             Fate::Once => count == 1,
             Fate::AtMostOnce => count <= 1,
@@ -241,14 +242,14 @@ pub async fn finish(recorder: Shared, brokers: Vec<String>, limit: Duration) -> 
         };
         if !is_right {
             let kind = if is_transaction(*id) { "transaction" } else { "timer" };
-            wrong.push(format!("{kind} {id:?} came {count} times, and must come {fate:?}"));
+            wrong.push(format!("{kind} {id:?} was delivered {count} times, expected {fate:?}"));
         }
     }
     wrong
 }
 
 impl Recorder {
-    /// How often each message of these brokers is to come.
+    /// The expected delivery count of each message sent to these brokers.
     fn fates(&self, brokers: &[String]) -> BTreeMap<MessageId, Fate> {
         let waiting = self.waiting.borrow();
         let of_brokers = waiting

@@ -1,4 +1,4 @@
-//! One process: plays its seeds one after the other and prints a line when each begins.
+//! A worker process: runs its seeds in order and prints a line before each.
 
 use crate::arguments::Arguments;
 use simulation::totals::Totals;
@@ -9,15 +9,15 @@ use tracing_subscriber::fmt::time::FormatTime;
 
 /// The line before a seed.
 pub(crate) const BEGIN: &str = "SEED";
-/// The line after a seed that failed; more lines say why, up to [`END`].
+/// The line after a failed seed. The reason follows, up to [`END`].
 pub(crate) const FAILED: &str = "FAILED";
 /// The last line of a failure.
 pub(crate) const END: &str = "END";
 
-/// Plays seeds `from`, `from + stride` and so on below `from + seeds`.
+/// Runs the seeds `from`, `from + stride` and so on, below `from + seeds`.
 ///
 /// # Errors
-/// When one failed.
+/// If a seed failed.
 pub(crate) fn work(arguments: &Arguments, stride: u64) -> Result<(), String> {
     if arguments.log {
         tracing_subscriber::fmt()
@@ -56,7 +56,7 @@ pub(crate) fn work(arguments: &Arguments, stride: u64) -> Result<(), String> {
     }
 }
 
-/// Seconds of the simulated world.
+/// Formats log timestamps as seconds of virtual time.
 struct VirtualTime;
 
 impl FormatTime for VirtualTime {
@@ -69,6 +69,8 @@ impl FormatTime for VirtualTime {
 fn compare(outcome: &mut Outcome, again: u64) {
     if outcome.trace_hash != again {
         let hash = outcome.trace_hash;
-        outcome.failure = Some(format!("it does not repeat: trace hash {hash:016x}, then {again:016x}"));
+        outcome.failure = Some(format!(
+            "the run is not deterministic: trace hash {hash:016x}, then {again:016x}"
+        ));
     }
 }

@@ -1,4 +1,5 @@
-//! A few seeds with operator actions and with transient errors; `cargo xtask sim --operator` and `--transient` run many.
+//! A few seeds with operator actions and with transient errors; `cargo xtask sim --operator` and `--transient` run
+//! many.
 
 use runtime::sim::Transient;
 use simulation::{Options, Outcome, regressions, run};

@@ -1,27 +1,28 @@
-//! A few seeds of the whole cluster, wherever tests run; `cargo xtask sim` plays many.
+//! A few seeds of the cluster simulation; `cargo xtask sim` runs many.
 
 use checker::{Cause, Class};
 use runtime::sim::FaultKind;
 use simulation::{Options, plan, regressions, run};
 
-fn assert_well(seed: u64, options: &Options) {
+fn assert_passes(seed: u64, options: &Options) {
     let outcome = run(seed, options);
     assert_eq!(outcome.failure, None, "cargo xtask sim --from {seed} --seeds 1");
     assert!(outcome.messages.acknowledged > 0, "seed {seed} has sent nothing");
 }
 
 #[test]
-fn seeds_keep_every_promise() {
-    (0..6).for_each(|seed| assert_well(seed, &Options::default()));
+fn default_seeds_pass() {
+    (0..6).for_each(|seed| assert_passes(seed, &Options::default()));
 }
 
 #[test]
-fn seeds_with_slaves_keep_every_promise() {
+fn seeds_with_slaves_pass() {
     let options = Options {
         replicated: true,
         ..Options::default()
     };
-    // 1009: a slave that lost power took its torn end for rot, by what its master's seals called durable.
+    // 1009: after a power cut, a slave mistook its torn write for corruption, because its master's seals marked that
+    // data as durable.
     [0, 1, 2, 1009].into_iter().for_each(|seed| {
         let outcome = run(seed, &options);
         assert_eq!(
@@ -33,17 +34,23 @@ fn seeds_with_slaves_keep_every_promise() {
 }
 
 #[test]
-fn seeds_with_elections_keep_every_promise() {
+fn seeds_with_elections_pass() {
     let options = Options {
         elected: true,
         ..Options::default()
     };
-    // 0: an old master showed the end of its log that nobody else had. 6: a read went on behind the last acknowledged message. 50: a broker that
-    // controllers had forgotten was elected without an address. 3343, 3871: a master that was none any more kept its last proposal as the newest set in
-    // sync, and controllers without memory elected it. 3896: they elected one that could not read what it had kept. 5021, 6725: a checkpoint that was
-    // taken while a start compared its log let the next start show what was never acknowledged. 17176: a controller whose disk stood still went on
-    // telling brokers who had been master. 27865: a master that started again acknowledged alone, and then the slave that it had proposed
-    // before came into the set in sync.
+    // Regression seeds:
+    // - 0: a former master exposed the end of its log, which no other replica had.
+    // - 6: a read continued past the last acknowledged message.
+    // - 50: a broker that the controllers had forgotten was elected without an address.
+    // - 3343, 3871: a deposed master kept its last proposal as the newest SyncStateSet, and wiped controllers elected
+    //   it.
+    // - 3896: they elected a broker that could not read its persisted state.
+    // - 5021, 6725: a checkpoint taken while a starting broker compared its log let the next start expose
+    //   unacknowledged messages.
+    // - 17176: a controller with a stalled disk kept reporting the former master to brokers.
+    // - 27865: a restarted master acknowledged alone, and then the slave that it had proposed earlier joined the
+    //   SyncStateSet.
     [0, 6, 50, 3343, 3871, 3896, 5021, 6725, 17176, 27865]
         .into_iter()
         .for_each(|seed| {
@@ -57,7 +64,7 @@ fn seeds_with_elections_keep_every_promise() {
 }
 
 #[test]
-fn what_waits_and_what_is_popped_comes_as_promised() {
+fn seeds_with_timers_transactions_and_pops_pass() {
     let plain = Options {
         waiting: true,
         ..Options::default()
@@ -70,10 +77,13 @@ fn what_waits_and_what_is_popped_comes_as_promised() {
         elected: true,
         ..plain.clone()
     };
-    // 253: a late receipt of a message that a power cut had taken was taken for one of the message that lay at its place by then. 1162: a half
-    // message whose commit took longer than its producer's time was given up. 1229: acknowledgements of popped messages did not wait for the
-    // brokers in sync, and a start that hides the end of its log sent groups back. 21294: a master that had lost power, and whose disk failed when it
-    // took the end of its log back from a slave, went on without it.
+    // Regression seeds:
+    // - 253: a late ack for a message lost in a power cut was applied to the message that had reused its offset.
+    // - 1162: a half message was abandoned because its commit took longer than the producer's timeout.
+    // - 1229: acks of popped messages did not wait for the SyncStateSet, and a start that held back the confirm offset
+    //   moved groups backward.
+    // - 21294: after a power cut, a master's disk failed while it recovered the end of its log from a slave, and it
+    //   continued without that data.
     for (options, seeds, word) in [
         (plain, &[0, 1, 2, 253, 1162][..], ""),
         (replicated, &[0, 1, 21294], " --replicated"),
@@ -92,7 +102,7 @@ fn what_waits_and_what_is_popped_comes_as_promised() {
 fn seeds_that_once_failed_do_not_fail_again() {
     for (seed, found) in regressions::SEEDS {
         println!("seed {seed}: {found}");
-        assert_well(seed, &Options::default());
+        assert_passes(seed, &Options::default());
     }
 }
 
@@ -104,7 +114,7 @@ fn without_faults_nothing_is_stored_twice() {
     };
     let outcome = run(3, &options);
     assert_eq!(outcome.failure, None);
-    // The mending at the end kills or stops every broker; all else is off.
+    // The final repair kills or stops every broker; all other faults are disabled.
     let faults = &outcome.world.faults;
     assert!(faults.keys().all(|kind| *kind == FaultKind::Kill), "{faults:?}");
     assert!(
@@ -128,12 +138,12 @@ fn a_seed_repeats_and_seeds_differ() {
 }
 
 #[test]
-fn a_disk_that_lies_about_its_syncs_is_found_out() {
+fn a_disk_that_ignores_syncs_is_detected() {
     let options = Options {
         canary: true,
         ..Options::default()
     };
-    let found_out = |seed: &u64| run(*seed, &options).messages.count(Class::Lost) > 0;
-    let count = (0..8).filter(found_out).count();
-    assert!(count >= 4, "found out in {count} of 8 seeds");
+    let detected = |seed: &u64| run(*seed, &options).messages.count(Class::Lost) > 0;
+    let count = (0..8).filter(detected).count();
+    assert!(count >= 4, "detected in {count} of 8 seeds");
 }

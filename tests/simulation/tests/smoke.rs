@@ -1,8 +1,5 @@
-//! The simulator itself, as the scenarios here use it: two nodes, a file, a socket, a power cut, and the same run twice.
-#![expect(
-    clippy::unwrap_used,
-    reason = "a test that meets an error it does not expect has failed"
-)]
+//! A smoke test of the simulator: two nodes, a file, a socket, a power cut, and determinism.
+#![expect(clippy::unwrap_used, reason = "an unexpected error fails the test")]
 
 use bytes::{Bytes, BytesMut};
 use runtime::file::{self, File, OpenOptions};
@@ -19,7 +16,7 @@ fn address(number: u8) -> IpAddr {
     IpAddr::V4(Ipv4Addr::new(10, 0, 0, number))
 }
 
-/// Takes one byte a connection, makes it durable and gives it back.
+/// Reads one byte per connection, makes it durable and echoes it.
 async fn serve() {
     file::create_directory(Path::new("/store")).await.unwrap();
     let log = File::open(Path::new(LOG), OpenOptions::read_write()).await.unwrap();
@@ -43,11 +40,11 @@ async fn send(byte: u8) -> bool {
         stream.try_write(&[IoSlice::new(&[byte])])?;
         stream.read(&mut BytesMut::with_capacity(1)).await
     };
-    let answer = runtime::timeout(Duration::from_secs(1), sent).await;
-    matches!(answer, Ok(Ok(1)))
+    let response = runtime::timeout(Duration::from_secs(1), sent).await;
+    matches!(response, Ok(Ok(1)))
 }
 
-/// Sends ten bytes with a power cut after the fifth; gives the trace hash and what the log holds.
+/// Sends ten bytes with a power cut after the fifth. Returns the trace hash and the contents of the log.
 fn run(seed: u64) -> (u64, Vec<u8>) {
     let simulation = Simulation::new(seed, Options::default());
     let server = simulation.node("server", address(1));
@@ -56,10 +53,10 @@ fn run(seed: u64) -> (u64, Vec<u8>) {
     simulation.start(client, runtime::signal::terminated);
     simulation.run_for(Duration::from_millis(10));
     for byte in 0..10 {
-        let answered = simulation
+        let responded = simulation
             .block_on(client, send(byte), Duration::from_secs(10))
             .unwrap();
-        assert!(answered, "seed {seed}: byte {byte} was not answered");
+        assert!(responded, "seed {seed}: no response to byte {byte}");
         if byte == 4 {
             simulation.crash(server);
             simulation.restart(server);
@@ -73,7 +70,7 @@ fn run(seed: u64) -> (u64, Vec<u8>) {
 }
 
 #[test]
-fn what_was_answered_outlives_a_power_cut_and_a_seed_repeats() {
+fn acknowledged_bytes_survive_a_power_cut_and_a_seed_repeats() {
     for seed in 0..20 {
         let first = run(seed);
         assert_eq!(first.1, (0..10).collect::<Vec<u8>>(), "seed {seed}");

@@ -1,18 +1,18 @@
-//! ext4 on a device of its own.
+//! An ext4 file system on a dedicated device.
 
 use super::{must, text, until_released};
 use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// Whether the file system keeps a journal. Without one a failing device does not make it read-only at once.
+/// Whether the file system has a journal. Without one, a device error does not make it read-only immediately.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Journal {
     With,
     Without,
 }
 
-/// A mounted ext4; unmounted with the value. End the processes that use it first.
+/// A mounted ext4, unmounted on drop. Stop the processes that use it first.
 #[derive(Debug)]
 pub struct Ext4 {
     device: PathBuf,
@@ -21,7 +21,7 @@ pub struct Ext4 {
 }
 
 impl Ext4 {
-    /// Makes a file system on the device and mounts it.
+    /// Creates a file system on the device and mounts it.
     pub fn make(device: &Path, at: &Path, journal: Journal) -> Ext4 {
         let mut arguments = vec![
             "-q",
@@ -39,9 +39,9 @@ impl Ext4 {
         Ext4::mount(device, at)
     }
 
-    /// Mounts what is on the device.
+    /// Mounts the existing file system on the device.
     pub fn mount(device: &Path, at: &Path) -> Ext4 {
-        std::fs::create_dir_all(at).unwrap_or_else(|error| panic!("cannot make {}: {error}", at.display()));
+        std::fs::create_dir_all(at).unwrap_or_else(|error| panic!("cannot create {}: {error}", at.display()));
         let mut ext4 = Ext4 {
             device: device.to_owned(),
             at: at.to_owned(),
@@ -55,7 +55,7 @@ impl Ext4 {
         &self.at
     }
 
-    /// Mounts it after [`Ext4::unmount`]; a journal is replayed.
+    /// Remounts after [`Ext4::unmount`], which replays the journal.
     pub fn mount_again(&mut self) {
         must("mount", &["-t", "ext4", text(&self.device), text(&self.at)]);
         self.mounted = true;
@@ -68,8 +68,8 @@ impl Ext4 {
         }
     }
 
-    /// Cuts the file system off as a power cut would: what is not on the device by now never gets there, neither data nor
-    /// journal, and every call after it fails.
+    /// Simulates a power cut: data and journal entries that have not reached the device are discarded, and all later
+    /// calls fail.
     pub fn pull_the_plug(&self) {
         let top = File::open(&self.at).unwrap_or_else(|error| panic!("cannot open {}: {error}", self.at.display()));
         shut_down(&top).unwrap_or_else(|error| panic!("cannot shut {} down: {error}", self.at.display()));
@@ -86,10 +86,10 @@ impl Drop for Ext4 {
     }
 }
 
-/// `EXT4_IOC_SHUTDOWN` with `EXT4_GOING_FLAGS_NOLOGFLUSH`: no program of the base system sends it.
+/// `EXT4_IOC_SHUTDOWN` with `EXT4_GOING_FLAGS_NOLOGFLUSH`. No standard utility issues this ioctl.
 #[expect(
     unsafe_code,
-    reason = "ioctls have no safe form, and nothing else cuts off a live file system"
+    reason = "ioctls have no safe API, and nothing else shuts down a mounted file system"
 )]
 fn shut_down(top: &File) -> io::Result<()> {
     const NO_LOG_FLUSH: u32 = 2;

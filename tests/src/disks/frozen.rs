@@ -1,11 +1,11 @@
-//! A file system on which every write waits.
+//! A frozen file system, on which all writes block.
 
 use super::{must, run, text};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-/// A frozen file system; thawed with the value, in a panic too. A process of its own thaws it when this one is killed.
+/// Thaws the file system on drop, including after a panic. A watchdog process thaws it if the test is killed.
 #[derive(Debug)]
 pub struct Frozen {
     at: PathBuf,
@@ -13,7 +13,7 @@ pub struct Frozen {
 }
 
 impl Frozen {
-    /// Freezes it for at most so long.
+    /// Freezes the file system for at most `limit`.
     pub fn freeze(at: &Path, limit: Duration) -> Frozen {
         let script = format!("sleep {}; exec fsfreeze -u \"$1\"", limit.as_secs());
         let watchdog = Command::new("sh")
@@ -37,7 +37,7 @@ impl Drop for Frozen {
         if let Err(problem) = run("fsfreeze", &["-u", text(&self.at)]) {
             eprintln!("{problem}");
         }
-        // It sleeps, or has done its work: either way it may go.
+        // The watchdog is sleeping or has finished, so it is safe to kill.
         drop(self.watchdog.kill());
         drop(self.watchdog.wait());
     }

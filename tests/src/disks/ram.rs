@@ -1,21 +1,21 @@
-//! Disks without room: filled by a file, or, unseen by their users, compressed in memory up to a limit.
+//! Disks without free space: filled by a file, or a zram device with a hidden memory limit.
 
 use super::run;
 use rustix::fs::{FallocateFlags, fallocate};
 use std::fs::File;
 use std::path::{Path, PathBuf};
 
-/// A file that takes all the room of a file system; gives it back with the value.
+/// A file that occupies all free space of a file system; deleted on drop.
 #[derive(Debug)]
 pub struct Filler {
     path: PathBuf,
 }
 
 impl Filler {
-    /// Takes room until none is left.
+    /// Allocates space until none is left.
     pub fn fill(directory: &Path) -> Filler {
         let path = directory.join("filler");
-        let file = File::create(&path).unwrap_or_else(|error| panic!("cannot make {}: {error}", path.display()));
+        let file = File::create(&path).unwrap_or_else(|error| panic!("cannot create {}: {error}", path.display()));
         let mut end = 0;
         for piece in [64 << 20, 1 << 20, 4096] {
             while fallocate(&file, FallocateFlags::empty(), end, piece).is_ok() {
@@ -34,10 +34,10 @@ impl Drop for Filler {
     }
 }
 
-/// Reading it makes a device and gives its number.
+/// Reading this file creates a device and returns its number.
 pub(super) const HOT_ADD: &str = "/sys/class/zram-control/hot_add";
 
-/// A compressed disk in memory with a limit that its users do not see: beyond it, writes fail with EIO.
+/// A compressed in-memory disk with a limit that the file system cannot see. Writes beyond it fail with EIO.
 #[derive(Debug)]
 pub struct Zram {
     number: String,
@@ -57,7 +57,7 @@ impl Zram {
         format!("/dev/zram{}", self.number).into()
     }
 
-    /// No more memory than is used now: the next new page is refused. Without a limit (`false`) there is room again.
+    /// With `true`, every write that needs a new page fails. `false` removes the limit.
     pub fn limit(&self, limited: bool) {
         self.set("mem_limit", if limited { "4096" } else { "0" });
     }

@@ -1,8 +1,8 @@
-//! A disk that remembers every write and flush, so that a power cut at any point of its life can be shown afterwards: a file
-//! system in user space (FUSE) with one file, made to lie under a loop device.
+//! A disk that records every write and flush, so that a power cut at any point can be reconstructed. It is a FUSE file
+//! system with a single file that backs a loop device.
 //!
-//! What a disk promises: a write that ended before a flush began is there after a power cut once the flush has ended. Of the
-//! other writes each may be there, be missing, or be there in part, in units of 512 bytes.
+//! The disk model: a write that completed before a flush began survives a power cut once that flush has completed. Any
+//! other write may be kept, lost, or torn in units of 512 bytes.
 
 use super::text;
 use bytes::Bytes;
@@ -17,24 +17,24 @@ use std::time::{Duration, Instant, UNIX_EPOCH};
 
 const FILE: INodeNo = INodeNo(2);
 const FILE_NAME: &str = "disk";
-/// How long the kernel may remember attributes: they never change.
+/// How long the kernel may cache attributes, which never change.
 const ATTRIBUTES_HOLD: Duration = Duration::from_secs(3600);
-/// The unit in which a disk writes or does not.
+/// The unit of atomic writes.
 const SECTOR: usize = 512;
 
-/// What the disk was asked.
+/// A recorded request to the disk.
 #[derive(Clone, Debug)]
 enum Operation {
     Write { position: usize, bytes: Bytes },
     Flush,
 }
 
-/// The disk, mounted; gone with the value. Detach what stands on it first.
+/// The mounted disk, unmounted on drop. Detach its loop device first.
 #[derive(Debug)]
 pub struct RecordedDisk {
     file: PathBuf,
     state: Arc<Mutex<State>>,
-    /// Unmounts when it goes.
+    /// Unmounts on drop.
     _session: BackgroundSession,
 }
 
@@ -50,7 +50,7 @@ struct State {
 impl RecordedDisk {
     /// An empty disk of `size` bytes, as a file in the directory `at`.
     pub fn mount(at: &Path, size: usize) -> RecordedDisk {
-        std::fs::create_dir_all(at).unwrap_or_else(|error| panic!("cannot make {}: {error}", at.display()));
+        std::fs::create_dir_all(at).unwrap_or_else(|error| panic!("cannot create {}: {error}", at.display()));
         let state = Arc::new(Mutex::new(State {
             contents: vec![0; size],
             base: Vec::new(),
@@ -69,19 +69,19 @@ impl RecordedDisk {
         }
     }
 
-    /// What a loop device is made of.
+    /// The backing file for a loop device.
     pub fn file(&self) -> &Path {
         &self.file
     }
 
-    /// Begins to remember. Flush what stands on the disk first: what it holds now counts as durable.
+    /// Starts recording. Flush the file system on the disk first: the current contents count as durable.
     pub fn record(&self) {
         let mut state = self.lock();
         state.base = state.contents.clone();
         state.recording = true;
     }
 
-    /// Ends remembering and gives out what happened.
+    /// Stops recording and returns the recording.
     pub fn recording(&self) -> Recording {
         let mut state = self.lock();
         state.recording = false;
@@ -91,7 +91,7 @@ impl RecordedDisk {
         }
     }
 
-    /// From now on every write and flush fails with EIO, or none does.
+    /// Sets whether all writes and flushes fail with EIO.
     pub fn fail(&self, failing: bool) {
         self.lock().failing = failing;
     }
@@ -101,7 +101,7 @@ impl RecordedDisk {
     }
 }
 
-/// What happened to a disk.
+/// A disk's initial contents and the operations since then.
 #[derive(Clone, Debug, Default)]
 pub struct Recording {
     base: Vec<u8>,
@@ -117,13 +117,13 @@ impl Recording {
         self.operations.is_empty()
     }
 
-    /// When the disk was asked for this operation: what was acknowledged before then stood on earlier ones alone.
+    /// When the disk received this operation. Messages acknowledged before then depend only on earlier operations.
     pub fn at(&self, operation: usize) -> Instant {
         self.operations[operation].0
     }
 
-    /// What the disk holds when power goes before operation `cut`: everything up to the last flush, and of each later write
-    /// what `fate` says. A disk that lies about its last `ignored` flushes has lost what came after the one before them.
+    /// Returns the disk image after a power cut before operation `cut`. Writes up to the last flush are kept, and
+    /// `fate` decides each later write. The last `ignored` flushes have no effect.
     pub fn after_power_cut(&self, cut: usize, ignored: usize, mut fate: impl FnMut() -> Fate) -> Vec<u8> {
         let operations = &self.operations[..cut];
         let is_flush = |(_, what): &(Instant, Operation)| matches!(what, Operation::Flush);
@@ -141,12 +141,12 @@ impl Recording {
     }
 }
 
-/// What becomes of a write that was not flushed.
+/// The outcome of an unflushed write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fate {
     Kept,
     Dropped,
-    /// Sector n is there if bit n mod 64 is set.
+    /// Sector n is kept if bit n mod 64 is set.
     Torn(u64),
 }
 
@@ -163,7 +163,7 @@ fn apply(place: &mut [u8], bytes: &[u8], fate: &Fate) {
     }
 }
 
-/// The file system: a directory with one file. One thread serves it, so operations have one order.
+/// The file system: a directory with one file. A single thread serves it, so operations are totally ordered.
 #[derive(Debug)]
 struct Disk(Arc<Mutex<State>>);
 
@@ -213,7 +213,7 @@ impl Filesystem for Disk {
     }
 
     fn open(&self, _request: &Request, _inode: INodeNo, _flags: OpenFlags, reply: ReplyOpen) {
-        // Without the page cache between us and the loop device.
+        // Bypasses the page cache between this file and the loop device.
         reply.opened(FileHandle(0), FopenFlags::FOPEN_DIRECT_IO);
     }
 
@@ -265,7 +265,7 @@ impl Filesystem for Disk {
     }
 
     fn flush(&self, _request: &Request, _inode: INodeNo, _handle: FileHandle, _owner: LockOwner, reply: ReplyEmpty) {
-        // That of close(2), which promises nothing.
+        // This is the flush of close(2), which gives no durability guarantee.
         reply.ok();
     }
 
@@ -306,7 +306,7 @@ mod unit {
     }
 
     #[test]
-    fn what_was_flushed_is_there_and_the_rest_is_as_fate_says() {
+    fn flushed_writes_survive_and_the_rest_are_kept_dropped_or_torn() {
         let recording = recording();
         let image = recording.after_power_cut(5, 0, || Fate::Dropped);
         assert_eq!((image[0], image[1024], image[2048]), (1, 2, 0));
@@ -318,11 +318,15 @@ mod unit {
         let image = recording.after_power_cut(5, 0, || Fate::Kept);
         assert_eq!(image[2048], 3);
         let image = recording.after_power_cut(3, 0, || Fate::Dropped);
-        assert_eq!((image[0], image[1024]), (1, 0), "power went before the second flush");
+        assert_eq!(
+            (image[0], image[1024]),
+            (1, 0),
+            "the power cut precedes the second flush"
+        );
     }
 
     #[test]
-    fn a_disk_that_lies_has_lost_what_it_called_flushed() {
+    fn an_ignored_flush_loses_its_writes() {
         let image = recording().after_power_cut(5, 1, || Fate::Dropped);
         assert_eq!((image[0], image[1024]), (1, 0));
     }

@@ -1,5 +1,5 @@
-//! The table of mqadmin's subcommands (`tests/mqadmin/commands.txt`), run with a program: the rows by which the published mqadmin is
-//! judged, for ours.
+//! Runs the table of mqadmin test cases (`tests/mqadmin/commands.txt`) with RingMQ's mqadmin. The same table tests
+//! Apache's mqadmin.
 
 use regex::{Captures, Regex};
 use std::collections::BTreeMap;
@@ -8,7 +8,7 @@ use std::process::{Command, Output};
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// One row: what is run and what its output must hold.
+/// One test case: its commands and their expected output.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Row {
     pub name: String,
@@ -17,13 +17,13 @@ pub struct Row {
     denies: Vec<String>,
     sets: Vec<(String, String)>,
     tries: u32,
-    /// Commands that go on for ever end after so long.
+    /// Time limit for commands that never exit.
     limit_ms: Option<u64>,
-    /// The exit code of the last command; 0 unless the row says otherwise.
+    /// The expected exit code of the last command; 0 by default.
     exit: i32,
 }
 
-/// The rows of a table. Lines that only one program is judged by begin with `ours` or `apache`.
+/// Parses a table. Lines that apply to only one program start with `ours` or `apache`.
 pub fn read(text: &str) -> Vec<Row> {
     let mut rows: Vec<Row> = Vec::new();
     let lines = text
@@ -70,7 +70,7 @@ pub fn read(text: &str) -> Vec<Row> {
 pub type Values = BTreeMap<String, String>;
 
 fn fill(text: &str, values: &Values) -> String {
-    let names = Regex::new(r"\$\{(\w+)\}").expect("a pattern that is one");
+    let names = Regex::new(r"\$\{(\w+)\}").expect("a valid pattern");
     let value = |found: &Captures<'_>| {
         let name = &found[1];
         values
@@ -81,14 +81,14 @@ fn fill(text: &str, values: &Values) -> String {
     names.replace_all(text, value).into_owned()
 }
 
-/// A pattern of the table: its begin and end are those of lines.
+/// Compiles a pattern of the table, in which `^` and `$` match at line boundaries.
 fn pattern(text: &str, values: &Values) -> Regex {
     let filled = fill(text, values);
     Regex::new(&format!("(?m){filled}")).unwrap_or_else(|e| panic!("{filled}: {e}"))
 }
 
-/// Runs a row, again as often as it says; the reason if it fails to the end.
-pub fn judge(row: &Row, program: &Path, directory: &Path, values: &mut Values) -> Result<(), String> {
+/// Runs a row, with as many attempts as it allows. Returns the last failure if none passes.
+pub fn run_row(row: &Row, program: &Path, directory: &Path, values: &mut Values) -> Result<(), String> {
     let mut reason = String::new();
     for attempt in 0..row.tries {
         if attempt > 0 {
@@ -117,7 +117,7 @@ fn once(row: &Row, program: &Path, directory: &Path, values: &mut Values) -> Res
         text += &String::from_utf8_lossy(&output.stderr);
         let expected = if number + 1 == row.runs.len() { row.exit } else { 0 };
         if row.limit_ms.is_none() && output.status.code() != Some(expected) {
-            return Err(format!("`{line}` ended with {}: {text}", output.status));
+            return Err(format!("`{line}` exited with {}: {text}", output.status));
         }
     }
     if let Some(want) = row.wants.iter().find(|want| !pattern(want, values).is_match(&text)) {
@@ -134,7 +134,7 @@ fn once(row: &Row, program: &Path, directory: &Path, values: &mut Values) -> Res
     Ok(())
 }
 
-/// What a command prints until it ends, or until its time is over.
+/// Collects a command's output until it exits or reaches its time limit.
 fn output(command: &mut Command, limit_ms: Option<u64>) -> Output {
     let Some(limit_ms) = limit_ms else {
         return command
@@ -151,7 +151,7 @@ fn output(command: &mut Command, limit_ms: Option<u64>) -> Output {
     while Instant::now() < end && matches!(child.try_wait(), Ok(None)) {
         thread::sleep(Duration::from_millis(20));
     }
-    // An error means that it has ended already, which is what is wanted.
+    // An error means that the process has already exited.
     drop(child.kill());
     child
         .wait_with_output()
@@ -163,7 +163,7 @@ mod unit {
     use super::*;
 
     #[test]
-    fn lines_of_the_other_program_are_left_out() {
+    fn lines_of_the_other_program_are_skipped() {
         let rows = read("case A\nrun echo ${x}\nours want y\napache want z\nexit 1");
         let expected = Row {
             name: "A".to_owned(),
@@ -179,11 +179,11 @@ mod unit {
     #[test]
     fn a_row_fails_on_a_wrong_exit_code_a_missing_and_a_forbidden_match() {
         let mut values = Values::from([("x".to_owned(), "hello".to_owned())]);
-        let mut judged = |text: &str| judge(&read(text)[0], Path::new("echo"), Path::new("/"), &mut values);
-        assert_eq!(judged("case A\nrun ${x}\nwant ^hello$\nset y (h.l)"), Ok(()));
-        assert_eq!(judged("case A\nrun ${y}\nwant ^hel$"), Ok(()));
-        assert!(judged("case A\nrun a\nwant b").is_err());
-        assert!(judged("case A\nrun a\ndeny a").is_err());
-        assert!(judged("case A\nrun a\nexit 1").is_err());
+        let mut run_case = |text: &str| run_row(&read(text)[0], Path::new("echo"), Path::new("/"), &mut values);
+        assert_eq!(run_case("case A\nrun ${x}\nwant ^hello$\nset y (h.l)"), Ok(()));
+        assert_eq!(run_case("case A\nrun ${y}\nwant ^hel$"), Ok(()));
+        assert!(run_case("case A\nrun a\nwant b").is_err());
+        assert!(run_case("case A\nrun a\ndeny a").is_err());
+        assert!(run_case("case A\nrun a\nexit 1").is_err());
     }
 }

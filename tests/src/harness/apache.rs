@@ -1,9 +1,9 @@
-//! Apache's own servers, started from their jars, to prove the tests against what they are meant to describe.
+//! Starts Apache's servers from their jars, to validate the tests against the reference implementation.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// The folder of jars, when the tests are to run against Apache.
+/// The directory of jars, if the tests run against Apache instead of RingMQ.
 pub(super) fn jars() -> Option<PathBuf> {
     std::env::var_os("RINGMQ_TEST_APACHE_LIB").map(PathBuf::from)
 }

@@ -1,4 +1,5 @@
-//! Clients of other languages: built once through their own package clients into the target folder, then run against a cluster.
+//! Clients in other languages: built once with their own package managers into the target directory, then run against a
+//! cluster.
 //!
 //! Each prints `PASS name (ms)` or `FAIL name: reason` for each scenario and ends with `TOTAL passed=N failed=M ms=T`.
 
@@ -12,24 +13,24 @@ use std::time::{Duration, SystemTime};
 const BUILD_LIMIT: Duration = Duration::from_secs(900);
 const RUN_LIMIT: Duration = Duration::from_secs(400);
 
-/// The version of the wheel that carries the C++ client's library.
+/// The wheel that contains the C++ client library.
 const CPP_WHEEL: &str = "rocketmq==0.4.4";
-/// A later library: it has transactions.
+/// A newer C++ library, which supports transactions.
 const LATER_CPP_WHEEL: &str = "rocketmq-client-python==0.5.0rc2";
 const PYTHON_GRPC: &str = "rocketmq-python-client==5.1.2";
 const NODE_GRPC: &str = "rocketmq-client-nodejs@1.0.8";
-/// Drives the browser that is installed, and brings none.
+/// Drives the installed browser; it does not download one.
 const PLAYWRIGHT: &str = "playwright-core@1.64.1";
 
-/// One build at a time, whatever test asks for it.
+/// Serializes builds across tests.
 static BUILDING: Mutex<()> = Mutex::new(());
 
-/// What one client's run printed.
+/// The results of one client run.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Report {
     pub passed: Vec<String>,
     pub failed: Vec<String>,
-    /// Whether it came to its end.
+    /// Whether the run ended with a matching `TOTAL` line.
     pub complete: bool,
 }
 
@@ -49,7 +50,7 @@ impl Report {
         report
     }
 
-    /// Panics unless every scenario passed and there were at least so many: a run of nothing is no proof.
+    /// Panics unless all scenarios passed and at least `least` ran, so that an empty run cannot pass.
     pub fn assert_all_passed(&self, least: usize) {
         assert!(
             self.failed.is_empty(),
@@ -59,13 +60,13 @@ impl Report {
         );
         assert!(
             self.complete,
-            "the run broke off after {} scenarios: {:?}",
+            "the run was aborted after {} scenarios: {:?}",
             self.passed.len(),
             self.passed
         );
         assert!(
             self.passed.len() >= least,
-            "{} scenarios ran, at least {least} are known: {:?}",
+            "{} scenarios ran, expected at least {least}: {:?}",
             self.passed.len(),
             self.passed
         );
@@ -87,7 +88,7 @@ impl Client {
         Client::java_scenarios("all", serializer)
     }
 
-    /// Those of them whose names begin so: `push*`.
+    /// The Java scenarios whose names match a pattern such as `push*`.
     pub fn java_scenarios(names: &str, serializer: &str) -> Client {
         Client::java_program("ringmq.interop.Main", &[names, "--serializer", serializer])
     }
@@ -104,12 +105,12 @@ impl Client {
         Client::java_program("ringmq.interop.Load", &["--topic", topic, "--recording", &recording])
     }
 
-    /// What a broker holds when it is moved: `write`, `read` or `count`.
+    /// The client of the migration tests; `mode` is `write`, `read` or `count`.
     pub fn moving(mode: &str) -> Client {
         Client::java_program("ringmq.interop.Moving", &[mode])
     }
 
-    /// A static topic whose queues are moved while clients go on.
+    /// Clients that keep running while the queues of a static topic are moved.
     pub fn static_topics() -> Client {
         Client::java_program("ringmq.interop.StaticTopics", &[])
     }
@@ -119,12 +120,12 @@ impl Client {
         Client::java_program("ringmq.interop.Scene", &["--topic", topic])
     }
 
-    /// Who may not do what, in a closed cluster.
-    pub fn strangers(topic: &str) -> Client {
+    /// Scenarios in which a cluster with authentication must deny access.
+    pub fn unauthorized(topic: &str) -> Client {
         Client::java_program("ringmq.interop.Strangers", &["--topic", topic])
     }
 
-    /// The published mqadmin with a command line of its own.
+    /// The published mqadmin with the given arguments.
     pub fn mqadmin_command(arguments: &[&str]) -> Client {
         Client::java_program("org.apache.rocketmq.tools.command.MQAdminStartup", arguments)
     }
@@ -161,7 +162,8 @@ impl Client {
         self
     }
 
-    /// The same, run by another program: one that puts it elsewhere. With an empty prefix it stays here.
+    /// Runs the program through a wrapper command, such as one that enters another host. An empty prefix changes
+    /// nothing.
     pub fn within(mut self, prefix: &[String]) -> Client {
         let Some((first, rest)) = prefix.split_first() else {
             return self;
@@ -176,7 +178,7 @@ impl Client {
         }
     }
 
-    /// The published gRPC client for Java; topics are to be there by the names of its scenarios.
+    /// The published gRPC client for Java. Each scenario needs an existing topic that is named after it.
     pub fn java_grpc() -> Client {
         let out = build_maven("Java gRPC client", "tests/grpc", "grpc", "grpc.jar");
         Client::java_class(&out, "grpc.jar", "ringmq.grpc.Main", &[])
@@ -190,7 +192,7 @@ impl Client {
         let home = clients_dir().join("home");
         fs::create_dir_all(&home).unwrap_or_else(|e| panic!("cannot create {}: {e}", home.display()));
         let classpath = format!("{}/{jar}:{}/lib/*", out.display(), out.display());
-        // The first compiler is enough for runs of seconds and halves their CPU.
+        // The C1 compiler is enough for runs of seconds, and halves their CPU time.
         let mut leading: Vec<String> = ["-XX:TieredStopAtLevel=1", "-Xmx768m"].map(str::to_owned).to_vec();
         leading.push(format!("-Duser.home={}", home.display()));
         leading.extend(["-cp".to_owned(), classpath, class.to_owned()]);
@@ -276,7 +278,7 @@ impl Client {
         Client::python_grpc_script("clients.py")
     }
 
-    /// Another program that uses what that client brings.
+    /// Another script that uses the packages of the Python gRPC client.
     pub fn python_grpc_script(name: &str) -> Client {
         let script = workspace().join("tests/grpc").join(name);
         let venv = python_with("Python gRPC client", &script, "venv-grpc", PYTHON_GRPC);
@@ -296,13 +298,13 @@ impl Client {
         Client::node("node", "tests/grpc/clients.cjs", NODE_GRPC)
     }
 
-    /// Chromium, which looks at every page of the console.
+    /// Chromium, which visits every page of the console.
     pub fn browser() -> Client {
         skip::unless_installed("chromium");
         Client::node("browser", "tests/console/pages.cjs", PLAYWRIGHT)
     }
 
-    /// Prometheus' view of the board and the alert rules; it needs no package.
+    /// Checks the dashboard and the alert rules against Prometheus; needs no npm package.
     pub fn panels() -> Client {
         Client {
             name: "panels",
@@ -312,7 +314,7 @@ impl Client {
         }
     }
 
-    /// A script for Node.js with a package from npm, which lies in a folder of this name.
+    /// A Node.js script with one npm package, which is installed in the directory `name`.
     fn node(name: &'static str, script: &str, package: &str) -> Client {
         let script = workspace().join(script);
         let packages = clients_dir().join(name);
@@ -337,12 +339,12 @@ impl Client {
         }
     }
 
-    /// Starts it against the cluster.
+    /// Starts the client against a cluster.
     pub fn start(&self, namesrv: &str) -> Process {
         self.start_with(&["--namesrv", namesrv])
     }
 
-    /// Starts it with these arguments.
+    /// Starts the client with these arguments.
     pub fn start_with(&self, arguments: &[&str]) -> Process {
         let home = clients_dir().join("home");
         fs::create_dir_all(&home).unwrap_or_else(|e| panic!("cannot create {}: {e}", home.display()));
@@ -356,18 +358,18 @@ impl Client {
         Process::start(self.name, &mut command)
     }
 
-    /// Runs it to its end.
+    /// Runs the client to completion against a cluster.
     pub fn run(&self, namesrv: &str) -> Report {
         self.run_with(&["--namesrv", namesrv])
     }
 
-    /// Runs it to its end with these arguments.
+    /// Runs the client to completion with these arguments.
     pub fn run_with(&self, arguments: &[&str]) -> Report {
         let (status, lines) = self.start_with(arguments).finish(RUN_LIMIT);
         let report = Report::of(&lines);
         assert!(
             report.complete,
-            "{} ended with {status} before its TOTAL line; its output:\n{}",
+            "{} exited with {status} before its TOTAL line; its output:\n{}",
             self.name,
             lines.join("\n")
         );
@@ -375,7 +377,7 @@ impl Client {
     }
 }
 
-/// A Python of its own with a package from PyPI.
+/// Creates a Python virtual environment with a package from PyPI.
 fn python_with(what: &'static str, script: &Path, name: &str, package: &str) -> PathBuf {
     let has_venv = Command::new("python3").args(["-c", "import ensurepip"]).output();
     if !has_venv.is_ok_and(|output| output.status.success()) {
@@ -399,7 +401,7 @@ fn build_java() -> PathBuf {
     build_maven("Java clients", "tests/java", "java", "interop.jar")
 }
 
-/// Builds a module of ours in Java and returns the folder that its jar and the jars it needs (`lib/`) are in.
+/// Builds a Maven module. Returns the directory that contains its jar and its dependencies (`lib/`).
 pub fn build_maven(what: &'static str, module: &str, name: &str, jar: &str) -> PathBuf {
     maven(what, module, name, jar, &[])
 }
@@ -422,7 +424,7 @@ fn maven(what: &'static str, module: &str, name: &str, jar: &str, properties: &[
 
 /// Runs the commands unless `made` is newer than every source.
 fn build_once(what: &'static str, sources: &Path, made: &Path, commands: impl FnOnce() -> Vec<Command>) {
-    // A build that failed has said so in its own test; the next one tries again.
+    // A failed build has already failed its own test, so the next test retries.
     let _one = BUILDING.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
     if modified(made).is_some_and(|made| newest(sources) <= made) {
         return;
@@ -431,7 +433,7 @@ fn build_once(what: &'static str, sources: &Path, made: &Path, commands: impl Fn
         let (status, lines) = Process::start(what, &mut command).finish(BUILD_LIMIT);
         assert!(
             status.success(),
-            "{what}: {command:?} ended with {status}:\n{}",
+            "{what}: {command:?} exited with {status}:\n{}",
             lines.join("\n")
         );
     }
@@ -441,10 +443,10 @@ fn modified(path: &Path) -> Option<SystemTime> {
     fs::metadata(path).and_then(|m| m.modified()).ok()
 }
 
-/// The youngest file under a path. What a build leaves beside its sources does not count.
+/// The latest modification time under a path, excluding `target` directories.
 fn newest(path: &Path) -> SystemTime {
     if !path.is_dir() {
-        return modified(path).unwrap_or_else(|| panic!("{} is not there", path.display()));
+        return modified(path).unwrap_or_else(|| panic!("{} does not exist", path.display()));
     }
     let entries = fs::read_dir(path).unwrap_or_else(|e| panic!("cannot read {}: {e}", path.display()));
     entries
@@ -455,7 +457,7 @@ fn newest(path: &Path) -> SystemTime {
         .unwrap_or(SystemTime::UNIX_EPOCH)
 }
 
-/// The first folder of that name below another.
+/// The first directory with this name below `under`.
 fn find_dir(under: &Path, name: &str) -> PathBuf {
     let mut waiting = vec![under.to_path_buf()];
     while let Some(dir) = waiting.pop() {
@@ -467,7 +469,7 @@ fn find_dir(under: &Path, name: &str) -> PathBuf {
             waiting.push(entry.path());
         }
     }
-    panic!("no folder {name} under {}", under.display());
+    panic!("no directory {name} under {}", under.display());
 }
 
 #[cfg(test)]
@@ -492,7 +494,7 @@ mod unit {
     }
 
     #[test]
-    #[should_panic(expected = "broke off")]
+    #[should_panic(expected = "was aborted")]
     fn a_run_without_its_last_line_fails_the_test() {
         report("PASS a (3)").assert_all_passed(1);
     }

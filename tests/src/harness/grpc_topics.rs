@@ -1,6 +1,6 @@
 //! The topics and groups that the scenarios of the gRPC clients need.
 
-/// Scenarios, and what their topics take.
+/// Each scenario with the message type of its topic.
 const TOPICS: [(&str, &str); 29] = [
     ("send", "NORMAL"),
     ("push", "NORMAL"),
@@ -46,7 +46,7 @@ pub fn commands() -> impl Iterator<Item = String> {
     topics.into_iter().chain([fifo_group]).chain(lite_groups)
 }
 
-/// How the group of a scenario consumes lite topics, beside their parent.
+/// The attributes of a scenario's group in addition to its parent topic.
 fn lite_attributes(scenario: &str) -> &'static str {
     match scenario {
         "lite_quota" => ",+lite.sub.client.quota=1",

@@ -1,14 +1,14 @@
-//! The sender in Java: it records what it sends and is given, and the queue checker judges.
+//! A load generator in Java, which records its sends and reads for the checker.
 
 use super::{Client, Process};
-use crate::load::judge_recording;
+use crate::load::check_recording;
 use checker::Report;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 use tempfile::TempDir;
 
-const ANSWER_LIMIT: Duration = Duration::from_secs(120);
-/// Millions of messages are read back one pull after the other.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(120);
+/// Allows for reading millions of messages with sequential pulls.
 const VERIFY_LIMIT: Duration = Duration::from_secs(1800);
 
 /// A running `ringmq.interop.Load`.
@@ -20,18 +20,18 @@ pub struct JavaLoad {
 }
 
 impl JavaLoad {
-    /// Makes the topic and begins to send.
+    /// Creates the topic and starts sending.
     pub fn start(namesrv: &str, topic: &str) -> JavaLoad {
         JavaLoad::start_with(&[], topic, &["--namesrv", namesrv])
     }
 
-    /// The same on a host of a rehearsal, unless `host` is empty, with arguments as the program's head names them.
+    /// Like `start`, on a testbed host unless `host` is empty. The Java source documents the arguments.
     pub fn start_with(host: &[String], topic: &str, arguments: &[&str]) -> JavaLoad {
-        let dir = tempfile::tempdir().expect("a temporary folder can be made");
+        let dir = tempfile::tempdir().expect("a temporary directory");
         let mut process = Client::load(topic, &recording_in(&dir))
             .within(host)
             .start_with(arguments);
-        let started = process.await_line("start of the senders", ANSWER_LIMIT, |l| l.starts_with("STARTED "));
+        let started = process.await_line("start of the senders", RESPONSE_TIMEOUT, |l| l.starts_with("STARTED "));
         JavaLoad {
             process,
             dir,
@@ -46,54 +46,57 @@ impl JavaLoad {
 
     /// Messages acknowledged so far.
     pub fn acknowledged(&mut self) -> u64 {
-        self.ask("count", "ACKED ")
+        self.request("count", "ACKED ")
     }
 
-    /// The longest time between two acknowledgements since this was last asked.
+    /// The longest time between two acknowledgements since the previous call.
     pub fn longest_gap(&mut self) -> Duration {
-        Duration::from_nanos(self.ask("gap", "GAP "))
+        Duration::from_nanos(self.request("gap", "GAP "))
     }
 
-    /// Whether a consumer of this name gets the lock of a queue, always the same one, where this client takes the master to be.
+    /// Tries to lock a fixed queue for this client ID, at the master in the client's route. Returns whether the lock
+    /// was granted.
     pub fn lock(&mut self, client_id: &str) -> bool {
-        self.ask(&format!("lock {client_id}"), "HELD ") == 1
+        self.request(&format!("lock {client_id}"), "HELD ") == 1
     }
 
-    /// It gives the queue back.
+    /// Releases the queue lock.
     pub fn unlock(&mut self, client_id: &str) {
-        self.ask(&format!("unlock {client_id}"), "HELD ");
+        self.request(&format!("unlock {client_id}"), "HELD ");
     }
 
-    /// The client asks this one of its name servers until their connection ends; by itself it picks any.
+    /// Pins the client to this name server until the connection closes. By default it picks a random one.
     pub fn choose_name_server(&mut self, address: &str) {
-        self.ask(&format!("choose {address}"), "CHOSEN ");
+        self.request(&format!("choose {address}"), "CHOSEN ");
     }
 
-    fn ask(&mut self, question: &str, answer: &str) -> u64 {
-        self.process.say(question);
-        let line = self.process.await_line(answer, ANSWER_LIMIT, |l| l.starts_with(answer));
-        line[answer.len()..].parse().expect("the answer is a number")
+    fn request(&mut self, command: &str, prefix: &str) -> u64 {
+        self.process.write_line(command);
+        let line = self
+            .process
+            .await_line(prefix, RESPONSE_TIMEOUT, |l| l.starts_with(prefix));
+        line[prefix.len()..].parse().expect("the response is a number")
     }
 
-    /// Waits until the client got so many more acknowledgements.
+    /// Waits for `more` additional acknowledgements.
     pub fn await_more(&mut self, more: u64) {
         let from = self.acknowledged();
-        let end = Instant::now() + ANSWER_LIMIT;
+        let end = Instant::now() + RESPONSE_TIMEOUT;
         while self.acknowledged() < from + more {
             assert!(
                 Instant::now() < end,
-                "fewer than {more} messages were acknowledged within {ANSWER_LIMIT:?}"
+                "fewer than {more} messages were acknowledged within {RESPONSE_TIMEOUT:?}"
             );
             std::thread::sleep(Duration::from_millis(20));
         }
     }
 
-    /// Ends the senders, reads everything back and says what is wrong.
+    /// Stops the senders, reads all messages back and returns the checker's report.
     pub fn result(mut self) -> Report {
-        self.process.say("stop");
+        self.process.write_line("stop");
         self.process
             .await_line("end of the reading", VERIFY_LIMIT, |l| l == "RECORDED");
-        judge_recording(&recording_in(&self.dir)).unwrap_or_else(|error| panic!("the load's recording: {error}"))
+        check_recording(&recording_in(&self.dir)).unwrap_or_else(|error| panic!("the load's recording: {error}"))
     }
 }
 
@@ -101,7 +104,7 @@ fn recording_in(dir: &TempDir) -> PathBuf {
     dir.path().join("recording")
 }
 
-/// Panics unless so many were acknowledged, and what was acknowledged is there, once, whole and in order.
+/// Panics unless at least `least` messages were acknowledged and each is stored once, intact and in order.
 pub fn assert_nothing_lost(report: &Report, least: u64, seed: u64) {
     assert!(report.acknowledged >= least, "less than {least} acknowledged: {report}");
     assert!(report.is_ok(), "with RINGMQ_TEST_SEED={seed}: {report}");

@@ -1,10 +1,10 @@
-//! Ports that are free now, in blocks: a broker listens on its port, two below it (VIP) and one above it (HA).
+//! Allocates free ports in blocks, because a broker also listens two below its port (VIP) and one above it (HA).
 
 use super::setting;
 use std::net::TcpListener;
 use std::sync::atomic::{AtomicU16, Ordering};
 
-/// `RINGMQ_TEST_PORTS` names another first port, for runs beside each other.
+/// `RINGMQ_TEST_PORTS` overrides the first port, for concurrent runs.
 const FIRST: u16 = 22_200;
 const BLOCK: u16 = 10;
 const BLOCKS: u16 = 70;
@@ -21,7 +21,7 @@ pub struct PortBlock {
 }
 
 impl PortBlock {
-    /// The next block in which every port can be bound. Processes begin at different blocks, so they seldom try the same.
+    /// The next block in which every port can be bound. Processes start at different blocks, so they rarely collide.
     pub fn free() -> PortBlock {
         let first = setting("RINGMQ_TEST_PORTS", u64::from(FIRST));
         let first = u16::try_from(first).expect("RINGMQ_TEST_PORTS is a port");

@@ -1,4 +1,4 @@
-//! A child process with captured output, bounded waits, and an end when the test ends, however that ends.
+//! A child process with captured output and bounded waits. It is killed on drop.
 
 use rustix::process::{Pid, Signal};
 use std::io::{BufRead, BufReader, Read, Write};
@@ -20,7 +20,7 @@ pub struct Process {
 }
 
 impl Process {
-    /// Starts the command; standard output and error are read line by line, as they come.
+    /// Starts the command and reads its standard output and error line by line.
     pub fn start(name: &str, command: &mut Command) -> Process {
         if !command.get_program().as_encoded_bytes().contains(&b'/') {
             skip::unless_installed(command.get_program());
@@ -47,7 +47,7 @@ impl Process {
         self.child.id()
     }
 
-    /// Waits for a line that the test wants; panics with the output's end when the process ends first or takes too long.
+    /// Waits for a matching line. Panics with the last lines of output if the process exits first or `limit` passes.
     pub fn await_line(&mut self, what: &str, limit: Duration, wanted: impl Fn(&str) -> bool) -> String {
         let end = Instant::now() + limit;
         loop {
@@ -70,14 +70,14 @@ impl Process {
                     )
                 }
                 Err(RecvTimeoutError::Disconnected) => {
-                    panic!("{} ended before {what}; its output:\n{}", self.name, self.tail())
+                    panic!("{} exited before {what}; its output:\n{}", self.name, self.tail())
                 }
             }
         }
     }
 
     /// Writes one line to the process.
-    pub fn say(&mut self, line: &str) {
+    pub fn write_line(&mut self, line: &str) {
         let stdin = self
             .stdin
             .as_mut()
@@ -87,7 +87,7 @@ impl Process {
             .unwrap_or_else(|e| panic!("cannot write to {}: {e}", self.name));
     }
 
-    /// Waits for the end and returns the status with everything that was printed.
+    /// Waits for the process to exit, and returns its status and all output.
     pub fn finish(mut self, limit: Duration) -> (ExitStatus, Vec<String>) {
         drop(self.stdin.take());
         let status = self.await_end(limit);
@@ -95,7 +95,7 @@ impl Process {
         (status, std::mem::take(&mut self.seen))
     }
 
-    /// Asks for a clean end (SIGTERM) and waits for it.
+    /// Sends SIGTERM and waits for the process to exit.
     pub fn stop(mut self, limit: Duration) -> (ExitStatus, Vec<String>) {
         self.signal(Signal::TERM);
         let status = self.await_end(limit);
@@ -103,24 +103,24 @@ impl Process {
         (status, std::mem::take(&mut self.seen))
     }
 
-    /// kill -9, and no more.
+    /// Sends SIGKILL.
     pub fn kill(mut self) {
         self.end();
     }
 
-    /// SIGSTOP: it stands still until [`Process::resume`], or its end.
+    /// Sends SIGSTOP, which pauses the process until [`Process::resume`].
     pub fn pause(&self) {
         self.signal(Signal::STOP);
     }
 
-    /// SIGCONT.
+    /// Sends SIGCONT.
     pub fn resume(&self) {
         self.signal(Signal::CONT);
     }
 
     fn signal(&self, signal: Signal) {
         let pid = i32::try_from(self.pid()).ok().and_then(Pid::from_raw);
-        let sent = rustix::process::kill_process(pid.expect("a process has a number"), signal);
+        let sent = rustix::process::kill_process(pid.expect("the process ID is valid"), signal);
         sent.unwrap_or_else(|error| panic!("cannot send {signal:?} to {}: {error}", self.name));
     }
 
@@ -137,7 +137,7 @@ impl Process {
             if Instant::now() >= end {
                 self.drain();
                 panic!(
-                    "{} did not end within {limit:?}; its output:\n{}",
+                    "{} did not exit within {limit:?}; its output:\n{}",
                     self.name,
                     self.tail()
                 );
@@ -146,7 +146,7 @@ impl Process {
         }
     }
 
-    /// Takes what has been printed. After the end the readers finish by themselves, unless a grandchild holds the pipe.
+    /// Collects the remaining output. The readers finish when the process exits, unless a grandchild holds the pipe.
     fn drain(&mut self) {
         while let Ok(line) = self.arriving.recv_timeout(Duration::from_millis(500)) {
             self.seen.push(line);
@@ -158,7 +158,7 @@ impl Process {
     }
 
     fn end(&mut self) {
-        // An error means that it has ended already, which is what is wanted.
+        // An error means that the process has already exited.
         drop(self.child.kill());
         drop(self.child.wait());
     }
@@ -170,7 +170,7 @@ impl Drop for Process {
     }
 }
 
-/// Resident memory of a process in bytes, page cache not counted; of any process, whoever started it.
+/// The resident memory of any process in bytes, excluding the page cache.
 pub fn resident_bytes(pid: u32) -> u64 {
     status_bytes(pid, "VmRSS:")
 }
@@ -191,7 +191,7 @@ fn status_bytes(pid: u32, field: &str) -> u64 {
 }
 
 /// The number after `name=` in a line of counts that a client has printed.
-pub fn figure(line: &str, name: &str) -> u64 {
+pub fn counter(line: &str, name: &str) -> u64 {
     let number = |word: &str| word.strip_prefix(name)?.strip_prefix('=')?.parse().ok();
     line.split(' ')
         .find_map(number)
@@ -230,7 +230,7 @@ mod unit {
     }
 
     #[test]
-    fn a_wanted_line_is_returned_and_the_end_has_a_status() {
+    fn a_matching_line_and_the_exit_status_are_returned() {
         let mut process = shell("echo one; echo ready 42; exit 3");
         let line = process.await_line("ready line", Duration::from_secs(10), |l| l.starts_with("ready"));
         assert_eq!(line, "ready 42");
@@ -240,8 +240,8 @@ mod unit {
     }
 
     #[test]
-    #[should_panic(expected = "ended before ready line")]
-    fn a_process_that_ends_early_fails_the_wait() {
+    #[should_panic(expected = "exited before ready line")]
+    fn a_process_that_exits_early_fails_the_wait() {
         shell("echo no").await_line("ready line", Duration::from_secs(10), |l| l.starts_with("ready"));
     }
 

@@ -1,6 +1,7 @@
 //! The programs of earlier releases, for tests that mix versions.
 //!
-//! They are unpacked from `$RINGMQ_RELEASED/COMMIT/bin.tar.xz` if that variable is set, and otherwise built from git history.
+//! They are unpacked from `$RINGMQ_RELEASED/COMMIT/bin.tar.xz` if that variable is set, and otherwise built from git
+//! history.
 
 use super::{Process, clients_dir, workspace};
 use std::fs;

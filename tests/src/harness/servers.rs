@@ -1,4 +1,4 @@
-//! Clusters: one that exists, `ringmq up`, or `mqnamesrv` and `mqbroker` apart.
+//! Test clusters: an existing one, `ringmq up`, or separate `mqnamesrv` and `mqbroker` processes.
 
 use super::{PortBlock, Process, apache, binary};
 use std::fs;
@@ -17,7 +17,7 @@ pub enum FlushMode {
     Sync,
 }
 
-/// What client tests talk to; ends with the value.
+/// The cluster for client tests; stopped on drop.
 #[derive(Debug)]
 pub enum Cluster {
     Existing { namesrv: String },
@@ -26,7 +26,8 @@ pub enum Cluster {
 }
 
 impl Cluster {
-    /// The cluster that the environment names, Apache's from its jars, or a `ringmq up` with a data directory of its own.
+    /// Uses the cluster named in the environment, or starts Apache's from its jars, or starts `ringmq up` in a
+    /// temporary directory.
     pub fn for_clients() -> Cluster {
         Cluster::given().unwrap_or_else(|| {
             let data = temporary("up");
@@ -35,7 +36,7 @@ impl Cluster {
         })
     }
 
-    /// As [`Cluster::for_clients`], but ours has two cores.
+    /// Like [`Cluster::for_clients`], but RingMQ's broker has two cores.
     pub fn on_two_cores() -> Cluster {
         Cluster::given().unwrap_or_else(|| Cluster::Separate(Box::new(Separate::on_two_cores(FlushMode::Async))))
     }
@@ -61,7 +62,7 @@ fn temporary(what: &str) -> TempDir {
     tempfile::Builder::new()
         .prefix(&format!("ringmq-{what}-"))
         .tempdir()
-        .expect("a temporary folder can be made")
+        .expect("a temporary directory")
 }
 
 /// Name server and broker in one process.
@@ -74,7 +75,7 @@ pub struct Up {
 }
 
 impl Up {
-    /// Starts it and waits for its `ready` line.
+    /// Starts `ringmq up` and waits for its `ready` line.
     pub fn start(data: &Path, ports: PortBlock) -> Up {
         let mut process = Process::start("ringmq up", &mut Up::command(data, ports));
         let ready = process.await_line("line that starts with `ready`", START_LIMIT, |line| {
@@ -92,17 +93,17 @@ impl Up {
             .args(["--namesrv-port", &ports.namesrv.to_string()])
             .args(["--port", &ports.broker.to_string()])
             .args(["--grpc-port", &ports.grpc.to_string()])
-            // Settings of the machine's user are not the test's.
+            // The user's environment must not affect the test.
             .env_remove("NAMESRV_ADDR");
         command
     }
 }
 
-/// What a broker is to be beside its defaults.
+/// The non-default settings of a broker.
 #[derive(Clone, Debug)]
 pub struct Setup {
     pub flush: FlushMode,
-    /// Where the store goes; a temporary folder without it.
+    /// The store directory; a temporary one by default.
     pub store: Option<PathBuf>,
     /// Further lines of `broker.conf`.
     pub lines: Vec<String>,
@@ -123,32 +124,32 @@ impl Setup {
         }
     }
 
-    /// With the store on another disk.
+    /// Places the store at `at`.
     pub fn store(mut self, at: &Path) -> Setup {
         self.store = Some(at.to_owned());
         self
     }
 
-    /// With a line of configuration.
+    /// Adds a line to the broker's configuration.
     pub fn line(mut self, line: &str) -> Setup {
         self.lines.push(line.to_owned());
         self
     }
 
-    /// With a line of configuration of broker and name server alike.
+    /// Adds a line to the configurations of the broker and the name server.
     pub fn line_of_both(mut self, line: &str) -> Setup {
         self.name_server_lines.push(line.to_owned());
         self.line(line)
     }
 
-    /// With a variable of the broker's environment.
+    /// Adds an environment variable for the broker.
     pub fn variable(mut self, name: &str, value: &str) -> Setup {
         self.environment.push((name.to_owned(), value.to_owned()));
         self
     }
 }
 
-/// `mqnamesrv` and `mqbroker` with Apache's arguments and properties files; the broker can be killed and started again.
+/// `mqnamesrv` and `mqbroker` with Apache's arguments and properties files. The broker can be killed and restarted.
 #[derive(Debug)]
 pub struct Separate {
     pub ports: PortBlock,
@@ -164,7 +165,8 @@ impl Separate {
         Separate::with(&Setup::new(flush))
     }
 
-    /// Our broker on two cores, whatever it would take on this machine: half of all requests come by another than their queue's.
+    /// Runs RingMQ's broker on two cores on any machine, so that half of the requests arrive at a core that does not
+    /// own their queue.
     pub fn on_two_cores(flush: FlushMode) -> Separate {
         let setup = Setup::new(flush);
         Separate::with(&match apache::jars() {
@@ -198,7 +200,7 @@ impl Separate {
         servers
     }
 
-    /// Starts the broker on the store that is there and waits for its `boot success` line.
+    /// Starts the broker on the existing store and waits for its `boot success` line.
     pub fn start_broker(&mut self) {
         let mut command = server("mqbroker", self.dir.path());
         command
@@ -218,12 +220,12 @@ impl Separate {
         [self.broker_pid(), self.namesrv.pid()]
     }
 
-    /// kill -9.
+    /// Sends SIGKILL.
     pub fn kill_broker(&mut self) {
         self.broker.take().expect("the broker runs").kill();
     }
 
-    /// SIGTERM; returns whether it ended with status 0. (A JVM ends with 143.)
+    /// Sends SIGTERM. Returns whether the broker exited with status 0, or 143 as a JVM does.
     pub fn stop_broker(&mut self) -> bool {
         let (status, _) = self.broker.take().expect("the broker runs").stop(STOP_LIMIT);
         status.success() || status.code() == Some(143)
@@ -239,13 +241,13 @@ impl Separate {
     }
 }
 
-/// The gRPC service in front of a cluster, as a process of its own.
+/// A separate `mqproxy` process in front of a cluster.
 #[derive(Debug)]
 pub struct Proxy {
     process: Process,
     _dir: TempDir,
     pub endpoints: String,
-    /// Where clients of the remoting protocol come to.
+    /// The address for remoting clients.
     pub remoting: String,
 }
 
@@ -258,7 +260,7 @@ impl Proxy {
         self.process.pid()
     }
 
-    /// With more of `rmq-proxy.json`: `, "key": value`.
+    /// Starts the proxy with more entries for `rmq-proxy.json`, in the form `, "key": value`.
     pub fn start_with(ports: PortBlock, more: &str) -> Proxy {
         let dir = temporary("proxy");
         let text = format!(
@@ -305,14 +307,14 @@ fn broker_conf(dir: &Path, ports: PortBlock, setup: &Setup) -> String {
     setup.lines.iter().fold(conf, |conf, line| conf + line + "\n")
 }
 
-/// Puts a file into a folder, and says where it is.
+/// Writes a file in `dir` and returns its path.
 pub fn write(dir: &Path, name: &str, text: &str) -> PathBuf {
     let path = dir.join(name);
     fs::write(&path, text).unwrap_or_else(|e| panic!("cannot write {}: {e}", path.display()));
     path
 }
 
-/// Starts a server, of ours or Apache's, and waits until it says that it has.
+/// Starts a RingMQ or Apache server and waits for its `boot success` line.
 pub fn boot(name: &str, command: &mut Command) -> Process {
     let mut process = Process::start(name, command);
     process.await_line("`boot success`", START_LIMIT, |line| line.contains("boot success"));

@@ -1,4 +1,4 @@
-//! Waiting times from a seed, so that a run can be repeated, and settings of the environment.
+//! Seeded random delays for reproducible runs, and numeric settings from the environment.
 
 use std::time::Duration;
 
@@ -20,18 +20,18 @@ impl Waits {
 
     /// A time below `bound`, in whole milliseconds.
     pub fn wait(&mut self, bound: Duration) -> Duration {
-        let ms = u64::try_from(bound.as_millis()).expect("a short time");
+        let ms = u64::try_from(bound.as_millis()).expect("the bound fits in u64");
         Duration::from_millis(self.below(ms))
     }
 }
 
-/// `RINGMQ_TEST_SEED`, else one that differs from run to run.
+/// `RINGMQ_TEST_SEED`, or else a different seed for each run.
 pub fn seed() -> u64 {
     let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
     setting("RINGMQ_TEST_SEED", now.map_or(1, |d| u64::from(d.subsec_nanos())))
 }
 
-/// A number of the environment.
+/// Reads a number from an environment variable.
 pub fn setting(name: &str, otherwise: u64) -> u64 {
     match std::env::var(name) {
         Ok(text) => text.parse().unwrap_or_else(|_| panic!("{name}={text} is not a number")),

@@ -1,79 +1,79 @@
-//! What a load sent and what a broker gives back, told to the queue checker.
+//! Passes a load's sends and the messages read back to the checker.
 
 use super::{History, Pull};
 use checker::{Cause, MessageId, Outcome, QueueIndex, Report, Target};
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-/// Only one broker is looked at.
+/// The check covers a single broker.
 const BROKER: &str = "broker";
 
-/// Checks what was read back. With `until`, only what was acknowledged before then must be there.
+/// Checks the messages read back. With `until`, only messages acknowledged before that time are required.
 pub fn check(history: &History, until: Option<Instant>, read: &[Pull]) -> Report {
-    judge(history, until, None, read)
+    verify(history, until, None, read)
 }
 
-/// The same after a power cut at the end, which may take what was acknowledged within `window` before: per queue the newest
-/// messages.
+/// Like [`check`], after a final power cut that may lose the newest messages of each queue: those acknowledged within
+/// `window` before the cut.
 pub fn check_after_power_cut(history: &History, window: Duration, read: &[Pull]) -> Report {
-    judge(history, None, Some(window), read)
+    verify(history, None, Some(window), read)
 }
 
-fn judge(history: &History, until: Option<Instant>, window: Option<Duration>, read: &[Pull]) -> Report {
-    let mut books = checker::History::new();
+fn verify(history: &History, until: Option<Instant>, window: Option<Duration>, read: &[Pull]) -> Report {
+    let mut ledger = checker::History::new();
     let numbers = 0..history.queues();
     let queues: Vec<QueueIndex> = numbers
-        .map(|number| books.queue(BROKER, &history.topic, number))
+        .map(|number| ledger.queue(BROKER, &history.topic, number))
         .collect();
-    record_sends(&mut books, history, &queues, until);
+    record_sends(&mut ledger, history, &queues, until);
     if let (Some(window), Some(last)) = (window, history.last_ok()) {
-        // Just after the last acknowledgement, so that this one may be gone too.
-        books.power_cut(BROKER, history.tick(last) + 1, nanos(window));
+        // The cut is placed just after the last acknowledgement, so that this message may be lost too.
+        ledger.power_cut(BROKER, history.tick(last) + 1, nanos(window));
     }
-    record_reads(&mut books, history, &queues, read);
-    books.check()
+    record_reads(&mut ledger, history, &queues, read);
+    ledger.check()
 }
 
-fn record_sends(books: &mut checker::History, history: &History, queues: &[QueueIndex], until: Option<Instant>) {
+fn record_sends(ledger: &mut checker::History, history: &History, queues: &[QueueIndex], until: Option<Instant>) {
     let queue_of = |sender| queues[history.queue_of(sender) as usize];
     let id = |sender, number: u32| MessageId {
         producer: sender,
         sequence: u64::from(number),
     };
-    for answer in history.answers() {
-        let queue = queue_of(answer.sender);
-        let id = id(answer.sender, answer.number);
-        books.send_began(id, history.tick(answer.began), Target::Queue(queue), None);
-        let outcome = match answer.outcome {
-            Ok(queue_offset) if until.is_none_or(|until| answer.at < until) => {
+    for response in history.responses() {
+        let queue = queue_of(response.sender);
+        let id = id(response.sender, response.number);
+        ledger.send_began(id, history.tick(response.began), Target::Queue(queue), None);
+        let outcome = match response.outcome {
+            Ok(queue_offset) if until.is_none_or(|until| response.at < until) => {
                 Outcome::Acknowledged { queue, queue_offset }
             }
             _ => Outcome::Unknown,
         };
-        books.send_ended(id, history.tick(answer.at), outcome);
+        ledger.send_ended(id, history.tick(response.at), outcome);
     }
-    for (sender, number, began) in history.under_way() {
+    for (sender, number, began) in history.in_flight() {
         let queue = queue_of(sender);
-        books.send_began(id(sender, number), history.tick(began), Target::Queue(queue), None);
+        ledger.send_began(id(sender, number), history.tick(began), Target::Queue(queue), None);
     }
 }
 
-fn record_reads(books: &mut checker::History, history: &History, queues: &[QueueIndex], read: &[Pull]) {
-    books.drain_began();
-    let reader = books.reader("fault_reader", true);
+fn record_reads(ledger: &mut checker::History, history: &History, queues: &[QueueIndex], read: &[Pull]) {
+    ledger.drain_began();
+    let reader = ledger.reader("fault_reader", true);
     let mut ends = BTreeMap::new();
     for pull in read {
-        let queue = books.queue(BROKER, &history.topic, pull.queue_id);
+        let queue = ledger.queue(BROKER, &history.topic, pull.queue_id);
         if !ends.contains_key(&queue) {
-            books.positioned(reader, queue, pull.from, Cause::Start);
+            ledger.positioned(reader, queue, pull.from, Cause::Start);
         }
         let messages = pull.messages.iter().cloned();
-        books.polled(reader, queue, &pull.poll(|at| history.tick(at)), messages);
+        ledger.polled(reader, queue, &pull.poll(|at| history.tick(at)), messages);
         ends.insert(queue, pull.next);
     }
-    // A queue of which nothing was read is read to its end, too: whatever was acknowledged there is gone.
+    // A queue without any pull also counts as drained, so its acknowledged messages are reported as lost.
     for queue in queues {
-        books.drained(*queue, ends.get(queue).copied().unwrap_or(0));
+        ledger.drained(*queue, ends.get(queue).copied().unwrap_or(0));
     }
 }
 
@@ -99,12 +99,12 @@ mod unit {
         for (number, queue_offset) in [Some(0), Some(1), Some(2), None, Some(3)].into_iter().enumerate() {
             let number = u32::try_from(number).expect("few messages");
             history.sent(0, number);
-            history.answered(0, number, queue_offset.ok_or_else(|| "late".to_owned()));
+            history.completed(0, number, queue_offset.ok_or_else(|| "late".to_owned()));
         }
         history
     }
 
-    /// One pull of everything: messages by their numbers, from the first place on.
+    /// A single pull that returns the messages with these numbers, starting at offset 0.
     fn read(numbers: &[u32]) -> Vec<Pull> {
         let now = Instant::now();
         let bodies = numbers.iter().map(|&number| decode(&body("T", 0, number, SIZE)));
@@ -126,7 +126,7 @@ mod unit {
     }
 
     #[test]
-    fn what_was_acknowledged_is_enough_and_the_unsure_may_be_there() {
+    fn unacknowledged_messages_are_optional() {
         let without = report(&[0, 1, 2, 4]);
         assert!(without.is_ok(), "{without}");
         assert_eq!((without.acknowledged, without.unknown), (4, 1));
@@ -135,7 +135,7 @@ mod unit {
     }
 
     #[test]
-    fn what_is_missing_or_stands_elsewhere_is_flagged() {
+    fn lost_misplaced_phantom_and_corrupt_messages_are_flagged() {
         assert_eq!(report(&[0, 1, 2]).count(Class::Lost), 1);
         assert_eq!(report(&[]).count(Class::Lost), 4);
         assert_eq!(check(&history(), None, &[]).count(Class::Lost), 4);
@@ -147,7 +147,7 @@ mod unit {
     }
 
     #[test]
-    fn a_power_cut_takes_the_newest_and_its_window_is_told() {
+    fn a_power_cut_may_lose_the_newest_messages_within_its_window() {
         let history = history();
         let cut = check_after_power_cut(&history, Duration::from_secs(3600), &read(&[0, 1]));
         assert!(cut.is_ok(), "{cut}");
@@ -158,9 +158,9 @@ mod unit {
     }
 
     #[test]
-    fn with_a_time_only_earlier_acknowledgements_count() {
+    fn only_acknowledgements_before_the_cutoff_count() {
         let history = history();
-        let until = history.answers()[2].at;
+        let until = history.responses()[2].at;
         let before = history.acknowledged(Some(until)).count() as u64;
         let report = check(&history, Some(until), &read(&[0]));
         assert_eq!(

@@ -1,37 +1,37 @@
-//! What a load sent and how each message was answered.
+//! The sends of a load and their outcomes.
 
 use super::Options;
 use super::check::nanos;
 use std::time::Instant;
 
-/// One answer, or the want of one.
+/// The outcome of one send: a response or a failure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Answer {
+pub struct Response {
     pub began: Instant,
     pub at: Instant,
     pub sender: u32,
     pub number: u32,
-    /// The queue offset of SEND_OK, or an index into the reasons of failures.
+    /// The queue offset after SEND_OK, or else an index into the failure reasons.
     pub(super) outcome: Result<u64, u16>,
 }
 
-impl Answer {
+impl Response {
     pub fn is_ok(&self) -> bool {
         self.outcome.is_ok()
     }
 }
 
-/// All answers of a load, in the order in which they came.
+/// All outcomes of a load, in order of arrival.
 #[derive(Clone, Debug)]
 pub struct History {
     pub topic: String,
-    /// Bytes of a body.
+    /// Body size in bytes.
     pub size: usize,
     queues: u32,
     started: Instant,
-    /// By sender: the message that waits for an answer, and since when.
+    /// By sender: the number and start time of the message in flight.
     waiting: Vec<Option<(u32, Instant)>>,
-    answers: Vec<Answer>,
+    responses: Vec<Response>,
     reasons: Vec<(String, u64)>,
     failed: u64,
 }
@@ -44,7 +44,7 @@ impl History {
             queues: options.queues,
             started: Instant::now(),
             waiting: vec![None; options.senders as usize],
-            answers: Vec::new(),
+            responses: Vec::new(),
             reasons: Vec::new(),
             failed: 0,
         }
@@ -54,18 +54,18 @@ impl History {
         self.waiting[sender as usize] = Some((number, Instant::now()));
     }
 
-    pub(super) fn answered(&mut self, sender: u32, number: u32, answer: Result<u64, String>) {
+    pub(super) fn completed(&mut self, sender: u32, number: u32, response: Result<u64, String>) {
         let at = Instant::now();
         let began = self.waiting[sender as usize]
             .take()
             .map_or(at, |(_number, since)| since);
-        self.note((began, at), sender, number, answer);
+        self.note((began, at), sender, number, response);
     }
 
-    /// Notes a send that began and ended at these times.
-    pub(super) fn note(&mut self, times: (Instant, Instant), sender: u32, number: u32, answer: Result<u64, String>) {
-        let outcome = answer.map_err(|why| self.count(why));
-        self.answers.push(Answer {
+    /// Records a send with its start and end times.
+    pub(super) fn note(&mut self, times: (Instant, Instant), sender: u32, number: u32, response: Result<u64, String>) {
+        let outcome = response.map_err(|why| self.count(why));
+        self.responses.push(Response {
             began: times.0,
             at: times.1,
             sender,
@@ -82,7 +82,7 @@ impl History {
             self.reasons.len() - 1
         });
         self.reasons[at].1 += 1;
-        u16::try_from(at).expect("few kinds of failures")
+        u16::try_from(at).expect("the number of failure kinds fits in u16")
     }
 
     pub(super) fn queues(&self) -> u32 {
@@ -93,56 +93,56 @@ impl History {
         sender % self.queues
     }
 
-    /// Nanoseconds of the history's own time, from 1.
+    /// Nanoseconds since the history began, starting at 1.
     pub(super) fn tick(&self, at: Instant) -> u64 {
         nanos(at.saturating_duration_since(self.started)) + 1
     }
 
-    /// Sends without an answer so far: sender, number and since when.
-    pub(super) fn under_way(&self) -> impl Iterator<Item = (u32, u32, Instant)> {
+    /// The sends in flight: sender, number and start time.
+    pub(super) fn in_flight(&self) -> impl Iterator<Item = (u32, u32, Instant)> {
         let waiting = (0..).zip(&self.waiting);
         waiting.filter_map(|(sender, waits)| waits.map(|(number, since)| (sender, number, since)))
     }
 
-    pub fn answers(&self) -> &[Answer] {
-        &self.answers
+    pub fn responses(&self) -> &[Response] {
+        &self.responses
     }
 
     pub fn failed(&self) -> u64 {
         self.failed
     }
 
-    /// Acknowledgements that came before `until`; all without it.
-    pub fn acknowledged(&self, until: Option<Instant>) -> impl Iterator<Item = &Answer> {
-        let answers = self.answers.iter().filter(|answer| answer.is_ok());
-        answers.filter(move |answer| until.is_none_or(|until| answer.at < until))
+    /// The acknowledgements before `until`, or all of them if it is `None`.
+    pub fn acknowledged(&self, until: Option<Instant>) -> impl Iterator<Item = &Response> {
+        let responses = self.responses.iter().filter(|response| response.is_ok());
+        responses.filter(move |response| until.is_none_or(|until| response.at < until))
     }
 
     pub fn acknowledged_since(&self, from: Instant) -> u64 {
-        self.answers.iter().filter(|a| a.is_ok() && a.at >= from).count() as u64
+        self.responses.iter().filter(|a| a.is_ok() && a.at >= from).count() as u64
     }
 
     pub fn failed_since(&self, from: Instant) -> u64 {
-        self.answers.iter().filter(|a| !a.is_ok() && a.at >= from).count() as u64
+        self.responses.iter().filter(|a| !a.is_ok() && a.at >= from).count() as u64
     }
 
     pub fn first_failure_since(&self, from: Instant) -> Option<Instant> {
-        let failure = self.answers.iter().find(|a| !a.is_ok() && a.at >= from);
-        failure.map(|answer| answer.at)
+        let failure = self.responses.iter().find(|a| !a.is_ok() && a.at >= from);
+        failure.map(|response| response.at)
     }
 
     /// The last acknowledgement.
     pub fn last_ok(&self) -> Option<Instant> {
-        self.answers.iter().rev().find(|a| a.is_ok()).map(|a| a.at)
+        self.responses.iter().rev().find(|a| a.is_ok()).map(|a| a.at)
     }
 
-    /// Acknowledgements by queues that had refused or failed a message before, since `from`.
+    /// Counts acknowledgements on queues that had an earlier failed send, considering only outcomes since `from`.
     pub fn acknowledged_after_a_failure(&self, from: Instant) -> u64 {
         let mut failed = vec![false; self.queues as usize];
         let mut count = 0;
-        for answer in self.answers.iter().filter(|answer| answer.at >= from) {
-            let queue = &mut failed[self.queue_of(answer.sender) as usize];
-            match answer.is_ok() {
+        for response in self.responses.iter().filter(|response| response.at >= from) {
+            let queue = &mut failed[self.queue_of(response.sender) as usize];
+            match response.is_ok() {
                 false => *queue = true,
                 true if *queue => count += 1,
                 true => {}
@@ -154,11 +154,11 @@ impl History {
     /// Whether a send has failed on every queue since `from`.
     pub fn every_queue_failed_since(&self, from: Instant) -> bool {
         let failures = || {
-            self.answers
+            self.responses
                 .iter()
-                .filter(|answer| answer.at >= from && !answer.is_ok())
+                .filter(|response| response.at >= from && !response.is_ok())
         };
-        (0..self.queues).all(|queue| failures().any(|answer| self.queue_of(answer.sender) == queue))
+        (0..self.queues).all(|queue| failures().any(|response| self.queue_of(response.sender) == queue))
     }
 
     /// How often each failure was seen, the most frequent first.

@@ -1,27 +1,27 @@
-//! Everything that a topic holds, read through the broker.
+//! Reads all messages of a topic through the broker.
 
-use super::on_a_loop;
+use super::run_on_loop;
 use checker::body::decode;
 use checker::{BodyError, Identity, Poll, Tick};
 use client::{Client, PullConsumer, PullOptions, PullStatus};
 use std::time::{Duration, Instant};
 
-/// How long reading may be held up before it counts as unread.
+/// How long a read may make no progress before it fails.
 const PATIENCE: Duration = Duration::from_secs(30);
 
-/// One answered pull.
+/// One completed pull.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Pull {
     pub queue_id: u32,
     pub began: Instant,
     pub ended: Instant,
-    /// The queue offset that was asked for, and the one at which to go on.
+    /// The requested queue offset, and the next one to pull.
     pub from: u64,
     pub next: u64,
-    /// The queue's first offset, and the one that its next message gets.
+    /// The queue's min and max offsets.
     pub queue_begin: u64,
     pub queue_end: u64,
-    /// Queue offset, and what the body says of itself.
+    /// Each message's queue offset and the identity decoded from its body.
     pub messages: Vec<(u64, Result<Identity, BodyError>)>,
 }
 
@@ -38,7 +38,7 @@ impl Pull {
     }
 }
 
-/// Messages that pulls brought.
+/// The total number of messages in these pulls.
 pub fn count(pulls: &[Pull]) -> usize {
     pulls.iter().map(|pull| pull.messages.len()).sum()
 }
@@ -46,9 +46,9 @@ pub fn count(pulls: &[Pull]) -> usize {
 /// Reads a topic from its first to its last message, queue by queue.
 ///
 /// # Errors
-/// When a queue cannot be read to its end; says which and from where.
+/// If a queue cannot be read to its end; the error names the queue and offset.
 pub fn read_back(namesrv: &str, topic: &str) -> Result<Vec<Pull>, String> {
-    on_a_loop(async {
+    run_on_loop(async {
         let client = Client::new(namesrv).map_err(|error| error.to_string())?;
         client.set_request_limit(Duration::from_secs(10));
         let consumer = PullConsumer::new(&client, "fault_reader");

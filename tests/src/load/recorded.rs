@@ -1,4 +1,4 @@
-//! The recording of the load in Java: what it sent and what it read back, for the queue checker to judge.
+//! Reads the Java load generator's recording of sends and pulls, and passes it to the checker.
 
 use super::{History, Options, Pull, check};
 use checker::Report;
@@ -11,11 +11,11 @@ use std::time::{Duration, Instant};
 /// Larger than any body of the load.
 const BODY_MAX: u32 = 4 << 20;
 
-/// Judges the file that `ringmq.interop.Load` has written; its layout stands there.
+/// Checks a file written by `ringmq.interop.Load`, which documents the format.
 ///
 /// # Errors
-/// When the file cannot be read, breaks off, or is no recording.
-pub fn judge_recording(file: &Path) -> io::Result<Report> {
+/// If the file is unreadable, truncated or not a recording.
+pub fn check_recording(file: &Path) -> io::Result<Report> {
     let mut file = Recording(BufReader::new(File::open(file)?));
     let topic = file.text()?;
     let (senders, queues) = (file.u32()?, file.u32()?);
@@ -24,7 +24,7 @@ pub fn judge_recording(file: &Path) -> io::Result<Report> {
         queues,
         ..Options::new(&topic)
     });
-    // Java's time has an origin of its own; only differences count.
+    // Java's clock has an arbitrary origin, so only differences are meaningful.
     let origin = (Instant::now(), file.u64()?);
     let time = |nanos: u64| origin.0 + Duration::from_nanos(nanos.saturating_sub(origin.1));
     let mut pulls = Vec::new();
@@ -33,11 +33,11 @@ pub fn judge_recording(file: &Path) -> io::Result<Report> {
             b'S' => {
                 let (sender, number) = (file.u32()?, file.u32()?);
                 let times = (time(file.u64()?), time(file.u64()?));
-                let answer = match file.i64()? {
+                let response = match file.i64()? {
                     -1 => Err("not acknowledged".to_owned()),
                     queue_offset => Ok(queue_offset.unsigned_abs()),
                 };
-                history.note(times, sender, number, answer);
+                history.note(times, sender, number, response);
             }
             b'P' => pulls.push(file.pull(&time)?),
             b'E' => break,

@@ -1,5 +1,5 @@
-//! Harms one place of a store, at rest or while it is open, and reads everything by every way: nothing wrong may be served, what
-//! is damaged must be reported, and what is not must be served.
+//! Corrupts one location of a store, while it is closed or open, and reads everything by queue, position and key.
+//! Corrupt data must be reported and never served, and intact data must be served.
 
 use crate::crash_states::catch;
 use crate::examine::{all_queues, machine, open, request};
@@ -16,12 +16,12 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::time::Duration;
 
-/// Flips of one store.
-const FLIPS_OF_STORE: usize = 100;
+/// Flips per store.
+const FLIPS_PER_STORE: usize = 100;
 const SECTOR: usize = 512;
 const TIME_MAX: Duration = Duration::from_secs(3_600);
 
-/// One flip: of this seed's store, so many down its list.
+/// Identifies a flip by its store's seed and its index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct FlipId {
     pub(crate) seed: u64,
@@ -38,7 +38,7 @@ impl std::str::FromStr for FlipId {
     type Err = String;
 
     fn from_str(text: &str) -> Result<FlipId, String> {
-        let wrong = || format!("{text:?} is no flip: one is SEED:NUMBER");
+        let wrong = || format!("invalid flip {text:?}: expected SEED:NUMBER");
         let (seed, number) = text.split_once(':').ok_or_else(wrong)?;
         Ok(FlipId {
             seed: seed.parse().map_err(|_| wrong())?,
@@ -50,9 +50,9 @@ impl std::str::FromStr for FlipId {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Flips {
     pub(crate) seeds: u64,
-    /// Flips by what and when.
+    /// Flip counts by kind and store state.
     pub(crate) kinds: BTreeMap<String, u64>,
-    /// Flips by what came of them.
+    /// Flip counts by outcome.
     pub(crate) outcomes: BTreeMap<&'static str, u64>,
     pub(crate) served: u64,
     pub(crate) refused: u64,
@@ -78,23 +78,23 @@ impl Flips {
     }
 }
 
-/// What is done to the disk.
+/// One change to the bytes on disk.
 #[derive(Clone, Debug)]
-struct Harm {
+struct Corruption {
     kind: &'static str,
     path: PathBuf,
     position: u64,
     bytes: Vec<u8>,
 }
 
-impl Harm {
-    /// Draws one that changes something.
-    fn draw(disk: &DiskImage, random: &mut fastrand::Rng) -> Harm {
+impl Corruption {
+    /// Picks a random corruption that changes at least one byte.
+    fn draw(disk: &DiskImage, random: &mut fastrand::Rng) -> Corruption {
         let files: Vec<(PathBuf, u64)> = disk.files().into_iter().filter(|(_, length)| *length > 0).collect();
         loop {
             let (path, _) = &files[random.usize(..files.len())];
             let old = disk.file(path).unwrap_or_default();
-            // Most of a segment is space that was never written; it gets its share, but no more.
+            // Most of a segment was never written, so only a few flips may hit that part.
             let used = old.iter().rposition(|byte| *byte != 0).map_or(1, |last| last + 1);
             let reach = if random.u32(..20) == 0 { old.len() } else { used };
             let at = random.usize(..reach);
@@ -111,7 +111,7 @@ impl Harm {
                 }
             };
             if old[range.clone()] != bytes {
-                return Harm {
+                return Corruption {
                     kind,
                     path: path.clone(),
                     position: range.start as u64,
@@ -126,7 +126,7 @@ impl Harm {
         done.map_err(|error| format!("{self}: {error}"))
     }
 
-    /// Positions of the log that it touches.
+    /// The log positions that the corruption affects.
     fn in_log(&self) -> Option<Range<u64>> {
         let in_log = self.path.parent() == Some(&Path::new(SHARD).join("commitlog"));
         let base: u64 = self.path.file_name()?.to_str()?.parse().ok().filter(|_| in_log)?;
@@ -134,13 +134,13 @@ impl Harm {
     }
 }
 
-impl fmt::Display for Harm {
+impl fmt::Display for Corruption {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} at {} of {}", self.kind, self.position, self.path.display())
     }
 }
 
-/// Makes all flips of one store, or one of them.
+/// Runs all flips of one store, or only the given one.
 pub(crate) fn run_seed(seed: u64, only: Option<usize>) -> Flips {
     let mut flips = Flips {
         seeds: 1,
@@ -154,15 +154,15 @@ pub(crate) fn run_seed(seed: u64, only: Option<usize>) -> Flips {
         }
     };
     let mut random = fastrand::Rng::with_seed(seed);
-    for number in 0..FLIPS_OF_STORE {
-        let harm = Harm::draw(&store.disk, &mut random);
+    for number in 0..FLIPS_PER_STORE {
+        let corruption = Corruption::draw(&store.disk, &mut random);
         let while_open = random.bool();
         if only.is_some_and(|only| only != number) {
             continue;
         }
-        let when = if while_open { "while open" } else { "at rest" };
-        *flips.kinds.entry(format!("{} {when}", harm.kind)).or_default() += 1;
-        match catch(|| try_flip(&store, &harm, while_open)) {
+        let when = if while_open { "while open" } else { "while closed" };
+        *flips.kinds.entry(format!("{} {when}", corruption.kind)).or_default() += 1;
+        match catch(|| try_flip(&store, &corruption, while_open)) {
             Ok(outcome) => {
                 *flips.outcomes.entry(outcome.name).or_default() += 1;
                 flips.served += outcome.served;
@@ -170,7 +170,9 @@ pub(crate) fn run_seed(seed: u64, only: Option<usize>) -> Flips {
             }
             Err(reason) => {
                 let id = FlipId { seed, number };
-                flips.failures.push(format!("flip {id} ({harm}, {when}): {reason}"));
+                flips
+                    .failures
+                    .push(format!("flip {id} ({corruption}, {when}): {reason}"));
             }
         }
     }
@@ -184,11 +186,11 @@ struct Outcome {
     refused: u64,
 }
 
-/// One flip: harms the store, looks at it, and looks again after the next start.
-fn try_flip(store: &Rc<Store>, harm: &Harm, while_open: bool) -> Result<Outcome, String> {
+/// Corrupts the store, verifies it, and verifies it again after a restart.
+fn try_flip(store: &Rc<Store>, corruption: &Corruption, while_open: bool) -> Result<Outcome, String> {
     let mut disk = store.disk.clone();
     if !while_open {
-        harm.apply(&mut disk)?;
+        corruption.apply(&mut disk)?;
     }
     let (simulation, node) = machine(disk, 1);
     simulation.start(node, std::future::pending::<()>);
@@ -196,72 +198,74 @@ fn try_flip(store: &Rc<Store>, harm: &Harm, while_open: bool) -> Result<Outcome,
     let opened = simulation.block_on(node, async move { open(&options).await }, TIME_MAX);
     let (shard, recovered) = match opened.map_err(|error| error.to_string())? {
         Ok(opened) => opened,
-        // The one file that tells what the store is: without it nothing is taken for granted.
-        Err(error) if harm.path.ends_with("store.json") && error.contains("store.json") => {
+        // This file describes the store, so the engine refuses to open without it.
+        Err(error) if corruption.path.ends_with("store.json") && error.contains("store.json") => {
             return Ok(Outcome {
-                name: "the start is refused",
+                name: "start refused",
                 ..Outcome::default()
             });
         }
-        Err(error) => return Err(format!("the store does not open: {error}")),
+        Err(error) => return Err(format!("failed to open the store: {error}")),
     };
     if while_open {
         let mut disk = simulation.disk(node);
-        // Files that a process replaces or deletes while it runs may be gone.
-        if harm.apply(&mut disk).is_ok() {
+        // The running process may have replaced or deleted the file.
+        if corruption.apply(&mut disk).is_ok() {
             simulation.set_disk(node, disk);
         }
     }
-    let look = Look {
+    let verifier = Verifier {
         store: Rc::clone(store),
-        harm: harm.clone(),
+        corruption: corruption.clone(),
     };
-    let again = look.clone();
-    let looked = simulation.block_on(
+    let again = verifier.clone();
+    let checked = simulation.block_on(
         node,
         async move {
-            let outcome = look.all(&shard, Some(&recovered).filter(|_| !while_open)).await?;
+            let outcome = verifier.all(&shard, Some(&recovered).filter(|_| !while_open)).await?;
             shard
                 .close()
                 .await
-                .map_err(|error| format!("it does not close: {error}"))?;
+                .map_err(|error| format!("failed to close the store: {error}"))?;
             Ok::<_, String>(outcome)
         },
         TIME_MAX,
     );
-    let outcome = looked.map_err(|error| error.to_string())??;
+    let outcome = checked.map_err(|error| error.to_string())??;
     let disk = simulation.crash_point(node).killed();
     drop(simulation);
-    look_again(disk, again, &store.options)?;
+    verify_after_restart(disk, again, &store.options)?;
     Ok(outcome)
 }
 
-/// After the next start everything is as it was, and the indexes are whole.
-fn look_again(disk: DiskImage, look: Look, options: &StoreOptions) -> Result<(), String> {
+/// After a restart, the same data must be readable and the indexes must be complete.
+fn verify_after_restart(disk: DiskImage, verifier: Verifier, options: &StoreOptions) -> Result<(), String> {
     let (simulation, node) = machine(disk, 2);
     simulation.start(node, std::future::pending::<()>);
     let options = options.clone();
     let work = async move {
         let (shard, recovered) = match open(&options).await {
-            Err(error) if look.harm.path.ends_with("store.json") && error.contains("store.json") => return Ok(()),
+            Err(error) if verifier.corruption.path.ends_with("store.json") && error.contains("store.json") => {
+                return Ok(());
+            }
             opened => opened?,
         };
-        look.all(&shard, Some(&recovered)).await.map(drop)
+        verifier.all(&shard, Some(&recovered)).await.map(drop)
     };
-    let looked = simulation
+    let checked = simulation
         .block_on(node, work, TIME_MAX)
         .map_err(|error| error.to_string())?;
-    looked.map_err(|error| format!("after the next start: {error}"))
+    checked.map_err(|error| format!("after a restart: {error}"))
 }
 
-/// What must be seen of a harmed store.
+/// Verifies a corrupted store.
 #[derive(Clone)]
-struct Look {
+struct Verifier {
     store: Rc<Store>,
-    harm: Harm,
+    corruption: Corruption,
 }
 
-impl Look {
+impl Verifier {
     async fn all(&self, shard: &Shard, recovered: Option<&Recovered>) -> Result<Outcome, String> {
         let mut outcome = Outcome::default();
         self.by_queue(shard, &mut outcome).await?;
@@ -270,51 +274,53 @@ impl Look {
         let found = shard.scrub().await;
         let damage = shard.damage();
         if self.breaks_a_batch() && damage.is_empty() {
-            return Err(format!("nothing is reported; the scrubber found {found} new ranges"));
+            return Err(format!(
+                "the corruption was not reported; the scrubber found {found} new ranges"
+            ));
         }
         if !self.breaks_a_batch() && !damage.is_empty() {
-            return Err(format!("damage is reported where there is none: {damage:?}"));
+            return Err(format!("corruption was reported for intact data: {damage:?}"));
         }
         if let Some(recovered) = recovered {
             self.metadata(recovered)?;
         }
         if !complete {
-            // Runs that turned out damaged are made again in the background.
+            // Corrupt key index runs are rebuilt in the background.
             shard.checkpoint().await.map_err(|error| error.to_string())?;
             runtime::sleep(Duration::from_secs(30)).await;
             if !self.by_key(shard).await? {
-                return Err("keys that were lost with a damaged run are not found again".to_owned());
+                return Err("the keys of a corrupt run were not reindexed".to_owned());
             }
         }
-        // Everything once more, now that the damage is known.
+        // Reads again, now that the engine knows of the corruption.
         self.by_queue(shard, &mut Outcome::default()).await?;
-        outcome.name = match (self.breaks_a_batch(), self.harm.in_log().is_some()) {
-            (true, _) => "its batch is reported",
-            (false, true) => "it hit no data of the log",
-            (false, false) => "nothing is missing",
+        outcome.name = match (self.breaks_a_batch(), self.corruption.in_log().is_some()) {
+            (true, _) => "corrupt batch reported",
+            (false, true) => "no log data affected",
+            (false, false) => "nothing missing",
         };
         Ok(outcome)
     }
 
-    /// Whether the harm is to bytes that a seal covers, or to a seal.
+    /// Whether the corruption hits a seal or the bytes that a seal covers.
     fn breaks_a_batch(&self) -> bool {
         self.broken_batches().next().is_some()
     }
 
     fn broken_batches(&self) -> impl Iterator<Item = &scan::Batch> {
-        let harmed = self.harm.in_log().unwrap_or(0..0);
-        // The last four bytes of a seal mean nothing.
-        let touches = move |batch: &&scan::Batch| harmed.start < batch.end - 4 && batch.start < harmed.end;
+        let affected = self.corruption.in_log().unwrap_or(0..0);
+        // The last four bytes of a seal are unused.
+        let touches = move |batch: &&scan::Batch| affected.start < batch.end - 4 && batch.start < affected.end;
         self.store.batches.iter().filter(touches)
     }
 
-    /// Whether a message's batch is harmed.
+    /// Whether a message's batch is corrupt.
     fn may_be_refused(&self, message: &Message) -> bool {
         self.broken_batches()
             .any(|batch| (batch.start..batch.end).contains(&message.position))
     }
 
-    /// The message that a record is, byte for byte.
+    /// Finds the message whose record has exactly these bytes.
     fn recognise(&self, record: &[u8]) -> Result<&Message, String> {
         let found = self.store.records.iter().find(|(_, bytes)| bytes.as_slice() == record);
         let number = found.map(|(number, _)| number).ok_or("WRONG BYTES are served")?;
@@ -342,12 +348,12 @@ impl Look {
                             let record = record.map_err(|error| format!("WRONG BYTES are served: {error}"))?;
                             let message = self.recognise(record.bytes)?;
                             if expected.get(&message.offset) != Some(&message) {
-                                return Err(format!("{queue:?} at {next} gives {message:?}"));
+                                return Err(format!("{queue:?} at {next} returned {message:?}"));
                             }
                             seen.insert(message.offset);
                         }
                         if result.next.0 <= next {
-                            return Err(format!("{queue:?} gets no further than {next}: {:?}", result.status));
+                            return Err(format!("{queue:?} does not advance past {next}: {:?}", result.status));
                         }
                         next = result.next.0;
                     }
@@ -366,12 +372,12 @@ impl Look {
             for (offset, message) in &expected {
                 let refused = !seen.contains(offset);
                 if refused && !self.may_be_refused(message) {
-                    return Err(format!("{message:?} is not harmed and not served"));
+                    return Err(format!("{message:?} is intact but was not served"));
                 }
-                // At the ends of a queue nothing of a lost message is left but what is reported of the log.
+                // A message lost at either end of a queue appears only in the log's corruption report.
                 let within = (min.0..max.0).contains(offset);
                 if refused && within && !reported.contains(offset) {
-                    return Err(format!("{message:?} is left out without an error"));
+                    return Err(format!("{message:?} was skipped without an error"));
                 }
             }
         }
@@ -385,13 +391,17 @@ impl Look {
                 Ok(Some(record)) if self.recognise(&record)? == message => {}
                 Ok(Some(_)) => return Err(format!("another message is at the position of {message:?}")),
                 Ok(None) | Err(_) if self.may_be_refused(message) => {}
-                other => return Err(format!("{message:?} is not harmed, its position gives {other:?}")),
+                other => {
+                    return Err(format!(
+                        "{message:?} is intact, but a read at its position returned {other:?}"
+                    ));
+                }
             }
         }
         Ok(())
     }
 
-    /// Whether every key leads to all that it should.
+    /// Whether every key finds all of its messages.
     async fn by_key(&self, shard: &Shard) -> Result<bool, String> {
         let mut complete = true;
         for message in self.store.contents.messages.values() {
@@ -407,7 +417,7 @@ impl Look {
                 for record in &result.records {
                     let other = self.recognise(record)?;
                     if !Content::of(other.number).keys.contains(&key) {
-                        return Err(format!("the key {key} leads to {other:?}"));
+                        return Err(format!("the key {key} returned {other:?}"));
                     }
                     found |= other == message;
                 }
@@ -424,7 +434,7 @@ impl Look {
         }
         let expected = &self.store.contents.metadata;
         if !found.is_subset(expected) || (!self.breaks_a_batch() && found != *expected) {
-            return Err(format!("metadata {found:?} is there, {expected:?} was written"));
+            return Err(format!("found metadata {found:?}, but {expected:?} was written"));
         }
         Ok(())
     }

@@ -1,46 +1,46 @@
-//! Runs workloads and looks at what crashes may leave of them: each state is recovered, checked, recovered again after the
-//! worst power cut, and some recoveries are cut short themselves.
+//! Runs workloads and checks the disk states that a crash can leave. Each state is recovered, checked, and recovered
+//! again after a worst-case power cut. Some recoveries are themselves interrupted.
 
 use crate::examine::{Examined, examine};
 use crate::fates;
 use crate::history::{End, Expectation};
 use crate::stale;
-use crate::workload::{Life, live, options};
+use crate::workload::{Incarnation, options, run_incarnation};
 use engine::{FlushMode, StoreOptions, WritePath};
 use runtime::sim::{CrashPoint, DiskImage, Fate, FaultKind, Faults, MILLION, Moment};
 use std::collections::BTreeMap;
 use std::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-/// Lives of one store; each begins with what a crash left of the one before.
-const LIVES: u64 = 3;
-/// States of one life that are looked at.
-const STATES_OF_LIFE: usize = 200;
-/// Of so many recoveries one is cut short as well, and one finds an old batch behind the log's end.
-const CUT_SHORT: u64 = 3;
-/// Message numbers of one life.
-const NUMBERS_OF_LIFE: u32 = 10_000;
+/// Incarnations per store. Each starts from a crash state of the previous one.
+const INCARNATIONS: u64 = 3;
+/// States checked per incarnation.
+const STATES_PER_INCARNATION: usize = 200;
+/// One in this many recoveries is interrupted, and one in this many finds a stale batch after the end of the log.
+const EXTRA_CHECK_ONE_IN: u64 = 3;
+/// Message numbers reserved per incarnation.
+const NUMBERS_PER_INCARNATION: u32 = 10_000;
 
-/// How disks of the workloads behave.
+/// The behavior of the simulated disks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Disks {
-    /// Every fourth seed has syncs that fail.
+    /// Syncs work, but can fail in a quarter of the seeds.
     Honest,
-    /// Syncs do nothing: the check must find it.
+    /// Syncs have no effect, which the check must detect.
     Lying,
 }
 
-/// One state: of this seed, in this life, so many down its list.
+/// Identifies a state by its seed, incarnation and index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct StateId {
     pub(crate) seed: u64,
-    pub(crate) life: u64,
+    pub(crate) incarnation: u64,
     pub(crate) number: usize,
 }
 
 impl fmt::Display for StateId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}:{}:{}", self.seed, self.life, self.number)
+        write!(f, "{}:{}:{}", self.seed, self.incarnation, self.number)
     }
 }
 
@@ -48,22 +48,22 @@ impl std::str::FromStr for StateId {
     type Err = String;
 
     fn from_str(text: &str) -> Result<StateId, String> {
-        let wrong = || format!("{text:?} is no state: one is SEED:LIFE:NUMBER");
+        let wrong = || format!("invalid state {text:?}: expected SEED:INCARNATION:NUMBER");
         let mut parts = text.split(':').map(|part| part.parse::<u64>().map_err(|_| wrong()));
         let mut next = || parts.next().unwrap_or_else(|| Err(wrong()));
         Ok(StateId {
             seed: next()?,
-            life: next()?,
+            incarnation: next()?,
             number: usize::try_from(next()?).map_err(|_| wrong())?,
         })
     }
 }
 
-/// How much of a seed is looked at.
+/// Which states of a seed are checked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Extent {
     All,
-    /// Until something is wrong.
+    /// All states up to the first failure.
     #[cfg(feature = "museum")]
     FirstFailure,
     Only(StateId),
@@ -80,17 +80,17 @@ impl Extent {
     }
 }
 
-/// What was looked at.
+/// Statistics of the checked states.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Totals {
     pub(crate) seeds: u64,
     /// States by kind.
     pub(crate) states: BTreeMap<&'static str, u64>,
-    /// Messages that had to be there, over all states.
-    pub(crate) sure: u64,
-    /// Messages that were there.
+    /// Messages that had to survive, summed over all states.
+    pub(crate) required: u64,
+    /// Messages that were found.
     pub(crate) found: u64,
-    /// States in which something that was not sure to be there is gone.
+    /// States that lost messages which were not guaranteed to survive.
     pub(crate) shortened: u64,
     pub(crate) failures: Vec<String>,
 }
@@ -105,7 +105,7 @@ impl Totals {
         for (kind, count) in other.states {
             *self.states.entry(kind).or_default() += count;
         }
-        self.sure += other.sure;
+        self.required += other.required;
         self.found += other.found;
         self.shortened += other.shortened;
         self.failures.extend(other.failures);
@@ -116,7 +116,7 @@ impl Totals {
     }
 }
 
-/// A crash of a life: when, and what is left of what was not durable.
+/// A crash: its point in the incarnation, and the outcome of each unsynced change.
 #[derive(Clone, Debug)]
 struct Crash {
     point: usize,
@@ -132,8 +132,8 @@ impl Crash {
         }
     }
 
-    fn disk(&self, life: &Life) -> DiskImage {
-        let point = &life.points[self.point].at;
+    fn disk(&self, incarnation: &Incarnation) -> DiskImage {
+        let point = &incarnation.points[self.point].at;
         match &self.fates {
             None => point.killed(),
             Some(fates) => point.cut(fates),
@@ -150,7 +150,7 @@ impl fmt::Display for Crash {
     }
 }
 
-/// Looks at the states of one seed, or at one of them.
+/// Checks the states of one seed that `extent` selects.
 pub(crate) fn run_seed(seed: u64, disks: Disks, extent: Extent) -> Totals {
     let mut totals = Totals {
         seeds: 1,
@@ -161,7 +161,7 @@ pub(crate) fn run_seed(seed: u64, disks: Disks, extent: Extent) -> Totals {
     } else {
         FlushMode::Async
     };
-    // Both flush modes in both ways of writing.
+    // The seeds cover both flush modes with both write paths.
     let options = StoreOptions {
         write_path: if seed % 16 >= 8 {
             WritePath::Buffered
@@ -177,52 +177,55 @@ pub(crate) fn run_seed(seed: u64, disks: Disks, extent: Extent) -> Totals {
     };
     let mut random = fastrand::Rng::with_seed(seed);
     let mut start: (Option<DiskImage>, Expectation) = (None, Expectation::default());
-    for life_number in 0..LIVES {
-        let first = u32::try_from(life_number).unwrap_or(0) * NUMBERS_OF_LIFE + 1;
+    for incarnation_number in 0..INCARNATIONS {
+        let first = u32::try_from(incarnation_number).unwrap_or(0) * NUMBERS_PER_INCARNATION + 1;
         let (disk, baseline) = start;
-        let lived = catch(|| live(random.u64(..), disk, baseline, &options, &faults, first));
-        let life = match lived {
-            Ok(life) => life,
+        let finished = catch(|| run_incarnation(random.u64(..), disk, baseline, &options, &faults, first));
+        let incarnation = match finished {
+            Ok(incarnation) => incarnation,
             Err(reason) => {
                 totals
                     .failures
-                    .push(format!("seed {seed}, life {life_number}: {reason}"));
+                    .push(format!("seed {seed}, incarnation {incarnation_number}: {reason}"));
                 return totals;
             }
         };
-        let crashes = crashes(&life, &mut random);
+        let crashes = crashes(&incarnation, &mut random);
         for (number, crash) in crashes.iter().enumerate() {
             let id = StateId {
                 seed,
-                life: life_number,
+                incarnation: incarnation_number,
                 number,
             };
             let salt = random.u64(..);
             if extent.includes(id, &totals) {
-                let check = || check_state(&life, crash, &options, (flush, &faults), salt, &mut totals);
+                let check = || check_state(&incarnation, crash, &options, (flush, &faults), salt, &mut totals);
                 if let Err(reason) = catch(check) {
                     totals.failures.push(format!("state {id} ({crash}): {reason}"));
                 }
             }
         }
         let next = &crashes[random.usize(..crashes.len())];
-        let expectation = life.history.expectation(life.points[next.point].events);
-        start = (Some(next.disk(&life)), expectation.after(end_of(next, flush, &faults)));
+        let expectation = incarnation.history.expectation(incarnation.points[next.point].events);
+        start = (
+            Some(next.disk(&incarnation)),
+            expectation.after(end_of(next, flush, &faults)),
+        );
     }
     totals
 }
 
-/// After a failed sync the kernel forgets what it has not written: a kill in async flush mode may then lose it.
+/// After a failed sync the kernel discards unwritten pages, so with async flush a kill can lose data like a power cut.
 fn end_of(crash: &Crash, flush: FlushMode, faults: &Faults) -> End {
     let forgets = faults.get(FaultKind::SyncError) > 0 && flush == FlushMode::Async;
     if forgets { End::PowerCut } else { crash.end() }
 }
 
-/// The crashes of a life that are looked at, all different.
-fn crashes(life: &Life, random: &mut fastrand::Rng) -> Vec<Crash> {
+/// Selects the distinct crashes to check for one incarnation.
+fn crashes(incarnation: &Incarnation, random: &mut fastrand::Rng) -> Vec<Crash> {
     let mut found = Vec::new();
-    let last = life.points.len() - 1;
-    for (point, moment) in life.points.iter().enumerate() {
+    let last = incarnation.points.len() - 1;
+    for (point, moment) in incarnation.points.iter().enumerate() {
         match moment.at.moment {
             Moment::Changed if point < last => found.push(Crash { point, fates: None }),
             _ => {
@@ -235,12 +238,12 @@ fn crashes(life: &Life, random: &mut fastrand::Rng) -> Vec<Crash> {
         }
     }
     random.shuffle(&mut found);
-    found.truncate(STATES_OF_LIFE);
+    found.truncate(STATES_PER_INCARNATION);
     found
 }
 
 fn check_state(
-    life: &Life,
+    incarnation: &Incarnation,
     crash: &Crash,
     options: &StoreOptions,
     (flush, faults): (FlushMode, &Faults),
@@ -248,32 +251,33 @@ fn check_state(
     totals: &mut Totals,
 ) -> Result<(), String> {
     let mut random = fastrand::Rng::with_seed(salt);
-    let expectation = life.history.expectation(life.points[crash.point].events);
+    let expectation = incarnation.history.expectation(incarnation.points[crash.point].events);
     let end = end_of(crash, flush, faults);
-    let cuts_short = random.u64(..CUT_SHORT) == 0;
+    let interrupts = random.u64(..EXTRA_CHECK_ONE_IN) == 0;
     let kind = match crash.end() {
         End::Killed => "killed",
         End::PowerCut => "power cut",
     };
-    let first = examine(crash.disk(life), options, cuts_short, false)?;
+    let first = examine(crash.disk(incarnation), options, interrupts, false)?;
     totals.state(kind);
     totals.found += first.contents.messages.len() as u64;
     totals.shortened += u64::from(first.contents.messages.len() < expectation.messages.len());
-    totals.sure += check(&expectation, end, &first)?;
-    // What a recovery has shown stays, whatever a power cut takes now.
+    totals.required += check(&expectation, end, &first)?;
+    // Data that a recovery has exposed must survive any later power cut.
     let again = examine(first.left.cut(&[]), options, false, true).map_err(in_second)?;
     totals.state("power cut after recovery");
     if again.contents != first.contents {
         return Err(format!(
-            "a second recovery finds something else: {}",
+            "a second recovery found different contents: {}",
             first.contents.difference(&again.contents)
         ));
     }
-    if random.u64(..CUT_SHORT) == 0 {
-        old_batch(&first, options, totals).map_err(|error| format!("with an old batch behind the end: {error}"))?;
+    if random.u64(..EXTRA_CHECK_ONE_IN) == 0 {
+        check_stale_batch(&first, options, totals)
+            .map_err(|error| format!("with a stale batch after the end: {error}"))?;
     }
-    if cuts_short && let Some((disk, how)) = cut_short(&first.moments, &mut random) {
-        // The first recovery may have been cut short with the power.
+    if interrupts && let Some((disk, how)) = interrupt_recovery(&first.moments, &mut random) {
+        // A power cut may have interrupted the first recovery.
         let third = examine(disk, options, false, false).map_err(|error| format!("after {how}: {error}"))?;
         totals.state("power cut during recovery");
         check(&expectation, End::PowerCut, &third).map_err(|error| format!("after {how}: {error}"))?;
@@ -281,19 +285,19 @@ fn check_state(
     Ok(())
 }
 
-/// Bytes of an older end of the log are no continuation, however sound they are.
-fn old_batch(first: &Examined, options: &StoreOptions, totals: &mut Totals) -> Result<(), String> {
+/// Recovery must ignore a stale batch after the end of the log, even if its checksums are valid.
+fn check_stale_batch(first: &Examined, options: &StoreOptions, totals: &mut Totals) -> Result<(), String> {
     let mut disk = first.left.killed();
     if !stale::plant(&mut disk, first.contents.min, first.contents.end)? {
         return Ok(());
     }
     let found = examine(disk, options, false, false)?;
-    totals.state("old batch behind the end");
+    totals.state("stale batch after the end");
     if found.contents == first.contents {
         return Ok(());
     }
     Err(format!(
-        "something else is found: {}",
+        "recovery found different contents: {}",
         first.contents.difference(&found.contents)
     ))
 }
@@ -307,8 +311,8 @@ fn check(expectation: &Expectation, end: End, examined: &Examined) -> Result<u64
     expectation.check(end, contents.min, &contents.messages, &contents.metadata)
 }
 
-/// A recovery that ends before it has ended.
-fn cut_short(moments: &[CrashPoint], random: &mut fastrand::Rng) -> Option<(DiskImage, String)> {
+/// Returns the disk after a power cut at a random point of a recovery, and a description.
+fn interrupt_recovery(moments: &[CrashPoint], random: &mut fastrand::Rng) -> Option<(DiskImage, String)> {
     let at = random.usize(..moments.len().max(1));
     let point = moments.get(at)?;
     let all = fates::all(&point.unsynced(), random);
@@ -317,7 +321,7 @@ fn cut_short(moments: &[CrashPoint], random: &mut fastrand::Rng) -> Option<(Disk
     Some((point.cut(&fates), how))
 }
 
-/// An engine that panics is a finding too.
+/// Converts a panic of the engine into a failure.
 pub(crate) fn catch<T>(work: impl FnOnce() -> Result<T, String>) -> Result<T, String> {
     catch_unwind(AssertUnwindSafe(work)).unwrap_or_else(|panic| {
         let text = panic.downcast_ref::<String>().cloned();

@@ -1,4 +1,4 @@
-//! Opens the store of a disk image and looks at everything in it by every way a reader has.
+//! Opens the store in a disk image and verifies its contents by queue, position and key.
 
 use crate::messages::{Content, Message, QUEUES, QueueName, TOPICS, metadata, metadata_number, recognise};
 use crate::scan;
@@ -16,7 +16,7 @@ use std::time::Duration;
 /// Virtual time within which a store must be open and read.
 const OPEN_MAX: Duration = Duration::from_secs(600);
 
-/// What is in a store.
+/// The contents of a store.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Contents {
     pub(crate) min: u64,
@@ -26,7 +26,7 @@ pub(crate) struct Contents {
 }
 
 impl Contents {
-    /// What another look found otherwise, in short.
+    /// Summarizes how `other` differs.
     pub(crate) fn difference(&self, other: &Contents) -> String {
         let missing: Vec<u32> = self
             .messages
@@ -52,13 +52,13 @@ impl Contents {
     }
 }
 
-/// A store that was opened, read and left as by a crash.
+/// A store that was opened, read and abandoned without closing.
 #[derive(Debug)]
 pub(crate) struct Examined {
     pub(crate) contents: Contents,
-    /// The disk as it was left.
+    /// The disk after the read.
     pub(crate) left: CrashPoint,
-    /// Moments of the recovery at which it could have been cut short, if they were asked for.
+    /// The crash points of the recovery, if requested.
     pub(crate) moments: Vec<CrashPoint>,
 }
 
@@ -74,7 +74,8 @@ pub(crate) fn machine(disk: DiskImage, seed: u64) -> (Simulation, NodeId) {
     (simulation, node)
 }
 
-/// Opens the store and checks that all its parts agree; with `appends`, that it goes on where it ended.
+/// Opens the store and checks that its log and indexes agree. With `appends`, also checks that new messages follow the
+/// recovered end.
 pub(crate) fn examine(
     disk: DiskImage,
     options: &StoreOptions,
@@ -90,26 +91,26 @@ pub(crate) fn examine(
     simulation.start(node, std::future::pending::<()>);
     let buffered = !options.write_path.is_direct(options.flush);
     let options = options.clone();
-    let look = async move {
+    let work = async move {
         let (shard, recovered) = open(&options).await?;
         let contents = read_everything(&shard, &recovered).await?;
         Ok::<_, String>((shard, recovered, contents))
     };
-    let looked = simulation
-        .block_on(node, look, OPEN_MAX)
+    let checked = simulation
+        .block_on(node, work, OPEN_MAX)
         .map_err(|error| error.to_string())?;
-    let (shard, recovered, contents) = looked?;
+    let (shard, recovered, contents) = checked?;
     let left = simulation.crash_point(node);
     let moments = moments.take();
     if buffered {
-        nothing_behind(&simulation.disk(node), contents.end)?;
+        check_zeroed_tail(&simulation.disk(node), contents.end)?;
     }
     let read = simulation.on(node, || compare(&simulation.disk(node), &shard, &recovered, &contents))?;
     let entries = async move {
         for (queue, expected) in read {
             check_entries(&shard, queue, &expected).await?;
         }
-        if appends { go_on(&shard).await } else { Ok(()) }
+        if appends { check_append(&shard).await } else { Ok(()) }
     };
     simulation
         .block_on(node, entries, OPEN_MAX)
@@ -121,7 +122,7 @@ pub(crate) fn examine(
     })
 }
 
-/// Opens the store's only shard, as a broker that keeps the metadata it is given.
+/// Opens the store's only shard, with a snapshot hook that returns the recovered metadata, as a broker's does.
 pub(crate) async fn open(options: &StoreOptions) -> Result<(Shard, Recovered), String> {
     let layout = prepare_store(options).await.map_err(|error| error.to_string())?;
     let known: Rc<RefCell<Vec<MetaRecord>>> = Rc::default();
@@ -154,7 +155,7 @@ pub(crate) fn all_queues() -> impl Iterator<Item = QueueName> {
 
 async fn read_everything(shard: &Shard, recovered: &Recovered) -> Result<Contents, String> {
     if let Some(damage) = recovered.damage.first() {
-        return Err(format!("damage is reported where nothing rots: {damage:?}"));
+        return Err(format!("corruption was reported on an intact disk: {damage:?}"));
     }
     let mut contents = Contents {
         min: recovered.min,
@@ -176,16 +177,16 @@ async fn read_everything(shard: &Shard, recovered: &Recovered) -> Result<Content
                     let record = record.map_err(|error| error.to_string())?;
                     let message = recognise(record.bytes)?;
                     if (message.queue, message.offset) != (queue, next) {
-                        return Err(format!("queue {queue:?} gives {message:?} at {next}"));
+                        return Err(format!("queue {queue:?} returned {message:?} at {next}"));
                     }
                     if contents.messages.insert(message.number, message).is_some() {
-                        return Err(format!("message {} is there twice", message.number));
+                        return Err(format!("message {} is stored twice", message.number));
                     }
                     next += 1;
                 }
             }
             if result.next.0 != next || result.count == 0 {
-                return Err(format!("queue {queue:?} gets from {next} to {}", result.next.0));
+                return Err(format!("queue {queue:?} jumps from {next} to {}", result.next.0));
             }
         }
     }
@@ -206,13 +207,13 @@ async fn check_by_position_and_key(shard: &Shard, message: &Message) -> Result<(
     for key in &content.keys {
         let found = by_key(shard, message.queue, key).await?;
         if !found.contains(message) {
-            return Err(format!("the key {key} does not lead to {message:?}, only to {found:?}"));
+            return Err(format!("the key {key} did not find {message:?}, only {found:?}"));
         }
     }
     Ok(())
 }
 
-/// All messages that a key leads to; each has it.
+/// Returns all messages found by a key, and checks that each has the key.
 pub(crate) async fn by_key(shard: &Shard, queue: QueueName, key: &str) -> Result<Vec<Message>, String> {
     let request = KeyRequest {
         topic: TOPICS[queue.0],
@@ -225,14 +226,14 @@ pub(crate) async fn by_key(shard: &Shard, queue: QueueName, key: &str) -> Result
     for record in &result.records {
         let message = recognise(record)?;
         if message.queue.0 != queue.0 || !Content::of(message.number).keys.iter().any(|own| own == key) {
-            return Err(format!("the key {key} of {queue:?} leads to {message:?}"));
+            return Err(format!("the key {key} of {queue:?} returned {message:?}"));
         }
         found.push(message);
     }
     Ok(found)
 }
 
-/// Compares what was read with a scan of the log; returns the entries that each queue must have.
+/// Compares the messages read with a scan of the log. Returns the expected entries of each queue.
 fn compare(
     disk: &DiskImage,
     shard: &Shard,
@@ -247,7 +248,9 @@ fn compare(
         read.sort_by_key(|message| message.offset);
         let expected = scanned.get(&queue).cloned().unwrap_or_default();
         if read != expected {
-            return Err(format!("queue {queue:?} gives {read:?}, the log holds {expected:?}"));
+            return Err(format!(
+                "queue {queue:?} returned {read:?}, but the log contains {expected:?}"
+            ));
         }
         for pair in expected.windows(2) {
             if pair[1].offset != pair[0].offset + 1 {
@@ -258,8 +261,8 @@ fn compare(
     Ok(scanned)
 }
 
-/// A log that is written through the page cache has fresh segments: what an unfinished write has left must be gone.
-fn nothing_behind(disk: &DiskImage, end: u64) -> Result<(), String> {
+/// With buffered writes, segments start out zeroed, so recovery must have erased any torn write after the end.
+fn check_zeroed_tail(disk: &DiskImage, end: u64) -> Result<(), String> {
     for (base, path) in scan::segments(disk) {
         let bytes = disk.file(&path).unwrap_or_default();
         let from = usize::try_from(end.saturating_sub(base))
@@ -317,11 +320,11 @@ async fn check_entries(shard: &Shard, queue: QueueName, expected: &[Message]) ->
     }
 }
 
-/// Number that no workload uses.
+/// A message number that no workload uses.
 const NEXT_NUMBER: u32 = u32::MAX;
 
-/// The store takes messages, right behind what it has.
-async fn go_on(shard: &Shard) -> Result<(), String> {
+/// Checks that the store accepts a message directly after its recovered end.
+async fn check_append(shard: &Shard) -> Result<(), String> {
     let queue = (0, 0);
     let slot = request(shard, queue, 0)?.queue;
     let (expected, end) = (shard.bounds(slot).1, shard.stats().end);
@@ -340,12 +343,14 @@ async fn go_on(shard: &Shard) -> Result<(), String> {
         .await
         .map_err(|error| error.to_string())?;
     if appended.queue_offset != expected || shard.position(appended.physical_offset) < end {
-        return Err(format!("after {expected} at {end} comes {appended:?}"));
+        return Err(format!(
+            "expected offset {expected} at position {end} or later, but got {appended:?}"
+        ));
     }
     let read = shard.read(&request(shard, queue, expected.0)?).await;
     let read = read.map_err(|error| error.to_string())?;
     match read.records.first().map(|record| recognise(record)) {
         Some(Ok(message)) if message.number == NEXT_NUMBER => Ok(()),
-        other => Err(format!("what was appended last reads as {other:?}")),
+        other => Err(format!("reading the last appended message returned {other:?}")),
     }
 }

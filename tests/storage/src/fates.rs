@@ -1,15 +1,16 @@
-//! Which crash states of one moment are looked at: all, when the unsynced changes are few; else the telling ones and a sample.
+//! Selects the crash states of one crash point: all if there are few unsynced changes, or else the edge cases and a
+//! random sample.
 
 use runtime::sim::{Fate, Tear, Unsynced};
 
-/// Up to so many changes, all their subsets are taken.
+/// Up to this many changes, all subsets are checked.
 const ALL_SUBSETS: usize = 6;
-/// Random subsets of more.
+/// Number of random subsets for more changes.
 const RANDOM_SUBSETS: usize = 64;
-/// Tears of one write.
+/// Torn variants per write.
 const TEARS: usize = 6;
 
-/// Fates of the changes, each list once.
+/// Returns distinct lists of outcomes, with one outcome per unsynced change.
 pub(crate) fn all(unsynced: &[Unsynced], random: &mut fastrand::Rng) -> Vec<Vec<Fate>> {
     let count = unsynced.len();
     let mut found: Vec<Vec<Fate>> = Vec::new();
@@ -39,7 +40,7 @@ pub(crate) fn all(unsynced: &[Unsynced], random: &mut fastrand::Rng) -> Vec<Vec<
                 1 => Tear::Last(random.usize(1..sectors)),
                 _ => Tear::Mask(random.u64(..)),
             };
-            // What was written before it is there, and what came after is there, is not, or in part.
+            // Earlier changes are kept. Later ones are all kept, all lost, or kept at random.
             let later = random.u32(..3);
             let drawn: Vec<bool> = std::iter::repeat_with(|| random.bool()).take(count).collect();
             let mut fates = keep(&|other| other < at || later == 0 || (later == 1 && drawn[other]));

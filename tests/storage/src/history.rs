@@ -1,4 +1,4 @@
-//! What a workload did, event by event, and what must and may be found on the disk after a crash at any point of it.
+//! The events of a workload, and the data that must or may survive a crash at any point of it.
 
 use crate::messages::Message;
 use std::collections::{BTreeMap, BTreeSet};
@@ -9,20 +9,20 @@ pub(crate) enum Event {
     Acknowledged(u32),
     MetadataSent(u32),
     MetadataAcknowledged(u32),
-    /// The shard says that its log is durable up to here.
+    /// The shard reported its log as durable up to this position.
     Durable(u64),
-    /// The deletion of a topic was given to the shard after messages up to this number.
+    /// A topic's deletion was submitted after the messages up to this number.
     DeletionSent(usize, u32),
     DeletionAcknowledged(usize),
     /// Old segments are being deleted.
     CleanBegins,
-    /// The log begins here now.
+    /// Retention finished, and the log now starts at this position.
     CleanEnds(u64),
-    /// A process has opened the store: this is there, and the rest is not, for good.
+    /// A process opened the store. The data that it found is permanent, and the rest must never reappear.
     Opened(Opened),
 }
 
-/// What the process of the workload found when it opened the store.
+/// The contents that a workload found when it opened the store.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Opened {
     pub(crate) messages: BTreeSet<u32>,
@@ -34,41 +34,41 @@ pub(crate) struct Opened {
 /// How a process ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum End {
-    /// kill -9: the page cache lives on.
+    /// kill -9: the page cache survives.
     Killed,
-    /// Only what was durable is sure to be there.
+    /// Only durable data is guaranteed to survive.
     PowerCut,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Standing {
+pub(crate) struct Status {
     acknowledged: bool,
     durable: bool,
 }
 
-/// What is known of everything that was sent.
+/// The status of all messages and metadata sent so far.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Expectation {
-    pub(crate) messages: BTreeMap<u32, (Message, Standing)>,
-    pub(crate) metadata: BTreeMap<u32, Standing>,
+    pub(crate) messages: BTreeMap<u32, (Message, Status)>,
+    pub(crate) metadata: BTreeMap<u32, Status>,
     /// By topic: deleted after this message number, and whether that was acknowledged.
     deletions: BTreeMap<usize, Vec<(u32, bool)>>,
-    /// Old segments may be gone up to here.
+    /// Retention may have deleted the log up to this position.
     pub(crate) trimmed_to: u64,
     durable_to: u64,
 }
 
-/// What one life of the store began with, and did.
+/// The initial expectation and the events of one incarnation.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct History {
     pub(crate) baseline: Expectation,
     pub(crate) events: Vec<Event>,
-    /// An acknowledgement says that the message is durable.
+    /// Whether an acknowledgement implies that the message is durable.
     pub(crate) sync_flush: bool,
 }
 
 impl History {
-    /// What is expected of a crash after the first `length` events.
+    /// The expectation for a crash after the first `length` events.
     pub(crate) fn expectation(&self, length: usize) -> Expectation {
         let mut expectation = self.baseline.clone();
         for event in self.events.iter().take(length) {
@@ -81,7 +81,7 @@ impl History {
             _ => None,
         });
         if cleaning == Some(true) {
-            // How far it was to go is known only from its end.
+            // The extent of a running retention pass is known only from its end event.
             let ends = self.events.iter().skip(length).find_map(|event| match event {
                 Event::CleanEnds(min) => Some(*min),
                 _ => None,
@@ -96,32 +96,32 @@ impl Expectation {
     fn apply(&mut self, event: &Event, sync_flush: bool) {
         match event {
             Event::Sent(message) => {
-                self.messages.insert(message.number, (*message, Standing::default()));
+                self.messages.insert(message.number, (*message, Status::default()));
             }
             Event::Acknowledged(number) => {
-                if let Some((message, standing)) = self.messages.get_mut(number) {
+                if let Some((message, status)) = self.messages.get_mut(number) {
                     let below = message.position + u64::from(message.size) <= self.durable_to;
-                    *standing = Standing {
+                    *status = Status {
                         acknowledged: true,
                         durable: sync_flush || below,
                     };
                 }
             }
             Event::MetadataSent(number) => {
-                self.metadata.insert(*number, Standing::default());
+                self.metadata.insert(*number, Status::default());
             }
             Event::MetadataAcknowledged(number) => {
-                let standing = Standing {
+                let status = Status {
                     acknowledged: true,
                     durable: sync_flush,
                 };
-                self.metadata.insert(*number, standing);
+                self.metadata.insert(*number, status);
             }
             Event::Durable(to) => {
                 self.durable_to = self.durable_to.max(*to);
-                for (message, standing) in self.messages.values_mut() {
-                    standing.durable |=
-                        standing.acknowledged && message.position + u64::from(message.size) <= self.durable_to;
+                for (message, status) in self.messages.values_mut() {
+                    status.durable |=
+                        status.acknowledged && message.position + u64::from(message.size) <= self.durable_to;
                 }
             }
             Event::DeletionSent(topic, after) => {
@@ -139,31 +139,31 @@ impl Expectation {
     }
 
     fn open(&mut self, found: &Opened) {
-        let sure = Standing {
+        let required = Status {
             acknowledged: true,
             durable: true,
         };
         self.messages.retain(|number, _| found.messages.contains(number));
-        for (_, standing) in self.messages.values_mut() {
-            *standing = sure;
+        for (_, status) in self.messages.values_mut() {
+            *status = required;
         }
-        self.metadata = found.metadata.iter().map(|number| (*number, sure)).collect();
-        // What a deletion has taken was not found, and what was found is not taken by an old one.
+        self.metadata = found.metadata.iter().map(|number| (*number, required)).collect();
+        // Earlier deletions are settled: they cannot affect the messages that were found.
         self.deletions.clear();
         self.trimmed_to = found.min;
         self.durable_to = found.end;
     }
 
-    /// What is expected of the next life after this end.
+    /// The initial expectation of the next incarnation after this kind of crash.
     pub(crate) fn after(mut self, end: End) -> Expectation {
-        let standings = self.messages.values_mut().map(|(_, standing)| standing);
-        for standing in standings.chain(self.metadata.values_mut()) {
-            standing.acknowledged = standing.is_sure(end);
+        let statuses = self.messages.values_mut().map(|(_, status)| status);
+        for status in statuses.chain(self.metadata.values_mut()) {
+            status.acknowledged = status.must_survive(end);
         }
         self
     }
 
-    /// Whether a message may have gone with its topic, and whether it must have.
+    /// Whether a message may have been deleted with its topic, and whether it must have been.
     fn deleted(&self, message: &Message) -> (bool, bool) {
         let deletions = self.deletions.get(&message.queue.0).into_iter().flatten();
         let of_it: Vec<bool> = deletions
@@ -173,8 +173,8 @@ impl Expectation {
         (!of_it.is_empty(), of_it.contains(&true))
     }
 
-    /// Checks that `found`, of a log that begins at `min`, is what may be there after such an end; returns how many messages had
-    /// to be.
+    /// Checks that `found`, from a log that starts at `min`, is a valid result of this kind of crash. Returns the
+    /// number of messages that had to survive.
     pub(crate) fn check(
         &self,
         end: End,
@@ -182,7 +182,7 @@ impl Expectation {
         found: &BTreeMap<u32, Message>,
         metadata: &BTreeSet<u32>,
     ) -> Result<u64, String> {
-        let mut sure = 0;
+        let mut required = 0;
         if min > self.trimmed_to {
             return Err(format!(
                 "the log begins at {min}, segments were deleted only up to {}",
@@ -194,32 +194,32 @@ impl Expectation {
                 None => return Err(format!("message {} was never sent, or was lost before", message.number)),
                 Some((sent, _)) if sent != message => return Err(format!("{sent:?} is {message:?} now")),
                 Some(_) if self.deleted(message).1 => {
-                    return Err(format!("message {} is of a topic that was deleted", message.number));
+                    return Err(format!("message {} belongs to a deleted topic", message.number));
                 }
                 Some(_) => {}
             }
         }
-        for (message, standing) in self.messages.values() {
-            let may_be_gone = message.position < min || self.deleted(message).0 || !standing.is_sure(end);
-            sure += u64::from(!may_be_gone);
+        for (message, status) in self.messages.values() {
+            let may_be_gone = message.position < min || self.deleted(message).0 || !status.must_survive(end);
+            required += u64::from(!may_be_gone);
             if !may_be_gone && !found.contains_key(&message.number) {
-                return Err(format!("{message:?} was acknowledged ({standing:?}) and is lost"));
+                return Err(format!("{message:?} was acknowledged ({status:?}) and is lost"));
             }
         }
-        for (number, standing) in &self.metadata {
-            if standing.is_sure(end) && !metadata.contains(number) {
-                return Err(format!("metadata {number} was acknowledged ({standing:?}) and is lost"));
+        for (number, status) in &self.metadata {
+            if status.must_survive(end) && !metadata.contains(number) {
+                return Err(format!("metadata {number} was acknowledged ({status:?}) and is lost"));
             }
         }
         match metadata.iter().find(|number| !self.metadata.contains_key(number)) {
             Some(number) => Err(format!("metadata {number} was never written, or was lost before")),
-            None => Ok(sure),
+            None => Ok(required),
         }
     }
 }
 
-impl Standing {
-    fn is_sure(self, end: End) -> bool {
+impl Status {
+    fn must_survive(self, end: End) -> bool {
         self.durable || (self.acknowledged && end == End::Killed)
     }
 }

@@ -1,8 +1,8 @@
-//! Checks of the storage, each a command: `crash-states`, `bit-flips`, `museum`. Run them by `cargo xtask`.
+//! Storage engine checks, one per subcommand: `crash-states`, `bit-flips` and `museum`. Run them with `cargo xtask`.
 #![expect(
     clippy::print_stdout,
     clippy::print_stderr,
-    reason = "a command line tool talks to its user"
+    reason = "a command-line tool prints its results"
 )]
 
 mod bit_flips;
@@ -29,7 +29,7 @@ use std::time::Instant;
 #[derive(Debug, Parser)]
 #[command(
     name = "storage-checks",
-    about = "What the engine leaves on a disk, and what it makes of it"
+    about = "Checks the storage engine's crash recovery and corruption handling on simulated disks"
 )]
 struct Arguments {
     #[command(subcommand)]
@@ -38,40 +38,40 @@ struct Arguments {
 
 #[derive(Debug, Subcommand)]
 enum Check {
-    /// Recover from every kind of crash of recorded workloads.
+    /// Recover from the crash states of recorded workloads.
     CrashStates {
-        /// States to look at, at least.
+        /// Minimum number of states to check.
         #[arg(long, default_value_t = 5_000)]
         states: u64,
         /// The first seed.
         #[arg(long, default_value_t = 0)]
         from: u64,
-        /// Only this state, SEED:LIFE:NUMBER, as a failure names it.
+        /// Check only this state, given as SEED:INCARNATION:NUMBER from a failure report.
         #[arg(long)]
         replay: Option<StateId>,
-        /// Threads; all cores without it.
+        /// Number of threads (default: the number of CPUs).
         #[arg(long)]
         jobs: Option<usize>,
     },
-    /// Harm a store anywhere, at rest and while it is open, and read everything.
+    /// Corrupt random locations of a closed or open store, and read everything.
     BitFlips {
-        /// Flips to make, at least.
+        /// Minimum number of flips.
         #[arg(long, default_value_t = 2_000)]
         flips: u64,
         /// The first seed.
         #[arg(long, default_value_t = 0)]
         from: u64,
-        /// Only this flip, SEED:NUMBER, as a failure names it.
+        /// Check only this flip, given as SEED:NUMBER from a failure report.
         #[arg(long)]
         replay: Option<FlipId>,
-        /// Threads; all cores without it.
+        /// Number of threads (default: the number of CPUs).
         #[arg(long)]
         jobs: Option<usize>,
     },
-    /// Plant old bugs in the engine and find each.
+    /// Run mutation tests: insert known bugs into the engine and verify that each is detected.
     #[cfg(feature = "museum")]
     Museum {
-        /// Seeds that each check may take for one bug.
+        /// Maximum seeds per check and bug.
         #[arg(long, default_value_t = 16)]
         seeds: u64,
     },
@@ -99,9 +99,9 @@ fn cores() -> usize {
     std::thread::available_parallelism().map_or(1, std::num::NonZero::get)
 }
 
-/// Seeds of a control run: with a disk that lies, some must lose acknowledged messages.
+/// Seeds of the control run, in which a disk that ignores syncs must lose acknowledged messages.
 const CONTROL_SEEDS: u64 = 4;
-/// Failures after which a run ends.
+/// A run stops after this many failures.
 const FAILURES_MAX: usize = 10;
 
 fn replay(id: StateId) -> Result<(), String> {
@@ -110,7 +110,7 @@ fn replay(id: StateId) -> Result<(), String> {
         Some(failure) => Err(failure.clone()),
         None if totals.count() == 0 => Err(format!("there is no state {id}")),
         None => {
-            println!("state {id}: nothing wrong, {:?}", totals.states);
+            println!("state {id}: passed, {:?}", totals.states);
             Ok(())
         }
     }
@@ -123,16 +123,16 @@ fn crash_states(states: u64, from: u64, jobs: usize) -> Result<(), String> {
     });
     let seconds = started.elapsed().as_secs_f64();
     println!(
-        "{} states of {} seeds in {seconds:.1} s ({:.0} a second, {jobs} threads): {:?}",
+        "{} states of {} seeds in {seconds:.1} s ({:.0} per second, {jobs} threads): {:?}",
         totals.count(),
         totals.seeds,
         per_second(totals.count(), seconds),
         totals.states,
     );
     println!(
-        "{} acknowledged messages had to be there over all states, {} messages were found, {} states had lost something that \
-         may be lost; {} failures",
-        totals.sure,
+        "{} acknowledged messages had to survive over all states, {} messages were found, {} states had a \
+         permitted loss; {} failures",
+        totals.required,
         totals.found,
         totals.shortened,
         totals.failures.len(),
@@ -141,18 +141,18 @@ fn crash_states(states: u64, from: u64, jobs: usize) -> Result<(), String> {
         println!("FAILED {failure}");
     }
     if !totals.failures.is_empty() {
-        return Err("to repeat one state: cargo xtask crash-states --replay SEED:LIFE:NUMBER".to_owned());
+        return Err("to repeat one state: cargo xtask crash-states --replay SEED:INCARNATION:NUMBER".to_owned());
     }
     let control = run_seeds(from, jobs, Disks::Lying, |totals| {
         totals.seeds >= CONTROL_SEEDS || !totals.failures.is_empty()
     });
     println!(
-        "control, a disk whose syncs do nothing: {} of {} states failed",
+        "control with a disk that ignores syncs: {} of {} states failed",
         control.failures.len(),
         control.count() + control.failures.len() as u64,
     );
     if control.failures.is_empty() {
-        return Err("a disk that lies was not found out: this check cannot fail".to_owned());
+        return Err("a disk that ignores syncs was not detected, so this check is ineffective".to_owned());
     }
     Ok(())
 }
@@ -167,7 +167,7 @@ fn replay_flip(id: FlipId) -> Result<(), String> {
         Some(failure) => Err(failure.clone()),
         None if flips.count() == 0 => Err(format!("there is no flip {id}")),
         None => {
-            println!("flip {id}: nothing wrong, {:?}", flips.outcomes);
+            println!("flip {id}: passed, {:?}", flips.outcomes);
             Ok(())
         }
     }
@@ -179,14 +179,14 @@ fn bit_flips(flips: u64, from: u64, jobs: usize) -> Result<(), String> {
     let found = run_all(from, jobs, |seed| bit_flips::run_seed(seed, None), Flips::add, done);
     let seconds = started.elapsed().as_secs_f64();
     println!(
-        "{} flips in {} stores in {seconds:.1} s ({:.0} a second, {jobs} threads): {:?}",
+        "{} flips in {} stores in {seconds:.1} s ({:.0} per second, {jobs} threads): {:?}",
         found.count(),
         found.seeds,
         per_second(found.count(), seconds),
         found.kinds,
     );
     println!(
-        "what came of them: {:?}; {} messages served as they were sent, {} refused with an error, 0 wrong; {} failures",
+        "outcomes: {:?}; {} messages served intact, {} rejected with an error, 0 wrong; {} failures",
         found.outcomes,
         found.served,
         found.refused,
@@ -207,7 +207,7 @@ fn run_seeds(from: u64, jobs: usize, disks: Disks, done: impl Fn(&Totals) -> boo
     run_all(from, jobs, run, Totals::add, done)
 }
 
-/// Takes seed after seed on all threads until `done`.
+/// Runs consecutive seeds on all threads until `done`.
 fn run_all<T: Default + Send>(
     from: u64,
     jobs: usize,

@@ -1,4 +1,4 @@
-//! Messages whose every byte follows from their number, so that whoever finds one can tell whether it is whole.
+//! Messages whose contents are derived from their number, so that any reader can verify them.
 
 use engine::{MetaRecord, NewMessage, QueueSlot};
 use protocol::message::record::RecordView;
@@ -8,10 +8,10 @@ pub(crate) const TOPICS: [&str; 2] = ["kept", "deleted"];
 pub(crate) const QUEUES: u32 = 3;
 const TAGS: [&str; 2] = ["red", "blue"];
 
-/// A queue: number of its topic in [`TOPICS`], and its own.
+/// A queue: the index of its topic in [`TOPICS`], and its queue ID.
 pub(crate) type QueueName = (usize, u32);
 
-/// A message as the shard placed it.
+/// A message and the location at which the shard stored it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Message {
     pub(crate) number: u32,
@@ -22,7 +22,7 @@ pub(crate) struct Message {
     pub(crate) size: u32,
 }
 
-/// What a sender gives.
+/// The parts of a message that the producer supplies.
 pub(crate) struct Content {
     pub(crate) body: Vec<u8>,
     pub(crate) properties: String,
@@ -80,7 +80,7 @@ impl Content {
     }
 }
 
-/// The message that a record is, if every field of it is as it was sent.
+/// Decodes a record and verifies that every field is as it was sent.
 pub(crate) fn recognise(bytes: &[u8]) -> Result<Message, String> {
     let record = RecordView::decode(bytes).map_err(|error| error.to_string())?;
     let number = record.body.first_chunk().map(|bytes| u32::from_be_bytes(*bytes));
@@ -107,7 +107,7 @@ pub(crate) fn recognise(bytes: &[u8]) -> Result<Message, String> {
     })
 }
 
-/// A record of metadata with a number.
+/// A metadata record that contains a number.
 pub(crate) fn metadata(number: u32) -> MetaRecord {
     MetaRecord {
         kind: 1,
@@ -115,7 +115,7 @@ pub(crate) fn metadata(number: u32) -> MetaRecord {
     }
 }
 
-/// The number of such a record.
+/// The number in a record from [`metadata`].
 pub(crate) fn metadata_number(record: &MetaRecord) -> Result<u32, String> {
     let payload = record.payload.as_slice().try_into();
     payload

@@ -1,4 +1,4 @@
-//! The log of a shard read by nothing but its format: what the engine's answers are compared with.
+//! An independent parser of a shard's log, as a reference for the engine's results.
 
 use crate::messages::{Message, QueueName, TOPICS, recognise};
 use protocol::message::record::{MAGIC_BLANK, MAGIC_V1, MAGIC_V2, decode_size_and_magic};
@@ -8,10 +8,10 @@ use std::path::{Path, PathBuf};
 
 const MAGIC_SEAL: i32 = i32::from_be_bytes(*b"RQsl");
 const MAGIC_META: i32 = i32::from_be_bytes(*b"RQmd");
-/// After a metadata record of this kind the queues of a topic, its payload, begin at 0 again.
+/// After a metadata record of this kind, the queues of the topic in its payload restart at offset 0.
 const KIND_DELETE_TOPIC: [u8; 2] = [0xff, 0x01];
 
-/// Where the only shard's files are.
+/// The directory of the only shard.
 pub(crate) const SHARD: &str = "/store/shard-00";
 
 /// Segments of the log with their first positions.
@@ -25,7 +25,7 @@ pub(crate) fn segments(disk: &DiskImage) -> Vec<(u64, PathBuf)> {
     files.collect()
 }
 
-/// What is between two positions of a log.
+/// The messages between two log positions.
 #[derive(Debug, Default)]
 pub(crate) struct Scan {
     /// The messages of every queue, in order.
@@ -34,7 +34,7 @@ pub(crate) struct Scan {
     pub(crate) of_deleted_topics: Vec<Message>,
 }
 
-/// Reads a sound log.
+/// Scans an intact log.
 pub(crate) fn scan(disk: &DiskImage, min: u64, end: u64) -> Result<Scan, String> {
     let mut found = Scan::default();
     for (base, path) in segments(disk) {
@@ -48,12 +48,12 @@ pub(crate) fn scan(disk: &DiskImage, min: u64, end: u64) -> Result<Scan, String>
             let record = rest
                 .get(..size)
                 .filter(|record| record.len() >= 8)
-                .ok_or_else(|| format!("a record of {size} bytes at {position} leads out of its segment"))?;
+                .ok_or_else(|| format!("a record of {size} bytes at {position} extends past its segment"))?;
             match magic {
                 MAGIC_V1 | MAGIC_V2 => {
                     let message = recognise(record).map_err(|error| format!("at {position}: {error}"))?;
                     if message.position != position {
-                        return Err(format!("{message:?} lies at {position}"));
+                        return Err(format!("{message:?} is stored at {position}"));
                     }
                     found.queues.entry(message.queue).or_default().push(message);
                 }
@@ -62,7 +62,8 @@ pub(crate) fn scan(disk: &DiskImage, min: u64, end: u64) -> Result<Scan, String>
                     let gone = found.queues.extract_if(.., |(topic, _), _| deleted(*topic));
                     found.of_deleted_topics.extend(gone.flat_map(|(_, messages)| messages));
                 }
-                // The rest of the segment is a blank record, which a power cut may have taken: the seal before it counts.
+                // The rest of the segment is a blank record, which a power cut may have lost, so the seal's flag
+                // decides.
                 MAGIC_SEAL if record.get(8..10) == Some(&[0, 1]) => break,
                 MAGIC_META | MAGIC_SEAL | MAGIC_BLANK => {}
                 _ => return Err(format!("no record begins at {position}, the log ends at {end}")),
@@ -73,7 +74,7 @@ pub(crate) fn scan(disk: &DiskImage, min: u64, end: u64) -> Result<Scan, String>
     Ok(found)
 }
 
-/// A batch of the log: its first byte, its seal's, and the byte behind.
+/// The positions of a batch: its start, its seal and its exclusive end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Batch {
     pub(crate) start: u64,
@@ -81,7 +82,7 @@ pub(crate) struct Batch {
     pub(crate) end: u64,
 }
 
-/// The batches of a sound log between two positions.
+/// The batches of an intact log between two positions.
 pub(crate) fn batches(disk: &DiskImage, min: u64, end: u64) -> Vec<Batch> {
     let mut found = Vec::new();
     for (base, path) in segments(disk) {

@@ -1,18 +1,19 @@
-//! Plants what a log may hold behind its end: a whole batch of an older end, sound in itself, that follows nothing which is there now.
+//! Plants a stale batch after the end of a log: valid in itself, but not chained to the last seal.
 
 use crate::scan;
 use protocol::message::record::{MAGIC_V1, MAGIC_V2, PHYSICAL_OFFSET_AT, decode_size_and_magic};
 use runtime::sim::DiskImage;
 
-/// Where a seal has its batch's begin, the checksum of the batch, and its own, which covers all before it.
+/// Field offsets in a seal: the batch's start, the batch's checksum, and the seal's own checksum, which covers all
+/// earlier fields.
 const SEAL_START_AT: usize = 24;
 const SEAL_BATCH_CRC_AT: usize = 68;
 const SEAL_CRC_AT: usize = 72;
-/// Where a metadata record says where it lies.
+/// The offset of a metadata record's position field.
 const META_OFFSET_AT: usize = 8;
 
-/// Copies the last batch of a sound log, `min..end`, right behind its end, as it would be if it had been written there once. Only
-/// the seal before it is not the one that is there. Says whether there was a batch, and room for it.
+/// Copies the last batch of the intact log `min..end` to `end`, adjusted as if it had been written there. Only its link
+/// to the previous seal is wrong. Returns whether there was a batch and space for the copy.
 pub(crate) fn plant(disk: &mut DiskImage, min: u64, end: u64) -> Result<bool, String> {
     let Some(batch) = scan::batches(disk, min, end)
         .into_iter()
@@ -45,7 +46,7 @@ pub(crate) fn plant(disk: &mut DiskImage, min: u64, end: u64) -> Result<bool, St
     done.map(|()| true).map_err(|error| error.to_string())
 }
 
-/// Lets every record say that it lies where it lies now: the first one at `position`.
+/// Rewrites the position field of every record, with the first record at `position`.
 fn move_records(records: &mut [u8], position: u64) -> Result<(), String> {
     let mut at = 0;
     while at < records.len() {

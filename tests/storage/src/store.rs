@@ -1,19 +1,20 @@
-//! A store to be harmed: several segments, queues with pages, runs of keys, metadata, and the true bytes of every message.
+//! Builds a store for corruption tests: several segments, queue pages, key index runs, metadata, and the original bytes
+//! of every message.
 
 use crate::examine::{Contents, examine, machine, open};
 use crate::history::Expectation;
 use crate::messages::Message;
 use crate::scan::{self, Batch};
-use crate::workload::{live, options};
+use crate::workload::{options, run_incarnation};
 use engine::{FlushMode, StoreOptions};
 use runtime::sim::{DiskImage, Faults};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Lives that fill the store, each ended by a kill.
-const LIVES: u32 = 3;
-/// Message numbers of one life.
-const NUMBERS_OF_LIFE: u32 = 10_000;
+/// Incarnations that fill the store, each ended by a kill.
+const INCARNATIONS: u32 = 3;
+/// Message numbers reserved per incarnation.
+const NUMBERS_PER_INCARNATION: u32 = 10_000;
 
 #[derive(Debug)]
 pub(crate) struct Store {
@@ -27,22 +28,22 @@ pub(crate) struct Store {
     pub(crate) batches: Vec<Batch>,
 }
 
-/// Makes the store of a seed; every second one was closed in good order.
+/// Builds the store of a seed. For even seeds, the store is closed cleanly.
 pub(crate) fn make(seed: u64) -> Result<Store, String> {
-    // Caches that hold next to nothing: what is read is read from the disk.
+    // Minimal caches force all reads to go to the disk.
     let options = StoreOptions {
         cold_cache_bytes: 1,
         queue_cache_bytes: 1,
         ..options(FlushMode::Sync)
     };
     let mut disk = None;
-    for life in 0..LIVES {
-        let first = life * NUMBERS_OF_LIFE + 1;
-        let salt = seed * u64::from(LIVES) + u64::from(life);
-        let lived = live(salt, disk, Expectation::default(), &options, &Faults::none(), first)?;
-        disk = lived.points.last().map(|point| point.at.killed());
+    for incarnation in 0..INCARNATIONS {
+        let first = incarnation * NUMBERS_PER_INCARNATION + 1;
+        let salt = seed * u64::from(INCARNATIONS) + u64::from(incarnation);
+        let finished = run_incarnation(salt, disk, Expectation::default(), &options, &Faults::none(), first)?;
+        disk = finished.points.last().map(|point| point.at.killed());
     }
-    let disk = disk.ok_or("a store has at least one life")?;
+    let disk = disk.ok_or("a store has at least one incarnation")?;
     let disk = if seed.is_multiple_of(2) {
         close(disk, &options)?
     } else {
@@ -68,7 +69,7 @@ pub(crate) fn make(seed: u64) -> Result<Store, String> {
     })
 }
 
-/// Opens and closes.
+/// Opens the store and closes it cleanly.
 fn close(disk: DiskImage, options: &StoreOptions) -> Result<DiskImage, String> {
     let (simulation, node) = machine(disk, 1);
     simulation.start(node, std::future::pending::<()>);
@@ -90,7 +91,7 @@ fn record(disk: &DiskImage, message: &Message) -> Result<(u32, Vec<u8>), String>
             let record = bytes.get(from..from + message.size as usize);
             return record
                 .map(|record| (message.number, record.to_vec()))
-                .ok_or_else(|| format!("{message:?} leads out of its segment"));
+                .ok_or_else(|| format!("{message:?} extends past its segment"));
         }
     }
     Err(format!("{message:?} is in no segment"))

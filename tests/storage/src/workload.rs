@@ -1,4 +1,4 @@
-//! One life of a store: it is opened, works for a while, and every moment of its disk is kept.
+//! One incarnation of a store: opens it, runs a random workload and records every crash point of its disk.
 
 use crate::examine::{all_queues, request};
 use crate::history::{Event, Expectation, History, Opened};
@@ -13,26 +13,26 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// Things that one life does.
+/// Operations per incarnation.
 const STEPS: u64 = 60;
-/// Virtual time that a life may take.
-const LIFE_MAX: Duration = Duration::from_secs(3_600);
+/// Maximum virtual time of an incarnation.
+const INCARNATION_TIME_MAX: Duration = Duration::from_secs(3_600);
 
-/// A moment of a life, and how many events had happened.
+/// A crash point and the number of events before it.
 #[derive(Clone, Debug)]
 pub(crate) struct Point {
     pub(crate) at: CrashPoint,
     pub(crate) events: usize,
 }
 
-/// A life that is over.
+/// A finished incarnation.
 #[derive(Debug)]
-pub(crate) struct Life {
+pub(crate) struct Incarnation {
     pub(crate) history: History,
     pub(crate) points: Vec<Point>,
 }
 
-/// How a store is kept so that little work shows all that a large one does.
+/// Small sizes and intervals, so that a short workload reaches the same states as a long one.
 pub(crate) fn options(flush: FlushMode) -> StoreOptions {
     StoreOptions {
         segment_size: 64 << 10,
@@ -48,15 +48,15 @@ pub(crate) fn options(flush: FlushMode) -> StoreOptions {
     }
 }
 
-/// Lets a store live on `disk`; `first_number` is of the first message it may send.
-pub(crate) fn live(
+/// Runs one incarnation on `disk`. Its message numbers start at `first_number`.
+pub(crate) fn run_incarnation(
     seed: u64,
     disk: Option<DiskImage>,
     baseline: Expectation,
     options: &StoreOptions,
     faults: &Faults,
     first_number: u32,
-) -> Result<Life, String> {
+) -> Result<Incarnation, String> {
     let world = runtime::sim::Options {
         faults: faults.clone(),
         ..runtime::sim::Options::default()
@@ -84,7 +84,7 @@ pub(crate) fn live(
     });
     simulation.start(node, std::future::pending::<()>);
     let work = Rc::clone(&worker);
-    let ended = simulation.block_on(node, async move { work.run().await }, LIFE_MAX);
+    let ended = simulation.block_on(node, async move { work.run().await }, INCARNATION_TIME_MAX);
     let at = simulation.crash_point(node);
     drop(simulation);
     ended.map_err(|error| error.to_string())??;
@@ -94,14 +94,14 @@ pub(crate) fn live(
         at,
         events: history.events.len(),
     });
-    Ok(Life { history, points })
+    Ok(Incarnation { history, points })
 }
 
 struct Worker {
     history: RefCell<History>,
     options: StoreOptions,
     number: Cell<u32>,
-    /// What the broker's snapshot says.
+    /// The metadata that the snapshot hook returns.
     metadata: Rc<RefCell<BTreeSet<u32>>>,
 }
 
@@ -114,7 +114,7 @@ impl Worker {
         self.number.replace(self.number.get() + 1)
     }
 
-    /// Opens and works. An error is a finding; a disk that fails ends the life early.
+    /// Opens the store and runs the workload. An error is a violation; a disk failure only ends the incarnation early.
     async fn run(self: Rc<Self>) -> Result<(), String> {
         let Ok(layout) = prepare_store(&self.options).await else {
             return Ok(());
@@ -149,7 +149,7 @@ impl Worker {
             }
         }
         self.note(Event::Opened(found));
-        // Failures of the disk end the work; whether they lost something is for the states to show.
+        // A disk failure ends the workload. The crash states reveal whether it lost data.
         let _ended = self.work(&shard).await;
         Ok(())
     }
@@ -190,7 +190,7 @@ impl Worker {
             return Ok(());
         };
         let keys: Vec<&str> = content.keys.iter().map(String::as_str).collect();
-        let appended = patiently(|| shard.append(&content.message(request.queue, queue, &keys))).await?;
+        let appended = retry_while_busy(|| shard.append(&content.message(request.queue, queue, &keys))).await?;
         self.note(Event::Sent(Message {
             number,
             queue,
@@ -214,7 +214,7 @@ impl Worker {
 
     async fn write_metadata(&self, shard: &Shard) -> Result<(), AppendError> {
         let number = self.next_number();
-        let batch = patiently(|| shard.append_metadata(1, &metadata(number).payload)).await?;
+        let batch = retry_while_busy(|| shard.append_metadata(1, &metadata(number).payload)).await?;
         self.note(Event::MetadataSent(number));
         shard.committed(batch).await?;
         self.metadata.borrow_mut().insert(number);
@@ -224,7 +224,7 @@ impl Worker {
 
     async fn delete_topic(&self, shard: &Shard) -> Result<(), AppendError> {
         let topic = 1;
-        let batch = patiently(|| shard.delete_queues(TOPICS[topic])).await?;
+        let batch = retry_while_busy(|| shard.delete_queues(TOPICS[topic])).await?;
         self.note(Event::DeletionSent(topic, self.next_number()));
         shard.committed(batch).await?;
         self.note(Event::DeletionAcknowledged(topic));
@@ -242,7 +242,7 @@ impl Worker {
     }
 }
 
-async fn patiently<T>(append: impl Fn() -> Result<T, AppendError>) -> Result<T, AppendError> {
+async fn retry_while_busy<T>(append: impl Fn() -> Result<T, AppendError>) -> Result<T, AppendError> {
     loop {
         match append() {
             Err(AppendError::Busy { .. } | AppendError::DiskFull { .. }) => {

@@ -1,5 +1,5 @@
-//! Two tenants: the shop sends every request on every port with the bank's names, offsets, ids and handles in its fields. None of the
-//! bank's message bytes may reach it, and the bank's state must not change.
+//! Two tenants: the shop sends every request on every port with the bank's names, offsets, ids and handles in its
+//! fields. None of the bank's message bytes may reach it, and the bank's state must not change.
 
 use super::wire::{Fields, Speaker, await_that};
 use super::{SECURED, admin, as_root, name_server_codes, on_this_core};
@@ -45,7 +45,7 @@ const CONSTANTS: &str = "c=TBW102 d=1 e=0 g=0 h=0 defaultTopicQueueNums=1 queueI
     commitOrRollback=12 tranStateTableOffset=0 fromTransactionCheck=true cleanOffset=true offline=true jstackEnable=false \
     liteTopic=vault statsName=x statsKey=x username=bank subject=User:bank brokerName=broker-a clusterName=DefaultCluster brokerId=0";
 
-/// What the bank has stored, and the identifiers that address it.
+/// The bank's stored messages, and the identifiers that address them.
 struct Bank {
     speaker: Speaker,
     /// The ids of a plain, a half and a timer message, and of one for a lite topic.
@@ -229,7 +229,8 @@ impl Bank {
         state
     }
 
-    /// Checks that its queue lock holds, and renews it: a lock expires after a minute, and the test can take longer.
+    /// Checks that its queue lock is still held, and renews it: a lock expires after a minute, and the test can take
+    /// longer.
     async fn keep_lock(&self) {
         let lock = must(
             &self.speaker,
@@ -359,8 +360,8 @@ fn try_the_console(port: u16, ids: &[String]) {
     );
     let cookie = signed_in.lines().find_map(|line| line.strip_prefix("set-cookie: "));
     let cookie = format!("Cookie: {}\r\n", cookie.expect("the shop signs in"));
-    let ask = |query: &str| http(port, &format!("GET /api/ask/{query}"), &cookie, "");
-    assert!(ask("topicStatus?topic=shop").starts_with("HTTP/1.1 200"));
+    let api_get = |query: &str| http(port, &format!("GET /api/ask/{query}"), &cookie, "");
+    assert!(api_get("topicStatus?topic=shop").starts_with("HTTP/1.1 200"));
     let mut queries = vec![
         "printMsg?topic=bank".to_owned(),
         "queryMsgByKey?topic=bank&msgKey=key".to_owned(),
@@ -368,7 +369,7 @@ fn try_the_console(port: u16, ids: &[String]) {
     ];
     queries.extend(ids.iter().map(|id| format!("queryMsgById?topic=shop&msgId={id}")));
     for query in queries {
-        assert!(!ask(&query).contains(SECRET), "{query}");
+        assert!(!api_get(&query).contains(SECRET), "{query}");
     }
     for (command, options) in [
         ("deleteTopic", r#"{"clusterName":"DefaultCluster","topic":"bank"}"#),
@@ -380,7 +381,7 @@ fn try_the_console(port: u16, ids: &[String]) {
     }
     let outsider = std::net::TcpListener::bind("127.0.0.1:0").expect("a port is free");
     outsider.set_nonblocking(true).expect("it is a socket");
-    ask(&format!(
+    api_get(&format!(
         "brokerStatus?brokerAddr={}",
         outsider.local_addr().expect("it is bound")
     ));
@@ -402,7 +403,7 @@ fn try_the_console(port: u16, ids: &[String]) {
     }
 }
 
-/// A slave with the shop's password gets no log.
+/// A slave with the shop's password cannot replicate the log.
 fn try_the_ha_port(master: PortBlock) {
     let (dir, ports) = (tempfile::tempdir().expect("a temporary directory"), PortBlock::free());
     let conf = format!(
@@ -419,8 +420,8 @@ fn try_the_ha_port(master: PortBlock) {
 }
 
 #[test]
-fn a_tenant_cannot_read_or_change_what_is_anothers_on_any_port() {
-    // Installing the client can take longer than the bank's lock holds.
+fn a_tenant_cannot_read_or_change_another_tenants_data_on_any_port() {
+    // Installing the client can take longer than the lifetime of the bank's lock.
     let grpc = Client::python_grpc_script("tenants.py");
     let spare = PortBlock::free();
     let (controller, http_port) = (spare.namesrv_address(), spare.grpc);

@@ -1,4 +1,5 @@
-//! A secured cluster of release 3ae1e7b is upgraded, its controller port is closed, and its passwords are rotated, one process at a time.
+//! A secured cluster of release 3ae1e7b is upgraded, its controller port is closed, and its passwords are rotated, one
+//! process at a time.
 
 use super::wire::Speaker;
 use super::{admin, admin_with, on_this_core};

@@ -60,7 +60,7 @@ impl Session {
 
     fn start(&self, block: &str) -> Process {
         let script = format!("{}{block}", self.exports).replace("127.0.0.1:9876", &self.ports.namesrv_address());
-        // How full the host's disk is says nothing about the quick start.
+        // The usage of the host's disk is irrelevant to the quick start.
         let script = script.replace("mqadmin doctor", "mqadmin doctor --disk 100");
         Process::start(block, &mut shell(self.dir.path(), &script))
     }

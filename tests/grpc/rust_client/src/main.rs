@@ -1,7 +1,8 @@
-//! Sends and receives with RocketMQ's gRPC client for Rust: `grpc_client --endpoints HOST:PORT --prefix NAME`; topics NAME_rust and
-//! NAME_rust_transaction have to be there.
+//! Sends and receives with RocketMQ's gRPC client for Rust: `grpc_client --endpoints HOST:PORT --prefix NAME`. The
+//! topics NAME_rust and NAME_rust_transaction must exist.
 //!
-//! Prints one line each, `PASS name (ms)` or `FAIL name: reason`, then `TOTAL passed=N failed=M ms=T`; exit status 1 when one failed.
+//! Prints `PASS name (ms)` or `FAIL name: reason` for each scenario, then `TOTAL passed=N failed=M ms=T`. Exits with
+//! status 1 if a scenario failed.
 
 use rocketmq::conf::{ClientOption, ProducerOption, SimpleConsumerOption};
 use rocketmq::model::common::{FilterExpression, FilterType};
@@ -33,7 +34,7 @@ fn topics(topic: &str) -> ProducerOption {
     option
 }
 
-/// Receives until there are so many messages, and gives their bodies, sorted.
+/// Receives `count` messages and returns their bodies, sorted.
 async fn receive(consumer: &SimpleConsumer, topic: &str, count: usize) -> Result<Vec<String>, Box<dyn Error>> {
     let (mut got, begin) = (Vec::new(), Instant::now());
     while got.len() < count && begin.elapsed() < LIMIT {
@@ -53,7 +54,7 @@ async fn consumer(endpoints: &str, topic: &str) -> Result<SimpleConsumer, Box<dy
     option.set_consumer_group(format!("{topic}_group"));
     let mut consumer = SimpleConsumer::new(option, client(endpoints))?;
     consumer.start().await?;
-    // A new group begins with what is sent from now on.
+    // A new group starts at the end of the queues.
     let filter = FilterExpression::new(FilterType::Tag, "*");
     consumer.receive(topic.to_owned(), &filter).await?;
     Ok(consumer)
@@ -66,7 +67,7 @@ fn same(got: &[String], expected: &[String]) -> Outcome {
     Err(format!("expected {expected:?}, got {got:?}").into())
 }
 
-/// What is sent is received once.
+/// Each sent message is received once.
 async fn simple(endpoints: &str, topic: &str) -> Outcome {
     let consumer = consumer(endpoints, topic).await?;
     let mut producer = Producer::new(topics(topic), client(endpoints))?;
@@ -83,7 +84,7 @@ async fn simple(endpoints: &str, topic: &str) -> Outcome {
     same(&receive(&consumer, topic, expected.len()).await?, &expected)
 }
 
-/// What is committed is delivered, what is rolled back is not.
+/// A committed message is delivered, and a rolled-back one is not.
 async fn transaction(endpoints: &str, topic: &str) -> Outcome {
     let consumer = consumer(endpoints, topic).await?;
     let check = |_transaction_id, _message| TransactionResolution::UNKNOWN;

@@ -1,7 +1,7 @@
 //! Performs an action; implements those on disks and membership.
 //!
-//! The operator destroys a broker's disk only after the cluster was seen healthy, so that another copy of every acknowledged
-//! message exists. Destroying all copies is one of the [`super::endings`].
+//! The operator destroys a broker's disk only after the cluster was seen healthy, so that another copy of every
+//! acknowledged message exists. Destroying all copies is one of the [`super::endings`].
 
 use super::ledger::Kind;
 use super::machines::{BROKER_MACHINES, BROKER_NAME, controller_addresses};
@@ -244,7 +244,8 @@ impl Site {
         self.copy_member(true).map(drop)
     }
 
-    /// Both brokers run for a while. Then the operator, who must have been told, removes the one that is not master.
+    /// Both brokers run for a while, and the conflict must be logged. Then the operator removes the one that is not
+    /// master.
     fn clone_broker(&mut self) -> Result<(), Stop> {
         let Some((original, copy)) = self.copy_member(false)? else {
             return Ok(());
@@ -287,7 +288,8 @@ impl Site {
         self.simulation.set_disk(node, disk);
     }
 
-    /// One controller may lose its disk at any time if the others have theirs; the brokers also survive the loss of all.
+    /// One controller may lose its disk at any time if the others have theirs; the brokers also survive the loss of
+    /// all.
     fn wipe_controllers(&mut self) -> Result<(), Stop> {
         let mut controllers = self.controllers();
         if !self.controllers_intact {
@@ -339,7 +341,8 @@ impl Site {
         self.settle()
     }
 
-    /// A restored controller has forgotten its votes, which Raft survives only while the others are up to date and reachable.
+    /// A restored controller has forgotten its votes, which Raft survives only while the others are up to date and
+    /// reachable.
     fn restore_controller(&mut self) -> Result<(), Stop> {
         let Some(index) = self.pick(&self.controllers()) else {
             return Ok(());

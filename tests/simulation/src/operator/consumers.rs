@@ -1,5 +1,5 @@
-//! One consumer per group. Consumers pause for long periods, restart from their committed offsets, send messages back, leave
-//! popped messages unacknowledged and repeat old acknowledgements.
+//! One consumer per group. Consumers pause for long periods, restart from their committed offsets, send messages back,
+//! leave popped messages unacknowledged and repeat old acknowledgements.
 
 use super::ledger::{Id, Kind, Sent};
 use super::link::Link;
@@ -39,9 +39,9 @@ pub(super) struct Consumer {
     group: Group,
     /// By stream and queue: the next offset to pull.
     positions: BTreeMap<(usize, i32), i64>,
-    /// The acknowledgements of everything that it has consumed by pop.
+    /// The ack requests of all messages consumed by pop.
     receipts: Vec<AckMessageRequest>,
-    /// It consumes every message at once.
+    /// Whether every message is consumed immediately.
     draining: bool,
 }
 
@@ -247,7 +247,8 @@ impl Consumer {
         Some(progress)
     }
 
-    /// A pop is not durable when it is answered, but a change of its invisible time is: from then on the broker must redeliver.
+    /// A pop is not durable when the broker responds, but a change of its invisible time is: from then on the broker
+    /// must redeliver.
     async fn postpone(
         &self,
         master: &str,

@@ -1,4 +1,5 @@
-//! A broker's logical state as admin requests and pulls show it, and the check that all ways of building a replica yield the same.
+//! A broker's logical state as admin requests and pulls show it, and the check that all ways of building a replica
+//! yield the same.
 
 use super::ledger::{Id, Place, id_of};
 use super::link::Link;
@@ -14,7 +15,7 @@ use std::time::Duration;
 /// How long replicas may take to agree once the workload has ended.
 const CONVERGENCE_LIMIT: Duration = Duration::from_secs(12);
 
-/// Names and values of everything that must be equal.
+/// Names and values of all state that must be equal on every replica.
 type Digest = BTreeMap<String, String>;
 
 /// The topics, groups and consumer offsets of a broker.
@@ -117,7 +118,8 @@ impl Site {
         for index_of_stream in streams {
             let messages = self.read_stream(index, index_of_stream).ok_or_else(unreadable)?;
             let stream = &self.ledger.borrow().streams[index_of_stream];
-            // Replicas delete expired segments independently, and readers of a compacted topic skip copies by the local queue start.
+            // Replicas delete expired segments independently, and readers of a compacted topic skip copies by the local
+            // queue start.
             let common = messages
                 .into_iter()
                 .filter(|((queue, offset), _id)| *offset >= stream.start(*queue) && !stream.topic.is_compacted());
@@ -174,7 +176,8 @@ impl Site {
             places.map(|place| message_name(stream.topic, *place))
         });
         let expired: BTreeSet<String> = expired.filter(|_name| self.retention_may_have_run()).collect();
-        // Health probes, rollbacks and deferred messages that were never acknowledged may have advanced some offsets meanwhile.
+        // Health probes, rollbacks and deferred messages that were never acknowledged may have advanced some offsets
+        // meanwhile.
         let is_kept = |name: &String, old: &String| match after.get(name) {
             Some(new) if name.starts_with("end of") || name.starts_with("offset RMQ_SYS") => {
                 new.parse::<i64>().ok() >= old.parse().ok()

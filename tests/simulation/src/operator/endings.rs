@@ -26,9 +26,9 @@ impl Site {
         let mut footprint = Footprint::new();
         for index in self.members() {
             let (link, machine) = (self.link.clone(), &self.machines[index]);
-            let (address, questions) = (machine.address.clone(), machine.process.questions.clone());
+            let (address, monitor) = (machine.address.clone(), machine.process.monitor.clone());
             let read = self.call(async move {
-                let page = questions?.figures(Wanted::default()).await?.page(&Wanted::default());
+                let page = monitor?.figures(Wanted::default()).await?.page(&Wanted::default());
                 Some((digest::tables(&link, &address).await?, page))
             });
             let (tables, page) =

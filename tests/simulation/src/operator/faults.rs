@@ -1,4 +1,4 @@
-//! What happens to machines: crashes, freezes, partitions, full disks, transient errors, clock steps and long suspensions.
+//! Machine faults: crashes, freezes, partitions, full disks, transient errors, clock steps and long suspensions.
 
 use super::machines::{BROKER_MACHINES, DISK_CAPACITY};
 use super::site::{HOUR, Repair, Site};
@@ -170,7 +170,8 @@ impl Site {
         }
     }
 
-    /// Suspends every machine, so that a long time passes at no cost. All timers that expired meanwhile then fire in any order.
+    /// Suspends every machine, so that a long time passes at no cost. All timers that expired meanwhile then fire in
+    /// any order.
     pub(super) fn skip_time(&mut self, time: Duration) {
         self.note(format!("{}min", time.as_secs() / 60));
         let running = self.servers().into_iter().filter(|index| self.is_running(*index));

@@ -1,8 +1,9 @@
-//! What clients have observed, and which deliveries the cluster still owes them.
+//! The clients' observations, and the deliveries that the cluster still owes them.
 //!
-//! A deferred message (timer, delay level, retry, transaction) gets its queue offset only when it is released, and retention may
-//! remove it from then on. If nobody has seen it by then, it has left an offset below the queue's start at which no known message
-//! lies. A missing deferred message is excused only by such an offset, so one that was destroyed while pending is detected.
+//! A deferred message (timer, delay level, retry, transaction) gets its queue offset only when it is released, and
+//! retention may remove it from then on. If no consumer has seen it by then, it leaves an offset below the queue's
+//! start with no known message. A missing deferred message is excused only by such an offset, so one that was destroyed
+//! while pending is detected.
 
 use super::topics::{Group, Topic};
 use bytes::Bytes;
@@ -40,7 +41,6 @@ impl Kind {
     }
 }
 
-/// One message.
 #[derive(Clone, Debug)]
 pub(super) struct Sent {
     pub(super) kind: Kind,
@@ -49,7 +49,7 @@ pub(super) struct Sent {
     pub(super) acknowledged: bool,
 }
 
-/// One life of a topic, from its creation to its deletion.
+/// One lifetime of a topic, from its creation to its deletion.
 #[derive(Debug)]
 pub(super) struct Stream {
     pub(super) topic: &'static Topic,
@@ -80,12 +80,12 @@ pub(super) struct Subscription {
     pub(super) recreated: bool,
 }
 
-/// What retention was entitled to remove.
+/// The conditions under which retention may remove messages.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Retention {
     /// The lowest `fileReservedTime` that was ever requested.
     pub(super) shortest: Duration,
-    /// When it was raised so that nothing expires any more.
+    /// When `fileReservedTime` was raised so that nothing expires any more.
     pub(super) ended: Option<Instant>,
     /// Until when a disk was full enough for forced cleaning.
     pub(super) pressure_until: Option<Instant>,
@@ -111,7 +111,8 @@ pub(super) struct Ledger {
     /// By id: the stream to which the message was sent.
     pub(super) origins: Vec<usize>,
     pub(super) retention: Retention,
-    /// Transactions that stayed open for longer than `fileReservedTime` are moved to a system topic; this is its length.
+    /// Transactions that stayed open for longer than `fileReservedTime` are moved to a system topic; this is its
+    /// length.
     pub(super) given_up: i64,
     /// By epoch: the broker that has acknowledged a send in it.
     masters: BTreeMap<String, String>,
@@ -119,7 +120,7 @@ pub(super) struct Ledger {
     pub(super) popped: u64,
     /// Disks that are full now.
     pub(super) full_disks: usize,
-    /// Another replica can become master.
+    /// Whether another replica can become master.
     pub(super) has_failover: bool,
     reads: u64,
 }
@@ -189,7 +190,7 @@ impl Ledger {
         }
     }
 
-    /// Records where a message lies, as told by a send response or a delivery.
+    /// Records a message's queue offset, from a send response or a delivery.
     pub(super) fn locate(&mut self, stream: usize, id: Id, place: Place) {
         let stream = &mut self.streams[stream];
         if stream.live
@@ -224,7 +225,7 @@ impl Ledger {
         ));
     }
 
-    /// Whether a message was stored in an earlier life of a stream's topic.
+    /// Whether a message was stored before the stream's topic was deleted and recreated.
     pub(super) fn is_of_deleted_topic(&self, stream: usize, id: Id) -> bool {
         self.origins.get(id).is_some_and(|&origin| {
             let (sent, target) = (&self.streams[origin].messages[&id], &self.streams[stream]);
@@ -337,8 +338,8 @@ impl Ledger {
                 continue;
             }
             let lowest = later.entry(sent.queue).or_insert((rank, id));
-            // One replica may still have a message that was skipped because it had expired on another. The final check's own
-            // send may overtake the producer's last one.
+            // One replica may still have a message that was skipped because it had expired on another. The final
+            // check's own send may overtake the producer's last one.
             if lowest.0 < rank && !self.retention.may_remove(sent.began, now) && !stream.is_stored_before(lowest.1, id)
             {
                 return Some((id, lowest.1));
@@ -403,8 +404,8 @@ impl Stream {
         }
     }
 
-    /// For each key with an acknowledged value, the values that may be its newest: the last acknowledged one, and those whose
-    /// send has an unknown outcome.
+    /// For each key with an acknowledged value, the values that may be its newest: the last acknowledged one, and those
+    /// whose send has an unknown outcome.
     pub(super) fn newest_values(&self) -> BTreeMap<(i32, u64), BTreeSet<Id>> {
         let keyed = self.messages.iter().filter_map(|(id, sent)| match sent.kind {
             Kind::Keyed(key) => Some(((sent.queue, key), *id, sent.acknowledged)),

@@ -45,13 +45,13 @@ impl Link {
         let shared = Rc::<Shared>::default();
         let checks = TransactionChecks {
             producer: Producer::new(
-                &Client::new(name_servers).expect("name servers are given"),
+                &Client::new(name_servers).expect("the name server addresses are valid"),
                 PRODUCER_GROUP,
             ),
             ledger: Rc::clone(ledger),
             shared: Rc::clone(&shared),
         };
-        let client = Client::with_handler(name_servers, Rc::new(checks)).expect("name servers are given");
+        let client = Client::with_handler(name_servers, Rc::new(checks)).expect("the name server addresses are valid");
         client.set_request_limit(REQUEST_LIMIT);
         Link {
             producer: Producer::new(&client, PRODUCER_GROUP),

@@ -1,4 +1,4 @@
-//! Collects the servers' warnings and errors, since some properties are about what an operator is told.
+//! Collects the servers' warnings and errors, because some properties require a log message.
 
 use runtime::Instant;
 use std::fmt::{self, Write as _};
@@ -17,7 +17,7 @@ pub(super) struct Line {
 }
 
 impl Line {
-    /// Whether it tells the operator what to do.
+    /// Whether the line names a remedy.
     pub(super) fn has_remedy(&self) -> bool {
         ["fix:", "mqadmin ", "mqstore "]
             .iter()
@@ -60,7 +60,7 @@ impl Subscriber for Logs {
         metadata.is_event() && *metadata.level() <= level && !metadata.target().starts_with("openraft")
     }
 
-    #[expect(clippy::print_stderr, reason = "--log asks for it")]
+    #[expect(clippy::print_stderr, reason = "--log prints to standard error")]
     fn event(&self, event: &Event<'_>) {
         let Some(node) = runtime::sim::current_node() else {
             return;

@@ -31,7 +31,7 @@ pub(super) struct Machine {
     pub(super) down_until: Instant,
     /// When the operator or the supervisor last started its server.
     pub(super) started: Instant,
-    /// When the operator last ended its server; what it logged before that is out of date.
+    /// When the operator last stopped its server; earlier log lines are out of date.
     pub(super) disturbed: Instant,
     /// The state of its latest broker process.
     pub(super) process: Rc<ProcessState>,
@@ -243,7 +243,7 @@ impl Site {
         self.machines[index].down_until = self.now() + time;
     }
 
-    /// Ends a server's process and gives its machine another disk.
+    /// Kills a server and replaces its disk.
     pub(super) fn replace_disk(&mut self, index: usize, disk: DiskImage) {
         self.kill(index);
         self.simulation.set_disk(self.machines[index].node, disk);

@@ -1,10 +1,10 @@
-//! What a seed of operator mode consists of.
+//! The topology, workload and actions of a seed in operator mode.
 
 use super::topics::{TOPICS, Topic};
-use crate::plan::{Draws, Options, fastrand_of};
+use crate::plan::{Options, Rng, seeded_rng};
 use runtime::sim::{FaultKind, Faults};
 
-/// Something that an operator does, or that happens to a machine.
+/// An operator action or a machine failure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, clap::ValueEnum)]
 pub enum Action {
     /// Change any updatable configuration key.
@@ -61,7 +61,7 @@ pub enum Action {
     HostFailure,
     /// Freeze a server.
     Pause,
-    /// Cut two machines off from each other.
+    /// Partition two machines from each other.
     Partition,
     /// Inject a transient system error (`--transient`).
     InjectError,
@@ -141,7 +141,7 @@ pub(super) struct Plan {
 
 impl Plan {
     pub(super) fn new(seed: u64, options: &Options) -> Plan {
-        let mut draws = fastrand_of(seed ^ 0x6f70 << 48);
+        let mut draws = seeded_rng(seed ^ 0x6f70 << 48);
         let controllers = match draws.below(8) {
             0..=2 => 0,
             3..=5 => 1,
@@ -188,7 +188,7 @@ impl Plan {
 }
 
 /// A few actions that are repeated find more than all of them at once, so the size of the subset varies too.
-fn actions(draws: &mut Draws, options: &Options, controllers: u8) -> Vec<Action> {
+fn actions(draws: &mut Rng, options: &Options, controllers: u8) -> Vec<Action> {
     let percent = if options.operator { 12 << draws.below(3) } else { 40 };
     let mut actions = <Action as clap::ValueEnum>::value_variants().to_vec();
     actions.retain(|action| controllers > 0 || !NEED_CONTROLLERS.contains(action));

@@ -187,7 +187,8 @@ pub(super) async fn probe(link: &Link, address: &str, queue: i32) -> Option<Send
 /// Brokers send transaction checks only to producers that they know.
 async fn send_heartbeats(link: Link) {
     for round in 1_u64.. {
-        // Clients refresh their routes periodically. No error would prompt it here, because a former master forwards requests.
+        // Clients refresh their routes periodically. No error would prompt it here, because a former master forwards
+        // requests.
         if round % 10 == 0 {
             link.set_master(None);
         }

@@ -1,4 +1,4 @@
-//! Returning to a healthy cluster once the faults have ended, with only the help that an operator is told to give.
+//! Returns the cluster to health after the faults, using only the remedies that the logs name.
 
 use super::ledger::{self, Id, Kind, MARKER, Sent};
 use super::logs::Line;
@@ -17,7 +17,7 @@ const PATIENCE: Duration = Duration::from_secs(4);
 /// The rounds outlast one registration period of 30 s, for which a name server that lost power knows no master.
 const ROUNDS: usize = 10;
 
-/// What a broker reports about its replication.
+/// The replication state that a broker reports.
 #[derive(Debug)]
 struct Replica {
     is_master: bool,
@@ -84,19 +84,20 @@ impl Site {
         })
     }
 
-    /// What keeps a broker from taking messages, according to its health check.
+    /// The problems that keep a broker from accepting messages, according to its health check.
     fn troubles(&self, index: usize) -> Vec<String> {
-        let Some(questions) = self.machines[index].process.questions.clone() else {
+        let Some(monitor) = self.machines[index].process.monitor.clone() else {
             return Vec::new();
         };
-        match self.call(async move { questions.health().await }) {
+        match self.call(async move { monitor.health().await }) {
             Health::Serves(troubles) => troubles,
             Health::StandsStill(cause) => vec![cause],
             Health::Away => Vec::new(),
         }
     }
 
-    /// Healthy: there is one master, all members are in sync, every shard acknowledges sends, and the controllers agree.
+    /// Healthy: there is one master, all members are in sync, every shard acknowledges sends, and the controllers
+    /// agree.
     fn check_health(&mut self) -> Result<(), String> {
         let members = self.members();
         if let Some(index) = members.iter().find(|index| !self.is_ready(**index)) {
@@ -187,7 +188,8 @@ impl Site {
         }
     }
 
-    /// A slave that cannot follow its master, for example because retention has overtaken it, asks to be emptied.
+    /// A slave that cannot replicate its master, for example because retention has overtaken it, logs that it must be
+    /// emptied.
     fn replace_refused_slaves(&mut self) {
         if self.last_replacement.is_none() && !self.retention_may_have_run() {
             return;
@@ -220,8 +222,8 @@ impl Site {
         }
     }
 
-    /// Whether the master has started an empty store of its own. The slave's tables then exist nowhere else, even if all of its
-    /// messages may expire.
+    /// Whether the master has started an empty store of its own. The slave's tables then exist nowhere else, even if
+    /// all of its messages may expire.
     fn has_the_only_log(&self, slave: usize, master: usize) -> bool {
         let machine = &self.machines[slave];
         let is_other_store = |line: &Line| line.node == machine.name && line.text.contains("they are different logs");
@@ -230,7 +232,8 @@ impl Site {
             && !self.stored_messages(slave).is_empty()
     }
 
-    /// The controllers wait for a broker that the operator has wiped, and name the command that elects the remaining one.
+    /// The controllers wait for a broker that the operator has wiped, and name the command that elects the remaining
+    /// one.
     fn confirm_survivor(&mut self, since: Instant) -> Option<()> {
         let serving = self
             .members()

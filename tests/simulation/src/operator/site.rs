@@ -1,4 +1,5 @@
-//! The simulated site as the operator sees it: machines, a supervisor that restarts servers, and a way to send requests.
+//! The simulated site as the operator sees it: machines, a supervisor that restarts servers, and a way to send
+//! requests.
 
 use super::ledger::Ledger;
 use super::link::Link;
@@ -14,7 +15,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 pub(super) const HOUR: Duration = Duration::from_secs(3600);
-/// How often the supervisor looks for servers to start.
+/// Polling interval of the supervisor.
 const TICK: Duration = Duration::from_millis(100);
 /// Every request has a timeout, so a client task that takes longer is a bug of the simulation.
 const CALL_LIMIT: Duration = Duration::from_secs(3600);
@@ -47,7 +48,7 @@ pub(super) struct Site {
     pub(super) machines: Vec<Machine>,
     /// The machine of the master when the cluster was last healthy.
     pub(super) master: usize,
-    /// The first so many name servers contain a controller.
+    /// This many name servers, starting with the first, contain a controller.
     pub(super) controller_count: u8,
     pub(super) empty_disk: DiskImage,
     pub(super) repairs: Vec<(Instant, Repair)>,
@@ -85,7 +86,10 @@ impl Site {
         // Configuration updates are written to this file.
         let create = runtime::file::replace(Path::new(crate::cluster::CONFIG_FILE), Vec::new());
         let created = simulation.block_on(client_node, create, CALL_LIMIT);
-        assert!(matches!(created, Ok(Ok(()))), "a disk without faults takes a file");
+        assert!(
+            matches!(created, Ok(Ok(()))),
+            "a file can be created on a disk without faults"
+        );
         let empty_disk = simulation.backup(client_node);
         let ledger = Rc::new(RefCell::new(Ledger::new(72 * HOUR)));
         ledger.borrow_mut().has_failover = plan.brokers > 1;
@@ -180,7 +184,7 @@ impl Site {
         outcome.expect("every request has a timeout")
     }
 
-    /// Sends a request to the master until it succeeds: twice as things are, then with all faults ended.
+    /// Sends a request to the master until it succeeds: twice with the current faults, then with all faults ended.
     pub(super) fn insist<T: 'static>(
         &mut self,
         what: &str,
@@ -209,7 +213,7 @@ impl Site {
         )))
     }
 
-    /// Repeats `check` until it passes; returns its last complaint if it still fails after `limit`.
+    /// Repeats `check` until it passes; returns its last error if it still fails after `limit`.
     pub(super) fn eventually<T>(
         &mut self,
         limit: Duration,

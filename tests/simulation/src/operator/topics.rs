@@ -11,7 +11,7 @@ use std::time::Duration;
 
 /// No topic has more queues.
 pub(super) const QUEUES_MAX: i32 = 3;
-/// Longer than a client's packet can be under way.
+/// Longer than a client's packet can be in flight.
 const REQUESTS_ARRIVE: Duration = Duration::from_millis(500);
 
 /// A consumer group; each consumes in its own way.
@@ -43,7 +43,7 @@ impl Group {
     }
 }
 
-/// What is sent to a topic.
+/// The kind of messages sent to a topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Traffic {
     Plain,
@@ -88,13 +88,14 @@ pub(super) static TOPICS: [Topic; 8] = [
 pub(super) static BULK: &Topic = &TOPICS[0];
 pub(super) static RETRIES: &Topic = &TOPICS[1];
 
-/// Whether a text names one of the topics or groups above. The broker creates its own system topics and groups on first use.
+/// Whether a text names one of the topics or groups above. The broker creates its own system topics and groups on first
+/// use.
 pub(super) fn belongs_to_workload(text: &str) -> bool {
     text.contains("topic-") || text.contains("group-")
 }
 
 impl Topic {
-    /// Every seed has it, and the operator leaves it alone.
+    /// Whether the topic exists in every seed and is exempt from operator actions.
     pub(super) fn is_required(&self) -> bool {
         matches!(self.traffic, Traffic::Bulk | Traffic::Retries)
     }
@@ -124,7 +125,7 @@ impl Site {
                 .borrow_mut()
                 .add_stream(topic, queues, topic.groups.iter().copied());
         }
-        // A group that begins at the end of a queue is owed what is sent after its first poll.
+        // A group that starts at the end of a queue must receive the messages sent after its first poll.
         let link = self.link.clone();
         self.call(async move { super::consumers::Consumer::new(&link, Group::Newest).drain().await });
         self.wait(Duration::from_millis(200));
@@ -224,7 +225,8 @@ impl Site {
         self.revive(topic)
     }
 
-    /// Deletes a topic if it exists. The cluster is healthy meanwhile, so that the ledger knows to which life of the topic a request belongs.
+    /// Deletes a topic if it exists. The cluster is healthy meanwhile, so that the ledger knows which lifetime of the
+    /// topic a request belongs to.
     fn retire(&mut self, topic: &'static Topic) -> Result<bool, Stop> {
         let stream = self.ledger.borrow().stream_of(topic);
         let Some(stream) = stream else { return Ok(false) };
@@ -262,7 +264,7 @@ impl Site {
         if had_retries { self.revive(RETRIES) } else { Ok(()) }
     }
 
-    /// The outcome may remain unknown, so the ledger is told first.
+    /// The outcome may remain unknown, so the ledger is updated first.
     pub(super) fn reset_offset(&mut self) {
         let Some((stream, topic)) = self.pick_stream() else {
             return;

@@ -10,7 +10,7 @@ use protocol::model::names::TRANS_CHECK_MAX_TIME_TOPIC;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// How long a healthy cluster may take to deliver what is due. Brokers look at the wall clock at least every 10 s.
+/// How long a healthy cluster may take to deliver due messages. Brokers read the wall clock at least every 10 s.
 const DELIVERY_LIMIT: Duration = Duration::from_secs(30);
 /// Longer delays are not waited for; they pass by skipping time.
 const SHORT: Duration = Duration::from_secs(3);
@@ -82,7 +82,7 @@ impl Site {
         self.ledger.borrow().retention.may_remove(self.began, self.now())
     }
 
-    /// Tells the ledger where the queues begin on each replica, since retention runs on each by itself.
+    /// Records the min offsets of each replica in the ledger, because each replica runs retention independently.
     pub(super) fn note_queue_starts(&self) {
         if !self.retention_may_have_run() {
             return;
@@ -110,7 +110,7 @@ impl Site {
         }
     }
 
-    /// Gives every topic all its queues back and sends one message to each, which must continue at the queue's old end.
+    /// Restores all queues of every topic and sends one message to each, which must continue at the queue's old end.
     fn send_to_every_queue(&mut self) -> Result<(), Stop> {
         for group in GROUPS {
             self.create_group(group)?;
@@ -164,10 +164,11 @@ impl Site {
         GROUPS.into_iter().find_map(|group| self.owed_to(group, phase))
     }
 
-    /// Describes what a group is still owed in this phase.
+    /// Describes the messages that a group has yet to receive in this phase.
     fn owed_to(&self, group: Group, phase: Phase) -> Option<String> {
         let (ledger, now) = (self.ledger.borrow(), self.now());
-        // Deadlines of timers, pops and transaction checks are wall-clock times, and may lie a day ahead after a clock step.
+        // Deadlines of timers, pops and transaction checks are wall-clock times, and may lie a day ahead after a clock
+        // step.
         let steady_clock = ledger.retention.clock_error.is_zero();
         let pops = !matches!(group, Group::Pull | Group::Audit);
         let is_due = |sent: &Sent| match sent.kind {

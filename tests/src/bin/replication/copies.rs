@@ -1,4 +1,4 @@
-//! A plain copy over loopback, to hold a catch-up against: sendfile on one side, reads and writes on the other.
+//! A plain copy over loopback, as a baseline for a slave's catch-up: sendfile on one side, read and write on the other.
 
 use crate::cpu_seconds;
 use std::fs::File;
@@ -9,7 +9,7 @@ use std::time::Instant;
 
 const PIECE: usize = 256 << 10;
 
-/// Copies these bytes of files into one file, and prints what that took.
+/// Copies the segments into one file and prints the throughput and CPU cost.
 pub(crate) fn plain(round: u32, segments: &[(PathBuf, u64)], to: &Path) {
     let total: u64 = segments.iter().map(|(_, size)| size).sum();
     let (before, begin) = (cpu_seconds(std::process::id()), Instant::now());
@@ -20,10 +20,10 @@ pub(crate) fn plain(round: u32, segments: &[(PathBuf, u64)], to: &Path) {
             }
         },
         |mut stream| {
-            let mut file = File::create(to).unwrap_or_else(|error| panic!("cannot make {}: {error}", to.display()));
+            let mut file = File::create(to).unwrap_or_else(|error| panic!("cannot create {}: {error}", to.display()));
             let mut buffer = vec![0; PIECE];
             loop {
-                match stream.read(&mut buffer).expect("the copy goes on") {
+                match stream.read(&mut buffer).expect("the socket can be read") {
                     0 => break,
                     count => file.write_all(&buffer[..count]).expect("the copy can be written"),
                 }
@@ -31,7 +31,7 @@ pub(crate) fn plain(round: u32, segments: &[(PathBuf, u64)], to: &Path) {
         },
     );
     report(round, "plain copy (sendfile, read and write)", total, begin, before);
-    std::fs::remove_file(to).expect("the copy is there");
+    std::fs::remove_file(to).expect("the copy exists");
 }
 
 pub(crate) fn open(path: &Path) -> File {
@@ -50,9 +50,9 @@ pub(crate) fn sendfile(file: &File, size: u64, stream: &TcpStream) {
 /// Runs a sender and a receiver at the two ends of a connection over loopback.
 pub(crate) fn transfer(send: impl FnOnce(&TcpStream) + Send, receive: impl FnOnce(TcpStream) + Send) {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port is free");
-    let address = listener.local_addr().expect("it has an address");
+    let address = listener.local_addr().expect("the listener has an address");
     std::thread::scope(|scope| {
-        scope.spawn(move || receive(listener.accept().expect("the sender comes").0));
+        scope.spawn(move || receive(listener.accept().expect("the sender connects").0));
         let stream = TcpStream::connect(address).expect("the receiver listens");
         send(&stream);
     });

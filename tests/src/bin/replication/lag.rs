@@ -1,6 +1,6 @@
-//! How far a slave is behind while its master works: the master is asked over and over.
+//! Measures a slave's lag under load by polling the master.
 
-use ::tests::load::on_a_loop;
+use ::tests::load::run_on_loop;
 use client::{Admin, Client};
 use std::fmt;
 use std::sync::Arc;
@@ -8,10 +8,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-/// Between two questions: what is told of times is no finer.
+/// Polling interval, which limits the time resolution.
 const PAUSE: Duration = Duration::from_millis(1);
 
-/// What the master said at a moment, in bytes of its log.
+/// The log positions that the master reported at one time, in bytes.
 #[derive(Clone, Copy)]
 struct Sample {
     at: Instant,
@@ -19,13 +19,13 @@ struct Sample {
     acknowledged: i64,
 }
 
-/// Asks until it is told to end.
+/// Polls the master until stopped.
 pub(crate) struct Watch {
     stop: Arc<AtomicBool>,
     thread: JoinHandle<Vec<Sample>>,
 }
 
-/// How far the slave was behind.
+/// The 50th and 99th percentiles of the slave's lag.
 pub(crate) struct Lag {
     samples: usize,
     bytes: [i64; 2],
@@ -36,7 +36,7 @@ impl fmt::Display for Lag {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,
-            "behind by p50 {} p99 {} KiB, p50 {:.1} p99 {:.1} ms ({} looks)",
+            "behind by p50 {} p99 {} KiB, p50 {:.1} p99 {:.1} ms ({} samples)",
             self.bytes[0] >> 10,
             self.bytes[1] >> 10,
             self.times[0].as_secs_f64() * 1e3,
@@ -50,7 +50,7 @@ impl Watch {
     pub(crate) fn start(namesrv: String, master: String) -> Watch {
         let stop = Arc::new(AtomicBool::new(false));
         let stopped = Arc::clone(&stop);
-        let thread = std::thread::spawn(move || on_a_loop(ask_until(&stopped, &namesrv, &master)));
+        let thread = std::thread::spawn(move || run_on_loop(poll_until(&stopped, &namesrv, &master)));
         Watch { stop, thread }
     }
 
@@ -60,13 +60,13 @@ impl Watch {
     }
 }
 
-async fn ask_until(stopped: &AtomicBool, namesrv: &str, master: &str) -> Vec<Sample> {
-    let client = Client::new(namesrv).expect("a name server is given");
+async fn poll_until(stopped: &AtomicBool, namesrv: &str, master: &str) -> Vec<Sample> {
+    let client = Client::new(namesrv).expect("the name server address is valid");
     let admin = Admin::new(&client);
     let mut samples = Vec::new();
     while !stopped.load(Ordering::Relaxed) {
         let at = Instant::now();
-        let status = admin.ha_status(master).await.expect("a master tells of its slaves");
+        let status = admin.ha_status(master).await.expect("the master reports its HA status");
         let slave = status.ha_connection_info.first();
         samples.push(Sample {
             at,
@@ -79,8 +79,8 @@ async fn ask_until(stopped: &AtomicBool, namesrv: &str, master: &str) -> Vec<Sam
 }
 
 impl Lag {
-    /// In bytes: what the slave lacked at each look. In time: from a look to the first one at which the slave had all that
-    /// the master had at the former; what it never came to have within the samples is left out.
+    /// The lag in bytes is taken at each sample. The lag in time runs from a sample to the first one in which the slave
+    /// has reached that sample's end position; positions that it never reached are skipped.
     fn of(samples: &[Sample]) -> Lag {
         let mut bytes: Vec<i64> = samples.iter().map(|sample| sample.end - sample.acknowledged).collect();
         let mut times = Vec::new();
@@ -115,14 +115,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lag_is_from_when_the_master_had_it_to_when_the_slave_had() {
+    fn lag_is_the_time_from_the_masters_write_to_the_slaves_ack() {
         let begin = Instant::now();
         let sample = |ms: i64, end, acknowledged| Sample {
             at: begin + Duration::from_millis(ms.unsigned_abs()),
             end,
             acknowledged,
         };
-        // Each position is acknowledged two looks later, 10 ms apart.
+        // Each position is acknowledged two samples later; samples are 10 ms apart.
         let samples: Vec<Sample> = (0..100)
             .map(|n| sample(n * 10, n * 1024, (n - 2).max(0) * 1024))
             .collect();

@@ -1,13 +1,14 @@
-//! What replication costs: a slave that catches up beside plain copies of the same bytes, the ways of sending them, and what waiting for a
-//! slave adds to a send, beside Apache's SYNC_MASTER.
+//! Measures the cost of replication: a slave's catch-up compared with a plain copy, different send methods, and the
+//! send latency of SYNC_MASTER compared with Apache's.
 //!
-//! Everything runs on this machine over loopback, in rounds that take turns; medians are for the reader to take: each round is printed.
-#![expect(clippy::print_stdout, reason = "a command line tool talks to its user")]
+//! Everything runs on this machine over loopback, in alternating rounds. Each round is printed; no medians are
+//! computed.
+#![expect(clippy::print_stdout, reason = "a command-line tool prints its results")]
 
 mod copies;
 mod lag;
+mod methods;
 mod pair;
-mod ways;
 
 use bench::account::Usage;
 use clap::Parser;
@@ -21,24 +22,24 @@ const CATCH_UP_LIMIT: Duration = Duration::from_secs(600);
 #[derive(Debug, Parser)]
 #[command(
     name = "replication",
-    about = "Measures replication: catch-up, ways of sending, and the cost of SYNC_MASTER",
+    about = "Measures replication: catch-up, send methods, and the cost of SYNC_MASTER",
     after_help = "Examples:\n  replication --gigabytes 4 --rounds 3\n  \
                   RINGMQ_APACHE_LIB=peer/lib replication --only sync --rate 10000\n\n\
-                  Build first: cargo build --release. Needs free memory for the bytes: what is read lies in the page cache."
+                  Build first: cargo build --release. The log must fit in free memory, because it is read from the page cache."
 )]
 struct Arguments {
-    /// What the master has when its slave comes.
+    /// Size of the master's log when the slave starts.
     #[arg(long, default_value_t = 4)]
     gigabytes: u64,
     #[arg(long, default_value_t = 3)]
     rounds: u32,
-    /// Length of each measured load.
+    /// Duration of each measured load.
     #[arg(long, default_value_t = 8)]
     seconds: u32,
-    /// Messages a second of the load by which latency is compared.
+    /// Messages per second of the load that compares latency.
     #[arg(long, default_value_t = 10_000)]
     rate: u32,
-    /// Only one part.
+    /// Run only this part.
     #[arg(long)]
     only: Option<Part>,
 }
@@ -65,7 +66,7 @@ fn main() {
 /// User and system time of a process so far.
 fn cpu_seconds(pid: u32) -> f64 {
     let used = Usage::of(&[pid]).cpu;
-    used.unwrap_or_else(|| panic!("/proc tells nothing of process {pid}"))
+    used.unwrap_or_else(|| panic!("/proc has no CPU time for process {pid}"))
         .as_secs_f64()
 }
 
@@ -73,7 +74,7 @@ fn catch_up(round: u32, bytes: u64) {
     let dir = tempfile::Builder::new()
         .prefix("ringmq-replication-")
         .tempdir()
-        .expect("a temporary folder");
+        .expect("a temporary directory");
     let mut pair = Pair::start(Kind::Ours, Role::AsyncMaster, dir.path());
     while pair.end() < bytes {
         pair.load(&[
@@ -108,10 +109,11 @@ fn catch_up(round: u32, bytes: u64) {
     let segments = pair.master_segments();
     drop(pair);
     copies::plain(round, &segments, &dir.path().join("copy"));
-    ways::all(round, &segments);
+    methods::all(round, &segments);
 }
 
-/// Latency at one rate, and closed-loop throughput, with and without waiting for the slave; then Apache, which waits as well.
+/// Measures latency at a fixed rate and closed-loop throughput, for ASYNC_MASTER and SYNC_MASTER, and for Apache if its
+/// jars are given.
 fn sync(round: u32, arguments: &Arguments) {
     let mut kinds = vec![(Kind::Ours, Role::AsyncMaster), (Kind::Ours, Role::SyncMaster)];
     if std::env::var_os("RINGMQ_APACHE_LIB").is_some() {
@@ -124,7 +126,7 @@ fn sync(round: u32, arguments: &Arguments) {
         let dir = tempfile::Builder::new()
             .prefix("ringmq-replication-")
             .tempdir()
-            .expect("a temporary folder");
+            .expect("a temporary directory");
         let mut pair = Pair::start(kind, role, dir.path());
         pair.start_slave();
         pair.await_slave();
@@ -134,15 +136,15 @@ fn sync(round: u32, arguments: &Arguments) {
         pair.load(&[&closed[..], &["--duration", "3"]].concat());
         let measured = |load: &[&str]| {
             let watch = Watch::start(pair.namesrv(), pair.master_address());
-            let figures = pair.load(&[load, &["--duration", &seconds]].concat());
-            format!("{figures}, slave {}", watch.end())
+            let result = pair.load(&[load, &["--duration", &seconds]].concat());
+            format!("{result}, slave {}", watch.end())
         };
         let (open, closed) = (measured(&open), measured(&closed));
         println!("round {round} {kind:?} {role:?}: at {rate}/s {open}; 64 in flight {closed}");
     }
 }
 
-/// What is in a folder, by name.
+/// The entries of a directory, sorted by name.
 fn segments_in(dir: &std::path::Path) -> Vec<PathBuf> {
     let mut files: Vec<PathBuf> = std::fs::read_dir(dir)
         .unwrap_or_else(|error| panic!("cannot list {}: {error}", dir.display()))

@@ -1,4 +1,4 @@
-//! A master and its slave on this machine, of either make.
+//! A master and its slave on this machine, either RingMQ's or Apache's.
 
 use crate::segments_in;
 use serde_json::Value;
@@ -17,7 +17,7 @@ pub(crate) enum Kind {
     Apache,
 }
 
-/// With a slave in both: the second waits for it.
+/// Both roles have a slave; only `SyncMaster` waits for it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Role {
     AsyncMaster,
@@ -27,17 +27,17 @@ pub(crate) enum Role {
 pub(crate) struct Pair {
     kind: Kind,
     dir: PathBuf,
-    /// Name server and master, and the slave's.
+    /// One block for the name server and the master, and one for the slave.
     ports: [PortBlock; 2],
     role: Role,
     slave: Option<Process>,
     master: Process,
-    /// Ends last.
+    /// Dropped last.
     _namesrv: Process,
 }
 
-/// What a load saw.
-pub(crate) struct Figures {
+/// The results of one mqbench run.
+pub(crate) struct LoadResult {
     rate: f64,
     p50: f64,
     p99: f64,
@@ -45,7 +45,7 @@ pub(crate) struct Figures {
     cpu: f64,
 }
 
-impl fmt::Display for Figures {
+impl fmt::Display for LoadResult {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,
@@ -56,7 +56,7 @@ impl fmt::Display for Figures {
 }
 
 impl Pair {
-    /// Name server and master.
+    /// Starts the name server and the master.
     pub(crate) fn start(kind: Kind, role: Role, dir: &Path) -> Pair {
         let ports = [PortBlock::free(), PortBlock::free()];
         let conf = format!("listenPort={}\nbindAddress=127.0.0.1\n", ports[0].namesrv);
@@ -94,22 +94,22 @@ impl Pair {
         self.slave.as_ref().expect("the slave runs").pid()
     }
 
-    /// Bytes of the master's log.
+    /// The size of the master's log in bytes.
     pub(crate) fn end(&self) -> u64 {
         self.ha_status("/masterCommitLogMaxOffset").unwrap_or(0)
     }
 
-    /// How far the slave says it is; 0 before it has connected.
+    /// The position that the slave has acknowledged; 0 before it connects.
     pub(crate) fn acknowledged_by_slave(&self) -> u64 {
         self.ha_status("/haConnectionInfo/0/slaveAckOffset").unwrap_or(0)
     }
 
-    /// Until the slave has what the master had at the call.
+    /// Waits until the slave has caught up.
     pub(crate) fn await_slave(&mut self) {
         let until = Instant::now() + LIMIT;
         self.load(&["--connections", "1", "--duration", "1", "--size", "1024"]);
         while self.ha_status("/haConnectionInfo/0/diff") != Some(0) {
-            assert!(Instant::now() < until, "the slave does not come");
+            assert!(Instant::now() < until, "the slave did not catch up");
             std::thread::sleep(Duration::from_millis(100));
         }
     }
@@ -126,8 +126,8 @@ impl Pair {
     }
 
     /// Runs mqbench against the master.
-    pub(crate) fn load(&self, arguments: &[&str]) -> Figures {
-        let file = tempfile::NamedTempFile::new().expect("a temporary file can be made");
+    pub(crate) fn load(&self, arguments: &[&str]) -> LoadResult {
+        let file = tempfile::NamedTempFile::new().expect("a temporary file can be created");
         let mut command = Command::new(binary("mqbench"));
         command
             .args(["produce", "--topic", TOPIC, "--queues", "8"])
@@ -136,21 +136,24 @@ impl Pair {
             .args(arguments)
             .arg("--json")
             .arg(file.path());
-        // A broker serves before the name server has heard of it.
+        // The broker may be ready before it has registered with the name server.
         let until = Instant::now() + LIMIT;
         loop {
             let done = command.output().expect("mqbench runs");
             if done.status.success() {
                 break;
             }
-            let said = String::from_utf8_lossy(&done.stderr).into_owned();
-            assert!(said.contains("no master") && Instant::now() < until, "mqbench: {said}");
+            let printed = String::from_utf8_lossy(&done.stderr).into_owned();
+            assert!(
+                printed.contains("no master") && Instant::now() < until,
+                "mqbench: {printed}"
+            );
             std::thread::sleep(Duration::from_millis(200));
         }
         let result = std::fs::read(file.path()).expect("mqbench wrote its JSON");
         let result: Value = serde_json::from_slice(&result).expect("mqbench writes JSON");
         let number = |pointer| result.pointer(pointer).and_then(Value::as_f64).unwrap_or(f64::NAN);
-        Figures {
+        LoadResult {
             rate: number("/messages_per_second"),
             p50: number("/latency_ms/p50"),
             p99: number("/latency_ms/p99"),
@@ -159,7 +162,7 @@ impl Pair {
         }
     }
 
-    /// The master's segments, with the bytes of each that are written.
+    /// The master's full segments, with their sizes.
     pub(crate) fn master_segments(&self) -> Vec<(PathBuf, u64)> {
         let store = self.dir.join("store-0");
         let shards = segments_in(&store)
@@ -167,13 +170,13 @@ impl Pair {
             .filter(|path| path.join("commitlog").is_dir());
         let files = shards.flat_map(|shard| {
             let mut files = segments_in(&shard.join("commitlog"));
-            // The last is prepared, and only begun to be written.
+            // The last segment is preallocated and only partly written.
             files.pop();
             files
         });
         files
             .map(|path| {
-                let size = path.metadata().expect("a segment is there").len();
+                let size = path.metadata().expect("the segment exists").len();
                 (path, size)
             })
             .collect()
@@ -188,7 +191,7 @@ fn broker(kind: Kind, role: Role, id: u32, dir: &Path, ports: &[PortBlock; 2]) -
     };
     let port = ports[id as usize].broker;
     let store = dir.join(format!("store-{id}"));
-    // Two replicas have to have a message: without the line Apache's SYNC_MASTER waits for none.
+    // Without `inSyncReplicas=2`, Apache's SYNC_MASTER does not wait for a slave.
     let mut text = format!(
         "brokerClusterName=DefaultCluster\nbrokerName=broker-a\nbrokerId={id}\nbrokerRole={role}\nflushDiskType=ASYNC_FLUSH\n\
          listenPort={port}\nhaListenPort={}\nbrokerIP1=127.0.0.1\nbrokerIP2=127.0.0.1\ninSyncReplicas=2\nstorePathRootDir={}\n",

@@ -1,34 +1,34 @@
-//! After the faults: everything must work again within a bounded time, and everything is read back.
+//! Verification after the faults: the cluster must recover within a bounded time, and all messages are read back.
 
 use crate::cluster::{CONTROLLERS, Cluster};
 use crate::consumers::drain;
 use crate::plan::Plan;
-use crate::producers::{TOPIC, every_queue_takes_a_message, new_client, queues_of};
+use crate::producers::{TOPIC, new_client, queues_of, send_to_every_queue};
 use crate::recorder::Shared;
 use crate::{popping, waiting};
 use client::Admin;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// Virtual time within which brokers that are well are up again.
+/// Virtual time within which healthy brokers must be ready again.
 const START_LIMIT: Duration = Duration::from_secs(30);
-/// Virtual time within which every queue takes messages again. A client keeps a route for 30 s.
+/// Virtual time within which every queue must accept messages again. Clients cache routes for 30 s.
 const SEND_LIMIT: Duration = Duration::from_secs(60);
-/// How often slaves are looked at before they must be well, and how long it is between two looks.
-const SETTLE_LOOKS: u32 = 20;
+/// Number of polls during which exited brokers are restarted, and the interval between polls.
+const SETTLE_POLLS: u32 = 20;
 const SETTLE_PAUSE: Duration = Duration::from_millis(500);
-/// How often it is looked whether all brokers are in sync, where masters are elected.
-const IN_SYNC_LOOKS: u32 = 120;
-/// Virtual time for the reading of one queue.
+/// Number of polls for all brokers to be in sync, in controller mode.
+const IN_SYNC_POLLS: u32 = 120;
+/// Virtual time allowed for reading one queue.
 const DRAIN_LIMIT: Duration = Duration::from_secs(60);
 
-/// Waits for the healed cluster to work and reads everything back; gives what is wrong.
+/// Waits for the cluster to recover and reads all messages back.
 ///
 /// # Errors
-/// In words.
+/// Describes the violation.
 pub fn heal_and_drain(cluster: &Cluster, plan: &Plan, recorder: &Shared) -> Result<(), String> {
     let simulation = &cluster.simulation;
-    let healthy = |damaged: bool| move |broker: &&crate::cluster::BrokerNode| broker.plan.damaged() == damaged;
+    let healthy = |corrupt: bool| move |broker: &&crate::cluster::BrokerNode| broker.plan.corrupt() == corrupt;
     let up = || {
         cluster
             .brokers
@@ -37,12 +37,12 @@ pub fn heal_and_drain(cluster: &Cluster, plan: &Plan, recorder: &Shared) -> Resu
             .all(crate::cluster::BrokerNode::is_readable)
     };
     if cluster.elects {
-        // Who is master no more ends, to start again.
-        for _look in 0..SETTLE_LOOKS {
+        // A deposed master exits and must be restarted.
+        for _poll in 0..SETTLE_POLLS {
             if simulation.run_until(&up, SETTLE_PAUSE).is_ok() {
                 break;
             }
-            restart_ended(cluster);
+            restart_exited(cluster);
         }
     }
     simulation.run_until(up, START_LIMIT).map_err(|stopped| {
@@ -51,17 +51,17 @@ pub fn heal_and_drain(cluster: &Cluster, plan: &Plan, recorder: &Shared) -> Resu
             .iter()
             .map(|broker| (broker.name.clone(), broker.state.failure.borrow().clone()))
             .collect();
-        format!("the brokers are not up {START_LIMIT:?} after everything was mended: {failures:?}; {stopped}")
+        format!("the brokers are not ready {START_LIMIT:?} after all faults ended: {failures:?}; {stopped}")
     })?;
     settle(cluster);
-    if plan.brokers.iter().any(crate::plan::BrokerPlan::damaged) {
-        // One whose store is damaged may refuse to start, and then says why.
+    if plan.brokers.iter().any(crate::plan::BrokerPlan::corrupt) {
+        // A broker with a corrupt store may refuse to start, but must report why.
         simulation.run_for(Duration::from_secs(5));
         for broker in cluster.brokers.iter().filter(healthy(true)) {
             let silent = !broker.state.ready.get() && broker.state.failure.borrow().is_none();
             if silent {
                 return Err(format!(
-                    "{} has a damaged store and neither starts nor says why",
+                    "{} has a corrupt store and neither starts nor reports an error",
                     broker.name
                 ));
             }
@@ -74,32 +74,32 @@ pub fn heal_and_drain(cluster: &Cluster, plan: &Plan, recorder: &Shared) -> Resu
         .filter(|broker| !broker.is_lost())
         .map(|broker| broker.name.clone())
         .collect();
-    let sending = every_queue_takes_a_message(Rc::clone(recorder), names, SEND_LIMIT);
-    let deaf = simulation
+    let sending = send_to_every_queue(Rc::clone(recorder), names, SEND_LIMIT);
+    let unwritable = simulation
         .block_on(cluster.producers, sending, SEND_LIMIT * 3)
-        .map_err(|stopped| format!("sends after the faults do not end: {stopped}"))?;
-    if !deaf.is_empty() {
+        .map_err(|stopped| format!("sends after the faults did not complete: {stopped}"))?;
+    if !unwritable.is_empty() {
         return Err(format!(
-            "these take no message {SEND_LIMIT:?} after everything was mended: {deaf:?}"
+            "these queues accept no messages {SEND_LIMIT:?} after all faults ended: {unwritable:?}"
         ));
     }
     if cluster.elects {
         all_in_sync(cluster)?;
     }
     recorder.stopping.set(true);
-    // Requests that are under way end, one way or the other.
+    // Lets in-flight requests complete or time out.
     simulation.run_for(Duration::from_secs(10));
     read_back(cluster, recorder)?;
     if plan.waiting {
-        all_has_come(cluster, recorder)?;
+        verify_deliveries(cluster, recorder)?;
     }
     Ok(())
 }
 
-/// What was popped, and what waited, at brokers that are what they were.
-fn all_has_come(cluster: &Cluster, recorder: &Shared) -> Result<(), String> {
+/// Verifies the delivery of popped, timer and transactional messages on brokers that are neither corrupt nor lost.
+fn verify_deliveries(cluster: &Cluster, recorder: &Shared) -> Result<(), String> {
     let simulation = &cluster.simulation;
-    let whole = |broker: &&crate::cluster::BrokerNode| !broker.plan.damaged() && !broker.is_lost();
+    let whole = |broker: &&crate::cluster::BrokerNode| !broker.plan.corrupt() && !broker.is_lost();
     let names: Vec<String> = cluster
         .brokers
         .iter()
@@ -110,10 +110,10 @@ fn all_has_come(cluster: &Cluster, recorder: &Shared) -> Result<(), String> {
         let popping = popping::finish(Rc::clone(recorder), name.clone(), DRAIN_LIMIT);
         let missing = simulation
             .block_on(cluster.consumers, popping, DRAIN_LIMIT * 2)
-            .map_err(|stopped| format!("pops of {name} do not end: {stopped}"))?;
+            .map_err(|stopped| format!("pops from {name} did not complete: {stopped}"))?;
         if let Some(first) = missing.first() {
             return Err(format!(
-                "{name} gave {} messages to nobody who pops, {first:?} the first",
+                "{name} never delivered {} messages to pop consumers; the first is {first:?}",
                 missing.len()
             ));
         }
@@ -121,7 +121,7 @@ fn all_has_come(cluster: &Cluster, recorder: &Shared) -> Result<(), String> {
     let waiting = waiting::finish(Rc::clone(recorder), names, DRAIN_LIMIT);
     let wrong = simulation
         .block_on(cluster.consumers, waiting, DRAIN_LIMIT * 2)
-        .map_err(|stopped| format!("the reading of what waited does not end: {stopped}"))?;
+        .map_err(|stopped| format!("reading timer and transactional messages did not complete: {stopped}"))?;
     if wrong.is_empty() {
         Ok(())
     } else {
@@ -129,12 +129,12 @@ fn all_has_come(cluster: &Cluster, recorder: &Shared) -> Result<(), String> {
     }
 }
 
-/// Lets slaves come to terms with their masters: one that must cut its log ends for that, and its supervisor starts it again.
+/// Lets slaves reconcile with their masters. A slave that must truncate its log exits and is restarted.
 fn settle(cluster: &Cluster) {
     let simulation = &cluster.simulation;
     let with_slaves = cluster.brokers.iter().filter(|broker| broker.slave.is_some());
     let slaves = with_slaves.flat_map(|broker| {
-        // Where masters are elected, a broker that is none any more ends too.
+        // In controller mode, a deposed master also exits.
         let elected = cluster.elects.then_some(broker.node);
         elected.into_iter().chain(broker.slave.as_ref().map(|slave| slave.node))
     });
@@ -142,7 +142,7 @@ fn settle(cluster: &Cluster) {
     if slaves.is_empty() {
         return;
     }
-    for _look in 0..SETTLE_LOOKS {
+    for _poll in 0..SETTLE_POLLS {
         simulation.run_for(SETTLE_PAUSE);
         for slave in &slaves {
             if !simulation.is_running(*slave) {
@@ -152,24 +152,24 @@ fn settle(cluster: &Cluster) {
     }
 }
 
-/// Waits until each broker has what its master has, as the controllers see it.
+/// Waits until the controllers report both brokers of every group as in sync.
 fn all_in_sync(cluster: &Cluster) -> Result<(), String> {
     let simulation = &cluster.simulation;
     let names: Vec<String> = cluster.brokers.iter().map(|broker| broker.name.clone()).collect();
     let mut last = String::new();
-    for _look in 0..IN_SYNC_LOOKS {
-        let asked = names.clone();
-        let asking = async move {
+    for _poll in 0..IN_SYNC_POLLS {
+        let requested = names.clone();
+        let request = async move {
             let admin = Admin::new(&new_client());
             for controller in CONTROLLERS.split(';') {
-                if let Ok(info) = admin.replicas(controller, &asked).await {
+                if let Ok(info) = admin.replicas(controller, &requested).await {
                     return Some(info.replicas_info_table);
                 }
             }
             None
         };
-        let groups = simulation.block_on(cluster.producers, asking, START_LIMIT);
-        let groups = groups.map_err(|stopped| format!("the controllers do not answer: {stopped}"))?;
+        let groups = simulation.block_on(cluster.producers, request, START_LIMIT);
+        let groups = groups.map_err(|stopped| format!("the controllers do not respond: {stopped}"))?;
         let is_whole = |name: &String| {
             let group = groups.as_ref().and_then(|groups| groups.get(name));
             group.is_some_and(|group| group.in_sync_replicas.len() == 2)
@@ -179,13 +179,13 @@ fn all_in_sync(cluster: &Cluster) -> Result<(), String> {
         }
         last = format!("{groups:?}");
         simulation.run_for(SETTLE_PAUSE);
-        restart_ended(cluster);
+        restart_exited(cluster);
     }
-    Err(format!("not all brokers come to be in sync: {last}"))
+    Err(format!("not all brokers joined the SyncStateSet: {last}"))
 }
 
-/// What a supervisor does: a broker whose log is to be cut ends for that.
-fn restart_ended(cluster: &Cluster) {
+/// Acts as a supervisor: a broker exits when it must truncate its log.
+fn restart_exited(cluster: &Cluster) {
     for server in cluster.servers() {
         if !cluster.simulation.is_running(server) {
             cluster.simulation.restart(server);
@@ -202,11 +202,11 @@ fn read_back(cluster: &Cluster, recorder: &Shared) -> Result<(), String> {
         .brokers
         .iter()
         .filter(|broker| broker.is_readable())
-        .map(|broker| (broker.name.clone(), broker.plan.damaged()))
+        .map(|broker| (broker.name.clone(), broker.plan.corrupt()))
         .collect();
     let queues = brokers.len() * queues_of("", TOPIC).count();
     let limit = DRAIN_LIMIT * u32::try_from(queues + 1).unwrap_or(u32::MAX);
-    let damaged: Vec<String> = brokers
+    let corrupt: Vec<String> = brokers
         .iter()
         .filter(|broker| broker.1)
         .map(|broker| broker.0.clone())
@@ -215,10 +215,10 @@ fn read_back(cluster: &Cluster, recorder: &Shared) -> Result<(), String> {
     let failures = cluster
         .simulation
         .block_on(cluster.consumers, reading, limit)
-        .map_err(|stopped| format!("the reading of everything does not end: {stopped}"))?;
+        .map_err(|stopped| format!("the final read did not complete: {stopped}"))?;
     let failures: Vec<String> = failures
         .into_iter()
-        .filter(|failure| !damaged.iter().any(|name| failure.contains(name.as_str())))
+        .filter(|failure| !corrupt.iter().any(|name| failure.contains(name.as_str())))
         .collect();
     if failures.is_empty() {
         Ok(())

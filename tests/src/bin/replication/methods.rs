@@ -1,4 +1,4 @@
-//! Ways to get bytes of a file in the page cache into a socket. The receiver throws them away, always in the same manner.
+//! Compares methods of sending a cached file to a socket. The receiver always discards the data in the same way.
 
 use crate::copies::{open, report, sendfile, transfer};
 use crate::cpu_seconds;
@@ -12,7 +12,7 @@ use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
 use std::time::Instant;
 
-/// As large as the parts that replication sends.
+/// The chunk size that replication uses.
 const PIECE: usize = 256 << 10;
 
 pub(crate) fn all(round: u32, segments: &[(PathBuf, u64)]) {
@@ -23,7 +23,7 @@ pub(crate) fn all(round: u32, segments: &[(PathBuf, u64)]) {
         transfer(send, discard);
         report(round, what, total, begin, before);
     };
-    measure("way: read and send", &|stream| {
+    measure("method: read and send", &|stream| {
         let mut buffer = vec![0; PIECE];
         pieces(&files, |file, offset, size| {
             file.read_exact_at(&mut buffer[..size], offset)
@@ -32,18 +32,18 @@ pub(crate) fn all(round: u32, segments: &[(PathBuf, u64)]) {
             stream.write_all(&buffer[..size]).expect("the receiver reads");
         });
     });
-    measure("way: send from memory", &|stream| {
+    measure("method: send from memory", &|stream| {
         let buffer = vec![1; PIECE];
         pieces(&files, |_file, _offset, size| {
             let mut stream = stream;
             stream.write_all(&buffer[..size]).expect("the receiver reads");
         });
     });
-    measure("way: sendfile", &|stream| {
+    measure("method: sendfile", &|stream| {
         files.iter().for_each(|(file, size)| sendfile(file, *size, stream));
     });
-    measure("way: splice", &|stream| {
-        let (out, into) = pipe().expect("a pipe can be made");
+    measure("method: splice", &|stream| {
+        let (out, into) = pipe().expect("a pipe can be created");
         rustix::pipe::fcntl_setpipe_size(&into, PIECE).expect("a pipe may have 256 KiB");
         pieces(&files, |file, offset, size| {
             let mut offset = offset;
@@ -59,7 +59,7 @@ pub(crate) fn all(round: u32, segments: &[(PathBuf, u64)]) {
             }
         });
     });
-    measure("way: read and SEND_ZC", &|stream| {
+    measure("method: read and SEND_ZC", &|stream| {
         let mut zero_copy = ZeroCopy::new(stream);
         pieces(&files, |file, offset, size| zero_copy.send(file, offset, size));
         zero_copy.finish();
@@ -68,7 +68,7 @@ pub(crate) fn all(round: u32, segments: &[(PathBuf, u64)]) {
 
 fn discard(mut stream: TcpStream) {
     let mut buffer = vec![0; 1 << 20];
-    while stream.read(&mut buffer).expect("the sender goes on") > 0 {}
+    while stream.read(&mut buffer).expect("the socket can be read") > 0 {}
 }
 
 fn pieces(files: &[(File, u64)], mut with: impl FnMut(&File, u64, usize)) {
@@ -82,12 +82,12 @@ fn pieces(files: &[(File, u64)], mut with: impl FnMut(&File, u64, usize)) {
     }
 }
 
-/// IORING_OP_SEND_ZC: one send under way, and four buffers, since the kernel gives each back later.
+/// IORING_OP_SEND_ZC with one send in flight. It needs four buffers, because the kernel releases each one later.
 struct ZeroCopy<'a> {
     stream: &'a TcpStream,
     ring: IoUring,
     buffers: [Vec<u8>; 4],
-    /// Notifications that are to come, by buffer.
+    /// By buffer: whether the kernel's release notification is outstanding.
     held: [bool; 4],
     next: usize,
 }
@@ -96,7 +96,7 @@ impl<'a> ZeroCopy<'a> {
     fn new(stream: &'a TcpStream) -> ZeroCopy<'a> {
         ZeroCopy {
             stream,
-            ring: IoUring::new(16).expect("io_uring is there"),
+            ring: IoUring::new(16).expect("io_uring is available"),
             buffers: std::array::from_fn(|_| vec![0; PIECE]),
             held: [false; 4],
             next: 0,
@@ -118,9 +118,9 @@ impl<'a> ZeroCopy<'a> {
             let entry = opcode::SendZc::new(types::Fd(self.stream.as_raw_fd()), rest.as_ptr(), length)
                 .build()
                 .user_data(number as u64);
-            // SAFETY: the buffer lives as long as the ring, and is not written to again before the notification that the kernel is done with
-            // it (`held`); `finish` waits for all of them.
-            #[expect(unsafe_code, reason = "an entry of the ring names memory")]
+            // SAFETY: the buffer lives as long as the ring, and is not modified until the kernel's notification
+            // releases it (`held`). `finish` waits for all notifications.
+            #[expect(unsafe_code, reason = "a submission entry holds a raw pointer")]
             unsafe {
                 self.ring
                     .submission()
@@ -135,7 +135,7 @@ impl<'a> ZeroCopy<'a> {
         }
     }
 
-    /// Waits for something to complete; with a buffer's number, until its send has, and returns the bytes sent.
+    /// Waits for a completion. Given a buffer number, waits for that buffer's send and returns the bytes sent.
     fn wait(&mut self, number: Option<usize>) -> usize {
         loop {
             self.ring.submit_and_wait(1).expect("the ring works");

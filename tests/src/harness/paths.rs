@@ -1,48 +1,48 @@
-//! Where things are: the checkout, the built programs, and the folder for clients of other languages.
+//! Paths of the workspace, the built programs and the build directory for clients in other languages.
 
 use std::env;
 use std::path::{Path, PathBuf};
 
-/// The checkout's top folder.
+/// The root directory of the workspace.
 pub fn workspace() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR"))
         .parent()
-        .expect("the tests lie in a folder of the checkout")
+        .expect("the tests are in a subdirectory of the workspace")
         .to_path_buf()
 }
 
-/// The folder of the profile that this test was built with, such as `target/release`.
+/// The directory of the profile that this test was built with, such as `target/release`.
 fn profile_dir() -> PathBuf {
     let test = env::current_exe().expect("a running test has a path");
     // target/PROFILE/deps/test-hash, or target/PROFILE/program
-    let folder = test.parent().expect("a program lies in a folder");
+    let folder = test.parent().expect("a program has a parent directory");
     if folder.ends_with("deps") {
         folder
             .parent()
-            .expect("cargo puts tests two folders deep")
+            .expect("cargo puts tests two directories deep")
             .to_path_buf()
     } else {
         folder.to_path_buf()
     }
 }
 
-/// Where clients of other languages are built: nothing of theirs ends up in the checkout.
+/// The build directory for clients in other languages, which keeps their files out of the source tree.
 pub fn clients_dir() -> PathBuf {
     let dir = profile_dir()
         .parent()
-        .expect("cargo's profile folder is inside the target folder")
+        .expect("cargo's profile directory is in the target directory")
         .join("clients");
     std::fs::create_dir_all(&dir).unwrap_or_else(|e| panic!("cannot create {}: {e}", dir.display()));
     dir
 }
 
-/// One of our programs. Panics when it is not built: a test that silently skips says nothing.
+/// The path of a RingMQ program. Panics if it is not built, so that the test is not silently skipped.
 pub fn binary(name: &str) -> PathBuf {
     let dir = env::var_os("RINGMQ_BIN_DIR").map_or_else(profile_dir, PathBuf::from);
     let path = dir.join(name);
     assert!(
         path.is_file(),
-        "{} is not there: build it with `cargo build --bins` (with --release, if the tests run so), or set RINGMQ_BIN_DIR",
+        "{} does not exist: build it with `cargo build --bins` (with --release, if the tests use it), or set RINGMQ_BIN_DIR",
         path.display()
     );
     path
