@@ -1,4 +1,4 @@
-//! An account as it is kept and told: a user and the rules of what it may do. [`crate::Rights`] make it fast to ask.
+//! The stored form of an account: a user and its ACL rules. [`crate::AclTable`] compiles accounts for fast checks.
 
 use crate::addresses::Addresses;
 use protocol::access::Action;
@@ -6,35 +6,35 @@ use protocol::body::access::{AclInfo, PolicyEntryInfo, PolicyInfo, UserInfo};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// Longest name and password, in bytes: more than anybody types, and nothing that fills a table.
+/// Maximum length of a username or password, in bytes.
 const TEXT_MAX: usize = 256;
-/// Rules of one account at most.
+/// Maximum number of rules per account.
 const ENTRIES_MAX: usize = 4096;
 
-/// Why something is no user or rule.
+/// The reason why a user or rule is invalid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct Invalid(pub(crate) String);
 
-/// A user and its rights. Its JSON is what lasts in the log.
+/// A user and its ACL rules. Persisted in the commitlog as JSON.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Account {
-    /// Clients call it the access key.
+    /// The access key, in client terms.
     pub username: String,
-    /// Clients call it the secret key. HMAC needs it as it is.
+    /// The secret key, in client terms. Stored in plain text because HMAC needs it.
     pub password: String,
     /// A second valid password, during a rotation.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub old_password: Option<String>,
-    /// No rule holds it up.
+    /// Super users bypass all rules.
     pub is_super: bool,
-    /// Its requests are served.
+    /// Requests of a disabled user are rejected.
     pub enabled: bool,
-    /// Its rules, at most one list of each type.
+    /// ACL rules, at most one list per policy type.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub policies: Vec<PolicyInfo>,
-    /// `whiteRemoteAddress` of ACL 1.0: from there it needs neither signature nor rights.
+    /// `whiteRemoteAddress` of ACL 1.0: requests from these addresses need no signature and no permission.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub trusted_addresses: String,
 }
@@ -51,7 +51,7 @@ impl fmt::Debug for Account {
 }
 
 impl Account {
-    /// An account that `initAuthenticationUser` and the like name: it may do everything.
+    /// Creates an enabled super user, as for `initAuthenticationUser`.
     #[must_use]
     pub fn of_operator(username: String, password: String) -> Account {
         Account {
@@ -65,10 +65,10 @@ impl Account {
         }
     }
 
-    /// A new account, as `createUser` asks for it.
+    /// Creates an account from a `createUser` request.
     ///
     /// # Errors
-    /// When name or password are missing or too long, or the type or status is none.
+    /// The name or password is missing or invalid, or the user type or status is unknown.
     pub fn create(username: &str, info: &UserInfo) -> Result<Account, Invalid> {
         let password = info.password.clone().unwrap_or_default();
         let mut account = Account::of_operator(username.to_owned(), password);
@@ -78,19 +78,19 @@ impl Account {
         Ok(account)
     }
 
-    /// Changes what `info` says, and nothing else.
+    /// Updates only the fields that are set in `info`.
     ///
     /// # Errors
-    /// When the type or status is none, or the password too long.
+    /// The user type or status is unknown, or the password is too long.
     pub fn update(&mut self, info: &UserInfo) -> Result<(), Invalid> {
-        let said = |text: &Option<String>| text.clone().filter(|text| !text.trim().is_empty());
-        if let Some(password) = said(&info.password) {
+        let non_blank = |text: &Option<String>| text.clone().filter(|text| !text.trim().is_empty());
+        if let Some(password) = non_blank(&info.password) {
             self.password = password;
         }
-        if let Some(kind) = said(&info.user_type) {
+        if let Some(kind) = non_blank(&info.user_type) {
             self.is_super = one_of("user type", &kind, &[("Super", true), ("Normal", false)])?;
         }
-        if let Some(status) = said(&info.user_status) {
+        if let Some(status) = non_blank(&info.user_status) {
             self.enabled = one_of("user status", &status, &[("enable", true), ("disable", false)])?;
         }
         self.check()
@@ -108,13 +108,14 @@ impl Account {
         let readable = |c: char| !c.is_control() && !c.is_whitespace() && c != '*' && c != ':';
         if !self.username.chars().all(readable) {
             return Err(Invalid(
-                "username has a blank, a colon, a star or a control character".to_owned(),
+                "username must not contain whitespace, ':', '*' or control characters".to_owned(),
             ));
         }
         Ok(())
     }
 
-    /// As `getUser` and `listUser` tell it. Only who may change every password anyhow is told this one: `copyUser` needs it.
+    /// The user as `getUser` and `listUser` return it. `copyUser` needs the password; include it only for callers that
+    /// may change every password anyway.
     #[must_use]
     pub fn info(&self, with_password: bool) -> UserInfo {
         UserInfo {
@@ -125,16 +126,16 @@ impl Account {
         }
     }
 
-    /// As `getAcl` and `listAcl` tell its rights; those that speak of `resource`, if one is given.
+    /// The ACL as `getAcl` and `listAcl` return it, filtered to rules whose resource contains `resource`.
     #[must_use]
     pub fn acl(&self, resource: &str) -> Option<AclInfo> {
-        let speaks = |entry: &&PolicyEntryInfo| entry.resource.as_deref().is_some_and(|name| name.contains(resource));
+        let applies = |entry: &&PolicyEntryInfo| entry.resource.as_deref().is_some_and(|name| name.contains(resource));
         let policies: Vec<PolicyInfo> = self
             .policies
             .iter()
             .map(|policy| PolicyInfo {
                 policy_type: policy.policy_type.clone(),
-                entries: policy.entries.iter().filter(speaks).cloned().collect(),
+                entries: policy.entries.iter().filter(applies).cloned().collect(),
             })
             .filter(|policy| !policy.entries.is_empty())
             .collect();
@@ -144,10 +145,10 @@ impl Account {
         })
     }
 
-    /// Takes rules over. They replace those of the same type for the same resources.
+    /// Adds rules, replacing existing rules with the same policy type and resource.
     ///
     /// # Errors
-    /// A rule that is none; nothing has changed then.
+    /// A rule is invalid, or there are none or too many. The account is then unchanged.
     pub fn set_rules(&mut self, policies: &[PolicyInfo]) -> Result<(), Invalid> {
         if policies.iter().all(|policy| policy.entries.is_empty()) {
             return Err(Invalid("the policies are empty".to_owned()));
@@ -175,17 +176,17 @@ impl Account {
         }
         if changed.iter().map(|policy| policy.entries.len()).sum::<usize>() > ENTRIES_MAX {
             return Err(Invalid(format!(
-                "a user has at most {ENTRIES_MAX} rules: use prefixes, such as Topic:orders*"
+                "a user can have at most {ENTRIES_MAX} rules; use prefixes, such as Topic:orders*"
             )));
         }
         self.policies = changed;
         Ok(())
     }
 
-    /// Takes the rules for a resource away, or all of them.
+    /// Removes the rules for `resource`, or all rules if no resource is given.
     ///
     /// # Errors
-    /// A policy type that is none.
+    /// The policy type or resource is invalid.
     pub fn remove_rules(&mut self, policy_type: Option<&str>, resource: Option<&str>) -> Result<(), Invalid> {
         let Some(resource) = resource.filter(|name| !name.is_empty()) else {
             self.policies.clear();
@@ -209,11 +210,11 @@ fn one_of<T: Copy>(what: &str, text: &str, known: &[(&str, T)]) -> Result<T, Inv
     let found = known.iter().find(|(name, _)| name.eq_ignore_ascii_case(text.trim()));
     found.map(|(_, value)| *value).ok_or_else(|| {
         let names: Vec<&str> = known.iter().map(|(name, _)| *name).collect();
-        Invalid(format!("{what} {text} is none of {}", names.join(", ")))
+        Invalid(format!("invalid {what} {text}; expected one of {}", names.join(", ")))
     })
 }
 
-/// Custom rules come first.
+/// Custom rules are evaluated before default rules.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum PolicyType {
     Custom,
@@ -240,26 +241,23 @@ impl PolicyType {
     }
 }
 
-/// What a rule or a request is about.
+/// The type of resource that a rule or request refers to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ResourceKind {
-    /// A topic.
     Topic,
-    /// A consumer group.
     Group,
-    /// The cluster.
     Cluster,
 }
 
-/// The resources that a rule is for.
+/// The resource pattern of a rule.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Resource {
-    /// `None` stands for each kind.
+    /// `None` matches every kind.
     kind: Option<ResourceKind>,
     names: Names,
 }
 
-/// In the order in which rules are asked, the most exact first.
+/// Name patterns in evaluation order, most specific first.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Names {
     One(String),
@@ -268,10 +266,10 @@ enum Names {
 }
 
 impl Resource {
-    /// Reads `Topic:name`, `Group:name*`, `Cluster:*` or `*`.
+    /// Parses `Topic:name`, `Group:name*`, `Cluster:*` or `*`.
     ///
     /// # Errors
-    /// When it is none of these.
+    /// The text has none of these forms.
     pub fn parse(text: &str) -> Result<Resource, Invalid> {
         let text = text.trim();
         if text == "*" {
@@ -280,7 +278,7 @@ impl Resource {
         }
         let invalid = || {
             Invalid(format!(
-                "resource {text:?} is none; write Topic:NAME, Group:NAME or Cluster:NAME, with a * at the end for all that begin so"
+                "invalid resource {text:?}; use Topic:NAME, Group:NAME or Cluster:NAME (a trailing * matches a prefix)"
             ))
         };
         let (kind, name) = text.split_once(':').ok_or_else(invalid)?;
@@ -303,7 +301,7 @@ impl Resource {
         })
     }
 
-    /// A name that this resource covers, if it covers topics, and whether it is the only one.
+    /// Returns a topic name that this pattern matches, if any, and whether the pattern is an exact name.
     pub(crate) fn topic_name(&self) -> Option<(&str, bool)> {
         let name = match &self.names {
             Names::One(name) => (name.as_str(), true),
@@ -313,7 +311,8 @@ impl Resource {
         self.kind.is_none_or(|kind| kind == ResourceKind::Topic).then_some(name)
     }
 
-    /// Whether a rule for this one speaks of that; `None` is all of a kind, as lists need it.
+    /// Whether this pattern matches a resource. A `name` of `None` means all resources of the kind, as in list
+    /// requests.
     pub(crate) fn covers(&self, kind: ResourceKind, name: Option<&str>) -> bool {
         self.kind.is_none_or(|own| own == kind)
             && match (&self.names, name) {
@@ -324,7 +323,8 @@ impl Resource {
             }
     }
 
-    /// Rules are asked in the order of this: a kind before all kinds, a name before a prefix, a long prefix before a short one.
+    /// Sort key for rule evaluation: one kind before all kinds, a name before a prefix, a long prefix before a short
+    /// one.
     pub(crate) fn rank(&self) -> (bool, u8, usize) {
         let (rank, length) = match &self.names {
             Names::One(_) => (0, 0),
@@ -348,7 +348,7 @@ impl fmt::Display for Resource {
     }
 }
 
-/// Actions of a rule, a bit each.
+/// The actions of a rule, as a bit set.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Actions(u8);
 
@@ -374,7 +374,8 @@ impl Actions {
                 Some(bit) => 1 << bit,
                 None if name.eq_ignore_ascii_case("All") => u8::MAX,
                 None => {
-                    let text = format!("action {name:?} is none of All, Pub, Sub, Create, Update, Delete, Get, List");
+                    let text =
+                        format!("invalid action {name:?}; use All, Pub, Sub, Create, Update, Delete, Get or List");
                     return Err(Invalid(text));
                 }
             };
@@ -385,7 +386,7 @@ impl Actions {
         Ok(actions)
     }
 
-    /// Whether one of these is among them.
+    /// Whether the set contains any action that satisfies `wanted`.
     pub(crate) fn has_any(self, wanted: Action) -> bool {
         let has = |action: &Action| {
             ACTIONS
@@ -397,7 +398,7 @@ impl Actions {
     }
 }
 
-/// A rule, read.
+/// A parsed rule.
 #[derive(Clone, Debug)]
 pub(crate) struct Rule {
     pub(crate) resource: Resource,
@@ -422,7 +423,7 @@ impl Rule {
     }
 }
 
-/// The same rule with its resource written in the one way, so that two of the same resource are found.
+/// Normalizes the resource and decision of a rule, so that rules for the same resource compare equal.
 fn canonical(entry: &PolicyEntryInfo) -> Result<PolicyEntryInfo, Invalid> {
     let rule = Rule::read(entry)?;
     Ok(PolicyEntryInfo {
@@ -455,8 +456,8 @@ mod tests {
             .set_rules(&[rule("topic:T", "Allow"), rule("Topic:U*", "Allow")])
             .unwrap();
         account.set_rules(&[rule("Topic:T", "deny")]).unwrap();
-        let told = account.acl("").unwrap();
-        let entries = &told.policies[0].entries;
+        let listed_acl = account.acl("").unwrap();
+        let entries = &listed_acl.policies[0].entries;
         assert_eq!(entries.len(), 2);
         assert_eq!(entries[1].resource.as_deref(), Some("Topic:T"));
         assert_eq!(entries[1].decision.as_deref(), Some("Deny"));
@@ -467,7 +468,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_rule_or_user_says_so_and_changes_nothing() {
+    fn invalid_rules_and_users_are_rejected_without_changes() {
         let mut account = Account::of_operator("u".to_owned(), "p".to_owned());
         let before = account.clone();
         for bad in ["", "Topic", "Topic:", "Queue:a", "Topic:a*b", "Topic:**"] {
@@ -484,7 +485,7 @@ mod tests {
     }
 
     #[test]
-    fn a_password_is_in_no_log() {
+    fn debug_output_omits_the_password() {
         let account = Account::of_operator("u".to_owned(), "hush".to_owned());
         assert!(!format!("{account:?} {:?}", account.info(true)).contains("hush"));
         assert_eq!(account.info(false).password, None);

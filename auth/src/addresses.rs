@@ -1,10 +1,10 @@
-//! Lists of addresses, as both kinds of RocketMQ's access control write them: `192.168.1.7`, `10.0.0.0/8`, `10.1.*.*`, `10.1.2.{3,4}`,
-//! `10.1.2-9.*`, IPv6 addresses and networks, several separated by commas, `*` for all.
+//! Address lists in the syntax of ACL 1.0 and 2.0: `192.168.1.7`, `10.0.0.0/8`, `10.1.*.*`, `10.1.2.{3,4}`,
+//! `10.1.2-9.*`, IPv6 addresses and networks, or `*` for all. Entries are separated by commas.
 
 use crate::account::Invalid;
 use std::net::{IpAddr, Ipv4Addr};
 
-/// Some addresses.
+/// A list of IP address patterns.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Addresses(Vec<Pattern>);
 
@@ -17,10 +17,10 @@ enum Pattern {
 }
 
 impl Addresses {
-    /// Reads a list; an empty text is an empty list.
+    /// Parses a list. An empty string is an empty list.
     ///
     /// # Errors
-    /// When a part of it is no address.
+    /// An entry is not a valid address pattern.
     pub fn parse(text: &str) -> Result<Addresses, Invalid> {
         let mut patterns = Vec::new();
         let (mut inside, mut from) = (false, 0);
@@ -33,7 +33,7 @@ impl Addresses {
                     if !part.is_empty() {
                         patterns.push(pattern(part).ok_or_else(|| {
                             let example = "192.168.1.7, 10.0.0.0/8, 10.1.*.* or 10.1.2.{3,4}";
-                            Invalid(format!("{part:?} is no address; write one like {example}"))
+                            Invalid(format!("invalid address {part:?}; use a form such as {example}"))
                         })?);
                     }
                     from = at + 1;
@@ -44,9 +44,9 @@ impl Addresses {
         Ok(Addresses(patterns))
     }
 
-    /// Whether an address is among them. One of IPv4 that came by an IPv6 socket is what it is.
+    /// Whether any pattern matches `address`. An IPv4-mapped IPv6 address is treated as IPv4.
     #[must_use]
-    pub fn contain(&self, address: IpAddr) -> bool {
+    pub fn contains(&self, address: IpAddr) -> bool {
         let address = address.to_canonical();
         self.0.iter().any(|pattern| match (pattern, address) {
             (Pattern::All, _) => true,
@@ -60,7 +60,7 @@ impl Addresses {
     }
 }
 
-/// The kind of an address and its first bits.
+/// Returns whether the address is IPv4, and its first `bits` bits.
 fn prefix(address: IpAddr, bits: u32) -> (bool, u128) {
     let (is_v4, number, width) = match address {
         IpAddr::V4(address) => (true, u128::from(address.to_bits()), Ipv4Addr::BITS),
@@ -86,7 +86,7 @@ fn pattern(text: &str) -> Option<Pattern> {
     Some(Pattern::Bytes(bytes.try_into().ok()?))
 }
 
-/// `7`, `*`, `2-9`, `{3,4}`.
+/// Parses the pattern for one octet: `7`, `*`, `2-9` or `{3,4}`.
 fn ranges(text: &str) -> Option<Vec<(u8, u8)>> {
     if text == "*" {
         return Some(vec![(0, u8::MAX)]);
@@ -108,7 +108,7 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn each_form_holds_what_it_says() {
+    fn each_pattern_form_matches_its_addresses() {
         let table = [
             ("192.168.1.7", "192.168.1.7", "192.168.1.8"),
             ("10.0.0.0/8", "10.200.1.1", "11.0.0.0"),
@@ -122,18 +122,18 @@ mod tests {
         ];
         for (list, inside, outside) in table {
             let list = Addresses::parse(list).unwrap();
-            assert!(list.contain(inside.parse().unwrap()), "{list:?} {inside}");
-            assert!(!list.contain(outside.parse().unwrap()), "{list:?} {outside}");
+            assert!(list.contains(inside.parse().unwrap()), "{list:?} {inside}");
+            assert!(!list.contains(outside.parse().unwrap()), "{list:?} {outside}");
         }
-        assert!(Addresses::parse("*").unwrap().contain("::1".parse().unwrap()));
-        assert!(!Addresses::parse("").unwrap().contain("::1".parse().unwrap()));
+        assert!(Addresses::parse("*").unwrap().contains("::1".parse().unwrap()));
+        assert!(!Addresses::parse("").unwrap().contains("::1".parse().unwrap()));
     }
 
     proptest! {
         #[test]
-        fn any_text_is_a_list_or_an_error(text in "[0-9a-f:.*{},/ -]{0,40}") {
+        fn parsing_arbitrary_text_never_panics(text in "[0-9a-f:.*{},/ -]{0,40}") {
             if let Ok(list) = Addresses::parse(&text) {
-                let _either = list.contain("10.1.2.3".parse().unwrap());
+                let _either = list.contains("10.1.2.3".parse().unwrap());
             }
         }
     }

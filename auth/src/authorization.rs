@@ -1,10 +1,10 @@
-//! Authorization: whether a principal may act on a resource. Every decision uses the current accounts, so a deleted user loses its
-//! held requests and registrations too.
+//! Authorization: whether a principal may act on a resource. Every decision uses the current accounts, so a deleted
+//! user loses its held requests and registrations too.
 
 use crate::account::ResourceKind;
+use crate::acl_table::{CompiledAccount, Rights};
 use crate::guard::{Guard, Refusal};
 use crate::principal::{Identity, Principal};
-use crate::rights::{Known, Rights};
 use protocol::access::{Access, Action};
 use protocol::lite_topic;
 use protocol::model::names;
@@ -15,9 +15,7 @@ use std::ops::Deref;
 /// An action on a topic or group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Need<'a> {
-    /// On a topic.
     Topic(Action, &'a str),
-    /// On a group.
     Group(Action, &'a str),
 }
 
@@ -28,7 +26,7 @@ pub trait Resources {
         None
     }
 
-    /// What `action` on the contents of a body needs. `None` if the request has no such body.
+    /// The permissions needed to apply `action` to the resources in the body. `None` if the request has no such body.
     fn in_body(&self, _action: Action) -> Option<Vec<Need<'_>>> {
         None
     }
@@ -46,7 +44,6 @@ impl Resources for () {}
 pub struct Permit<T>(T);
 
 impl<T: Deref<Target = str>> Permit<T> {
-    /// The topic.
     pub fn topic(&self) -> &str {
         &self.0
     }
@@ -56,7 +53,8 @@ impl<T: Deref<Target = str>> Permit<T> {
         Permit(self.topic().into())
     }
 
-    /// The same permit with a name that is already allocated; `None` if that is neither the topic nor one of its lite topics.
+    /// The same permit with a name that is already allocated; `None` if that is neither the topic nor one of its lite
+    /// topics.
     pub fn with_name<U: Deref<Target = str>>(&self, name: U) -> Option<Permit<U>> {
         (*name == *self.0 || parent_of(&name) == self.topic()).then_some(Permit(name))
     }
@@ -77,7 +75,7 @@ impl Guard {
     /// The principal lacks it, or the request does not name the resource.
     pub fn authorize(
         &self,
-        rights: &Rights,
+        acl_table: &Rights,
         principal: &Principal,
         access: Access,
         resources: &dyn Resources,
@@ -85,12 +83,12 @@ impl Guard {
         if access == Access::Open {
             return Ok(());
         }
-        let Some(rules) = self.rules_of(rights, principal)? else {
+        let Some(rules) = self.rules_of(acl_table, principal)? else {
             return Ok(());
         };
         let field = |name: &str| {
             let value = resources.field(name).filter(|value| !value.trim().is_empty());
-            value.ok_or_else(|| Refusal::Unclear(format!("it has no {name}")))
+            value.ok_or_else(|| Refusal::Unclear(format!("the field {name} is missing")))
         };
         match access {
             Access::Open => Ok(()),
@@ -117,8 +115,8 @@ impl Guard {
     ///
     /// # Errors
     /// The principal lacks one.
-    pub fn require(&self, rights: &Rights, principal: &Principal, needs: &[Need<'_>]) -> Result<(), Refusal> {
-        self.rules_of(rights, principal)?
+    pub fn require(&self, acl_table: &Rights, principal: &Principal, needs: &[Need<'_>]) -> Result<(), Refusal> {
+        self.rules_of(acl_table, principal)?
             .map_or(Ok(()), |rules| rules.all(needs))
     }
 
@@ -128,14 +126,14 @@ impl Guard {
     /// The principal lacks the permission.
     pub fn permit<T: Deref<Target = str>>(
         &self,
-        rights: &Rights,
+        acl_table: &Rights,
         principal: &Principal,
         action: Action,
         topic: T,
     ) -> Result<Permit<T>, Refusal> {
-        if let Some(rules) = self.rules_of(rights, principal)? {
+        if let Some(rules) = self.rules_of(acl_table, principal)? {
             rules.topic(action, &topic)?;
-            // Nobody can send to these, and the broker says so itself.
+            // These topics accept no sends at all; the broker rejects them with a more specific error.
             let is_futile = action == Action::Pub && names::NOT_SENDABLE_TOPICS.contains(&&*topic);
             if holds_other_topics(&topic) && !is_futile && !rules.user.has_rule_for(&topic) {
                 return Err(rules.refusal(action, ResourceKind::Topic, &format!("{} (by its full name)", &*topic)));
@@ -150,7 +148,7 @@ impl Guard {
     /// The topic is not a reply topic.
     pub fn permit_reply<'t>(
         &self,
-        rights: &Rights,
+        acl_table: &Rights,
         principal: &Principal,
         topic: &'t str,
     ) -> Result<Permit<&'t str>, Refusal> {
@@ -158,7 +156,7 @@ impl Guard {
             .strip_prefix(self.cluster.as_str())
             .and_then(|rest| rest.strip_prefix('_'))
             == Some(names::REPLY_TOPIC_POSTFIX);
-        match self.rules_of(rights, principal)? {
+        match self.rules_of(acl_table, principal)? {
             Some(_rules) if !is_reply_topic => Err(Refusal::Unclear(format!(
                 "a reply must be sent to {}_{}",
                 self.cluster,
@@ -168,24 +166,25 @@ impl Guard {
         }
     }
 
-    /// Checks that a reply may be pushed to a client of `recipient`: the sender must be able to consume a request of the recipient's.
+    /// Checks that a reply may be pushed to a client of `recipient`: the sender must be able to consume a request of
+    /// the recipient's.
     ///
     /// # Errors
     /// They have no topic in common.
     pub fn check_reply(
         &self,
-        rights: &Rights,
+        acl_table: &Rights,
         (sender, recipient): (&Principal, &Principal),
         reply_topic: &str,
     ) -> Result<(), Refusal> {
-        let Some(sending) = self.rules_of(rights, sender)? else {
+        let Some(sending) = self.rules_of(acl_table, sender)? else {
             return Ok(());
         };
         if sender.user() == recipient.user() {
             return Ok(());
         }
         // A recipient without rules shares a topic with everyone, so that would prove nothing.
-        let Some(receiving) = self.rules_of(rights, recipient)? else {
+        let Some(receiving) = self.rules_of(acl_table, recipient)? else {
             return sending.topic(Action::Pub, reply_topic);
         };
         let mut candidates = sending.user.topic_names().chain(receiving.user.topic_names());
@@ -197,21 +196,21 @@ impl Guard {
 
     /// Whether the principal may manage super users and read passwords.
     #[must_use]
-    pub fn is_operator(&self, rights: &Rights, principal: &Principal) -> bool {
+    pub fn is_operator(&self, acl_table: &Rights, principal: &Principal) -> bool {
         match &principal.identity {
             Identity::Anonymous => false,
             Identity::Trusted | Identity::Server => true,
-            Identity::User(name, key) => rights.holder_of(name, *key).is_some_and(|known| known.is_super),
+            Identity::User(name, key) => acl_table.holder_of(name, *key).is_some_and(|known| known.is_super),
         }
     }
 
     /// `None` if the principal may do everything.
-    fn rules_of<'r>(&self, rights: &'r Rights, principal: &Principal) -> Result<Option<Rules<'r>>, Refusal> {
+    fn rules_of<'r>(&self, acl_table: &'r Rights, principal: &Principal) -> Result<Option<Rules<'r>>, Refusal> {
         let needs_permission = self.authorization && !principal.waived;
         let user = match &principal.identity {
             Identity::Anonymous if needs_permission => return Err(Refusal::Unsigned),
             Identity::Anonymous | Identity::Trusted | Identity::Server => return Ok(None),
-            Identity::User(name, key) => rights
+            Identity::User(name, key) => acl_table
                 .holder_of(name, *key)
                 .ok_or_else(|| Refusal::wrong_signature(name))?,
         };
@@ -223,7 +222,7 @@ impl Guard {
 
 /// The rules of a user at an address.
 struct Rules<'r> {
-    user: &'r Known,
+    user: &'r CompiledAccount,
     address: IpAddr,
 }
 
@@ -278,7 +277,8 @@ fn parent_of(topic: &str) -> &str {
     lite_topic::of_light_queue(topic).map_or(topic, |(parent, _lite_topic)| parent)
 }
 
-/// System topics in which the messages of all topics wait. A wildcard must not open them, or it would defeat every Deny rule.
+/// System topics that hold pending messages of all topics. A wildcard must not match them, or it would defeat every
+/// Deny rule.
 fn holds_other_topics(topic: &str) -> bool {
     names::NOT_SENDABLE_TOPICS.contains(&topic)
         || topic.starts_with(names::SYSTEM_TOPIC_PREFIX) && !topic.starts_with("rmq_sys_TRACE_DATA_")

@@ -1,30 +1,29 @@
-//! Calls of gRPC clients, which are signed otherwise than frames: the header `authorization` names the user and has the HMAC-SHA1 of the header
-//! `x-mq-date-time`, in hexadecimal digits. Nothing else of the call is signed, so whoever can read a connection can speak in its user's name: that is
-//! what TLS is for.
+//! Authentication of gRPC calls, which are signed differently from remoting frames. The `authorization` header contains
+//! the username and the hexadecimal HMAC-SHA1 of the `x-mq-date-time` header. Nothing else is signed, so an
+//! eavesdropper can impersonate the user unless the connection uses TLS.
 //!
 //! ```text
 //! MQv2-HMAC-SHA1 Credential=NAME/..., SignedHeaders=x-mq-date-time, Signature=0123...
 //! ```
 
+use crate::acl_table::Rights;
 use crate::authorization::Need;
 use crate::guard::{Guard, Refusal};
 use crate::principal::{Identity, Peer, Principal};
-use crate::rights::Rights;
 use std::net::IpAddr;
 
-/// Who sent a call, as its headers say.
+/// The authentication headers and source address of a call.
 #[derive(Clone, Copy, Debug)]
 pub struct Caller<'a> {
-    /// The header `authorization`.
+    /// The `authorization` header.
     pub authorization: Option<&'a str>,
-    /// The header `x-mq-date-time`.
+    /// The `x-mq-date-time` header.
     pub date_time: Option<&'a str>,
-    /// Where it comes from.
     pub peer: IpAddr,
 }
 
 impl<'a> Caller<'a> {
-    /// The name that the call is signed with.
+    /// The username in the `authorization` header.
     #[must_use]
     pub fn username(&self) -> Option<&'a str> {
         let credential = self.part("Credential")?;
@@ -40,36 +39,36 @@ impl<'a> Caller<'a> {
 }
 
 impl Guard {
-    /// Decides about a call that needs all of `needs`.
+    /// Authenticates a call and checks every permission in `needs`.
     ///
     /// # Errors
-    /// When it is not to be served.
-    pub fn admit_call(&self, rights: &Rights, caller: Caller<'_>, needs: &[Need<'_>]) -> Result<Principal, Refusal> {
+    /// The call is denied.
+    pub fn admit_call(&self, acl_table: &Rights, caller: Caller<'_>, needs: &[Need<'_>]) -> Result<Principal, Refusal> {
         let peer = Peer::from(caller.peer);
-        let identity = if !self.authentication || peer.is_in(&rights.trusted) {
+        let identity = if !self.authentication || peer.is_in(&acl_table.trusted) {
             Identity::Trusted
         } else {
-            identify(rights, caller)?
+            identify(acl_table, caller)?
         };
         let principal = Principal {
             identity,
             peer,
             waived: false,
         };
-        self.require(rights, &principal, needs)?;
+        self.require(acl_table, &principal, needs)?;
         Ok(principal)
     }
 }
 
-fn identify(rights: &Rights, caller: Caller<'_>) -> Result<Identity, Refusal> {
+fn identify(acl_table: &Rights, caller: Caller<'_>) -> Result<Identity, Refusal> {
     let name = caller.username().ok_or(Refusal::Unsigned)?;
-    if let Some(listed) = rights.listed(name, caller.peer.into()) {
+    if let Some(listed) = acl_table.listed(name, caller.peer.into()) {
         return Ok(listed);
     }
     let (Some(signature), Some(date_time)) = (caller.part("Signature"), caller.date_time) else {
         return Err(Refusal::Unsigned);
     };
-    rights.identify(name, |key| key.is_hexadecimal(signature, date_time.as_bytes()))
+    acl_table.identify(name, |key| key.verifies_hex(signature, date_time.as_bytes()))
 }
 
 #[cfg(test)]
@@ -80,10 +79,10 @@ mod tests {
     use protocol::body::access::{PolicyEntryInfo, PolicyInfo, UserInfo};
 
     const TIME: &str = "20261221T035300Z";
-    /// What the client for Java makes of that time and the password "secret1".
+    /// The `authorization` header of the Java client, without the signature.
     const SIGNED: &str = "MQv2-HMAC-SHA1 Credential=user//, SignedHeaders=x-mq-date-time, Signature=";
 
-    fn rights() -> Rights {
+    fn acl_table() -> Rights {
         let info = UserInfo {
             password: Some("secret1".to_owned()),
             ..UserInfo::default()
@@ -100,10 +99,10 @@ mod tests {
             entries: vec![entry],
         };
         account.set_rules(&[policy]).unwrap();
-        let mut rights = Rights::default();
-        rights.set(&account).unwrap();
-        rights.set(&Credentials::new("root", "secret0").operator()).unwrap();
-        rights
+        let mut acl_table = Rights::default();
+        acl_table.set(&account).unwrap();
+        acl_table.set(&Credentials::new("root", "secret0").operator()).unwrap();
+        acl_table
     }
 
     fn decide(authorization: Option<&str>, needs: &[Need<'_>]) -> Result<Option<String>, Refusal> {
@@ -117,13 +116,13 @@ mod tests {
             date_time: Some(TIME),
             peer: "10.0.0.1".parse().unwrap(),
         };
-        let rights = rights();
-        let admitted = guard.admit_call(&rights, caller, needs)?;
+        let acl_table = acl_table();
+        let admitted = guard.admit_call(&acl_table, caller, needs)?;
         Ok(admitted.user().map(str::to_owned))
     }
 
     #[test]
-    fn who_signed_the_time_gets_what_it_may() {
+    fn a_signed_call_gets_its_users_permissions() {
         let signature = "69825002A3A84D2D0CBDAD276A176496521D7AAC";
         let signed = format!("{SIGNED}{signature}");
         let mine = [Need::Topic(Action::Pub, "mine")];
@@ -137,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn everybody_else_is_refused() {
+    fn unsigned_and_wrongly_signed_calls_are_denied() {
         assert_eq!(decide(None, &[]), Err(Refusal::Unsigned));
         for text in ["", "x", "MQv2-HMAC-SHA1 Credential=", "MQv2-HMAC-SHA1 Credential=user"] {
             assert_eq!(decide(Some(text), &[]), Err(Refusal::Unsigned), "{text:?}");

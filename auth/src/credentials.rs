@@ -1,4 +1,4 @@
-//! The name and password with which tools and servers sign what they send.
+//! The credentials with which clients, tools and servers sign their requests.
 
 use crate::account::Account;
 use crate::principal::{FROM_SERVER, RELAY_PROOF, RELAYED_ADDRESS};
@@ -19,7 +19,7 @@ pub struct Credentials {
     extra_fields: Vec<(&'static str, String)>,
 }
 
-/// Never the secret.
+/// Omits the secret.
 impl fmt::Debug for Credentials {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Credentials")
@@ -28,9 +28,10 @@ impl fmt::Debug for Credentials {
     }
 }
 
-/// `innerClientAuthenticationCredentials` and `conf/tools.yml` call them keys, `initAuthenticationUser` a user.
+/// Credentials as written in configuration. `innerClientAuthenticationCredentials` and `conf/tools.yml` use access and
+/// secret keys; `initAuthenticationUser` uses a username and password.
 #[derive(Deserialize)]
-struct Written {
+struct ConfiguredCredentials {
     #[serde(rename = "accessKey", alias = "username")]
     access_key: String,
     #[serde(rename = "secretKey", alias = "password")]
@@ -46,7 +47,7 @@ pub fn relay_announcement(client: IpAddr, relay: Option<&Credentials>) -> Vec<(&
 }
 
 fn relay_fields(client: IpAddr, access_key: &str, relay: Option<&Credentials>) -> Vec<(&'static str, String)> {
-    let words = relay_words(client, access_key);
+    let words = relay_payload(client, access_key);
     let proof = relay.map(|relay| {
         (
             RELAY_PROOF,
@@ -59,13 +60,13 @@ fn relay_fields(client: IpAddr, access_key: &str, relay: Option<&Credentials>) -
         .collect()
 }
 
-/// What a relay signs to vouch for a client's address.
-pub(crate) fn relay_words(client: IpAddr, access_key: &str) -> String {
+/// The text that a relay signs to vouch for a client's address.
+pub(crate) fn relay_payload(client: IpAddr, access_key: &str) -> String {
     format!("relay {client} {access_key}")
 }
 
 impl Credentials {
-    /// Credentials of these two.
+    /// Creates credentials from an access key (username) and a secret key (password).
     #[must_use]
     pub fn new(access_key: &str, secret_key: &str) -> Credentials {
         Credentials {
@@ -86,7 +87,7 @@ impl Credentials {
         }
     }
 
-    /// The same credentials, for requests that `relay` makes for their owner, who is at `client`.
+    /// The same credentials, for requests that `relay` forwards for their owner at address `client`.
     #[must_use]
     pub fn relayed_from(&self, client: IpAddr, relay: Option<&Credentials>) -> Credentials {
         Credentials {
@@ -105,29 +106,29 @@ impl Credentials {
         std::iter::once(&self.key).chain(self.accepted.as_ref().map(|(_secret, key)| key))
     }
 
-    /// Reads `{"accessKey":"…","secretKey":"…"}` or `{"username":"…","password":"…"}`; the error does not repeat the text.
+    /// Parses `{"accessKey":"…","secretKey":"…"}` or `{"username":"…","password":"…"}`.
     ///
     /// # Errors
-    /// What is wrong with it.
+    /// The text has neither form, or a value is empty. The error never quotes the text.
     pub fn from_json(text: &str) -> Result<Credentials, String> {
-        let written: Written = serde_json::from_str(text).map_err(|_error| {
-            r#"it is no {"username":"NAME","password":"PASSWORD"} nor {"accessKey":"NAME","secretKey":"PASSWORD"}"#
+        let written: ConfiguredCredentials = serde_json::from_str(text).map_err(|_error| {
+            r#"expected {"username":"NAME","password":"PASSWORD"} or {"accessKey":"NAME","secretKey":"PASSWORD"}"#
                 .to_owned()
         })?;
         Credentials::checked(&written)
     }
 
-    /// Reads the `accessKey` and `secretKey` of a `conf/tools.yml`.
+    /// Parses the `accessKey` and `secretKey` of a `conf/tools.yml`.
     ///
     /// # Errors
-    /// What is wrong with it.
+    /// A key is missing or empty. The error never quotes the text.
     pub fn from_yaml(text: &str) -> Result<Credentials, String> {
-        let written: Written = serde_saphyr::from_str(text)
-            .map_err(|_error| "it has no two lines `accessKey: NAME` and `secretKey: PASSWORD`".to_owned())?;
+        let written: ConfiguredCredentials = serde_saphyr::from_str(text)
+            .map_err(|_error| "expected the lines `accessKey: NAME` and `secretKey: PASSWORD`".to_owned())?;
         Credentials::checked(&written)
     }
 
-    fn checked(written: &Written) -> Result<Credentials, String> {
+    fn checked(written: &ConfiguredCredentials) -> Result<Credentials, String> {
         if written.access_key.trim().is_empty() || written.secret_key.trim().is_empty() {
             return Err("name or password is empty".to_owned());
         }
@@ -138,19 +139,19 @@ impl Credentials {
         })
     }
 
-    /// As `initAuthenticationUser` has them: only for a configuration.
+    /// Formats the credentials as a value for `initAuthenticationUser`. The result contains the secret.
     #[must_use]
     pub fn setting(&self) -> String {
         serde_json::json!({ "username": self.access_key, "password": self.secret_key }).to_string()
     }
 
-    /// Whose they are.
+    /// The access key (username).
     #[must_use]
     pub fn access_key(&self) -> &str {
         &self.access_key
     }
 
-    /// The account that they belong to, where they come from a server's own configuration.
+    /// The super user account for credentials that come from a server's own configuration.
     #[must_use]
     pub fn operator(&self) -> Account {
         Account {
@@ -159,14 +160,14 @@ impl Credentials {
         }
     }
 
-    /// The two fields that a request needs beside those that it has.
+    /// Signs a request. Returns the `AccessKey` and `Signature` fields to add to it.
     #[must_use]
     pub fn fields(&self, ext: ExtFields<'_>, body: &[u8]) -> [(&'static str, String); 2] {
         let signature = self.key.sign(ext, &self.access_key, body);
         [(ACCESS_KEY, self.access_key.clone()), (SIGNATURE, signature)]
     }
 
-    /// Proves that who sends `words` knows the secret.
+    /// Signs `words`, to prove that the sender knows the secret.
     #[must_use]
     pub fn proof(&self, words: &[u8]) -> String {
         self.key.sign(ExtFields::Empty, &self.access_key, words)
@@ -178,7 +179,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn they_are_read_from_each_place_that_people_have_them_in() {
+    fn credentials_parse_from_json_and_yaml() {
         let texts = [
             Credentials::from_json(r#"{"accessKey":"me","secretKey":"12345678"}"#),
             Credentials::from_json(r#"{"username":"me","password":"12345678"}"#),
@@ -200,16 +201,16 @@ mod tests {
     }
 
     #[test]
-    fn a_proof_holds_for_its_words_and_secret_alone() {
+    fn a_proof_is_valid_only_for_its_payload_and_secret() {
         let own = Credentials::new("a", "secret");
-        let mut rights = crate::Rights::default();
-        rights.set(&own.operator()).unwrap();
+        let mut acl_table = crate::Rights::default();
+        acl_table.set(&own.operator()).unwrap();
         let proof = own.proof(b"words");
-        assert!(crate::Guard::default().is_member(&rights, "a", &proof, b"words"));
-        assert!(!crate::Guard::default().is_member(&rights, "a", &proof, b"other"));
-        assert!(!crate::Guard::default().is_member(&rights, "b", &proof, b"words"));
+        assert!(crate::Guard::default().is_member(&acl_table, "a", &proof, b"words"));
+        assert!(!crate::Guard::default().is_member(&acl_table, "a", &proof, b"other"));
+        assert!(!crate::Guard::default().is_member(&acl_table, "b", &proof, b"words"));
         assert!(!crate::Guard::default().is_member(
-            &rights,
+            &acl_table,
             "a",
             &Credentials::new("a", "Secret").proof(b"words"),
             b"words"

@@ -1,9 +1,9 @@
 //! The access configuration of a server, and the decision whether a request is served.
 
+use crate::acl_table::Rights;
 use crate::authorization::Resources;
 use crate::credentials::Credentials;
 use crate::principal::{Peer, Principal};
-use crate::rights::Rights;
 use protocol::access::Access;
 use protocol::frame::Frame;
 use protocol::response_code::ResponseCode;
@@ -24,32 +24,35 @@ pub struct Guard {
     pub cluster: String,
     /// The rules are those of ACL 1.0.
     pub is_plain: bool,
-    /// The secret that the cluster's servers share. It comes from the configuration, so no change of a user can separate them.
+    /// The secret that the cluster's servers share. It comes from the configuration, so no change of a user can
+    /// separate them.
     pub server: Option<Credentials>,
-    /// That secret is not a user's initial password, so it is also valid for tools, whatever `updateUser` has done to its account.
+    /// That secret is not a user's initial password, so it is also valid for tools, whatever `updateUser` has done to
+    /// its account.
     pub server_is_dedicated: bool,
 }
 
-/// A request before it is served.
+/// A request to authenticate and authorize.
 #[derive(Clone, Copy, Debug)]
+#[deprecated = "RENAME AccessRequest"]
 pub struct Question<'a> {
-    /// The request.
     pub frame: &'a Frame,
     /// The permission that its row of the request table demands.
     pub access: Access,
-    /// Where it comes from.
+    /// The source address.
     pub peer: IpAddr,
 }
 
-/// Why a request is not served.
+/// The reason why a request is denied.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
-    /// It has no signature.
+    /// The request has no signature.
     #[error(
-        "authentication is enabled and the request is not signed; give the client an access key and a secret key (Java: AclClientRPCHook; mqadmin: conf/tools.yml)"
+        "authentication is enabled and the request is not signed; give the client an access key and a secret key \
+         (Java: AclClientRPCHook; mqadmin: conf/tools.yml)"
     )]
     Unsigned,
-    /// The user does not exist, or has another password. The client is not told which.
+    /// The user does not exist, or has another password. The response does not reveal which.
     #[error("check signature failed: there is no enabled user {user}, or its secret key is different")]
     Signature {
         /// The name in the request.
@@ -57,10 +60,11 @@ pub enum Refusal {
     },
     /// The user lacks a permission.
     #[error(
-        "User:{user} has no permission to access {resource} from {peer}: it needs {action}; an operator can give it with mqadmin createAcl, or in plain_acl.yml under ACL 1.0"
+        "User:{user} has no permission to access {resource} from {peer}: it needs {action}; an administrator can grant \
+         it with mqadmin createAcl, or in plain_acl.yml under ACL 1.0"
     )]
+    #[deprecated = "RENAME NoPermission"]
     Right {
-        /// The user.
         user: String,
         /// The resource, as rules write it.
         resource: String,
@@ -71,6 +75,7 @@ pub enum Refusal {
     },
     /// The affected resource is unknown.
     #[error("the request cannot be authorized: {0}")]
+    #[deprecated = "RENAME Malformed"]
     Unclear(String),
 }
 
@@ -95,10 +100,10 @@ impl Guard {
     ///
     /// # Errors
     /// When the request must not be served.
-    pub fn admit(&self, rights: &Rights, question: Question<'_>) -> Result<Principal, Refusal> {
-        let Question { frame, access, peer } = question;
-        let principal = self.authenticate(rights, frame, Peer::from(peer), access)?;
-        self.authorize(rights, &principal, access, frame)?;
+    pub fn admit(&self, acl_table: &Rights, request: Question<'_>) -> Result<Principal, Refusal> {
+        let Question { frame, access, peer } = request;
+        let principal = self.authenticate(acl_table, frame, Peer::from(peer), access)?;
+        self.authorize(acl_table, &principal, access, frame)?;
         Ok(principal)
     }
 }
@@ -110,7 +115,7 @@ impl Resources for Frame {
 }
 
 impl Refusal {
-    /// The name is the client's, so it is shortened and cleaned.
+    /// The name is untrusted input, so it is truncated and stripped of control characters.
     pub(crate) fn wrong_signature(name: &str) -> Refusal {
         Refusal::Signature {
             user: name.chars().filter(|c| !c.is_control()).take(64).collect(),
@@ -121,7 +126,7 @@ impl Refusal {
 /// Checks a setting such as `authorizationProvider`. Only the behaviour of RocketMQ's own classes is built in.
 ///
 /// # Errors
-/// The class is someone else's, so its rules would not be enforced.
+/// The class is not one of RocketMQ's, so its rules would not be enforced.
 pub fn check_provider(class: &str) -> Result<(), &'static str> {
     let class = class.trim();
     let mut built_in = ["org.apache.rocketmq.auth.", "org.apache.rocketmq.proxy.auth."].into_iter();

@@ -1,10 +1,12 @@
 //! Users, permissions and request signatures, compatible with RocketMQ's clients, tools and files.
 //!
-//! Everything here is a pure decision. [`Rights`] holds all accounts, and [`Guard`] the configuration. The guard authenticates a request
-//! as a [`Principal`], authorizes its decoded resources, and issues a [`Permit`] for access to messages. [`plain`] reads the files of
-//! ACL 1.0 into the same kind of account. [`Credentials`] sign the requests of tools and servers.
+//! This crate performs no I/O. [`AclTable`] holds all accounts, and [`Guard`] the configuration. The guard
+//! authenticates a request as a [`Principal`], authorizes its decoded resources, and issues a [`Permit`] for access to
+//! messages. [`plain`] reads the files of ACL 1.0 into the same kind of account. [`Credentials`] sign the requests of
+//! tools and servers.
 
 mod account;
+mod acl_table;
 mod addresses;
 mod authorization;
 mod call;
@@ -12,14 +14,13 @@ mod credentials;
 mod guard;
 pub mod plain;
 mod principal;
-mod rights;
 mod signature;
 
 pub use account::{Account, Invalid, Resource, ResourceKind};
+pub use acl_table::{CompiledAccount, Rights};
 pub use addresses::Addresses;
 pub use authorization::{Need, Permit, Resources};
 pub use call::Caller;
 pub use credentials::{Credentials, relay_announcement};
 pub use guard::{Guard, PROVIDER_KEYS, Question, Refusal, check_provider};
 pub use principal::{IDENTITY_FIELDS, Peer, Principal};
-pub use rights::{Known, Rights};

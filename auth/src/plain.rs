@@ -1,15 +1,15 @@
-//! The files of ACL 1.0, `conf/plain_acl.yml` and `conf/acl/*.yml`, read into accounts of today.
+//! Converts the ACL 1.0 files, `conf/plain_acl.yml` and `conf/acl/*.yml`, into ACL 2.0 accounts.
 //!
-//! There, an account has PUB, SUB, both or DENY for each topic and group, and a default for those that are not listed; only an admin
-//! changes topics, groups and brokers; every account may look at those.
+//! In ACL 1.0, an account has PUB, SUB, both or DENY for each listed topic and group, and a default for the rest. Only
+//! an admin can change topics, groups and brokers; every account can read their metadata.
 
 use crate::account::{Account, Invalid};
+use crate::acl_table::Rights;
 use crate::addresses::Addresses;
-use crate::rights::Rights;
 use protocol::body::access::{PolicyEntryInfo, PolicyInfo};
 use serde::Deserialize;
 
-/// Clients write their traces there, whatever else they may do.
+/// Every account may send message traces to this topic.
 const TRACE_TOPIC: &str = "RMQ_SYS_TRACE_TOPIC";
 
 #[derive(Debug, Default, Deserialize)]
@@ -40,28 +40,28 @@ impl std::fmt::Debug for PlainAccount {
     }
 }
 
-/// What the files say.
+/// The merged contents of the ACL 1.0 files.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PlainAcl {
-    /// The accounts, each name once.
+    /// Usernames are unique.
     pub accounts: Vec<Account>,
     /// Addresses that need no account.
     pub trusted: String,
 }
 
 impl PlainAcl {
-    /// Reads one more file. An account that an earlier file has stays as it is there.
+    /// Merges another file. If an account already exists, the earlier definition wins.
     ///
     /// # Errors
-    /// What is wrong with it, without any secret; nothing of the file counts then.
+    /// The file is invalid, and none of it is applied. The error contains no secret.
     pub fn read(&mut self, text: &str) -> Result<(), Invalid> {
-        // The position is said, not the text around it.
+        // Report only the position: the surrounding text may contain a secret.
         let file: Option<File> = serde_saphyr::from_str(text).map_err(|error| {
             let at = error
                 .location()
                 .map(|at| format!(" in line {}", at.line()))
                 .unwrap_or_default();
-            Invalid(format!("it is no file of accounts: something is wrong{at}"))
+            Invalid(format!("invalid ACL file: parse error{at}"))
         })?;
         let file = file.unwrap_or_default();
         let mut accounts = Vec::new();
@@ -97,20 +97,21 @@ impl PlainAcl {
         Some(crate::Credentials::new(&account.username, &account.password))
     }
 
-    /// The rights that follow.
+    /// Compiles the accounts for permission checks.
     ///
     /// # Errors
-    /// None, for what [`PlainAcl::read`] took.
+    /// Never fails for accounts that [`PlainAcl::read`] accepted.
+    #[deprecated = "RENAME compile"]
     pub fn rights(&self) -> Result<Rights, Invalid> {
-        let mut rights = Rights::trusting(Addresses::parse(&self.trusted)?);
+        let mut acl_table = Rights::trusting(Addresses::parse(&self.trusted)?);
         for account in &self.accounts {
-            rights.set(account)?;
+            acl_table.set(account)?;
         }
-        Ok(rights)
+        Ok(acl_table)
     }
 }
 
-/// What may be done, of `PUB`, `SUB`, `PUB|SUB`, `ANY`, `DENY`.
+/// A parsed permission: `PUB`, `SUB`, `PUB|SUB`, `ANY` or `DENY`.
 #[derive(Clone, Copy, Debug, Default)]
 struct Perm {
     publish: bool,
@@ -128,7 +129,7 @@ impl Perm {
                 "DENY" | "" => {}
                 other => {
                     return Err(Invalid(format!(
-                        "permission {other:?} is none of PUB, SUB, PUB|SUB, DENY"
+                        "invalid permission {other:?}; use PUB, SUB, PUB|SUB or DENY"
                     )));
                 }
             }
@@ -136,7 +137,8 @@ impl Perm {
         Ok(perm)
     }
 
-    /// The actions that are allowed, and those that are not: a listed topic is not judged by the default.
+    /// Returns the allowed and the denied actions. Denials are explicit because the default must not apply to a listed
+    /// resource.
     fn actions(self) -> [(&'static str, Vec<String>); 2] {
         let (mut allowed, mut denied) = (Vec::new(), Vec::new());
         let mut sort = |may: bool, names: &[&str]| {
@@ -170,7 +172,7 @@ impl PlainAccount {
         {
             let (resource, perm) = perm
                 .split_once('=')
-                .ok_or_else(|| of(Invalid(format!("{perm:?} is no NAME=PERMISSION"))))?;
+                .ok_or_else(|| of(Invalid(format!("{perm:?} is not NAME=PERMISSION"))))?;
             let perm = Perm::parse(perm).map_err(of)?;
             // ACL 1.0 has no wildcards, so such an entry grants nothing. One that only denies is kept.
             if resource.contains('*') && (perm.publish || perm.subscribe) {
@@ -215,9 +217,9 @@ mod tests {
         let mut acl = PlainAcl::default();
         let file = "accounts:\n- accessKey: a\n  secretKey: b\n  defaultTopicPerm: SUB\n  topicPerms: ['*=PUB']";
         acl.read(file).unwrap();
-        let rights = acl.rights().unwrap();
+        let acl_table = acl.rights().unwrap();
         let may = |action| {
-            rights
+            acl_table
                 .get("a")
                 .unwrap()
                 .may(action, Topic, Some("T"), [1, 1, 1, 1].into())
@@ -257,13 +259,13 @@ dataVersion:
 ";
 
     #[test]
-    fn an_old_file_means_what_it_meant() {
+    fn an_acl_1_file_keeps_its_semantics() {
         let mut acl = PlainAcl::default();
         acl.read(FILE).unwrap();
-        let rights = acl.rights().unwrap();
-        assert!(rights.trusted.contain("10.10.103.7".parse().unwrap()));
+        let acl_table = acl.rights().unwrap();
+        assert!(acl_table.trusted.contains("10.10.103.7".parse().unwrap()));
         let peer = "1.1.1.1".parse().unwrap();
-        let user = rights.get("RocketMQ").unwrap();
+        let user = acl_table.get("RocketMQ").unwrap();
         let table = [
             (Pub, Topic, "topicA", false),
             (Sub, Topic, "topicB", true),
@@ -284,12 +286,12 @@ dataVersion:
                 "{action:?} {kind:?} {name}"
             );
         }
-        let admin = rights.get("rocketmq2").unwrap();
-        assert!(admin.is_super && admin.trusted.contain("192.168.1.9".parse().unwrap()));
+        let admin = acl_table.get("rocketmq2").unwrap();
+        assert!(admin.is_super && admin.trusted.contains("192.168.1.9".parse().unwrap()));
     }
 
     #[test]
-    fn a_file_that_is_wrong_says_where_and_tells_no_secret() {
+    fn an_invalid_file_is_rejected_without_leaking_secrets() {
         let mut acl = PlainAcl::default();
         for wrong in [
             "accounts:\n  - accessKey: a\n    secretKey: hush\n    topicPerms: [\"T=MAYBE\"]\n",

@@ -1,11 +1,12 @@
 //! Authentication: on whose behalf, and from which address, a remoting request is made.
 //!
-//! A relay passes on its client's address in [`RELAYED_ADDRESS`]. The address counts only if the relay is a server, a super user or
-//! on the allow list. Otherwise the field just disables the allow lists, so that the client cannot borrow the relay's address.
+//! A relay passes on its client's address in [`RELAYED_ADDRESS`]. The address counts only if the relay is a server, a
+//! super user or on the allow list. Otherwise the field just disables the allow lists, so that the client cannot borrow
+//! the relay's address.
 
-use crate::credentials::{Credentials, relay_words};
+use crate::acl_table::{CompiledAccount, Rights};
+use crate::credentials::{Credentials, relay_payload};
 use crate::guard::{Guard, Refusal};
-use crate::rights::{Known, Rights};
 use crate::signature::{ACCESS_KEY, KeyId, SIGNATURE};
 use protocol::access::Access;
 use protocol::frame::Frame;
@@ -22,7 +23,8 @@ pub(crate) const RELAY_PROOF: &str = "relayProof";
 /// The field with the user that a relay has authenticated.
 pub(crate) const RELAYED_USER: &str = "relayedUser";
 
-/// A signature is checked over the sorted fields, which takes memory before the sender is known. No request needs more than 30.
+/// Verifying a signature sorts the fields, which uses memory before the sender is authenticated. No request needs more
+/// than 30.
 const FIELDS_MAX: usize = 256;
 
 /// The fields that identify a sender. A relay that signs a request must not copy its client's.
@@ -36,7 +38,7 @@ pub const IDENTITY_FIELDS: [&str; 7] = [
     RELAYED_USER,
 ];
 
-/// Where a request comes from.
+/// The source address of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Peer {
     pub(crate) address: IpAddr,
@@ -60,7 +62,7 @@ pub(crate) enum Identity {
     /// Authentication is disabled, or the address is on the global allow list.
     Trusted,
     Server,
-    /// A user, and the password that it has proved.
+    /// A user, and the ID of the password that it authenticated with.
     User(Arc<str>, KeyId),
 }
 
@@ -72,7 +74,7 @@ impl From<IpAddr> for Peer {
 
 impl Peer {
     pub(crate) fn is_in(self, listed: &crate::Addresses) -> bool {
-        !self.hidden && listed.contain(self.address)
+        !self.hidden && listed.contains(self.address)
     }
 }
 
@@ -87,7 +89,7 @@ impl Principal {
         }
     }
 
-    /// The user's name.
+    /// The username, if the sender authenticated as a user.
     #[must_use]
     pub fn user(&self) -> Option<&str> {
         match &self.identity {
@@ -135,7 +137,7 @@ impl Principal {
     }
 }
 
-/// What a request says about its sender.
+/// The unverified identity fields of a request.
 #[derive(Default)]
 struct Claims<'a> {
     access_key: Option<Cow<'a, str>>,
@@ -152,7 +154,7 @@ impl Claims<'_> {
         let mut claims = Claims::default();
         for (field, value) in frame.ext().raw() {
             claims.fields += 1;
-            // The names of a send's own fields have one letter.
+            // Fast path for sends, whose own fields have one-letter names.
             if field.plain().is_some_and(|name| name.len() < ACCESS_KEY.len()) {
                 continue;
             }
@@ -184,7 +186,7 @@ impl Guard {
     /// The request needs a signature and has no valid one.
     pub fn authenticate(
         &self,
-        rights: &Rights,
+        acl_table: &Rights,
         frame: &Frame,
         peer: Peer,
         access: Access,
@@ -204,43 +206,48 @@ impl Guard {
             )));
         }
         let Some(user) = &claims.user else {
-            let peer = self.origin(rights, &claims, peer);
-            return Ok(principal(self.signer(rights, &claims, frame, peer)?, peer));
+            let peer = self.origin(acl_table, &claims, peer);
+            return Ok(principal(self.signer(acl_table, &claims, frame, peer)?, peer));
         };
-        let relay = principal(self.signer(rights, &claims, frame, peer)?, peer);
+        let relay = principal(self.signer(acl_table, &claims, frame, peer)?, peer);
         let address = claims
             .relayed_address()
-            .filter(|_address| self.is_operator(rights, &relay));
+            .filter(|_address| self.is_operator(acl_table, &relay));
         let address = address.ok_or_else(|| {
             Refusal::Unclear(format!("only a server may send {RELAYED_USER}, with {RELAYED_ADDRESS}"))
         })?;
-        let known = rights.enabled(user).ok_or_else(|| Refusal::wrong_signature(user))?;
+        let known = acl_table.enabled(user).ok_or_else(|| Refusal::wrong_signature(user))?;
         Ok(principal(known.identity(known.key.id()), address.into()))
     }
 
     /// The peer of all later requests on a connection, after a relay has announced its client with this request.
     #[must_use]
-    pub fn relayed_peer(&self, rights: &Rights, announcement: &Frame, relay: Peer) -> Peer {
-        self.origin(rights, &Claims::of(announcement), relay)
+    pub fn relayed_peer(&self, acl_table: &Rights, announcement: &Frame, relay: Peer) -> Peer {
+        self.origin(acl_table, &Claims::of(announcement), relay)
     }
 
     /// Whether `proof` is the signature of `words` by a server or a super user called `name`.
     #[must_use]
-    pub fn is_member(&self, rights: &Rights, name: &str, proof: &str, words: &[u8]) -> bool {
+    pub fn is_member(&self, acl_table: &Rights, name: &str, proof: &str, words: &[u8]) -> bool {
         let server = self.server_called(name).into_iter().flat_map(Credentials::keys);
-        let operator = rights.enabled(name).filter(|known| known.is_super);
-        let mut keys = server.chain(operator.into_iter().flat_map(Known::keys));
+        let operator = acl_table.enabled(name).filter(|known| known.is_super);
+        let mut keys = server.chain(operator.into_iter().flat_map(CompiledAccount::keys));
         keys.any(|key| key.is_proof(proof, name, words))
     }
 
     /// Identifies a user by name and password, as when it signs in to the console.
     ///
     /// # Errors
-    /// No enabled user has them.
-    pub fn sign_in(&self, rights: &Rights, credentials: &Credentials, address: IpAddr) -> Result<Principal, Refusal> {
+    /// No enabled user has these credentials.
+    pub fn sign_in(
+        &self,
+        acl_table: &Rights,
+        credentials: &Credentials,
+        address: IpAddr,
+    ) -> Result<Principal, Refusal> {
         const WORDS: &[u8] = b"sign in";
         let (name, proof) = (credentials.access_key(), credentials.proof(WORDS));
-        let identity = rights.identify(name, |key| key.is_proof(&proof, name, WORDS))?;
+        let identity = acl_table.identify(name, |key| key.is_proof(&proof, name, WORDS))?;
         Ok(Principal {
             identity,
             peer: address.into(),
@@ -252,27 +259,27 @@ impl Guard {
         self.server.as_ref().filter(|server| server.access_key() == name)
     }
 
-    fn origin(&self, rights: &Rights, claims: &Claims<'_>, peer: Peer) -> Peer {
+    fn origin(&self, acl_table: &Rights, claims: &Claims<'_>, peer: Peer) -> Peer {
         if claims.address.is_none() {
             return peer;
         }
         let is_vouched = |address: &IpAddr| {
-            let words = relay_words(*address, claims.access_key.as_deref().unwrap_or_default());
+            let words = relay_payload(*address, claims.access_key.as_deref().unwrap_or_default());
             let proof = claims.proof.as_deref().and_then(|proof| proof.rsplit_once(' '));
-            peer.is_in(&rights.trusted)
-                || proof.is_some_and(|(name, proof)| self.is_member(rights, name, proof, words.as_bytes()))
+            peer.is_in(&acl_table.trusted)
+                || proof.is_some_and(|(name, proof)| self.is_member(acl_table, name, proof, words.as_bytes()))
         };
         let vouched = claims.relayed_address().filter(is_vouched);
         vouched.map_or(Peer { hidden: true, ..peer }, Peer::from)
     }
 
-    fn signer(&self, rights: &Rights, claims: &Claims<'_>, frame: &Frame, peer: Peer) -> Result<Identity, Refusal> {
-        if peer.is_in(&rights.trusted) {
+    fn signer(&self, acl_table: &Rights, claims: &Claims<'_>, frame: &Frame, peer: Peer) -> Result<Identity, Refusal> {
+        if peer.is_in(&acl_table.trusted) {
             return Ok(Identity::Trusted);
         }
         let name = claims.access_key.as_deref().ok_or(Refusal::Unsigned)?;
         let Some(signature) = claims.signature.as_deref() else {
-            return rights.listed(name, peer).ok_or(Refusal::Unsigned);
+            return acl_table.listed(name, peer).ok_or(Refusal::Unsigned);
         };
         let verifies =
             |key: &crate::signature::Key| key.verifies(signature, frame.ext(), frame.body(), frame.version());
@@ -283,8 +290,8 @@ impl Guard {
         {
             return Ok(Identity::Server);
         }
-        rights
+        acl_table
             .identify(name, verifies)
-            .or_else(|refusal| rights.listed(name, peer).ok_or(refusal))
+            .or_else(|refusal| acl_table.listed(name, peer).ok_or(refusal))
     }
 }

@@ -1,5 +1,5 @@
-//! RocketMQ's signatures: HMAC-SHA1, keyed with the password, over the values of all ext fields in the order of their names, and the body
-//! behind them. The bytes are those of the wire's text, so a field that is added or left out on the way breaks it.
+//! RocketMQ request signatures: HMAC-SHA1, keyed with the password, over the values of all ext fields sorted by name,
+//! followed by the body. Adding or removing a field in transit invalidates the signature.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -14,14 +14,14 @@ use std::borrow::Cow;
 pub(crate) const ACCESS_KEY: &str = "AccessKey";
 /// The ext field with the signature: the only one that is not signed.
 pub(crate) const SIGNATURE: &str = "Signature";
-/// Clients up to 4.9.3 add this field after they have signed.
+/// Clients up to 4.9.3 add this field after signing.
 const UNIQUE_KEY_QUERY: &str = "_UNIQUE_KEY_QUERY";
 
-/// A password, made ready for signatures.
+/// An HMAC key prepared from a password.
 #[derive(Clone)]
 pub(crate) struct Key(Hmac<Sha1>, KeyId);
 
-/// Tells the passwords of one user apart without holding them.
+/// Distinguishes the passwords of one user without storing them.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) struct KeyId(u64);
 
@@ -33,7 +33,7 @@ impl std::fmt::Debug for KeyId {
 
 impl Key {
     pub(crate) fn new(password: &str) -> Key {
-        let mac = Hmac::<Sha1>::new_from_slice(password.as_bytes()).expect("HMAC takes keys of any length");
+        let mac = Hmac::<Sha1>::new_from_slice(password.as_bytes()).expect("HMAC accepts keys of any length");
         let digest = mac.clone().finalize().into_bytes();
         let id = digest.iter().take(8).fold(0, |id, byte| id << 8 | u64::from(*byte));
         Key(mac, KeyId(id))
@@ -43,19 +43,19 @@ impl Key {
         self.1
     }
 
-    /// Whether `signature` is that of this password.
+    /// Whether `signature` is valid for the request under this key.
     pub(crate) fn verifies(&self, signature: &str, ext: ExtFields<'_>, body: &[u8], version: Version) -> bool {
-        let left_out = (version <= Version::V4_9_3).then_some(UNIQUE_KEY_QUERY);
-        is_of(signature, self.over(ext, None, body, left_out))
+        let excluded = (version <= Version::V4_9_3).then_some(UNIQUE_KEY_QUERY);
+        verify_base64(signature, self.mac_over(ext, None, body, excluded))
     }
 
-    /// Whether `proof` is what [`Key::sign`] makes of bytes without fields.
+    /// Whether `proof` is the result of [`Key::sign`] for `words` with no ext fields.
     pub(crate) fn is_proof(&self, proof: &str, access_key: &str, words: &[u8]) -> bool {
-        is_of(proof, self.over(ExtFields::Empty, Some(access_key), words, None))
+        verify_base64(proof, self.mac_over(ExtFields::Empty, Some(access_key), words, None))
     }
 
-    /// Whether `signature` is that of these words, in hexadecimal digits.
-    pub(crate) fn is_hexadecimal(&self, signature: &str, words: &[u8]) -> bool {
+    /// Whether `signature` is the hexadecimal HMAC of `words`.
+    pub(crate) fn verifies_hex(&self, signature: &str, words: &[u8]) -> bool {
         let digit = |digit: u8| {
             char::from(digit)
                 .to_digit(16)
@@ -77,24 +77,30 @@ impl Key {
         mac.verify_slice(&bytes).is_ok()
     }
 
-    /// The signature of a request that will have `access_key` as one more field.
+    /// Signs a request as if it already had the `AccessKey` field.
     pub(crate) fn sign(&self, ext: ExtFields<'_>, access_key: &str, body: &[u8]) -> String {
-        let mac = self.over(ext, Some(access_key), body, None);
+        let mac = self.mac_over(ext, Some(access_key), body, None);
         STANDARD.encode(mac.finalize().into_bytes())
     }
 
-    fn over(&self, ext: ExtFields<'_>, access_key: Option<&str>, body: &[u8], left_out: Option<&str>) -> Hmac<Sha1> {
+    fn mac_over(
+        &self,
+        ext: ExtFields<'_>,
+        access_key: Option<&str>,
+        body: &[u8],
+        excluded: Option<&str>,
+    ) -> Hmac<Sha1> {
         let mut fields: SmallVec<[(Cow<'_, str>, ExtText<'_>); 24]> = ext
             .raw()
             .map(|(name, value)| (name.text().into_cow(), value.text()))
             .collect();
         fields.extend(access_key.map(|name| (Cow::Borrowed(ACCESS_KEY), ExtText::Plain(name))));
-        // Of a name that comes twice the last one holds, as in Java's map; the sort keeps their order.
+        // For duplicate names the last value wins, as in Java's map. The sort is stable.
         fields.sort_by(|one, other| one.0.cmp(&other.0));
         let mut mac = self.0.clone();
         for (at, (name, value)) in fields.iter().enumerate() {
-            let comes_again = fields.get(at + 1).is_some_and(|next| next.0 == *name);
-            if name != SIGNATURE && Some(&**name) != left_out && !comes_again {
+            let is_repeated = fields.get(at + 1).is_some_and(|next| next.0 == *name);
+            if name != SIGNATURE && Some(&**name) != excluded && !is_repeated {
                 value.each_piece(|piece| mac.update(piece.as_bytes()));
             }
         }
@@ -103,9 +109,9 @@ impl Key {
     }
 }
 
-/// The comparison takes as long for a wrong first byte as for a wrong last one.
-fn is_of(signature: &str, mac: Hmac<Sha1>) -> bool {
-    // 20 bytes are 28 letters; a longer text is no signature, and needs no room.
+/// Compares in constant time.
+fn verify_base64(signature: &str, mac: Hmac<Sha1>) -> bool {
+    // 20 bytes are 28 Base64 characters, so a longer string is not a signature.
     let mut bytes = [0_u8; 24];
     let decoded = (signature.len() <= 28).then(|| STANDARD.decode_slice(signature, &mut bytes).ok());
     let decoded = decoded.flatten().and_then(|length| bytes.get(..length));
@@ -140,8 +146,9 @@ mod tests {
     }
 
     #[test]
-    fn it_is_what_rocketmqs_own_classes_make() {
-        // AclUtils.calSignature of 5.3.2 over the values "user", "T", "a\u{1}b" and the body "hello", with the password "12345678".
+    fn the_signature_matches_rocketmqs() {
+        // AclUtils.calSignature of 5.3.2 over the values "user", "T", "a\u{1}b" and the body "hello", with the password
+        // "12345678".
         let request = frame(&owned(&[("topic", "T"), ("z", "a\u{1}b")]), b"hello", Serialize::Json);
         assert_eq!(Key::new("12345678").sign(request.ext(), "user", b"hello"), EXPECTED);
     }
@@ -149,7 +156,7 @@ mod tests {
     const EXPECTED: &str = "bHX3JCJnplWb+OMbYXI6kEXH7SU=";
 
     #[test]
-    fn a_field_that_old_clients_add_later_is_left_out_for_them_alone() {
+    fn the_unique_key_query_field_is_skipped_only_for_old_clients() {
         let key = Key::new("12345678");
         let before = frame(&owned(&[("topic", "T")]), b"", Serialize::Json);
         let signature = key.sign(before.ext(), "user", b"");
@@ -161,7 +168,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_is_signed_verifies_in_any_order_and_form_and_nothing_else_does(
+        fn a_signature_verifies_in_any_field_order_and_detects_tampering(
             fields in prop::collection::btree_map("[a-zA-Z]{1,8}", "\\PC{0,12}|[\\x01-\\x1f\"\\\\é]{0,6}", 0..30),
             body in prop::collection::vec(any::<u8>(), 0..50),
             binary in any::<bool>(),
@@ -188,7 +195,7 @@ mod tests {
         }
 
         #[test]
-        fn no_text_is_more_than_a_wrong_signature(text in "\\PC{0,60}") {
+        fn arbitrary_text_is_an_invalid_signature(text in "\\PC{0,60}") {
             let request = frame(&[], b"", Serialize::Json);
             prop_assert!(!Key::new("secret").verifies(&text, request.ext(), b"", Version(500)));
         }

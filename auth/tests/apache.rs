@@ -1,4 +1,5 @@
-//! Users may do what Apache's broker lets them do: tests/golden/data/access.txt, for the requests that name what they are about in their header.
+//! Compares authorization decisions with Apache's (tests/golden/data/access.txt), for requests that name their
+//! resources in the header.
 
 use auth::{Account, Credentials, Guard, Question, Refusal, Rights};
 use bytes::BytesMut;
@@ -24,7 +25,7 @@ const ACTIONS: [Action; 10] = [
 const TOPIC_FIELDS: [&str; 3] = ["topic", "b", "parentTopic"];
 const GROUP_FIELDS: [&str; 5] = ["consumerGroup", "group", "groupName", "destGroup", "compareGroup"];
 
-/// Every right that a request can need by its header, as docs/reference/broker-requests.md prints it.
+/// Every header-based permission, keyed by its text in docs/reference/broker-requests.md.
 fn printed() -> BTreeMap<String, Access> {
     let mut all = vec![Access::Open];
     for action in ACTIONS {
@@ -38,7 +39,7 @@ fn printed() -> BTreeMap<String, Access> {
     all.into_iter().map(|access| (access.to_string(), access)).collect()
 }
 
-/// The rights that the broker's requests need, by code. Those that a body names are not here.
+/// The permission that each broker request needs, by code. Excludes requests that name resources in the body.
 fn requests() -> BTreeMap<i32, Access> {
     let printed = printed();
     let page = include_str!("../../docs/reference/broker-requests.md").lines();
@@ -57,17 +58,17 @@ fn request(code: i32, (topic, group): (&str, &str), signer: &Credentials) -> Fra
         TOPIC_FIELDS.iter().for_each(|field| writer.put(field, topic));
         GROUP_FIELDS.iter().for_each(|field| writer.put(field, group));
         more.iter().for_each(|(name, value)| writer.put(name, value));
-        writer.finish(0).expect("a header has room");
-        split_frame(&mut out).expect("it is sound").expect("it is whole")
+        writer.finish(0).expect("the header fits");
+        split_frame(&mut out).expect("valid frame").expect("complete frame")
     };
     write(&signer.fields(write(&[]).ext(), b""))
 }
 
-/// Differences that are meant; docs/operating/security.md tells them.
-fn is_meant(code: i32, apache: char, allowed: bool, topic: &str) -> bool {
-    // Apache asks for no right at all.
-    let unasked = apache == 'n' && !allowed;
-    // A retry topic is its group's here in every request, and in some of Apache's.
+/// Intended differences, documented in docs/operating/security.md.
+fn is_intended(code: i32, apache: char, allowed: bool, topic: &str) -> bool {
+    // Apache checks no permission.
+    let unchecked = apache == 'n' && !allowed;
+    // RingMQ authorizes a retry topic as its group in every request; Apache does so only in some.
     let of_retries = topic.starts_with("%RETRY%");
     let one_right_does = [
         RequestCode::GET_CONSUME_STATS,
@@ -75,11 +76,11 @@ fn is_meant(code: i32, apache: char, allowed: bool, topic: &str) -> bool {
         RequestCode::QUERY_SUBSCRIPTION_BY_CONSUMER,
     ];
     let second = apache == 'd' && allowed && one_right_does.contains(&RequestCode(code));
-    unasked || of_retries || second || RequestCode(code) == RequestCode::RESUME_CHECK_HALF_MESSAGE
+    unchecked || of_retries || second || RequestCode(code) == RequestCode::RESUME_CHECK_HALF_MESSAGE
 }
 
 #[test]
-fn users_may_do_what_apache_lets_them_do() {
+fn authorization_matches_apache() {
     let guard = Guard {
         authentication: true,
         authorization: true,
@@ -101,27 +102,27 @@ fn users_may_do_what_apache_lets_them_do() {
         let mut account = Account::create("user", &info).unwrap();
         let policies: Vec<PolicyInfo> = serde_json::from_value(case["policies"].clone()).unwrap();
         account.set_rules(&policies).unwrap();
-        let mut rights = Rights::default();
-        rights.set(&account).unwrap();
-        // e: the golden request lacks what Apache wants to read in it.
-        let judged = codes
+        let mut acl_table = Rights::default();
+        acl_table.set(&account).unwrap();
+        // 'e': the golden request lacks a field that Apache needs.
+        let comparable = codes
             .iter()
             .zip(decisions.chars())
             .filter(|(_code, apache)| *apache != 'e');
-        for (&code, apache) in judged {
+        for (&code, apache) in comparable {
             let Some(&access) = requests.get(&code) else { continue };
             let frame = request(code, (text("topic"), text("group")), &signer);
-            let question = Question {
+            let request = Question {
                 frame: &frame,
                 access,
                 peer: text("address").parse().unwrap(),
             };
-            let answer = guard.admit(&rights, question);
-            assert!(!matches!(answer, Err(Refusal::Signature { .. } | Refusal::Unsigned)));
+            let decision = guard.admit(&acl_table, request);
+            assert!(!matches!(decision, Err(Refusal::Signature { .. } | Refusal::Unsigned)));
             count += 1;
-            let allowed = answer.is_ok();
-            if allowed != matches!(apache, 'a' | 'n') && !is_meant(code, apache, allowed, text("topic")) {
-                let kind = format!("{} {apache} {}", RequestCode(code), answer.is_ok());
+            let allowed = decision.is_ok();
+            if allowed != matches!(apache, 'a' | 'n') && !is_intended(code, apache, allowed, text("topic")) {
+                let kind = format!("{} {apache} {}", RequestCode(code), decision.is_ok());
                 let known = differ.entry(kind).or_insert_with(|| (0, format!("{access} {json}")));
                 known.0 += 1;
             }

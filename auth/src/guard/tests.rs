@@ -56,8 +56,8 @@ fn login(name: &str) -> Credentials {
     Credentials::new(name, "secret")
 }
 
-fn rights() -> Rights {
-    let mut rights = Rights::trusting(Addresses::parse(LISTED).unwrap());
+fn acl_table() -> Rights {
+    let mut acl_table = Rights::trusting(Addresses::parse(LISTED).unwrap());
     for account in [
         account("user", &[("Topic:mine", "Pub")]),
         account("worker", &[("Topic:mi*", "Sub")]),
@@ -65,9 +65,9 @@ fn rights() -> Rights {
         account("wildcard", &[("Topic:*", "All"), ("Topic:rmq_sys_wheel_timer", "Get")]),
         login("root").operator(),
     ] {
-        rights.set(&account).unwrap();
+        acl_table.set(&account).unwrap();
     }
-    rights
+    acl_table
 }
 
 fn guard() -> Guard {
@@ -83,7 +83,7 @@ fn guard() -> Guard {
 /// The name of the admitted sender.
 fn decide(guard: &Guard, access: Access, frame: &Frame, peer: &str) -> Result<String, Refusal> {
     let peer = peer.parse().unwrap();
-    let principal = guard.admit(&rights(), Question { frame, access, peer })?;
+    let principal = guard.admit(&acl_table(), Question { frame, access, peer })?;
     Ok(principal.name().to_owned())
 }
 
@@ -92,11 +92,13 @@ fn publish(fields: &[(&str, &str)], signer: Option<&Credentials>, peer: &str) ->
 }
 
 fn principal(name: &str) -> Principal {
-    guard().sign_in(&rights(), &login(name), HERE.parse().unwrap()).unwrap()
+    guard()
+        .sign_in(&acl_table(), &login(name), HERE.parse().unwrap())
+        .unwrap()
 }
 
 #[test]
-fn each_kind_of_sender_gets_what_it_may() {
+fn each_kind_of_sender_gets_its_permissions() {
     let (user, root) = (login("user"), login("root"));
     assert_eq!(publish(&[MINE], Some(&user), HERE).unwrap(), "user");
     assert_eq!(publish(&[OTHER], Some(&root), HERE).unwrap(), "root");
@@ -171,43 +173,43 @@ fn a_relayed_address_counts_only_if_a_server_vouches_for_it() {
 }
 
 #[test]
-fn a_principal_ends_with_its_user_or_its_password() {
-    let (mut rights, principal) = (rights(), principal("user"));
-    let may_send = |rights: &Rights| guard().permit(rights, &principal, Pub, "mine").is_ok();
+fn a_principal_is_revoked_with_its_user_or_password() {
+    let (mut acl_table, principal) = (acl_table(), principal("user"));
+    let may_send = |acl_table: &Rights| guard().permit(acl_table, &principal, Pub, "mine").is_ok();
     let mut rotated = account("user", &[("Topic:mine", "Pub")]);
     rotated.old_password = Some(std::mem::replace(&mut rotated.password, "new".to_owned()));
-    rights.set(&rotated).unwrap();
-    assert!(may_send(&rights));
+    acl_table.set(&rotated).unwrap();
+    assert!(may_send(&acl_table));
     rotated.old_password = None;
-    rights.set(&rotated).unwrap();
-    assert!(!may_send(&rights));
-    rights.remove("user");
-    assert!(!may_send(&rights));
+    acl_table.set(&rotated).unwrap();
+    assert!(!may_send(&acl_table));
+    acl_table.remove("user");
+    assert!(!may_send(&acl_table));
 }
 
 #[test]
-fn a_wildcard_does_not_open_the_topics_in_which_all_messages_wait() {
-    let may_read = |topic| guard().permit(&rights(), &principal("wildcard"), Get, topic).is_ok();
+fn a_wildcard_does_not_grant_system_topics_with_pending_messages() {
+    let may_read = |topic| guard().permit(&acl_table(), &principal("wildcard"), Get, topic).is_ok();
     assert!(may_read("other") && may_read("RMQ_SYS_TRACE_TOPIC") && may_read("rmq_sys_wheel_timer"));
     assert!(!may_read("SCHEDULE_TOPIC_XXXX") && !may_read("rmq_sys_pop_in_flight"));
 }
 
 #[test]
 fn a_lite_topic_needs_the_permission_of_its_parent() {
-    let may_send = |topic| guard().require(&rights(), &principal("user"), &[Need::Topic(Pub, topic)]);
+    let may_send = |topic| guard().require(&acl_table(), &principal("user"), &[Need::Topic(Pub, topic)]);
     assert!(may_send("%LMQ%$mine$room").is_ok() && may_send("%LMQ%$other$room").is_err());
-    let permit = guard().permit(&rights(), &principal("worker"), Sub, "mine").unwrap();
+    let permit = guard().permit(&acl_table(), &principal("worker"), Sub, "mine").unwrap();
     assert!(permit.with_name("%LMQ%$mine$room").is_some() && permit.with_name("mine2").is_none());
 }
 
 #[test]
 fn a_reply_goes_only_to_a_user_whose_requests_the_sender_can_consume() {
     let may_reply = |from, to| {
-        let checked = guard().check_reply(&rights(), (&principal(from), &principal(to)), "c_REPLY_TOPIC");
+        let checked = guard().check_reply(&acl_table(), (&principal(from), &principal(to)), "c_REPLY_TOPIC");
         checked.is_ok()
     };
     assert!(may_reply("worker", "user") && may_reply("user", "user") && may_reply("wildcard", "root"));
     assert!(!may_reply("stranger", "user") && !may_reply("worker", "root"));
-    let may_store = |topic| guard().permit_reply(&rights(), &principal("worker"), topic).is_ok();
+    let may_store = |topic| guard().permit_reply(&acl_table(), &principal("worker"), topic).is_ok();
     assert!(may_store("c_REPLY_TOPIC") && !may_store("other") && !may_store("other_REPLY_TOPIC"));
 }

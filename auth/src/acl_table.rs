@@ -1,4 +1,4 @@
-//! Every account, made fast to ask: each core has a copy of its own.
+//! Accounts compiled for fast permission checks. Each core has its own copy.
 
 use crate::account::{Account, Invalid, PolicyType, ResourceKind, Rule};
 use crate::addresses::Addresses;
@@ -11,26 +11,27 @@ use std::fmt;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-/// Every account.
+/// All accounts, by username.
 #[derive(Clone)]
+#[deprecated = "RENAME AclTable"]
 pub struct Rights {
-    accounts: BTreeMap<Arc<str>, Known>,
-    /// `globalWhiteRemoteAddresses` of ACL 1.0: who comes from there may do everything.
+    accounts: BTreeMap<Arc<str>, CompiledAccount>,
+    /// `globalWhiteRemoteAddresses` of ACL 1.0: requests from these addresses are always allowed.
     pub(crate) trusted: Addresses,
-    /// Checks the signatures of users who are not there, so that they take as long as others.
-    nobody: Key,
+    /// Used to verify the signatures of unknown users, so that timing does not reveal which users exist.
+    dummy_key: Key,
 }
 
-/// One account, read.
+/// An account with its keys prepared and its rules parsed.
 #[derive(Clone)]
-pub struct Known {
+pub struct CompiledAccount {
     pub(crate) name: Arc<str>,
     pub(crate) key: Key,
     old_key: Option<Key>,
     pub(crate) is_super: bool,
     pub(crate) enabled: bool,
     pub(crate) trusted: Addresses,
-    /// In the order in which they are asked.
+    /// Sorted in evaluation order, as is `default`.
     custom: Vec<Rule>,
     default: Vec<Rule>,
 }
@@ -40,13 +41,13 @@ impl Default for Rights {
         Rights {
             accounts: BTreeMap::new(),
             trusted: Addresses::default(),
-            nobody: Key::new("nobody"),
+            dummy_key: Key::new("nobody"),
         }
     }
 }
 
 impl Rights {
-    /// Accounts, and the addresses that need none.
+    /// Creates an empty set of accounts with a global address allow list.
     #[must_use]
     pub fn trusting(trusted: Addresses) -> Rights {
         Rights {
@@ -55,17 +56,16 @@ impl Rights {
         }
     }
 
-    /// Takes an account in, in place of the one with its name.
+    /// Inserts an account, replacing any with the same name.
     ///
     /// # Errors
-    /// A rule that cannot be read, as one of a newer version: the user may do nothing then.
+    /// A rule cannot be parsed, for example one from a newer version. The user is then inserted without any rules.
     pub fn set(&mut self, account: &Account) -> Result<(), Invalid> {
-        let (known, read) = Known::read(account);
+        let (known, read) = CompiledAccount::read(account);
         self.accounts.insert(known.name.clone(), known);
         read
     }
 
-    /// Forgets an account.
     pub fn remove(&mut self, username: &str) {
         self.accounts.remove(username);
     }
@@ -73,15 +73,15 @@ impl Rights {
     /// Whether the address is on the global allow list.
     #[must_use]
     pub fn trusts(&self, address: IpAddr) -> bool {
-        self.trusted.contain(address)
+        self.trusted.contains(address)
     }
 
-    pub(crate) fn enabled(&self, username: &str) -> Option<&Known> {
+    pub(crate) fn enabled(&self, username: &str) -> Option<&CompiledAccount> {
         self.get(username).filter(|known| known.enabled)
     }
 
     /// The user, if it still has that password.
-    pub(crate) fn holder_of(&self, username: &str, id: KeyId) -> Option<&Known> {
+    pub(crate) fn holder_of(&self, username: &str, id: KeyId) -> Option<&CompiledAccount> {
         self.enabled(username)
             .filter(|known| known.keys().any(|key| key.id() == id))
     }
@@ -94,7 +94,7 @@ impl Rights {
                 .find(|key| verifies(key))
                 .map(|key| known.identity(key.id())),
             None => {
-                std::hint::black_box(verifies(&self.nobody));
+                std::hint::black_box(verifies(&self.dummy_key));
                 None
             }
         };
@@ -107,16 +107,15 @@ impl Rights {
         Some(known.identity(known.key.id()))
     }
 
-    /// The account of a name.
     #[must_use]
-    pub fn get(&self, username: &str) -> Option<&Known> {
+    pub fn get(&self, username: &str) -> Option<&CompiledAccount> {
         self.accounts.get(username)
     }
 }
 
-impl Known {
-    fn read(account: &Account) -> (Known, Result<(), Invalid>) {
-        let mut known = Known {
+impl CompiledAccount {
+    fn read(account: &Account) -> (CompiledAccount, Result<(), Invalid>) {
+        let mut known = CompiledAccount {
             name: account.username.as_str().into(),
             key: Key::new(&account.password),
             old_key: account.old_password.as_deref().map(Key::new),
@@ -166,40 +165,40 @@ impl Known {
             }
         }
         for rules in [&mut self.custom, &mut self.default] {
-            // Of two rules for the same resource RocketMQ asks the one that denies.
+            // Of two rules for the same resource, RocketMQ evaluates the Deny rule first.
             rules.sort_by_key(|rule| (rule.resource.rank(), rule.allows));
         }
         Ok(())
     }
 
-    /// Whether it may do one of these things to a resource. The first rule that speaks of it decides; those of the default policy are
-    /// asked when no custom one does; what nobody speaks of is not allowed.
+    /// Whether the account may perform `action` on a resource. The first matching rule decides, with custom rules
+    /// before default rules. If no rule matches, the action is denied.
     pub(crate) fn may(&self, action: Action, kind: ResourceKind, name: Option<&str>, peer: IpAddr) -> bool {
-        let speaks = |rule: &&Rule| {
+        let applies = |rule: &&Rule| {
             rule.resource.covers(kind, name)
                 && rule.actions.has_any(action)
-                && rule.sources.as_ref().is_none_or(|sources| sources.contain(peer))
+                && rule.sources.as_ref().is_none_or(|sources| sources.contains(peer))
         };
-        let decides = self
+        let deciding_rule = self
             .custom
             .iter()
-            .find(speaks)
-            .or_else(|| self.default.iter().find(speaks));
-        decides.is_some_and(|rule| rule.allows)
+            .find(applies)
+            .or_else(|| self.default.iter().find(applies));
+        deciding_rule.is_some_and(|rule| rule.allows)
     }
 }
 
 impl fmt::Debug for Rights {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Rights")
+        f.debug_struct("AclTable")
             .field("accounts", &self.accounts.len())
             .finish_non_exhaustive()
     }
 }
 
-impl fmt::Debug for Known {
+impl fmt::Debug for CompiledAccount {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Known")
+        f.debug_struct("CompiledAccount")
             .field("name", &self.name)
             .finish_non_exhaustive()
     }
@@ -211,7 +210,7 @@ mod tests {
     use protocol::body::access::{PolicyEntryInfo, PolicyInfo};
 
     /// `Default` before the resource puts a rule into the default policy.
-    fn known(rules: &[(&str, &str, &str)]) -> Known {
+    fn known(rules: &[(&str, &str, &str)]) -> CompiledAccount {
         let mut account = Account::of_operator("u".to_owned(), "p".to_owned());
         account.is_super = false;
         for (resource, actions, decision) in rules {
@@ -230,11 +229,11 @@ mod tests {
                 }])
                 .unwrap();
         }
-        Known::read(&account).0
+        CompiledAccount::read(&account).0
     }
 
     #[test]
-    fn the_most_exact_rule_decides_and_what_nobody_speaks_of_is_denied() {
+    fn the_most_specific_rule_decides_and_the_default_is_deny() {
         use Action::{Get, List, Pub, Sub, SubOrGet};
         use ResourceKind::{Cluster, Group, Topic};
         let user = known(&[
@@ -267,12 +266,12 @@ mod tests {
                 "{action:?} {kind:?} {name:?}"
             );
         }
-        // The rules that deny are for 10.0.0.0/8 alone.
+        // The Deny rules apply only to 10.0.0.0/8.
         assert!(user.may(Pub, Topic, Some("abd"), "11.1.1.1".parse().unwrap()));
     }
 
     #[test]
-    fn an_account_with_a_rule_of_tomorrow_may_do_nothing() {
+    fn an_account_with_an_unknown_rule_has_no_permissions() {
         let mut account = Account::of_operator("u".to_owned(), "p".to_owned());
         account.is_super = false;
         let entry = |action: &str| PolicyEntryInfo {
@@ -285,11 +284,11 @@ mod tests {
             policy_type: None,
             entries: vec![entry("All"), entry("Teleport")],
         }];
-        let mut rights = Rights::default();
-        assert!(rights.set(&account).is_err());
+        let mut acl_table = Rights::default();
+        assert!(acl_table.set(&account).is_err());
         let peer = "10.1.1.1".parse().unwrap();
         assert!(
-            !rights
+            !acl_table
                 .get("u")
                 .unwrap()
                 .may(Action::Pub, ResourceKind::Topic, Some("T"), peer)
