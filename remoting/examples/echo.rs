@@ -1,7 +1,8 @@
-//! What a request costs the server: 1 KiB in, 64 bytes out, over loopback.
+//! Measures the server's cost per request: 1 KiB in, 64 bytes out, over loopback.
 //!
-//! `cargo run --release -p remoting --example echo -- CONNECTIONS DEPTH SECONDS`. The server runs on one core, the clients on
-//! another. Printed: requests a second, and CPU time of the server's thread a request, from the kernel's `schedstat`.
+//! `cargo run --release -p remoting --example echo -- CONNECTIONS DEPTH SECONDS`. The server runs on one core, the
+//! clients on another. Prints requests per second, and the server thread's CPU time per request from the kernel's
+//! `schedstat`.
 
 use bytes::Bytes;
 use protocol::frame::Frame;
@@ -41,7 +42,7 @@ fn cpu_time() -> Duration {
 fn serve_until(seconds: u64, address: &mpsc::Sender<SocketAddr>) -> std::io::Result<(u64, Duration)> {
     runtime::core::run_here(&io(), async {
         let listener = TcpListener::bind(SocketAddr::from(([127, 0, 0, 1], 0)), false)?;
-        // The receiver waits for exactly this.
+        // The main thread is waiting for this address.
         let _received = address.send(listener.local_address()?);
         let echo = Rc::new(Echo(Cell::new(0)));
         spawn(serve(
@@ -64,8 +65,8 @@ async fn load(address: SocketAddr, connections: usize, depth: usize) -> std::io:
         for _request in 0..depth {
             let (connection, body) = (Rc::clone(&connection), body.clone());
             spawn(async move {
-                while let Ok(answer) = connection.request(RequestCode::SEND_MESSAGE_V2, |_header| {}, body.clone()) {
-                    if answer.await.is_err() {
+                while let Ok(response) = connection.request(RequestCode::SEND_MESSAGE_V2, |_header| {}, body.clone()) {
+                    if response.await.is_err() {
                         break;
                     }
                 }
@@ -94,8 +95,9 @@ fn main() -> std::io::Result<()> {
     let (count, cpu) = server
         .join()
         .map_err(|_panic| std::io::Error::other("the server panicked"))??;
-    let a_second = count / seconds.max(1);
+    let per_second = count / seconds.max(1);
     let each = cpu.as_nanos() / u128::from(count.max(1));
-    let line = format!("connections {connections} depth {depth}: {a_second} requests a second, {each} ns CPU each\n");
+    let line =
+        format!("connections {connections} depth {depth}: {per_second} requests per second, {each} ns CPU each\n");
     std::io::Write::write_all(&mut std::io::stdout(), line.as_bytes())
 }

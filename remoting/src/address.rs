@@ -1,12 +1,11 @@
-//! Addresses as people write them: `host:port`, and lists of them.
+//! Parsing and resolution of `host:port` addresses and address lists.
 
 use std::io;
 use std::net::{SocketAddr, ToSocketAddrs};
 
-/// A list of addresses with the signs that people mean: full-width ones, as Chinese keyboards type them, are ASCII's, and a comma parts
-/// addresses as `;` does.
+/// Normalizes an address list: full-width characters from Chinese input methods become ASCII, and `,` becomes `;`.
 #[must_use]
-pub fn plain_addresses(list: &str) -> String {
+pub fn normalize_addresses(list: &str) -> String {
     list.chars()
         .map(|c| match c {
             '\u{ff01}'..='\u{ff5e}' => char::from_u32(u32::from(c) - 0xfee0).unwrap_or(c),
@@ -19,10 +18,10 @@ pub fn plain_addresses(list: &str) -> String {
         .collect()
 }
 
-/// The addresses of a list such as `namesrvAddr`: `host:port`, separated by `;`. Blanks and empty parts are dropped.
+/// Splits a `;`-separated list such as `namesrvAddr`, dropping whitespace and empty entries.
 #[must_use]
 pub fn split_addresses(list: &str) -> Vec<String> {
-    plain_addresses(list)
+    normalize_addresses(list)
         .split(';')
         .map(str::trim)
         .filter(|part| !part.is_empty())
@@ -30,11 +29,11 @@ pub fn split_addresses(list: &str) -> Vec<String> {
         .collect()
 }
 
-/// The socket address of `host:port`. A name is looked up by the system's resolver, on the blocking pool; IPv4 comes first,
-/// since RocketMQ's clients announce themselves that way.
+/// Resolves `host:port` with the system resolver, on the blocking pool. Prefers IPv4, because RocketMQ's clients
+/// identify themselves by IPv4 address.
 ///
 /// # Errors
-/// When it is not `host:port`, or no host of that name is known.
+/// The address is not `host:port`, or the host cannot be resolved.
 pub async fn resolve(address: &str) -> io::Result<SocketAddr> {
     if let Ok(known) = address.parse() {
         return Ok(known);
@@ -44,16 +43,12 @@ pub async fn resolve(address: &str) -> io::Result<SocketAddr> {
         .and_then(|(host, port)| Some((host.to_owned(), port.parse::<u16>().ok()?)))
         .filter(|(host, _port)| !host.is_empty())
         .ok_or_else(|| io::Error::new(io::ErrorKind::InvalidInput, format!("{address:?} is not host:port")))?;
-    let asked = host.clone();
+    let name = host.clone();
     let found: Vec<SocketAddr> =
-        runtime::task::blocking(move || (asked.as_str(), port).to_socket_addrs().map(Iterator::collect)).await?;
+        runtime::task::blocking(move || (name.as_str(), port).to_socket_addrs().map(Iterator::collect)).await?;
     let best = found.iter().find(|address| address.is_ipv4()).or(found.first());
-    best.copied().ok_or_else(|| {
-        io::Error::new(
-            io::ErrorKind::NotFound,
-            format!("no address is known for host {host:?}"),
-        )
-    })
+    best.copied()
+        .ok_or_else(|| io::Error::new(io::ErrorKind::NotFound, format!("failed to resolve host {host:?}")))
 }
 
 #[cfg(test)]
@@ -61,7 +56,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lists_are_parted_by_semicolons() {
+    fn lists_are_split_at_semicolons() {
         assert_eq!(split_addresses(" a:1 ;; b:2;"), ["a:1", "b:2"]);
         assert!(split_addresses(" ; ").is_empty());
         assert_eq!(
@@ -71,7 +66,7 @@ mod tests {
     }
 
     #[test]
-    fn names_and_numbers_are_resolved_and_rubbish_is_named() {
+    fn names_and_ip_addresses_resolve_and_invalid_input_is_reported() {
         let io = runtime::probe::IoPath::Blocking(runtime::probe::Refusal::Configured);
         runtime::core::run_here(&io, async {
             assert_eq!(

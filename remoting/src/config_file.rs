@@ -1,8 +1,9 @@
-//! Persistence of live configuration changes: in the configuration file or, where that is read-only, as overrides in the data
-//! directory.
+//! Persistence of live configuration changes: in the configuration file or, where that is read-only, as overrides in
+//! the data directory.
 //!
-//! The overrides are a properties file. Beside each `key=value`, `key.replaces` records what the configuration file said at the
-//! time, if anything. An override holds only while the file still says that, so a later edit of the key wins.
+//! The overrides are a properties file. For each `key=value`, `key.replaces` records the value that the configuration
+//! file had at the time, if any. An override applies only while the file still has that value, so a later edit of the
+//! key wins.
 
 use crate::config_table::{Origin, Settings};
 use crate::{properties_file, text_file};
@@ -17,12 +18,12 @@ const REPLACES: &str = ".replaces";
 const HEADER: &str = "# Live changes that could not be written to the configuration file.\n\
                       # Editing a key in that file discards its override at the next start.\n";
 
-/// A configuration file and the place of its overrides.
+/// The paths of a configuration file and its overrides.
 #[derive(Clone, Debug)]
 pub struct ConfigFile {
     /// The file that the program was started with.
     pub path: PathBuf,
-    /// Where changes go if `path` is read-only.
+    /// The file that stores changes if `path` is read-only.
     pub overrides: PathBuf,
 }
 
@@ -43,7 +44,8 @@ pub struct Overrides {
     superseded: Vec<String>,
 }
 
-/// Whether an optional file exists. A default path often lies in a directory that the service's user cannot enter, which counts as absent.
+/// Whether an optional file exists. A default path often lies in a directory that the service's user cannot enter,
+/// which counts as absent.
 ///
 /// # Errors
 /// Any other system error, because the file may exist.
@@ -133,7 +135,8 @@ impl ConfigFile {
         Ok(overrides)
     }
 
-    /// For a server that starts: logs the overrides, and deletes superseded ones so that undoing the edit does not revive them.
+    /// Called at startup: logs the overrides, and deletes superseded ones so that undoing the edit does not revive
+    /// them.
     ///
     /// # Errors
     /// As [`ConfigFile::read_overrides`].

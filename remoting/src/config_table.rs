@@ -1,49 +1,44 @@
-//! Tables of configuration keys: what a program knows of each key, and what follows from it alone.
+//! Declarative tables of configuration keys.
 //!
-//! A program declares each key once, as data. Reading and checking files, `-p` and `-m`, the answer to a request for the
-//! configuration, updates at run time and the reference text are made from the table, so none of them can forget a key.
-//! A file that has a key which nobody knows, or a value that does not parse, stops the start: RocketMQ ignores both silently.
+//! A program declares each key once, as data. File parsing and validation, `-p` and `-m`, get-config responses, live
+//! updates and the reference page are all derived from the table, so none of them can miss a key. An unknown key or an
+//! invalid value prevents startup; RocketMQ silently ignores both.
 
-use crate::address::plain_addresses;
+use crate::address::normalize_addresses;
 use std::fmt;
 use std::fmt::Write as _;
 
-/// What values of a key look like.
+/// The value type of a key.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Kind {
     /// `true` or `false`.
     Bool,
-    /// A whole number within these bounds, both included.
+    /// An integer within inclusive bounds.
     Int {
-        /// Smallest.
         min: i64,
-        /// Largest.
         max: i64,
     },
-    /// A number with a fraction within these bounds, both included.
+    /// A floating-point number within inclusive bounds.
     Float {
-        /// Smallest.
         min: f64,
-        /// Largest.
         max: f64,
     },
-    /// Any text.
     Text,
-    /// A file or folder; `~` and `$NAME` at its start stand for the home folder and an environment variable.
+    /// A file or directory. A leading `~` or `$NAME` expands to the home directory or an environment variable.
     Path,
     /// One of these words.
     Choice(&'static [&'static str]),
-    /// `host:port`, several separated by `;`.
+    /// A `;`-separated list of `host:port`.
     Addresses,
 }
 
 impl Kind {
-    /// Any whole number of 64 bits.
+    /// Any 64-bit integer.
     pub const LONG: Kind = Kind::Int {
         min: i64::MIN,
         max: i64::MAX,
     };
-    /// Zero or more, up to what a Java int holds.
+    /// A non-negative integer that fits a Java `int`.
     pub const COUNT: Kind = Kind::Int {
         min: 0,
         max: 2_147_483_647,
@@ -67,40 +62,37 @@ impl fmt::Display for Kind {
     }
 }
 
-/// What a program does with a key.
+/// How a program treats a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Status {
-    /// It does what the help says.
+    /// The key behaves as its help text describes.
     Used,
-    /// Another implementation needs it; what holds here instead.
+    /// The key is accepted for compatibility and has no effect. The text describes the actual behaviour.
     Accepted(&'static str),
-    /// Any value but the default would promise what is not built; what is missing.
+    /// Only the default is accepted. The text names the unsupported feature that other values need.
     RefusedUnlessDefault(&'static str),
 }
 
 /// One configuration key.
 #[derive(Clone, Copy, Debug)]
 pub struct Key {
-    /// As in files.
     pub name: &'static str,
-    /// What values look like.
     pub kind: Kind,
-    /// As in files. May be empty: not set.
+    /// The default, in file syntax. Empty means not set.
     pub default: &'static str,
-    /// What it does here, in a sentence, with the unit.
+    /// One sentence that describes the key, including its unit.
     pub help: &'static str,
-    /// Whether it does anything.
     pub status: Status,
     /// Shown by `-m`.
     pub important: bool,
-    /// May be changed while the program runs.
+    /// Can be changed at run time.
     pub updatable: bool,
-    /// Never shown.
+    /// The value is masked in listings and logs.
     pub secret: bool,
 }
 
 impl Key {
-    /// A key that is used.
+    /// Declares a key that takes effect.
     #[must_use]
     pub const fn used(name: &'static str, kind: Kind, default: &'static str, help: &'static str) -> Key {
         Key {
@@ -115,7 +107,7 @@ impl Key {
         }
     }
 
-    /// A key that is accepted; `instead` says what holds.
+    /// Declares a key without effect. `instead` describes the actual behaviour.
     #[must_use]
     pub const fn accepted(name: &'static str, kind: Kind, default: &'static str, instead: &'static str) -> Key {
         Key {
@@ -124,7 +116,7 @@ impl Key {
         }
     }
 
-    /// A key of which only the default value is accepted; `missing` says why.
+    /// Declares a key that must keep its default. `missing` names the unsupported feature.
     #[must_use]
     pub const fn refused(name: &'static str, kind: Kind, default: &'static str, missing: &'static str) -> Key {
         Key {
@@ -133,7 +125,7 @@ impl Key {
         }
     }
 
-    /// The same, shown by `-m`.
+    /// Includes the key in the output of `-m`.
     #[must_use]
     pub const fn important(self) -> Key {
         Key {
@@ -142,7 +134,7 @@ impl Key {
         }
     }
 
-    /// The same, and it may be changed while the program runs.
+    /// Allows the key to be changed at run time.
     #[must_use]
     pub const fn updatable(self) -> Key {
         Key {
@@ -151,16 +143,17 @@ impl Key {
         }
     }
 
-    /// The same, never shown.
+    /// Masks the value in listings and logs.
     #[must_use]
     pub const fn secret(self) -> Key {
         Key { secret: true, ..self }
     }
 
-    /// Checks a value and gives its canonical text. An empty value means not set, and is good for text, paths and addresses.
+    /// Validates a value and returns its canonical form. An empty value means not set, and is valid for text, paths and
+    /// addresses.
     ///
     /// # Errors
-    /// What is wrong with it, to be put behind `key=value in FILE line N`.
+    /// A description of the problem, worded to follow `key=value in FILE line N`.
     pub fn check(&self, value: &str) -> Result<String, String> {
         let value = value.trim();
         match self.kind {
@@ -182,7 +175,7 @@ impl Key {
             Kind::Choice(words) if words.contains(&value) => Ok(value.to_owned()),
             Kind::Choice(_) => Err(format!("is not {}", self.kind)),
             Kind::Addresses => {
-                let value = plain_addresses(value);
+                let value = normalize_addresses(value);
                 check_addresses(&value).map(|()| value)
             }
         }
@@ -207,43 +200,41 @@ fn check_addresses(value: &str) -> Result<(), String> {
     Ok(())
 }
 
-/// A key that is known to be wrong, and what to do about it.
+/// A key that appears in old guides but that no RocketMQ version reads.
 #[derive(Clone, Copy, Debug)]
+#[deprecated = "RENAME ObsoleteKey"]
 pub struct DeadKey {
-    /// As people write it.
     pub name: &'static str,
-    /// What to write instead, or why there is nothing to write.
+    /// The replacement, or the reason why there is none.
     pub advice: &'static str,
 }
 
 /// All keys of a program.
 #[derive(Clone, Copy, Debug)]
 pub struct ConfigTable {
-    /// The program, for the reference text.
+    /// The program name, for errors and the reference page.
     pub program: &'static str,
-    /// Every key, in the order in which they are shown.
+    /// All keys, in display order.
     pub keys: &'static [Key],
-    /// Keys that old instructions have and no version reads.
+    /// Keys from old guides that no version reads.
+    #[deprecated = "RENAME obsolete"]
     pub dead: &'static [DeadKey],
 }
 
-/// Where a value comes from; also the order of precedence, lowest first.
+/// The source of a value, in order of precedence, lowest first.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Origin {
-    /// The table.
     Default,
-    /// An environment variable.
     Environment(&'static str),
-    /// A file, with the line.
     File {
-        /// Its path as given.
+        /// The path as the user gave it.
         file: String,
-        /// From 1.
+        /// 1-based.
         line: u32,
     },
-    /// An argument of the command line.
+    /// A command-line argument.
     Argument(&'static str),
-    /// A request while the program runs.
+    /// An update request at run time.
     Update,
 }
 
@@ -259,82 +250,63 @@ impl fmt::Display for Origin {
     }
 }
 
-/// Why a configuration cannot be used.
+/// The reason why a configuration is invalid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ConfigError {
-    /// The file is no properties file.
+    /// The file is not a valid properties file.
     #[error("{file} {problem}")]
     Unreadable {
-        /// Its path as given.
+        /// The path as the user gave it.
         file: String,
-        /// What and where, and the fix.
+        /// The problem, its position and the fix.
         problem: String,
     },
-    /// No key of that name.
+    /// The table has no such key.
     #[error("{key}={value} in {origin} is not a key of {program}; fix: {}", match nearest {
         Some(key) => format!("did you mean {key}? Otherwise remove the line"),
         None => "remove the line".to_owned(),
     })]
     UnknownKey {
-        /// As written.
         key: String,
-        /// As written.
         value: String,
-        /// Where.
         origin: Origin,
-        /// Whose keys were searched.
         program: &'static str,
-        /// The key most like it.
+        /// The most similar known key.
         nearest: Option<&'static str>,
     },
-    /// A key of old instructions.
+    /// A key from old guides that no version reads.
     #[error("{key} in {origin} has no effect in any version: {advice}")]
-    DeadKey {
-        /// As written.
+    ObsoleteKey {
         key: &'static str,
-        /// Where.
         origin: Origin,
-        /// The fix.
         advice: &'static str,
     },
-    /// A value that does not parse or is out of bounds.
+    /// A value that does not parse or is out of range.
     #[error("{key}={value} in {origin} {problem}")]
     BadValue {
-        /// The key.
         key: &'static str,
-        /// As written.
         value: String,
-        /// Where.
         origin: Origin,
-        /// What is wrong.
         problem: String,
     },
-    /// A value that asks for something that is not built.
+    /// A value that requires an unsupported feature.
     #[error("{key}={value} in {origin} cannot be honoured: {missing}; remove the line or set {key}={default}")]
+    #[deprecated = "RENAME Unsupported"]
     NotBuilt {
-        /// The key.
         key: &'static str,
-        /// As written.
         value: String,
-        /// Where.
         origin: Origin,
-        /// What is missing.
+        /// The unsupported feature.
         missing: &'static str,
         /// The only value that is accepted.
         default: &'static str,
     },
-    /// A key that does not change while the program runs.
-    #[error("{key} cannot be changed while {program} runs; set it in the configuration file and start again")]
-    NotUpdatable {
-        /// As written.
-        key: String,
-        /// Whose key.
-        program: &'static str,
-    },
+    /// A key that cannot be changed at run time.
+    #[error("{key} cannot be changed while {program} runs; set it in the configuration file and restart")]
+    NotUpdatable { key: String, program: &'static str },
 }
 
 impl ConfigTable {
-    /// The key of that name.
     #[must_use]
     pub fn find(&self, name: &str) -> Option<&'static Key> {
         self.keys.iter().find(|key| key.name == name)
@@ -351,12 +323,12 @@ impl ConfigTable {
         Settings { table: *self, values }
     }
 
-    /// The key most like `name`, if one is near: what was probably meant.
+    /// Returns the key most similar to `name`, if one is close enough to suggest a typo.
     #[must_use]
     pub fn nearest(&self, name: &str) -> Option<&'static str> {
         let wanted = name.to_ascii_lowercase();
         let bound = 1 + name.len() / 4;
-        // Peers may ask for a key of any length; to compare costs both lengths multiplied.
+        // Peers can send a key of any length, and edit distance costs the product of both lengths.
         let may_be_near = |key: &&Key| key.name.len().abs_diff(name.len()) <= bound;
         let near = self
             .keys
@@ -372,7 +344,9 @@ impl ConfigTable {
     #[must_use]
     pub fn reference(&self) -> String {
         let mut text = format!("# Configuration keys of {}\n\n", self.program);
-        text.push_str("A file has lines of the form `key=value`. A key that is not listed here, or a value that does not parse, stops the start.\n");
+        text.push_str(
+            "A file has lines of the form `key=value`. An unknown key or an invalid value prevents startup.\n",
+        );
         for key in self.keys {
             let default = if key.default.is_empty() {
                 "not set".to_owned()
@@ -389,7 +363,7 @@ impl ConfigTable {
                 text,
                 "\n## {}\n\n{}; default {default}{updatable}.\n",
                 key.name,
-                capital(key.kind)
+                capitalized(key.kind)
             );
             let _written = match key.status {
                 Status::Used => writeln!(text, "{}", key.help),
@@ -407,7 +381,7 @@ impl ConfigTable {
     }
 }
 
-fn capital(kind: Kind) -> String {
+fn capitalized(kind: Kind) -> String {
     let text = kind.to_string();
     let mut chars = text.chars();
     chars
@@ -416,10 +390,10 @@ fn capital(kind: Kind) -> String {
         .unwrap_or_default()
 }
 
-/// Characters that are shown of a key that is not known.
+/// Maximum number of characters of an unknown key or its value that an error quotes.
 const SHOWN_MAX: usize = 200;
 
-/// Number of characters to insert, drop or replace to make one text of the other.
+/// Levenshtein distance, in characters.
 fn distance(one: &str, other: &str) -> usize {
     let other: Vec<char> = other.chars().collect();
     let mut row: Vec<usize> = (0..=other.len()).collect();
@@ -440,7 +414,7 @@ fn distance(one: &str, other: &str) -> usize {
 }
 
 impl ConfigTable {
-    /// Mistakes in the table itself: for a test of each program.
+    /// Returns inconsistencies in the table itself. Each program checks this in a test.
     #[must_use]
     pub fn mistakes(&self) -> Vec<String> {
         let mut mistakes = Vec::new();
@@ -453,10 +427,10 @@ impl ConfigTable {
                 mistakes.push(format!("{name}: no help"));
             }
             if self.keys.iter().skip(place + 1).any(|other| other.name == name) {
-                mistakes.push(format!("{name}: twice in the table"));
+                mistakes.push(format!("{name}: duplicate key"));
             }
             if self.dead.iter().any(|dead| dead.name == name) {
-                mistakes.push(format!("{name}: dead and alive"));
+                mistakes.push(format!("{name}: listed as both obsolete and current"));
             }
         }
         mistakes

@@ -1,15 +1,15 @@
-//! One connection: frames in, answers out, and the bounds on both.
+//! One connection: reading frames, writing responses, and the limits on both.
 //!
-//! In: one task reads into a buffer, splits it into frames and gives each request to the [`Handler`] at once, so a request
-//! costs no task, no future and no allocation. Answers to requests of our own find these by opaque. The buffer follows the
-//! sizes of the reads, and an idle connection holds next to nothing.
-//! Out: whatever is sent in one turn of the event loop goes into the output queue and is written once, by the core's
-//! flusher, when the tasks that were ready in this turn have run.
+//! Input: one task reads into a buffer, splits it into frames and passes each request directly to the [`Handler`], so a
+//! request needs no task, future or allocation. Responses are matched to outgoing requests by opaque. The buffer adapts
+//! to the size of the reads, so an idle connection uses almost no memory.
 //!
-//! Bounds: requests in flight and output queued (the reader stops until answers have gone: the peer feels it through TCP; one that
-//! does not read at all is closed), silence (an idle connection is closed), and for all connections of the core the
-//! memory of large frames that are not whole yet ([`reading`]). Whatever breaks the protocol closes this
-//! connection with one line in the log, and no other connection notices.
+//! Output: everything sent during one event loop iteration is queued, and the core's flusher writes it in one go after
+//! the ready tasks have run.
+//!
+//! Limits apply to in-flight requests and queued output (reading pauses until responses are written, which applies TCP
+//! backpressure; a peer that never reads is disconnected), to idle time, and to the memory of incomplete large frames
+//! across the core ([`reading`]). A protocol violation closes only the affected connection and logs one line.
 
 use crate::connections::{Core, Limits};
 use crate::output::{Output, Written};
@@ -34,26 +34,26 @@ use std::time::Duration;
 
 mod reading;
 
-/// What a process does with the requests of its peers. All calls come on the core of the connection.
+/// Handles the requests of peers. All methods are called on the connection's core.
 pub trait Handler {
-    /// A connection was made.
+    /// Called when a connection is established.
     fn on_open(&self, _connection: &Rc<Connection>) {}
 
-    /// A request came. It is answered now or later by [`Connection::reply`], or, if it is oneway
-    /// ([`Frame::is_oneway`]), never. It must not block. A frame shares the memory of up to 64 KiB around it: what is kept
-    /// for long should be copied out.
+    /// Called for each request; must not block. Respond now or later with [`Connection::reply`], unless the request is
+    /// oneway ([`Frame::is_oneway`]). A frame shares a buffer of up to 64 KiB, so copy any data that is kept for long.
     fn on_request(&self, connection: &Rc<Connection>, request: Frame);
 
-    /// An answer came that no request of [`Connection::request`] waits for: late, or to a request that was passed on as it was.
-    fn on_answer(&self, connection: &Rc<Connection>, answer: Frame) {
-        tracing::debug!(peer = %connection.peer, opaque = answer.opaque(), "an answer nobody waits for");
+    /// Called for a response that matches no pending [`Connection::request`]: it is late, or its request was forwarded
+    /// verbatim.
+    fn on_answer(&self, connection: &Rc<Connection>, response: Frame) {
+        tracing::debug!(peer = %connection.peer, opaque = response.opaque(), "dropped an unmatched response");
     }
 
-    /// The connection has ended; its id finds nothing any more. Comes once for each [`Handler::on_open`].
+    /// Called once per [`Handler::on_open`], after the connection has closed and its ID no longer resolves.
     fn on_close(&self, _connection: &Rc<Connection>, _reason: &CloseReason) {}
 }
 
-/// A connection's name within its core. It is never given twice, so an answer that comes late finds no other connection.
+/// Identifies a connection within its core. IDs are not reused, so a late response cannot reach another connection.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ConnectionId {
     pub(crate) key: u32,
@@ -61,7 +61,7 @@ pub struct ConnectionId {
 }
 
 impl ConnectionId {
-    /// The same as one number.
+    /// The ID as a single integer.
     #[must_use]
     pub fn as_u64(self) -> u64 {
         (u64::from(self.generation) << 32) | u64::from(self.key)
@@ -74,46 +74,46 @@ impl fmt::Display for ConnectionId {
     }
 }
 
-/// Why a connection ended.
+/// The reason why a connection was closed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CloseReason {
-    /// The peer closed it.
-    #[error("the peer closed it")]
+    /// The peer closed the connection.
+    #[error("closed by the peer")]
     Peer,
-    /// The network broke it.
-    #[error("it broke: {0}")]
+    /// A socket operation failed.
+    #[error("I/O error: {0}")]
     Broken(String),
-    /// The peer sent something that is no frame.
+    /// The peer sent a malformed frame.
     #[error("{0}")]
     Malformed(FrameError),
-    /// The peer speaks another protocol.
+    /// The peer uses another protocol.
     #[error("{0}")]
     OtherProtocol(OtherProtocol),
     /// Nothing was read or written for this long.
-    #[error("nothing was read or written for {0:?}")]
+    #[error("idle for {0:?}")]
     Idle(Duration),
-    /// The peer holds room that others wait for.
-    #[error("a large frame is not whole after {0:?}, and others wait for its room")]
+    /// The peer is holding large-frame memory that other connections are waiting for.
+    #[error("a large frame is incomplete after {0:?} while other connections wait for buffer memory")]
     SlowSender(Duration),
-    /// The peer has not said who it is.
-    #[error("the peer has not said who it is")]
+    /// The peer did not send an accepted request in time, or was evicted to admit a newer connection.
+    #[error("the peer has not sent an accepted request")]
     Stranger,
-    /// The peer takes its answers too slowly.
-    #[error("the peer does not read: {queued} bytes wait for it")]
+    /// The peer reads its responses too slowly.
+    #[error("the peer is not reading: {queued} bytes are queued")]
     SlowReader {
-        /// Bytes that waited.
+        /// Bytes queued for the peer.
         queued: usize,
     },
-    /// This side wanted it so.
-    #[error("closed by this side: {0}")]
+    /// This side closed the connection.
+    #[error("closed locally: {0}")]
     Ours(&'static str),
 }
 
-/// What writes the fields of a request. It stands behind a pointer from here on: a request is sent at a hundred places, and the code
-/// that sends it would be compiled for each of them.
+/// Writes the header fields of a request. A trait object, so that the sending code is compiled once instead of for each
+/// of about a hundred call sites.
 pub(crate) type Fields<'a> = &'a mut dyn FnMut(&mut HeaderWriter<'_>);
 
-/// Lets what can be called once stand behind such a pointer.
+/// Adapts an `FnOnce` for use as [`Fields`].
 pub(crate) fn once(header: impl FnOnce(&mut HeaderWriter<'_>)) -> impl FnMut(&mut HeaderWriter<'_>) {
     let mut header = Some(header);
     move |writer: &mut HeaderWriter<'_>| {
@@ -123,7 +123,7 @@ pub(crate) fn once(header: impl FnOnce(&mut HeaderWriter<'_>)) -> impl FnMut(&mu
     }
 }
 
-/// A flag that one task waits for.
+/// Wakes one waiting task.
 #[derive(Debug, Default)]
 struct Signal(RefCell<Option<Waker>>);
 
@@ -153,28 +153,28 @@ pub struct Connection {
     output: RefCell<Output>,
     /// In the flusher's list.
     dirty: Cell<bool>,
-    /// A task waits until the socket takes bytes again; the flusher leaves this connection alone.
+    /// A task is waiting for the socket to become writable, so the flusher skips this connection.
     draining: Cell<bool>,
     /// Close as soon as the output is written.
     closing: RefCell<Option<CloseReason>>,
     closed: RefCell<Option<CloseReason>>,
     pending: RefCell<Pending>,
     in_flight: Cell<usize>,
-    /// Tick of the sweeper since which a large frame has room and is not whole.
+    /// The sweeper tick at which an incomplete large frame reserved its memory.
     large_since: Cell<Option<u32>>,
     reader: Signal,
     drainer: Signal,
-    /// The reader waits until the peer has taken its answers.
+    /// The reader is waiting for the peer to read its responses.
     paused: Cell<bool>,
-    /// The peer has said who it is.
+    /// The peer has sent an accepted request, or this side opened the connection.
     recognized: Cell<bool>,
-    made_at: u32,
-    /// Ticks of the sweeper at the last read or write, and at the last progress of the output.
+    opened_at: u32,
+    /// Sweeper ticks of the last read or write, and of the last output progress.
     active_at: Cell<u32>,
     progress_at: Cell<u32>,
-    /// Signs the requests of this side.
+    /// Signs outgoing requests.
     credentials: OnceCell<Rc<Credentials>>,
-    /// The sweeper wants the buffers given back, and has not asked for it since the last read.
+    /// `release`: the reader should free its buffer. `released`: the sweeper has requested that since the last read.
     release: Cell<bool>,
     released: Cell<bool>,
 }
@@ -206,7 +206,7 @@ impl Connection {
             drainer: Signal::default(),
             paused: Cell::new(false),
             recognized: Cell::new(false),
-            made_at: core.tick.get(),
+            opened_at: core.tick.get(),
             active_at: Cell::new(core.tick.get()),
             progress_at: Cell::new(core.tick.get()),
             credentials: OnceCell::new(),
@@ -215,80 +215,79 @@ impl Connection {
         })
     }
 
-    /// Its name within this core.
+    /// The ID within this core.
     #[must_use]
     pub fn id(&self) -> ConnectionId {
         self.id
     }
 
-    /// The other end.
+    /// The remote address.
     #[must_use]
     pub fn peer(&self) -> SocketAddr {
         self.peer
     }
 
-    /// This end: tells which of a server's ports the peer came to.
+    /// The local address, which identifies the server port that the peer connected to.
     #[must_use]
     pub fn local(&self) -> SocketAddr {
         self.local
     }
 
-    /// Why it was closed; `None` while it is open.
+    /// The close reason; `None` while the connection is open.
     #[must_use]
     pub fn close_reason(&self) -> Option<CloseReason> {
         self.closed.borrow().clone()
     }
 
-    /// Whether it was closed.
     #[must_use]
     pub fn is_closed(&self) -> bool {
         self.closed.borrow().is_some()
     }
 
-    /// The peer has said who it is: from now on it has the limits of those that are known.
+    /// Marks the peer as authenticated, which lifts the stricter limits for unauthenticated peers.
     pub fn recognize(&self) {
         self.recognized.set(true);
     }
 
-    /// Whether the peer has said who it is.
+    /// Whether the peer counts as authenticated.
     #[must_use]
     pub fn is_recognized(&self) -> bool {
         self.recognized.get()
     }
 
-    /// Requests of the peer that were accepted and not yet answered.
+    /// Number of incoming requests that have no response yet.
     #[must_use]
     pub fn in_flight(&self) -> usize {
         self.in_flight.get()
     }
 
-    /// Requests of ours that wait for the peer's answers.
+    /// Number of outgoing requests that have no response yet.
     #[must_use]
     pub fn waiting(&self) -> usize {
         self.pending.borrow().count()
     }
 
-    /// Bytes that wait for the peer to read.
+    /// Bytes queued for the peer.
     #[must_use]
     pub fn queued(&self) -> usize {
         self.output.borrow().size()
     }
 
-    /// Answers a request: `write` appends the frame. Ends the request as [`Connection::finish_request`] does.
+    /// Sends a response: `write` appends the frame. Also calls [`Connection::finish_request`].
     pub fn reply(self: &Rc<Self>, write: impl FnOnce(&mut BytesMut)) {
         self.finish_request();
         self.send(write);
     }
 
-    /// Answers a request whose body is `parts`, in order; they are not copied unless they are small. The header that `write`
-    /// appends has to count them.
+    /// Sends a response whose body is the concatenation of `parts`. Only small parts are copied. The header that
+    /// `write` appends must include their length.
     pub fn reply_parts(self: &Rc<Self>, write: impl FnOnce(&mut BytesMut), parts: impl IntoIterator<Item = Bytes>) {
         self.finish_request();
         self.send_parts(write, parts);
     }
 
-    /// Says that a request is no longer in flight: it needs no answer, or is held for long (then its answer is sent
-    /// by [`Connection::send`]). Held requests must not use up the bound that protects from a flood.
+    /// Stops counting a request as in flight, because it needs no response or is held for long polling (then respond
+    /// with [`Connection::send`]). Held requests must not use up the in-flight limit.
     pub fn finish_request(&self) {
         let in_flight = self.in_flight.get();
         self.in_flight.set(in_flight.saturating_sub(1));
@@ -297,13 +296,13 @@ impl Connection {
         }
     }
 
-    /// Queues what `write` appends; it goes out when the tasks of this loop turn have run. Nothing happens if the connection
-    /// is closed.
+    /// Queues the bytes that `write` appends. They are written after the tasks of this loop iteration have run. Does
+    /// nothing if the connection is closed.
     pub fn send(self: &Rc<Self>, write: impl FnOnce(&mut BytesMut)) {
         self.send_parts(write, []);
     }
 
-    /// As [`Connection::send`], with `parts` behind it.
+    /// Like [`Connection::send`], followed by `parts`.
     pub fn send_parts(self: &Rc<Self>, write: impl FnOnce(&mut BytesMut), parts: impl IntoIterator<Item = Bytes>) {
         // The closure cannot fail, so neither can the call.
         let _always_ok: Result<(), FrameError> = self.try_send_parts(
@@ -315,10 +314,10 @@ impl Connection {
         );
     }
 
-    /// As [`Connection::send_parts`], for a `write` that can refuse; it must then leave the buffer as it was.
+    /// Like [`Connection::send_parts`], for a `write` that can fail. On failure it must leave the buffer unchanged.
     ///
     /// # Errors
-    /// Those of `write`.
+    /// The error of `write`.
     pub fn try_send_parts<E>(
         self: &Rc<Self>,
         write: impl FnOnce(&mut BytesMut) -> Result<(), E>,
@@ -333,7 +332,7 @@ impl Connection {
         refusal.map_or(Ok(()), Err)
     }
 
-    /// Queues a frame unless `write` says that it wrote none. Behind pointers, so that this is compiled once and not for each kind of frame.
+    /// Queues a frame unless `write` returns false. Takes trait objects so that it is compiled only once.
     fn queue(self: &Rc<Self>, write: &mut dyn FnMut(&mut BytesMut) -> bool, parts: &mut dyn Iterator<Item = Bytes>) {
         if self.is_closed() {
             return;
@@ -359,10 +358,10 @@ impl Connection {
         }
     }
 
-    /// Sends a request; `header` adds its fields. The answer is awaited on what is returned.
+    /// Sends a request; `header` adds its fields. Await the returned value for the response.
     ///
     /// # Errors
-    /// When the connection is closed, too many requests wait, or the frame would be too long.
+    /// The connection is closed, too many requests are pending, or the frame is too long.
     pub fn request(
         self: &Rc<Self>,
         code: RequestCode,
@@ -372,7 +371,7 @@ impl Connection {
         self.request_parts(code, header, body.len(), [body])
     }
 
-    /// As [`Connection::request`], for a body of several parts, `body_size` bytes in all.
+    /// Like [`Connection::request`], for a body of several parts that total `body_size` bytes.
     ///
     /// # Errors
     /// As [`Connection::request`].
@@ -410,10 +409,10 @@ impl Connection {
         Invocation::start(self, &mut write, body)
     }
 
-    /// Sends a request and waits for its answer, at most `limit`.
+    /// Sends a request and waits up to `limit` for its response.
     ///
     /// # Errors
-    /// As [`Connection::request`]; and when the answer does not come in time or the connection ends first.
+    /// As [`Connection::request`], or the request times out, or the connection closes first.
     pub async fn invoke(
         self: &Rc<Self>,
         code: RequestCode,
@@ -421,17 +420,17 @@ impl Connection {
         body: Bytes,
         limit: Duration,
     ) -> Result<Frame, RequestError> {
-        let answer = self.request(code, header, body)?;
-        match runtime::timeout(limit, answer).await {
-            Ok(answered) => answered,
+        let response = self.request(code, header, body)?;
+        match runtime::timeout(limit, response).await {
+            Ok(result) => result,
             Err(_elapsed) => Err(RequestError::TimedOut { limit }),
         }
     }
 
-    /// Sends a oneway request: nobody answers it.
+    /// Sends a oneway request, which has no response.
     ///
     /// # Errors
-    /// When the connection is closed or the frame would be too long.
+    /// The connection is closed or the frame is too long.
     pub fn notify(
         self: &Rc<Self>,
         code: RequestCode,
@@ -466,7 +465,7 @@ impl Connection {
         self.try_send_parts(write, [body]).map_err(RequestError::Frame)
     }
 
-    /// Ends the connection at once; what is queued is dropped. The first reason counts.
+    /// Closes the connection immediately and discards queued output. The first reason is kept.
     pub fn close(&self, reason: CloseReason) {
         if self.is_closed() {
             return;
@@ -479,7 +478,7 @@ impl Connection {
         self.drainer.raise();
     }
 
-    /// Ends the connection when what is queued has been written; requests that come meanwhile are not read.
+    /// Closes the connection after the queued output is written. No further requests are read.
     pub fn close_after_output(self: &Rc<Self>, reason: CloseReason) {
         if self.output.borrow().size() == 0 {
             self.close(reason);
@@ -491,7 +490,7 @@ impl Connection {
 
     /// Signs every request that this side sends from now on.
     pub(crate) fn sign_as(&self, credentials: Rc<Credentials>) {
-        // Made for this connection just before: it has none yet.
+        // The connection was just created, so it has no credentials yet.
         let _first = self.credentials.set(credentials);
     }
 
@@ -499,7 +498,7 @@ impl Connection {
         &self.pending
     }
 
-    /// Writes what is queued; called by the flusher once a loop turn.
+    /// Writes the queued output. Called by the flusher once per loop iteration.
     pub(crate) fn flush(self: &Rc<Self>, tick: u32) {
         self.dirty.set(false);
         if self.draining.get() || self.is_closed() {
@@ -513,7 +512,7 @@ impl Connection {
 
     fn write(&self, tick: u32) -> Flushed {
         let written = self.output.borrow_mut().write_to(&self.stream);
-        if self.paused.get() && !self.has_too_much() {
+        if self.paused.get() && !self.is_output_backlogged() {
             self.paused.set(false);
             self.reader.raise();
         }
@@ -540,9 +539,9 @@ impl Connection {
         }
     }
 
-    /// One look of the sweeper: closes a silent or stuck connection, and frees the buffers of a quiet one. `wanted`: others wait
-    /// for the room of large frames.
-    pub(crate) fn sweep(&self, tick: u32, period: Duration, wanted: bool) {
+    /// One sweeper pass: closes an idle or stalled connection, and frees the buffers of a quiet one. `contended` means
+    /// that other connections are waiting for large-frame memory.
+    pub(crate) fn sweep(&self, tick: u32, period: Duration, contended: bool) {
         if self.is_closed() {
             return;
         }
@@ -552,9 +551,9 @@ impl Connection {
             self.close(CloseReason::SlowReader { queued });
         } else if since(self.active_at.get()) >= self.limits.idle {
             self.close(CloseReason::Idle(self.limits.idle));
-        } else if !self.is_recognized() && since(self.made_at) >= self.limits.introduction {
+        } else if !self.is_recognized() && since(self.opened_at) >= self.limits.introduction {
             self.close(CloseReason::Stranger);
-        } else if wanted
+        } else if contended
             && !self.is_full()
             && self
                 .large_since
@@ -573,8 +572,8 @@ impl Connection {
         self.in_flight.get() >= self.limits.in_flight_max
     }
 
-    /// Whether the peer is to take answers before it gets more.
-    fn has_too_much(&self) -> bool {
+    /// Whether the peer must read its responses before more requests are processed.
+    fn is_output_backlogged(&self) -> bool {
         self.queued() >= self.limits.output_pause
     }
 
@@ -599,7 +598,7 @@ enum Flushed {
     Blocked,
 }
 
-/// Writes on while the socket takes bytes only now and then; ends when the output is empty.
+/// Keeps writing whenever the socket becomes writable, until the output is empty.
 async fn drain(connection: Rc<Connection>) {
     while !connection.is_closed() {
         let mut writable = pin!(connection.stream.writable());
@@ -620,11 +619,11 @@ async fn drain(connection: Rc<Connection>) {
     connection.draining.set(false);
 }
 
-/// The life of a connection, from the first byte to the last call of the handler.
+/// Runs a connection, from [`Handler::on_open`] to [`Handler::on_close`].
 pub(crate) async fn run(connection: Rc<Connection>, handler: Rc<dyn Handler>) {
     handler.on_open(&connection);
     let reason = match reading::read_frames(&connection, &*handler).await {
-        Ok(()) => CloseReason::Ours("it was closed while it was read"),
+        Ok(()) => CloseReason::Ours("closed during a read"),
         Err(reason) => reason,
     };
     connection.close(reason);

@@ -1,4 +1,4 @@
-//! Connections against real sockets of this machine.
+//! Connection tests over real loopback sockets.
 
 use crate::{
     CloseReason, Connection, ConnectionId, Connections, Handler, Limits, NoRequests, RequestError, RpcClient, serve,
@@ -18,11 +18,11 @@ use std::rc::Rc;
 use std::time::Duration;
 
 const ECHO: RequestCode = RequestCode(10);
-/// Is held until the test answers it.
+/// Held until the test responds to it.
 const HOLD: RequestCode = RequestCode(11);
 const WAIT: Duration = Duration::from_secs(10);
 
-/// Echoes bodies; holds some requests; remembers what happened.
+/// Echoes bodies, holds [`HOLD`] requests and records events.
 #[derive(Default)]
 struct Echo {
     held: RefCell<Vec<(Rc<Connection>, i32)>>,
@@ -62,7 +62,7 @@ impl Handler for Echo {
 }
 
 impl Echo {
-    fn answer_held(&self) {
+    fn respond_to_held(&self) {
         for (connection, opaque) in self.held.take() {
             connection.reply(|out| write_reply(out, opaque, 0));
         }
@@ -103,7 +103,9 @@ fn start(limits: Limits) -> Server {
 fn run<F: Future>(test: F) -> F::Output {
     let io = IoPath::Blocking(runtime::probe::Refusal::Configured);
     runtime::core::run_here(&io, async {
-        timeout(Duration::from_secs(60), test).await.expect("the test hangs")
+        timeout(Duration::from_secs(60), test)
+            .await
+            .expect("the test timed out")
     })
     .unwrap()
 }
@@ -115,7 +117,7 @@ async fn until(what: &str, condition: impl Fn() -> bool) {
         }
         sleep(Duration::from_millis(5)).await;
     }
-    panic!("did not happen: {what}");
+    panic!("timed out waiting until: {what}");
 }
 
 async fn client(server: &Server) -> (Connections, Rc<Connection>) {
@@ -156,7 +158,7 @@ fn request_bytes(code: RequestCode, opaque: i32, flag: i32, body: &[u8]) -> Byte
 }
 
 #[test]
-fn bodies_of_every_size_come_back_whole_and_to_their_request() {
+fn bodies_of_every_size_are_echoed_to_the_matching_request() {
     run(async {
         let server = start(Limits::default());
         let (_mine, connection) = client(&server).await;
@@ -170,17 +172,17 @@ fn bodies_of_every_size_come_back_whole_and_to_their_request() {
                 (body.clone(), connection.request(ECHO, |_header| {}, body).unwrap())
             })
             .collect();
-        for (body, answer) in requests {
-            let answer = timeout(WAIT, answer).await.unwrap().unwrap();
-            assert_eq!(answer.body().len(), body.len());
-            assert!(answer.body() == &body);
+        for (body, response) in requests {
+            let response = timeout(WAIT, response).await.unwrap().unwrap();
+            assert_eq!(response.body().len(), body.len());
+            assert!(response.body() == &body);
         }
         assert_eq!(connection.waiting(), 0);
     });
 }
 
 #[test]
-fn frames_that_come_byte_by_byte_are_put_together() {
+fn frames_sent_byte_by_byte_are_reassembled() {
     run(async {
         let server = start(Limits::default());
         let stream = TcpStream::connect(server.address).await.unwrap();
@@ -189,17 +191,17 @@ fn frames_that_come_byte_by_byte_are_put_together() {
             write_all(&stream, &[*byte]).await;
             runtime::yield_now().await;
         }
-        let answer = read_frame(&stream, &mut BytesMut::new()).await.unwrap();
-        assert_eq!((answer.opaque(), &answer.body()[..]), (7, &b"body"[..]));
+        let response = read_frame(&stream, &mut BytesMut::new()).await.unwrap();
+        assert_eq!((response.opaque(), &response.body()[..]), (7, &b"body"[..]));
     });
 }
 
 #[test]
-fn rubbish_closes_its_connection_and_no_other() {
+fn garbage_closes_only_its_own_connection() {
     run(async {
         let server = start(Limits::default());
         let (_mine, good) = client(&server).await;
-        let rubbish: [&[u8]; 9] = [
+        let garbage: [&[u8]; 9] = [
             &[0x16, 3, 1, 2, 0],
             b"GET / HTTP/1.1\r\n\r\n",
             b"PROXY TCP4 1.2.3.4 5.6.7.8 1 2\r\n",
@@ -210,18 +212,18 @@ fn rubbish_closes_its_connection_and_no_other() {
             &[0, 0, 0, 9, 7, 0, 0, 2, b'{', b'}', 0, 0, 0],
             &[0, 0, 0, 9, 0, 0, 0, 5, b'{', b'{', b'{', b'{', b'{'],
         ];
-        for bytes in rubbish {
+        for bytes in garbage {
             let stream = TcpStream::connect(server.address).await.unwrap();
             write_all(&stream, bytes).await;
             let ended = timeout(WAIT, read_frame(&stream, &mut BytesMut::new())).await;
-            assert!(ended.unwrap().is_none(), "{bytes:?} must end its connection");
+            assert!(ended.unwrap().is_none(), "{bytes:?} must close its connection");
             good.invoke(ECHO, |_header| {}, Bytes::from_static(b"still here"), WAIT)
                 .await
                 .unwrap();
         }
-        until("all bad ones are gone", || server.connections.count() == 1).await;
+        until("all bad peers are closed", || server.connections.count() == 1).await;
         let closed = server.echo.closed.borrow();
-        assert_eq!(closed.len(), rubbish.len());
+        assert_eq!(closed.len(), garbage.len());
         for (_id, reason) in closed.iter() {
             assert!(
                 matches!(reason, CloseReason::Malformed(_) | CloseReason::OtherProtocol(_)),
@@ -232,14 +234,14 @@ fn rubbish_closes_its_connection_and_no_other() {
 }
 
 #[test]
-fn at_the_in_flight_bound_reading_stops_and_goes_on_when_answers_have_gone() {
+fn reading_pauses_at_the_in_flight_limit_and_resumes_after_responses() {
     run(async {
         let server = start(Limits {
             in_flight_max: 4,
             ..Limits::default()
         });
         let (_mine, connection) = client(&server).await;
-        let mut answers: Vec<_> = (0..20)
+        let mut responses: Vec<_> = (0..20)
             .map(|_request| connection.request(HOLD, |_header| {}, Bytes::new()).unwrap())
             .collect();
         until("four are held", || server.echo.held.borrow().len() == 4).await;
@@ -249,12 +251,12 @@ fn at_the_in_flight_bound_reading_stops_and_goes_on_when_answers_have_gone() {
             4,
             "no more than the bound may reach the handler"
         );
-        while !answers.is_empty() {
-            let open = answers.len();
+        while !responses.is_empty() {
+            let open = responses.len();
             until("some are held", || server.echo.held.borrow().len() == open.min(4)).await;
-            server.echo.answer_held();
-            for answer in answers.drain(..open.min(4)) {
-                timeout(WAIT, answer).await.unwrap().unwrap();
+            server.echo.respond_to_held();
+            for response in responses.drain(..open.min(4)) {
+                timeout(WAIT, response).await.unwrap().unwrap();
             }
         }
         assert_eq!(server.echo.seen.get(), 20);
@@ -262,7 +264,7 @@ fn at_the_in_flight_bound_reading_stops_and_goes_on_when_answers_have_gone() {
 }
 
 #[test]
-fn oneway_requests_do_not_use_up_the_bound() {
+fn oneway_requests_do_not_count_as_in_flight() {
     run(async {
         let server = start(Limits {
             in_flight_max: 2,
@@ -278,7 +280,7 @@ fn oneway_requests_do_not_use_up_the_bound() {
 }
 
 #[test]
-fn a_peer_that_asks_faster_than_it_reads_is_slowed_down_and_gets_every_answer() {
+fn a_slow_reader_is_throttled_and_gets_every_response() {
     const REQUESTS: usize = 64;
     const BODY: usize = 1 << 20;
     run(async {
@@ -296,23 +298,23 @@ fn a_peer_that_asks_faster_than_it_reads_is_slowed_down_and_gets_every_answer() 
             }
         });
         let queued = || server.connections.statistics().queued;
-        until("answers wait", || queued() >= 2 << 20).await;
+        until("responses are queued", || queued() >= 2 << 20).await;
         let (_mine, good) = client(&server).await;
         good.invoke(ECHO, |_header| {}, Bytes::new(), WAIT).await.unwrap();
         assert!(server.echo.seen.get() < REQUESTS && queued() < 4 << 20);
-        let (mut buffer, mut answers) = (BytesMut::new(), 0);
-        while answers < REQUESTS {
+        let (mut buffer, mut responses) = (BytesMut::new(), 0);
+        while responses < REQUESTS {
             buffer.reserve(BODY);
             assert!(stream.read(&mut buffer).await.unwrap() > 0, "{:?}", server.echo.closed);
             while split_frame(&mut buffer).unwrap().is_some() {
-                answers += 1;
+                responses += 1;
             }
         }
     });
 }
 
 #[test]
-fn two_peers_that_send_much_at_once_read_each_others_answers() {
+fn two_peers_with_backlogged_output_do_not_deadlock() {
     const REQUESTS: usize = 32;
     run(async {
         let limits = || Limits {
@@ -323,7 +325,7 @@ fn two_peers_that_send_much_at_once_read_each_others_answers() {
         let connections = Connections::new(limits());
         let connection = connections.connect(server.address, Rc::new(Ignore)).await.unwrap();
         let body = Bytes::from(vec![b'x'; 1 << 20]);
-        let asked: Vec<_> = (0..REQUESTS)
+        let requests: Vec<_> = (0..REQUESTS)
             .map(|_request| {
                 let (connection, body) = (Rc::clone(&connection), body.clone());
                 spawn(async move {
@@ -336,14 +338,14 @@ fn two_peers_that_send_much_at_once_read_each_others_answers() {
                 })
             })
             .collect();
-        for answer in asked {
-            assert_eq!(answer.await, Some(1 << 20));
+        for response in requests {
+            assert_eq!(response.await, Some(1 << 20));
         }
     });
 }
 
 #[test]
-fn a_peer_for_which_more_waits_than_may_is_closed() {
+fn a_peer_above_the_output_limit_is_closed() {
     run(async {
         let server = start(Limits {
             output_max: 8 << 20,
@@ -351,7 +353,7 @@ fn a_peer_for_which_more_waits_than_may_is_closed() {
         });
         let stream = TcpStream::connect(server.address).await.unwrap();
         write_all(&stream, &request_bytes(HOLD, 1, 0, b"")).await;
-        until("it is there", || server.echo.held.borrow().len() == 1).await;
+        until("it is held", || server.echo.held.borrow().len() == 1).await;
         let (connection, _opaque) = server.echo.held.borrow()[0].clone();
         let part = Bytes::from(vec![b'x'; 1 << 20]);
         for _message in 0..64 {
@@ -386,7 +388,7 @@ fn a_peer_that_stops_reading_is_closed_after_the_stall_limit() {
     });
 }
 
-/// Room for one large frame of this size, and not for two.
+/// Starts a server with memory for exactly one large frame of the returned size.
 fn room_for_one(slow_frame: Duration) -> (Server, Vec<u8>) {
     let body = vec![b'x'; 800 << 10];
     let server = start(Limits {
@@ -399,13 +401,16 @@ fn room_for_one(slow_frame: Duration) -> (Server, Vec<u8>) {
 }
 
 #[test]
-fn large_frames_take_turns_when_there_is_no_room_and_all_come_through() {
+fn large_frames_queue_for_memory_and_all_complete() {
     run(async {
         let (server, body) = room_for_one(Duration::from_secs(60));
         let slow = TcpStream::connect(server.address).await.unwrap();
         let bytes = request_bytes(ECHO, 1, 0, &body);
         write_all(&slow, &bytes[..400 << 10]).await;
-        until("half a frame has room", || server.connections.large_room() < 1 << 20).await;
+        until("memory is reserved", || {
+            server.connections.large_frame_budget() < 1 << 20
+        })
+        .await;
         let (_mine, other) = client(&server).await;
         let waits = other.request(ECHO, |_header| {}, body.clone().into()).unwrap();
         let (_mine, third) = client(&server).await;
@@ -418,31 +423,37 @@ fn large_frames_take_turns_when_there_is_no_room_and_all_come_through() {
         assert_eq!(server.echo.seen.get(), 20, "the second large frame has to wait");
         write_all(&slow, &bytes[400 << 10..]).await;
         assert_eq!(*read_frame(&slow, &mut BytesMut::new()).await.unwrap().body(), body);
-        let answer = timeout(WAIT, waits).await.unwrap().unwrap();
-        assert_eq!(*answer.body(), body);
-        until("all room is back", || server.connections.large_room() == 1 << 20).await;
+        let response = timeout(WAIT, waits).await.unwrap().unwrap();
+        assert_eq!(*response.body(), body);
+        until("all memory is released", || {
+            server.connections.large_frame_budget() == 1 << 20
+        })
+        .await;
         assert!(server.echo.closed.borrow().is_empty());
     });
 }
 
-/// Most of a frame and then nothing: each connection could hold as much memory as its largest frame.
+/// Otherwise each connection could pin the memory of its largest frame by sending most of it and then stalling.
 #[test]
-fn who_holds_room_that_others_wait_for_is_closed_after_a_while() {
+fn a_slow_sender_that_holds_contended_memory_is_closed() {
     run(async {
         let slow_frame = Duration::from_millis(200);
         let (server, body) = room_for_one(slow_frame);
         let slow = TcpStream::connect(server.address).await.unwrap();
         let bytes = request_bytes(ECHO, 1, 0, &body);
         write_all(&slow, &bytes[..400 << 10]).await;
-        until("half a frame has room", || server.connections.large_room() < 1 << 20).await;
+        until("memory is reserved", || {
+            server.connections.large_frame_budget() < 1 << 20
+        })
+        .await;
         sleep(slow_frame * 2).await;
-        assert!(server.echo.closed.borrow().is_empty(), "nobody waits");
+        assert!(server.echo.closed.borrow().is_empty(), "no connection is waiting");
         let (_mine, other) = client(&server).await;
-        let answer = other
+        let response = other
             .invoke(ECHO, |_header| {}, body.clone().into(), WAIT)
             .await
             .unwrap();
-        assert_eq!(*answer.body(), body);
+        assert_eq!(*response.body(), body);
         let closed = server.echo.closed.borrow().clone();
         assert!(
             matches!(closed[..], [(_, CloseReason::SlowSender(after))] if after == slow_frame),
@@ -452,22 +463,22 @@ fn who_holds_room_that_others_wait_for_is_closed_after_a_while() {
 }
 
 #[test]
-fn a_frame_above_the_room_of_all_is_taken_alone() {
+fn a_frame_larger_than_the_budget_is_read_alone() {
     run(async {
         let (server, _body) = room_for_one(Duration::from_secs(60));
         let (_mine, connection) = client(&server).await;
         let body = Bytes::from(vec![7; 3 << 20]);
-        let answers: Vec<_> = (0..3)
+        let responses: Vec<_> = (0..3)
             .map(|_request| connection.request(ECHO, |_header| {}, body.clone()).unwrap())
             .collect();
-        for answer in answers {
-            assert_eq!(*timeout(WAIT, answer).await.unwrap().unwrap().body(), body);
+        for response in responses {
+            assert_eq!(*timeout(WAIT, response).await.unwrap().unwrap().body(), body);
         }
     });
 }
 
 #[test]
-fn a_silent_connection_is_closed_and_a_busy_one_is_not() {
+fn an_idle_connection_is_closed_and_a_busy_one_is_not() {
     run(async {
         let idle = Duration::from_millis(400);
         let server = start(Limits {
@@ -476,7 +487,7 @@ fn a_silent_connection_is_closed_and_a_busy_one_is_not() {
         });
         let (_mine, busy) = client(&server).await;
         let (_theirs, _silent) = client(&server).await;
-        until("both are there", || server.connections.count() == 2).await;
+        until("both are connected", || server.connections.count() == 2).await;
         for _turn in 0..12 {
             busy.invoke(ECHO, |_header| {}, Bytes::new(), WAIT).await.unwrap();
             sleep(Duration::from_millis(100)).await;
@@ -488,7 +499,7 @@ fn a_silent_connection_is_closed_and_a_busy_one_is_not() {
 }
 
 #[test]
-fn who_has_connected_closes_a_silent_connection_before_the_server_does() {
+fn the_client_closes_an_idle_connection_before_the_server() {
     run(async {
         let limits = Limits {
             idle: Duration::from_millis(400),
@@ -504,7 +515,7 @@ fn who_has_connected_closes_a_silent_connection_before_the_server_does() {
 }
 
 #[test]
-fn a_quiet_connection_gives_its_buffers_back_and_works_on() {
+fn an_idle_connection_frees_its_buffers_and_keeps_working() {
     run(async {
         let server = start(Limits {
             idle: Duration::from_secs(2),
@@ -525,28 +536,28 @@ fn a_quiet_connection_gives_its_buffers_back_and_works_on() {
 }
 
 #[test]
-fn a_server_asks_its_peer_and_gets_the_answer() {
+fn a_server_can_send_requests_to_its_client() {
     run(async {
         let server = start(Limits::default());
         let mine = Connections::new(Limits::default());
-        let answering = Rc::new(Echo::default());
+        let responder = Rc::new(Echo::default());
         let _connection = mine
-            .connect(server.address, Rc::clone(&answering) as Rc<dyn Handler>)
+            .connect(server.address, Rc::clone(&responder) as Rc<dyn Handler>)
             .await
             .unwrap();
         until("it is accepted", || server.connections.count() == 1).await;
         let id = server.echo.opened.borrow()[0];
         let to_peer = server.connections.get(id).unwrap();
-        let answer = to_peer
+        let response = to_peer
             .invoke(ECHO, |header| header.put("k", "v"), Bytes::from_static(b"ping"), WAIT)
             .await
             .unwrap();
-        assert_eq!(&answer.body()[..], b"ping");
+        assert_eq!(&response.body()[..], b"ping");
         let late = to_peer
             .invoke(HOLD, |_header| {}, Bytes::new(), Duration::from_millis(50))
             .await;
         assert!(matches!(late, Err(RequestError::TimedOut { .. })), "{late:?}");
-        answering.answer_held();
+        responder.respond_to_held();
         let next = to_peer
             .invoke(ECHO, |_header| {}, Bytes::from_static(b"next"), WAIT)
             .await
@@ -554,22 +565,22 @@ fn a_server_asks_its_peer_and_gets_the_answer() {
         assert_eq!(
             &next.body()[..],
             b"next",
-            "the late answer must not be taken for this one"
+            "the late response must not match this request"
         );
     });
 }
 
 #[test]
-fn requests_under_way_fail_when_the_connection_ends() {
+fn in_flight_requests_fail_when_the_connection_closes() {
     run(async {
         let server = start(Limits::default());
         let (_mine, connection) = client(&server).await;
-        let answer = connection.request(HOLD, |_header| {}, Bytes::new()).unwrap();
+        let response = connection.request(HOLD, |_header| {}, Bytes::new()).unwrap();
         until("it is held", || server.echo.held.borrow().len() == 1).await;
         for accepted in server.connections.all() {
             accepted.close(CloseReason::Ours("test"));
         }
-        let failed = timeout(WAIT, answer).await.unwrap();
+        let failed = timeout(WAIT, response).await.unwrap();
         assert!(matches!(failed, Err(RequestError::Closed { .. })), "{failed:?}");
         let refused = connection
             .request(ECHO, |_header| {}, Bytes::new())
@@ -579,18 +590,18 @@ fn requests_under_way_fail_when_the_connection_ends() {
 }
 
 #[test]
-fn an_id_finds_nothing_after_its_connection_ended_even_if_the_place_is_used_again() {
+fn a_stale_id_does_not_resolve_after_its_slot_is_reused() {
     run(async {
         let server = start(Limits::default());
         let (_mine, first) = client(&server).await;
         first.invoke(ECHO, |_header| {}, Bytes::new(), WAIT).await.unwrap();
         let old = server.echo.opened.borrow()[0];
         first.close(CloseReason::Ours("test"));
-        until("it is gone", || server.connections.count() == 0).await;
+        until("it is removed", || server.connections.count() == 0).await;
         let (_theirs, second) = client(&server).await;
         second.invoke(ECHO, |_header| {}, Bytes::new(), WAIT).await.unwrap();
         let new = server.echo.opened.borrow()[1];
-        assert_eq!(old.key, new.key, "the place is used again");
+        assert_eq!(old.key, new.key, "the slot is reused");
         assert!(server.connections.get(old).is_none());
         assert!(server.connections.get(new).is_some());
     });
@@ -603,12 +614,12 @@ fn close_all_delivers_what_is_queued_first() {
         let stream = TcpStream::connect(server.address).await.unwrap();
         let body = vec![b'x'; 8 << 20];
         write_all(&stream, &request_bytes(ECHO, 5, 0, &body)).await;
-        until("the answer is queued", || server.connections.statistics().queued > 0).await;
+        until("the response is queued", || server.connections.statistics().queued > 0).await;
         let connections = server.connections.clone();
         let closing = spawn(async move { connections.close_all("test", Duration::from_secs(20)).await });
         let mut buffer = BytesMut::new();
-        let answer = timeout(WAIT, read_frame(&stream, &mut buffer)).await.unwrap().unwrap();
-        assert_eq!(answer.body().len(), body.len());
+        let response = timeout(WAIT, read_frame(&stream, &mut buffer)).await.unwrap().unwrap();
+        assert_eq!(response.body().len(), body.len());
         assert!(timeout(WAIT, read_frame(&stream, &mut buffer)).await.unwrap().is_none());
         timeout(WAIT, closing).await.unwrap().unwrap();
         assert_eq!(server.connections.count(), 0);
@@ -646,7 +657,7 @@ fn every_open_is_followed_by_one_close() {
             let (_mine, connection) = client(&server).await;
             connection.invoke(ECHO, |_header| {}, Bytes::new(), WAIT).await.unwrap();
         }
-        until("all are gone", || server.connections.count() == 0).await;
+        until("all are closed", || server.connections.count() == 0).await;
         let mut closed: Vec<_> = server.echo.closed.borrow().iter().map(|(id, _reason)| *id).collect();
         let mut opened = server.echo.opened.borrow().clone();
         closed.sort_unstable();
@@ -686,7 +697,7 @@ fn requests_of_a_client_share_one_connection() {
 }
 
 #[test]
-fn a_client_connects_again_after_its_connection_ended() {
+fn a_client_reconnects_after_its_connection_closes() {
     run(async {
         let server = start(Limits::default());
         let address = server.address.to_string();
@@ -697,13 +708,13 @@ fn a_client_connects_again_after_its_connection_ended() {
             for connection in server.connections.all() {
                 connection.close(CloseReason::Ours("test"));
             }
-            until("the client knows", || client.open_connection(&address).is_none()).await;
+            until("the client notices", || client.open_connection(&address).is_none()).await;
         }
     });
 }
 
 #[test]
-fn a_server_that_is_down_is_left_alone_for_a_while_and_then_found_again() {
+fn a_client_backs_off_while_a_server_is_down_and_then_reconnects() {
     run(async {
         let listener = TcpListener::bind("127.0.0.1:0".parse().unwrap(), false).unwrap();
         let address = listener.local_address().unwrap();
@@ -722,12 +733,12 @@ fn a_server_that_is_down_is_left_alone_for_a_while_and_then_found_again() {
             }
             sleep(Duration::from_millis(20)).await;
         }
-        panic!("the server is up and not found");
+        panic!("the client did not reconnect");
     });
 }
 
 #[test]
-fn an_address_that_is_none_is_named_in_the_error() {
+fn an_invalid_address_is_named_in_the_error() {
     run(async {
         let error = echo(&rpc(), "nonsense").await.unwrap_err();
         assert!(error.to_string().contains("\"nonsense\" is not host:port"), "{error}");
@@ -735,7 +746,7 @@ fn an_address_that_is_none_is_named_in_the_error() {
 }
 
 #[test]
-fn a_peer_that_does_not_say_who_it_is_has_to_go_and_others_stay() {
+fn only_unauthenticated_peers_are_closed_after_the_timeout() {
     run(async {
         let server = start(Limits {
             introduction: Duration::from_millis(200),
@@ -744,7 +755,7 @@ fn a_peer_that_does_not_say_who_it_is_has_to_go_and_others_stay() {
         let (_mine, known) = client(&server).await;
         known.invoke(ECHO, |_header| {}, Bytes::new(), WAIT).await.unwrap();
         let silent = TcpStream::connect(server.address).await.unwrap();
-        // Half a frame is no introduction.
+        // A partial frame does not count as a first request.
         let slow = TcpStream::connect(server.address).await.unwrap();
         write_all(&slow, &request_bytes(ECHO, 1, 0, b"x")[..10]).await;
         until("both are closed", || server.echo.closed.borrow().len() == 2).await;
@@ -756,7 +767,7 @@ fn a_peer_that_does_not_say_who_it_is_has_to_go_and_others_stay() {
 }
 
 #[test]
-fn a_flood_of_silent_peers_keeps_nobody_out_who_speaks() {
+fn a_flood_of_silent_peers_does_not_lock_out_clients() {
     run(async {
         let server = start(Limits {
             strangers_max: 10,
@@ -768,7 +779,7 @@ fn a_flood_of_silent_peers_keeps_nobody_out_who_speaks() {
         let mut silent = Vec::new();
         for flooded in 1..=50_usize {
             silent.push(TcpStream::connect(server.address).await.unwrap());
-            until("it is taken in", || server.echo.opened.borrow().len() > flooded).await;
+            until("it is accepted", || server.echo.opened.borrow().len() > flooded).await;
         }
         let (_mine, late) = client(&server).await;
         for connection in [&known, &late] {
@@ -779,7 +790,7 @@ fn a_flood_of_silent_peers_keeps_nobody_out_who_speaks() {
 }
 
 #[test]
-fn large_frames_of_strangers_take_no_room_from_those_who_are_known() {
+fn unauthenticated_peers_have_a_separate_large_frame_budget() {
     run(async {
         let server = start(Limits {
             strangers_frames_max: 1 << 20,
@@ -788,13 +799,16 @@ fn large_frames_of_strangers_take_no_room_from_those_who_are_known() {
         let body = vec![b'x'; 800 << 10];
         let (_mine, known) = client(&server).await;
         known.invoke(ECHO, |_header| {}, Bytes::new(), WAIT).await.unwrap();
-        let stranger = TcpStream::connect(server.address).await.unwrap();
-        write_all(&stranger, &request_bytes(ECHO, 1, 0, &body)[..400 << 10]).await;
-        until("half a frame has room", || server.connections.large_room() < 1 << 20).await;
-        let answer = known
+        let peer = TcpStream::connect(server.address).await.unwrap();
+        write_all(&peer, &request_bytes(ECHO, 1, 0, &body)[..400 << 10]).await;
+        until("memory is reserved", || {
+            server.connections.large_frame_budget() < 1 << 20
+        })
+        .await;
+        let response = known
             .invoke(ECHO, |_header| {}, body.clone().into(), WAIT)
             .await
             .unwrap();
-        assert_eq!(*answer.body(), body);
+        assert_eq!(*response.body(), body);
     });
 }

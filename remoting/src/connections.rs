@@ -1,8 +1,8 @@
-//! The connections of one core: by id, all of them, and the two tasks that serve them together.
+//! The connection table of one core, and the two tasks that serve all its connections.
 //!
-//! The flusher writes, once in a turn of the event loop, everything that was queued in it, connection by connection. The
-//! sweeper looks at every connection a few times within the shortest of the time limits; 40,000 connections cost it a
-//! millisecond each few seconds and no timers.
+//! The flusher writes the queued output of each connection once per event loop iteration. The sweeper scans all
+//! connections several times within the shortest timeout. For 40,000 connections that takes a millisecond every few
+//! seconds, and it needs no per-connection timers.
 
 use crate::connection::{self, CloseReason, Connection, ConnectionId, Handler};
 use auth::Credentials;
@@ -18,35 +18,36 @@ use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
-/// Bounds on one connection, and on their number in one core.
+/// Limits per connection and per core.
 #[derive(Clone, Debug)]
 pub struct Limits {
-    /// Connections of one core.
+    /// Maximum number of connections per core.
     pub connections_max: usize,
-    /// Requests of one connection accepted and not yet answered; beyond it nothing more is read from it.
+    /// Maximum number of in-flight requests per connection. Reading pauses at the limit.
     pub in_flight_max: usize,
-    /// Bytes that may wait for one peer to read them before its next request is taken: who asks faster than it reads is slowed down.
+    /// Queued output per connection, in bytes, at which request processing pauses until the peer reads.
     pub output_pause: usize,
-    /// Bytes that may wait for one peer, what it had asked for before that included; beyond it the connection is closed.
+    /// Maximum queued output per connection, in bytes, including responses to earlier requests. The connection is
+    /// closed above it.
     pub output_max: usize,
-    /// Bytes of large frames (above 64 KiB) that are not whole yet, all connections of the core together; beyond it their
-    /// connections are read no further until there is room.
+    /// Memory per core for incomplete large frames (above 64 KiB), in bytes. When it is exhausted, connections with
+    /// further large frames wait.
     pub large_frames_max: usize,
-    /// A large frame that is not whole after this long, while others wait for its room, costs its peer the connection.
+    /// A connection is closed if its large frame is incomplete after this long while others wait for the memory.
     pub slow_frame: Duration,
-    /// How long a peer may take to say who it is: with its first request, or with the first that is let in, if `signed`.
+    /// Time limit for a peer's first request, or for its first authenticated request if `signed` is set.
     pub introduction: Duration,
-    /// Peers of one core that have not said who they are. When one more comes, the first of them has to go: a flood of silent peers keeps no honest
-    /// one out.
+    /// Maximum number of unauthenticated connections per core. The oldest is closed to admit a new one, so a flood of
+    /// silent peers cannot lock out real clients.
     pub strangers_max: usize,
-    /// What [`Limits::large_frames_max`] is for peers that have not said who they are: they take no room from others.
+    /// Like [`Limits::large_frames_max`], but a separate budget for unauthenticated peers.
     pub strangers_frames_max: usize,
-    /// Peers must sign in: the server calls [`Connection::recognize`] when one has.
+    /// Peers must authenticate. The server then calls [`Connection::recognize`].
     pub signed: bool,
     /// A connection whose output makes no progress for this long is closed.
     pub stall: Duration,
-    /// A connection on which nothing is read or written for this long is closed: `serverChannelMaxIdleTimeSeconds`. One that was made from
-    /// here is closed after three quarters of it.
+    /// A connection is closed after this long without reads or writes: `serverChannelMaxIdleTimeSeconds`. Outgoing
+    /// connections are closed after three quarters of it.
     pub idle: Duration,
 }
 
@@ -70,7 +71,7 @@ impl Default for Limits {
 }
 
 impl Limits {
-    /// How often the sweeper looks, so that a limit is overrun by a twelfth at most, and those of slow frames and strangers by a half.
+    /// The sweep interval. Timeouts overrun by at most a twelfth; `slow_frame` and `introduction` by at most a half.
     fn sweep_period(&self) -> Duration {
         let roughly = self.slow_frame.min(self.introduction).saturating_mul(6);
         let shortest = self.idle.min(self.stall).min(roughly);
@@ -78,39 +79,38 @@ impl Limits {
     }
 }
 
-/// Counts of one core.
+/// Connection statistics of one core.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Statistics {
-    /// Connections that are open.
     pub open: usize,
-    /// Connections made since the start.
+    /// Connections established since startup.
     pub made: u64,
-    /// Connections refused because there were [`Limits::connections_max`].
+    /// Connections refused because of [`Limits::connections_max`].
     pub refused: u64,
-    /// Bytes that wait for peers to read them.
+    /// Bytes queued for all peers.
     pub queued: usize,
 }
 
-/// What the connections and tasks of a core share.
+/// State shared by the connections and tasks of a core.
 pub(crate) struct Core {
     pub(crate) limits: Limits,
-    /// Number of the sweeper's last look: a clock that costs nothing to read.
+    /// Number of sweeper passes: a coarse clock that is free to read.
     pub(crate) tick: Cell<u32>,
     connections: RefCell<Slab<Rc<Connection>>>,
     generation: Cell<u32>,
     made: Cell<u64>,
     refused: Cell<u64>,
-    /// Bytes that large frames may still take, and how many connections wait for some.
-    pub(crate) large_room: Semaphore,
+    /// Bytes still available for large frames, and the number of connections waiting for them.
+    pub(crate) large_frame_budget: Semaphore,
     pub(crate) large_waiting: Cell<usize>,
-    pub(crate) strangers_room: Semaphore,
-    /// The peers that came last. Those of them that have said who they are stay when they leave it.
-    strangers: RefCell<VecDeque<ConnectionId>>,
-    /// Who this process is to others.
+    pub(crate) unauthenticated_budget: Semaphore,
+    /// The most recently accepted connections. One that leaves this queue is closed unless it has authenticated.
+    unauthenticated: RefCell<VecDeque<ConnectionId>>,
+    /// Signs requests on outgoing connections.
     credentials: RefCell<Option<Rc<Credentials>>>,
     dirty: RefCell<Vec<Rc<Connection>>>,
     flusher: RefCell<Option<Waker>>,
-    /// There is something to sweep, or one connection less.
+    /// Notified when a connection is added or removed.
     changed: Notify,
 }
 
@@ -148,7 +148,7 @@ impl Core {
     }
 }
 
-/// The connections of one core. Cloning gives the same ones; they end when the last clone is dropped.
+/// The connections of one core. Clones share the table; dropping the last clone closes all connections.
 #[derive(Clone)]
 pub struct Connections(Rc<Owner>);
 
@@ -158,14 +158,14 @@ struct Owner {
 }
 
 impl Connections {
-    /// No connections yet. Must be called on the core they will live on.
+    /// Creates an empty table. Must be called on the core that will own the connections.
     #[must_use]
     pub fn new(limits: Limits) -> Connections {
         let core = Rc::new(Core {
-            large_room: Semaphore::new(limits.large_frames_max),
+            large_frame_budget: Semaphore::new(limits.large_frames_max),
             large_waiting: Cell::new(0),
-            strangers_room: Semaphore::new(limits.strangers_frames_max),
-            strangers: RefCell::default(),
+            unauthenticated_budget: Semaphore::new(limits.strangers_frames_max),
+            unauthenticated: RefCell::default(),
             limits,
             tick: Cell::new(0),
             connections: RefCell::default(),
@@ -184,12 +184,12 @@ impl Connections {
         Connections(Rc::new(Owner { core, tasks }))
     }
 
-    /// Signs the requests on connections that this process makes from now on.
+    /// Signs requests on all outgoing connections opened from now on.
     pub fn sign_as(&self, credentials: Credentials) {
         *self.0.core.credentials.borrow_mut() = Some(Rc::new(credentials));
     }
 
-    /// The same connections, signing if there are credentials.
+    /// Calls [`Connections::sign_as`] if there are credentials.
     #[must_use]
     pub fn signing(self, credentials: Option<Credentials>) -> Connections {
         if let Some(credentials) = credentials {
@@ -198,20 +198,20 @@ impl Connections {
         self
     }
 
-    /// Takes in a connection that was accepted, and reads from it from now on.
+    /// Adds an accepted connection and starts reading from it.
     ///
     /// # Errors
-    /// When there are [`Limits::connections_max`] already, or the socket is broken.
+    /// [`Limits::connections_max`] is reached, or the socket has failed.
     pub fn accept(&self, stream: TcpStream, peer: SocketAddr, handler: Rc<dyn Handler>) -> io::Result<()> {
         let core = &self.0.core;
         if core.limits.signed && stream.has_scarce_descriptor() {
-            self.close_oldest_strangers();
+            self.close_oldest_unauthenticated();
         }
         let newest = self.adopt(stream, peer, handler, core.limits.clone())?;
-        let mut strangers = core.strangers.borrow_mut();
-        strangers.push_back(newest.id());
-        let first = (strangers.len() > core.limits.strangers_max).then(|| strangers.pop_front());
-        drop(strangers);
+        let mut unauthenticated = core.unauthenticated.borrow_mut();
+        unauthenticated.push_back(newest.id());
+        let first = (unauthenticated.len() > core.limits.strangers_max).then(|| unauthenticated.pop_front());
+        drop(unauthenticated);
         if let Some(first) = first.flatten().and_then(|id| self.get(id))
             && !first.is_recognized()
         {
@@ -220,19 +220,20 @@ impl Connections {
         Ok(())
     }
 
-    /// Keeps unauthenticated connections from using up a low descriptor limit. Closing only one would not do: the newest would
-    /// fill the last descriptors long before they became the oldest.
-    fn close_oldest_strangers(&self) {
-        let ids = self.0.core.strangers.take();
+    /// Keeps unauthenticated connections from using up a low descriptor limit. Closing only one would not do: the
+    /// newest would fill the last descriptors long before they became the oldest.
+    fn close_oldest_unauthenticated(&self) {
+        let ids = self.0.core.unauthenticated.take();
         let open = ids.into_iter().filter_map(|id| self.get(id));
-        let strangers: Vec<Rc<Connection>> = open.filter(|peer| !peer.is_recognized() && !peer.is_closed()).collect();
-        let (oldest, rest) = strangers.split_at(strangers.len() / 4);
+        let unauthenticated: Vec<Rc<Connection>> =
+            open.filter(|peer| !peer.is_recognized() && !peer.is_closed()).collect();
+        let (oldest, rest) = unauthenticated.split_at(unauthenticated.len() / 4);
         self.0
             .core
-            .strangers
+            .unauthenticated
             .replace(rest.iter().map(|peer| peer.id()).collect());
-        for stranger in oldest {
-            stranger.close(CloseReason::Stranger);
+        for peer in oldest {
+            peer.close(CloseReason::Stranger);
         }
     }
 
@@ -247,7 +248,7 @@ impl Connections {
         let mut connections = core.connections.borrow_mut();
         if connections.len() >= core.limits.connections_max {
             core.refused.set(core.refused.get() + 1);
-            let problem = format!("this core has {} connections, its limit", connections.len());
+            let problem = format!("this core has reached its limit of {} connections", connections.len());
             return Err(io::Error::new(io::ErrorKind::QuotaExceeded, problem));
         }
         let entry = connections.vacant_entry();
@@ -272,10 +273,11 @@ impl Connections {
     /// Connects to `address`. The peer's requests go to `handler`.
     ///
     /// # Errors
-    /// When that fails; callers set their own time limit.
+    /// The connection attempt fails. Callers set their own timeout.
     pub async fn connect(&self, address: SocketAddr, handler: Rc<dyn Handler>) -> io::Result<Rc<Connection>> {
         let stream = TcpStream::connect(address).await?;
-        // Before the peer finds it silent, or a request would meet the peer closing it and nobody knew whether it was served.
+        // Close an idle connection before the peer does. Otherwise a request could race with the peer's close, and its
+        // outcome would be unknown.
         let limits = &self.0.core.limits;
         let limits = Limits {
             idle: limits.idle * 3 / 4,
@@ -289,7 +291,7 @@ impl Connections {
         Ok(connection)
     }
 
-    /// The connection of that name, if it is still there.
+    /// The connection with this ID, unless it has been removed.
     #[must_use]
     pub fn get(&self, id: ConnectionId) -> Option<Rc<Connection>> {
         let connections = self.0.core.connections.borrow();
@@ -297,19 +299,18 @@ impl Connections {
         (connection.id() == id).then(|| Rc::clone(connection))
     }
 
-    /// Every connection, in no order.
+    /// All connections, in unspecified order.
     #[must_use]
     pub fn all(&self) -> Vec<Rc<Connection>> {
         self.0.core.all()
     }
 
-    /// How many there are.
     #[must_use]
     pub fn count(&self) -> usize {
         self.0.core.connections.borrow().len()
     }
 
-    /// The counts of this core. Goes through all connections.
+    /// Statistics of this core. Iterates over all connections.
     #[must_use]
     pub fn statistics(&self) -> Statistics {
         let core = &self.0.core;
@@ -322,16 +323,16 @@ impl Connections {
         }
     }
 
-    /// Bytes that large frames may still take, of strangers or of others.
+    /// Bytes still available in the more depleted of the two large-frame budgets.
     #[cfg(test)]
-    pub(crate) fn large_room(&self) -> usize {
+    pub(crate) fn large_frame_budget(&self) -> usize {
         let core = &self.0.core;
-        core.large_room
+        core.large_frame_budget
             .available_permits()
-            .min(core.strangers_room.available_permits())
+            .min(core.unauthenticated_budget.available_permits())
     }
 
-    /// Lets every peer have what is queued for it, at most for `grace`, and ends all connections.
+    /// Closes all connections, allowing up to `grace` for queued output to be written.
     pub async fn close_all(&self, reason: &'static str, grace: Duration) {
         for connection in self.all() {
             connection.close_after_output(CloseReason::Ours(reason));
@@ -364,22 +365,22 @@ impl Drop for Owner {
             task.abort();
         }
         for connection in self.core.all() {
-            connection.close(CloseReason::Ours("its core has ended"));
+            connection.close(CloseReason::Ours("the core has stopped"));
         }
     }
 }
 
-/// Writes what each loop turn queued, for ever.
+/// The flusher task: writes the output queued in each loop iteration.
 async fn flush(core: Rc<Core>) {
-    let mut turn = Vec::new();
+    let mut batch = Vec::new();
     std::future::poll_fn(|cx: &mut Context<'_>| {
         let mut flusher = core.flusher.borrow_mut();
         if flusher.as_ref().is_none_or(|waker| !waker.will_wake(cx.waker())) {
             *flusher = Some(cx.waker().clone());
         }
         drop(flusher);
-        std::mem::swap(&mut turn, &mut *core.dirty.borrow_mut());
-        for connection in turn.drain(..) {
+        std::mem::swap(&mut batch, &mut *core.dirty.borrow_mut());
+        for connection in batch.drain(..) {
             connection.flush(core.tick.get());
         }
         Poll::<()>::Pending
@@ -387,20 +388,20 @@ async fn flush(core: Rc<Core>) {
     .await;
 }
 
-/// Looks at every connection once a period, for ever.
+/// The sweeper task: scans every connection once per period.
 async fn sweep(core: Rc<Core>) {
     let period = core.limits.sweep_period();
     loop {
         while core.is_empty() {
-            // An idle process has no timer that wakes it.
+            // Set no timer, so that an idle process stays asleep.
             core.changed.notified().await;
         }
         runtime::sleep(period).await;
         let tick = core.tick.get().wrapping_add(1);
         core.tick.set(tick);
-        let wanted = core.large_waiting.get() > 0;
+        let contended = core.large_waiting.get() > 0;
         for (_key, connection) in core.connections.borrow().iter() {
-            connection.sweep(tick, period, wanted);
+            connection.sweep(tick, period, contended);
         }
     }
 }

@@ -1,4 +1,4 @@
-//! A connection of `runtime` as hyper wants it.
+//! Adapts a `runtime` TCP stream to hyper's I/O traits.
 
 use bytes::BytesMut;
 use hyper::rt::{Read, ReadBufCursor, Write};
@@ -12,19 +12,19 @@ use std::task::{Context, Poll, ready};
 
 type Writable = Pin<Box<dyn Future<Output = io::Result<()>>>>;
 
-/// Bytes that are read at once.
+/// Bytes per read.
 const READ_SIZE: usize = 16 * 1024;
 
 /// A connection that hyper reads and writes.
 pub struct HttpStream {
     stream: Rc<TcpStream>,
     read: BytesMut,
-    /// Waits until the socket takes bytes again.
+    /// Resolves when the socket is writable again.
     writable: Option<Writable>,
 }
 
 impl HttpStream {
-    /// Takes a connection over whose client speaks first.
+    /// Wraps a connection on which the client sends first.
     #[must_use]
     pub fn new(stream: TcpStream) -> HttpStream {
         HttpStream {
@@ -34,10 +34,11 @@ impl HttpStream {
         }
     }
 
-    /// Waits for the client's first bytes: hyper speaks first in HTTP/2, and only they say whether the answer is to go out by TLS.
+    /// Waits for the client's first bytes. In HTTP/2 hyper writes first, but only those bytes show whether the
+    /// connection uses TLS.
     ///
     /// # Errors
-    /// The connection has ended before.
+    /// The connection closes first.
     pub async fn begin(stream: TcpStream) -> io::Result<HttpStream> {
         let mut first = HttpStream::new(stream);
         while first.read.is_empty() {
@@ -61,7 +62,7 @@ impl Read for HttpStream {
         let this = &mut *self;
         if this.read.is_empty() {
             this.read.reserve(READ_SIZE);
-            // A read that is dropped has taken nothing, and the socket still wakes this task.
+            // The read is cancel-safe: dropping it loses no bytes, and the socket still wakes this task.
             ready!(pin!(this.stream.read(&mut this.read)).poll(cx))?;
         }
         let size = this.read.len().min(into.remaining());

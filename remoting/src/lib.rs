@@ -1,8 +1,8 @@
-//! Frames over sockets, for every process that speaks RocketMQ's remoting protocol.
+//! Connections for every process that uses RocketMQ's remoting protocol.
 //!
-//! All of it belongs to one core and never leaves its thread: [`Connections`] holds the connections of a core,
-//! [`serve`] takes new ones in, a [`Handler`] gets their requests, [`Connection`] takes the answers,
-//! and [`RpcClient`] keeps connections to other servers.
+//! The connection types belong to one core and never leave its thread: [`Connections`] holds the connections of a core,
+//! [`serve`] accepts new ones, a [`Handler`] receives their requests, [`Connection`] sends the responses, and
+//! [`RpcClient`] maintains connections to other servers.
 
 pub mod access;
 pub mod address;
@@ -11,9 +11,9 @@ pub mod config_table;
 mod connection;
 mod connections;
 mod http_stream;
-mod kept_settings;
 mod output;
 mod pending;
+mod persisted_settings;
 pub mod properties_file;
 mod rpc_client;
 mod server;
@@ -25,8 +25,8 @@ pub mod tls;
 pub use connection::{CloseReason, Connection, ConnectionId, Handler};
 pub use connections::{Connections, Limits, Statistics};
 pub use http_stream::HttpStream;
-pub use kept_settings::{KeptSettings, UpdateError};
 pub use pending::{Invocation, RequestError};
+pub use persisted_settings::{KeptSettings, UpdateError};
 pub use rpc_client::{NoRequests, RpcClient};
 pub use server::serve;
 pub use sniff::OtherProtocol;

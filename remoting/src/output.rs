@@ -1,7 +1,7 @@
-//! What is queued for one peer: finished parts, then a tail into which small things are encoded.
+//! The output queue of a connection: complete parts, followed by a tail buffer into which small frames are encoded.
 //!
-//! On the wire: every part in order, then the tail. A large body is queued as it is and never copied; what is shorter than
-//! [`COPY_MAX`] is copied into the tail, because an entry of its own in the vectored write costs more than the copy.
+//! The parts are written in order, then the tail. A large body is queued without copying. A body of up to [`COPY_MAX`]
+//! bytes is copied into the tail, because a separate entry in the vectored write costs more than the copy.
 
 use bytes::{Buf, Bytes, BytesMut};
 use runtime::TcpStream;
@@ -10,17 +10,17 @@ use std::io::{self, IoSlice};
 
 /// Longest body that is copied into the tail, in bytes.
 const COPY_MAX: usize = 2048;
-/// Parts given to one vectored write.
+/// Maximum number of slices per vectored write.
 const SLICES_MAX: usize = 64;
-/// A drained tail larger than this is given back at once, not only when the connection falls quiet.
+/// A drained tail larger than this is freed immediately, without waiting for the connection to go idle.
 const TAIL_KEPT_MAX: usize = 64 * 1024;
 
 /// Outcome of [`Output::write_to`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Written {
-    /// Nothing is queued any more.
+    /// The queue is empty.
     All,
-    /// The socket takes no more now; this much it has taken.
+    /// The socket would block after accepting this many bytes.
     Some(usize),
 }
 
@@ -38,12 +38,12 @@ impl Output {
         self.parts_size + self.tail.len()
     }
 
-    /// Where small answers are encoded; only append to it.
+    /// The buffer for encoding small frames. Callers must only append to it.
     pub(crate) fn tail(&mut self) -> &mut BytesMut {
         &mut self.tail
     }
 
-    /// Queues `part` behind everything else.
+    /// Appends `part` to the queue.
     pub(crate) fn push(&mut self, part: Bytes) {
         if part.len() <= COPY_MAX {
             self.tail.extend_from_slice(&part);
@@ -66,14 +66,14 @@ impl Output {
         *self = Output::default();
     }
 
-    /// Gives unused memory back.
+    /// Frees the buffers if the queue is empty.
     pub(crate) fn release(&mut self) {
         if self.size() == 0 {
             self.clear();
         }
     }
 
-    /// Writes until nothing is left or the socket takes no more.
+    /// Writes until the queue is empty or the socket would block.
     pub(crate) fn write_to(&mut self, stream: &TcpStream) -> io::Result<Written> {
         let mut taken = 0;
         while self.size() > 0 {
@@ -119,7 +119,7 @@ impl Output {
             self.parts.pop_front();
         }
         if count == self.tail.len() {
-            // Not advance(): a cleared tail starts again at the front of its memory.
+            // Unlike advance(), clear() reuses the buffer from its start.
             self.tail.clear();
         } else {
             self.tail.advance(count);

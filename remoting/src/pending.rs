@@ -1,7 +1,7 @@
-//! Requests that we sent over a connection and whose answers have not come.
+//! Outgoing requests of a connection that are waiting for their responses.
 //!
-//! The opaque of a request is its place in a slab (low 16 bits) under a generation (upper 15), so an answer finds its request
-//! without hashing, and one that comes after the request gave up finds nothing instead of a later request.
+//! The opaque of a request combines its slab index (low 16 bits) and a generation (upper 15 bits). A response finds its
+//! request without hashing, and a response to a cancelled request does not match a later request in the same slot.
 
 use crate::connection::{CloseReason, Connection};
 use bytes::BytesMut;
@@ -13,44 +13,43 @@ use std::pin::Pin;
 use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
 
-/// Requests without an answer that one connection may have: what the low bits of an opaque tell apart.
-pub(crate) const PENDING_MAX: usize = 1 << PLACE_BITS;
-const PLACE_BITS: u32 = 16;
+/// Maximum number of pending requests per connection, limited by the index bits of the opaque.
+pub(crate) const PENDING_MAX: usize = 1 << INDEX_BITS;
+const INDEX_BITS: u32 = 16;
 const GENERATION_MAX: i32 = 0x7fff;
 
-/// Why a request to a peer got no answer.
+/// The reason why a request received no response.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RequestError {
-    /// No connection could be made.
+    /// The connection could not be established.
     #[error("cannot connect to {address}: {cause}")]
     Connect {
-        /// Where to.
+        /// The server's address.
         address: String,
-        /// What the system said.
+        /// The underlying error.
         cause: String,
     },
-    /// The connection ended before the answer came.
-    #[error("the connection to {peer} ended before the answer came: {reason}")]
+    /// The connection closed before the response arrived.
+    #[error("the connection to {peer} closed before the response arrived: {reason}")]
     Closed {
-        /// The other end.
+        /// The remote address.
         peer: std::net::SocketAddr,
-        /// Why it ended.
         reason: CloseReason,
     },
-    /// The answer did not come in time.
-    #[error("no answer within {limit:?}")]
+    /// The response did not arrive in time.
+    #[error("no response within {limit:?}")]
     TimedOut {
-        /// How long it was waited for.
+        /// The timeout.
         limit: std::time::Duration,
     },
-    /// Too many requests wait for answers on this connection.
-    #[error("{PENDING_MAX} requests wait for answers on the connection to {peer} already")]
+    /// Too many requests are pending on this connection.
+    #[error("the connection to {peer} already has {PENDING_MAX} requests in flight")]
     TooMany {
-        /// The other end.
+        /// The remote address.
         peer: std::net::SocketAddr,
     },
-    /// The request is longer than a frame may be.
-    #[error("the request cannot be written: {0}")]
+    /// The request exceeds the maximum frame size.
+    #[error("failed to encode the request: {0}")]
     Frame(#[from] FrameError),
 }
 
@@ -60,15 +59,15 @@ impl From<(Elapsed, std::time::Duration)> for RequestError {
     }
 }
 
-/// A request: it waits until its answer is here. Not boxed, as that would cost an allocation an answer.
+/// A pending request. The response is stored inline, because boxing would cost one allocation per response.
 #[derive(Debug)]
 struct Slot {
     opaque: i32,
     waker: Option<Waker>,
-    answer: Option<Frame>,
+    response: Option<Frame>,
 }
 
-/// The requests of one connection.
+/// The pending requests of one connection.
 #[derive(Debug, Default)]
 pub(crate) struct Pending {
     slots: Slab<Slot>,
@@ -76,62 +75,61 @@ pub(crate) struct Pending {
 }
 
 impl Pending {
-    /// Makes room for one more request; `None` when there are too many.
+    /// Allocates a slot and returns its index and opaque; `None` if too many requests are pending.
     pub(crate) fn start(&mut self) -> Option<(usize, i32)> {
         let entry = self.slots.vacant_entry();
-        let place = entry.key();
-        let low = i32::try_from(place).ok().filter(|_| place < PENDING_MAX)?;
+        let index = entry.key();
+        let low = i32::try_from(index).ok().filter(|_| index < PENDING_MAX)?;
         self.generation = if self.generation == GENERATION_MAX {
             0
         } else {
             self.generation + 1
         };
-        let opaque = (self.generation << PLACE_BITS) | low;
+        let opaque = (self.generation << INDEX_BITS) | low;
         entry.insert(Slot {
             opaque,
             waker: None,
-            answer: None,
+            response: None,
         });
-        Some((place, opaque))
+        Some((index, opaque))
     }
 
-    /// Hands an answer to its request, or gives it back if no request waits for it.
-    pub(crate) fn complete(&mut self, answer: Frame) -> Option<Frame> {
-        let opaque = answer.opaque();
-        let place = usize::try_from(opaque).map(|opaque| opaque & (PENDING_MAX - 1));
-        let Some(slot) = place.ok().and_then(|place| self.slots.get_mut(place)) else {
-            return Some(answer);
+    /// Delivers a response to its request. Returns the response if no pending request matches.
+    pub(crate) fn complete(&mut self, response: Frame) -> Option<Frame> {
+        let opaque = response.opaque();
+        let index = usize::try_from(opaque).map(|opaque| opaque & (PENDING_MAX - 1));
+        let Some(slot) = index.ok().and_then(|index| self.slots.get_mut(index)) else {
+            return Some(response);
         };
-        if slot.opaque != opaque || slot.answer.is_some() {
-            return Some(answer);
+        if slot.opaque != opaque || slot.response.is_some() {
+            return Some(response);
         }
-        slot.answer = Some(answer);
+        slot.response = Some(response);
         if let Some(waker) = slot.waker.take() {
             waker.wake();
         }
         None
     }
 
-    /// Requests that wait.
     pub(crate) fn count(&self) -> usize {
         self.slots.len()
     }
 
-    /// Wakes everything that waits, since the connection is closed.
+    /// Wakes all pending requests after the connection has closed.
     pub(crate) fn wake_all(&mut self) {
-        for (_place, slot) in &mut self.slots {
+        for (_index, slot) in &mut self.slots {
             if let Some(waker) = slot.waker.take() {
                 waker.wake();
             }
         }
     }
 
-    fn poll(&mut self, place: usize, closed: bool, waker: &Waker) -> Poll<Option<Frame>> {
-        let Some(slot) = self.slots.get_mut(place) else {
+    fn poll(&mut self, index: usize, closed: bool, waker: &Waker) -> Poll<Option<Frame>> {
+        let Some(slot) = self.slots.get_mut(index) else {
             return Poll::Ready(None);
         };
-        if slot.answer.is_some() || closed {
-            return Poll::Ready(self.slots.remove(place).answer);
+        if slot.response.is_some() || closed {
+            return Poll::Ready(self.slots.remove(index).response);
         }
         if slot.waker.as_ref().is_none_or(|known| !known.will_wake(waker)) {
             slot.waker = Some(waker.clone());
@@ -139,17 +137,17 @@ impl Pending {
         Poll::Pending
     }
 
-    fn give_up(&mut self, place: usize) {
-        self.slots.try_remove(place);
+    fn cancel(&mut self, index: usize) {
+        self.slots.try_remove(index);
     }
 }
 
-/// A request under way; gives its answer. Dropping it gives the request up.
+/// An in-flight request that resolves to its response. Dropping it cancels the wait.
 #[derive(Debug)]
 pub struct Invocation {
     connection: Rc<Connection>,
-    /// `None` once the answer was handed out.
-    place: Option<usize>,
+    /// `None` once the future has completed.
+    index: Option<usize>,
 }
 
 impl Invocation {
@@ -164,15 +162,15 @@ impl Invocation {
                 reason,
             });
         }
-        let Some((place, opaque)) = connection.pending().borrow_mut().start() else {
+        let Some((index, opaque)) = connection.pending().borrow_mut().start() else {
             return Err(RequestError::TooMany {
                 peer: connection.peer(),
             });
         };
-        // Owned from here on, so that an early return gives the place back.
+        // Created before sending, so that an early return frees the slot.
         let invocation = Invocation {
             connection: Rc::clone(connection),
-            place: Some(place),
+            index: Some(index),
         };
         connection.try_send_parts(|out| write(out, opaque), body)?;
         Ok(invocation)
@@ -184,19 +182,19 @@ impl Future for Invocation {
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         let closed = self.connection.close_reason();
-        let polled = match self.place {
-            Some(place) => self
+        let polled = match self.index {
+            Some(index) => self
                 .connection
                 .pending()
                 .borrow_mut()
-                .poll(place, closed.is_some(), cx.waker()),
+                .poll(index, closed.is_some(), cx.waker()),
             None => Poll::Ready(None),
         };
-        polled.map(|answer| {
-            self.place = None;
-            answer.ok_or_else(|| RequestError::Closed {
+        polled.map(|response| {
+            self.index = None;
+            response.ok_or_else(|| RequestError::Closed {
                 peer: self.connection.peer(),
-                reason: closed.unwrap_or(CloseReason::Ours("the answer was taken already")),
+                reason: closed.unwrap_or(CloseReason::Ours("the response was already taken")),
             })
         })
     }
@@ -204,8 +202,8 @@ impl Future for Invocation {
 
 impl Drop for Invocation {
     fn drop(&mut self) {
-        if let Some(place) = self.place {
-            self.connection.pending().borrow_mut().give_up(place);
+        if let Some(index) = self.index {
+            self.connection.pending().borrow_mut().cancel(index);
         }
     }
 }
@@ -217,7 +215,7 @@ mod tests {
     use protocol::header_writer::HeaderWriter;
     use protocol::response_code::ResponseCode;
 
-    fn answer(opaque: i32) -> Frame {
+    fn response(opaque: i32) -> Frame {
         let mut bytes = BytesMut::new();
         HeaderWriter::response(&mut bytes, Serialize::Json, ResponseCode::SUCCESS, opaque)
             .finish(0)
@@ -226,40 +224,40 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_finds_its_request_and_only_once() {
+    fn a_response_matches_its_request_only_once() {
         let mut pending = Pending::default();
         let (first, first_opaque) = pending.start().unwrap();
         let (second, second_opaque) = pending.start().unwrap();
-        assert!(pending.complete(answer(second_opaque)).is_none());
+        assert!(pending.complete(response(second_opaque)).is_none());
         assert!(
-            pending.complete(answer(second_opaque)).is_some(),
-            "nobody waits for a second answer"
+            pending.complete(response(second_opaque)).is_some(),
+            "a duplicate response matches no request"
         );
         assert!(pending.poll(first, false, Waker::noop()).is_pending());
         let Poll::Ready(Some(frame)) = pending.poll(second, false, Waker::noop()) else {
-            panic!("not answered")
+            panic!("no response")
         };
         assert_eq!(frame.opaque(), second_opaque);
-        assert!(pending.complete(answer(first_opaque)).is_none());
+        assert!(pending.complete(response(first_opaque)).is_none());
         assert_eq!(pending.count(), 1);
     }
 
     #[test]
-    fn a_late_answer_does_not_reach_the_next_request_in_the_same_place() {
+    fn a_late_response_does_not_match_the_next_request_in_its_slot() {
         let mut pending = Pending::default();
-        let (place, late) = pending.start().unwrap();
-        pending.give_up(place);
+        let (index, late) = pending.start().unwrap();
+        pending.cancel(index);
         let (again, _opaque) = pending.start().unwrap();
-        assert_eq!(place, again);
-        assert!(pending.complete(answer(late)).is_some());
+        assert_eq!(index, again);
+        assert!(pending.complete(response(late)).is_some());
         assert!(pending.poll(again, false, Waker::noop()).is_pending());
     }
 
     #[test]
-    fn answers_nobody_asked_for_are_dropped() {
+    fn unsolicited_responses_match_no_request() {
         let mut pending = Pending::default();
         for opaque in [0, 1, -1, i32::MIN, i32::MAX] {
-            assert!(pending.complete(answer(opaque)).is_some());
+            assert!(pending.complete(response(opaque)).is_some());
         }
     }
 
@@ -270,7 +268,7 @@ mod tests {
             assert!(pending.start().is_some());
         }
         assert!(pending.start().is_none());
-        pending.give_up(7);
+        pending.cancel(7);
         assert!(pending.start().is_some());
     }
 }

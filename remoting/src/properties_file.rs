@@ -1,9 +1,9 @@
-//! Text of a Java properties file: read with line numbers, written, edited with its comments kept.
+//! Java properties files: parsing with line numbers, writing, and editing that preserves comments.
 //!
-//! The syntax is that of `java.util.Properties`: `#` and `!` start a comment line; key and value are separated by `=`, `:` or a
-//! blank; a backslash at the end of a line joins the next; `\t \n \r \f \uXXXX` stand for characters. Two things differ, both
-//! on the side of what people mean: blanks at the end of a value are dropped, and an XML comment block (RocketMQ's own
-//! samples start with one) is skipped, where Java reads its lines as keys.
+//! The syntax is that of `java.util.Properties`: `#` and `!` start a comment line; `=`, `:` or whitespace separates key
+//! and value; a trailing backslash continues the line; `\t \n \r \f \uXXXX` are escapes. There are two deliberate
+//! differences: trailing whitespace in a value is dropped, and an XML comment block (RocketMQ's own samples start with
+//! one) is skipped, whereas Java reads its lines as keys.
 
 use crate::text_file::{self, Encoding};
 use std::fmt;
@@ -11,53 +11,53 @@ use std::fmt::Write as _;
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// One key with its value, and where it stands.
+/// A key, its value and its line number.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Property {
     /// The key, escapes resolved.
     pub key: String,
-    /// The value, escapes resolved, without blanks around it.
+    /// The value, escapes resolved and whitespace trimmed.
     pub value: String,
-    /// Line of the key, from 1.
+    /// The 1-based line of the key.
     pub line: u32,
 }
 
-/// What a file says.
+/// A parsed properties file.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Properties {
-    /// In the order of the file; a key may come twice, the last one holds.
+    /// In file order. If a key is repeated, the last value wins.
     pub entries: Vec<Property>,
-    /// Oddities that were coped with: line and text.
+    /// Tolerated anomalies, as line number and message.
     pub warnings: Vec<(u32, String)>,
 }
 
-/// Text that is no properties file.
+/// A syntax error in a properties file.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("line {line}: {problem}")]
 pub struct SyntaxError {
-    /// From 1.
+    /// 1-based.
     pub line: u32,
-    /// What is wrong, and the fix.
+    /// The problem and its fix.
     pub problem: String,
 }
 
-/// A word of a command line that has the form of a line of such a file: `KEY=VALUE`.
+/// Validates a `KEY=VALUE` command-line argument.
 ///
 /// # Errors
-/// What to write in its place.
+/// The argument contains no `=`.
 pub fn key_and_value(word: &str) -> Result<String, String> {
     if word.contains('=') {
         return Ok(word.to_owned());
     }
     Err(format!(
-        "no option stands before it; fix: -c {word} for a configuration file"
+        "expected KEY=VALUE; fix: use -c {word} for a configuration file"
     ))
 }
 
-/// Reads the text of a file.
+/// Parses the text of a properties file.
 ///
 /// # Errors
-/// When `\u` is not followed by four hexadecimal digits, or an XML comment does not end.
+/// `\u` is not followed by four hexadecimal digits, or an XML comment is unterminated.
 pub fn parse(text: &str) -> Result<Properties, SyntaxError> {
     let mut found = Properties::default();
     let mut lines = numbered_lines(text.strip_prefix('\u{feff}').unwrap_or(text));
@@ -86,8 +86,8 @@ pub fn parse(text: &str) -> Result<Properties, SyntaxError> {
             found.warnings.push((
                 line,
                 format!(
-                    "{key}={kept} ends with a blank, which is passed over (RocketMQ drops a number or a yes or no written so, and \
-                     takes its default in silence); fix: remove the blank"
+                    "{key}={kept} ends with a blank, which is ignored (RocketMQ discards such a number or boolean and \
+                     silently uses the default); fix: remove the blank"
                 ),
             ));
         }
@@ -101,10 +101,10 @@ pub fn parse(text: &str) -> Result<Properties, SyntaxError> {
     Ok(found)
 }
 
-/// What Java takes for a blank in such a file.
+/// The characters that Java treats as whitespace in a properties file.
 const BLANKS: [char; 3] = [' ', '\t', '\u{c}'];
 
-/// Lines with their numbers, and what ends each: as in Java a line feed, a carriage return, or both.
+/// Yields each line with its number and terminator: LF, CR or CRLF, as in Java.
 fn numbered_lines(text: &str) -> impl Iterator<Item = (u32, &str, &str)> {
     let mut rest = text;
     (1..).map_while(move |number| {
@@ -129,7 +129,7 @@ fn skip_xml_comment<'a>(
     if start.contains("-->") || lines.any(|(_line, raw, _end)| raw.contains("-->")) {
         return Ok(());
     }
-    let problem = "an XML comment starts here and does not end; end it with --> or remove it".to_owned();
+    let problem = "unterminated XML comment; close it with --> or remove it".to_owned();
     Err(SyntaxError { line, problem })
 }
 
@@ -138,7 +138,7 @@ fn ends_with_open_backslash(line: &str) -> bool {
     line.bytes().rev().take_while(|byte| *byte == b'\\').count() % 2 == 1
 }
 
-/// Parts a logical line into raw key and raw value.
+/// Splits a logical line into raw key and raw value.
 fn split(line: &str) -> (&str, &str) {
     let mut escaped = false;
     let end = line.find(|c: char| {
@@ -156,7 +156,7 @@ fn unescape(raw: &str) -> Result<String, String> {
     if !raw.contains('\\') {
         return Ok(raw.to_owned());
     }
-    // Java's \u stands for a UTF-16 unit, so characters beyond the first plane come as two of them.
+    // Java's \u is a UTF-16 code unit, so characters outside the BMP are written as surrogate pairs.
     let mut units: Vec<u16> = Vec::with_capacity(raw.len());
     let mut pair = [0; 2];
     let mut chars = raw.chars();
@@ -188,11 +188,11 @@ fn hex_unit(chars: &mut std::str::Chars<'_>) -> Result<u16, String> {
         .ok()
         .filter(|_| digits.len() == 4 && !digits.starts_with('+'));
     value.ok_or_else(|| {
-        format!("\\u{digits} is no character; write four hexadecimal digits after \\u, or \\\\ for a backslash")
+        format!("\\u{digits} is not a valid escape; write four hexadecimal digits after \\u, or \\\\ for a backslash")
     })
 }
 
-/// The text of a file with these keys: one line each, no header. Reads back as the same, in Java too.
+/// Formats entries as a properties file, one per line, without a header. The result round-trips, also in Java.
 #[must_use]
 pub fn to_text<'a>(entries: impl IntoIterator<Item = (&'a str, &'a str)>) -> String {
     let mut text = String::new();
@@ -233,18 +233,18 @@ fn push_escaped(text: &mut String, part: &str, is_key: bool) {
     }
 }
 
-/// The text of a file with one key set: its line is replaced where it stands (the last one, if there are several), or added
-/// at the end. All else stays as it is, the ends of lines too.
+/// Sets one key in the text of a file: replaces its last line in place, or appends a line. Everything else is
+/// preserved, including line endings.
 ///
 /// # Errors
-/// When the text is no properties file.
+/// The text is not a valid properties file.
 pub fn with_value(text: &str, key: &str, value: &str) -> Result<String, SyntaxError> {
     let mut entry = String::new();
     push_entry(&mut entry, key, value);
     with_entry(text, key, &entry)
 }
 
-/// The same; `entry` is the line as it is to be written.
+/// Like [`with_value`], where `entry` is the escaped line.
 fn with_entry(text: &str, key: &str, entry: &str) -> Result<String, SyntaxError> {
     let place = parse(text)?
         .entries
@@ -276,7 +276,8 @@ fn with_entry(text: &str, key: &str, entry: &str) -> Result<String, SyntaxError>
             out.push_str(line_end);
         }
         if ends_with_open_backslash(last.0) {
-            // The last line waits for more: an empty line ends it, and the new one is not taken for its rest.
+            // The last line ends with a continuation. An empty line terminates it, so that the new entry stays
+            // separate.
             out.push_str(line_end);
         }
         out.push_str(entry);
@@ -285,10 +286,10 @@ fn with_entry(text: &str, key: &str, entry: &str) -> Result<String, SyntaxError>
     Ok(out)
 }
 
-/// The bytes of a file with these keys set, in the encoding that it has.
+/// Sets keys in the bytes of a file, preserving its encoding.
 ///
 /// # Errors
-/// When it is no properties file.
+/// The file is not a valid properties file, or the change would make its encoding ambiguous.
 pub fn with_values(bytes: &[u8], changes: &[(&str, &str)]) -> io::Result<Vec<u8>> {
     let (mut text, encoding) = text_file::decode(bytes)?;
     for (key, value) in changes {
@@ -301,10 +302,10 @@ pub fn with_values(bytes: &[u8], changes: &[(&str, &str)]) -> io::Result<Vec<u8>
         text = with_entry(&text, key, &entry).map_err(io::Error::other)?;
     }
     let changed = text_file::encode(&text, encoding)?;
-    // Without the line that went, what is left could be taken for another encoding, and every other value be another one.
+    // Without the replaced line, the file could be detected as another encoding, which would change other values.
     if text_file::decode(&changed)? != (text, encoding) {
         return Err(io::Error::other(
-            "its encoding cannot be told any more; fix: save it as UTF-8",
+            "the change would make the file's encoding ambiguous; fix: save it as UTF-8",
         ));
     }
     Ok(changed)
@@ -322,11 +323,10 @@ fn escape_all_but_ascii(text: &str) -> String {
     escaped
 }
 
-/// Sets keys in a file. What it held before is kept beside it, in a file of the same name with `.bak` at its end, readable
-/// by the owner only.
+/// Sets keys in a file. The previous contents are saved with the suffix `.bak`, readable only by the owner.
 ///
 /// # Errors
-/// When it is no properties file, or cannot be read or written.
+/// The file is not a valid properties file, or cannot be read or written.
 pub async fn change(path: &Path, changes: &[(&str, &str)]) -> io::Result<()> {
     let before = runtime::file::read(path).await?;
     let changed = with_values(&before, changes)?;

@@ -1,8 +1,8 @@
-//! Requests to other servers, over one connection to each, which is made when it is needed and made again when it broke.
+//! Requests to other servers, over one connection each that is opened on demand and reopened after a failure.
 //!
-//! Many requests share a connection; answers find them by opaque. Requests that come while a connection is being made wait
-//! for that one attempt. After a failed attempt the address is left alone for a while, longer with each failure, so that a
-//! server that is down costs its clients nothing; requests fail at once meanwhile, with the cause of the last failure.
+//! Requests share the connection, and responses are matched by opaque. Requests that arrive during a connection attempt
+//! wait for that attempt. Failed attempts back off exponentially, so a server that is down costs its clients nothing;
+//! during the backoff, requests fail immediately with the last error.
 
 use crate::address::resolve;
 use crate::connection::{CloseReason, Connection, Fields, Handler, once};
@@ -20,15 +20,15 @@ use std::fmt;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// Time limit of one attempt to connect: `connectTimeoutMillis`.
+/// Timeout of one connection attempt: `connectTimeoutMillis`.
 const CONNECT_LIMIT: Duration = Duration::from_secs(3);
-/// First and longest pause after a failed attempt.
+/// Initial and maximum backoff after a failed attempt.
 const PAUSE_MIN: Duration = Duration::from_millis(20);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
-/// Servers that are remembered; beyond it, those without a connection are forgotten.
+/// Number of tracked servers at which those without a connection are evicted.
 const SERVERS_MAX: usize = 4096;
 
-/// Connections to other servers. Cloning gives the same ones.
+/// Connections to other servers. Clones share the connections.
 #[derive(Clone)]
 pub struct RpcClient(Rc<Inner>);
 
@@ -41,14 +41,14 @@ struct Inner {
 }
 
 struct Server {
-    /// Held by whoever makes the connection.
+    /// Held by the task that is connecting.
     gate: Semaphore,
     connection: RefCell<Option<Rc<Connection>>>,
     failures: Cell<u32>,
     failure: RefCell<Option<(Instant, RequestError)>>,
 }
 
-/// Answers nothing: for a client whose servers send no requests.
+/// Drops all requests. For a client whose servers send none.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct NoRequests;
 
@@ -62,7 +62,7 @@ impl Handler for NoRequests {
 }
 
 impl RpcClient {
-    /// A client whose connections live in `connections`, and whose servers' own requests go to `handler`.
+    /// Creates a client that adds its connections to `connections` and passes requests from servers to `handler`.
     #[must_use]
     pub fn new(connections: Connections, handler: Rc<dyn Handler>) -> RpcClient {
         RpcClient(Rc::new(Inner {
@@ -95,16 +95,16 @@ impl RpcClient {
         Err(std::io::Error::other("it is not a member of the cluster"))
     }
 
-    /// The connection to a server, made if there is none.
+    /// Returns the connection to a server, connecting first if necessary.
     ///
     /// # Errors
-    /// [`RequestError::Connect`] when it cannot be made, or could not shortly before.
+    /// [`RequestError::Connect`] if the attempt fails or the client is backing off after a failure.
     pub async fn connection(&self, address: &str) -> Result<Rc<Connection>, RequestError> {
         let server = self.server(address);
         if let Some(connection) = server.open_connection() {
             return Ok(connection);
         }
-        // Never closed, so this waits for the gate and cannot fail.
+        // The semaphore is never closed, so this cannot fail.
         let _gate = server.gate.acquire().await;
         if let Some(connection) = server.open_connection() {
             return Ok(connection);
@@ -121,10 +121,10 @@ impl RpcClient {
         attempt
     }
 
-    /// Sends a request to a server and waits for the answer, at most `limit`, connecting included.
+    /// Sends a request to a server and waits for the response. `limit` includes the time to connect.
     ///
     /// # Errors
-    /// When the server cannot be reached, or the answer does not come in time or before the connection ends.
+    /// The server is unreachable, the request times out, or the connection closes first.
     pub async fn invoke(
         &self,
         address: &str,
@@ -152,7 +152,7 @@ impl RpcClient {
                 .await
         };
         match runtime::timeout(limit, work).await {
-            Ok(answered) => answered,
+            Ok(result) => result,
             Err(_elapsed) => Err(RequestError::TimedOut { limit }),
         }
     }
@@ -160,7 +160,7 @@ impl RpcClient {
     /// Sends a oneway request to a server.
     ///
     /// # Errors
-    /// When the server cannot be reached. That it went out does not say that it arrived.
+    /// The server is unreachable. Success does not mean that the request arrived.
     pub async fn notify(
         &self,
         address: &str,
@@ -181,10 +181,10 @@ impl RpcClient {
             .and_then(|server| server.open_connection())
     }
 
-    /// Ends the connection to a server; the next request makes a new one.
+    /// Closes the connection to a server. The next request reconnects.
     pub fn disconnect(&self, address: &str) {
         if let Some(connection) = self.open_connection(address) {
-            connection.close(CloseReason::Ours("the client disconnects"));
+            connection.close(CloseReason::Ours("the client disconnected"));
         }
     }
 
@@ -200,7 +200,7 @@ impl RpcClient {
             return Rc::clone(server);
         }
         if servers.len() >= SERVERS_MAX {
-            // A server that somebody is connecting to is also held by that task.
+            // A task that is connecting holds another reference to its server.
             servers.retain(|_address, server| server.open_connection().is_some() || Rc::strong_count(server) > 1);
         }
         let server = Rc::new(Server {
@@ -224,7 +224,7 @@ impl RpcClient {
         };
         match runtime::timeout(CONNECT_LIMIT, work).await {
             Ok(made) => made.map_err(|error| refused(error.to_string())),
-            Err(_elapsed) => Err(refused(format!("no answer within {CONNECT_LIMIT:?}"))),
+            Err(_elapsed) => Err(refused(format!("timed out after {CONNECT_LIMIT:?}"))),
         }
     }
 }

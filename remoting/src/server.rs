@@ -1,4 +1,4 @@
-//! Takes connections in, for ever.
+//! The accept loop.
 
 use crate::connection::Handler;
 use crate::connections::Connections;
@@ -8,12 +8,12 @@ use std::io;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// First and longest wait after an accept that failed for want of something, such as file descriptors.
+/// Initial and maximum backoff after an accept fails for lack of resources, such as file descriptors.
 const WAIT_MIN: Duration = Duration::from_millis(10);
 const WAIT_MAX: Duration = Duration::from_secs(1);
 
-/// Accepts connections from `listener` and gives their requests to `handler`. Ends only by being dropped; connections that
-/// were taken in live on in `connections`. Several listeners of a core may share one `connections`.
+/// Accepts connections from `listener` and passes their requests to `handler`. Runs until dropped; accepted connections
+/// stay open in `connections`. Several listeners of a core may share one `connections`.
 pub async fn serve(listener: TcpListener, connections: Connections, handler: Rc<dyn Handler>) -> Infallible {
     let mut wait = WAIT_MIN;
     loop {
@@ -21,7 +21,7 @@ pub async fn serve(listener: TcpListener, connections: Connections, handler: Rc<
             Ok((stream, peer)) => {
                 wait = WAIT_MIN;
                 if let Err(error) = stream.wait_for_slow_peer() {
-                    tracing::debug!(%peer, %error, "this peer may not stand still for long");
+                    tracing::debug!(%peer, %error, "failed to disable TCP_USER_TIMEOUT; keeping the timeout");
                 }
                 let is_scarce = stream.has_scarce_descriptor();
                 if let Err(error) = connections.accept(stream, peer, Rc::clone(&handler)) {
@@ -33,11 +33,11 @@ pub async fn serve(listener: TcpListener, connections: Connections, handler: Rc<
                 }
             }
             Err(error) if concerns_one_peer(&error) => {
-                tracing::debug!(%error, "a connection ended before it was accepted");
+                tracing::debug!(%error, "connection closed before it was accepted");
             }
             Err(error) => {
-                // Most likely no file descriptor is left; accepting at once again would only burn the core.
-                tracing::warn!(%error, wait_ms = wait.as_millis(), "cannot accept connections");
+                // Most likely out of file descriptors. Retrying immediately would only spin.
+                tracing::warn!(%error, wait_ms = wait.as_millis(), "cannot accept connections; will retry");
                 sleep(wait).await;
                 wait = (wait * 2).min(WAIT_MAX);
             }

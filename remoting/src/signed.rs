@@ -1,4 +1,4 @@
-//! Requests of a process that says who it is.
+//! Signing of outgoing requests.
 
 use crate::connection::Fields;
 use auth::Credentials;
@@ -7,7 +7,7 @@ use protocol::frame::{FrameError, Serialize, split_frame};
 use protocol::header_writer::HeaderWriter;
 use protocol::request_code::RequestCode;
 
-/// What a request has before its body.
+/// The fixed header fields of a request.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Head {
     pub(crate) code: RequestCode,
@@ -15,7 +15,8 @@ pub(crate) struct Head {
     pub(crate) flag: i32,
 }
 
-/// Appends the header of a request with the fields that `fill` adds, the name of who sends it, and the signature over all of them and the body.
+/// Appends a request header with the fields that `fill` adds, the access key, and the signature over all fields and the
+/// body.
 pub(crate) fn write(
     out: &mut BytesMut,
     head: Head,
@@ -23,7 +24,7 @@ pub(crate) fn write(
     fill: Fields<'_>,
     body: &[u8],
 ) -> Result<(), FrameError> {
-    // Fields are signed in the order of their names, so they are all written once before the first can be signed.
+    // Fields are signed in name order, so they must all be written to a scratch buffer first.
     let mut unsigned = BytesMut::new();
     let mut writer = HeaderWriter::request(&mut unsigned, Serialize::Json, head.code, head.opaque, head.flag);
     fill(&mut writer);
@@ -31,7 +32,7 @@ pub(crate) fn write(
         writer.put(name, value);
     }
     writer.finish(0)?;
-    let frame = split_frame(&mut unsigned)?.expect("a frame that is finished is whole");
+    let frame = split_frame(&mut unsigned)?.expect("a finished frame is complete");
     let mut writer = HeaderWriter::request(out, Serialize::Json, head.code, head.opaque, head.flag);
     for (name, value) in frame.ext().raw() {
         writer.put(&name.text().into_cow(), &value.text().into_cow());

@@ -1,7 +1,7 @@
-//! What the first byte of a connection says.
+//! Protocol detection from the first bytes of a connection.
 //!
-//! A frame starts with its length, big-endian and at most 16 MiB, so with 0 or 1. Other protocols that people point at this
-//! port start otherwise, and are told apart here so that the log says what to change.
+//! A frame starts with its big-endian length of at most 16 MiB, so its first byte is 0 or 1. Other protocols start
+//! differently, and are identified here so that the log can name the fix.
 
 use std::fmt;
 
@@ -12,11 +12,11 @@ pub enum OtherProtocol {
     Tls,
     /// HAProxy's PROXY protocol, version 1 or 2.
     ProxyPreamble,
-    /// HTTP/2, by which gRPC goes.
+    /// HTTP/2, which gRPC uses.
     Grpc,
-    /// Text such as HTTP's.
+    /// A text protocol such as HTTP/1, with its first byte.
     Text(u8),
-    /// None of these.
+    /// Any other first byte.
     Unknown(u8),
 }
 
@@ -24,38 +24,40 @@ impl fmt::Display for OtherProtocol {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             OtherProtocol::Tls => f.write_str(
-                "the peer starts a TLS handshake, and tls.server.mode=disabled here: set tls.enable=false in the client, or that to permissive",
+                "the peer started a TLS handshake, but tls.server.mode=disabled: set tls.enable=false in the client, \
+                 or tls.server.mode=permissive on this server",
             ),
             OtherProtocol::ProxyPreamble => f.write_str(
-                "the peer starts with a PROXY protocol preamble, which is not served here: switch it off in the proxy \
+                "the peer sent a PROXY protocol header, which this port does not support: disable it in the proxy \
                  (HAProxy: remove send-proxy)",
             ),
             OtherProtocol::Grpc => f.write_str(
-                "the peer speaks gRPC (HTTP/2), as RocketMQ's 5.x clients do with a proxy; this port is RocketMQ remoting: give them the \
-                 port of a proxy (8081), or use a client of the remoting protocol",
+                "the peer uses gRPC (HTTP/2), but this port serves RocketMQ remoting: connect 5.x gRPC clients to a \
+                 proxy (port 8081), or use a remoting client",
             ),
             OtherProtocol::Text(byte) => write!(
                 f,
-                "the peer starts with {:?}, so it seems to speak a text protocol such as HTTP; this port is RocketMQ remoting",
+                "the peer sent {:?} first, which suggests a text protocol such as HTTP; this port serves \
+                 RocketMQ remoting",
                 char::from(*byte)
             ),
             OtherProtocol::Unknown(byte) => {
                 write!(
                     f,
-                    "the peer starts with byte {byte:#04x}, which no RocketMQ remoting frame does"
+                    "the peer sent byte {byte:#04x} first, which cannot start a RocketMQ remoting frame"
                 )
             }
         }
     }
 }
 
-/// `None` if a remoting frame can start with what has arrived.
+/// Returns `None` if the received bytes can start a remoting frame.
 pub(crate) fn other_protocol(arrived: &[u8]) -> Option<OtherProtocol> {
     let first = *arrived.first()?;
     match first {
         0 | 1 => None,
         0x16 => Some(OtherProtocol::Tls),
-        // Version 1, and the begin of the signature of version 2.
+        // Version 1, and the first byte of the version 2 signature.
         _ if arrived.starts_with(b"PROXY") || first == b'\r' => Some(OtherProtocol::ProxyPreamble),
         _ if arrived.starts_with(b"PRI ") => Some(OtherProtocol::Grpc),
         b' '..=b'~' => Some(OtherProtocol::Text(first)),
@@ -77,7 +79,7 @@ mod tests {
     }
 
     #[test]
-    fn a_client_with_tls_and_a_proxy_are_told_what_to_change() {
+    fn other_protocols_are_identified_with_a_fix() {
         for (arrived, word) in [
             (&b"\x16\x03"[..], "tls.enable=false"),
             (b"PROXY TCP4 10.0.0.1", "send-proxy"),
@@ -86,8 +88,8 @@ mod tests {
             (b"POST / HTTP/1.1", "HTTP"),
             (b"GET /metrics", "HTTP"),
         ] {
-            let told = other_protocol(arrived).unwrap().to_string();
-            assert!(told.contains(word), "{told}");
+            let message = other_protocol(arrived).unwrap().to_string();
+            assert!(message.contains(word), "{message}");
         }
     }
 }

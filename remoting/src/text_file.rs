@@ -1,27 +1,26 @@
-//! Text files that people write, in whatever encoding their editor saved them.
+//! Decoding and encoding of user-edited text files, in whichever encoding the editor used.
 //!
-//! A byte order mark says which encoding a file has; Notepad's "Unicode" is UTF-16. Without a mark it is UTF-8, or UTF-16 when
-//! every other byte is zero. Anything else is in a code page that the file does not name: each byte is one character then, as
-//! Java reads properties files, so nothing is guessed and every byte is written back as it was.
+//! A byte order mark determines the encoding; Notepad's "Unicode" is UTF-16. Without a mark, the file is UTF-8, or
+//! UTF-16 if every other byte is zero. Anything else is an unknown code page. Each byte is then read as one character,
+//! as Java reads properties files, so nothing is guessed and every byte is written back unchanged.
 
 use std::io;
 
-/// How characters are stored.
+/// The character encoding of a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Encoding {
-    /// UTF-8, ASCII with it.
+    /// UTF-8, including ASCII.
     Utf8 {
         /// Whether it begins with a byte order mark.
         marked: bool,
     },
-    /// UTF-16.
     Utf16 {
         /// Whether the high byte comes first.
         big_endian: bool,
         /// Whether it begins with a byte order mark.
         marked: bool,
     },
-    /// A code page that the file does not name, read byte by byte as ISO 8859-1.
+    /// An unknown code page, read byte by byte as ISO 8859-1.
     Unnamed,
 }
 
@@ -30,7 +29,7 @@ const UTF_8_MARK: &[u8] = b"\xef\xbb\xbf";
 /// The text of a file without its byte order mark, and its encoding.
 ///
 /// # Errors
-/// For UTF-16 that is damaged, and for what is no text.
+/// The file is invalid UTF-16 or contains NUL characters.
 pub fn decode(bytes: &[u8]) -> io::Result<(String, Encoding)> {
     let (text, encoding) = if let Some(rest) = bytes.strip_prefix(UTF_8_MARK) {
         match std::str::from_utf8(rest) {
@@ -46,15 +45,15 @@ pub fn decode(bytes: &[u8]) -> io::Result<(String, Encoding)> {
         }
     };
     if text.contains('\0') {
-        return Err(damaged("has characters of value 0, so it is no text"));
+        return Err(invalid_text("contains NUL characters, so it is not a text file"));
     }
     Ok((text, encoding))
 }
 
-/// The bytes of a text in an encoding.
+/// Encodes text for writing to a file.
 ///
 /// # Errors
-/// When the encoding lacks a character.
+/// The encoding cannot represent a character.
 pub fn encode(text: &str, encoding: Encoding) -> io::Result<Vec<u8>> {
     match encoding {
         Encoding::Utf8 { marked } => {
@@ -75,18 +74,20 @@ pub fn encode(text: &str, encoding: Encoding) -> io::Result<Vec<u8>> {
         }
         Encoding::Unnamed => text
             .chars()
-            .map(|c| u8::try_from(c).map_err(|_wide| damaged("has a character that its code page lacks")))
+            .map(|c| {
+                u8::try_from(c).map_err(|_wide| invalid_text("has a character that its code page cannot represent"))
+            })
             .collect(),
     }
 }
 
-/// The encoding of UTF-16, and what comes after its mark.
+/// Detects UTF-16. Returns the encoding and the bytes after the byte order mark.
 fn utf_16(bytes: &[u8]) -> Option<(Encoding, &[u8])> {
     let found = |big_endian, marked| Encoding::Utf16 { big_endian, marked };
     match bytes {
         [0xff, 0xfe, rest @ ..] => Some((found(false, true), rest)),
         [0xfe, 0xff, rest @ ..] => Some((found(true, true), rest)),
-        // No text in another encoding has a zero beside its first letter.
+        // In no other encoding is one of the first two bytes zero.
         [first, 0, ..] if *first != 0 => Some((found(false, false), bytes)),
         [0, second, ..] if *second != 0 => Some((found(true, false), bytes)),
         _ => None,
@@ -96,7 +97,7 @@ fn utf_16(bytes: &[u8]) -> Option<(Encoding, &[u8])> {
 fn utf_16_text(bytes: &[u8], encoding: Encoding) -> io::Result<String> {
     let big_endian = matches!(encoding, Encoding::Utf16 { big_endian: true, .. });
     let (pairs, []) = bytes.as_chunks::<2>() else {
-        return Err(damaged("is UTF-16 and ends within a character"));
+        return Err(invalid_text("is UTF-16 and ends within a character"));
     };
     let units = pairs.iter().map(|pair| {
         if big_endian {
@@ -107,14 +108,14 @@ fn utf_16_text(bytes: &[u8], encoding: Encoding) -> io::Result<String> {
     });
     char::decode_utf16(units)
         .collect::<Result<String, _>>()
-        .map_err(|_half| damaged("is UTF-16 with half a character in it"))
+        .map_err(|_half| invalid_text("is UTF-16 with an unpaired surrogate"))
 }
 
 fn single_bytes(bytes: &[u8]) -> String {
     bytes.iter().copied().map(char::from).collect()
 }
 
-fn damaged(what: &str) -> io::Error {
+fn invalid_text(what: &str) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, format!("{what}; fix: save it as UTF-8"))
 }
 
@@ -153,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_text_is_refused_with_a_fix() {
+    fn binary_data_is_rejected_with_a_fix() {
         for bytes in [
             &b"\xff\xfea"[..],
             b"\xff\xfe\x00\xd8a\0",

@@ -1,10 +1,11 @@
-//! RocketMQ's TLS settings: `tls.*` properties in the file that `tls.config.file` names, made into what sockets need.
+//! Builds the TLS configuration from RocketMQ's `tls.*` properties, in the file that `tls.config.file` names.
 //!
-//! As there, a server without certificate makes one for itself, so that clients with `tls.enable=true` are served at once; it proves nothing about
-//! who the server is. Files are read again when they change, and what they said before holds while they are wrong.
+//! As in RocketMQ, a server without a certificate generates a self-signed one, so clients with `tls.enable=true` work
+//! without setup; it does not authenticate the server. Changed files are reloaded. While they are invalid, the previous
+//! configuration stays in use.
 
 use protocol::body::properties_text;
-use runtime::tls::{Material, Outgoing, ServerTls, set_material};
+use runtime::tls::{Outgoing, ServerTls, TlsConfig, set_config};
 use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::{CryptoProvider, verify_tls12_signature, verify_tls13_signature};
@@ -17,68 +18,69 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Where RocketMQ looks for the file.
+/// RocketMQ's default for `tls.config.file`.
 pub const CONFIG_FILE: &str = "/etc/rocketmq/tls.properties";
-/// How often the files are looked at.
+/// Interval at which the files are polled for changes.
 const PERIOD: Duration = Duration::from_secs(5);
 
-/// What the configuration of a server or tool says of TLS.
+/// The TLS settings of a server or tool.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TlsOptions {
     /// `tls.server.mode`: disabled, permissive or enforcing.
     pub server_mode: String,
     /// `tls.config.file`.
     pub config_file: PathBuf,
-    /// `useTLS`, `tls.enable`: other servers are spoken to by TLS.
+    /// `useTLS`, `tls.enable`: outgoing connections use TLS.
     pub outgoing: bool,
-    /// Properties that hold unless the file has them.
+    /// Default properties, which the file overrides.
     pub properties: BTreeMap<String, String>,
 }
 
-/// Everything that the files say, to see whether it has changed.
+/// The contents of all TLS files, for change detection.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Files {
     properties: BTreeMap<String, String>,
-    /// By the property that names them.
+    /// Keyed by the property that names the file.
     contents: BTreeMap<String, Vec<u8>>,
 }
 
-/// Reads the files, and has every new connection of this process follow them.
+/// Loads the files and applies them to every new connection of this process.
 ///
 /// # Errors
-/// A file that is missing or wrong, with its name and the fix.
+/// A file is missing or invalid. The error names the file and the fix.
 pub async fn apply(options: &TlsOptions) -> Result<(), String> {
-    set_material(material(options, &read(options).await?)?);
+    set_config(tls_config(options, &read(options).await?)?);
     Ok(())
 }
 
-/// Applies the files again whenever they change, for ever. Where there is none at the start, nothing is looked for: an idle process sleeps.
+/// Reloads the files whenever they change. Returns immediately if none is configured at startup, so that an idle
+/// process does not poll.
 pub async fn watch(options: TlsOptions) {
     if options.properties.is_empty() && matches!(crate::config_file::is_present(&options.config_file).await, Ok(false))
     {
         return;
     }
     let mut known = read(&options).await.ok();
-    let mut told = String::new();
+    let mut last_error = String::new();
     loop {
         runtime::sleep(PERIOD).await;
         let files = read(&options).await;
         if files.as_ref().ok() == known.as_ref() {
             continue;
         }
-        match files.and_then(|files| material(&options, &files).map(|material| (files, material))) {
-            Ok((files, material)) => {
-                set_material(material);
-                tracing::info!("TLS files were read again; new connections use what they say now");
+        match files.and_then(|files| tls_config(&options, &files).map(|tls_config| (files, tls_config))) {
+            Ok((files, tls_config)) => {
+                set_config(tls_config);
+                tracing::info!("reloaded the TLS files; new connections will use them");
                 known = Some(files);
-                told.clear();
+                last_error.clear();
             }
-            Err(error) if error != told => {
+            Err(error) if error != last_error => {
                 tracing::error!(
                     error,
-                    "TLS files were changed and cannot be used; what they said before holds"
+                    "failed to reload the TLS files; keeping the previous configuration"
                 );
-                told = error;
+                last_error = error;
             }
             Err(_same) => {}
         }
@@ -101,7 +103,7 @@ async fn read(options: &TlsOptions) -> Result<Files, String> {
             files.properties.insert(entry.key, entry.value.trim().to_owned());
         }
     } else if path != Path::new(CONFIG_FILE) {
-        return Err(format!("tls.config.file={} is not there", path.display()));
+        return Err(format!("tls.config.file={} does not exist", path.display()));
     }
     for (key, value) in &files.properties {
         if key.ends_with("Path") && !value.is_empty() {
@@ -140,11 +142,11 @@ impl Files {
             return Ok(None);
         };
         if certificates.is_empty() {
-            return Err(format!("{key} has no {certificate} beside it"));
+            return Err(format!("{key} is set, but {certificate} is not"));
         }
         let read = PrivateKeyDer::from_pem_slice(bytes).map_err(|_no_key| {
             format!(
-                "{key} has no key that can be read; an encrypted one must be opened: openssl pkcs8 -in KEY -out NEW"
+                "{key} contains no readable private key; if it is encrypted, decrypt it: openssl pkcs8 -in KEY -out NEW"
             )
         })?;
         Ok(Some((certificates, read)))
@@ -158,23 +160,23 @@ impl Files {
                 .map_err(|error| format!("{key} cannot be used: {error}"))?;
         }
         if roots.is_empty() {
-            return Err(format!("{key} is not set, so nobody could be trusted"));
+            return Err(format!("{key} is not set, so no certificate can be verified"));
         }
         Ok(roots)
     }
 }
 
-fn material(options: &TlsOptions, files: &Files) -> Result<Material, String> {
+fn tls_config(options: &TlsOptions, files: &Files) -> Result<TlsConfig, String> {
     let provider = Arc::new(provider());
     let server = match options.server_mode.as_str() {
         "disabled" => None,
         mode => server(files, &provider)?.map(|config| ServerTls {
             config: Arc::new(config),
-            only: mode == "enforcing",
+            required: mode == "enforcing",
         }),
     };
     let client = (options.outgoing || files.is("tls.enable", false)).then(|| client(files, &provider));
-    Ok(Material {
+    Ok(TlsConfig {
         server,
         client: client.transpose()?.map(Arc::new),
     })
@@ -195,7 +197,7 @@ fn unusable(error: impl std::fmt::Display) -> String {
 fn server(files: &Files, provider: &Arc<CryptoProvider>) -> Result<Option<ServerConfig>, String> {
     let (certificates, key) = match files.identity("server")? {
         Some(identity) => identity,
-        None if files.is("tls.test.mode.enable", true) => own_identity()?,
+        None if files.is("tls.test.mode.enable", true) => self_signed_identity()?,
         None => return Ok(None),
     };
     let builder = ServerConfig::builder_with_provider(Arc::clone(provider))
@@ -219,21 +221,21 @@ fn server(files: &Files, provider: &Arc<CryptoProvider>) -> Result<Option<Server
         }
         "optional" => builder.with_no_client_auth(),
         "require" => {
-            let text = "tls.server.need.client.auth=require would take any certificate; fix: set tls.server.authClient=true and \
-                        tls.server.trustCertPath to who signs those of clients";
+            let text = "tls.server.need.client.auth=require would accept any certificate; fix: set \
+                        tls.server.authClient=true and tls.server.trustCertPath to the clients' CA certificate";
             return Err(text.to_owned());
         }
         other => {
             return Err(format!(
-                "tls.server.need.client.auth={other} is none of none, optional, require"
+                "tls.server.need.client.auth={other} is invalid; use none, optional or require"
             ));
         }
     };
     builder.with_single_cert(certificates, key).map(Some).map_err(unusable)
 }
 
-/// A certificate that nobody has signed.
-fn own_identity() -> Result<Identity, String> {
+/// Generates a self-signed certificate.
+fn self_signed_identity() -> Result<Identity, String> {
     let made = rcgen::generate_simple_self_signed(["localhost".to_owned()]).map_err(unusable)?;
     let key = PrivateKeyDer::try_from(made.signing_key.serialize_der()).map_err(unusable)?;
     Ok((vec![made.cert.der().clone()], key))
@@ -246,7 +248,7 @@ fn client(files: &Files, provider: &Arc<CryptoProvider>) -> Result<ClientConfig,
             .build()
             .map_err(unusable)
     });
-    let verifier = Servers {
+    let verifier = ServerVerifier {
         trusted: trusted.transpose()?,
         provider: Arc::clone(provider),
     };
@@ -261,20 +263,22 @@ fn client(files: &Files, provider: &Arc<CryptoProvider>) -> Result<ClientConfig,
     }
 }
 
-/// TLS with a server that is none of ours: it has the name `host` in a certificate that this machine trusts, and speaks `protocol`.
+/// TLS configuration for an external server: verifies its certificate for `host` against the system roots, and offers
+/// `protocol` through ALPN.
 ///
 /// # Errors
-/// What is no name, and a machine that trusts nobody.
+/// `host` is invalid, or the system has no trusted root certificates.
+#[deprecated = "RENAME for_external_server"]
 pub fn with_stranger(host: &str, protocol: &str) -> Result<Outgoing, String> {
     let name = ServerName::try_from(host.trim_matches(['[', ']']).to_owned())
-        .map_err(|_no_name| format!("{host:?} is neither name nor address"))?;
+        .map_err(|_no_name| format!("{host:?} is not a host name or IP address"))?;
     let mut roots = RootCertStore::empty();
     let found = rustls_native_certs::load_native_certs();
     roots.add_parsable_certificates(found.certs);
     if roots.is_empty() {
         let why = found.errors.first().map(|error| format!(" ({error})"));
         return Err(format!(
-            "this machine has no certificates that it trusts{}; fix: install ca-certificates, or set SSL_CERT_FILE",
+            "no trusted root certificates found{}; fix: install ca-certificates, or set SSL_CERT_FILE",
             why.unwrap_or_default()
         ));
     }
@@ -287,15 +291,15 @@ pub fn with_stranger(host: &str, protocol: &str) -> Result<Outgoing, String> {
     Ok(Outgoing::Secure(Arc::new(config), name))
 }
 
-/// Which servers are believed, as RocketMQ has it: all, or with `tls.client.authServer` those whose certificate somebody trusted has signed. Servers
-/// are found by addresses that change, so the name in a certificate does not count.
+/// Verifies servers as RocketMQ does: accepts all, or with `tls.client.authServer` only certificates from a trusted CA.
+/// The host name is not verified, because servers are reached by addresses that change.
 #[derive(Debug)]
-struct Servers {
+struct ServerVerifier {
     trusted: Option<Arc<WebPkiServerVerifier>>,
     provider: Arc<CryptoProvider>,
 }
 
-impl ServerCertVerifier for Servers {
+impl ServerCertVerifier for ServerVerifier {
     fn verify_server_cert(
         &self,
         end_entity: &CertificateDer<'_>,
@@ -308,7 +312,7 @@ impl ServerCertVerifier for Servers {
             return Ok(ServerCertVerified::assertion());
         };
         match trusted.verify_server_cert(end_entity, intermediates, server_name, ocsp_response, now) {
-            // The name is looked at last: all else was right.
+            // The name is verified last, so all other checks have passed.
             Err(rustls::Error::InvalidCertificate(
                 CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. },
             )) => Ok(ServerCertVerified::assertion()),
@@ -380,36 +384,36 @@ mod tests {
         Ok(all)
     }
 
-    /// Sends `size` bytes there and back.
+    /// Sends `size` bytes to an echo server and reads them back.
     async fn echo(size: usize) -> io::Result<()> {
         let listener = TcpListener::bind(SocketAddr::from(([127, 0, 0, 1], 0)), false)?;
         let address = listener.local_address()?;
         let sent: Vec<u8> = (0..size).map(|number| u8::try_from(number % 251).unwrap()).collect();
         let served = runtime::spawn(async move {
             let (stream, _peer) = listener.accept().await?;
-            let heard = read(&stream, size).await?;
-            write(&stream, &heard).await?;
-            // What is written must arrive though nobody writes again.
+            let received = read(&stream, size).await?;
+            write(&stream, &received).await?;
+            // Written bytes must arrive without a further write.
             read(&stream, 1).await
         });
-        let asked = async {
+        let requested = async {
             let stream = TcpStream::connect(address).await?;
             write(&stream, &sent).await?;
-            let heard = read(&stream, size).await?;
-            assert!(heard == sent[..], "what comes back is what was sent");
+            let received = read(&stream, size).await?;
+            assert!(received == sent[..], "the echo differs from the sent bytes");
             write(&stream, b".").await
         };
-        let asked = asked.await;
-        let served = served.await.expect("nobody ends the server");
-        served.map(drop).and(asked)
+        let requested = requested.await;
+        let served = served.await.expect("the server task is not aborted");
+        served.map(drop).and(requested)
     }
 
-    fn material_of(
+    fn tls_config_of(
         mode: &str,
         outgoing: bool,
         properties: &[(&str, &str)],
         pems: &[(&str, &str)],
-    ) -> Result<Material, String> {
+    ) -> Result<TlsConfig, String> {
         let options = TlsOptions {
             server_mode: mode.to_owned(),
             config_file: PathBuf::from(CONFIG_FILE),
@@ -425,20 +429,20 @@ mod tests {
                 .map(|(name, text)| (name, text.into_bytes()))
                 .collect(),
         };
-        material(&options, &files)
+        tls_config(&options, &files)
     }
 
     fn trust(pem: &str) -> [(&'static str, &str); 2] {
         [("tls.client.trustCertPath", pem), ("tls.server.trustCertPath", pem)]
     }
 
-    /// One test, since the material is that of the process.
+    /// A single test, because the TLS configuration is process-wide.
     #[test]
-    fn each_side_speaks_what_its_files_say() {
+    fn client_and_server_follow_their_tls_settings() {
         let blocking = IoPath::Blocking(Refusal::Configured);
         let made = rcgen::generate_simple_self_signed(["broker".to_owned()]).unwrap();
         let (certificate, key) = (made.cert.pem(), made.signing_key.serialize_pem());
-        let stranger = rcgen::generate_simple_self_signed(["broker".to_owned()])
+        let untrusted = rcgen::generate_simple_self_signed(["broker".to_owned()])
             .unwrap()
             .cert
             .pem();
@@ -455,46 +459,46 @@ mod tests {
             ("tls.server.authClient", "true"),
             ("tls.server.need.client.auth", "require"),
         ];
-        let run = |material: Result<Material, String>| {
-            set_material(material.unwrap());
+        let run = |tls_config: Result<TlsConfig, String>| {
+            set_config(tls_config.unwrap());
             runtime::core::run_here(&blocking, echo(1 << 20)).unwrap()
         };
-        run(material_of("permissive", false, &[], &[])).expect("plain is served beside TLS");
-        run(material_of("permissive", true, &[], &[])).expect("a server without certificate makes one");
-        run(material_of("enforcing", true, &[], &server)).expect("TLS is served");
-        let plain = run(material_of("enforcing", false, &[], &server));
+        run(tls_config_of("permissive", false, &[], &[])).expect("plain is served beside TLS");
+        run(tls_config_of("permissive", true, &[], &[])).expect("a server generates a certificate");
+        run(tls_config_of("enforcing", true, &[], &server)).expect("TLS is served");
+        let plain = run(tls_config_of("enforcing", false, &[], &server));
         assert!(plain.unwrap_err().to_string().contains("tls.server.mode=enforcing"));
         let both = [&server[..], &client[..], &trust(&certificate)[..]].concat();
-        run(material_of("enforcing", true, &strict, &both)).expect("both show what the other trusts");
+        run(tls_config_of("enforcing", true, &strict, &both)).expect("mutual TLS succeeds");
         let nameless = [&server[..], &trust(&certificate)[..]].concat();
         assert!(
-            run(material_of("enforcing", true, &strict, &nameless)).is_err(),
+            run(tls_config_of("enforcing", true, &strict, &nameless)).is_err(),
             "a client without certificate"
         );
-        let distrusted = [&server[..], &client[..], &trust(&stranger)[..]].concat();
+        let distrusted = [&server[..], &client[..], &trust(&untrusted)[..]].concat();
         assert!(
-            run(material_of("enforcing", true, &strict, &distrusted)).is_err(),
-            "strangers"
+            run(tls_config_of("enforcing", true, &strict, &distrusted)).is_err(),
+            "untrusted certificates"
         );
         let listener = std::net::TcpListener::bind(("127.0.0.1", 0)).unwrap();
         let address = listener.local_addr().unwrap();
         let leaves = std::thread::spawn(move || {
-            // It reads what has come, so that its end of the connection is closed and not reset.
+            // Read the pending bytes, so that the connection is closed instead of reset.
             let (mut stream, _peer) = listener.accept().unwrap();
             stream.read(&mut [0; 4096]).unwrap()
         });
         let left = runtime::core::run_here(&blocking, TcpStream::connect(address));
         assert!(leaves.join().unwrap() > 0);
-        let left = left.unwrap().expect_err("nobody has answered");
-        assert!(left.to_string().contains("within the TLS handshake"), "{left}");
-        set_material(Material::default());
+        let left = left.unwrap().expect_err("the server never responded");
+        assert!(left.to_string().contains("during the TLS handshake"), "{left}");
+        set_config(TlsConfig::default());
         for (properties, pems) in [
             (&[("tls.server.need.client.auth", "require")][..], &server[..]),
             (&[][..], &server[1..]),
             (&[][..], &[("tls.server.certPath", "no PEM"), server[1]][..]),
         ] {
             assert!(
-                material_of("permissive", false, properties, pems).is_err(),
+                tls_config_of("permissive", false, properties, pems).is_err(),
                 "{properties:?}"
             );
         }

@@ -6,15 +6,15 @@ use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::net::IpAddr;
 
-/// Further kinds of refusals are counted together.
+/// Maximum number of distinct counters. Further denials share one counter.
 const KINDS_MAX: usize = 1000;
 
-/// Counts refusals by user and resource, or by address for unknown senders.
+/// Counts denied requests by user and resource, or by address for unknown senders.
 #[derive(Debug, Default)]
 pub struct Refusals(RefCell<BTreeMap<(String, String), u64>>);
 
 impl Refusals {
-    /// Counts a refusal, and logs the 1st, 10th, 100th and so on of its kind.
+    /// Counts a denied request, and logs the 1st, 10th, 100th and so on of its kind.
     pub fn note(&self, refusal: &Refusal, request: impl Display, peer: IpAddr) {
         let mut kind = match refusal {
             Refusal::Right { user, resource, .. } => (user.clone(), resource.clone()),

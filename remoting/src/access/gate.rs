@@ -1,5 +1,5 @@
-//! Admits the requests of a name server or controller: those of the accounts in its configuration, and those of the brokers' users
-//! according to their permissions.
+//! Access control for a name server or controller. Accounts in its configuration are super users; the brokers' users
+//! are checked against their ACLs.
 
 use super::{Denied, Refusals, UserCache, UserSource};
 use auth::{Credentials, Guard, Principal, Question, Refusal, Rights};
@@ -46,52 +46,51 @@ impl Gate {
         self.guard.server.clone()
     }
 
-    /// Admits a request that needs no broker's help.
+    /// Admits a request using only the configured accounts, without contacting a broker.
     ///
     /// # Errors
     /// It is not signed by a configured account. [`Gate::admit`] may still accept it.
-    pub fn admit_configured(&self, question: Question<'_>) -> Result<Principal, Refusal> {
-        self.guard.admit(&self.configured, question)
+    pub fn admit_configured(&self, request: Question<'_>) -> Result<Principal, Refusal> {
+        self.guard.admit(&self.configured, request)
     }
 
     /// Admits a request. With `any_user`, every authenticated user may send it.
     ///
     /// # Errors
-    /// It must not be served. A refusal is logged.
+    /// The request is denied, which is logged, or the account cannot be fetched.
     pub async fn admit(
         &self,
         source: &impl UserSource,
-        question: Question<'_>,
+        request: Question<'_>,
         any_user: bool,
     ) -> Result<Principal, Denied> {
-        let admitted = match self.admit_configured(question) {
+        let admitted = match self.admit_configured(request) {
             Err(Refusal::Signature { user }) => {
-                let user = question
+                let user = request
                     .frame
                     .ext()
                     .get("AccessKey")
                     .map_or(user.into(), |name| name.into_cow());
-                let decide = |rights: &Rights, cluster: &str| {
+                let decide = |acl_table: &Rights, cluster: &str| {
                     let guard = Guard {
                         authorization: !any_user,
                         cluster: cluster.to_owned(),
                         ..self.guard.clone()
                     };
-                    guard.admit(rights, question)
+                    guard.admit(acl_table, request)
                 };
                 self.users.decide(source, &user, decide).await
             }
             decided => decided.map_err(Denied::from),
         };
         if let Err(Denied::Refused(refusal)) = &admitted {
-            self.note_refusal(refusal, question);
+            self.note_refusal(refusal, request);
         }
         admitted
     }
 
-    /// Logs a refusal.
-    pub fn note_refusal(&self, refusal: &Refusal, question: Question<'_>) {
-        self.refusals
-            .note(refusal, question.frame.request_code(), question.peer);
+    /// Logs a denied request.
+    pub fn note_refusal(&self, refusal: &Refusal, request: Question<'_>) {
+        self.refusals.note(refusal, request.frame.request_code(), request.peer);
     }
 }

@@ -1,7 +1,7 @@
 //! Accounts, fetched from the brokers that store them.
 //!
-//! An account is fetched when its user first appears, again after [`AGE_MAX`], and at once when it denies a request. So a granted
-//! permission applies immediately, and a revoked one within [`AGE_MAX`].
+//! An account is fetched when its user first appears, again after [`AGE_MAX`], and at once when it denies a request. So
+//! a granted permission applies immediately, and a revoked one within [`AGE_MAX`].
 
 use crate::RpcClient;
 use auth::{Account, Refusal, Rights};
@@ -32,10 +32,10 @@ const ACCOUNTS_MAX: usize = 20_000;
 const FETCHES_MAX: usize = 16;
 const BROKERS_MAX: usize = 8;
 const WITHOUT_BROKERS: &str = "fix: if the brokers are down, sign with an account from this server's configuration";
-/// No user has a longer name.
+/// Maximum length of a valid username.
 const NAME_MAX: usize = 256;
 
-/// Where accounts are fetched from.
+/// The brokers from which accounts are fetched.
 pub trait UserSource {
     /// A client that signs as a server.
     fn rpc(&self) -> &RpcClient;
@@ -44,19 +44,18 @@ pub trait UserSource {
     fn brokers(&self) -> impl Future<Output = Result<Vec<(String, String)>, String>>;
 }
 
-/// Why a request is not served.
+/// The reason why a request is not served.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Denied {
     /// The user's account denies it.
     #[error(transparent)]
     Refused(#[from] Refusal),
-    /// The account is unknown.
+    /// The account could not be fetched.
     #[error("failed to look up the user: {0}")]
     Unavailable(String),
 }
 
 impl Denied {
-    /// The code of the response.
     #[must_use]
     pub fn response_code(&self) -> ResponseCode {
         match self {
@@ -69,7 +68,7 @@ impl Denied {
 /// The accounts of recent users.
 #[derive(Debug)]
 pub struct UserCache {
-    rights: RefCell<Rights>,
+    acl_table: RefCell<Rights>,
     fetched: RefCell<HashMap<String, Fetched>>,
     fetches: Semaphore,
 }
@@ -85,7 +84,7 @@ struct Fetched {
 impl Default for UserCache {
     fn default() -> UserCache {
         UserCache {
-            rights: RefCell::default(),
+            acl_table: RefCell::default(),
             fetched: RefCell::new(hash_map()),
             fetches: Semaphore::new(FETCHES_MAX),
         }
@@ -93,7 +92,7 @@ impl Default for UserCache {
 }
 
 impl UserCache {
-    /// Makes a decision with the account of `username` and the name of the cluster that has it.
+    /// Calls `decide` with the account of `username` and the name of the cluster that stores it.
     ///
     /// # Errors
     /// `decide` denies the request, or the account cannot be fetched.
@@ -106,7 +105,7 @@ impl UserCache {
         let decide = || {
             let fetched = self.fetched.borrow();
             let cluster = fetched.get(username).map_or("", |fetched| &fetched.cluster);
-            decide(&self.rights.borrow(), cluster)
+            decide(&self.acl_table.borrow(), cluster)
         };
         if username.len() <= NAME_MAX {
             self.refresh(source, username, AGE_MAX).await?;
@@ -133,7 +132,8 @@ impl UserCache {
             return Ok(());
         }
         let found = find(source, username).await;
-        let (mut rights, mut fetched, now) = (self.rights.borrow_mut(), self.fetched.borrow_mut(), Instant::now());
+        let (mut acl_table, mut fetched, now) =
+            (self.acl_table.borrow_mut(), self.fetched.borrow_mut(), Instant::now());
         let found = match (found, fetched.get_mut(username)) {
             (Ok(found), _) => found,
             (Err(cause), Some(known)) if now - known.at < AGE_WITHOUT_BROKERS => {
@@ -145,16 +145,16 @@ impl UserCache {
         };
         if fetched.len() >= ACCOUNTS_MAX {
             // Invented names must not evict real users, who could not be fetched again while the brokers are down.
-            fetched.retain(|name, _fetched| rights.get(name).is_some());
+            fetched.retain(|name, _fetched| acl_table.get(name).is_some());
             if fetched.len() >= ACCOUNTS_MAX / 2 {
                 fetched.clear();
-                *rights = Rights::default();
+                *acl_table = Rights::default();
             }
         }
-        rights.remove(username);
+        acl_table.remove(username);
         let (cluster, account) = found.unzip();
-        if let Some(Err(error)) = account.map(|account| rights.set(&account)) {
-            tracing::warn!(username, %error, "a user has a rule that this version cannot read, and has no permissions");
+        if let Some(Err(error)) = account.map(|account| acl_table.set(&account)) {
+            tracing::warn!(username, %error, "failed to parse an ACL rule; the user has no permissions");
         }
         let cluster = cluster.unwrap_or_default();
         fetched.insert(
@@ -169,22 +169,22 @@ impl UserCache {
     }
 }
 
-/// Asks one responding broker of each cluster.
+/// Queries one responding broker of each cluster.
 async fn find(source: &impl UserSource, username: &str) -> Result<Option<(String, Account)>, String> {
-    let (mut asked, mut attempts) = (Vec::new(), 0);
+    let (mut queried, mut attempts) = (Vec::new(), 0);
     let mut failure = Some(format!("no broker is running; {WITHOUT_BROKERS}"));
     for (cluster, address) in source.brokers().await? {
-        if asked.contains(&cluster) || attempts == BROKERS_MAX {
+        if queried.contains(&cluster) || attempts == BROKERS_MAX {
             continue;
         }
         attempts += 1;
         match fetch(source.rpc(), &address, username).await {
             Ok(Some(account)) => return Ok(Some((cluster, account))),
             Ok(None) => {
-                asked.push(cluster);
+                queried.push(cluster);
                 failure = None;
             }
-            Err(cause) if asked.is_empty() => failure = Some(format!("broker {address}: {cause}; {WITHOUT_BROKERS}")),
+            Err(cause) if queried.is_empty() => failure = Some(format!("broker {address}: {cause}; {WITHOUT_BROKERS}")),
             Err(_another_has_responded) => {}
         }
     }

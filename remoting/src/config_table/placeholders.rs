@@ -1,14 +1,14 @@
-//! Names in values that stand for something else: `${storePathRootDir}`, `${HOME}`, `${user.home}`, `~`, `$NAME`.
+//! Expansion of placeholders in values: `${storePathRootDir}`, `${HOME}`, `${user.home}`, `~`, `$NAME`.
 //!
-//! RocketMQ takes them as they are written and makes directories of those names.
+//! RocketMQ takes them literally and creates directories with those names.
 
-/// Values that stand for values that stand for values: deeper than this nobody nests them, but in a circle.
+/// Maximum nesting of placeholders. Deeper nesting is treated as a cycle.
 const DEPTH_MAX: usize = 8;
 
-/// Replaces each `${NAME}` by what `lookup` gives for the name; what it gives may have such names too.
+/// Replaces each `${NAME}` with the result of `lookup`, recursively.
 ///
 /// # Errors
-/// The first name for which there is nothing.
+/// The first name that is undefined or nested too deeply.
 pub(super) fn expand(value: &str, lookup: &dyn Fn(&str) -> Option<String>) -> Result<String, String> {
     expand_in(value, lookup, DEPTH_MAX)
 }
@@ -26,7 +26,7 @@ fn expand_in(value: &str, lookup: &dyn Fn(&str) -> Option<String>, depth: usize)
     Ok(out)
 }
 
-/// The first name of a value.
+/// The name of the first placeholder in a value.
 pub(super) fn first(value: &str) -> Option<&str> {
     next(value).map(|(_before, name, _after)| name)
 }
@@ -37,8 +37,8 @@ fn next(value: &str) -> Option<(&str, &str, &str)> {
     Some((before, name, after))
 }
 
-/// What a name stands for that is no key: a property of Java that people know, or an environment variable.
-pub(super) fn of_the_machine(name: &str) -> Option<String> {
+/// Resolves a name that is not a key: a common Java system property or an environment variable.
+pub(super) fn from_environment(name: &str) -> Option<String> {
     let name = match name
         .strip_prefix("env:")
         .or_else(|| name.strip_prefix("sys:"))
@@ -52,10 +52,10 @@ pub(super) fn of_the_machine(name: &str) -> Option<String> {
     std::env::var(name).ok().filter(|value| !value.is_empty())
 }
 
-/// A path with `~` or `$NAME` at its start replaced.
+/// Expands a leading `~` or `$NAME` in a path.
 ///
 /// # Errors
-/// What cannot be replaced.
+/// The prefix that cannot be expanded.
 pub(super) fn expand_start(path: &str, variable: impl Fn(&str) -> Option<String>) -> Result<String, String> {
     let end = path.find('/').unwrap_or(path.len());
     let (first, rest) = path.split_at(end);
@@ -75,7 +75,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_are_replaced_wherever_they_stand_and_a_circle_ends() {
+    fn placeholders_expand_anywhere_and_cycles_fail() {
         let lookup = |name: &str| {
             let value = match name {
                 "root" => "${home}/store",

@@ -1,34 +1,35 @@
-//! The values of a table's keys: read from a file, checked, changed, listed.
+//! The values of a table's keys: loading, validation, updates and listings.
 
 use super::{ConfigError, ConfigTable, Key, Kind, Origin, SHOWN_MAX, Status, placeholders};
 use crate::properties_file::{self, Property};
 use crate::text_file::{self, Encoding};
 
-/// What listings show of a secret.
+/// Replaces a secret in listings.
 const HIDDEN: &str = "******";
 
-/// The value of every key of a table, each checked.
+/// The validated value of every key of a table.
 #[derive(Clone, Debug)]
 pub struct Settings {
     pub(super) table: ConfigTable,
-    /// Beside the keys of the table.
+    /// Parallel to `table.keys`.
     pub(super) values: Vec<(String, Origin)>,
 }
 
 impl Settings {
-    /// A value of a key as logs may show it.
+    /// Returns `value` for logging, masked if the key is secret or unknown.
     #[must_use]
+    #[deprecated = "RENAME masked"]
     pub fn shown<'v>(&self, key: &str, value: &'v str) -> &'v str {
         let is_public = self.table.find(key).is_some_and(|known| !known.secret);
         if is_public { value } else { HIDDEN }
     }
 
-    /// Takes in a configuration file, in whatever encoding it is. `${NAME}` in a value stands for another key, or for an
-    /// environment variable; a key without a value keeps its default. All that is wrong is returned at once, so that it is mended
-    /// at once; the notices say which keys have no effect, and what else is odd.
+    /// Loads a configuration file in any supported encoding. `${NAME}` in a value expands to another key or an
+    /// environment variable. A key without a value keeps its default. Returns notices about keys without effect and
+    /// other anomalies.
     ///
     /// # Errors
-    /// Unknown and dead keys, values that do not parse.
+    /// All unknown keys, obsolete keys and invalid values, so that they can be fixed in one pass.
     pub fn read_file(&mut self, file: &str, contents: impl AsRef<[u8]>) -> Result<Vec<String>, Vec<ConfigError>> {
         let unreadable = |error: &dyn std::fmt::Display| {
             vec![ConfigError::Unreadable {
@@ -49,7 +50,7 @@ impl Settings {
             let (key, line) = (&entry.key, entry.line);
             if let Some((_key, first)) = lines.iter().find(|(known, _line)| known == key) {
                 notices.push(format!(
-                    "{file} line {line}: {key} is also in line {first}; this one holds"
+                    "{file} line {line}: {key} is also in line {first}; the last value wins"
                 ));
             }
             lines.push((key, line));
@@ -66,7 +67,7 @@ impl Settings {
             if entry.value.is_empty()
                 && let Some(default) = self.default_without_value(key)
             {
-                notices.push(format!("{key} in {origin} has no value: {default} holds"));
+                notices.push(format!("{key} in {origin} has no value; using {default}"));
                 continue;
             }
             match self
@@ -80,13 +81,14 @@ impl Settings {
         if errors.is_empty() { Ok(notices) } else { Err(errors) }
     }
 
-    /// What holds for a key that a file has without a value. A text may well be empty, and so may be what has no default.
+    /// The value to keep for a key that is written without one. `None` if empty is valid: for text, and for keys
+    /// without a default.
     fn default_without_value(&self, key: &str) -> Option<&str> {
         let known = self.table.find(key)?;
         (known.kind != Kind::Text && !known.default.is_empty()).then(|| self.text(known.name))
     }
 
-    /// A value with what its `${NAME}` stand for.
+    /// Expands the `${NAME}` placeholders in a value. Secrets are not expanded.
     fn expanded(&self, entry: &Property, entries: &[Property], origin: &Origin) -> Result<String, ConfigError> {
         let known = self.table.find(&entry.key);
         let Some(known) = known.filter(|known| !known.secret) else {
@@ -97,22 +99,22 @@ impl Settings {
             let of_file = written.map(|other| other.value.clone());
             let of_table = || self.table.find(name).map(|key| self.text(key.name).to_owned());
             let value = of_file.or_else(of_table).filter(|value| !value.is_empty());
-            value.or_else(|| placeholders::of_the_machine(name))
+            value.or_else(|| placeholders::from_environment(name))
         };
         placeholders::expand(&entry.value, &lookup).map_err(|name| ConfigError::BadValue {
             key: known.name,
             value: entry.value.clone(),
             origin: origin.clone(),
             problem: format!(
-                "has ${{{name}}}, which is neither a key with a value nor an environment variable; fix: write what it is to stand for"
+                "has ${{{name}}}, which is neither a key with a value nor an environment variable; fix: write the literal value"
             ),
         })
     }
 
-    /// Sets one key. Returns what holds instead, if the key has no effect.
+    /// Sets one key. Returns a notice if the key has no effect.
     ///
     /// # Errors
-    /// An unknown or dead key, or a value that does not parse.
+    /// The key is unknown or obsolete, or the value is invalid.
     pub fn set(&mut self, key: &str, value: &str, origin: Origin) -> Result<Option<String>, ConfigError> {
         let (known, canonical) = self.check(key, value, &origin)?;
         let notice = match known.status {
@@ -126,7 +128,7 @@ impl Settings {
     fn check(&self, key: &str, value: &str, origin: &Origin) -> Result<(&'static Key, String), ConfigError> {
         let Some(known) = self.table.find(key) else {
             return Err(match self.table.dead.iter().find(|dead| dead.name == key) {
-                Some(dead) => ConfigError::DeadKey {
+                Some(dead) => ConfigError::ObsoleteKey {
                     key: dead.name,
                     origin: origin.clone(),
                     advice: dead.advice,
@@ -172,11 +174,11 @@ impl Settings {
             })
     }
 
-    /// Checks a change asked for while the program runs, and gives its keys with their canonical values; nothing is changed
-    /// yet. A key that already has the value it is asked for passes, so that a whole configuration can be sent back edited.
+    /// Validates a live update without applying it, and returns its keys with their canonical values. Unchanged keys
+    /// always pass, so that a client can send back an edited copy of the whole configuration.
     ///
     /// # Errors
-    /// The first key that is unknown or may not change, or whose value does not parse.
+    /// The first key that is unknown, is not updatable or has an invalid value.
     pub fn check_update(&self, text: &str) -> Result<Vec<(&'static Key, String)>, ConfigError> {
         let parsed = properties_file::parse(text).map_err(|error| ConfigError::Unreadable {
             file: Origin::Update.to_string(),
@@ -185,7 +187,7 @@ impl Settings {
         let mut changes = Vec::new();
         for entry in &parsed.entries {
             let (known, canonical) = self.check(&entry.key, &entry.value, &Origin::Update)?;
-            // A listing that comes back has stars in the place of secrets.
+            // A listing that is sent back has masked secrets.
             if self.text(known.name) == canonical || (known.secret && canonical == HIDDEN) {
                 continue;
             }
@@ -200,7 +202,7 @@ impl Settings {
                     key: known.name,
                     value: canonical.clone(),
                     origin: Origin::Update,
-                    problem: format!("has ${{{name}}}, which only a file may have; fix: write what it is to stand for"),
+                    problem: format!("has ${{{name}}}, which only a file may have; fix: write the literal value"),
                 });
             }
             changes.push((known, canonical));
@@ -208,7 +210,7 @@ impl Settings {
         Ok(changes)
     }
 
-    /// Where a value comes from.
+    /// The source of a key's value.
     #[must_use]
     pub fn origin(&self, key: &str) -> &Origin {
         &self.get(key).1
@@ -217,7 +219,7 @@ impl Settings {
     /// A value as text; empty when it is not set.
     ///
     /// # Panics
-    /// All getters do if the table does not have the key, or has it with another kind: a mistake in the program.
+    /// Like all getters, panics if the key is not in the table. Typed getters may also panic if it has another kind.
     #[must_use]
     pub fn text(&self, key: &str) -> &str {
         &self.get(key).0
@@ -241,7 +243,7 @@ impl Settings {
             .expect("a value of kind Int was checked when it was set")
     }
 
-    /// A value of kind [`Kind::Int`] that a smaller type holds; its bounds in the table must fit that type.
+    /// A value of kind [`Kind::Int`], converted to a narrower type. Its bounds in the table must fit that type.
     #[must_use]
     #[expect(
         clippy::expect_used,
@@ -265,11 +267,11 @@ impl Settings {
             .expect("a value of kind Float was checked when it was set")
     }
 
-    /// A value of kind [`Kind::Path`], with `~` or `$NAME` at its start replaced by what `variable` gives for `HOME` or `NAME`.
-    /// `None` when it is not set.
+    /// A value of kind [`Kind::Path`], with a leading `~` or `$NAME` replaced by `variable("HOME")` or
+    /// `variable("NAME")`. `None` when it is not set.
     ///
     /// # Errors
-    /// When there is nothing to put in that place.
+    /// The prefix cannot be expanded.
     pub fn path(&self, key: &str, variable: impl Fn(&str) -> Option<String>) -> Result<Option<String>, ConfigError> {
         let (text, origin) = self.get(key);
         if text.is_empty() {
@@ -279,12 +281,12 @@ impl Settings {
             key: self.table.keys[self.place(key)].name,
             value: text.clone(),
             origin: origin.clone(),
-            problem: format!("starts with {start}, which stands for nothing here; fix: write the whole path"),
+            problem: format!("starts with {start}, which cannot be expanded; fix: write an absolute path"),
         })?;
         Ok(Some(path))
     }
 
-    /// Every key with its value, in the order of the table; secrets as stars.
+    /// Every key with its value, in table order, with secrets masked.
     pub fn all(&self) -> impl Iterator<Item = (&'static Key, &str)> {
         let shown = |key: &Key, value| if key.secret { HIDDEN } else { value };
         self.table
@@ -294,13 +296,13 @@ impl Settings {
             .map(move |(key, (value, _origin))| (key, shown(key, value.as_str())))
     }
 
-    /// What `-p` prints, and what a request for the configuration is answered with: every key, as a properties file.
+    /// Every key as a properties file: the output of `-p` and the body of a get-config response.
     #[must_use]
     pub fn to_text(&self) -> String {
         properties_file::to_text(self.all().map(|(key, value)| (key.name, value)))
     }
 
-    /// What `-m` prints: the important keys.
+    /// The important keys as a properties file: the output of `-m`.
     #[must_use]
     pub fn important_text(&self) -> String {
         properties_file::to_text(

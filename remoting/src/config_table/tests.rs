@@ -1,4 +1,4 @@
-//! Reading, checking, updating and listing, on a small table.
+//! Tests of loading, validation, updates and listings, on a small table.
 
 use super::*;
 
@@ -18,7 +18,7 @@ const TABLE: ConfigTable = ConfigTable {
         Key::used("namesrvAddr", Kind::Addresses, "", "Where."),
         Key::used("home", Kind::Path, "$TEST_HOME/x", "Folder."),
         Key::used("password", Kind::Text, "", "Secret.").secret(),
-        Key::accepted("threads", Kind::COUNT, "8", "one thread a core"),
+        Key::accepted("threads", Kind::COUNT, "8", "one thread per core"),
         Key::refused("aclEnable", Kind::Bool, "false", "access control is not built"),
     ],
     dead: &[DeadKey {
@@ -32,9 +32,9 @@ fn errors(text: &str) -> Vec<String> {
     found.iter().map(ToString::to_string).collect()
 }
 
-/// The nearest known key costs both lengths multiplied: 100 KB would hold a core for a second.
+/// Edit distance costs the product of both lengths: a 100 KB key would block a core for a second.
 #[test]
-fn an_unknown_key_of_any_length_is_refused_at_once_and_shown_in_short() {
+fn a_huge_unknown_key_is_rejected_quickly_and_truncated() {
     let error = TABLE
         .defaults()
         .check_update(&"x".repeat(16 << 20))
@@ -94,7 +94,7 @@ fn an_unknown_key_names_the_nearest_known_one() {
 }
 
 #[test]
-fn all_mistakes_of_a_file_come_at_once() {
+fn all_errors_of_a_file_are_reported_together() {
     assert_eq!(errors("a=1\nlistenPort=x\nfsync=1\nbrokerName=ok").len(), 3);
 }
 
@@ -117,7 +117,7 @@ fn a_value_may_have_blanks_around_it() {
 }
 
 #[test]
-fn keys_without_effect_and_repeated_keys_are_told() {
+fn keys_without_effect_and_repeated_keys_are_reported() {
     let notices = TABLE
         .defaults()
         .read_file("b.conf", "threads=4\nfsync=true\nfsync=false")
@@ -125,14 +125,14 @@ fn keys_without_effect_and_repeated_keys_are_told() {
     assert_eq!(
         notices,
         [
-            "threads in b.conf line 1 has no effect: one thread a core",
-            "b.conf line 3: fsync is also in line 2; this one holds"
+            "threads in b.conf line 1 has no effect: one thread per core",
+            "b.conf line 3: fsync is also in line 2; the last value wins"
         ]
     );
 }
 
 #[test]
-fn what_is_not_built_is_refused_and_its_default_is_not() {
+fn an_unsupported_value_is_rejected_and_the_default_accepted() {
     assert_eq!(
         errors("aclEnable=true"),
         [
@@ -143,7 +143,7 @@ fn what_is_not_built_is_refused_and_its_default_is_not() {
 }
 
 #[test]
-fn an_update_changes_only_what_may_change() {
+fn an_update_changes_only_updatable_keys() {
     let settings = TABLE.defaults();
     let changes = settings
         .check_update("fsync=false\nbrokerName=b\nlistenPort=10911")
@@ -189,14 +189,14 @@ fn paths_start_with_variables() {
         settings.set("home", text, Origin::Argument("-x")).unwrap();
         let error = settings.path("home", variable).unwrap_err().to_string();
         assert!(
-            error.contains(text) && error.ends_with("fix: write the whole path"),
+            error.contains(text) && error.ends_with("fix: write an absolute path"),
             "{error}"
         );
     }
 }
 
 #[test]
-fn names_in_values_stand_for_other_keys_and_the_environment() {
+fn placeholders_expand_to_other_keys_and_environment_variables() {
     let mut settings = TABLE.defaults();
     let text = "home=${brokerName}/log\nbrokerName=${env:HOME}-${role}\npassword=a${b}c";
     settings.read_file("b.conf", text).unwrap();
@@ -211,25 +211,25 @@ fn names_in_values_stand_for_other_keys_and_the_environment() {
             "{error}"
         );
     }
-    // Whoever asks for the configuration afterwards would see what stands in the environment.
+    // Otherwise a later get-config request would reveal environment variables.
     let error = settings.check_update("brokerName=${HOME}").unwrap_err().to_string();
     assert!(error.contains("only a file"), "{error}");
 }
 
 #[test]
-fn a_key_without_a_value_keeps_its_default_and_is_told() {
+fn a_key_without_a_value_keeps_its_default_and_is_reported() {
     let mut settings = TABLE.defaults();
     let notices = settings
         .read_file("b.conf", "listenPort=\nhome=\nrole = \nfsync=\nbrokerName=")
         .unwrap();
-    let told = |text: &&String| text.contains("has no value");
-    assert_eq!(notices.iter().filter(told).count(), 4, "{notices:?}");
-    assert_eq!(notices[0], "listenPort in b.conf line 1 has no value: 10911 holds");
+    let is_notice = |text: &&String| text.contains("has no value");
+    assert_eq!(notices.iter().filter(is_notice).count(), 4, "{notices:?}");
+    assert_eq!(notices[0], "listenPort in b.conf line 1 has no value; using 10911");
     assert_eq!(settings.to_text(), TABLE.defaults().to_text());
 }
 
 #[test]
-fn a_file_is_read_in_the_encoding_that_it_has() {
+fn the_file_encoding_is_detected() {
     let utf_16 = |text: &str| {
         let units = std::iter::once(0xfeff).chain(text.encode_utf16());
         units.flat_map(u16::to_le_bytes).collect::<Vec<u8>>()

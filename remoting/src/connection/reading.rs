@@ -1,9 +1,9 @@
-//! Bytes to frames.
+//! Splits the bytes of a connection into frames.
 //!
-//! The buffer of a connection follows the sizes of its reads. A frame larger than that gets a buffer of its own once its
-//! first part is here, and for that a claim on room that all connections of the core share: peers that send halves of large
-//! frames hold no more memory than [`Limits::large_frames_max`](crate::Limits::large_frames_max). Who finds no room waits, and
-//! its peer feels it through TCP; who keeps others waiting for long is closed by the sweeper.
+//! The read buffer adapts to the size of the reads. A larger frame gets its own buffer once its first part has arrived,
+//! and reserves that memory from a budget shared by the core. Peers that send partial large frames therefore hold at
+//! most [`Limits::large_frames_max`](crate::Limits::large_frames_max). When the budget is exhausted, a connection
+//! waits, which applies TCP backpressure. The sweeper closes a connection that keeps others waiting too long.
 
 use super::{CloseReason, Connection, Handler};
 use crate::connections::Core;
@@ -16,12 +16,12 @@ use std::pin::pin;
 use std::rc::Rc;
 use std::task::{Context, Poll};
 
-/// Room for a first read, and what an idle connection keeps, in bytes.
+/// Size of the first read, and the buffer size of an idle connection, in bytes.
 const READ_MIN: usize = 512;
-/// Room for one read at most, in bytes. Larger frames need a claim.
+/// Maximum size of one read, in bytes. Larger frames need a [`Reservation`].
 const READ_MAX: usize = 64 * 1024;
 
-/// What a wait for bytes ends with.
+/// The outcome of waiting for input.
 enum Arrived {
     Bytes(usize),
     Release,
@@ -32,13 +32,15 @@ pub(super) async fn read_frames(connection: &Rc<Connection>, handler: &dyn Handl
     let mut buffer = BytesMut::new();
     let mut room = READ_MIN;
     let mut first = true;
-    // For the frame at the buffer's begin.
-    let mut claim: Option<Claim<'_>> = None;
+    // For the frame at the start of the buffer.
+    let mut reservation: Option<Reservation<'_>> = None;
     loop {
         let size = frame_size(&buffer).map_err(CloseReason::Malformed)?;
-        if let Some(size) = size.filter(|size| *size > READ_MAX && buffer.len() >= READ_MAX / 2 && claim.is_none()) {
-            claim = Claim::make(connection, size).await;
-            if claim.is_none() {
+        if let Some(size) =
+            size.filter(|size| *size > READ_MAX && buffer.len() >= READ_MAX / 2 && reservation.is_none())
+        {
+            reservation = Reservation::make(connection, size).await;
+            if reservation.is_none() {
                 return Ok(());
             }
             buffer = moved(&buffer, size);
@@ -71,41 +73,41 @@ pub(super) async fn read_frames(connection: &Rc<Connection>, handler: &dyn Handl
             return Ok(());
         }
         if buffer.len() < arrived {
-            claim = None;
+            reservation = None;
         }
         room = next_room(room, count);
         if count == space {
-            // More may be waiting; a peer that never stops must not keep the others of this core from running.
+            // More input may be ready. Yield, so that one fast peer cannot starve the others on this core.
             runtime::yield_now().await;
         }
     }
 }
 
-/// Room for one large frame; given back when it goes.
-struct Claim<'a> {
+/// Memory reserved for one large frame. Released on drop.
+struct Reservation<'a> {
     connection: &'a Connection,
     core: Rc<Core>,
     bytes: usize,
-    of_stranger: bool,
+    unauthenticated: bool,
 }
 
-impl<'a> Claim<'a> {
-    /// Waits for room. `None`: the connection was closed meanwhile.
-    async fn make(connection: &'a Connection, size: usize) -> Option<Claim<'a>> {
+impl<'a> Reservation<'a> {
+    /// Waits for memory. Returns `None` if the connection closes first.
+    async fn make(connection: &'a Connection, size: usize) -> Option<Reservation<'a>> {
         let core = connection.core.upgrade()?;
-        let of_stranger = !connection.is_recognized();
-        let (room, most) = if of_stranger {
-            (&core.strangers_room, core.limits.strangers_frames_max)
+        let unauthenticated = !connection.is_recognized();
+        let (room, most) = if unauthenticated {
+            (&core.unauthenticated_budget, core.limits.strangers_frames_max)
         } else {
-            (&core.large_room, core.limits.large_frames_max)
+            (&core.large_frame_budget, core.limits.large_frames_max)
         };
-        // A frame above the bound takes all of it.
+        // A frame larger than the budget reserves all of it.
         let bytes = size.min(most);
         let permits = u32::try_from(bytes).ok()?;
         let others = &core.large_waiting;
         others.set(others.get() + 1);
         let mut acquired = pin!(room.acquire_many(permits));
-        let claimed = std::future::poll_fn(|cx: &mut Context<'_>| {
+        let reserved = std::future::poll_fn(|cx: &mut Context<'_>| {
             if connection.is_closed() {
                 return Poll::Ready(false);
             }
@@ -117,47 +119,47 @@ impl<'a> Claim<'a> {
         })
         .await;
         others.set(others.get() - 1);
-        if !claimed {
+        if !reserved {
             return None;
         }
         connection.large_since.set(Some(core.tick.get()));
-        Some(Claim {
+        Some(Reservation {
             connection,
             core: Rc::clone(&core),
             bytes,
-            of_stranger,
+            unauthenticated,
         })
     }
 }
 
-impl Drop for Claim<'_> {
+impl Drop for Reservation<'_> {
     fn drop(&mut self) {
         self.connection.large_since.set(None);
-        let room = if self.of_stranger {
-            &self.core.strangers_room
+        let room = if self.unauthenticated {
+            &self.core.unauthenticated_budget
         } else {
-            &self.core.large_room
+            &self.core.large_frame_budget
         };
         room.add_permits(self.bytes);
     }
 }
 
-/// The same bytes with room for `size` in all. Memory that was not written to costs nothing yet.
+/// Copies the buffer into a new one with capacity `size`. Untouched capacity uses no physical memory.
 fn moved(buffer: &BytesMut, size: usize) -> BytesMut {
     let mut whole = BytesMut::with_capacity(size.max(buffer.len()));
     whole.extend_from_slice(buffer);
     whole
 }
 
-/// Gives every whole frame in `buffer` to its receiver. False when the connection was closed meanwhile.
+/// Dispatches every complete frame in `buffer`. Returns false if the connection was closed meanwhile.
 async fn take_frames(
     connection: &Rc<Connection>,
     handler: &dyn Handler,
     buffer: &mut BytesMut,
 ) -> Result<bool, CloseReason> {
     loop {
-        if cannot_go_on(connection) {
-            wait_while(connection, cannot_go_on).await;
+        if must_pause(connection) {
+            wait_while(connection, must_pause).await;
         }
         if connection.is_closed() {
             return Ok(false);
@@ -166,14 +168,14 @@ async fn take_frames(
             return Ok(true);
         };
         if frame.is_response() {
-            let unasked = connection.pending.borrow_mut().complete(frame);
-            if let Some(answer) = unasked {
-                handler.on_answer(connection, answer);
+            let unmatched = connection.pending.borrow_mut().complete(frame);
+            if let Some(response) = unmatched {
+                handler.on_answer(connection, response);
             }
             continue;
         }
-        // Answers are read on whatever waits to go out: two peers that both wait for the other to read would wait for ever.
-        if connection.has_too_much() {
+        // Only requests wait for output to drain. If responses did too, two peers could deadlock.
+        if connection.is_output_backlogged() {
             wait_while(connection, is_slow).await;
             if connection.is_closed() {
                 return Ok(false);
@@ -189,18 +191,18 @@ async fn take_frames(
     }
 }
 
-fn cannot_go_on(connection: &Connection) -> bool {
+fn must_pause(connection: &Connection) -> bool {
     connection.is_full() || connection.closing.borrow().is_some()
 }
 
-/// Whether the peer is to take answers first; the writer then says when it has.
+/// Whether the peer must read its responses first. If so, the writer wakes the reader afterwards.
 fn is_slow(connection: &Connection) -> bool {
-    let slow = connection.has_too_much();
+    let slow = connection.is_output_backlogged();
     connection.paused.set(slow);
     slow
 }
 
-/// Waits as long as this holds, or until the connection is closed.
+/// Waits while the condition is true and the connection is open.
 async fn wait_while(connection: &Connection, holds: fn(&Connection) -> bool) {
     std::future::poll_fn(|cx: &mut Context<'_>| {
         if connection.is_closed() || !holds(connection) {
@@ -232,11 +234,11 @@ async fn arrival(connection: &Connection, buffer: &mut BytesMut) -> io::Result<A
     .await
 }
 
-/// Makes room for the next read. For a frame of `size` bytes that is only partly here the room at most doubles with each
-/// read, so a peer gets memory for what it sends, not for what it announces.
+/// Reserves space for the next read. For an incomplete frame of `size` bytes, the buffer at most doubles per read, so
+/// memory follows the bytes that a peer sends and not the length that it announces.
 fn reserve(buffer: &mut BytesMut, size: Option<usize>, room: usize) {
     if buffer.is_empty() {
-        // Unless a frame still uses the memory, the next read starts at its front again, which is in the CPU's cache.
+        // Unless a frame still uses the memory, reuse it from the start, which is in the CPU cache.
         let _reclaimed = buffer.try_reclaim(buffer.capacity() + 1);
     }
     let missing = size.map_or(0, |size| size.saturating_sub(buffer.len()));
@@ -247,7 +249,7 @@ fn reserve(buffer: &mut BytesMut, size: Option<usize>, room: usize) {
     if space >= wanted || ends_with_frame {
         return;
     }
-    // Some frames' worth, so that frames still held do not cost a new buffer at each read.
+    // Reserve space for several frames, so that retained frames do not force an allocation on each read.
     let spare = if buffer.is_empty() {
         room.saturating_mul(4).min(READ_MAX)
     } else {
@@ -256,7 +258,7 @@ fn reserve(buffer: &mut BytesMut, size: Option<usize>, room: usize) {
     buffer.reserve(spare.max(wanted));
 }
 
-/// Room for the next read: grows when a read used all it had, shrinks when it used little.
+/// Size of the next read: grows after a full read, shrinks after a small one.
 fn next_room(room: usize, count: usize) -> usize {
     if count >= room {
         room.saturating_mul(2).min(READ_MAX)

@@ -1,8 +1,8 @@
-//! The syntax of Java, and files that are edited.
+//! Tests of Java's properties syntax and of editing files.
 
 use super::*;
 
-/// A bare mark at the begin of a file is taken for the file's own.
+/// An unescaped byte order mark at the start of a file would be stripped.
 #[test]
 fn a_key_that_starts_with_a_byte_order_mark_keeps_it() {
     let text = to_text([("\u{feff}a", "b")]);
@@ -10,7 +10,7 @@ fn a_key_that_starts_with_a_byte_order_mark_keeps_it() {
 }
 
 #[test]
-fn a_key_added_behind_an_open_last_line_is_a_line_of_its_own() {
+fn a_key_added_after_a_trailing_continuation_gets_its_own_line() {
     let text = with_value("a=b\\", "added", "v").unwrap();
     assert_eq!(
         pairs(&text),
@@ -38,7 +38,7 @@ fn one(text: &str) -> (String, String) {
 }
 
 #[test]
-fn every_separator_of_java_parts_key_and_value() {
+fn every_java_separator_splits_key_and_value() {
     for text in [
         "k=v",
         "k = v",
@@ -112,7 +112,7 @@ fn an_xml_licence_block_is_skipped_with_one_warning() {
 }
 
 #[test]
-fn a_blank_at_the_end_of_a_value_is_passed_over_and_told_with_its_line() {
+fn trailing_whitespace_is_ignored_and_reported_with_its_line() {
     let found = parse("a=x\nlistenPort=10921 \nb = \n").unwrap();
     assert_eq!(found.entries[1].value, "10921");
     let (line, text) = &found.warnings[0];
@@ -121,7 +121,7 @@ fn a_blank_at_the_end_of_a_value_is_passed_over_and_told_with_its_line() {
 }
 
 #[test]
-fn what_is_written_reads_back_as_the_same() {
+fn written_entries_round_trip() {
     let entries = [
         ("a", "1"),
         ("k e=y:", " leads and\ttabs\\ "),
@@ -153,7 +153,7 @@ fn a_carriage_return_alone_ends_a_line_as_in_java() {
 }
 
 #[test]
-fn ends_of_lines_stay_when_a_value_is_set() {
+fn setting_a_value_preserves_line_endings() {
     for end in ["\n", "\r\n", "\r"] {
         let text = ["# mine", "a=1", "", "b = one,\\", "  two", "c=3"].join(end);
         let expected = |b: &str| ["# mine", "a=1", "", b, "c=3"].join(end);
@@ -183,7 +183,7 @@ fn a_file_keeps_its_encoding_and_the_bytes_of_its_other_lines() {
 
 #[test]
 fn a_change_after_which_the_encoding_would_read_as_another_is_refused() {
-    // The second comment alone is UTF-8 by chance, as a famous word of two characters in GBK is.
+    // The second line alone happens to be valid UTF-8, as some GBK text is.
     let text = b"a=caf\xe9\nb=\xc3\xa9\n";
     assert!(with_values(text, &[("b", "x")]).is_ok());
     let error = with_values(text, &[("a", "x")]).unwrap_err().to_string();

@@ -1,4 +1,4 @@
-//! The settings of a running program, which may change: each change is in its file before it holds.
+//! The live settings of a program. Each change is persisted before it takes effect.
 
 use crate::config_file::ConfigFile;
 use crate::config_table::{ConfigError, Origin, Settings};
@@ -9,35 +9,31 @@ use std::cell::{Ref, RefCell};
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// Settings and the file that keeps them.
+/// Settings and the file that persists them.
 #[derive(Debug)]
+#[deprecated = "RENAME PersistedSettings"]
 pub struct KeptSettings {
     settings: RefCell<Settings>,
     file: PathBuf,
-    /// Where changes go if `file` is read-only.
+    /// The file that stores changes if `file` is read-only.
     overrides: Option<PathBuf>,
-    /// Held by whoever writes the file.
+    /// Serializes writes to the file.
     writing: Semaphore,
 }
 
-/// Why a change is refused.
+/// The reason why a change is rejected.
 #[derive(Debug, thiserror::Error)]
 pub enum UpdateError {
-    /// It is none, or not for a program that runs.
+    /// The change is invalid or not allowed at run time.
     #[error("{0}")]
     Config(#[from] ConfigError),
-    /// It would be forgotten.
+    /// The change could not be persisted.
     #[error("the change cannot be saved to {path}: {error}")]
-    Save {
-        /// The file.
-        path: String,
-        /// What the system says.
-        error: io::Error,
-    },
+    Save { path: String, error: io::Error },
 }
 
 impl KeptSettings {
-    /// Those a program has started with; `file` is made when something changes.
+    /// Wraps the startup settings. `file` is created on the first change if it is missing.
     #[must_use]
     pub fn new(settings: Settings, file: PathBuf) -> KeptSettings {
         KeptSettings {
@@ -67,18 +63,18 @@ impl KeptSettings {
         Ok(KeptSettings::new(settings, file.path).with_overrides(file.overrides))
     }
 
-    /// What holds now.
+    /// The current settings.
     pub fn get(&self) -> Ref<'_, Settings> {
         self.settings.borrow()
     }
 
-    /// Changes what the lines `key=value` of a request say, all or nothing.
+    /// Applies the `key=value` lines of an update request, all or none.
     ///
     /// # Errors
     /// [`UpdateError`]
     pub async fn update(&self, text: &str) -> Result<(), UpdateError> {
-        // Never closed, so this waits for its turn and cannot fail.
-        let _turn = self.writing.acquire().await;
+        // The semaphore is never closed, so this cannot fail.
+        let _permit = self.writing.acquire().await;
         let changes = self.get().check_update(text)?;
         if changes.is_empty() {
             return Ok(());
@@ -87,12 +83,13 @@ impl KeptSettings {
         self.change(&texts).await
     }
 
-    /// Changes a key that [`KeptSettings::update`] refuses, for a caller that has checked the value and acts on it.
+    /// Changes a key that [`PersistedSettings::update`] refuses, for a caller that has checked the value and acts on
+    /// it.
     ///
     /// # Errors
     /// [`UpdateError`]
     pub async fn set(&self, key: &str, value: &str) -> Result<(), UpdateError> {
-        let _turn = self.writing.acquire().await;
+        let _permit = self.writing.acquire().await;
         self.change(&[(key, value)]).await
     }
 
