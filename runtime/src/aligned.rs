@@ -6,7 +6,7 @@ use bytes::Bytes;
 /// Shorter runs are copied, because pinning their pages for the disk costs as much.
 const LENT_SIZE_MIN: usize = 16 * BLOCK_SIZE;
 
-/// Memory that begins at a block boundary. The vector is never grown, so it stays where it is.
+/// A buffer that starts at a block boundary. The vector never grows, so it never moves.
 #[derive(Debug)]
 pub(crate) struct AlignedBuffer {
     memory: Vec<u8>,
@@ -14,11 +14,11 @@ pub(crate) struct AlignedBuffer {
 }
 
 impl AlignedBuffer {
-    /// An empty buffer with room for `size` bytes.
+    /// An empty buffer with capacity for `size` bytes.
     fn with_capacity(size: usize) -> AlignedBuffer {
         let mut memory: Vec<u8> = Vec::with_capacity(size + BLOCK_SIZE);
         let start = memory.as_ptr().align_offset(BLOCK_SIZE);
-        assert!(start < BLOCK_SIZE, "memory of bytes can be aligned");
+        assert!(start < BLOCK_SIZE, "a byte pointer can always be aligned");
         memory.resize(start, 0);
         AlignedBuffer { memory, start }
     }
@@ -33,14 +33,14 @@ impl AlignedBuffer {
         &mut self.memory[self.start..]
     }
 
-    /// The first `count` bytes, shared from now on.
+    /// Converts the first `count` bytes into shared, immutable bytes.
     pub(crate) fn freeze(self, count: usize) -> Bytes {
         let end = self.memory.len().min(self.start + count);
         Bytes::from(self.memory).slice(self.start..end)
     }
 }
 
-/// The same bytes in aligned parts. Long runs of blocks that are aligned already are not copied.
+/// Returns the same bytes as block-aligned parts. Long runs of blocks that are already aligned are not copied.
 pub(crate) fn in_whole_blocks(parts: Vec<Bytes>) -> Vec<Bytes> {
     let (mut aligned, mut to_copy, mut size) = (Vec::new(), Vec::new(), 0_usize);
     for mut part in parts {

@@ -1,8 +1,8 @@
-//! The allocator of the programs.
+//! Control of the global allocator, mimalloc.
 
 use crate::world::is_simulated;
 
-/// Hands what this thread has freed back to the system. By itself the allocator does so only while it is used.
+/// Returns the memory that this thread has freed to the OS. The allocator does that by itself only while it is in use.
 #[expect(unsafe_code, reason = "mimalloc publishes no safe wrapper of mi_collect")]
 pub fn release_memory() {
     if !is_simulated() {

@@ -1,4 +1,4 @@
-//! A service on a thread and event loop of its own, beside what else the process does.
+//! A background service with its own thread and event loop.
 
 use crate::probe::{IoPath, Refusal};
 use crate::sync::Notify;
@@ -7,46 +7,48 @@ use std::future::Future;
 use std::sync::{Arc, mpsc};
 use std::thread::JoinHandle;
 
-/// A service that runs beside. It runs on when this is dropped.
+/// A handle to a background service. Dropping the handle leaves the service running.
 #[derive(Debug)]
+#[deprecated = "RENAME BackgroundService"]
 pub struct Beside {
     stop: Arc<Notify>,
     thread: JoinHandle<()>,
 }
 
-/// What the service itself knows of its life.
-pub struct Life {
+/// Lets a service report readiness and wait for the stop request.
+pub struct ServiceControl {
     stop: Arc<Notify>,
     started: mpsc::Sender<Result<(), String>>,
 }
 
-impl Life {
-    /// The service serves. Waits until it is to stop.
+impl ServiceControl {
+    /// Reports that the service is ready, then waits until it is told to stop.
     pub async fn started(&self) {
-        // Whoever waits for it may have gone away.
-        let _heard = self.started.send(Ok(()));
+        // The receiver may have been dropped.
+        let _sent = self.started.send(Ok(()));
         self.stop.notified().await;
     }
 }
 
-impl fmt::Debug for Life {
+impl fmt::Debug for ServiceControl {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Life")
+        f.write_str("ServiceControl")
     }
 }
 
 impl Beside {
-    /// Starts a service and waits until it serves: `work` is to call [`Life::started`], and to end when that returns.
+    /// Starts a service and waits until it is ready. `work` must call [`ServiceControl::started`], and finish when that
+    /// returns.
     ///
     /// # Errors
-    /// What keeps it from serving.
-    pub fn start<F>(name: &str, work: impl FnOnce(Life) -> F + Send + 'static) -> Result<Beside, String>
+    /// The service fails to start.
+    pub fn start<F>(name: &str, work: impl FnOnce(ServiceControl) -> F + Send + 'static) -> Result<Beside, String>
     where
         F: Future<Output = Result<(), String>>,
     {
         let stop = Arc::new(Notify::new());
         let (started, outcome) = mpsc::channel();
-        let life = Life {
+        let control = ServiceControl {
             stop: Arc::clone(&stop),
             started: started.clone(),
         };
@@ -54,21 +56,21 @@ impl Beside {
             .name(name.to_owned())
             .spawn(move || {
                 let blocking = IoPath::Blocking(Refusal::Configured);
-                let ended = crate::core::run_here(&blocking, async move { work(life).await });
-                let ended = ended.map_err(|error| format!("cannot make an event loop: {error}"));
+                let ended = crate::core::run_here(&blocking, async move { work(control).await });
+                let ended = ended.map_err(|error| format!("failed to create an event loop: {error}"));
                 if let Err(problem) = ended.flatten() {
-                    let _heard = started.send(Err(problem));
+                    let _sent = started.send(Err(problem));
                 }
             })
-            .map_err(|error| format!("cannot start a thread: {error}"))?;
+            .map_err(|error| format!("failed to start a thread: {error}"))?;
         match outcome.recv() {
             Ok(Ok(())) => Ok(Beside { stop, thread }),
             Ok(Err(problem)) => Err(problem),
-            Err(_ended) => Err(format!("{name} ended at its start")),
+            Err(_ended) => Err(format!("{name} exited during startup")),
         }
     }
 
-    /// Stops it and waits for its end. Whether it ended well.
+    /// Stops the service and joins its thread. Returns false if the thread panicked.
     #[must_use]
     pub fn stop(self) -> bool {
         self.stop.notify_one();
@@ -85,8 +87,8 @@ mod tests {
     fn a_service_serves_until_it_is_stopped() {
         let ended = Arc::new(AtomicBool::new(false));
         let end = Arc::clone(&ended);
-        let service = Beside::start("test", |life| async move {
-            life.started().await;
+        let service = Beside::start("test", |control| async move {
+            control.started().await;
             end.store(true, Ordering::SeqCst);
             Ok(())
         });
@@ -96,8 +98,8 @@ mod tests {
     }
 
     #[test]
-    fn what_keeps_it_from_serving_is_told() {
-        let refused = Beside::start("test", |_life| async { Err("no port".to_owned()) });
+    fn a_startup_error_is_returned() {
+        let refused = Beside::start("test", |_control| async { Err("no port".to_owned()) });
         assert_eq!(refused.map(drop), Err("no port".to_owned()));
     }
 }

@@ -1,7 +1,7 @@
 //! Monotonic and wall-clock time.
 //!
-//! Leases, timeouts and latencies use [`Instant`]; only what users see or RocketMQ stores (born and store timestamps,
-//! delivery times, retention) uses the wall clock, which may jump.
+//! Leases, timeouts and latencies use [`Instant`]. The wall clock may jump, so it is used only for times that users see
+//! or RocketMQ stores: born and store timestamps, delivery times and retention.
 
 use crate::world::simulated;
 use std::ops::{Add, Sub};
@@ -13,7 +13,7 @@ use std::time::Duration;
 pub struct Instant(u64);
 
 impl Instant {
-    /// Now, by the monotonic clock.
+    /// The current monotonic time.
     #[must_use]
     pub fn now() -> Instant {
         if let Some(here) = simulated() {
@@ -28,7 +28,7 @@ impl Instant {
         Instant::now() - self
     }
 
-    /// Nanoseconds since the start of this world.
+    /// Nanoseconds since the process or simulation started.
     #[must_use]
     pub fn as_nanos(self) -> u64 {
         self.0
@@ -62,7 +62,7 @@ impl Sub for Instant {
     }
 }
 
-/// Milliseconds since 1970 by the wall clock, as RocketMQ stores them.
+/// Wall-clock time in milliseconds since the Unix epoch, as RocketMQ stores it.
 #[must_use]
 pub fn wall_clock_ms() -> i64 {
     if let Some(here) = simulated() {

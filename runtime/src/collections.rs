@@ -1,14 +1,14 @@
-//! Hash maps whose seed comes from this world's randomness.
+//! Hash maps seeded from [`crate::rng`].
 //!
-//! Keys are names that peers choose, so the seed must be random in production; in a simulation it comes from the run's
-//! seed, so that the order of iteration repeats.
+//! Peers choose the keys, so the seed must be random in production. In a simulation it derives from the run's seed, so
+//! that iteration order is reproducible.
 
 use foldhash::quality::SeedableRandomState;
 use std::hash::BuildHasher;
 
-/// A hash map; make it with [`hash_map`].
+/// A hash map; create it with [`hash_map`].
 pub type HashMap<K, V> = hashbrown::HashMap<K, V, SeededState>;
-/// A hash set; make it with [`hash_set`].
+/// A hash set; create it with [`hash_set`].
 pub type HashSet<K> = hashbrown::HashSet<K, SeededState>;
 
 /// Hash state seeded once per map from [`crate::rng`].

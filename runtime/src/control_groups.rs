@@ -1,15 +1,15 @@
-//! What the control groups of this process let it have, by versions 1 and 2: containers, Kubernetes and systemd (`MemoryMax=`) set
-//! their limits there, and each group above the process's own may set a lower one.
+//! Memory limits of this process's cgroups, v1 and v2. Containers, Kubernetes and systemd (`MemoryMax=`) set their
+//! limits there, and any ancestor cgroup may set a lower one.
 
 use std::path::{Path, PathBuf};
 
-/// Files with a limit in bytes, of version 2 and of version 1. Above `memory.high` a group is slowed down until it has less.
+/// Files that hold a limit in bytes, in v2 and v1. Above `memory.high`, a cgroup is throttled until its usage drops.
 const MEMORY_LIMITS: [&str; 3] = ["memory.max", "memory.high", "memory.limit_in_bytes"];
 
-/// Files with the bytes that a group has, of version 2 and of version 1.
+/// Files that hold the usage in bytes, in v2 and v1.
 const MEMORY_USED: [&str; 2] = ["memory.current", "memory.usage_in_bytes"];
 
-/// The least number of bytes that a group of this process may have; `None` without a limit.
+/// The lowest memory limit among this process's cgroups, in bytes; `None` without a limit.
 pub(crate) fn memory_limit() -> Option<u64> {
     let read = |path: &Path| std::fs::read_to_string(path).ok();
     let (groups, mounts) = (
@@ -19,7 +19,7 @@ pub(crate) fn memory_limit() -> Option<u64> {
     least(&groups, &mounts, read)
 }
 
-/// The least number of bytes that a group of this process has left below its limit, if what it has of the page cache goes.
+/// The smallest headroom among this process's cgroups, in bytes. Page cache counts as free.
 pub(crate) fn free_memory() -> Option<u64> {
     let read = |path: &Path| std::fs::read_to_string(path).ok();
     let (groups, mounts) = (
@@ -38,9 +38,9 @@ fn least_free(groups: &str, mounts: &str, read: impl Fn(&Path) -> Option<String>
     let free = |directory: PathBuf| {
         let limit = limit(&directory, &read)?;
         let used = MEMORY_USED.iter().find_map(|file| read(&directory.join(file)))?;
-        let figures = read(&directory.join("memory.stat")).unwrap_or_default();
-        // Version 1 has the sum with the groups below under another name.
-        let cached = |name| figure(&figures, name);
+        let stat = read(&directory.join("memory.stat")).unwrap_or_default();
+        // In v1, the totals that include child cgroups have a `total_` prefix.
+        let cached = |name| stat_value(&stat, name);
         let cached = cached("total_inactive_file")
             .or_else(|| cached("inactive_file"))
             .unwrap_or(0)
@@ -53,8 +53,8 @@ fn least_free(groups: &str, mounts: &str, read: impl Fn(&Path) -> Option<String>
     all_directories(groups, mounts).filter_map(free).min()
 }
 
-fn figure(figures: &str, name: &str) -> Option<u64> {
-    let value = figures
+fn stat_value(stat: &str, name: &str) -> Option<u64> {
+    let value = stat
         .lines()
         .find_map(|line| line.strip_prefix(name)?.strip_prefix(' '))?;
     value.trim().parse().ok()
@@ -69,12 +69,12 @@ fn all_directories(groups: &str, mounts: &str) -> impl Iterator<Item = PathBuf> 
 
 fn limit(directory: &Path, read: impl Fn(&Path) -> Option<String>) -> Option<u64> {
     let limits = MEMORY_LIMITS.iter().filter_map(|file| read(&directory.join(file)));
-    // Without a limit version 2 says "max", and version 1 a number that no machine has.
+    // Without a limit, v2 reports "max" and v1 a huge number.
     limits.filter_map(|text| text.trim().parse::<u64>().ok()).min()
 }
 
-/// The directories of a group and those above it. `group` is a line of /proc/self/cgroup, `number:controllers:path`; there are no
-/// controllers in that of version 2.
+/// The directories of a cgroup and its ancestors. `group` is a line of /proc/self/cgroup, `number:controllers:path`; in
+/// v2 the controller list is empty.
 fn directories(group: &str, mounts: &str) -> Option<Vec<PathBuf>> {
     let (controllers, path) = group.split_once(':')?.1.split_once(':')?;
     let is_v2 = controllers.is_empty();
@@ -94,7 +94,7 @@ fn directories(group: &str, mounts: &str) -> Option<Vec<PathBuf>> {
         if !is_it {
             return None;
         }
-        // In a container the mount may begin at the container's own group.
+        // In a container, the mount may be rooted at the container's own cgroup.
         let below = Path::new(path).strip_prefix(root).unwrap_or(Path::new(""));
         let whole = Path::new(point).join(below);
         let inside = whole.ancestors().take_while(|directory| directory.starts_with(point));
@@ -116,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn the_lowest_limit_of_a_unit_and_the_slices_above_it_holds() {
+    fn the_lowest_limit_of_a_unit_and_its_parent_slices_applies() {
         let groups = "0::/system.slice/mqbroker.service\n";
         let own = "/sys/fs/cgroup/system.slice/mqbroker.service/memory.max";
         let above = "/sys/fs/cgroup/system.slice/memory.max";
@@ -132,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_group_has_of_the_page_cache_counts_as_free() {
+    fn page_cache_counts_as_free() {
         let files = [
             ("/sys/fs/cgroup/a/memory.max", "1000\n"),
             ("/sys/fs/cgroup/a/memory.current", "900\n"),
@@ -155,7 +155,7 @@ mod tests {
     fn a_container_sees_its_own_group_at_the_mount() {
         let file = "/sys/fs/cgroup/memory.max";
         assert_eq!(limit("0::/\n", V2, &[(file, "2147483648")]), Some(1 << 31));
-        // Version 1 without a namespace of its own: the path is the machine's, and the mount begins at the group.
+        // v1 without a cgroup namespace: the path is the host's, and the mount is rooted at the cgroup.
         let mounts = "40 30 0:35 /docker/4f /sys/fs/cgroup/cpu,cpuacct ro - cgroup cgroup rw,cpu,cpuacct\n\
                       41 30 0:36 /docker/4f /sys/fs/cgroup/memory ro,relatime master:16 - cgroup cgroup rw,memory\n";
         let groups = "5:memory:/docker/4f\n4:cpu,cpuacct:/docker/4f\n";

@@ -1,4 +1,4 @@
-//! Event loops: one a core for servers, one on the calling thread for tools.
+//! Event loops: one per core for servers, or one on the calling thread for tools.
 
 use crate::probe::IoPath;
 use crate::ring;
@@ -21,26 +21,25 @@ pub fn allowed_cpus() -> Vec<usize> {
         .collect()
 }
 
-/// How the event loops of a server run.
+/// Options for the event loops of a server.
 #[derive(Clone, Debug)]
 pub struct CoreOptions {
-    /// How many.
+    /// Number of event loops.
     pub cores: usize,
-    /// Each loop stays on one of the allowed CPUs.
+    /// Pins each loop to one of the allowed CPUs.
     pub pin: bool,
-    /// How files are reached: from [`crate::probe::probe`], or `Blocking` when the configuration says so.
+    /// The file I/O path: from [`crate::probe::probe`], or `Blocking` if configured.
     pub io: IoPath,
 }
 
-/// Runs `work(core)` on an event loop of its own for each core, and returns when all have ended, with their outcomes in
-/// the order of the cores.
+/// Runs `work(core)` on a separate event loop for each core. Returns the results in core order once all have finished.
 ///
-/// The calling thread waits meanwhile, so a simulated node cannot call this: [`crate::sim::Simulation::start_cores`] takes
-/// the same closure and makes each core a group of tasks of the node.
+/// This blocks the calling thread, so a simulated node cannot call it. [`crate::sim::Simulation::start_cores`] takes
+/// the same closure and runs each core as a group of the node's tasks.
 ///
 /// # Errors
-/// When a thread or an event loop cannot be created, in which case no core has begun its work; `Unsupported` inside a simulated
-/// node.
+/// When a thread or an event loop cannot be created, in which case no core has begun its work; `Unsupported` inside a
+/// simulated node.
 ///
 /// # Panics
 /// As soon as one core panics, because the others may be waiting for it.
@@ -54,7 +53,8 @@ where
     let work = Arc::new(work);
     let cpus = allowed_cpus();
     let (ended, endings) = mpsc::channel();
-    // Cores wait for each other, so none begins before all have an event loop. Dropping these senders dismisses the threads.
+    // Cores wait for each other, so none starts before all have an event loop. Dropping these senders makes the threads
+    // exit.
     let mut starts = Vec::new();
     let mut threads = Vec::new();
     for core in 0..options.cores {
@@ -96,7 +96,7 @@ where
 /// Runs `work` on an event loop of the calling thread: name server, tools, tests.
 ///
 /// # Errors
-/// When the event loop cannot be made; `Unsupported` inside a simulated node, whose event loop runs already.
+/// The event loop cannot be created; `Unsupported` inside a simulated node, which already has one.
 pub fn run_here<F: Future>(io: &IoPath, work: F) -> io::Result<F::Output> {
     refuse_in_simulation()?;
     Ok(run(event_loop()?, io, work))
@@ -106,7 +106,7 @@ fn refuse_in_simulation() -> io::Result<()> {
     if crate::world::is_simulated() {
         return Err(io::Error::new(
             io::ErrorKind::Unsupported,
-            "a simulated node has its event loop already; start it by Simulation::start or Simulation::start_cores",
+            "a simulated node already has an event loop; use Simulation::start or Simulation::start_cores",
         ));
     }
     Ok(())
@@ -115,16 +115,16 @@ fn refuse_in_simulation() -> io::Result<()> {
 fn event_loop() -> io::Result<tokio::runtime::Runtime> {
     tokio::runtime::Builder::new_current_thread()
         .enable_all()
-        // Syncs of a log's indexes hold some for as long as a slow disk takes, and its writeback must not wait for them.
+        // Index syncs can occupy several threads while the disk is slow, and log writeback must not queue after them.
         .max_blocking_threads(16)
         .build()
 }
 
-/// Runs `work` on `event_loop`, with a ring if `io` asks for one and the kernel grants it.
+/// Runs `work` on `event_loop`, with an io_uring if `io` selects it and the kernel allows it.
 fn run<F: Future>(event_loop: tokio::runtime::Runtime, io: &IoPath, work: F) -> F::Output {
     let tasks = tokio::task::LocalSet::new();
     event_loop.block_on(tasks.run_until(async {
-        // A successful probe promises nothing: RLIMIT_MEMLOCK may allow rings for only some cores.
+        // A successful probe is no guarantee: RLIMIT_MEMLOCK may allow rings for only some cores.
         let _ring = (*io == IoPath::Ring).then(|| {
             ring::install().inspect_err(|error| {
                 let (thread, cause) = (std::thread::current(), crate::probe::refusal(error));
@@ -143,6 +143,6 @@ fn pin(cpu: usize) {
     let mut set = rustix::thread::CpuSet::new();
     set.set(cpu);
     if let Err(error) = rustix::thread::sched_setaffinity(None, &set) {
-        tracing::warn!(cpu, %error, "cannot stay on one CPU");
+        tracing::warn!(cpu, %error, "failed to pin the thread to a CPU; continuing unpinned");
     }
 }

@@ -1,13 +1,14 @@
-//! Shared memory that a killed broker has left: releases before this one acknowledged messages from there and wrote them later.
+//! Shared memory left by a killed broker. Earlier releases acknowledged messages once they were in this memory, and
+//! wrote them to disk later.
 //!
-//! It is a System V shared memory segment (shmget(2)), whose pages belong to the kernel until somebody removes them. A start takes
-//! what is in it and removes it; nothing makes new ones but tests.
+//! It is a System V shared memory segment (shmget(2)), which the kernel keeps until it is removed. Startup recovers its
+//! contents and removes it. Only tests create new segments.
 
 use crate::world::is_simulated;
 use std::io;
 use std::ptr::NonNull;
 
-/// Such memory, attached to this process. Dropping it leaves it to the next start.
+/// A segment attached to this process. Dropping it detaches the segment but does not remove it.
 #[derive(Debug)]
 pub struct CrashMemory {
     id: i32,
@@ -16,15 +17,15 @@ pub struct CrashMemory {
 }
 
 impl CrashMemory {
-    /// Attaches what an earlier process has left; `None` when it is gone.
+    /// Attaches the segment of an earlier process; `None` if it no longer exists.
     ///
     /// # Errors
-    /// `ResourceBusy` when a process that lives has it attached; else as shmctl(2) and shmat(2).
+    /// `ResourceBusy` if a running process has it attached; otherwise as shmctl(2) and shmat(2).
     pub fn attach(id: i32) -> io::Result<Option<CrashMemory>> {
         if is_simulated() {
             return Ok(None);
         }
-        let Some((size, attached)) = real::look(id)? else {
+        let Some((size, attached)) = real::stat(id)? else {
             return Ok(None);
         };
         if attached > 0 {
@@ -37,7 +38,7 @@ impl CrashMemory {
         Ok(Some(CrashMemory { id, size, base }))
     }
 
-    /// For tests: leaves `bytes` as a process that was killed would, and gives their number.
+    /// For tests: leaves `bytes` in a new segment, as a killed process would, and returns the segment ID.
     ///
     /// # Errors
     /// As shmget(2) and shmat(2).
@@ -52,7 +53,7 @@ impl CrashMemory {
         Ok(id)
     }
 
-    /// How many bytes it has.
+    /// The size in bytes.
     #[must_use]
     pub fn size(&self) -> usize {
         self.size
@@ -61,18 +62,18 @@ impl CrashMemory {
     /// A copy of `size` bytes at `at`.
     ///
     /// # Panics
-    /// When they lead beyond the end.
+    /// The range is out of bounds.
     #[must_use]
     pub fn load(&self, at: usize, size: usize) -> Vec<u8> {
         assert!(
             at.checked_add(size).is_some_and(|end| end <= self.size),
-            "{size} bytes at {at} lead out of {} bytes of memory",
+            "{size} bytes at {at} exceed the {} bytes of shared memory",
             self.size
         );
         real::load(self, at, size)
     }
 
-    /// Removes it: no later start finds it.
+    /// Removes the segment, so that no later start finds it.
     ///
     /// # Errors
     /// As shmctl(2).
@@ -89,14 +90,14 @@ impl Drop for CrashMemory {
 
 #[expect(
     unsafe_code,
-    reason = "no safe wrapper of System V shared memory is published in the crates used here, and messages lie in it"
+    reason = "the dependencies have no safe wrapper for System V shared memory, which may hold messages"
 )]
 mod real {
     use super::CrashMemory;
     use std::io;
     use std::ptr::NonNull;
 
-    /// A new segment of this user's alone, all zero.
+    /// Creates a zeroed segment that only this user can access.
     pub(super) fn get(size: usize) -> io::Result<i32> {
         // SAFETY: the call takes no pointers.
         let id = unsafe { libc::shmget(libc::IPC_PRIVATE, size, libc::IPC_CREAT | 0o600) };
@@ -117,15 +118,16 @@ mod real {
     }
 
     pub(super) fn store(memory: &CrashMemory, bytes: &[u8]) {
-        assert!(bytes.len() <= memory.size, "they fit");
-        // SAFETY: the range lies in the segment, which is mapped for as long as `memory` lives; no reference into it exists.
+        assert!(bytes.len() <= memory.size, "the bytes exceed the segment");
+        // SAFETY: the range lies in the segment, which is mapped for as long as `memory` lives; no reference into it
+        // exists.
         unsafe { std::ptr::copy_nonoverlapping(bytes.as_ptr(), memory.base.as_ptr(), bytes.len()) }
     }
 
     /// The caller has checked the range.
     pub(super) fn load(memory: &CrashMemory, at: usize, size: usize) -> Vec<u8> {
         let mut bytes = vec![0; size];
-        // SAFETY: as in `store`, the other way.
+        // SAFETY: as in `store`, with source and destination swapped.
         unsafe { std::ptr::copy_nonoverlapping(memory.base.as_ptr().add(at), bytes.as_mut_ptr(), size) };
         bytes
     }
@@ -135,8 +137,8 @@ mod real {
         let _detached = unsafe { libc::shmdt(memory.base.as_ptr().cast()) };
     }
 
-    /// Size of a segment and how many have it attached; `None` when there is none.
-    pub(super) fn look(id: i32) -> io::Result<Option<(usize, u64)>> {
+    /// Returns the size and attachment count of a segment; `None` if it does not exist.
+    pub(super) fn stat(id: i32) -> io::Result<Option<(usize, u64)>> {
         // SAFETY: all bytes of the structure may be zero; the kernel fills it in.
         let mut found: libc::shmid_ds = unsafe { std::mem::zeroed() };
         // SAFETY: the structure outlives the call.
@@ -166,9 +168,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_a_process_has_left_is_found_once_nobody_has_it_and_gone_when_it_is_removed() {
+    fn a_segment_can_be_attached_exclusively_until_it_is_removed() {
         let id = CrashMemory::leave(b"left by a broker").unwrap();
-        let memory = CrashMemory::attach(id).unwrap().expect("it outlives who made it");
+        let memory = CrashMemory::attach(id)
+            .unwrap()
+            .expect("the segment outlives its creator");
         assert_eq!((memory.size(), memory.load(8, 8)), (16, b"a broker".to_vec()));
         let busy = CrashMemory::attach(id).unwrap_err();
         assert_eq!(busy.kind(), io::ErrorKind::ResourceBusy, "{busy}");

@@ -1,13 +1,13 @@
-//! File descriptors that accepted connections may not take.
+//! Reserves file descriptors that accepted connections may not use.
 //!
-//! The kernel always returns the lowest free descriptor. Refusing connections whose descriptor lies near RLIMIT_NOFILE therefore
-//! keeps the highest numbers for files and outgoing connections, across all listeners and cores and without counting. The limit is
-//! read for each connection, so prlimit(1) takes effect at once.
+//! The kernel always returns the lowest free descriptor. Refusing connections whose descriptor lies near RLIMIT_NOFILE
+//! therefore keeps the highest numbers for files and outgoing connections, across all listeners and cores and without
+//! counting. The limit is read for each connection, so prlimit(1) takes effect at once.
 
 use std::os::fd::RawFd;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// Who connects to a listener.
+/// The kind of peer that connects to a listener.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Peers {
     /// Applications, tools and browsers.
@@ -32,7 +32,8 @@ impl Reserve {
         cluster: 32,
     };
 
-    /// Connections of `peers` are admitted on descriptors below this number. A limit too low for the reserve is shared equally.
+    /// Connections of `peers` are admitted on descriptors below this number. A limit too low for the reserve is shared
+    /// equally.
     #[must_use]
     pub fn ceiling(self, limit: u64, peers: Peers) -> u64 {
         let all = (self.internal + self.cluster).min(limit / 2);

@@ -1,13 +1,13 @@
-//! Files past the page cache: every write is on the disk when it returns (`O_DIRECT|O_DSYNC`), reads see the disk itself.
+//! Direct I/O files (`O_DIRECT|O_DSYNC`): a write is durable when it returns, and reads bypass the page cache.
 //!
-//! A [`DirectFile`] belongs to the core that opened it. [`crate::log_io`] decides how it is written; the core never waits for
-//! that. Reads go through the ring, or the pool.
+//! A [`DirectFile`] belongs to the core that opened it. [`crate::log_io`] selects how it is written, and the core never
+//! blocks on a write. Reads use io_uring or the blocking pool.
 //!
-//! Positions and sizes of writes are multiples of [`BLOCK_SIZE`]. Memory that is not aligned is copied. A power cut during a
-//! write leaves each 512-byte sector old or new.
+//! Positions and sizes of writes are multiples of [`BLOCK_SIZE`]. Memory that is not aligned is copied. A power cut
+//! during a write leaves each 512-byte sector old or new.
 
 use crate::aligned::AlignedBuffer;
-use crate::flusher::Way;
+use crate::flusher::WriteMode;
 use crate::kernel::{Fallback, is_unavailable};
 use crate::log_io::LogWrites;
 use crate::open_file::OpenFile;
@@ -24,17 +24,17 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::sync::Arc;
 
-/// Bytes of a block: positions, sizes and memory of direct writes are multiples of it.
+/// Block size in bytes. The positions, sizes and memory addresses of direct writes are multiples of it.
 pub const BLOCK_SIZE: usize = 4096;
 
 static NO_ALIGNMENT: Fallback = Fallback::new("statx does not report the direct I/O alignment; assuming 4096 bytes");
 
-/// Why a directory's files cannot be written past the page cache.
+/// The reason why a directory does not support direct I/O.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum DirectRefusal {
-    /// Its file system has no direct writes (tmpfs, overlays of such).
+    /// The file system has no direct I/O (tmpfs, or an overlay on it).
     FileSystem(PathBuf),
-    /// Its file system wants blocks of this many bytes, more than [`BLOCK_SIZE`] or no divisor of it.
+    /// The file system requires this alignment, which does not divide [`BLOCK_SIZE`].
     Alignment(PathBuf, u32),
 }
 
@@ -43,12 +43,12 @@ impl fmt::Display for DirectRefusal {
         match self {
             DirectRefusal::FileSystem(directory) => write!(
                 f,
-                "the file system of {} has no direct writes; fix: put the directory on ext4 or XFS",
+                "the file system of {} does not support direct I/O; fix: put the directory on ext4 or XFS",
                 directory.display()
             ),
             DirectRefusal::Alignment(directory, wanted) => write!(
                 f,
-                "the file system of {} wants direct writes in blocks of {wanted} bytes, not of {BLOCK_SIZE}; fix: put the \
+                "the file system of {} requires direct I/O in blocks of {wanted} bytes, not {BLOCK_SIZE}; fix: put the \
                  directory on a disk with blocks of {BLOCK_SIZE} bytes or less",
                 directory.display()
             ),
@@ -56,26 +56,26 @@ impl fmt::Display for DirectRefusal {
     }
 }
 
-/// Tries whether files in `directory`, which is there, can be written past the page cache. `None`: they can.
+/// Probes an existing directory for direct I/O support. Returns `None` if it is supported.
 ///
 /// # Errors
-/// As open(2), statx(2) and unlink(2) of a file that is made for the trial.
+/// As open(2), statx(2) and unlink(2) on a temporary file.
 pub async fn direct_refusal(directory: &Path) -> io::Result<Option<DirectRefusal>> {
     if is_simulated() {
         return Ok(None);
     }
     let directory = directory.to_owned();
     blocking(move || {
-        let trial = directory.join(format!("direct-writes.{}", std::process::id()));
-        std::fs::File::create(&trial)?;
-        let answer = try_open(&trial);
-        std::fs::remove_file(&trial)?;
-        answer.map(|opened| opened.err().map(|cause| cause.refusal(directory)))
+        let probe_file = directory.join(format!("direct-writes.{}", std::process::id()));
+        std::fs::File::create(&probe_file)?;
+        let probed = try_open(&probe_file);
+        std::fs::remove_file(&probe_file)?;
+        probed.map(|opened| opened.err().map(|cause| cause.refusal(directory)))
     })
     .await
 }
 
-/// What keeps a file that is there from being opened for direct writes.
+/// The reason why an existing file cannot be opened for direct I/O.
 enum Cause {
     FileSystem,
     Alignment(u32),
@@ -102,7 +102,7 @@ fn try_open(path: &Path) -> io::Result<Result<std::fs::File, Cause>> {
         Err(error) if error.kind() == io::ErrorKind::InvalidInput => return Ok(Err(Cause::FileSystem)),
         Err(error) => return Err(error),
     };
-    // Some file systems open the file and then write through the page cache (tmpfs since 6.6): statx tells.
+    // Some file systems accept O_DIRECT but still use the page cache (tmpfs since 6.6). statx reveals that.
     match rustix::fs::statx(&file, "", AtFlags::EMPTY_PATH, StatxFlags::DIOALIGN).map_err(io::Error::from) {
         Ok(found) if found.stx_mask & StatxFlags::DIOALIGN.bits() != 0 => {
             let wanted = found.stx_dio_offset_align.max(found.stx_dio_mem_align);
@@ -126,9 +126,9 @@ fn try_open(path: &Path) -> io::Result<Result<std::fs::File, Cause>> {
     }
 }
 
-/// A file system without a disk leaves the question of statx open.
+/// Detects tmpfs, for which statx reports no alignment.
 fn is_in_memory(file: &std::fs::File) -> io::Result<bool> {
-    // Its magic number. The type of `f_type` is not the same on every machine.
+    // TMPFS_MAGIC. The type of `f_type` depends on the platform.
     Ok(rustix::fs::fstatfs(file)?.f_type == 0x0102_1994)
 }
 
@@ -153,10 +153,10 @@ struct RealDirect {
 }
 
 impl DirectFile {
-    /// Opens `path`, which must be there.
+    /// Opens an existing file.
     ///
     /// # Errors
-    /// As open(2); `Unsupported`, with the text of [`DirectRefusal`], where the file system has no direct writes.
+    /// As open(2); `Unsupported`, with the text of [`DirectRefusal`], if the file system does not support direct I/O.
     pub async fn open(path: &Path) -> io::Result<DirectFile> {
         let inner = if is_simulated() {
             Inner::Simulated(sim::SimFile::open(path, crate::OpenOptions::existing()).await?)
@@ -167,7 +167,7 @@ impl DirectFile {
                 let refusal = cause.refusal(crate::file::parent(path).to_owned());
                 io::Error::new(io::ErrorKind::Unsupported, refusal.to_string())
             })?;
-            let writes = LogWrites::new(Way::Direct);
+            let writes = LogWrites::new(WriteMode::Direct);
             writes.prepare()?;
             Inner::Real(RealDirect {
                 file: Arc::new(file.into()),
@@ -181,19 +181,17 @@ impl DirectFile {
         })
     }
 
-    /// The path it was opened by.
     #[must_use]
     pub fn path(&self) -> &Path {
         &self.path
     }
 
-    /// Writes all `parts` one after the other from `position` on; durable when it returns. `position` and the sum of the
-    /// parts' sizes are multiples of [`BLOCK_SIZE`]. Two writes of one block must not be under way at once. After a drop
-    /// halfway, the write goes on; how much of it will be written is unknown.
+    /// Writes `parts` consecutively at `position`; they are durable on return. `position` and the total size must be
+    /// multiples of [`BLOCK_SIZE`]. Two writes to one block must not be in flight at once. If the future is dropped,
+    /// the write continues, and an unknown part of it reaches the disk.
     ///
     /// # Errors
-    /// As pwrite(2); some of the bytes may have been written, and nothing may be assumed of them. `InvalidInput` where
-    /// something is not aligned.
+    /// As pwrite(2); the contents of the range are then undefined. `InvalidInput` if the position or size is unaligned.
     pub async fn write_at(&self, position: u64, parts: Vec<Bytes>) -> io::Result<()> {
         check_alignment(position, parts.iter().map(Bytes::len).sum())?;
         match &self.inner {
@@ -205,12 +203,12 @@ impl DirectFile {
     /// As [`crate::File::read_ranges`].
     ///
     /// # Errors
-    /// As there.
+    /// As [`crate::File::read_ranges`].
     pub async fn read_ranges(&self, ranges: &[(u64, usize)]) -> io::Result<Bytes> {
         crate::file::read_each(ranges, |position, size| self.read_at(position, size)).await
     }
 
-    /// Up to `size` bytes from `position`; fewer only where the file ends. Nothing need be aligned.
+    /// Reads `size` bytes at `position`, or fewer at the end of the file. No alignment is required.
     ///
     /// # Errors
     /// As pread(2).
@@ -224,7 +222,7 @@ impl DirectFile {
         let wanted = (before + size).next_multiple_of(BLOCK_SIZE);
         let mut bytes = direct.read_some(first, wanted).await?;
         if bytes.len() < wanted && bytes.len().is_multiple_of(BLOCK_SIZE) && !bytes.is_empty() {
-            bytes = direct.read_on(first, bytes, wanted).await?;
+            bytes = direct.read_rest(first, bytes, wanted).await?;
         }
         let end = (before + size).min(bytes.len());
         Ok(bytes.slice(before.min(end)..end))
@@ -242,7 +240,7 @@ fn check_alignment(position: u64, size: usize) -> io::Result<()> {
 }
 
 impl RealDirect {
-    /// Aligned bytes from an aligned position; fewer where the file ends, or as the kernel likes.
+    /// One aligned read, which may be short.
     async fn read_some(&self, position: u64, size: usize) -> io::Result<Bytes> {
         loop {
             match self.read_once(position, size).await {
@@ -266,8 +264,8 @@ impl RealDirect {
         .await
     }
 
-    /// The rest of a read that the kernel ended early.
-    async fn read_on(&self, position: u64, first: Bytes, size: usize) -> io::Result<Bytes> {
+    /// Completes a short read.
+    async fn read_rest(&self, position: u64, first: Bytes, size: usize) -> io::Result<Bytes> {
         let mut all = BytesMut::from(first);
         while all.len() < size {
             let more = self.read_some(position + all.len() as u64, size - all.len()).await?;

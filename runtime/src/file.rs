@@ -1,11 +1,13 @@
-//! Files of one core, addressed by position.
+//! Positional file I/O for one core.
 //!
-//! A [`File`] belongs to the core that opened it. Writes go into the page cache by another thread: the pool, or where somebody
-//! waits for each, one of the ring's ([`File::write_off_core`]). From the loop turn itself they would stop the core whenever
-//! the file system is frozen, its journal waits for the device, or too many pages are dirty; there is no way to ask first,
-//! since ext4 and tmpfs refuse buffered writes with RWF_NOWAIT. The ring asks: where the file system can tell (XFS) a write
-//! that need not wait is made at once, by the core itself. Reads try the page cache at once and go through the ring (or the
-//! pool) only when they would have to wait for the disk. Syncs always go through the ring or the pool.
+//! A [`File`] belongs to the core that opened it. Buffered writes run off the core: on the blocking pool or, when a
+//! request is waiting for them, through io_uring ([`File::write_off_core`]). An inline write would block the core
+//! whenever the file system is frozen, its journal waits for the device, or too many pages are dirty. That cannot be
+//! tested in advance, because ext4 and tmpfs reject buffered writes with RWF_NOWAIT. Where the file system supports the
+//! test (XFS), io_uring performs a write inline if it would not block.
+//!
+//! Reads try the page cache inline, and use io_uring or the pool only if they would wait for the disk. Syncs always use
+//! io_uring or the pool.
 
 use crate::real_file::RealFile;
 use crate::replace::Access;
@@ -20,19 +22,19 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Condvar, Mutex, PoisonError};
 
-/// How a file is opened. Reading is always possible.
+/// Options for opening a file. Reading is always allowed.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct OpenOptions {
-    /// The file may be written.
+    /// Allows writing.
     pub write: bool,
-    /// The file is made if it is not there.
+    /// Creates the file if it is missing.
     pub create: bool,
-    /// The file must not be there yet.
+    /// Fails if the file exists.
     pub create_new: bool,
 }
 
 impl OpenOptions {
-    /// Only reading.
+    /// Opens an existing file for reading.
     #[must_use]
     pub const fn read_only() -> Self {
         OpenOptions {
@@ -42,7 +44,7 @@ impl OpenOptions {
         }
     }
 
-    /// Reading and writing a file that is there or is made.
+    /// Opens a file for reading and writing, creating it if it is missing.
     #[must_use]
     pub const fn read_write() -> Self {
         OpenOptions {
@@ -52,7 +54,7 @@ impl OpenOptions {
         }
     }
 
-    /// Reading and writing a file that must be there.
+    /// Opens an existing file for reading and writing.
     #[must_use]
     pub const fn existing() -> Self {
         OpenOptions {
@@ -62,7 +64,7 @@ impl OpenOptions {
         }
     }
 
-    /// Reading and writing a file that must not be there yet.
+    /// Creates a file for reading and writing, and fails if it exists.
     #[must_use]
     pub const fn create_new() -> Self {
         OpenOptions {
@@ -103,13 +105,12 @@ impl File {
         })
     }
 
-    /// The path it was opened by.
     #[must_use]
     pub fn path(&self) -> &Path {
         &self.path
     }
 
-    /// Its length in bytes.
+    /// The length in bytes.
     ///
     /// # Errors
     /// As fstat(2).
@@ -120,7 +121,7 @@ impl File {
         }
     }
 
-    /// Up to `size` bytes from `position`; fewer only where the file ends.
+    /// Reads `size` bytes at `position`, or fewer at the end of the file.
     ///
     /// # Errors
     /// As pread(2).
@@ -131,8 +132,8 @@ impl File {
         }
     }
 
-    /// Reads ranges, each a position and a size, into one buffer, in order. From the first call on, the kernel reads only the
-    /// requested pages of this file from the disk; a sequential reader has to use [`File::read_ahead`].
+    /// Reads ranges, each a position and a size, into one buffer, in order. From the first call on, the kernel reads
+    /// only the requested pages of this file from the disk; a sequential reader has to use [`File::read_ahead`].
     ///
     /// # Errors
     /// As pread(2); `UnexpectedEof` if the file ends within a range.
@@ -153,8 +154,8 @@ impl File {
         }
     }
 
-    /// Writes all `parts` one after the other from `position` on. The future must be awaited to its end: after a drop
-    /// halfway, the write goes on, and how much of it will be written is unknown.
+    /// Writes `parts` consecutively at `position`. Await the future to completion: if it is dropped, the write
+    /// continues, and an unknown part of it reaches the file.
     ///
     /// # Errors
     /// As pwritev(2); some of the bytes may have been written.
@@ -165,8 +166,8 @@ impl File {
         }
     }
 
-    /// As [`File::write_at`], through the ring or the core's flusher thread ([`crate::log_io`]). A drop halfway waits for a write
-    /// of the ring; one of the flusher thread continues until the core's last file is dropped.
+    /// Like [`File::write_at`], through io_uring or the core's flusher thread ([`crate::log_io`]). Dropping the future
+    /// blocks until an io_uring write completes; a flusher write continues until the core's last file is dropped.
     ///
     /// # Errors
     /// As [`File::write_at`].
@@ -177,11 +178,11 @@ impl File {
         }
     }
 
-    /// Makes everything written before durable, with the length (fdatasync).
+    /// Makes all earlier writes and the file length durable (fdatasync).
     ///
     /// # Errors
-    /// As fdatasync(2). After an error nothing may be assumed of the bytes written since the last success, and a later
-    /// success says nothing of them: the kernel may have dropped them.
+    /// As fdatasync(2). After an error, the bytes written since the last success are undefined, even if a later sync
+    /// succeeds: the kernel may have dropped them.
     pub async fn sync_data(&self) -> io::Result<()> {
         match &self.inner {
             Inner::Real(file) => file.sync_data().await,
@@ -189,20 +190,20 @@ impl File {
         }
     }
 
-    /// Asks the kernel to begin writing a range to the disk, and does not wait for it: a hint that keeps the number of
-    /// dirty pages, and with it the length of a later sync, small.
+    /// Starts writeback of a range without waiting for it. A hint that limits dirty pages, and so shortens a later
+    /// sync.
     ///
     /// # Errors
     /// As sync_file_range(2).
     pub async fn start_writeback(&self, position: u64, size: u64) -> io::Result<()> {
         match &self.inner {
             Inner::Real(file) => file.start_writeback(position, size).await,
-            // A hint: the simulated kernel writes back in its own time.
+            // Only a hint: the simulated kernel writes back on its own schedule.
             Inner::Simulated(_) => Ok(()),
         }
     }
 
-    /// Asks the kernel to read a range into the page cache, and does not wait for it: a hint.
+    /// Hints that the kernel should read a range into the page cache. Does not wait for the data.
     pub async fn read_ahead(&self, position: u64, size: u64) {
         match &self.inner {
             Inner::Real(file) => file.read_ahead(position, size).await,
@@ -210,11 +211,11 @@ impl File {
         }
     }
 
-    /// Writes a range to the device and waits until it has taken it: who writes faster than that slows down so. Nothing is durable by
-    /// it.
+    /// Writes a range back and waits until the device accepts it, which throttles the writer to the device's speed.
+    /// Does not make the range durable.
     ///
     /// # Errors
-    /// As [`File::sync_data`]: it may be the only one to be told that bytes were lost.
+    /// As [`File::sync_data`]. The kernel may report lost bytes only to this call.
     pub async fn write_back(&self, position: u64, size: u64) -> io::Result<()> {
         match &self.inner {
             Inner::Real(file) => file.write_back(position, size).await,
@@ -225,12 +226,13 @@ impl File {
     /// Reserves disk space for the first `size` bytes and makes the file at least that long, filled with zeros.
     ///
     /// # Errors
-    /// `StorageFull` when there is no space; else as fallocate(2).
+    /// `StorageFull` if there is no space; otherwise as fallocate(2).
     pub async fn allocate(&self, size: u64) -> io::Result<()> {
         self.allocate_from(0, size).await
     }
 
-    /// As [`File::allocate`], for a file whose first `start` bytes have their space. XFS would demand free space for them again.
+    /// Like [`File::allocate`], but skips the first `start` bytes, which are already allocated. XFS would require free
+    /// space for them again.
     ///
     /// # Errors
     /// As [`File::allocate`].
@@ -241,8 +243,9 @@ impl File {
         }
     }
 
-    /// The parts of a range that have ever been written, in order: space that was only reserved need not be read to know that it is
-    /// zeros. Ask before reading there, since what the page cache holds counts as written. A file system that cannot tell says all.
+    /// Returns the parts of a range that were ever written, in order. The rest is preallocated zeros and need not be
+    /// read. Call this before reading the range, because cached pages count as written. Without file system support,
+    /// returns the whole range.
     ///
     /// # Errors
     /// As lseek(2).
@@ -253,7 +256,7 @@ impl File {
         }
     }
 
-    /// Cuts or lengthens the file.
+    /// Truncates or extends the file.
     ///
     /// # Errors
     /// As ftruncate(2).
@@ -265,7 +268,7 @@ impl File {
     }
 }
 
-/// Reads each range by itself, concurrently, and joins the results.
+/// Reads the ranges concurrently with separate calls, and concatenates the results.
 pub(crate) async fn read_each<F>(ranges: &[(u64, usize)], read: impl Fn(u64, usize) -> F) -> io::Result<Bytes>
 where
     F: Future<Output = io::Result<Bytes>>,
@@ -285,23 +288,23 @@ where
     })
 }
 
-/// A lock on a directory that ends with the process: one broker a data directory.
+/// An exclusive lock that limits a data directory to one broker. Released on drop or when the process exits.
 #[derive(Debug)]
 pub struct DirectoryLock {
     _held: Held,
 }
 
 #[derive(Debug)]
-#[expect(dead_code, reason = "they are held to be dropped")]
+#[expect(dead_code, reason = "held only to be released on drop")]
 enum Held {
     Real(std::fs::File),
     Simulated(sim::SimLock),
 }
 
-/// Takes the lock file `path`, made if it is not there.
+/// Acquires the lock file `path`, creating it if it is missing.
 ///
 /// # Errors
-/// `WouldBlock` when another process holds it; else as open(2).
+/// `WouldBlock` if another process holds the lock; otherwise as open(2).
 pub async fn lock(path: &Path) -> io::Result<DirectoryLock> {
     if is_simulated() {
         let held = Held::Simulated(sim::lock(path).await?);
@@ -319,7 +322,7 @@ pub async fn lock(path: &Path) -> io::Result<DirectoryLock> {
     })
 }
 
-/// The whole of a small file.
+/// Reads an entire small file.
 ///
 /// # Errors
 /// As open(2) and read(2).
@@ -331,11 +334,11 @@ pub async fn read(path: &Path) -> io::Result<Vec<u8>> {
     crate::task::blocking(move || std::fs::read(path)).await
 }
 
-/// Replaces a small file as a whole: after a crash at any moment it holds either the old bytes or the new ones. A symbolic link is
-/// followed, and an existing file keeps its mode and, where permitted, its owner.
+/// Atomically replaces a small file: after a crash at any moment it holds either the old bytes or the new ones. A
+/// symbolic link is followed, and an existing file keeps its mode and, where permitted, its owner.
 ///
 /// # Errors
-/// As open(2), write(2), fsync(2) and rename(2); the old file is then still there.
+/// As open(2), write(2), fsync(2) and rename(2); the old file then remains.
 pub async fn replace(path: &Path, contents: Vec<u8>) -> io::Result<()> {
     replace_with_access(path, contents, Access::Inherited).await
 }
@@ -353,9 +356,9 @@ async fn replace_with_access(path: &Path, contents: Vec<u8>, access: Access) -> 
         return sim::replace(path, contents).await;
     }
     let path = path.to_owned();
-    let turn = Turn::take(&path);
+    let ticket = Ticket::take(&path);
     crate::task::blocking(move || {
-        turn.wait();
+        ticket.wait();
         crate::replace::replace(&path, &contents, access)
     })
     .await
@@ -374,49 +377,49 @@ pub async fn check_writable(path: &Path) -> io::Result<()> {
     crate::task::blocking(move || Ok(rustix::fs::access(&path, rustix::fs::Access::WRITE_OK)?)).await
 }
 
-/// Replacements of a name come one after the other, in the order in which they were asked for: one whose future was dropped goes on to its
-/// end on its thread, and the next has the same temporary name.
-struct Turn {
+/// A place in the FIFO queue that serializes replacements of one path. A replacement whose future was dropped still
+/// completes on its thread, and the next one uses the same temporary name.
+struct Ticket {
     path: PathBuf,
     number: u64,
 }
 
-/// Who waits for each name, the one at work first.
-static TURNS: Mutex<BTreeMap<PathBuf, VecDeque<u64>>> = Mutex::new(BTreeMap::new());
-static TURN_ENDED: Condvar = Condvar::new();
-static NEXT_TURN: AtomicU64 = AtomicU64::new(0);
+/// The queue of each path. Its first entry is the replacement in progress.
+static REPLACE_QUEUES: Mutex<BTreeMap<PathBuf, VecDeque<u64>>> = Mutex::new(BTreeMap::new());
+static TICKET_RELEASED: Condvar = Condvar::new();
+static NEXT_TICKET: AtomicU64 = AtomicU64::new(0);
 
-impl Turn {
-    fn take(path: &Path) -> Turn {
-        let number = NEXT_TURN.fetch_add(1, Ordering::Relaxed);
-        let mut turns = TURNS.lock().unwrap_or_else(PoisonError::into_inner);
-        turns.entry(path.to_owned()).or_default().push_back(number);
-        Turn {
+impl Ticket {
+    fn take(path: &Path) -> Ticket {
+        let number = NEXT_TICKET.fetch_add(1, Ordering::Relaxed);
+        let mut queues = REPLACE_QUEUES.lock().unwrap_or_else(PoisonError::into_inner);
+        queues.entry(path.to_owned()).or_default().push_back(number);
+        Ticket {
             path: path.to_owned(),
             number,
         }
     }
 
-    /// Blocks the thread.
+    /// Blocks the thread until this ticket is first in its queue.
     fn wait(&self) {
-        let mut turns = TURNS.lock().unwrap_or_else(PoisonError::into_inner);
-        while turns.get(&self.path).and_then(VecDeque::front) != Some(&self.number) {
-            turns = TURN_ENDED.wait(turns).unwrap_or_else(PoisonError::into_inner);
+        let mut queues = REPLACE_QUEUES.lock().unwrap_or_else(PoisonError::into_inner);
+        while queues.get(&self.path).and_then(VecDeque::front) != Some(&self.number) {
+            queues = TICKET_RELEASED.wait(queues).unwrap_or_else(PoisonError::into_inner);
         }
     }
 }
 
-impl Drop for Turn {
+impl Drop for Ticket {
     fn drop(&mut self) {
-        let mut turns = TURNS.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(waiting) = turns.get_mut(&self.path) {
+        let mut queues = REPLACE_QUEUES.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(waiting) = queues.get_mut(&self.path) {
             waiting.retain(|number| *number != self.number);
             if waiting.is_empty() {
-                turns.remove(&self.path);
+                queues.remove(&self.path);
             }
         }
-        drop(turns);
-        TURN_ENDED.notify_all();
+        drop(queues);
+        TICKET_RELEASED.notify_all();
     }
 }
 
@@ -426,7 +429,7 @@ pub(crate) fn temporary_name(path: &Path) -> PathBuf {
     PathBuf::from(name)
 }
 
-/// The directory that a name is in; `.` for a bare name.
+/// The parent directory; `.` for a bare file name.
 pub(crate) fn parent(path: &Path) -> &Path {
     match path.parent() {
         Some(parent) if !parent.as_os_str().is_empty() => parent,
@@ -434,7 +437,7 @@ pub(crate) fn parent(path: &Path) -> &Path {
     }
 }
 
-/// The files and folders in a directory, sorted by name.
+/// The entries in a directory, sorted by name.
 ///
 /// # Errors
 /// As opendir(3) and readdir(3).
@@ -453,8 +456,8 @@ pub async fn list(directory: &Path) -> io::Result<Vec<PathBuf>> {
     .await
 }
 
-/// Makes a directory and those above it, if they are not there. Durable when this returns: a store whose directory is
-/// lost in a power cut is lost with everything that was synced into it.
+/// Creates a directory and any missing parents, durably. If a power cut lost a store's directory, everything synced
+/// into it would be lost too.
 ///
 /// # Errors
 /// As mkdir(2) and fsync(2).
@@ -464,7 +467,10 @@ pub async fn create_directory(path: &Path) -> io::Result<()> {
     }
     let path = path.to_owned();
     crate::task::blocking(move || {
-        let missing: Vec<&Path> = path.ancestors().take_while(|directory| !is_there(directory)).collect();
+        let missing: Vec<&Path> = path
+            .ancestors()
+            .take_while(|directory| !directory_exists(directory))
+            .collect();
         std::fs::DirBuilder::new()
             .recursive(true)
             .mode(DIRECTORY_MODE)
@@ -481,8 +487,8 @@ pub async fn create_directory(path: &Path) -> io::Result<()> {
 pub(crate) const FILE_MODE: u32 = 0o640;
 const DIRECTORY_MODE: u32 = 0o750;
 
-/// Removes other users' access to an existing file or directory that holds secrets. A failure is only logged: the file may be on a
-/// read-only mount.
+/// Removes other users' access to an existing file or directory that holds secrets. A failure is only logged: the file
+/// may be on a read-only mount.
 pub async fn deny_others(path: &Path) {
     if is_simulated() {
         return;
@@ -498,19 +504,19 @@ pub async fn deny_others(path: &Path) {
     });
     let path = path.display();
     match changed.await {
-        Ok(true) => tracing::info!(%path, "removed other users' access, because it holds passwords"),
+        Ok(true) => tracing::info!(%path, "removed other users' access to a path that contains passwords"),
         Err(error) if error.kind() != io::ErrorKind::NotFound => {
-            tracing::warn!(%path, %error, "other users can read the passwords in it; fix: chmod o-rwx");
+            tracing::warn!(%path, %error, "failed to protect passwords from other users; fix: chmod o-rwx");
         }
         Ok(false) | Err(_) => {}
     }
 }
 
-fn is_there(directory: &Path) -> bool {
+fn directory_exists(directory: &Path) -> bool {
     directory.as_os_str().is_empty() || directory.exists()
 }
 
-/// Renames a file. Durable only after [`sync_directory`] of the folder.
+/// Renames a file. Durable only after [`sync_directory`] of its directory.
 ///
 /// # Errors
 /// As rename(2).
@@ -522,7 +528,7 @@ pub async fn rename(from: &Path, to: &Path) -> io::Result<()> {
     crate::task::blocking(move || std::fs::rename(from, to)).await
 }
 
-/// Deletes a file; deleting a large one takes the file system a while, so it happens off the core.
+/// Deletes a file. Runs off the core, because deleting a large file is slow.
 ///
 /// # Errors
 /// As unlink(2).
@@ -534,12 +540,12 @@ pub async fn remove(path: &Path) -> io::Result<()> {
     crate::task::blocking(move || std::fs::remove_file(path)).await
 }
 
-/// Whether there is something at `path`; false if that cannot be determined. Decisions about data use [`try_exists`].
+/// Whether `path` exists; false if that cannot be determined. Decisions about data must use [`try_exists`].
 pub async fn exists(path: &Path) -> bool {
     try_exists(path).await.unwrap_or(false)
 }
 
-/// Whether there is something at `path`.
+/// Whether `path` exists.
 ///
 /// # Errors
 /// As stat(2), except that a missing file is not an error.
@@ -550,7 +556,7 @@ pub async fn try_exists(path: &Path) -> io::Result<bool> {
     path.try_exists()
 }
 
-/// Makes the names in a directory durable.
+/// Makes the entries of a directory durable.
 ///
 /// # Errors
 /// As fsync(2).
@@ -562,17 +568,17 @@ pub async fn sync_directory(directory: &Path) -> io::Result<()> {
     crate::task::blocking(move || std::fs::File::open(directory)?.sync_all()).await
 }
 
-/// Space of the file system that holds `path`, in bytes.
+/// The capacity of a file system, in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DiskSpace {
-    /// All of it.
+    /// Excludes blocks reserved for root.
     pub total: u64,
-    /// What this process may still use.
+    /// Bytes that this process can still use.
     pub available: u64,
 }
 
 impl DiskSpace {
-    /// The used share, 0.0 to 1.0, as `df` counts it.
+    /// The used fraction, from 0.0 to 1.0, as `df` computes it.
     #[must_use]
     pub fn used_ratio(self) -> f64 {
         #[expect(
@@ -594,13 +600,13 @@ pub async fn disk_space(path: &Path) -> io::Result<DiskSpace> {
     }
     let stats = rustix::fs::statvfs(path)?;
     if stats.f_blocks == 0 {
-        // It does not say, as ramfs and some FUSE and network file systems: that is no full disk.
+        // ramfs and some FUSE and network file systems report no size. That does not mean the disk is full.
         return Ok(DiskSpace {
             total: u64::MAX,
             available: u64::MAX,
         });
     }
-    // Blocks reserved for root are neither ours nor used by anybody: counting them as used would stop a broker early.
+    // Blocks reserved for root are neither available nor used. Counting them as used would stop a broker early.
     let reserved = stats.f_bfree.saturating_sub(stats.f_bavail);
     Ok(DiskSpace {
         total: stats.f_frsize * stats.f_blocks.saturating_sub(reserved),

@@ -1,4 +1,4 @@
-//! Tells a file from a copy of it.
+//! Distinguishes a file from a copy of it.
 
 use crate::world::is_simulated;
 use std::io;
@@ -6,8 +6,9 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::time::UNIX_EPOCH;
 
-/// A text that survives renames, remounts and changes of owner, and differs for a copy: the inode number and, where the file
-/// system records it, the creation time. Block-level snapshots preserve it, and so do the simulator's disk images.
+/// An identifier that survives renames, remounts and changes of owner, and differs for a copy: the inode number and,
+/// where the file system records it, the creation time. Block-level snapshots preserve it, and so do the simulator's
+/// disk images.
 ///
 /// # Errors
 /// As stat(2).

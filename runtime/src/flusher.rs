@@ -1,8 +1,8 @@
-//! The flusher thread of a core: makes the writes of its logs one after the other while the core's loop goes on, whether the
-//! disk takes them or not.
+//! The flusher thread of a core. It performs the core's log writes sequentially, so the event loop keeps running even
+//! if the disk stalls.
 //!
-//! It starts with the first file that needs it and ends with the last; who drops that one waits for the write under way, so
-//! that nothing lands in a file after its store is taken to be closed.
+//! It starts with the first file that needs it and stops with the last. Dropping that file waits for the write in
+//! flight, so that no write reaches a file after its store is closed.
 
 use crate::aligned::in_whole_blocks;
 use crate::open_file::OpenFile;
@@ -19,7 +19,7 @@ thread_local! {
     static FLUSHER: RefCell<Weak<Flusher>> = const { RefCell::new(Weak::new()) };
 }
 
-/// The flusher of this thread's core, started if there is none.
+/// Returns the flusher of the current core, starting it if necessary.
 pub(crate) fn of_this_thread() -> io::Result<Rc<Flusher>> {
     if let Some(flusher) = FLUSHER.with_borrow(Weak::upgrade) {
         return Ok(flusher);
@@ -31,23 +31,23 @@ pub(crate) fn of_this_thread() -> io::Result<Rc<Flusher>> {
 
 #[derive(Debug)]
 pub(crate) struct Flusher {
-    /// `None` once it is being dropped: the thread ends when there is no sender.
+    /// `None` during drop: the thread exits when the sender is gone.
     jobs: Option<mpsc::Sender<Job>>,
     ends: Arc<AtomicBool>,
     thread: Option<JoinHandle<()>>,
 }
 
-/// How bytes get to the file.
+/// How a write reaches the file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Way {
-    /// Past the page cache, in whole blocks of aligned memory.
+pub(crate) enum WriteMode {
+    /// Bypasses the page cache, in whole blocks of aligned memory.
     Direct,
-    /// Into the page cache, from where they are.
+    /// Goes through the page cache and needs no alignment.
     Buffered,
 }
 
 struct Job {
-    way: Way,
+    mode: WriteMode,
     file: Arc<OpenFile>,
     position: u64,
     parts: Vec<Bytes>,
@@ -61,17 +61,17 @@ impl Flusher {
         let seen = Arc::clone(&ends);
         let thread = std::thread::Builder::new().name("flusher".to_owned()).spawn(move || {
             for job in waiting {
-                // Writes that were only queued when the core ended were acknowledged to nobody.
+                // Writes still queued when the core stopped were never acknowledged, so they can be skipped.
                 if seen.load(Ordering::Relaxed) {
                     return;
                 }
-                let parts = match job.way {
-                    Way::Direct => in_whole_blocks(job.parts),
-                    Way::Buffered => job.parts,
+                let parts = match job.mode {
+                    WriteMode::Direct => in_whole_blocks(job.parts),
+                    WriteMode::Buffered => job.parts,
                 };
                 let written = crate::real_file::write_all(&job.file, job.position, &parts);
-                // Nobody may be waiting any more.
-                let _told = job.done.send(written);
+                // The receiver may have been dropped.
+                let _sent = job.done.send(written);
             }
         })?;
         Ok(Flusher {
@@ -81,23 +81,23 @@ impl Flusher {
         })
     }
 
-    /// Writes `parts` one after the other; of a direct write the caller has checked the alignment.
+    /// Writes `parts` consecutively. For a direct write, the caller has checked the alignment.
     pub(crate) async fn write(
         &self,
-        way: Way,
+        mode: WriteMode,
         file: &Arc<OpenFile>,
         position: u64,
         parts: Vec<Bytes>,
     ) -> io::Result<()> {
         let (done, outcome) = oneshot::channel();
         let job = Job {
-            way,
+            mode,
             file: Arc::clone(file),
             position,
             parts,
             done,
         };
-        let gone = || io::Error::new(io::ErrorKind::BrokenPipe, "the flusher thread has ended");
+        let gone = || io::Error::new(io::ErrorKind::BrokenPipe, "the flusher thread has exited");
         let jobs = self.jobs.as_ref().ok_or_else(gone)?;
         jobs.send(job).map_err(|_unsent| gone())?;
         outcome.await.map_err(|_dropped| gone())?

@@ -1,9 +1,9 @@
-//! One event loop a core, and the only way to disk, network, clock and randomness.
+//! One event loop per core, and the only access to disk, network, clock and randomness.
 //!
-//! Everything that decides about data is written against the concrete types of this crate. Each of them is an enum inside:
-//! the real world (tokio for sockets and timers, io_uring or a small thread pool for files) or the simulated world of
-//! [`sim`], where many nodes run in one thread under virtual time from one seed. Which world a call reaches is decided by
-//! the thread's current context ([`world`]), so no type parameter for it is plumbed through the other crates.
+//! All data-path code is written against the concrete types of this crate. Each type is internally an enum with a real
+//! variant (tokio for sockets and timers, io_uring or a small thread pool for files) and a simulated one ([`sim`],
+//! which runs many nodes in one thread under virtual time from one seed). A thread-local context ([`world`]) selects
+//! the variant, so other crates need no type parameter for it.
 
 mod aligned;
 pub mod allocator;

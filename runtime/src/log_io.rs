@@ -1,7 +1,7 @@
 //! Chooses between io_uring and the flusher thread for writes to a log.
 
 use crate::aligned::in_whole_blocks;
-use crate::flusher::{self, Flusher, Way};
+use crate::flusher::{self, Flusher, WriteMode};
 use crate::open_file::OpenFile;
 use crate::ring::{self, Ring};
 use bytes::{Buf as _, Bytes};
@@ -11,7 +11,7 @@ use std::io;
 use std::rc::Rc;
 use std::sync::{Arc, OnceLock};
 
-/// The kernel takes at most 1,024 parts in one write.
+/// The kernel accepts at most 1,024 buffers per write (`IOV_MAX`).
 const PARTS_MAX: usize = 1024;
 
 static CHOICE: OnceLock<LogIo> = OnceLock::new();
@@ -34,28 +34,28 @@ impl LogIo {
         CHOICE.get_or_init(|| self);
     }
 
-    fn uses_ring(self, way: Way) -> bool {
-        self == LogIo::Ring || self == LogIo::Auto && way == Way::Buffered
+    fn uses_ring(self, mode: WriteMode) -> bool {
+        self == LogIo::Ring || self == LogIo::Auto && mode == WriteMode::Buffered
     }
 }
 
 /// Writes to one log file.
 #[derive(Debug)]
 pub(crate) struct LogWrites {
-    way: Way,
+    mode: WriteMode,
     ring: Option<Rc<Ring>>,
     flusher: OnceCell<Rc<Flusher>>,
 }
 
 impl LogWrites {
-    pub(crate) fn new(way: Way) -> LogWrites {
-        LogWrites::by(CHOICE.get().copied().unwrap_or_default(), way)
+    pub(crate) fn new(mode: WriteMode) -> LogWrites {
+        LogWrites::by(CHOICE.get().copied().unwrap_or_default(), mode)
     }
 
-    fn by(choice: LogIo, way: Way) -> LogWrites {
+    fn by(choice: LogIo, mode: WriteMode) -> LogWrites {
         LogWrites {
-            way,
-            ring: ring::of_this_thread().filter(|_ring| choice.uses_ring(way)),
+            mode,
+            ring: ring::of_this_thread().filter(|_ring| choice.uses_ring(mode)),
             flusher: OnceCell::new(),
         }
     }
@@ -69,18 +69,18 @@ impl LogWrites {
         Ok(self.flusher.get())
     }
 
-    /// Writes all `parts` one after the other.
+    /// Writes all `parts` consecutively.
     pub(crate) async fn write(&self, file: &Arc<OpenFile>, position: u64, parts: Vec<Bytes>) -> io::Result<()> {
-        match (self.prepare()?, &self.ring, self.way) {
-            (Some(flusher), _, way) => flusher.write(way, file, position, parts).await,
-            (None, Some(ring), Way::Direct) => write_through(ring, file, position, in_whole_blocks(parts)).await,
-            (None, Some(ring), Way::Buffered) => write_through(ring, file, position, parts).await,
+        match (self.prepare()?, &self.ring, self.mode) {
+            (Some(flusher), _, mode) => flusher.write(mode, file, position, parts).await,
+            (None, Some(ring), WriteMode::Direct) => write_through(ring, file, position, in_whole_blocks(parts)).await,
+            (None, Some(ring), WriteMode::Buffered) => write_through(ring, file, position, parts).await,
             (None, None, _) => unreachable!("without a ring the flusher thread was started"),
         }
     }
 }
 
-/// The kernel may write only some of the bytes at a time.
+/// Writes through io_uring, continuing after short writes.
 async fn write_through(ring: &Ring, file: &Arc<OpenFile>, mut position: u64, parts: Vec<Bytes>) -> io::Result<()> {
     let mut parts: VecDeque<Bytes> = parts.into_iter().filter(|part| !part.is_empty()).collect();
     while !parts.is_empty() {
@@ -112,17 +112,17 @@ mod tests {
         let parts: Vec<Bytes> = (0..3072_u32)
             .map(|number| number.to_be_bytes().to_vec().into())
             .collect();
-        for (choice, way) in [LogIo::Ring, LogIo::Thread]
-            .map(|choice| [(choice, Way::Buffered), (choice, Way::Direct)])
+        for (choice, mode) in [LogIo::Ring, LogIo::Thread]
+            .map(|choice| [(choice, WriteMode::Buffered), (choice, WriteMode::Direct)])
             .concat()
         {
             let temporary = tempfile::NamedTempFile::new().unwrap();
             let file = Arc::new(OpenFile::from(temporary.reopen().unwrap()));
-            let write = async { LogWrites::by(choice, way).write(&file, 4096, parts.clone()).await };
+            let write = async { LogWrites::by(choice, mode).write(&file, 4096, parts.clone()).await };
             crate::core::run_here(&crate::probe::probe(), write).unwrap().unwrap();
             assert!(
                 std::fs::read(temporary.path()).unwrap()[4096..] == parts.concat(),
-                "{choice:?}, {way:?}"
+                "{choice:?}, {mode:?}"
             );
         }
     }

@@ -1,7 +1,7 @@
-//! What a program may want to know of the machine before it starts: name, addresses, ports, directories.
+//! Host information for startup checks: name, addresses, ports, memory and directories.
 //!
-//! Each function changes nothing, and answers at once but for the one that waits for a port. They look at the real machine; a
-//! simulated node, which has no preflight, only asks for memory and time zone, and gets the same answer on every machine.
+//! The functions inspect the real host and return immediately, except the one that waits for a port. A simulated node
+//! has no preflight checks: it queries only memory and the time zone, and gets the same results on every host.
 
 use crate::world::is_simulated;
 use std::io;
@@ -15,7 +15,7 @@ pub fn host_name() -> String {
     rustix::system::uname().nodename().to_string_lossy().into_owned()
 }
 
-/// The address from which this machine would talk to the rest of the world: the one of its default route. `None` without one.
+/// The source address of the default route; `None` without a default route.
 #[must_use]
 pub fn default_address() -> Option<IpAddr> {
     // Connecting a datagram socket picks a route and sends nothing. The targets are reserved for documentation.
@@ -35,29 +35,31 @@ pub fn is_own_address(address: IpAddr) -> bool {
     UdpSocket::bind(SocketAddr::new(address, 0)).is_ok()
 }
 
-/// Whether a port could be listened on.
+/// Checks that a port is available for listening.
 ///
 /// # Errors
-/// As bind(2): `AddrInUse` when somebody listens there, `PermissionDenied` when the port is reserved.
+/// As bind(2): `AddrInUse` if the port has a listener, `PermissionDenied` if it is privileged.
 pub fn check_port(address: SocketAddr) -> io::Result<()> {
     // Without SO_REUSEPORT, so that another listener of the same user is found too.
     crate::dual_stack::bind(address, false)?.listen(1)
 }
 
-/// How long a start waits for a port that is in use: the kernel may need some tenths of a second to take a killed process
-/// apart, and whoever starts it again at once is not to be told to look for somebody else.
+/// How long startup waits for a port in use. The kernel can take a few hundred milliseconds to clean up a killed
+/// process, and an immediate restart must not report a port conflict.
+#[deprecated = "RENAME PORT_WAIT"]
 pub const PORT_PATIENCE: Duration = Duration::from_secs(2);
 
-/// Tries `bind` until the port is free, or `patience` is over; any other outcome is given back at once.
+/// Retries `bind` while the port is in use, for up to `limit`. Any other result is returned immediately.
 ///
 /// # Errors
-/// Those of `bind`.
-pub async fn when_free<T>(patience: Duration, bind: impl Fn() -> io::Result<T>) -> io::Result<T> {
+/// The error of `bind`.
+#[deprecated = "RENAME bind_with_retry"]
+pub async fn when_free<T>(limit: Duration, bind: impl Fn() -> io::Result<T>) -> io::Result<T> {
     const PAUSE: Duration = Duration::from_millis(20);
-    let give_up = crate::Instant::now() + patience;
+    let deadline = crate::Instant::now() + limit;
     loop {
         match bind() {
-            Err(error) if error.kind() == io::ErrorKind::AddrInUse && crate::Instant::now() < give_up => {
+            Err(error) if error.kind() == io::ErrorKind::AddrInUse && crate::Instant::now() < deadline => {
                 crate::sleep(PAUSE).await;
             }
             outcome => return outcome,
@@ -68,20 +70,20 @@ pub async fn when_free<T>(patience: Duration, bind: impl Fn() -> io::Result<T>) 
 /// The addresses of a host.
 ///
 /// # Errors
-/// When the name is not known.
+/// The name cannot be resolved.
 pub fn resolve(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
     (host, port).to_socket_addrs().map(Iterator::collect)
 }
 
-/// The network interface by which an IPv4 address is directly reached, by the kernel's routing table: `eth0`, `docker0`.
+/// The interface that directly reaches an IPv4 address according to the routing table, such as `eth0` or `docker0`.
 #[must_use]
 pub fn interface_of(address: IpAddr) -> Option<String> {
     let IpAddr::V4(address) = address else { return None };
     interface_in(&std::fs::read_to_string("/proc/net/route").ok()?, u32::from(address))
 }
 
-/// Columns of /proc/net/route: interface, destination, gateway, flags, three counts, mask; addresses are the memory of a
-/// big-endian word, read as a word of this machine and printed in hexadecimal.
+/// The columns of /proc/net/route are interface, destination, gateway, flags, three counters and mask. Addresses are
+/// big-endian words, printed in hexadecimal as if they were native-endian.
 fn interface_in(routes: &str, address: u32) -> Option<String> {
     let route = |line: &str| {
         let mut fields = line.split_whitespace();
@@ -100,14 +102,14 @@ fn interface_in(routes: &str, address: u32) -> Option<String> {
         .map(|(_mask, interface)| interface)
 }
 
-/// Whether this process runs in a container of Docker or Podman, as far as these tell.
+/// Whether the marker file of a Docker or Podman container exists.
 #[must_use]
 pub fn in_container() -> bool {
     Path::new("/.dockerenv").exists() || Path::new("/run/.containerenv").exists()
 }
 
-/// CPUs that this process may use: those that it may run on, or fewer if the quota of a control group is worth fewer (Kubernetes'
-/// limits, `docker --cpus`, `CPUQuota=`).
+/// The number of usable CPUs: the affinity mask, capped by any cgroup quota (Kubernetes limits, `docker --cpus`,
+/// `CPUQuota=`).
 #[must_use]
 pub fn cpus() -> usize {
     let allowed = crate::core::allowed_cpus().len();
@@ -117,7 +119,7 @@ pub fn cpus() -> usize {
     std::thread::available_parallelism().map_or(allowed, |quota| allowed.min(quota.get()))
 }
 
-/// Bytes of memory that this process may use: the machine's, or fewer if a control group says so. `None` when neither tells.
+/// Usable memory in bytes: the host's total, capped by any cgroup limit. `None` if neither is known.
 #[must_use]
 pub fn memory() -> Option<u64> {
     if is_simulated() {
@@ -129,8 +131,8 @@ pub fn memory() -> Option<u64> {
     crate::control_groups::memory_limit().into_iter().chain(machine).min()
 }
 
-/// Bytes of memory that this process could take and nobody would miss, but for the page cache: what the machine has left, or a control
-/// group. `None` when neither tells.
+/// Available memory in bytes, counting page cache as free: the lower of the host's and the cgroups'. `None` if neither
+/// is known.
 #[must_use]
 pub fn free_memory() -> Option<u64> {
     if is_simulated() {
@@ -152,15 +154,15 @@ fn memory_in(meminfo: &str, name: &str) -> Option<u64> {
         .checked_mul(1024)
 }
 
-/// How many files, sockets among them, this process may have open once it has called [`raise_open_files`].
+/// The hard limit on open files and sockets, which applies after [`raise_open_files`].
 #[must_use]
 pub fn open_files_max() -> u64 {
     let limit = rustix::process::getrlimit(rustix::process::Resource::Nofile);
     limit.maximum.unwrap_or(u64::MAX)
 }
 
-/// Lets this process have as many files open as it may: what shells and service managers give at first is for programs that
-/// call select(2).
+/// Raises the soft limit on open files to the hard limit. Shells and service managers keep it low for programs that use
+/// select(2).
 ///
 /// # Errors
 /// As setrlimit(2).
@@ -170,9 +172,9 @@ pub fn raise_open_files() -> io::Result<()> {
     Ok(rustix::process::setrlimit(rustix::process::Resource::Nofile, limit)?)
 }
 
-/// Lets the kernel give this process small pages only. Memory that is given back by halves stays resident in huge ones: a
-/// broker that a peer had made keep large frames for a moment was 55 MB larger afterwards, and is 12 with small pages, at the same
-/// throughput and CPU time a message (`tests/system/spray.rs`, `mqbench mixed --against`).
+/// Disables transparent huge pages for this process, because a partly freed huge page stays resident. After a burst of
+/// large frames, a broker retains 55 MB more with huge pages and 12 MB more without, at the same throughput and CPU
+/// time per message (`tests/system/spray.rs`, `mqbench mixed --against`).
 ///
 /// # Errors
 /// As prctl(2).
@@ -180,7 +182,8 @@ pub fn use_small_pages() -> io::Result<()> {
     Ok(rustix::thread::disable_transparent_huge_pages(true)?)
 }
 
-/// When anything in a directory, or in one of its folders, was last changed, in milliseconds since 1970. `None` if it is not there.
+/// The latest modification time in a directory and its immediate subdirectories, in milliseconds since the Unix epoch.
+/// `None` if it is missing or empty.
 #[must_use]
 pub fn newest_change_ms(directory: &Path) -> Option<i64> {
     let changed = |path: &Path| {
@@ -202,17 +205,17 @@ pub fn newest_change_ms(directory: &Path) -> Option<i64> {
         .max()
 }
 
-/// Local time minus UTC, in minutes, now.
+/// The current offset of local time from UTC, in minutes.
 #[must_use]
-#[expect(unsafe_code, reason = "the standard library knows no time zones; libc does")]
+#[expect(unsafe_code, reason = "the standard library has no time zone support")]
 pub fn utc_offset_minutes() -> i32 {
     if is_simulated() {
         return 0;
     }
     let now = libc::time_t::try_from(crate::wall_clock_ms() / 1000).unwrap_or(0);
     let mut local = std::mem::MaybeUninit::<libc::tm>::zeroed();
-    // SAFETY: both pointers are valid for the call; `localtime_r` fills `local` or answers null and leaves it zeroed, and
-    // zeroes are a valid `tm`: numbers, and a null name of the zone, which is not read.
+    // SAFETY: both pointers are valid for the call. `localtime_r` fills `local`, or returns null and leaves it zeroed.
+    // A zeroed `tm` is valid: it holds integers and a null zone name, which is not read.
     let local = unsafe {
         libc::localtime_r(&raw const now, local.as_mut_ptr());
         local.assume_init()
@@ -220,20 +223,20 @@ pub fn utc_offset_minutes() -> i32 {
     i32::try_from(local.tm_gmtoff / 60).unwrap_or(0)
 }
 
-/// Whether a directory could be used for files.
+/// Whether files can be created in a directory.
 #[derive(Debug)]
 pub enum DirectoryState {
-    /// It is there, and files can be made in it.
+    /// The directory exists and is writable.
     Usable,
-    /// It is not there, but can be made: this is the nearest directory above it that is.
+    /// The directory is missing but can be created. Holds its nearest existing ancestor.
     Missing(PathBuf),
-    /// Something on the way to it is no directory.
+    /// This component of the path is not a directory.
     NotADirectory(PathBuf),
-    /// This directory, itself or the nearest above it, refuses new files.
+    /// The directory, or its nearest existing ancestor, is not writable.
     Refused(PathBuf, io::Error),
 }
 
-/// Looks at a directory that need not exist.
+/// Inspects a directory that may not exist.
 #[must_use]
 pub fn directory_state(path: &Path) -> DirectoryState {
     let absolute = std::path::absolute(path).unwrap_or_else(|_no_working_directory| path.to_owned());
@@ -284,16 +287,16 @@ mod tests {
 
     #[test]
     fn a_port_that_becomes_free_is_waited_for_and_nothing_else() {
-        let patience = Duration::from_secs(30);
+        let limit = Duration::from_secs(30);
         let outcomes = std::cell::RefCell::new(vec![io::ErrorKind::PermissionDenied, io::ErrorKind::AddrInUse]);
         let bind = || outcomes.borrow_mut().pop().map_or(Ok(()), |kind| Err(kind.into()));
-        let wait = |patience| {
+        let wait = |limit| {
             let io = crate::probe::IoPath::Blocking(crate::probe::Refusal::Configured);
-            crate::core::run_here(&io, when_free(patience, bind)).unwrap()
+            crate::core::run_here(&io, when_free(limit, bind)).unwrap()
         };
-        assert_eq!(wait(patience).unwrap_err().kind(), io::ErrorKind::PermissionDenied);
+        assert_eq!(wait(limit).unwrap_err().kind(), io::ErrorKind::PermissionDenied);
         outcomes.borrow_mut().extend([io::ErrorKind::AddrInUse; 3]);
-        wait(patience).unwrap();
+        wait(limit).unwrap();
         outcomes.borrow_mut().push(io::ErrorKind::AddrInUse);
         assert_eq!(wait(Duration::ZERO).unwrap_err().kind(), io::ErrorKind::AddrInUse);
     }
@@ -332,7 +335,7 @@ mod tests {
     }
 
     #[test]
-    fn directories_are_told_apart() {
+    fn directory_states_are_distinguished() {
         let folder = std::env::temp_dir().join(format!("machine-test-{}", std::process::id()));
         std::fs::create_dir_all(&folder).unwrap();
         std::fs::write(folder.join("file"), "").unwrap();

@@ -1,15 +1,15 @@
-//! Bounded messages between cores, handed over once a loop turn.
+//! Bounded message passing between cores, batched per event loop iteration.
 //!
-//! A sender puts messages into a plain vector of its own, one for each receiving core; no lock, no atomic. When the tasks
-//! that were ready in this loop turn have run, the sender's flusher task moves each vector into the receiver's inbox: one
-//! short lock and at most one wake-up a turn and receiver, however many messages there are.
+//! A sender appends messages to its own vector for each receiving core, without locks or atomics. After the ready tasks
+//! of the iteration have run, the sender's flusher task moves each vector into the receiver's inbox. That costs one
+//! short lock and at most one wake-up per iteration and receiver, regardless of the number of messages.
 //!
-//! Order: messages of one sender to one receiver arrive in the order they were sent.
-//! Bound: [`Post::try_send`] refuses when the receiver is `capacity` messages behind. [`Post::send`] never does: it is for
-//! answers, whose number is bounded by the requests that were let in.
+//! Messages from one sender to one receiver arrive in order. [`Mailbox::try_send`] fails when the receiver has a
+//! backlog of `capacity` messages. [`Mailbox::send`] never fails: it is for responses, whose number is bounded by the
+//! accepted requests.
 
 mod inbox;
-/// What an inbox is made of; the loom model has its own.
+/// The synchronization primitives of an inbox. The loom test substitutes its own.
 mod primitives {
     pub(super) use atomic_waker::AtomicWaker;
     pub(super) use std::sync::atomic::{AtomicUsize, Ordering};
@@ -22,21 +22,21 @@ use std::fmt;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
-/// The mailboxes of all cores; made once, then one [`Post`] is given to each core.
+/// The mailboxes of all cores. Created once; each core then takes its [`Mailbox`].
 pub struct Mailboxes<M> {
     inboxes: Arc<[Inbox<M>]>,
     capacity: usize,
 }
 
 impl<M: Send> Mailboxes<M> {
-    /// Mailboxes for `cores` cores that let a receiver fall `capacity` messages behind.
+    /// Creates mailboxes for `cores` cores, each with a backlog limit of `capacity` messages.
     #[must_use]
     pub fn new(cores: usize, capacity: usize) -> Self {
         let inboxes = (0..cores).map(|_core| Inbox::default()).collect();
         Mailboxes { inboxes, capacity }
     }
 
-    /// The end of one core. Each core takes its own, on its own thread.
+    /// The endpoint of one core. Each core creates its own, on its own thread.
     #[must_use]
     pub fn post(&self, core: usize) -> Post<M> {
         assert!(
@@ -64,31 +64,32 @@ impl<M> Clone for Mailboxes<M> {
     }
 }
 
-/// One core's end: it sends to every core (also to itself) and receives what was sent to it.
+/// The endpoint of one core: sends to any core, including itself, and receives its own messages.
+#[deprecated = "RENAME Mailbox"]
 pub struct Post<M> {
     core: usize,
     inboxes: Arc<[Inbox<M>]>,
     capacity: usize,
-    /// What this loop turn has for each receiver.
+    /// Messages sent in this loop iteration, by receiver.
     outgoing: RefCell<Vec<Vec<M>>>,
     flusher: RefCell<Option<Waker>>,
     pending: Cell<bool>,
 }
 
 impl<M: Send> Post<M> {
-    /// The core this end belongs to.
+    /// The core that owns this endpoint.
     #[must_use]
     pub fn core(&self) -> usize {
         self.core
     }
 
-    /// How many cores there are.
+    /// The number of cores.
     #[must_use]
     pub fn cores(&self) -> usize {
         self.inboxes.len()
     }
 
-    /// Sends an answer: never refused, see the head of this file.
+    /// Sends a response. Ignores the backlog limit, so it never fails.
     pub fn send(&self, to: usize, message: M) {
         self.outgoing.borrow_mut()[to].push(message);
         if !self.pending.replace(true)
@@ -101,17 +102,17 @@ impl<M: Send> Post<M> {
     /// Sends a request.
     ///
     /// # Errors
-    /// Hands the message back when the receiver is `capacity` messages behind.
+    /// Returns the message if the receiver has a backlog of `capacity` messages.
     pub fn try_send(&self, to: usize, message: M) -> Result<(), M> {
-        let behind = self.inboxes[to].length() + self.outgoing.borrow()[to].len();
-        if behind >= self.capacity {
+        let backlog = self.inboxes[to].length() + self.outgoing.borrow()[to].len();
+        if backlog >= self.capacity {
             return Err(message);
         }
         self.send(to, message);
         Ok(())
     }
 
-    /// Hands over what each loop turn sent, for ever. Every core runs this as a task of its own.
+    /// Delivers the messages of each loop iteration. Never returns; every core runs it as a separate task.
     pub async fn run_flusher(&self) {
         std::future::poll_fn(|cx: &mut Context<'_>| {
             let mut flusher = self.flusher.borrow_mut();
@@ -125,13 +126,13 @@ impl<M: Send> Post<M> {
         .await;
     }
 
-    /// Moves everything received so far to the end of `into`; waits until there is something.
+    /// Waits for at least one message, and appends all received messages to `into`.
     pub async fn receive(&self, into: &mut Vec<M>) {
         let inbox = &self.inboxes[self.core];
         std::future::poll_fn(|cx| inbox.poll_take(into, cx)).await;
     }
 
-    /// Hands over everything that was sent in this loop turn so far.
+    /// Delivers the messages sent so far in this loop iteration.
     pub fn flush(&self) {
         if !self.pending.replace(false) {
             return;
@@ -156,7 +157,9 @@ impl<M> fmt::Debug for Mailboxes<M> {
 
 impl<M> fmt::Debug for Post<M> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Post").field("core", &self.core).finish_non_exhaustive()
+        f.debug_struct("Mailbox")
+            .field("core", &self.core)
+            .finish_non_exhaustive()
     }
 }
 
@@ -184,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn messages_wait_for_the_flush_and_then_come_in_order() {
+    fn messages_arrive_in_order_after_the_flush() {
         let mailboxes = Mailboxes::new(2, 10);
         let (sender, receiver) = (mailboxes.post(0), mailboxes.post(1));
         for number in 0..5 {
@@ -207,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn a_request_is_refused_when_the_receiver_is_behind_and_an_answer_never() {
+    fn a_full_backlog_rejects_requests_but_not_responses() {
         let mailboxes = Mailboxes::new(2, 3);
         let (sender, receiver) = (mailboxes.post(0), mailboxes.post(1));
         assert_eq!(sender.try_send(1, 0), Ok(()));
@@ -217,7 +220,7 @@ mod tests {
         assert_eq!(
             sender.try_send(1, 3),
             Err(3),
-            "one in the inbox and two on their way are three"
+            "one in the inbox and two unflushed reach the capacity"
         );
         sender.send(1, 4);
         sender.flush();
@@ -226,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn many_messages_of_a_turn_cost_the_receiver_one_wake_up() {
+    fn a_batch_of_messages_wakes_the_receiver_once() {
         let mailboxes = Mailboxes::new(2, 1000);
         let (sender, receiver) = (mailboxes.post(0), mailboxes.post(1));
         let wakes = Arc::new(CountedWaker::default());
@@ -248,7 +251,7 @@ mod tests {
     }
 
     #[test]
-    fn a_send_wakes_the_flusher_once_a_turn() {
+    fn sends_wake_the_flusher_once_per_iteration() {
         let mailboxes = Mailboxes::<u32>::new(1, 1000);
         let post = mailboxes.post(0);
         let wakes = Arc::new(CountedWaker::default());
@@ -267,7 +270,7 @@ mod tests {
 
     #[test]
     #[should_panic(expected = "core 2 of 2 has no mailbox")]
-    fn a_core_that_is_not_there_has_no_mailbox() {
+    fn an_unknown_core_has_no_mailbox() {
         let _post = Mailboxes::<u32>::new(2, 10).post(2);
     }
 
@@ -308,7 +311,7 @@ mod tests {
         });
         sending.join().unwrap();
         assert!(in_order);
-        // Printed, not asserted: a loaded machine says what it likes.
+        // Printed, not asserted: timing is unreliable on a loaded machine.
         println!("{:.1} M messages/s", 1.0 / start.elapsed().as_secs_f64());
     }
 }

@@ -1,37 +1,37 @@
-//! A file in memory, for tools that read it at random: the kernel fetches what is looked at, and no buffer is filled twice.
+//! Memory-mapped files, for tools that read at random: the kernel loads only the accessed pages, without an extra copy.
 //!
-//! Only for files that nobody shortens: what is looked at behind a file's new end ends the process. A broker appends to its index files,
-//! writes them whole, or deletes them, which a map outlives; its log may be cut, and is read by other ways.
+//! Use it only for files that are never truncated: an access past the new end kills the process. A broker appends to,
+//! replaces or deletes its index files, all of which a mapping survives. It may truncate its commitlog, so that is read
+//! by other means.
 
 use std::fs::File;
 use std::io;
 use std::path::Path;
 
-/// See the head of this file.
+/// A read-only mapping of a file that must not be truncated.
 #[derive(Debug)]
 pub struct MappedFile(memmap2::Mmap);
 
 impl MappedFile {
-    /// Maps a file as long as it is now.
+    /// Maps a file at its current length.
     ///
     /// # Errors
     /// As open(2) and mmap(2).
     pub fn open(path: &Path) -> io::Result<MappedFile> {
         let file = File::open(path)?;
-        // SAFETY: the bytes are plain data without invalid values. Whoever writes into the file meanwhile can only make them differ from
-        // look to look: users check what they decode, as they must with any file. See the head of this file for one that shrinks.
+        // SAFETY: the bytes are plain data without invalid values. A concurrent writer can only make two reads differ,
+        // and callers validate what they decode, as with any file. See the module documentation for truncation.
         #[expect(unsafe_code, reason = "a mapped file can be changed by others; see SAFETY")]
         let map = unsafe { memmap2::Mmap::map(&file)? };
         Ok(MappedFile(map))
     }
 
-    /// Its bytes.
     #[must_use]
     pub fn bytes(&self) -> &[u8] {
         &self.0
     }
 
-    /// Up to `size` bytes from `position` on; fewer, or none, at its end.
+    /// The `size` bytes at `position`, or fewer at the end of the file.
     #[must_use]
     pub fn part(&self, position: u64, size: usize) -> &[u8] {
         let rest = usize::try_from(position).ok().and_then(|at| self.0.get(at..));

@@ -1,9 +1,9 @@
-//! Coverage marks: named places in the code that a simulation should have come by.
+//! Coverage marks: named code locations that a simulation is expected to reach.
 //!
-//! A run that never reaches a marked place has not tested it, and [`crate::sim::Report::missing`] says so. In a real
-//! process a mark is one read of a thread-local flag.
+//! [`crate::sim::Report::missing`] lists the marks that a run never reached, and so did not test. In a real process, a
+//! mark costs one read of a thread-local flag.
 
-/// Counts that this place was reached: `runtime::mark!("segment rolled")`.
+/// Records that this location was reached: `runtime::mark!("segment rolled")`.
 #[macro_export]
 macro_rules! mark {
     ($name:literal) => {
@@ -11,7 +11,7 @@ macro_rules! mark {
     };
 }
 
-/// Counts one hit of the mark `name` in the simulation this thread runs; does nothing in the real world.
+/// Counts one hit of the mark `name` in the current simulation. Does nothing outside a simulation.
 #[inline]
 pub fn hit(name: &'static str) {
     if let Some(here) = crate::world::simulated() {

@@ -1,7 +1,7 @@
-//! What files share: the descriptor, closed where nobody waits.
+//! A file descriptor that is closed on a background thread if its file was deleted.
 //!
-//! The last close of a deleted file frees its blocks. Where the file system tells the disk of each (mount option `discard`), that has held up
-//! a core for half a second for one segment of a log.
+//! The last close of a deleted file frees its blocks. With the mount option `discard`, that can block a core for half a
+//! second per log segment.
 
 use std::fs::File;
 use std::ops::Deref;
@@ -24,7 +24,7 @@ impl Deref for OpenFile {
     type Target = File;
 
     fn deref(&self) -> &File {
-        self.file.as_ref().expect("it is there until it is dropped")
+        self.file.as_ref().expect("the file is present until drop")
     }
 }
 
@@ -39,7 +39,7 @@ impl Drop for OpenFile {
         let Some(file) = self.file.take() else { return };
         let is_deleted = rustix::fs::fstat(&file).is_ok_and(|stat| stat.st_nlink == 0);
         if is_deleted {
-            // Without a thread it is closed here.
+            // If the thread cannot be spawned, the file is closed here.
             let _closes = std::thread::Builder::new()
                 .name("closer".to_owned())
                 .spawn(move || drop(file));
@@ -54,7 +54,7 @@ mod tests {
     use std::time::{Duration, Instant};
 
     #[test]
-    fn a_deleted_file_is_closed_in_the_end() {
+    fn a_deleted_file_is_eventually_closed() {
         let file = tempfile::NamedTempFile::new().unwrap();
         let (opened, path) = file.into_parts();
         let number = opened.as_raw_fd();
@@ -65,7 +65,7 @@ mod tests {
         drop(OpenFile::from(opened));
         let limit = Instant::now() + Duration::from_secs(30);
         while is_deleted_file() {
-            assert!(Instant::now() < limit, "it is still open");
+            assert!(Instant::now() < limit, "the file is still open");
             std::thread::yield_now();
         }
     }

@@ -1,7 +1,9 @@
-//! Standard output and standard error of a server, written by background threads so that a stalled reader never blocks a core.
+//! Standard output and standard error of a server, written by background threads so that a stalled reader never blocks
+//! a core.
 //!
-//! Each stream has a bounded queue. Lines that do not fit, or that the stream rejects, are dropped and counted. Queued lines are
-//! flushed when the process exits or panics, for at most [`FLUSH_LIMIT`]. Until [`start`] is called, writes are synchronous.
+//! Each stream has a bounded queue. Lines that do not fit, or that the stream rejects, are dropped and counted. Queued
+//! lines are flushed when the process exits or panics, for at most [`FLUSH_LIMIT`]. Until [`start`] is called, writes
+//! are synchronous.
 
 use std::backtrace::{Backtrace, BacktraceStatus};
 use std::collections::VecDeque;
@@ -119,7 +121,8 @@ fn flush_at_exit() {
     unsafe { libc::atexit(flush) };
 }
 
-/// Replaces the default hook, which would block on a stalled stream and overtake the queued lines that explain the panic.
+/// Replaces the default hook, which would block on a stalled stream and overtake the queued lines that explain the
+/// panic.
 fn report_panic(panic: &std::panic::PanicHookInfo<'_>) {
     let thread = std::thread::current();
     let mut report = format!("thread '{}' {panic}\n", thread.name().unwrap_or("<unnamed>"));
@@ -192,8 +195,8 @@ impl Queue {
         self.dropped.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Waits for a line and writes it. Returns the number of dropped lines once the stream has caught up, so that the report is
-    /// not dropped as well.
+    /// Waits for a line and writes it. Returns the number of dropped lines once the stream has caught up, so that the
+    /// report is not dropped as well.
     fn write_next(&self, write: impl FnOnce(&[u8]) -> io::Result<()>) -> Option<u64> {
         let waited = self.queued.wait_while(self.lock(), |state| state.lines.is_empty());
         let line = waited.unwrap_or_else(PoisonError::into_inner).lines.pop_front()?;

@@ -1,18 +1,18 @@
-//! Old bugs of message brokers that can be planted again, so that the checks can show that they find them. Only with the feature
-//! `museum`, which no program has; elsewhere [`is`] is `false` at compile time and leaves no code.
+//! Known message broker bugs that mutation tests inject, to show that the checks detect them. They need the feature
+//! `museum`, which no shipped binary enables. Without it, [`is`] is `false` at compile time and generates no code.
 
-/// A bug, after what it does. The rows are those of the reliability reference.
+/// An injectable bug. A prefix such as S1 or H1 is its row in the reliability reference.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Bug {
-    /// S1: a sync or a durable write that failed is taken for one that did not.
+    /// S1: a failed sync or durable write is treated as successful.
     AckAfterFailedSync,
     /// S1: sync flush acknowledges before the sync.
     AckBeforeSync,
-    /// S2: what no index has is not indexed after a crash.
+    /// S2: records missing from the indexes are not reindexed after a crash.
     NoFeed,
-    /// S2: what a crash tore is not cut.
+    /// S2: a torn write is not truncated after a crash.
     NoCut,
-    /// S2: recovery does not ask whether a batch follows the one before: old bytes behind the end count again.
+    /// S2: recovery does not check that a batch links to the previous one, so stale bytes after the end are accepted.
     NoChain,
     /// S3: after a crash only the last segment is indexed.
     FeedLastSegment,
@@ -20,47 +20,47 @@ pub enum Bug {
     UncheckedHeaders,
     /// S4: recovery does not compare the checksums of batches.
     UncheckedBatches,
-    /// S5: a checkpoint says more than the indexes have made durable.
+    /// S5: a checkpoint is ahead of the durable state of the indexes.
     EarlyCheckpoint,
-    /// S5: a checkpoint calls durable what is only written.
+    /// S5: a checkpoint records unsynced data as durable.
     EarlySyncedMark,
-    /// S7: a checkpoint is replaced without the one before being kept, and not synced.
+    /// S7: a checkpoint is overwritten without a sync and without keeping the previous one.
     CheckpointInPlace,
-    /// S7: metadata that came after the snapshot is not taken from the log.
+    /// S7: metadata written after the snapshot is not replayed from the log.
     NoMetadataReplay,
-    /// Recovery does not write again what was not known to be durable.
+    /// Recovery does not rewrite data that was not known to be durable.
     NoRewrite,
-    /// Indexes keep entries of records that were cut from the log.
+    /// Indexes keep the entries of records that were truncated from the log.
     NoIndexCut,
-    /// Rot below the synced mark is cut as if a crash had torn it.
+    /// Corruption below the synced position is truncated like a torn write.
     RotIsTorn,
-    /// A new segment's name is not made durable.
+    /// The directory entry of a new segment is not synced.
     NoNameSync,
-    /// H1: the controllers are asked to take a slave into the set in sync before sends wait for it.
+    /// H1: the master requests a SyncStateSet expansion before sends wait for the new slave.
     InSyncGrowsFirst,
-    /// H1: a slave comes into the set in sync without all that was acknowledged before.
+    /// H1: a slave joins the SyncStateSet without all previously acknowledged data.
     ComesInEarly,
-    /// H2: a master lets slaves go from the set in sync before the controllers have agreed.
+    /// H2: a master shrinks the SyncStateSet before the controllers have agreed.
     LetsGoAlone,
-    /// H3: what was sent to a slave counts as copied.
+    /// H3: data sent to a slave counts as replicated.
     SentIsCopied,
-    /// H5: a slave that becomes master numbers messages before what it copied is committed.
+    /// H5: a promoted slave assigns offsets before its replicated data is committed.
     LeadsBeforeCommit,
-    /// H6: readers see what the set in sync does not have yet.
+    /// H6: readers see data that the SyncStateSet has not replicated yet.
     ReadsUnacknowledged,
-    /// H8: the end of a log that went another way is cut in the checkpoint alone.
+    /// H8: a diverged log is truncated only in the checkpoint.
     CutsCheckpointAlone,
-    /// H9: who is no master any more changes the set in sync.
+    /// H9: a former master changes the SyncStateSet.
     OldMasterChangesSet,
-    /// H11: what consumers say of popped messages is not waited for until the set in sync has it.
+    /// H11: pop acknowledgements do not wait for replication to the SyncStateSet.
     PopsAlone,
-    /// H11: a master that starts sends groups back to what it shows.
+    /// H11: a newly started master rewinds consumer groups to its confirm offset.
     SendsGroupsBack,
-    /// H12: a master goes on as one, alone, after another was elected.
+    /// H12: a master continues alone after another was elected.
     StaysMaster,
-    /// H13: the broker with the longest log is elected, whether it was in sync or not.
+    /// H13: the broker with the longest log is elected, even if it is not in the SyncStateSet.
     ElectsLongestLog,
-    /// H15: a slave whose log has another end than its master's is told to wait.
+    /// H15: a slave whose log has diverged from its master's is told to wait.
     NeverToldApart,
 }
 
@@ -71,11 +71,11 @@ impl std::str::FromStr for Bug {
         let found = OF_CLUSTERS.iter().find(|(_row, bug)| format!("{bug:?}") == name);
         found
             .map(|(_row, bug)| *bug)
-            .ok_or_else(|| format!("there is no such bug; there are {OF_CLUSTERS:?}"))
+            .ok_or_else(|| format!("unknown bug; expected one of {OF_CLUSTERS:?}"))
     }
 }
 
-/// Those that only a cluster has, with the row of the reliability reference that each is of.
+/// The bugs that affect only clusters, each with its row in the reliability reference.
 pub const OF_CLUSTERS: [(&str, Bug); 13] = [
     ("H1", Bug::InSyncGrowsFirst),
     ("H1", Bug::ComesInEarly),
@@ -101,12 +101,12 @@ mod planting {
         static PLANTED: Cell<Option<Bug>> = const { Cell::new(None) };
     }
 
-    /// Plants a bug in everything that this thread does from now on, or none.
+    /// Injects a bug into all further work of this thread. `None` removes it.
     pub fn plant(bug: Option<Bug>) {
         PLANTED.set(bug);
     }
 
-    /// Whether this bug is planted.
+    /// Whether this bug is injected.
     pub fn is(bug: Bug) -> bool {
         PLANTED.get() == Some(bug)
     }
@@ -115,7 +115,7 @@ mod planting {
 #[cfg(feature = "museum")]
 pub use planting::{is, plant};
 
-/// Whether this bug is planted.
+/// Whether this bug is injected.
 #[cfg(not(feature = "museum"))]
 #[must_use]
 pub const fn is(_bug: Bug) -> bool {

@@ -1,31 +1,31 @@
-//! Which I/O path this process may use, and if io_uring is refused, why and how to mend it.
+//! Detects whether io_uring is available and, if it is not, reports the cause and the fix.
 
 use std::fmt;
 use std::io;
 
-/// The I/O path of files.
+/// The mechanism for file I/O.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum IoPath {
     /// io_uring.
     Ring,
-    /// A small pool of blocking threads, and why.
+    /// A small pool of blocking threads, with the reason why io_uring is not used.
     Blocking(Refusal),
 }
 
-/// Why io_uring cannot be used.
+/// The reason why io_uring is not used.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Refusal {
-    /// The configuration asks for the pool.
+    /// The configuration selects the blocking pool.
     Configured,
     /// The kernel has no io_uring, or one older than 5.11.
     KernelTooOld(String),
     /// kernel.io_uring_disabled has this value.
     Sysctl(String),
-    /// A seccomp profile (Docker's default one does) or another security module answers EPERM or EACCES.
+    /// A seccomp profile (Docker's default one does) or another security module returns EPERM or EACCES.
     Seccomp,
     /// The ring's memory does not fit into RLIMIT_MEMLOCK, in bytes.
     Memlock(u64),
-    /// Something else.
+    /// Any other error.
     Other(String),
 }
 
@@ -41,7 +41,7 @@ impl fmt::Display for IoPath {
 impl fmt::Display for Refusal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Refusal::Configured => f.write_str("the configuration asks for them"),
+            Refusal::Configured => f.write_str("the configuration selects them"),
             Refusal::KernelTooOld(release) => {
                 write!(
                     f,
@@ -67,7 +67,7 @@ impl fmt::Display for Refusal {
     }
 }
 
-/// Tries to make a ring like the ones the cores will use.
+/// Tries to create a ring with the settings that the cores use.
 #[must_use]
 pub fn probe() -> IoPath {
     probe_rings(1)
@@ -88,14 +88,13 @@ pub fn probe_rings(count: usize) -> IoPath {
     }
 }
 
-/// Why creating a ring failed with `error`.
+/// Diagnoses why creating a ring failed with `error`.
 pub(crate) fn refusal(error: &io::Error) -> Refusal {
     let disabled = std::fs::read_to_string("/proc/sys/kernel/io_uring_disabled").unwrap_or_default();
     explain(error, disabled.trim())
 }
 
-/// Why the ring was refused with `error`, where kernel.io_uring_disabled reads `disabled` (empty: the kernel has no such
-/// setting).
+/// Classifies `error`. `disabled` is the value of kernel.io_uring_disabled, or empty if the kernel has no such setting.
 fn explain(error: &io::Error, disabled: &str) -> Refusal {
     use rustix::io::Errno;
     match error.raw_os_error().map(Errno::from_raw_os_error) {
@@ -133,25 +132,25 @@ mod tests {
     fn an_unknown_call_or_flag_is_an_old_kernel_and_names_its_release() {
         for errno in [Errno::NOSYS, Errno::INVAL] {
             let Refusal::KernelTooOld(release) = explained(errno, "") else {
-                panic!("{errno} is not taken for an old kernel");
+                panic!("{errno} is not classified as an old kernel");
             };
             assert!(release.starts_with(|first: char| first.is_ascii_digit()), "{release}");
         }
     }
 
     #[test]
-    fn no_memory_is_the_limit_of_locked_memory() {
+    fn enomem_is_attributed_to_rlimit_memlock() {
         assert!(matches!(explained(Errno::NOMEM, "0"), Refusal::Memlock(_)));
     }
 
     #[test]
-    fn anything_else_is_told_as_the_kernel_told_it() {
+    fn other_errors_keep_the_kernels_message() {
         let refusal = explained(Errno::NFILE, "0");
         assert!(refusal.to_string().contains("Too many open files"), "{refusal}");
     }
 
     #[test]
-    fn every_refusal_that_can_be_mended_says_how() {
+    fn every_fixable_cause_names_its_fix() {
         for refusal in [
             Refusal::KernelTooOld("4.18.0".to_owned()),
             Refusal::Sysctl("2".to_owned()),

@@ -1,7 +1,8 @@
-//! Real files: reads from the page cache at once, the ring, the pool or the flusher thread for what may wait for the disk.
+//! Real files. Cached reads run inline; operations that may block use io_uring, the blocking pool or the flusher
+//! thread.
 
 use crate::file::OpenOptions;
-use crate::flusher::Way;
+use crate::flusher::WriteMode;
 use crate::kernel::{Fallback, is_unavailable};
 use crate::log_io::LogWrites;
 use crate::open_file::OpenFile;
@@ -20,12 +21,14 @@ use std::path::Path;
 use std::rc::Rc;
 use std::sync::Arc;
 
-/// Parts handed to one pwritev(2); the kernel takes at most 1024.
+/// Buffers per pwritev(2). The kernel accepts at most 1024.
 const WRITE_PARTS_MAX: usize = 256;
-/// Of one advice the kernel reads no more than the device takes at once, and says nothing of the rest: so much every device takes.
+/// Bytes per read-ahead hint. The kernel silently caps a hint at the device's request size, and every device accepts
+/// this much.
 const ADVICE_SIZE: usize = 128 << 10;
 
-static NO_CACHED_READS: Fallback = Fallback::new("RWF_NOWAIT is not available; all reads are made off the core");
+static NO_CACHED_READS: Fallback =
+    Fallback::new("RWF_NOWAIT is not available; all reads use io_uring or blocking threads");
 static EARLY_ZERO: Fallback = Fallback::new("RWF_NOWAIT returned 0 before the end of a file; such reads are repeated");
 static NO_SYNC_RANGE: Fallback = Fallback::new("sync_file_range is not available; writeback uses fdatasync");
 static NO_SEEK_DATA: Fallback = Fallback::new("SEEK_DATA is not available; recovery reads preallocated space too");
@@ -33,7 +36,7 @@ static NO_SEEK_DATA: Fallback = Fallback::new("SEEK_DATA is not available; recov
 #[derive(Debug)]
 pub(crate) struct RealFile {
     file: Arc<OpenFile>,
-    /// The ring of the core that opened it; without one, the pool.
+    /// The io_uring of the core that opened the file. Without one, the blocking pool is used.
     ring: Option<Rc<Ring>>,
     writes: LogWrites,
     /// The kernel's own read-ahead is switched off.
@@ -57,7 +60,7 @@ impl RealFile {
         Ok(RealFile {
             file: Arc::new(file.into()),
             ring: crate::ring::of_this_thread(),
-            writes: LogWrites::new(Way::Buffered),
+            writes: LogWrites::new(WriteMode::Buffered),
             is_random: Cell::new(false),
         })
     }
@@ -66,7 +69,7 @@ impl RealFile {
         Ok(self.file.metadata()?.len())
     }
 
-    /// By the pool: where the file's data are may itself have to be read from the disk.
+    /// Runs on the blocking pool, because the extent map may have to be read from disk.
     pub(crate) async fn data_ranges(&self, within: Range<u64>) -> io::Result<Vec<Range<u64>>> {
         let file = Arc::clone(&self.file);
         blocking(move || data_ranges(&file, within)).await
@@ -101,7 +104,8 @@ impl RealFile {
         Arc::clone(&self.file)
     }
 
-    /// Reads by `cached` as far as that makes progress. Only an ordinary read may report an error or a file that ends early.
+    /// Reads with `cached` for as long as it makes progress. Only an ordinary read may report an error or an early end
+    /// of file.
     async fn read_trying(
         &self,
         cached: impl Fn(&std::fs::File, u64, usize, &mut Vec<u8>) -> io::Result<usize>,
@@ -185,16 +189,16 @@ impl RealFile {
 
     pub(crate) async fn read_ahead(&self, position: u64, size: u64) {
         let file = Arc::clone(&self.file);
-        let ask = move || {
+        let advise = move || {
             let end = position.saturating_add(size);
             (position..end).step_by(ADVICE_SIZE).try_for_each(|at| {
                 let size = NonZero::new((end - at).min(ADVICE_SIZE as u64));
                 rustix::fs::fadvise(&file, at, size, rustix::fs::Advice::WillNeed)
             })
         };
-        let asked = blocking(move || ask().map_err(io::Error::from)).await;
-        if let Err(error) = asked {
-            tracing::debug!(%error, "reading ahead refused");
+        let advised = blocking(move || advise().map_err(io::Error::from)).await;
+        if let Err(error) = advised {
+            tracing::debug!(%error, "failed to start read-ahead");
         }
     }
 
@@ -211,7 +215,7 @@ impl RealFile {
             };
             match rustix::io::retry_on_intr(allocate) {
                 // NFS before 4.2, ext3, ramfs.
-                Err(Errno::OPNOTSUPP | Errno::NOSYS) => fill_up(&file, size),
+                Err(Errno::OPNOTSUPP | Errno::NOSYS) => fill_with_zeros(&file, size),
                 allocated => Ok(allocated?),
             }
         })
@@ -224,8 +228,8 @@ impl RealFile {
     }
 }
 
-/// Takes the space of a file up to `size` where the file system cannot promise it: by writing zeros behind its end.
-fn fill_up(file: &std::fs::File, size: u64) -> io::Result<()> {
+/// Allocates a file up to `size` without fallocate(2), by appending zeros.
+fn fill_with_zeros(file: &std::fs::File, size: u64) -> io::Result<()> {
     const AT_ONCE: usize = 1 << 20;
     let zeros = Bytes::from(vec![0; AT_ONCE]);
     let mut end = file.metadata()?.len();
@@ -234,22 +238,22 @@ fn fill_up(file: &std::fs::File, size: u64) -> io::Result<()> {
     }
     tracing::info!(
         bytes = size - end,
-        "the file system cannot promise space: a file is filled with zeros, which takes longer"
+        "fallocate is not supported; filling the file with zeros instead, which is slower"
     );
     while end < size {
         let rest = usize::try_from(size - end).unwrap_or(AT_ONCE).min(AT_ONCE);
         write_all(file, end, &[zeros.slice(..rest)])?;
         end += rest as u64;
     }
-    // Some say only now that they are full; and what is written past the page cache must not meet zeros that are still in it.
+    // Some file systems report ENOSPC only at the sync. Later direct writes must also not overlap dirty cached zeros.
     file.sync_data()
 }
 
-/// Writes all parts one after the other; waits where the file system does.
+/// Writes all parts consecutively. May block.
 pub(crate) fn write_all(file: &std::fs::File, position: u64, parts: &[Bytes]) -> io::Result<()> {
     let mut slices: Vec<IoSlice<'_>> = parts.iter().map(|part| IoSlice::new(part)).collect();
     let (mut slices, mut position) = (&mut slices[..], position);
-    // Empty ones in front would make the first call write nothing, which means something else.
+    // Skip leading empty parts: a write of 0 bytes would be treated as an error.
     IoSlice::advance_slices(&mut slices, 0);
     while !slices.is_empty() {
         let some = slices.get(..WRITE_PARTS_MAX).unwrap_or(slices);
@@ -265,10 +269,11 @@ pub(crate) fn write_all(file: &std::fs::File, position: u64, parts: &[Bytes]) ->
     Ok(())
 }
 
-/// Appends up to `size` bytes that the page cache holds, without waiting for the disk. There is room for them.
+/// Appends up to `size` bytes from the page cache without waiting for the disk. `into` must have spare capacity for
+/// them.
 #[expect(
     unsafe_code,
-    reason = "safe wrappers of preadv2 take only memory that was written before: a pass over all that consumers read"
+    reason = "safe wrappers of preadv2 need initialized memory, which costs an extra pass over all consumed data"
 )]
 fn read_cached(file: &std::fs::File, position: u64, size: usize, into: &mut Vec<u8>) -> io::Result<usize> {
     let position = i64::try_from(position).map_err(|_error| io::ErrorKind::InvalidInput)?;
@@ -277,17 +282,18 @@ fn read_cached(file: &std::fs::File, position: u64, size: usize, into: &mut Vec<
         iov_base: room.as_mut_ptr().cast(),
         iov_len: room.len(),
     };
-    // SAFETY: the descriptor is open for as long as `file` is borrowed, and the one part is memory of `into`, which nobody else has meanwhile.
+    // SAFETY: the descriptor is open for as long as `file` is borrowed, and the buffer is memory of `into`, which is
+    // exclusively borrowed.
     let read = unsafe { libc::preadv2(file.as_raw_fd(), &raw const part, 1, position, libc::RWF_NOWAIT) };
     let count = usize::try_from(read).map_err(|_negative| io::Error::last_os_error())?;
-    // SAFETY: the kernel has written so many bytes behind those that were there, no more than the part has.
+    // SAFETY: the kernel has initialized `count` bytes after the existing ones, within the spare capacity.
     unsafe { into.set_len(into.len() + count) };
     Ok(count)
 }
 
 #[expect(
     unsafe_code,
-    reason = "no safe wrapper of sync_file_range is published; early writeback bounds dirty pages"
+    reason = "sync_file_range has no safe wrapper; early writeback bounds dirty pages"
 )]
 fn sync_range(file: &std::fs::File, position: u64, size: u64, how: libc::c_uint) -> io::Result<()> {
     let out_of_range = |_error| io::Error::from(io::ErrorKind::InvalidInput);
@@ -302,7 +308,7 @@ fn sync_range(file: &std::fs::File, position: u64, size: u64, how: libc::c_uint)
     }
 }
 
-/// Moves the file's own position, which nothing here uses.
+/// Changes the file offset, which no other code uses.
 fn data_ranges(file: &std::fs::File, within: Range<u64>) -> io::Result<Vec<Range<u64>>> {
     let mut ranges = Vec::new();
     let mut position = within.start;

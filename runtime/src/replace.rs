@@ -12,7 +12,7 @@ const LINKS_MAX: usize = 40;
 /// Access to the new file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Access {
-    /// That of the replaced file, or else the process's default.
+    /// The permissions of the replaced file, or else the default.
     Inherited,
     /// The owner only.
     Private,

@@ -1,19 +1,18 @@
-//! The io_uring of one core: operations that may wait for the disk, beside a tokio event loop that has everything else.
+//! The io_uring of one core, for operations that may wait for the disk. A tokio event loop handles everything else.
 //!
-//! Order of one operation: it is pushed and submitted at once, from the task that asks; the kernel completes it; the ring's
-//! descriptor becomes readable, which the event loop sees as it sees sockets; the reaper task takes the completions and
-//! wakes the tasks.
+//! The calling task pushes and submits an operation immediately. When the kernel completes it, the ring's descriptor
+//! becomes readable, which the event loop polls like a socket. The reaper task then collects the completions and wakes
+//! the waiting tasks.
 //!
-//! Why not tokio-uring 0.5, of which this is a small part rewritten (each point tried or read there):
-//! - It submits when the loop is about to sleep. A loop that always has a ready task never sleeps: a sync beside one task
-//!   that yields for ever waited until that task ended (5 s of 5 s); submitted at once it took 2 ms on a loaded machine.
-//! - When its driver is dropped, buffers of reads whose future was dropped before are freed while the kernel may still
-//!   write into them.
-//! - It holds the `io-uring` crate at 0.6, and has no maintainer.
+//! This is a rewrite of a small part of tokio-uring 0.5, which is not used because:
+//! - It submits only when the loop is about to sleep, and a loop that always has a ready task never sleeps. Next to a
+//!   task that yielded for 5 s, a sync waited the full 5 s; submitted immediately, it took 2 ms on a loaded machine.
+//! - When its driver is dropped, it frees the buffers of cancelled reads while the kernel may still write into them.
+//! - It pins the `io-uring` crate to 0.6, and has no maintainer.
 //!
-//! Buffers: whatever the kernel may read or write is owned by the ring's table of operations from before the submission
-//! until the completion. Dropping a future therefore frees nothing, and dropping the ring with operations under way leaks
-//! their buffers: the kernel may write into those until the process ends, and waiting could take as long as a stuck disk.
+//! The ring's operation table owns every buffer that the kernel may access, from before submission until completion.
+//! Dropping a future therefore frees nothing, and dropping the ring leaks the buffers of in-flight operations: the
+//! kernel may write into them until the process exits, and waiting could take as long as a stuck disk.
 
 use crate::aligned::AlignedBuffer;
 use crate::open_file::OpenFile;
@@ -31,9 +30,9 @@ use std::task::{Context, Poll, Waker};
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 
-/// Submission entries; an operation is submitted at once, so this is not the number that may be under way.
+/// Size of the submission queue. Operations are submitted immediately, so this does not limit how many are in flight.
 const ENTRIES: u32 = 256;
-/// Pause before a refused submission is repeated.
+/// Delay before a rejected submission is retried.
 const SUBMIT_RETRY: std::time::Duration = std::time::Duration::from_millis(50);
 
 thread_local! {
@@ -56,26 +55,26 @@ struct State {
 
 struct Operation {
     stage: Stage,
-    /// Its entries that have not completed.
+    /// Number of entries that have not completed.
     pending: usize,
-    /// The sum of their counts so far, or the first error number, below zero.
+    /// The sum of the byte counts so far, or the first error as a negative errno.
     result: i64,
-    /// What the kernel uses until the operation has completed.
+    /// Resources that the kernel uses until the operation completes.
     held: Held,
 }
 
-/// The file, so that its descriptor stays open and its own; and the bytes, which do not move when this does.
+/// Keeps the descriptor open, so that it is not reused, and owns the buffers, which stay in place when this moves.
 struct Held {
     _file: Arc<OpenFile>,
-    /// What a read fills.
+    /// The destination of a buffered read.
     into: Vec<u8>,
-    /// What a read of whole blocks fills.
+    /// The destination of a direct read.
     into_aligned: Option<AlignedBuffer>,
-    /// What a write takes, and the list by which the kernel finds it.
+    /// The source of a write, and the iovecs that point into it.
     from: Vec<Bytes>,
     vectors: Vec<libc::iovec>,
-    /// Its future is not dropped before it has completed.
-    lands: bool,
+    /// Dropping the future blocks until the operation completes.
+    wait_on_drop: bool,
 }
 
 impl Held {
@@ -86,14 +85,14 @@ impl Held {
             into_aligned: None,
             from: Vec::new(),
             vectors: Vec::new(),
-            lands: false,
+            wait_on_drop: false,
         }
     }
 }
 
 enum Stage {
-    UnderWay(Option<Waker>),
-    /// Nobody waits for it any more.
+    InFlight(Option<Waker>),
+    /// The future was dropped.
     Abandoned,
     Completed,
 }
@@ -101,14 +100,14 @@ enum Stage {
 impl std::fmt::Debug for Ring {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Ring")
-            .field("under_way", &self.state.borrow().operations.len())
+            .field("in_flight", &self.state.borrow().operations.len())
             .finish()
     }
 }
 
 /// A ring with the flags all cores use.
 pub(crate) fn build() -> io::Result<IoUring> {
-    let ring = make()?;
+    let ring = create()?;
     // Without NODROP a burst of completions is lost. EXT_ARG identifies 5.11: earlier rings are not tested.
     if !ring.params().is_feature_nodrop() || !ring.params().is_feature_ext_arg() {
         return Err(rustix::io::Errno::INVAL.into());
@@ -124,18 +123,18 @@ pub(crate) fn build() -> io::Result<IoUring> {
     Ok(ring)
 }
 
-fn make() -> io::Result<IoUring> {
-    // Completions are handled when the loop comes to them, not by interrupting it: measured 0.98 of tokio's CPU a request
-    // against 1.14 with default flags.
+fn create() -> io::Result<IoUring> {
+    // Handle completions when the loop polls, instead of interrupting it. Measured CPU per request relative to tokio:
+    // 0.98, against 1.14 with default flags.
     match IoUring::builder().setup_coop_taskrun().build(ENTRIES) {
         // Kernels before 5.19 do not know the flag.
         Err(error) if error.kind() == io::ErrorKind::InvalidInput => IoUring::builder().build(ENTRIES),
-        made => made,
+        created => created,
     }
 }
 
-/// Makes this thread's ring and starts its reaper; to be called within a tokio `LocalSet`. The ring lives as long as what
-/// is returned, or a file that uses it.
+/// Creates this thread's ring and starts its reaper. Must be called within a tokio `LocalSet`. The ring lives as long
+/// as the returned handle or any file that uses it.
 pub(crate) fn install() -> io::Result<Rc<Ring>> {
     let ring = Rc::new(Ring {
         state: RefCell::new(State {
@@ -152,7 +151,7 @@ pub(crate) fn install() -> io::Result<Rc<Ring>> {
                 return;
             };
             reaped.reap();
-            // A completion since then is an event of its own, so it is not forgotten by this.
+            // A completion after the reap raises a new event, so clearing readiness does not lose it.
             guard.clear_ready();
         }
     });
@@ -160,8 +159,8 @@ pub(crate) fn install() -> io::Result<Rc<Ring>> {
     Ok(ring)
 }
 
-/// The ring's descriptor once more, so that the event loop owns what it waits for.
-#[expect(unsafe_code, reason = "the io-uring crate lends its descriptor only as a number")]
+/// Duplicates the ring's descriptor, so that the event loop owns the one it polls.
+#[expect(unsafe_code, reason = "the io-uring crate exposes only a raw descriptor")]
 fn duplicate(uring: &IoUring) -> io::Result<OwnedFd> {
     // SAFETY: the descriptor is open for as long as `uring` is borrowed, which is longer than the borrow made here.
     unsafe { BorrowedFd::borrow_raw(uring.as_raw_fd()) }.try_clone_to_owned()
@@ -169,7 +168,7 @@ fn duplicate(uring: &IoUring) -> io::Result<OwnedFd> {
 
 #[expect(
     unsafe_code,
-    reason = "tokio asks its caller to see to it that the descriptor stays the same file"
+    reason = "tokio requires the caller to guarantee that the descriptor keeps referring to the same file"
 )]
 fn register(descriptor: OwnedFd) -> io::Result<AsyncFd<OwnedFd>> {
     // SAFETY: an `OwnedFd` is open and names one file until it is dropped, and the registration ends before that.
@@ -177,7 +176,7 @@ fn register(descriptor: OwnedFd) -> io::Result<AsyncFd<OwnedFd>> {
 }
 
 impl Ring {
-    /// Up to `size` bytes from `position`; fewer where the file ends, or as the kernel likes.
+    /// Reads up to `size` bytes at `position`. The read may be short.
     pub(crate) async fn read(&self, file: &Arc<OpenFile>, position: u64, size: usize) -> io::Result<Vec<u8>> {
         let length = u32::try_from(size).unwrap_or(u32::MAX);
         let mut held = Held::new(file);
@@ -190,11 +189,11 @@ impl Ring {
         Ok(held.into)
     }
 
-    /// Reads ranges, each a position and a size, into one buffer with one system call. Cached ranges complete at once, and the
-    /// others are read from the disk concurrently.
+    /// Reads ranges, each a position and a size, into one buffer with one system call. Cached ranges complete at once,
+    /// and the others are read from the disk concurrently.
     #[expect(
         unsafe_code,
-        reason = "zeroing the buffer first would be a further pass over all that consumers read"
+        reason = "zeroing the buffer first would cost an extra pass over all consumed data"
     )]
     pub(crate) async fn read_all(&self, file: &Arc<OpenFile>, ranges: &[(u64, usize)]) -> io::Result<Vec<u8>> {
         let total: usize = ranges.iter().map(|(_position, size)| size).sum();
@@ -213,7 +212,8 @@ impl Ring {
         if count != total {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
-        // SAFETY: the entries cover the first `total` bytes, and no read exceeds its entry, so each has filled its part.
+        // SAFETY: the entries cover the first `total` bytes, and no read exceeds its entry, so each has filled its
+        // part.
         unsafe { held.into.set_len(total) };
         Ok(held.into)
     }
@@ -236,8 +236,8 @@ impl Ring {
         Ok(held.into_aligned.map_or_else(Bytes::new, |buffer| buffer.freeze(count)))
     }
 
-    /// Writes from `position` on and gives back how many bytes were written. Who drops the future waits for the write under
-    /// way, so that nothing lands in a file after its store is taken to be closed.
+    /// Writes at `position` and returns the number of bytes written. Dropping the future blocks until the write
+    /// completes, so that no write reaches a file after its store is closed.
     pub(crate) async fn write(&self, file: &Arc<OpenFile>, position: u64, parts: Vec<Bytes>) -> io::Result<usize> {
         let mut held = Held::new(file);
         let vector = |part: &Bytes| libc::iovec {
@@ -246,7 +246,7 @@ impl Ring {
         };
         held.vectors = parts.iter().map(vector).collect();
         held.from = parts;
-        held.lands = true;
+        held.wait_on_drop = true;
         let count = u32::try_from(held.vectors.len()).unwrap_or(u32::MAX);
         let entry = opcode::Writev::new(types::Fd(file.as_raw_fd()), held.vectors.as_ptr(), count)
             .offset(position)
@@ -264,13 +264,15 @@ impl Ring {
         Ok(())
     }
 
-    /// Returns the sum of the counts of `entries`. They may point only into `held`'s memory, and use only its descriptor.
+    /// Returns the sum of the counts of `entries`. They may point only into `held`'s memory, and use only its
+    /// descriptor.
     async fn run(&self, entries: impl IntoIterator<Item = Entry>, held: Held) -> io::Result<(usize, Held)> {
         let waiting = Waiting {
             ring: self,
             key: self.submit(entries, held),
         };
-        // What need not wait has completed by now: bytes in the page cache, and writes where the file system can tell.
+        // Non-blocking operations have already completed: cached reads, and buffered writes if the file system supports
+        // that.
         self.reap();
         // A kernel short of memory may refuse the submission, and no completion would come to trigger a retry.
         while !self.state.borrow_mut().uring.submission().is_empty() {
@@ -288,7 +290,7 @@ impl Ring {
 
     #[expect(
         unsafe_code,
-        reason = "the kernel is handed a pointer; that it stays good is argued below"
+        reason = "the kernel receives raw pointers; see SAFETY for why they stay valid"
     )]
     fn submit(&self, entries: impl IntoIterator<Item = Entry>, held: Held) -> usize {
         let mut state = self.state.borrow_mut();
@@ -296,8 +298,9 @@ impl Ring {
         let (mut pending, mut result, key) = (0, 0, operations.vacant_key());
         'entries: for entry in entries {
             let entry = entry.user_data(key as u64);
-            // SAFETY: the entry's descriptor and bytes are `held`'s, which the table gets below and gives back only when all
-            // completions have come; they do not move when the table does, and their length bounds the entry's.
+            // SAFETY: the entry's descriptor and buffers belong to `held`, which the table takes below and releases
+            // only after all completions. The buffers do not move with the table, and they are at least as long as the
+            // entry's length.
             while unsafe { uring.submission().push(&entry) }.is_err() {
                 if let Err(error) = submit_pushed(uring) {
                     result = -i64::from(error.raw_os_error().unwrap_or(libc::EIO));
@@ -309,7 +312,7 @@ impl Ring {
         let stage = if pending == 0 {
             Stage::Completed
         } else {
-            Stage::UnderWay(None)
+            Stage::InFlight(None)
         };
         operations.insert(Operation {
             stage,
@@ -326,7 +329,7 @@ impl Ring {
         let mut state = self.state.borrow_mut();
         let operation = &mut state.operations[key];
         match &mut operation.stage {
-            Stage::UnderWay(waker) => {
+            Stage::InFlight(waker) => {
                 *waker = Some(cx.waker().clone());
                 return Poll::Pending;
             }
@@ -337,33 +340,34 @@ impl Ring {
         Poll::Ready((operation.result, operation.held))
     }
 
-    /// Waits, with the whole core, for an operation that must land.
-    fn wait_to_land(&self, key: usize) {
+    /// Blocks the core until an operation with `wait_on_drop` has completed.
+    fn wait_for_completion(&self, key: usize) {
         let awaited = || {
             let state = self.state.borrow();
             let operation = state.operations.get(key);
-            operation.is_some_and(|operation| operation.held.lands && matches!(operation.stage, Stage::UnderWay(_)))
+            operation
+                .is_some_and(|operation| operation.held.wait_on_drop && matches!(operation.stage, Stage::InFlight(_)))
         };
         while awaited() {
             let waited = self.state.borrow().uring.submit_and_wait(1);
             if let Err(error) = waited
                 && error.kind() != io::ErrorKind::Interrupted
             {
-                tracing::error!(%error, "cannot wait for a write that is under way");
+                tracing::error!(%error, "failed to wait for an in-flight write; abandoning it");
                 return;
             }
             self.reap();
         }
     }
 
-    /// Takes all completions and wakes who waits for them.
+    /// Collects all completions and wakes their tasks.
     fn reap(&self) {
         let mut wakers = Vec::new();
         let mut state = self.state.borrow_mut();
         let State { uring, operations } = &mut *state;
         loop {
             for completion in uring.completion() {
-                let key = usize::try_from(completion.user_data()).expect("it was made from a table's key");
+                let key = usize::try_from(completion.user_data()).expect("user_data is a key of the operation table");
                 let operation = &mut operations[key];
                 operation.result = match (operation.result, i64::from(completion.result())) {
                     (error @ ..0, _) | (_, error @ ..0) => error,
@@ -374,7 +378,7 @@ impl Ring {
                     continue;
                 }
                 match std::mem::replace(&mut operation.stage, Stage::Completed) {
-                    Stage::UnderWay(waker) => wakers.extend(waker),
+                    Stage::InFlight(waker) => wakers.extend(waker),
                     Stage::Abandoned => {
                         operations.remove(key);
                     }
@@ -413,7 +417,8 @@ fn submit_pushed(uring: &IoUring) -> io::Result<()> {
     }
 }
 
-/// A future that waits for an operation; dropped before its end, it leaves the buffer with the table, or waits if it must.
+/// Guards a pending operation. If dropped early, it leaves the buffers in the table, or blocks if `wait_on_drop` is
+/// set.
 struct Waiting<'ring> {
     ring: &'ring Ring,
     key: usize,
@@ -421,13 +426,13 @@ struct Waiting<'ring> {
 
 impl Drop for Waiting<'_> {
     fn drop(&mut self) {
-        self.ring.wait_to_land(self.key);
+        self.ring.wait_for_completion(self.key);
         let mut state = self.ring.state.borrow_mut();
         let Some(operation) = state.operations.get_mut(self.key) else {
             return;
         };
         match operation.stage {
-            Stage::UnderWay(_) => operation.stage = Stage::Abandoned,
+            Stage::InFlight(_) => operation.stage = Stage::Abandoned,
             Stage::Completed | Stage::Abandoned => {
                 state.operations.remove(self.key);
             }
@@ -439,7 +444,7 @@ impl Drop for State {
     fn drop(&mut self) {
         for operation in self.operations.drain() {
             if !matches!(operation.stage, Stage::Completed) {
-                // The kernel may still write there.
+                // The kernel may still write into the buffers.
                 std::mem::forget(operation.held);
             }
         }

@@ -1,4 +1,4 @@
-//! Randomness. Only [`unguessable`] is for secrets.
+//! Random numbers. Only [`secure_token`] is suitable for secrets.
 
 use crate::world::simulated;
 use std::cell::RefCell;
@@ -16,10 +16,11 @@ pub fn random_u64() -> u64 {
     RNG.with_borrow_mut(|rng| rng.u64(..))
 }
 
-/// Random text that nobody can guess: 32 hexadecimal digits.
+/// A cryptographically secure token of 32 hexadecimal digits.
 ///
 /// # Errors
-/// When the system has no randomness to give, which Linux has always after its start.
+/// As getrandom(2), which does not fail once the system has booted.
+#[deprecated = "RENAME secure_token"]
 pub fn unguessable() -> std::io::Result<String> {
     let mut bytes = [0_u8; 16];
     if simulated().is_some() {

@@ -1,4 +1,4 @@
-//! What a service manager (systemd, `Type=notify`) is told: that the program serves, that it stops.
+//! Readiness and shutdown notifications for a service manager (systemd, `Type=notify`).
 
 use std::ffi::OsStr;
 use std::io;
@@ -6,18 +6,18 @@ use std::os::linux::net::SocketAddrExt as _;
 use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 
-/// The program serves; `status` is for people.
+/// Reports that the program is ready. `status` is human-readable text.
 pub fn ready(status: &str) {
-    tell(&format!("READY=1\nSTATUS={status}"));
+    notify(&format!("READY=1\nSTATUS={status}"));
 }
 
-/// The program has been asked to stop, and does.
+/// Reports that the program is shutting down.
 pub fn stopping() {
-    tell("STOPPING=1");
+    notify("STOPPING=1");
 }
 
-/// Nobody may have started this program, or somebody who does not listen: then there is nobody to tell.
-fn tell(state: &str) {
+/// Does nothing unless a service manager has set `NOTIFY_SOCKET`.
+fn notify(state: &str) {
     if crate::world::is_simulated() {
         return;
     }
@@ -25,11 +25,11 @@ fn tell(state: &str) {
         return;
     };
     if let Err(error) = send(&socket, state) {
-        tracing::warn!(?socket, %error, "the service manager could not be told: {state}");
+        tracing::warn!(?socket, %error, "failed to notify the service manager: {state}");
     }
 }
 
-/// The socket is a path, or a name of the kernel's after `@`.
+/// `socket` is a path, or `@` followed by a name in the abstract namespace.
 fn send(socket: &OsStr, state: &str) -> io::Result<()> {
     let address = match socket.as_bytes().strip_prefix(b"@") {
         Some(name) => SocketAddr::from_abstract_name(name)?,
@@ -45,7 +45,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_manager_hears_it_by_path_and_by_name() {
+    fn notifications_reach_path_and_abstract_sockets() {
         let path = std::env::temp_dir().join(format!("notify-{}", std::process::id()));
         let name = format!("ringmq-notify-{}", std::process::id());
         let by_path = UnixDatagram::bind(&path).unwrap();
@@ -53,9 +53,9 @@ mod tests {
         let at_name = format!("@{name}");
         for (socket, listener) in [(path.as_os_str(), by_path), (OsStr::new(&at_name), by_name)] {
             send(socket, "READY=1\nSTATUS=x").unwrap();
-            let mut heard = [0; 64];
-            let length = listener.recv(&mut heard).unwrap();
-            assert_eq!(&heard[..length], b"READY=1\nSTATUS=x");
+            let mut received = [0; 64];
+            let length = listener.recv(&mut received).unwrap();
+            assert_eq!(&received[..length], b"READY=1\nSTATUS=x");
         }
         std::fs::remove_file(&path).unwrap();
         assert!(send(path.as_os_str(), "READY=1").is_err());

@@ -1,8 +1,9 @@
 //! Signals of a server: SIGTERM and SIGINT stop it, SIGHUP is ignored.
 //!
-//! The handlers belong to a thread of their own, so they work in every phase, and also in process 1 of a container, which
-//! receives only signals that it handles. If a task is waiting in [`terminated`], that task shuts the server down. Otherwise the
-//! server is still starting and the process exits at once, which is safe because stores tolerate a crash at any point.
+//! The handlers belong to a thread of their own, so they work in every phase, and also in process 1 of a container,
+//! which receives only signals that it handles. If a task is waiting in [`terminated`], that task shuts the server
+//! down. Otherwise the server is still starting and the process exits at once, which is safe because stores tolerate a
+//! crash at any point.
 
 use crate::sync::Notify;
 use std::io;
@@ -71,7 +72,7 @@ fn stop(signal: &'static str) {
     }
     state.received = Some(signal);
     if state.waiters == 0 {
-        tracing::info!(signal, "stopping before the start has completed");
+        tracing::info!(signal, "received a stop signal during startup; exiting");
         std::process::exit(0);
     }
     RECEIVED.notify_waiters();
@@ -83,7 +84,8 @@ pub fn stop_requested() -> bool {
     !crate::world::is_simulated() && state().received.is_some()
 }
 
-/// Waits for SIGTERM or SIGINT and returns its name. From the first poll on, the caller is responsible for ending the process.
+/// Waits for SIGTERM or SIGINT and returns its name. From the first poll on, the caller is responsible for ending the
+/// process.
 ///
 /// # Errors
 /// When the handlers cannot be installed.

@@ -1,15 +1,15 @@
-//! The simulated world: many nodes in one thread, under virtual time, from one seed.
+//! Deterministic simulation: many nodes in one thread, under virtual time, from one seed.
 //!
-//! A [`Simulation`] owns nodes; each has an address, a disk that survives its crashes, a wall clock of its own and, while
-//! its process runs, tasks on one or more cores. The code of a node is the code of a real server: it reaches this world
-//! through the same types. What is drawn (the next task, delays, faults) is drawn from the seed, so a run repeats exactly;
-//! [`Simulation::trace_hash`] says whether two runs were the same.
+//! A [`Simulation`] owns nodes. Each has an address, a disk that survives its crashes, its own wall clock and, while
+//! its process runs, tasks on one or more cores. A node runs the code of a real server, through the same types. Every
+//! random choice (the next task, delays, faults) derives from the seed, so a run is exactly reproducible;
+//! [`Simulation::trace_hash`] shows whether two runs were identical.
 //!
-//! Not covered: threads of one's own, `tokio` types with a clock or a socket, and whatever else goes past this crate.
-//! `run_cores` and `run_here` block their thread, so they cannot run inside a node; a node's cores are started by
-//! [`Simulation::start_cores`], with the same closure.
+//! Not simulated: custom threads, `tokio` types that use a clock or a socket, and anything else that bypasses this
+//! crate. `run_cores` and `run_here` block their thread, so they cannot run inside a node; pass the same closure to
+//! [`Simulation::start_cores`] instead.
 //!
-//! A panic in a task is a failure of the run: it goes up through [`Simulation::run_until`], after the seed was printed.
+//! A panic in a task fails the run: the seed is printed, and the panic propagates through [`Simulation::run_until`].
 
 mod disk;
 mod executor;
@@ -55,27 +55,27 @@ pub fn current_node() -> Option<String> {
     Some(nodes.get(here.place.node.0)?.name.clone())
 }
 
-/// A core of a process: tasks stay where they were spawned.
+/// One core of one process incarnation. Tasks stay on the core where they were spawned.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Place {
+pub(crate) struct CoreId {
     pub(crate) node: NodeId,
     pub(crate) incarnation: u32,
     pub(crate) core: usize,
 }
 
-/// On whose behalf the thread runs.
+/// The simulation and core whose code the thread is running.
 #[derive(Clone)]
-pub(crate) struct Here {
+pub(crate) struct NodeContext {
     pub(crate) world: Rc<World>,
-    pub(crate) place: Place,
+    pub(crate) place: CoreId,
 }
 
-impl Here {
+impl NodeContext {
     pub(crate) fn check_alive(&self) -> io::Result<()> {
         if self.world.is_alive(self.place) {
             Ok(())
         } else {
-            Err(io::Error::other("the simulated process has ended"))
+            Err(io::Error::other("the simulated process has exited"))
         }
     }
 
@@ -101,7 +101,7 @@ impl Here {
             .saturating_add(offset)
     }
 
-    /// The node's own randomness: what it draws does not hang on what other nodes do.
+    /// Draws from the node's own generator, which is independent of what other nodes do.
     pub(crate) fn random(&self, draw: impl FnOnce(&mut fastrand::Rng) -> u64) -> u64 {
         let number = draw(&mut self.world.nodes.borrow_mut()[self.place.node.0].rng);
         self.world.trace(world::Trace::Random, number, 0);
@@ -113,24 +113,24 @@ impl Here {
     }
 }
 
-/// What a simulation is like, apart from its seed.
+/// The parameters of a simulation, other than its seed.
 #[derive(Clone, Debug)]
 pub struct Options {
     /// Faults of every node, until [`Simulation::set_faults`] changes one.
     pub faults: Faults,
-    /// The longest time one poll of a task takes.
+    /// Maximum virtual time that one poll of a task takes.
     pub poll_time_max: Duration,
-    /// The shortest time a packet is under way between two nodes.
+    /// Minimum latency of a packet between two nodes.
     pub network_delay_min: Duration,
-    /// The longest, without a `NetworkDelay` fault.
+    /// Maximum latency of a packet without a `NetworkDelay` fault.
     pub network_delay_max: Duration,
-    /// Bytes that may be under way or unread in one direction of a connection.
+    /// Maximum bytes in flight or unread in one direction of a connection.
     pub socket_buffer: usize,
-    /// How long the kernel goes on sending a packet again before it breaks the connection.
+    /// How long the kernel retransmits a packet before it fails the connection.
     pub tcp_timeout: Duration,
-    /// Bytes a node's disk holds.
+    /// Disk capacity of each node, in bytes.
     pub disk_capacity: u64,
-    /// What wall clocks show when the simulation begins, in milliseconds since 1970.
+    /// The initial wall-clock time, in milliseconds since the Unix epoch.
     pub wall_clock_start_ms: i64,
 }
 
@@ -149,24 +149,24 @@ impl Default for Options {
     }
 }
 
-/// Why [`Simulation::run_until`] came back without what it waited for.
+/// The reason why [`Simulation::run_until`] returned before its condition was met.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Stopped {
-    /// The deadline came first.
+    /// The deadline passed.
     #[error("the virtual deadline passed first; tasks by node: {0:?}")]
     Deadline(BTreeMap<String, usize>),
-    /// No task is ready, no timer runs and no packet is under way: nothing will ever happen again.
-    #[error("deadlock: nothing is ready and nothing will happen; tasks by node: {0:?}")]
+    /// No task is ready, no timer is pending and no packet is in flight.
+    #[error("deadlock: no task is ready and no event is pending; tasks by node: {0:?}")]
     Deadlock(BTreeMap<String, usize>),
 }
 
-/// A simulated world. A scenario drives it from outside: it runs, disturbs, runs on, and checks.
+/// A simulated cluster. A scenario drives it from outside: it runs the nodes, injects faults and checks the result.
 pub struct Simulation {
     world: Rc<World>,
 }
 
 impl Drop for Simulation {
-    /// Empties the world: its tasks refer to it.
+    /// Drops all tasks, which hold references to the world.
     fn drop(&mut self) {
         let count = self.world.nodes.borrow().len();
         for node in (0..count).map(NodeId) {
@@ -188,7 +188,7 @@ impl std::fmt::Debug for Simulation {
 }
 
 impl Simulation {
-    /// An empty world.
+    /// Creates a simulation without nodes.
     #[must_use]
     pub fn new(seed: u64, options: Options) -> Simulation {
         Simulation {
@@ -226,10 +226,10 @@ impl Simulation {
         NodeId(nodes.len() - 1)
     }
 
-    /// Starts a node's process with one core. When the future ends, the process does. `main` is kept for restarts.
+    /// Starts a node's process with one core. The process exits when the future completes. `main` is kept for restarts.
     ///
     /// # Panics
-    /// When the node has a process.
+    /// The node is already running.
     pub fn start<F>(&self, node: NodeId, main: impl Fn() -> F + 'static)
     where
         F: Future + 'static,
@@ -241,12 +241,13 @@ impl Simulation {
         });
     }
 
-    /// Starts a node's process with several cores. `process` is called once for each start, as the node, and makes what
-    /// the cores share (mailboxes) and the closure that [`crate::core::run_cores`] would be given in a real process; that
-    /// one is called once for each core. When all cores have ended, the process has. `process` is kept for restarts.
+    /// Starts a node's process with several cores. `process` is called once per start, in the node's context. It
+    /// creates the state that the cores share (mailboxes), and returns the closure that a real process would pass to
+    /// [`crate::core::run_cores`], which is called once per core. The process exits when all cores have finished.
+    /// `process` is kept for restarts.
     ///
     /// # Panics
-    /// When the node has a process.
+    /// The node is already running.
     pub fn start_cores<W, F>(&self, node: NodeId, cores: usize, process: impl Fn() -> W + 'static)
     where
         W: Fn(usize) -> F + 'static,
@@ -256,7 +257,7 @@ impl Simulation {
             let work = Rc::new(process());
             Rc::new(move |core| {
                 let work = Rc::clone(&work);
-                // The closure runs as part of the task, so that what it calls reaches this node.
+                // Call the closure inside the task, so that it runs in this node's context.
                 Box::pin(async move {
                     let _outcome = work(core).await;
                 })
@@ -272,7 +273,7 @@ impl Simulation {
         F::Output: 'static,
     {
         let incarnation = self.world.nodes.borrow()[node.0].incarnation;
-        let place = Place {
+        let place = CoreId {
             node,
             incarnation,
             core: 0,
@@ -280,50 +281,50 @@ impl Simulation {
         JoinHandle::simulated(self.world.spawn(place, task))
     }
 
-    /// Cuts the power: all tasks are dropped, peers hear nothing, and of what was not synced the disk keeps what the seed
-    /// says.
+    /// Cuts the power: all tasks are dropped, peers are not notified, and the seed decides which unsynced data
+    /// survives.
     pub fn crash(&self, node: NodeId) {
         self.world.count_fault(FaultKind::PowerCut);
         self.world.end(node, End::PowerCut);
     }
 
-    /// Ends the process as kill -9 does: all tasks are dropped, the kernel closes the sockets and keeps the page cache.
+    /// Kills the process like kill -9: all tasks are dropped, the kernel closes the sockets and keeps the page cache.
     pub fn kill(&self, node: NodeId) {
         self.world.count_fault(FaultKind::Kill);
         self.world.end(node, End::Process);
     }
 
-    /// Asks the process to stop: [`crate::signal::terminated`] returns in it.
+    /// Simulates SIGTERM: [`crate::signal::terminated`] returns in the process.
     pub fn stop(&self, node: NodeId) {
         self.world.request_stop(node);
     }
 
-    /// Lets a node stand still: none of its tasks runs, while its kernel and its disk go on.
+    /// Pauses a node: none of its tasks runs, but its kernel and disk keep working.
     pub fn pause(&self, node: NodeId) {
         self.world.count_fault(FaultKind::Pause);
         self.world.pause(node);
     }
 
-    /// Lets a paused node go on.
+    /// Resumes a paused node.
     pub fn resume(&self, node: NodeId) {
         self.world.resume(node);
     }
 
-    /// Powers the node on if it was off, ends its process if one runs, and starts it as it was started before.
+    /// Powers the node on if it is off, kills any running process, and starts the process again.
     ///
     /// # Panics
     /// When the node was never started.
     pub fn restart(&self, node: NodeId) {
-        self.world.start_again(node);
+        self.world.restart(node);
     }
 
-    /// Whether the node's process runs (a paused one does).
+    /// Whether the node's process is running. A paused process counts as running.
     #[must_use]
     pub fn is_running(&self, node: NodeId) -> bool {
         self.world.nodes.borrow()[node.0].state == State::Running
     }
 
-    /// Loses all packets between two nodes, until [`Simulation::heal`].
+    /// Drops all packets between two nodes, until [`Simulation::heal`].
     pub fn partition(&self, one: NodeId, other: NodeId) {
         self.world.count_fault(FaultKind::Partition);
         let mut network = self.world.network.borrow_mut();
@@ -331,18 +332,18 @@ impl Simulation {
         network.cut(other, one);
     }
 
-    /// Loses all packets from one node to the other, until [`Simulation::heal`].
+    /// Drops all packets from one node to the other, until [`Simulation::heal`].
     pub fn partition_one_way(&self, from: NodeId, to: NodeId) {
         self.world.count_fault(FaultKind::OneWayPartition);
         self.world.network.borrow_mut().cut(from, to);
     }
 
-    /// Lets packets between two nodes through again.
+    /// Removes any partition between two nodes.
     pub fn heal(&self, one: NodeId, other: NodeId) {
         self.world.network.borrow_mut().heal(one, other);
     }
 
-    /// Lets all packets through again.
+    /// Removes all partitions.
     pub fn heal_all(&self) {
         self.world.network.borrow_mut().heal_all();
     }
@@ -369,12 +370,12 @@ impl Simulation {
         self.world.faults.borrow_mut().fill(faults.clone());
     }
 
-    /// Sets how many bytes a node's disk holds.
+    /// Sets the capacity of a node's disk, in bytes.
     pub fn set_disk_capacity(&self, node: NodeId, bytes: u64) {
         self.world.disks.borrow_mut()[node.0].set_capacity(bytes);
     }
 
-    /// Lets other files take up a node's disk until at most `available` bytes are left. `u64::MAX` removes those files again.
+    /// Fills a node's disk with foreign files until at most `available` bytes are left. `u64::MAX` removes those files.
     pub fn fill_disk(&self, node: NodeId, available: u64) {
         self.world.disks.borrow_mut()[node.0].fill(available);
     }
@@ -394,7 +395,7 @@ impl Simulation {
         self.world.disks.borrow()[node.0].peek(path)
     }
 
-    /// All that is on a node's disk now, with what is not durable yet.
+    /// A snapshot of a node's disk, including changes that are not durable yet.
     #[must_use]
     pub fn disk(&self, node: NodeId) -> DiskImage {
         DiskImage(self.world.disks.borrow()[node.0].clone())
@@ -409,25 +410,25 @@ impl Simulation {
         image
     }
 
-    /// Puts another disk into a node, or its own with changes: files that are open stay open if it is its own.
+    /// Replaces a node's disk. Open files stay open if the image is a modified snapshot of the same disk.
     pub fn set_disk(&self, node: NodeId, image: DiskImage) {
         self.world.disks.borrow_mut()[node.0] = image.0;
     }
 
-    /// This moment, for what a power cut now may leave.
+    /// Captures the current disk state, from which the possible outcomes of a power cut can be derived.
     #[must_use]
     pub fn crash_point(&self, node: NodeId) -> CrashPoint {
         CrashPoint::new(&self.world.disks.borrow()[node.0], Moment::Changed)
     }
 
-    /// `observer` is told of every change of this node's disk, just after it, and of every sync, just before it: the moments
-    /// whose crash states differ. It must not use the simulation. One node can be observed.
+    /// Calls `observer` after every change to this node's disk and before every sync, which are the points at which the
+    /// crash states differ. It must not use the simulation. Only one node can be observed.
     pub fn observe_disk(&self, node: NodeId, observer: impl Fn(CrashPoint) + 'static) {
         self.world.disk_observer.replace(Some((node, Rc::new(observer))));
     }
 
-    /// Draws once whether each of `nodes` loses power, is killed, stands still, has its clock jump or is cut off from
-    /// another, by its faults; what is broken comes back by itself within `outage`.
+    /// Randomly injects a power cut, kill, pause, clock jump or partition into each of `nodes`, according to its fault
+    /// settings. Nodes and links recover automatically within `outage`.
     pub fn disturb(&self, nodes: &[NodeId], outage: Duration) {
         let world = &self.world;
         for &node in nodes {
@@ -467,10 +468,10 @@ impl Simulation {
         }
     }
 
-    /// Runs until `done`, looked at between any two steps.
+    /// Runs until `done` returns true. It is checked after every step.
     ///
     /// # Errors
-    /// When `limit` of virtual time passes first, or nothing will ever happen again.
+    /// `limit` of virtual time passes first, or the simulation deadlocks.
     pub fn run_until(&self, mut done: impl FnMut() -> bool, limit: Duration) -> Result<(), Stopped> {
         let _announcer = SeedOnPanic(self.world.seed);
         let deadline = self.world.now().saturating_add(nanos(limit));
@@ -480,7 +481,7 @@ impl Simulation {
                 Step::Ran | Step::Limit => Stopped::Deadline,
                 Step::Idle => Stopped::Deadlock,
             };
-            // The last step may have been the one that was waited for.
+            // The last step may have satisfied the condition.
             if !done() {
                 return Err(stopped(self.world.tasks_by_node()));
             }
@@ -488,21 +489,21 @@ impl Simulation {
         Ok(())
     }
 
-    /// Runs for a length of virtual time, also when nothing happens in it.
+    /// Advances virtual time by `time`, even if nothing happens.
     pub fn run_for(&self, time: Duration) {
         let deadline = self.world.now().saturating_add(nanos(time));
-        // Both outcomes are fine here: the time is over, or nothing more happens in it.
+        // Both a deadline and a deadlock are expected here.
         let _over = self.run_until(|| false, time);
         self.world.set_now(deadline);
     }
 
-    /// Runs `task` in the running process of `node` until it ends, and returns its outcome.
+    /// Runs `task` to completion in the running process of `node`, and returns its output.
     ///
     /// # Errors
     /// As [`Simulation::run_until`].
     ///
     /// # Panics
-    /// When the process of `node` ends before the task does.
+    /// The process of `node` exits before the task completes.
     pub fn block_on<F>(&self, node: NodeId, task: F, limit: Duration) -> Result<F::Output, Stopped>
     where
         F: Future + 'static,
@@ -516,63 +517,59 @@ impl Simulation {
         });
         self.run_until(|| handle.is_finished(), limit)?;
         let value = outcome.borrow_mut().take();
-        Ok(value.unwrap_or_else(|| panic!("seed {}: the process of the task's node has ended", self.world.seed)))
+        Ok(value.unwrap_or_else(|| panic!("seed {}: the node's process exited before the task", self.world.seed)))
     }
 
-    /// Calls `work` as if the process of `node` did: for what need not wait.
+    /// Calls synchronous `work` in the context of the process of `node`.
     pub fn on<T>(&self, node: NodeId, work: impl FnOnce() -> T) -> T {
         let incarnation = self.world.nodes.borrow()[node.0].incarnation;
-        let place = Place {
+        let place = CoreId {
             node,
             incarnation,
             core: 0,
         };
-        let _entered = enter(Here {
+        let _entered = enter(NodeContext {
             world: Rc::clone(&self.world),
             place,
         });
         work()
     }
 
-    /// Virtual time now.
+    /// The current virtual time.
     #[must_use]
     pub fn now(&self) -> Instant {
         Instant::from_nanos(self.world.now())
     }
 
-    /// The seed.
     #[must_use]
     pub fn seed(&self) -> u64 {
         self.world.seed
     }
 
-    /// A number below `bound` from the seed, for what a scenario draws; 0 when `bound` is 0.
+    /// A seeded random number below `bound`, for a scenario's own choices; 0 if `bound` is 0.
     #[must_use]
     pub fn draw(&self, bound: u64) -> u64 {
         self.world.below(bound)
     }
 
-    /// A hash of everything that has happened: equal in two runs of one seed, or the run does not repeat.
+    /// A hash of all events so far. It differs between two runs of one seed only if the run is not deterministic.
     #[must_use]
     pub fn trace_hash(&self) -> u64 {
         self.world.trace_hash()
     }
 
-    /// What happened so far, in numbers.
+    /// Statistics of the run so far.
     #[must_use]
     pub fn report(&self) -> Report {
         self.world.report()
     }
 }
 
-/// Names the seed when a run panics: without it the failure cannot be repeated.
+/// Prints the seed when a run panics, so that the failure can be reproduced.
 struct SeedOnPanic(u64);
 
 impl Drop for SeedOnPanic {
-    #[expect(
-        clippy::print_stderr,
-        reason = "it goes with the panic's own message, to the same place"
-    )]
+    #[expect(clippy::print_stderr, reason = "the seed belongs next to the panic message")]
     fn drop(&mut self) {
         if std::thread::panicking() {
             eprintln!("simulation seed {} failed", self.0);

@@ -17,14 +17,16 @@ use std::time::Duration;
 use tokio::io::AsyncReadExt as _;
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 
-/// A peer that vanished (power, cable, firewall) says nothing: the kernel asks a silent one after so long, then so often, and a
-/// connection on which nothing was acknowledged for [`UNACKNOWLEDGED_MAX`] is broken. No process wakes up for any of it.
+/// TCP keepalive settings, to detect a peer that vanished (power, cable, firewall): the idle time before the first
+/// probe, then the probe interval and count. A connection also fails if data stays unacknowledged for
+/// [`UNACKNOWLEDGED_MAX`]. The kernel does all this without waking the process.
 const SILENCE_MAX: Duration = Duration::from_secs(15);
 const PROBE_INTERVAL: Duration = Duration::from_secs(5);
 const PROBES: u32 = 3;
 const UNACKNOWLEDGED_MAX: Duration = Duration::from_secs(30);
 
-/// Makes the kernel notice within half a minute that the other end is gone. Connections inherit it from their listener.
+/// Makes the kernel detect an unreachable peer within 30 seconds. Accepted connections inherit this from their
+/// listener.
 fn notice_vanished_peers(socket: impl std::os::fd::AsFd) -> io::Result<()> {
     use rustix::net::sockopt;
     let socket = socket.as_fd();
@@ -41,7 +43,7 @@ fn notice_vanished_peers(socket: impl std::os::fd::AsFd) -> io::Result<()> {
 #[derive(Debug)]
 pub struct TcpListener {
     listener: Listener,
-    /// What is spoken here, for peers that ask for it in their TLS handshake.
+    /// The protocol to offer through ALPN in the TLS handshake.
     protocol: Option<&'static str>,
     peers: Peers,
 }
@@ -58,7 +60,7 @@ impl TcpListener {
     /// address serves IPv4 and IPv6.
     ///
     /// # Errors
-    /// When the address is taken or not of this machine.
+    /// The address is in use or is not local.
     pub fn bind(address: SocketAddr, shared: bool) -> io::Result<TcpListener> {
         if let Some(here) = simulated() {
             let listener = SimListener::bind(&here, address, shared)?;
@@ -81,7 +83,8 @@ impl TcpListener {
         }
     }
 
-    /// Marks the port as one for replicas or controllers, which are still admitted when clients are refused for lack of descriptors.
+    /// Marks the port as one for replicas or controllers, which are still admitted when clients are refused for lack of
+    /// descriptors.
     #[must_use]
     pub fn for_cluster(self) -> TcpListener {
         TcpListener {
@@ -90,8 +93,9 @@ impl TcpListener {
         }
     }
 
-    /// The same, with a name for what is spoken here: clients of HTTP/2 speak TLS with nobody who does not confirm `h2`.
+    /// Offers `protocol` through ALPN. HTTP/2 clients reject a TLS server that does not confirm `h2`.
     #[must_use]
+    #[deprecated = "RENAME with_alpn"]
     pub fn speaking(self, protocol: &'static str) -> TcpListener {
         TcpListener {
             protocol: Some(protocol),
@@ -99,10 +103,11 @@ impl TcpListener {
         }
     }
 
-    /// The next connection and where it comes from. Connections that would take a reserved descriptor are closed and skipped.
+    /// Accepts the next connection and returns it with its peer address. Connections that would take a reserved
+    /// descriptor are closed and skipped.
     ///
     /// # Errors
-    /// As accept(2): some errors (no file descriptor left) pass, so callers wait and go on.
+    /// As accept(2). Some errors, such as running out of descriptors, are transient, so callers should wait and retry.
     pub async fn accept(&self) -> io::Result<(TcpStream, SocketAddr)> {
         match &self.listener {
             Listener::Real(listener, _address) => {
@@ -123,7 +128,7 @@ impl TcpListener {
         }
     }
 
-    /// The address it listens on, with the port that was given for port 0.
+    /// The listening address, with the assigned port if port 0 was requested.
     ///
     /// # Errors
     /// As getsockname(2).
@@ -144,7 +149,7 @@ enum Stream {
     Real {
         reader: RefCell<OwnedReadHalf>,
         writer: Rc<OwnedWriteHalf>,
-        /// There is one where TLS is spoken, or may be.
+        /// Present if the connection uses TLS or may still negotiate it.
         session: Option<Rc<Session>>,
     },
     Simulated(SimStream),
@@ -163,18 +168,19 @@ impl Stream {
 }
 
 impl TcpStream {
-    /// Connects to a server of our own kind.
+    /// Connects to another server of the cluster, with this process's TLS settings.
     ///
     /// # Errors
-    /// As connect(2). Callers set their own time limit.
+    /// As connect(2). Callers set their own timeout.
     pub async fn connect(address: SocketAddr) -> io::Result<TcpStream> {
-        TcpStream::connect_speaking(address, Outgoing::among_ours(address.ip())).await
+        TcpStream::connect_speaking(address, Outgoing::for_cluster(address.ip())).await
     }
 
-    /// Connects to `address`, which speaks so.
+    /// Connects to `address` with the given TLS settings.
     ///
     /// # Errors
-    /// As connect(2), and a TLS handshake that fails. Callers set their own time limit.
+    /// As connect(2), or the TLS handshake fails. Callers set their own timeout.
+    #[deprecated = "RENAME connect_with"]
     pub async fn connect_speaking(address: SocketAddr, outgoing: Outgoing) -> io::Result<TcpStream> {
         if is_simulated() {
             let stream = SimStream::connect(address).await?;
@@ -193,8 +199,8 @@ impl TcpStream {
         }))
     }
 
-    /// Appends what has arrived to the spare capacity of `buffer` (which must not be zero) and returns how many bytes
-    /// that was; 0 when the peer has closed its side.
+    /// Reads into the spare capacity of `buffer`, which must not be zero. Returns the number of bytes, or 0 if the peer
+    /// has closed its side.
     ///
     /// # Errors
     /// As read(2).
@@ -209,8 +215,8 @@ impl TcpStream {
                 session.drain();
                 read
             }
-            // A read that does not fill its room has emptied the socket, and tokio's poll_read remembers that: the next
-            // read waits at once, without a recv(2) that would only hear EAGAIN.
+            // A read that does not fill the buffer has drained the socket, and tokio's poll_read remembers that: the
+            // next read waits immediately, without a recv(2) that would only return EAGAIN.
             Stream::Real { reader, .. } => {
                 std::future::poll_fn(|cx| pin!(reader.borrow_mut().read_buf(buffer)).poll(cx)).await
             }
@@ -218,10 +224,10 @@ impl TcpStream {
         }
     }
 
-    /// Writes as much of `parts` as the socket takes now and returns how many bytes that was.
+    /// Writes as much of `parts` as the socket accepts without blocking, and returns the number of bytes.
     ///
     /// # Errors
-    /// `WouldBlock` when the socket takes nothing: await [`TcpStream::writable`]; else as writev(2).
+    /// `WouldBlock` if the socket accepts nothing: await [`TcpStream::writable`]. Otherwise as writev(2).
     pub fn try_write(&self, parts: &[IoSlice<'_>]) -> io::Result<usize> {
         match &self.0 {
             Stream::Real {
@@ -242,7 +248,7 @@ impl TcpStream {
         matches!(&self.0, Stream::Real { session: Some(session), .. } if !session.is_plain())
     }
 
-    /// The socket, if bytes may be written to it as they are.
+    /// The underlying socket, if it is real and unencrypted.
     pub(crate) fn plain(&self) -> Option<&tokio::net::TcpStream> {
         match &self.0 {
             Stream::Real { writer, .. } if !self.is_encrypted() => Some((**writer).as_ref()),
@@ -250,8 +256,8 @@ impl TcpStream {
         }
     }
 
-    /// Lets the other end stand still with bytes on the way, for as long as its kernel answers: it may be collecting garbage, or in
-    /// a debugger. Whoever calls this has a limit of its own for a peer that takes nothing.
+    /// Disables `TCP_USER_TIMEOUT`, so that a peer may stall with data in flight for as long as its kernel responds: it
+    /// may be in a GC pause or a debugger. The caller must enforce its own limit for a peer that never reads.
     ///
     /// # Errors
     /// As setsockopt(2).
@@ -277,7 +283,7 @@ impl TcpStream {
         }
     }
 
-    /// Waits until the socket may take bytes.
+    /// Waits until the socket is writable.
     ///
     /// # Errors
     /// When the connection is broken.
@@ -288,7 +294,7 @@ impl TcpStream {
         }
     }
 
-    /// The other end.
+    /// The remote address.
     ///
     /// # Errors
     /// As getpeername(2).
@@ -299,7 +305,7 @@ impl TcpStream {
         }
     }
 
-    /// This end.
+    /// The local address.
     ///
     /// # Errors
     /// As getsockname(2).
@@ -310,7 +316,7 @@ impl TcpStream {
         }
     }
 
-    /// Takes the connection out of this core, so that another one can [`Detached::attach`] it.
+    /// Detaches the connection from this core, so that another core can [`Detached::attach`] it.
     ///
     /// # Errors
     /// As fcntl(2) and epoll_ctl(2).
@@ -322,7 +328,7 @@ impl TcpStream {
                 session,
             } => {
                 let state = session.map(Session::into_state).transpose()?;
-                let writer = Rc::into_inner(writer).ok_or_else(|| io::Error::other("it is still writing"))?;
+                let writer = Rc::into_inner(writer).ok_or_else(|| io::Error::other("a write is still in flight"))?;
                 let whole = reader.into_inner().reunite(writer).map_err(io::Error::other)?;
                 DetachedStream::Real(whole.into_std()?, state)
             }
@@ -330,7 +336,7 @@ impl TcpStream {
         }))
     }
 
-    /// Ends both directions; what the peer sends after that is lost.
+    /// Shuts down both directions. Data that the peer sends afterwards is lost.
     pub fn shut_down(&self) {
         match &self.0 {
             Stream::Real {
@@ -341,7 +347,7 @@ impl TcpStream {
                 if let Some(session) = session {
                     session.close();
                 }
-                // The peer may have gone first, and there is nobody left to tell.
+                // The peer may already have closed the connection.
                 let _gone_already = rustix::net::shutdown(stream.as_ref().as_ref(), rustix::net::Shutdown::Both);
             }
             Stream::Simulated(stream) => stream.shut_down(),
@@ -349,7 +355,7 @@ impl TcpStream {
     }
 }
 
-/// A connection on its way from one core to another.
+/// A connection in transit between two cores.
 #[derive(Debug)]
 pub struct Detached(DetachedStream);
 
@@ -360,7 +366,7 @@ enum DetachedStream {
 }
 
 impl Detached {
-    /// The connection, on this core from now on.
+    /// Attaches the connection to the current core.
     ///
     /// # Errors
     /// As epoll_ctl(2).
@@ -406,7 +412,7 @@ mod tests {
                     sockopt::tcp_user_timeout(socket).unwrap(),
                 )
             }
-            Stream::Simulated(_) => panic!("this is the real world"),
+            Stream::Simulated(_) => panic!("expected a real socket"),
         };
         let work = async {
             let listener = TcpListener::bind(SocketAddr::from(([127, 0, 0, 1], 0)), false).unwrap();
@@ -414,7 +420,7 @@ mod tests {
             let (accepted, connected) = tokio::join!(listener.accept(), connecting);
             let (accepted, connected) = (accepted.unwrap().0, connected.unwrap());
             let before = (options(&accepted), options(&connected));
-            // A client that stands still for a minute is no client that has vanished.
+            // A client that stalls for a minute must not be treated as unreachable.
             accepted.wait_for_slow_peer().unwrap();
             assert_eq!(options(&accepted), (true, SILENCE_MAX, 0));
             before

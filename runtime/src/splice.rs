@@ -1,6 +1,8 @@
-//! Sends parts of a file to a socket without copying them: splice(2) passes references to the page cache through a pipe.
+//! Sends parts of a file to a socket without copying them: splice(2) passes references to the page cache through a
+//! pipe.
 //!
-//! Filling the pipe may wait for the disk, so the pool does that. The core empties it into the socket, which never blocks.
+//! Filling the pipe may wait for the disk, so it runs on the blocking pool. The core drains the pipe into the socket,
+//! which never blocks.
 
 use crate::kernel::{Fallback, is_unavailable};
 use crate::task::blocking;
@@ -13,12 +15,12 @@ use std::os::fd::OwnedFd;
 use std::sync::Arc;
 use tokio::io::Interest;
 
-/// The most that an unprivileged process gets by default.
+/// The default maximum pipe size for an unprivileged process.
 const PIPE_SIZE: usize = 1 << 20;
 
 static NO_SPLICE: Fallback = Fallback::new("splice is not available; replication reads the log and sends it");
 
-/// Bytes of a file on their way to one socket.
+/// Transfers ranges of a file to one socket.
 #[derive(Debug)]
 pub struct Splice<'a> {
     stream: &'a TcpStream,
@@ -36,7 +38,7 @@ impl<'a> Splice<'a> {
         if let Some((_reader, writer)) = &pipe
             && let Err(error) = fcntl_setpipe_size(writer, PIPE_SIZE)
         {
-            tracing::debug!(%error, "the pipe keeps its default size");
+            tracing::debug!(%error, "failed to enlarge the pipe; using the default size");
         }
         Splice {
             stream,
@@ -46,17 +48,17 @@ impl<'a> Splice<'a> {
         }
     }
 
-    /// Takes up to `size` bytes of a file, and returns how many; 0 only where the file ends.
+    /// Loads up to `size` bytes of a file and returns the count; 0 only at the end of the file.
     ///
     /// # Errors
     /// As pread(2).
     ///
     /// # Panics
-    /// If the bytes taken before were not sent.
+    /// The previously loaded bytes have not been sent.
     pub async fn load(&mut self, file: &File, mut position: u64, size: usize) -> io::Result<usize> {
         assert!(
             self.in_pipe == 0 && self.in_memory.is_empty(),
-            "the last bytes were not sent"
+            "the previously loaded bytes were not sent"
         );
         let size = size.min(PIPE_SIZE);
         if let (Some((_reader, writer)), Some(file)) = (&self.pipe, file.real()) {
@@ -72,7 +74,7 @@ impl<'a> Splice<'a> {
         Ok(self.in_memory.len())
     }
 
-    /// Sends the bytes that [`Splice::load`] has taken.
+    /// Sends the bytes that [`Splice::load`] has loaded.
     ///
     /// # Errors
     /// As write(2).

@@ -1,4 +1,4 @@
-//! Ways for tasks of one core to wait for each other. They hold no clock and no randomness, so both worlds share them.
+//! Synchronization between the tasks of one core. It uses no clock or randomness, so it also works in a simulation.
 
 pub use tokio::sync::{Notify, Semaphore, mpsc, oneshot};
 
@@ -15,7 +15,7 @@ pub enum Either<A, B> {
     Second(B),
 }
 
-/// Waits for whichever of two futures is ready first; the first wins a tie, so a run can be repeated.
+/// Waits for whichever of two futures is ready first; the first wins a tie, so runs are reproducible.
 pub async fn race<A: Future, B: Future>(first: A, second: B) -> Either<A::Output, B::Output> {
     let mut first = pin!(first);
     let mut second = pin!(second);
@@ -28,7 +28,7 @@ pub async fn race<A: Future, B: Future>(first: A, second: B) -> Either<A::Output
     .await
 }
 
-/// Waits for all of them, and gives what they give, in their order.
+/// Waits for all futures and returns their outputs in order.
 pub async fn join_all<F: Future>(futures: impl IntoIterator<Item = F>) -> Vec<F::Output> {
     let mut futures: Vec<_> = futures.into_iter().map(|future| (Box::pin(future), None)).collect();
     std::future::poll_fn(move |cx| {

@@ -5,7 +5,7 @@ use std::future::Future;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
-/// A task that was spawned. Dropping the handle lets the task run on.
+/// A handle to a spawned task. Dropping the handle leaves the task running.
 #[derive(Debug)]
 pub struct JoinHandle<T>(Inner<T>);
 
@@ -20,7 +20,7 @@ impl<T> JoinHandle<T> {
         JoinHandle(Inner::Simulated(join))
     }
 
-    /// Ends the task at its next suspension point.
+    /// Cancels the task at its next suspension point.
     pub fn abort(&self) {
         match &self.0 {
             Inner::Real(handle) => handle.abort(),
@@ -28,7 +28,7 @@ impl<T> JoinHandle<T> {
         }
     }
 
-    /// Whether the task has ended.
+    /// Whether the task has finished.
     #[must_use]
     pub fn is_finished(&self) -> bool {
         match &self.0 {
@@ -39,7 +39,8 @@ impl<T> JoinHandle<T> {
 }
 
 impl<T> Future for JoinHandle<T> {
-    /// `None` when the task was aborted. A panic in a task is passed on: a broken task must not be mistaken for a slow one.
+    /// `None` if the task was aborted. A task's panic is propagated, so that a failed task is not mistaken for a slow
+    /// one.
     type Output = Option<T>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<T>> {
@@ -63,7 +64,8 @@ where
     spawn_boxed(Box::pin(task))
 }
 
-/// Compiled once for each type of result, not for each task: that was a third of all code of the broker, and of the time to compile it.
+/// Compiled once per output type instead of per task. Per-task copies would be a third of the broker's code and compile
+/// time.
 fn spawn_boxed<T: 'static>(task: Pin<Box<dyn Future<Output = T>>>) -> JoinHandle<T> {
     JoinHandle(match simulated() {
         Some(here) => Inner::Simulated(here.world.spawn(here.place, task)),
@@ -71,7 +73,7 @@ fn spawn_boxed<T: 'static>(task: Pin<Box<dyn Future<Output = T>>>) -> JoinHandle
     })
 }
 
-/// Lets the other ready tasks of this core run first: work that wants to see everything of this loop turn waits here.
+/// Lets the other ready tasks of this core run first, for example to batch the work of one loop iteration.
 pub async fn yield_now() {
     if is_simulated() {
         crate::sim::task::yield_now().await;
@@ -82,7 +84,8 @@ pub async fn yield_now() {
 
 /// Runs `work`, which may block, on the core's small thread pool.
 ///
-/// Only for work with no place on the ring: directory listings, one-off reads at start, compression of admin bodies.
+/// Only for work that io_uring does not handle: directory listings, one-off reads at startup, compression of admin
+/// bodies.
 pub async fn blocking<T, F>(work: F) -> T
 where
     T: Send + 'static,

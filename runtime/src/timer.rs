@@ -1,4 +1,4 @@
-//! Sleeping and time limits.
+//! Sleeps and timeouts.
 
 use crate::clock::Instant;
 use crate::sim::time::Sleep;
@@ -7,9 +7,9 @@ use crate::world::is_simulated;
 use std::future::Future;
 use std::time::Duration;
 
-/// The time limit passed before the work was done.
+/// The timeout elapsed before the work completed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the time limit has passed")]
+#[error("timed out")]
 pub struct Elapsed;
 
 /// Waits for `delay`.
@@ -30,7 +30,7 @@ pub async fn sleep_until(deadline: Instant) {
     }
 }
 
-/// Runs `work` for at most `limit`; drops it then.
+/// Runs `work` for at most `limit`, and drops it on timeout.
 ///
 /// # Errors
 /// [`Elapsed`] when the limit passed first.

@@ -1,8 +1,8 @@
-//! TLS on sockets of the real world: what the process shows and accepts, and the state of one connection.
+//! TLS on real sockets: the process-wide configuration and the per-connection state.
 //!
-//! A server's connection begins undecided: its first byte says whether the peer speaks TLS. From then on a plain one reads and writes as if there
-//! were no TLS, and a secure one goes through rustls. The material is the process's own and may be replaced at any time; connections that are
-//! there go on with what they began with.
+//! An accepted connection starts undecided, and its first byte shows whether the peer uses TLS. After that, a plaintext
+//! connection bypasses TLS entirely, and an encrypted one goes through rustls. The configuration can be replaced at any
+//! time; existing connections keep the one they started with.
 
 use bytes::{Buf, BytesMut};
 use rustls::pki_types::ServerName;
@@ -20,77 +20,77 @@ use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 
 /// The first byte of a TLS handshake record.
 const HANDSHAKE: u8 = 0x16;
-/// Bytes of the wire that are read at once.
+/// Bytes read from the socket per call.
 const RAW_SIZE: usize = 32 * 1024;
 
-/// What a server shows its peers.
+/// The server side of the TLS configuration.
 #[derive(Clone, Debug)]
 pub struct ServerTls {
-    /// Certificates, and what is asked of clients.
+    /// Certificates and client authentication requirements.
     pub config: Arc<ServerConfig>,
-    /// Peers without TLS are refused.
-    pub only: bool,
+    /// Rejects peers that do not use TLS.
+    pub required: bool,
 }
 
-/// What this process does with connections from now on.
+/// The TLS configuration for new connections of this process.
 #[derive(Clone, Debug, Default)]
-pub struct Material {
-    /// For those that it takes; none, if it serves no TLS.
+pub struct TlsConfig {
+    /// For accepted connections; `None` if TLS is not served.
     pub server: Option<ServerTls>,
-    /// For those that it makes; none, if it speaks in the clear.
+    /// For outgoing connections; `None` for plaintext.
     pub client: Option<Arc<ClientConfig>>,
 }
 
-static MATERIAL: RwLock<Material> = RwLock::new(Material {
+static CONFIG: RwLock<TlsConfig> = RwLock::new(TlsConfig {
     server: None,
     client: None,
 });
 
-/// Replaces what holds for new connections of this process.
-pub fn set_material(material: Material) {
-    *MATERIAL.write().unwrap_or_else(PoisonError::into_inner) = material;
+/// Replaces the configuration for new connections of this process.
+pub fn set_config(tls_config: TlsConfig) {
+    *CONFIG.write().unwrap_or_else(PoisonError::into_inner) = tls_config;
 }
 
-fn material() -> Material {
-    MATERIAL.read().unwrap_or_else(PoisonError::into_inner).clone()
+fn tls_config() -> TlsConfig {
+    CONFIG.read().unwrap_or_else(PoisonError::into_inner).clone()
 }
 
-/// What a connection speaks that is made.
+/// The TLS settings of an outgoing connection.
 #[derive(Clone, Debug)]
 pub enum Outgoing {
     /// No TLS.
     Plain,
-    /// TLS, with the server of this name.
+    /// TLS with this configuration and server name.
     Secure(Arc<ClientConfig>, ServerName<'static>),
 }
 
 impl Outgoing {
-    /// What this process speaks with servers of its own kind.
-    pub(crate) fn among_ours(address: IpAddr) -> Outgoing {
-        let client = material().client;
+    /// The settings for connections to other servers of the cluster.
+    pub(crate) fn for_cluster(address: IpAddr) -> Outgoing {
+        let client = tls_config().client;
         client.map_or(Outgoing::Plain, |client| {
             Outgoing::Secure(client, ServerName::from(address))
         })
     }
 }
 
-/// What one connection speaks.
+/// The TLS state of one connection.
 #[derive(Debug)]
 pub(crate) enum State {
-    /// Nothing has come yet. The peer may ask for the protocol that is spoken here, if it has a name.
+    /// No byte has arrived yet. Holds the ALPN protocol to offer, if any.
     Undecided(ServerTls, Option<&'static str>),
     Plain,
     Secure(Box<Connection>),
 }
 
-/// The TLS of one connection, where there may be some.
+/// The TLS layer of a connection that uses TLS or may still negotiate it.
 #[derive(Debug)]
 pub(crate) struct Session {
     state: RefCell<State>,
     writer: Rc<OwnedWriteHalf>,
-    /// A task waits to write what the socket did not take.
+    /// A task is waiting to write the bytes that the socket did not accept.
     draining: Cell<bool>,
-    /// What the server has said with the end of the handshake: in HTTP/2 it need not be asked first.
+    /// Application data that arrived with the end of the handshake: an HTTP/2 server sends first.
     early: RefCell<BytesMut>,
 }
 
@@ -106,7 +106,7 @@ impl Session {
 
     /// The session of a connection that was accepted, if this process serves TLS.
     pub(crate) fn accepted(writer: &Rc<OwnedWriteHalf>, protocol: Option<&'static str>) -> Option<Rc<Session>> {
-        let server = material().server?;
+        let server = tls_config().server?;
         Some(Session::new(State::Undecided(server, protocol), writer))
     }
 
@@ -114,7 +114,7 @@ impl Session {
         matches!(*self.state.borrow(), State::Plain)
     }
 
-    /// The session of a connection that was made, if it speaks TLS. The handshake is over when it returns.
+    /// The session of an outgoing connection, if it uses TLS. Returns after the handshake.
     pub(crate) async fn connected(
         outgoing: Outgoing,
         reader: &RefCell<OwnedReadHalf>,
@@ -131,7 +131,7 @@ impl Session {
             if !std::future::poll_fn(|cx| session.poll_raw(cx, reader, &mut early)).await? {
                 return Err(io::Error::new(
                     io::ErrorKind::UnexpectedEof,
-                    "the server has ended the connection within the TLS handshake",
+                    "the server closed the connection during the TLS handshake",
                 ));
             }
         }
@@ -144,7 +144,7 @@ impl Session {
         matches!(&*self.state.borrow(), State::Secure(connection) if connection.is_handshaking())
     }
 
-    /// Appends what has arrived to `buffer`; 0 when the peer has closed its side.
+    /// Appends received data to `buffer`. Returns 0 if the peer has closed its side.
     pub(crate) async fn read(&self, reader: &RefCell<OwnedReadHalf>, buffer: &mut BytesMut) -> io::Result<usize> {
         std::future::poll_fn(|cx| self.poll_read(cx, reader, buffer)).await
     }
@@ -173,7 +173,8 @@ impl Session {
         }
     }
 
-    /// Takes bytes of the wire; what they hold for the application is appended to `plain`. False when the peer has closed its side.
+    /// Reads from the socket and appends any application data to `plain`. Returns false if the peer has closed its
+    /// side.
     fn poll_raw(
         &self,
         cx: &mut Context<'_>,
@@ -188,9 +189,9 @@ impl Session {
         let mut state = self.state.borrow_mut();
         if let State::Undecided(server, protocol) = &*state {
             let is_tls = raw.first() == Some(&HANDSHAKE);
-            if !is_tls && server.only {
+            if !is_tls && server.required {
                 let text =
-                    "the peer speaks in the clear, and tls.server.mode=enforcing: set tls.enable=true in the client";
+                    "the peer does not use TLS, but tls.server.mode=enforcing: set tls.enable=true in the client";
                 return Poll::Ready(Err(io::Error::new(io::ErrorKind::PermissionDenied, text)));
             }
             *state = if is_tls {
@@ -209,12 +210,12 @@ impl Session {
             return Poll::Ready(Ok(true));
         };
         let taken = take(connection, raw, plain);
-        // An alert tells the peer what was wrong.
+        // Flush even after an error, so that the peer receives the alert.
         let flushed = self.flush(&mut state);
         Poll::Ready(taken.and_then(|is_open| flushed.map(|_all| is_open)))
     }
 
-    /// Takes as much of `parts` as there is room for. What is taken goes out, though the socket may not take it now.
+    /// Accepts as much of `parts` as can be buffered. Accepted bytes will be sent, even if the socket blocks now.
     pub(crate) fn try_write(&self, parts: &[IoSlice<'_>]) -> io::Result<usize> {
         let mut state = self.state.borrow_mut();
         if !matches!(&*state, State::Secure(_)) {
@@ -239,7 +240,7 @@ impl Session {
         Ok(taken)
     }
 
-    /// Writes what rustls has ready; false when the socket takes no more now.
+    /// Writes the output that rustls has buffered. Returns false if the socket would block.
     fn flush(&self, state: &mut State) -> io::Result<bool> {
         let State::Secure(connection) = state else {
             return Ok(true);
@@ -255,7 +256,7 @@ impl Session {
         Ok(true)
     }
 
-    /// Sees to it that what is ready goes out, though nobody writes again.
+    /// Ensures that buffered output is sent even if there is no further write.
     pub(crate) fn drain(self: &Rc<Self>) {
         let wants = matches!(&*self.state.borrow(), State::Secure(connection) if connection.wants_write());
         if !wants || self.draining.replace(true) {
@@ -264,7 +265,7 @@ impl Session {
         let this = Rc::clone(self);
         crate::spawn(async move {
             while this.writer.writable().await.is_ok() {
-                // Who writes or reads next hears of what is broken.
+                // The next read or write reports any error.
                 if !matches!(this.flush(&mut this.state.borrow_mut()), Ok(false)) {
                     break;
                 }
@@ -273,27 +274,27 @@ impl Session {
         });
     }
 
-    /// Says that nothing more comes.
+    /// Sends `close_notify`.
     pub(crate) fn close(&self) {
         let mut state = self.state.borrow_mut();
         if let State::Secure(connection) = &mut *state {
             connection.send_close_notify();
-            // The peer may have gone first, and there is nobody left to tell.
+            // The peer may already have closed the connection.
             let _gone_already = self.flush(&mut state);
         }
     }
 
-    /// The state, to go on with it on another core.
+    /// Extracts the state, to resume the session on another core.
     pub(crate) fn into_state(self: Rc<Self>) -> io::Result<State> {
-        let whole = Rc::into_inner(self).ok_or_else(|| io::Error::other("it is still writing"))?;
+        let whole = Rc::into_inner(self).ok_or_else(|| io::Error::other("a write is still in flight"))?;
         if !whole.early.into_inner().is_empty() {
-            return Err(io::Error::other("what the server has said is not read yet"));
+            return Err(io::Error::other("data received from the server has not been read yet"));
         }
         Ok(whole.state.into_inner())
     }
 }
 
-/// What the wire's bytes hold, decrypted and appended to `plain`. False when the peer has closed its side.
+/// Decrypts `raw` and appends the result to `plain`. Returns false if the peer has closed its side.
 fn take(connection: &mut Connection, raw: BytesMut, plain: &mut BytesMut) -> io::Result<bool> {
     let mut raw = raw.reader();
     loop {
@@ -317,7 +318,7 @@ fn take(connection: &mut Connection, raw: BytesMut, plain: &mut BytesMut) -> io:
     }
 }
 
-/// The socket, as rustls writes to it.
+/// Adapts the socket to the `Write` trait for rustls.
 struct Wire<'a>(&'a OwnedWriteHalf);
 
 impl io::Write for Wire<'_> {
@@ -336,7 +337,7 @@ impl io::Write for Wire<'_> {
 
 pub(crate) fn write_plain(writer: &OwnedWriteHalf, parts: &[IoSlice<'_>]) -> io::Result<usize> {
     match parts {
-        // send(2), a shorter way through the kernel: most answers are one part.
+        // send(2) is a shorter path through the kernel, and most responses have one part.
         [part] => writer.try_write(part),
         parts => writer.try_write_vectored(parts),
     }

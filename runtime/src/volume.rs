@@ -4,7 +4,7 @@ use crate::world::is_simulated;
 use std::io;
 use std::path::Path;
 
-/// What [`crate::file::disk_space`] does not report about a file system.
+/// File system properties that [`crate::file::disk_space`] does not report.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Volume {
     /// Equal for paths on the same file system.
@@ -16,7 +16,6 @@ pub struct Volume {
 /// Inode counts of a file system.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Inodes {
-    /// All inodes.
     pub total: u64,
     /// Inodes that this process may still use.
     pub available: u64,

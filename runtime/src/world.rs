@@ -1,20 +1,20 @@
-//! Which world the calls of this thread reach: the real one, or a node of a simulation.
+//! The thread-local context that routes calls to the real system or to a simulated node.
 //!
-//! While a simulation polls a task, [`enter`] has told the thread on behalf of which node. Real servers pay one read of a
-//! thread-local flag for each call that could go either way.
+//! While a simulation polls a task, [`enter`] has set the task's node as the context. Real servers pay one read of a
+//! thread-local flag per routed call.
 
-use crate::sim::Here;
+use crate::sim::NodeContext;
 use std::cell::{Cell, RefCell};
 
 thread_local! {
-    // Apart from HERE: a flag without a destructor is read with one load.
+    // Separate from HERE: a flag without a destructor is read with one load.
     static SIMULATED: Cell<bool> = const { Cell::new(false) };
-    static HERE: RefCell<Option<Here>> = const { RefCell::new(None) };
+    static HERE: RefCell<Option<NodeContext>> = const { RefCell::new(None) };
 }
 
-/// The simulated node on whose behalf this thread runs now, if any.
+/// The simulated node whose code this thread is running, if any.
 #[inline]
-pub(crate) fn simulated() -> Option<Here> {
+pub(crate) fn simulated() -> Option<NodeContext> {
     if is_simulated() { here() } else { None }
 }
 
@@ -24,12 +24,12 @@ pub(crate) fn is_simulated() -> bool {
 }
 
 #[cold]
-fn here() -> Option<Here> {
+fn here() -> Option<NodeContext> {
     HERE.with_borrow(Clone::clone)
 }
 
-/// Makes the calls of this thread reach `here` until the guard is dropped.
-pub(crate) fn enter(here: Here) -> Entered {
+/// Routes the calls of this thread to `here` until the guard is dropped.
+pub(crate) fn enter(here: NodeContext) -> Entered {
     SIMULATED.with(|flag| flag.set(true));
     Entered {
         before: HERE.with_borrow_mut(|current| current.replace(here)),
@@ -37,14 +37,14 @@ pub(crate) fn enter(here: Here) -> Entered {
 }
 
 pub(crate) struct Entered {
-    before: Option<Here>,
+    before: Option<NodeContext>,
 }
 
 impl Drop for Entered {
     fn drop(&mut self) {
         SIMULATED.with(|flag| flag.set(self.before.is_some()));
         let left = HERE.with_borrow_mut(|current| std::mem::replace(current, self.before.take()));
-        // Outside the borrow: the last reference to a world may go here.
+        // Drop it outside the borrow: this may be the last reference to a simulation.
         drop(left);
     }
 }

@@ -1,4 +1,4 @@
-//! The inbox of a mailbox under loom: every order of its threads, with up to three preemptions.
+//! Checks the mailbox inbox under loom: every thread interleaving with up to three preemptions.
 //!
 //! The file under test is the crate's own, compiled here with loom's primitives instead of the real ones.
 
@@ -38,13 +38,13 @@ fn model(check: impl Fn() + Send + Sync + 'static) {
     builder.check(check);
 }
 
-/// Receives `count` messages; loom calls it a deadlock if a wake-up is lost.
+/// Receives `count` messages; loom reports a deadlock if a wake-up is lost.
 fn receive(inbox: &Inbox<u32>, count: usize) -> Vec<u32> {
     let mut received = Vec::new();
     while received.len() < count {
         let before = received.len();
         loom::future::block_on(poll_fn(|cx| inbox.poll_take(&mut received, cx)));
-        assert!(received.len() > before, "a receive that ends has received");
+        assert!(received.len() > before, "a completed receive returns a message");
     }
     received
 }
@@ -65,7 +65,7 @@ fn no_wake_up_is_lost_and_one_sender_keeps_its_order() {
 }
 
 #[test]
-fn two_senders_lose_and_double_nothing_and_each_keeps_its_order() {
+fn two_senders_keep_their_order_without_loss_or_duplicates() {
     model(|| {
         let inbox = Arc::new(Inbox::default());
         let senders: Vec<_> = [10, 20]

@@ -1,7 +1,7 @@
-//! What a core has received: one vector behind a short lock, and the waker of who waits for it.
+//! The inbox of a core: one vector under a short lock, and the receiver's waker.
 //!
-//! Invariants, which `tests/loom.rs` checks over the orders of threads: a receiver that waits is woken by the next
-//! `put`; messages of one sender stay in order; none is lost or doubled.
+//! Invariants, which `tests/loom.rs` checks across thread interleavings: the next `put` wakes a waiting receiver; the
+//! messages of one sender stay in order; no message is lost or duplicated.
 
 use super::primitives::{AtomicUsize, AtomicWaker, Mutex, MutexGuard, Ordering};
 use std::task::{Context, Poll};
@@ -24,12 +24,12 @@ impl<M> Default for Inbox<M> {
 }
 
 impl<M> Inbox<M> {
-    /// How many messages wait, as far as this thread knows.
+    /// The number of queued messages. May be stale.
     pub(super) fn length(&self) -> usize {
         self.length.load(Ordering::Relaxed)
     }
 
-    /// Moves all of `messages` in, and leaves it empty.
+    /// Appends all of `messages`, leaving it empty.
     pub(super) fn put(&self, messages: &mut Vec<M>) {
         let mut waiting = self.lock();
         if waiting.is_empty() {
@@ -42,13 +42,13 @@ impl<M> Inbox<M> {
         self.receiver.wake();
     }
 
-    /// Moves everything to the end of `into`; pending when there is nothing.
+    /// Appends all queued messages to `into`; pending if there are none.
     pub(super) fn poll_take(&self, into: &mut Vec<M>, cx: &Context<'_>) -> Poll<()> {
         if self.take(into) {
             return Poll::Ready(());
         }
         self.receiver.register(cx.waker());
-        // A message may have come between the look and the registration.
+        // A message may have arrived between the first check and the registration.
         if self.take(into) {
             Poll::Ready(())
         } else {
@@ -71,7 +71,7 @@ impl<M> Inbox<M> {
     }
 
     fn lock(&self) -> MutexGuard<'_, Vec<M>> {
-        // Nothing that can panic runs under the lock, so a poisoned lock still guards a whole vector.
+        // Nothing that can panic runs under the lock, so a poisoned lock still guards a consistent vector.
         self.messages.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
     }
 }

@@ -1,17 +1,17 @@
-//! Disk of a simulated node: what processes see, what would be found after a power cut, and what lies between.
+//! The disk of a simulated node: the state that processes see, the state that survives a power cut, and the changes
+//! between them.
 //!
-//! A file has its *cached* bytes, which every read and write of the running system sees, its *durable* bytes, and the
-//! *pending* changes that a sync moves from one to the other. Names of files have the same three parts, and a sync of
-//! their directory.
+//! A file has *cached* bytes, which reads and writes operate on, *durable* bytes, and *pending* changes, which a sync
+//! makes durable. Directory entries have the same three parts, and become durable when their directory is synced.
 //!
-//! What a power cut does, each part only if its fault kind says so:
-//! - pending writes are kept or dropped, in any order, and kept ones may be torn at 512-byte sectors;
-//! - a file's pending length changes are kept up to some point. A write after a shrinking that was not kept is not kept;
-//! - a directory's pending names are kept up to some point; a rename within it happens wholly or not at all.
+//! Effects of a power cut, each only if its fault kind is enabled:
+//! - pending writes are kept or dropped in any order, and kept ones may be torn at 512-byte sectors;
+//! - a prefix of a file's pending length changes is kept. A write after a lost truncation is also lost;
+//! - a prefix of a directory's pending entry changes is kept. A rename within the directory is atomic.
 //!
-//! A sector is written whole: a kept write of a part of one carries what the cache held of the rest.
-//! A failed sync leaves the pages clean (fsyncgate): some of the bytes are durable, the others are seen only until the
-//! cache drops them, and the next sync succeeds.
+//! Sectors are written whole: a kept partial write includes the cached contents of the rest of the sector. A failed
+//! sync leaves the pages clean (fsyncgate): some bytes are durable, the others are visible only until the cache evicts
+//! them, and the next sync succeeds.
 
 mod direct;
 pub(crate) mod image;
@@ -28,12 +28,12 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
-/// What a device writes wholly or not at all.
+/// The unit that a device writes atomically, in bytes.
 pub(crate) const SECTOR: u64 = 512;
 const SECTOR_SIZE: usize = 512;
 pub(crate) const PAGE: u64 = 4096;
 const PAGE_SIZE: usize = 4096;
-/// Changes of one file that may wait for a sync before the oldest are written back without one.
+/// Number of pending changes per file at which the oldest are written back without a sync.
 const PENDING_MAX: usize = 8192;
 
 #[derive(Clone, Debug)]
@@ -44,10 +44,10 @@ pub(crate) struct Disk {
     inodes: BTreeMap<u64, Inode>,
     names: BTreeMap<PathBuf, Entry>,
     durable_names: BTreeMap<PathBuf, Entry>,
-    /// With the number of each change.
+    /// Pending directory changes, each with its sequence number.
     pending_names: Vec<(u64, NameChange)>,
     locks: BTreeSet<PathBuf>,
-    /// Numbers every change, over all files.
+    /// The sequence number of the latest change, across all files.
     changes: u64,
     next_inode: u64,
 }
@@ -72,9 +72,10 @@ struct Inode {
     pending: Vec<Pending>,
     /// Sectors whose cached bytes a failed sync did not write, and that count as clean.
     lost: BTreeSet<u64>,
-    /// The first so many bytes have their space.
+    /// Length of the preallocated prefix, in bytes.
     reserved: u64,
-    /// Cached pages past those; counted as they come, since counting them anew at each append would cost the file's size.
+    /// Cached pages after that prefix. Counted incrementally, because a recount per append would be linear in the file
+    /// size.
     unreserved_pages: u64,
     handles: u32,
 }
@@ -92,7 +93,7 @@ enum PendingKind {
     Write(u64, Bytes),
 }
 
-/// Bytes of a file; pages that are not there are zeros. Copies share their pages until one of them writes.
+/// The bytes of a file. Missing pages are zeros. Clones share pages copy-on-write.
 #[derive(Clone, Debug, Default)]
 struct Content {
     length: u64,
@@ -129,12 +130,12 @@ impl Content {
     /// Bytes past the length are zeros when the file grows again.
     fn set_length(&mut self, length: u64) {
         if length < self.length {
-            self.cut(length);
+            self.truncate(length);
         }
         self.length = length;
     }
 
-    fn cut(&mut self, length: u64) {
+    fn truncate(&mut self, length: u64) {
         let first_whole = length.div_ceil(PAGE);
         self.pages.split_off(&first_whole);
         if let Some(bytes) = self.pages.get_mut(&(length / PAGE)) {
@@ -171,7 +172,7 @@ impl Inode {
         }
     }
 
-    /// The kernel writes old changes back by itself.
+    /// Simulates background writeback of the oldest changes.
     fn write_back_old(&mut self) {
         if self.pending.len() >= PENDING_MAX {
             let newer = self.pending.split_off(PENDING_MAX / 2);
@@ -184,12 +185,12 @@ impl Inode {
 
 /// How much of a file's unsynced changes one power cut keeps.
 #[derive(Clone, Copy, Debug)]
-struct Cut {
+struct PowerCutEffects {
     drops: bool,
     reorders: bool,
     tears: bool,
     lengths: bool,
-    /// Of a million writes, so many are kept.
+    /// Probability that a write is kept, in parts per million.
     kept: u32,
     /// Without reordering: changes up to this number are kept.
     last_kept: u64,
@@ -227,7 +228,7 @@ impl Disk {
     }
 
     fn available(&self) -> u64 {
-        // A deleted file gives its space back at once, whether or not the deletion is durable.
+        // A deleted file frees its space immediately, even if the deletion is not durable.
         let named = inodes_of(&self.names);
         let used: u64 = self
             .inodes
@@ -238,7 +239,7 @@ impl Disk {
         self.capacity.saturating_sub(used + self.foreign)
     }
 
-    // Names.
+    // Directory operations.
 
     pub(crate) fn open(&mut self, path: &Path, create: bool, create_new: bool) -> io::Result<u64> {
         let path = plain(path);
@@ -266,7 +267,7 @@ impl Disk {
             return;
         };
         file.handles = file.handles.saturating_sub(1);
-        // Most files that are closed have their names still.
+        // Most files are still linked when they are closed.
         let last = file.handles == 0;
         if last && !self.names.values().any(|entry| *entry == Entry::File(inode)) {
             self.forget_unnamed();
@@ -279,7 +280,7 @@ impl Disk {
         let Some(Entry::File(inode)) = self.entry(&from) else {
             return Err(match self.entry(&from) {
                 None => io::ErrorKind::NotFound.into(),
-                // No caller renames directories; refused, so that none begins to without a model of it.
+                // Renaming directories is not modelled. Reject it, so that no caller starts to rely on it.
                 Some(_) => io::ErrorKind::Unsupported.into(),
             });
         };
@@ -395,7 +396,7 @@ impl Disk {
         }
     }
 
-    /// Files that no name leads to, now or after a power cut, and that nobody has open.
+    /// Frees the inodes that are not open and are not linked, now or after a power cut.
     fn forget_unnamed(&mut self) {
         let mut named = inodes_of(&self.names);
         named.extend(inodes_of(&self.durable_names));
@@ -408,12 +409,12 @@ impl Disk {
             .retain(|inode, file| file.handles > 0 || named.contains(inode));
     }
 
-    // Bytes.
+    // File contents.
 
     fn inode(&mut self, inode: u64) -> io::Result<&mut Inode> {
         self.inodes
             .get_mut(&inode)
-            .ok_or_else(|| io::Error::new(io::ErrorKind::NotFound, "the file belongs to a process that has ended"))
+            .ok_or_else(|| io::Error::new(io::ErrorKind::NotFound, "the file belongs to a process that has exited"))
     }
 
     pub(crate) fn len(&mut self, inode: u64) -> io::Result<u64> {
@@ -424,7 +425,7 @@ impl Disk {
         let content = &self.inode(inode)?.cached;
         let end = within.end.min(content.length);
         let mut ranges: Vec<Range<u64>> = Vec::new();
-        // As lseek(2): behind the end there is no data.
+        // As in lseek(2), there is no data after the end of the file.
         if within.start >= end {
             return Ok(ranges);
         }
@@ -457,8 +458,8 @@ impl Disk {
         let sectors = position / SECTOR..(position + size as u64).div_ceil(SECTOR);
         file.evict_lost(world, sectors);
         if world.allows(node, FaultKind::BitRot) {
-            let rotten = position + world.below(size as u64);
-            if file.rot(rotten, world.below(8)) {
+            let corrupt_at = position + world.below(size as u64);
+            if file.corrupt_bit(corrupt_at, world.below(8)) {
                 world.count_fault(FaultKind::BitRot);
             }
         }
@@ -467,7 +468,7 @@ impl Disk {
         Ok(Bytes::from(bytes))
     }
 
-    /// Writes into the cache; at the end of space, as much as fits.
+    /// Writes into the cache. If the disk fills up, writes as much as fits.
     pub(crate) fn write(&mut self, inode: u64, position: u64, bytes: &[u8]) -> io::Result<()> {
         let room = self.room_for(inode, position, bytes.len())?;
         self.changes += 1;
@@ -513,7 +514,7 @@ impl Disk {
         Ok(first_without.map_or(size, |page| to_usize((page * PAGE).saturating_sub(position)).min(size)))
     }
 
-    /// Everything up to this change is what a sync that begins now makes durable.
+    /// The sequence number of the last change that a sync starting now makes durable.
     pub(crate) fn sync_begins(&self) -> u64 {
         self.changes
     }
@@ -592,7 +593,7 @@ impl Disk {
 
     // Faults.
 
-    /// What every end of a process does: its handles and locks are gone.
+    /// Releases the handles and locks of a process that has exited.
     pub(crate) fn process_ended(&mut self) {
         self.locks.clear();
         for file in self.inodes.values_mut() {
@@ -601,7 +602,7 @@ impl Disk {
         self.forget_unnamed();
     }
 
-    /// Leaves what a machine finds after a power cut at this moment.
+    /// Applies a power cut, leaving only the state that the machine finds after a reboot.
     pub(crate) fn power_cut(&mut self, world: &World, node: NodeId) {
         self.cut_names(world, node);
         let oldest = self
@@ -611,7 +612,7 @@ impl Disk {
             .map(|pending| pending.change)
             .min();
         let span = oldest.map_or(0, |oldest| self.changes + 1 - oldest);
-        let cut = Cut {
+        let cut = PowerCutEffects {
             drops: world.allows(node, FaultKind::DroppedWrite),
             reorders: world.allows(node, FaultKind::ReorderedWrite),
             tears: world.allows(node, FaultKind::TornWrite),
@@ -679,7 +680,7 @@ impl Content {
 }
 
 impl Inode {
-    /// The cache drops some clean pages whose bytes never reached the disk.
+    /// Evicts some clean sectors whose bytes never reached the disk.
     fn evict_lost(&mut self, world: &World, sectors: std::ops::Range<u64>) {
         let candidates: Vec<u64> = self.lost.range(sectors).copied().collect();
         for sector in candidates {
@@ -692,8 +693,8 @@ impl Inode {
         }
     }
 
-    /// Flips a bit on the disk, seen at once if the cache has nothing newer of that sector; says whether it did.
-    fn rot(&mut self, position: u64, bit: u64) -> bool {
+    /// Flips a bit on disk and in the cache, unless the cache has newer data for that sector. Returns whether it did.
+    fn corrupt_bit(&mut self, position: u64, bit: u64) -> bool {
         let sector = position / SECTOR * SECTOR;
         let newer = self.pending.iter().any(|pending| match &pending.kind {
             PendingKind::Write(first, bytes) => (*first..first + bytes.len() as u64).contains(&sector),
@@ -707,7 +708,7 @@ impl Inode {
         true
     }
 
-    fn power_cut(&mut self, world: &World, cut: Cut) {
+    fn power_cut(&mut self, world: &World, cut: PowerCutEffects) {
         let mut lost_length = false;
         let mut lost_shrink = false;
         let mut lost_write = false;
@@ -749,11 +750,11 @@ impl Inode {
         self.forget_cache();
     }
 
-    /// The machine is switched on again: the cache holds nothing but what is durable.
+    /// Simulates a reboot: resets the cache to the durable contents.
     fn forget_cache(&mut self) {
-        // Bytes that were written past a length that was lost are not there when the file grows again.
+        // Bytes written past a lost length change must not reappear when the file grows again.
         let length = self.durable.length;
-        self.durable.cut(length);
+        self.durable.truncate(length);
         self.cached = self.durable.clone();
         self.lost.clear();
         self.reserved = self.reserved.min(length);
@@ -824,14 +825,14 @@ fn inodes_of(names: &BTreeMap<PathBuf, Entry>) -> BTreeSet<u64> {
         .collect()
 }
 
-/// The path without `.` and doubled slashes, so that one file has one name.
+/// Removes `.` and repeated slashes, so that each file has one path.
 fn plain(path: &Path) -> PathBuf {
     path.components()
         .filter(|part| !matches!(part, std::path::Component::CurDir))
         .collect()
 }
 
-/// EIO, as a broken device gives it.
+/// EIO, as a failing device returns it.
 pub(crate) fn disk_error() -> io::Error {
     io::Error::from_raw_os_error(rustix::io::Errno::IO.raw_os_error())
 }

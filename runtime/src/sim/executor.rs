@@ -1,9 +1,9 @@
-//! Tasks of a simulation: all nodes and cores in one thread, the next task drawn by the seed.
+//! The simulation's executor: runs the tasks of all nodes and cores in one thread, in seeded random order.
 //!
-//! Tasks run in turns. A turn runs the ready tasks in a drawn order; a task that is woken meanwhile joins this turn or the
-//! next one, as drawn; a task that yields always waits for the next turn, so everything that was ready goes before it.
+//! Tasks run in rounds, and each round runs the ready tasks in random order. A task woken during a round randomly joins
+//! this round or the next. A task that yields always waits for the next round, so all ready tasks run before it.
 
-use crate::sim::Place;
+use crate::sim::CoreId;
 use slab::Slab;
 use std::future::Future;
 use std::pin::Pin;
@@ -13,7 +13,7 @@ use std::task::{Context, Poll, Wake, Waker};
 
 pub(crate) type LocalFuture = Pin<Box<dyn Future<Output = ()>>>;
 
-/// A task's place in the slab, and a number that no other task ever has.
+/// A task's slab index and its unique serial number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct TaskId {
     slot: usize,
@@ -22,13 +22,13 @@ pub(crate) struct TaskId {
 
 pub(crate) struct Task {
     id: TaskId,
-    pub(crate) place: Place,
+    pub(crate) place: CoreId,
     /// Taken out while it is polled.
     future: Option<LocalFuture>,
     waker: Arc<TaskWaker>,
 }
 
-/// What was woken, in order. Behind a mutex only because wakers must be `Sync`.
+/// Woken tasks, in order. Uses a mutex only because wakers must be `Sync`.
 #[derive(Debug, Default)]
 struct WakeQueue(Mutex<Vec<TaskId>>);
 
@@ -53,14 +53,14 @@ impl Wake for TaskWaker {
     }
 }
 
-/// What to do with the task that was drawn.
+/// The action for the selected task.
 pub(crate) enum Drawn {
-    Poll(Place, LocalFuture, Arc<TaskWaker>),
-    /// It was aborted: its future is to be dropped.
-    Drop(Place, LocalFuture),
-    /// Its node stands still.
-    Held(Place),
-    /// It has ended since it was woken.
+    Poll(CoreId, LocalFuture, Arc<TaskWaker>),
+    /// The task was aborted, so its future must be dropped.
+    Drop(CoreId, LocalFuture),
+    /// The task's node is paused.
+    Held(CoreId),
+    /// The task has finished since it was woken.
     Gone,
 }
 
@@ -69,15 +69,15 @@ pub(crate) struct Executor {
     tasks: Slab<Task>,
     spawned: u64,
     woken: Arc<WakeQueue>,
-    /// Swapped with what was woken, so that neither is allocated anew for each step.
+    /// Swapped with the wake queue, so that a step allocates nothing.
     taken: Vec<TaskId>,
-    turn: Vec<TaskId>,
-    next_turn: Vec<TaskId>,
+    round: Vec<TaskId>,
+    next_round: Vec<TaskId>,
 }
 
 impl Executor {
     /// Adds a task that is ready to run.
-    pub(crate) fn add(&mut self, place: Place, future: LocalFuture) -> Arc<TaskWaker> {
+    pub(crate) fn add(&mut self, place: CoreId, future: LocalFuture) -> Arc<TaskWaker> {
         self.spawned += 1;
         let entry = self.tasks.vacant_entry();
         let id = TaskId {
@@ -101,7 +101,7 @@ impl Executor {
         waker
     }
 
-    /// The next task by `draw(bound)`, a random number below `bound`.
+    /// Selects the next task. `draw(bound)` returns a random number below `bound`.
     pub(crate) fn next(&mut self, mut draw: impl FnMut(u64) -> u64) -> Option<TaskId> {
         let mut woken = std::mem::take(&mut self.taken);
         std::mem::swap(&mut woken, &mut *lock(&self.woken.0));
@@ -110,24 +110,24 @@ impl Executor {
                 .task(id)
                 .is_some_and(|task| task.waker.yielded.swap(false, Ordering::Relaxed));
             if yielded || draw(2) == 0 {
-                self.next_turn.push(id);
+                self.next_round.push(id);
             } else {
-                self.turn.push(id);
+                self.round.push(id);
             }
         }
         self.taken = woken;
-        if self.turn.is_empty() {
-            std::mem::swap(&mut self.turn, &mut self.next_turn);
+        if self.round.is_empty() {
+            std::mem::swap(&mut self.round, &mut self.next_round);
         }
-        if self.turn.is_empty() {
+        if self.round.is_empty() {
             return None;
         }
-        let index = usize::try_from(draw(self.turn.len() as u64)).unwrap_or(0);
-        Some(self.turn.swap_remove(index))
+        let index = usize::try_from(draw(self.round.len() as u64)).unwrap_or(0);
+        Some(self.round.swap_remove(index))
     }
 
-    /// Takes a drawn task's future out, unless `held(place)`.
-    pub(crate) fn take(&mut self, id: TaskId, held: impl FnOnce(Place) -> bool) -> Drawn {
+    /// Takes the future of the selected task, unless `held(place)`.
+    pub(crate) fn take(&mut self, id: TaskId, held: impl FnOnce(CoreId) -> bool) -> Drawn {
         let Some(task) = self.task_mut(id) else {
             return Drawn::Gone;
         };
@@ -147,7 +147,7 @@ impl Executor {
         Drawn::Poll(place, future, waker)
     }
 
-    /// Gives back the future of a task that waits; hands it out again if the task has been removed meanwhile.
+    /// Stores the future of a pending task again. Returns the future if the task has been removed meanwhile.
     pub(crate) fn put_back(&mut self, waker: &Arc<TaskWaker>, future: LocalFuture) -> Option<LocalFuture> {
         match self.task_mut(waker.id) {
             Some(task) => {
@@ -164,8 +164,8 @@ impl Executor {
         }
     }
 
-    /// Takes out the futures of all tasks at places of which `of` says so.
-    pub(crate) fn remove_all(&mut self, of: impl Fn(Place) -> bool) -> Vec<(Place, LocalFuture)> {
+    /// Removes and returns the futures of all tasks whose core matches `of`.
+    pub(crate) fn remove_all(&mut self, of: impl Fn(CoreId) -> bool) -> Vec<(CoreId, LocalFuture)> {
         let slots: Vec<usize> = self
             .tasks
             .iter()
@@ -181,13 +181,13 @@ impl Executor {
             .collect()
     }
 
-    /// Lets tasks that were held run again.
+    /// Reschedules the tasks of a node that was paused.
     pub(crate) fn release(&mut self, tasks: Vec<TaskId>) {
-        self.next_turn.extend(tasks);
+        self.next_round.extend(tasks);
     }
 
-    /// Where the tasks that have not ended are.
-    pub(crate) fn places(&self) -> impl Iterator<Item = Place> {
+    /// The core of each unfinished task.
+    pub(crate) fn places(&self) -> impl Iterator<Item = CoreId> {
         self.tasks.iter().map(|(_slot, task)| task.place)
     }
 
@@ -205,13 +205,13 @@ impl TaskWaker {
         self.id.serial
     }
 
-    fn yield_turn(self: &Arc<Self>) {
+    fn yield_round(self: &Arc<Self>) {
         self.yielded.store(true, Ordering::Relaxed);
         self.wake_by_ref();
     }
 }
 
-/// What [`crate::spawn`] gives for a simulated task.
+/// The join handle that [`crate::spawn`] returns for a simulated task.
 #[derive(Debug)]
 pub(crate) struct Join<T> {
     task: Option<Arc<TaskWaker>>,
@@ -225,7 +225,7 @@ enum Outcome<T> {
     Aborted,
 }
 
-/// Says "aborted" if the task's future is dropped before it ended.
+/// Marks the task as aborted if its future is dropped before completion.
 struct Finish<T>(Arc<Mutex<Outcome<T>>>);
 
 impl<T> Finish<T> {
@@ -245,7 +245,7 @@ impl<T> Drop for Finish<T> {
     }
 }
 
-/// The future to run for `task`, and the handle that receives its outcome once [`Join::attach`] was told the task.
+/// Returns the future to run for `task`, and a handle for its output. Link the handle with [`Join::attach`].
 pub(crate) fn joined<F>(task: F) -> (LocalFuture, Join<F::Output>)
 where
     F: Future + 'static,
@@ -298,7 +298,7 @@ pub(crate) fn set_polled(task: Option<Arc<TaskWaker>>) {
     POLLED.with_borrow_mut(|polled| *polled = task);
 }
 
-/// Waits for the next turn.
+/// Waits for the next round.
 pub(crate) async fn yield_now() {
     let mut yielded = false;
     std::future::poll_fn(|cx: &mut Context<'_>| {
@@ -307,10 +307,10 @@ pub(crate) async fn yield_now() {
         }
         yielded = true;
         POLLED.with_borrow(|polled| match polled {
-            // Through the polled task's own waker, so that the executor knows that it yields. Futures that poll parts of
-            // themselves only when those were woken need `cx` as well.
+            // Use the task's own waker, so that the executor sees the yield. Also wake `cx`, for combinators that poll
+            // only their woken children.
             Some(task) => {
-                task.yield_turn();
+                task.yield_round();
                 cx.waker().wake_by_ref();
             }
             None => cx.waker().wake_by_ref(),

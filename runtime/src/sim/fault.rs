@@ -1,8 +1,8 @@
-//! Kinds of faults, how likely each is, and which of them one seed switches on (swarm testing).
+//! Fault kinds, their probabilities, and the subset that each seed enables (swarm testing).
 
 use std::fmt;
 
-/// What can go wrong in a simulated world.
+/// A fault that a simulation can inject.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum FaultKind {
     /// A power cut drops writes that were not synced.
@@ -11,11 +11,11 @@ pub enum FaultKind {
     ReorderedWrite,
     /// A power cut keeps only some 512-byte sectors of a write.
     TornWrite,
-    /// A power cut takes back a change of a file's length.
+    /// A power cut reverts a change of a file's length.
     LostLength,
-    /// A power cut takes back a creation, a rename or a deletion whose directory was not synced.
+    /// A power cut reverts a creation, a rename or a deletion whose directory was not synced.
     LostName,
-    /// A sector goes to the wrong place of its file when it is synced.
+    /// A sync writes a sector to the wrong position in its file.
     MisdirectedWrite,
     /// A bit on the disk flips.
     BitRot,
@@ -25,7 +25,7 @@ pub enum FaultKind {
     WriteError,
     /// A sync fails with EIO; the kernel forgets that the pages were dirty.
     SyncError,
-    /// A sync says it succeeded and did nothing.
+    /// A sync reports success without doing anything.
     LyingSync,
     /// The disk is full.
     DiskFull,
@@ -33,13 +33,13 @@ pub enum FaultKind {
     DiskStall,
     /// A read returns fewer bytes than have arrived.
     PartialRead,
-    /// A write takes fewer bytes than there is room for.
+    /// A write accepts fewer bytes than would fit.
     PartialWrite,
     /// A packet takes much longer than usual.
     NetworkDelay,
     /// A connection is reset.
     ConnectionReset,
-    /// A connection goes dead without either end being told.
+    /// A connection stops carrying packets, and neither end is notified.
     HalfOpen,
     /// All packets between two nodes are lost.
     Partition,
@@ -47,21 +47,20 @@ pub enum FaultKind {
     PowerCut,
     /// The process is killed; what it wrote is still in the page cache.
     Kill,
-    /// A node stands still for a while.
+    /// A node is paused temporarily.
     Pause,
     /// The wall clock of a node jumps.
     ClockJump,
-    // Later kinds come last: what a seed draws for the others stays.
-    /// All packets from one node to another are lost, and none of those the other way.
+    // Add new kinds at the end, so that existing seeds keep their faults.
+    /// All packets from one node to another are lost, but not those in the other direction.
     OneWayPartition,
-    /// A packet is lost and sent again later; what was sent after it waits.
+    /// A packet is lost and retransmitted, which delays the packets after it.
     PacketLoss,
-    /// The packet that opens a connection comes twice: the server has a connection on which nobody will ever speak.
+    /// A SYN packet is duplicated, so the server accepts a connection that never carries data.
     DuplicateConnection,
 }
 
 impl FaultKind {
-    /// All of them.
     pub const ALL: [FaultKind; 26] = [
         FaultKind::DroppedWrite,
         FaultKind::ReorderedWrite,
@@ -91,9 +90,9 @@ impl FaultKind {
         FaultKind::DuplicateConnection,
     ];
 
-    /// Whether a broker without replicas may lose acknowledged messages to it: the device itself lies or loses.
+    /// Whether the device itself violates durability, so that an unreplicated broker may lose acknowledged messages.
     #[must_use]
-    pub fn breaks_promises(self) -> bool {
+    pub fn violates_durability(self) -> bool {
         matches!(
             self,
             FaultKind::MisdirectedWrite | FaultKind::BitRot | FaultKind::LyingSync
@@ -111,13 +110,13 @@ impl fmt::Display for FaultKind {
     }
 }
 
-/// One in a million: the unit of [`Faults`].
+/// The denominator of the probabilities in [`Faults`].
 pub const MILLION: u32 = 1_000_000;
 
-/// How often each kind of fault happens, in parts of a million.
+/// The probability of each fault kind, in parts per million.
 ///
-/// Disk and network kinds are drawn once an operation or packet. `DroppedWrite`, `ReorderedWrite`, `TornWrite`,
-/// `LostLength` and `LostName` are drawn once a power cut: whether that cut does such a thing at all. `Partition`,
+/// Disk and network kinds are drawn once per operation or packet. `DroppedWrite`, `ReorderedWrite`, `TornWrite`,
+/// `LostLength` and `LostName` are drawn once per power cut, to decide whether it has that effect at all. `Partition`,
 /// `OneWayPartition`, `PowerCut`, `Kill`, `Pause` and `ClockJump` are drawn by [`crate::sim::Simulation::disturb`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Faults {
@@ -131,7 +130,7 @@ impl Default for Faults {
 }
 
 impl Faults {
-    /// Nothing goes wrong, and a power cut loses nothing.
+    /// No faults. A power cut loses nothing.
     #[must_use]
     pub const fn none() -> Self {
         Faults {
@@ -139,8 +138,8 @@ impl Faults {
         }
     }
 
-    /// Disk and network work; a power cut does all it may do to what was not synced, and reads and writes of sockets are
-    /// partial at times.
+    /// Disk and network are healthy, but a power cut can have any effect on unsynced data, and socket reads and writes
+    /// are sometimes partial.
     #[must_use]
     pub fn power_cuts_only() -> Self {
         Faults::none()
@@ -153,12 +152,12 @@ impl Faults {
             .with(FaultKind::PartialWrite, MILLION / 8)
     }
 
-    /// Each kind of `allowed` is on in half of the seeds, with a likelihood that differs from seed to seed.
+    /// Enables each kind in `allowed` for half of the seeds, with a probability that depends on the seed.
     #[must_use]
     pub fn swarm(seed: u64, allowed: &[FaultKind]) -> Self {
         let mut rng = fastrand::Rng::with_seed(seed ^ 0x7377_6172_6d00_0000);
         let mut faults = Faults::none();
-        // All kinds are drawn, in a fixed order, so that what one seed does to one kind does not hang on `allowed`.
+        // Draw for all kinds in a fixed order, so that a kind's setting for a seed does not depend on `allowed`.
         for kind in FaultKind::ALL {
             let on = rng.bool();
             let share = rng.u32(1..=100);
@@ -169,26 +168,26 @@ impl Faults {
         faults
     }
 
-    /// Sets how often a kind happens, in parts of a million.
+    /// Sets the probability of a kind, in parts per million.
     pub fn set(&mut self, kind: FaultKind, per_million: u32) {
         self.per_million[kind.index()] = per_million.min(MILLION);
     }
 
-    /// The same with one kind set.
+    /// The builder form of [`Faults::set`].
     #[must_use]
     pub fn with(mut self, kind: FaultKind, per_million: u32) -> Self {
         self.set(kind, per_million);
         self
     }
 
-    /// How often a kind happens, in parts of a million.
+    /// The probability of a kind, in parts per million.
     #[must_use]
     pub fn get(&self, kind: FaultKind) -> u32 {
         self.per_million[kind.index()]
     }
 }
 
-/// The likelihood at which a kind bites often and lets some work through.
+/// A probability at which a kind triggers often but still allows progress.
 const fn usual_maximum(kind: FaultKind) -> u32 {
     match kind {
         FaultKind::DroppedWrite | FaultKind::TornWrite | FaultKind::ReorderedWrite => MILLION,
@@ -225,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn a_swarm_leaves_off_what_is_not_allowed_and_does_not_change_the_rest() {
+    fn disallowing_a_kind_does_not_change_the_other_kinds() {
         for seed in 0..50 {
             let all = Faults::swarm(seed, &FaultKind::ALL);
             let one = Faults::swarm(seed, &[FaultKind::SyncError]);

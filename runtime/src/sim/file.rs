@@ -1,4 +1,4 @@
-//! Files of a simulated node: the disk's state behind the calls of [`crate::file`], with their time and their errors.
+//! Implements [`crate::file`] on a simulated disk, with latencies and injected errors.
 
 use crate::file::{DiskSpace, OpenOptions};
 use crate::sim::disk::states::Moment;
@@ -7,7 +7,7 @@ use crate::sim::fault::FaultKind;
 use crate::sim::time::Sleep;
 use crate::sim::transient::Operation;
 use crate::sim::world::Trace;
-use crate::sim::{Here, Place, Transient};
+use crate::sim::{CoreId, NodeContext, Transient};
 use crate::world::simulated;
 use bytes::Bytes;
 use std::io;
@@ -17,7 +17,7 @@ use std::time::Duration;
 
 #[derive(Debug)]
 pub(crate) struct SimFile {
-    place: Place,
+    place: CoreId,
     inode: u64,
     write: bool,
 }
@@ -79,7 +79,7 @@ impl SimFile {
             return Err(io::Error::from_raw_os_error(rustix::io::Errno::BADF.raw_os_error()));
         }
         let bytes = parts.concat();
-        // The kernel may have to wait for a free page between any two, and a crash may come there.
+        // The kernel may wait for a free page at any page boundary, and a crash can happen there.
         let pages = (position + bytes.len() as u64) / PAGE - position / PAGE;
         let first = if pages > 0 && expect_here().world.below(8) == 0 {
             let edge = (position / PAGE + 1 + expect_here().world.below(pages)) * PAGE;
@@ -93,7 +93,7 @@ impl SimFile {
         self.write_now(position + first as u64, &bytes[first..])
     }
 
-    /// By another thread: often it has to wait for its turn.
+    /// Simulates a write on another thread, which often has to queue.
     pub(crate) async fn write_off_core(&self, position: u64, parts: &[Bytes]) -> io::Result<()> {
         if expect_here().world.below(2) == 0 {
             take_time(Cost::Metadata).await;
@@ -121,7 +121,7 @@ impl SimFile {
         change(&here, |disk| disk.write(self.inode, position, bytes))
     }
 
-    /// A direct write: part of it may be seen while it is under way, all of it is durable when it ends.
+    /// A direct write: partly visible while in flight, and fully durable on completion.
     pub(crate) async fn write_direct(&self, position: u64, parts: &[Bytes]) -> io::Result<()> {
         let bytes = parts.concat();
         let here = attempt(Operation::Write)?;
@@ -186,10 +186,10 @@ impl Drop for SimFile {
     }
 }
 
-/// Held until dropped, or until the process ends.
+/// Held until dropped, or until the process exits.
 #[derive(Debug)]
 pub(crate) struct SimLock {
-    place: Place,
+    place: CoreId,
     path: PathBuf,
 }
 
@@ -277,7 +277,7 @@ pub(crate) async fn disk_space() -> io::Result<DiskSpace> {
     with_disk(&attempt(Operation::Read)?, |disk| Ok(disk.space()))
 }
 
-/// What kind of time an operation takes.
+/// The latency class of an operation.
 #[derive(Clone, Copy, Debug)]
 enum Cost {
     Metadata,
@@ -304,25 +304,25 @@ fn time_of(cost: Cost) -> u64 {
     world.now().saturating_add(time)
 }
 
-fn with_disk<T>(here: &Here, work: impl FnOnce(&mut Disk) -> io::Result<T>) -> io::Result<T> {
+fn with_disk<T>(here: &NodeContext, work: impl FnOnce(&mut Disk) -> io::Result<T>) -> io::Result<T> {
     here.check_alive()?;
     work(&mut here.world.disks.borrow_mut()[here.place.node.0])
 }
 
-/// What may change the disk: whoever observes it is told afterwards.
-fn change<T>(here: &Here, work: impl FnOnce(&mut Disk) -> io::Result<T>) -> io::Result<T> {
+/// Runs an operation that may change the disk, then notifies the disk observer.
+fn change<T>(here: &NodeContext, work: impl FnOnce(&mut Disk) -> io::Result<T>) -> io::Result<T> {
     let done = with_disk(here, work);
     here.world.disk_moment(here.place.node, Moment::Changed);
     done
 }
 
 /// The current node, unless an injected error fails this operation.
-fn attempt(operation: Operation) -> io::Result<Here> {
+fn attempt(operation: Operation) -> io::Result<NodeContext> {
     let here = expect_here();
     here.attempt(operation)?;
     Ok(here)
 }
 
-fn expect_here() -> Here {
+fn expect_here() -> NodeContext {
     simulated().expect("a simulated file is used by its own simulation")
 }

@@ -1,16 +1,16 @@
 //! TCP between simulated nodes.
 //!
-//! A connection has two ends; each end has a line of packets on their way to the other. A packet arrives after its delay,
-//! in order, if nothing cuts the two nodes apart; else it is sent again later, until the sender's kernel gives up and
-//! breaks the sender's end with `TimedOut`. The other end is not told: it is half open, as with real TCP.
+//! A connection has two ends, each with a queue of in-flight packets. Packets arrive in order after their delay. During
+//! a partition they are retransmitted, until the sender's kernel times out and fails its end with `TimedOut`. The other
+//! end is not notified and stays half open, as in real TCP.
 //!
-//! Bounds: an end may have [`crate::sim::Options::socket_buffer`] bytes under way or unread at the peer.
-//! Simplified: acknowledgements are not packets, so a one-way partition stops data but does not fill the sender's window.
+//! An end may have [`crate::sim::Options::socket_buffer`] bytes in flight or unread at the peer. As a simplification,
+//! acknowledgements are not packets, so a one-way partition stops data but does not fill the sender's window.
 
 use crate::sim::fault::FaultKind;
 use crate::sim::node::End as NodeEnd;
 use crate::sim::world::{Event, State, Trace, World, nanos};
-use crate::sim::{NodeId, Place, Transient};
+use crate::sim::{CoreId, NodeId, Transient};
 use bytes::{Buf, BytesMut};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io;
@@ -20,9 +20,9 @@ use std::time::Duration;
 
 pub(crate) type ConnectionId = u64;
 
-/// How long a listener lets connections wait for accept, in number.
+/// Maximum number of connections waiting to be accepted, per listener.
 const BACKLOG: usize = 1024;
-/// When a packet that found no way is sent again.
+/// Delay before a lost packet is retransmitted.
 const RETRANSMIT: Duration = Duration::from_millis(200);
 
 #[derive(Default)]
@@ -31,16 +31,16 @@ pub(crate) struct Network {
     listeners: BTreeMap<u64, Listener>,
     /// Pairs (from, to) between which packets are lost.
     cut: BTreeSet<(NodeId, NodeId)>,
-    made: u64,
+    last_id: u64,
     next_port: u16,
 }
 
 struct Connection {
     ends: [End; 2],
-    /// Nothing arrives any more, in either direction, and nobody is told.
+    /// All packets are lost in both directions, and neither end is notified.
     dead: bool,
-    /// Which listener it was made for; the second end is nobody's until that listener has it.
-    asked: SocketAddr,
+    /// The destination address. The server end has no owner until a listener on that address receives the connection.
+    destination: SocketAddr,
 }
 
 struct End {
@@ -48,23 +48,23 @@ struct End {
     incarnation: u32,
     address: SocketAddr,
     phase: Phase,
-    /// What has arrived and was not read.
+    /// Bytes received but not read yet.
     received: BytesMut,
-    /// The peer has closed its side, and everything before that has arrived.
+    /// The peer has closed its side, and all its data has arrived.
     ended: bool,
     broken: Option<io::ErrorKind>,
     shut_down: bool,
     /// Bytes sent by this end that the peer has not read.
     unread_by_peer: usize,
-    line: VecDeque<Packet>,
-    /// A delivery event for the head of the line is scheduled.
+    queue: VecDeque<Packet>,
+    /// A delivery event for the first queued packet is scheduled.
     delivering: bool,
     readers: Vec<Waker>,
     writers: Vec<Waker>,
 }
 
 impl Connection {
-    /// What a server has when the first packet comes twice: a connection on which nobody will ever speak or listen.
+    /// The connection that a duplicate SYN creates on the server. It never carries data.
     fn duplicate(&self) -> Connection {
         let [client, server] = &self.ends;
         Connection {
@@ -73,7 +73,7 @@ impl Connection {
                 End::new(server.node, server.incarnation, server.address, Phase::Open),
             ],
             dead: true,
-            asked: self.asked,
+            destination: self.destination,
         }
     }
 }
@@ -90,7 +90,7 @@ impl End {
             broken: None,
             shut_down: false,
             unread_by_peer: 0,
-            line: VecDeque::new(),
+            queue: VecDeque::new(),
             delivering: false,
             readers: Vec::new(),
             writers: Vec::new(),
@@ -100,7 +100,7 @@ impl End {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Phase {
-    /// The client waits for the answer; the server has not heard of it.
+    /// The handshake has not completed at this end.
     Connecting,
     Open,
     Closed,
@@ -109,10 +109,10 @@ enum Phase {
 struct Packet {
     sent: u64,
     arrives: u64,
-    load: Load,
+    payload: Payload,
 }
 
-enum Load {
+enum Payload {
     Connect,
     Connected,
     Data(Vec<u8>),
@@ -132,7 +132,7 @@ struct Listener {
 impl Network {
     pub(crate) fn bind(
         &mut self,
-        place: Place,
+        place: CoreId,
         node_address: IpAddr,
         address: SocketAddr,
         shared: bool,
@@ -154,9 +154,9 @@ impl Network {
         if taken {
             return Err(io::ErrorKind::AddrInUse.into());
         }
-        self.made += 1;
+        self.last_id += 1;
         self.listeners.insert(
-            self.made,
+            self.last_id,
             Listener {
                 node: place.node,
                 incarnation: place.incarnation,
@@ -166,7 +166,7 @@ impl Network {
                 waiters: Vec::new(),
             },
         );
-        Ok(self.made)
+        Ok(self.last_id)
     }
 
     pub(crate) fn poll_accept(
@@ -205,7 +205,7 @@ impl Network {
     pub(crate) fn connect(
         &mut self,
         world: &World,
-        place: Place,
+        place: CoreId,
         node_address: IpAddr,
         to: SocketAddr,
         target: Option<NodeId>,
@@ -216,8 +216,8 @@ impl Network {
             node_address
         };
         let from = SocketAddr::new(from_ip, self.free_port());
-        self.made += 1;
-        let id = self.made;
+        self.last_id += 1;
+        let id = self.last_id;
         self.connections.insert(
             id,
             Connection {
@@ -226,10 +226,10 @@ impl Network {
                     End::new(target.unwrap_or(NodeId(usize::MAX)), 0, to, Phase::Connecting),
                 ],
                 dead: target.is_none(),
-                asked: to,
+                destination: to,
             },
         );
-        self.send(world, id, 0, Load::Connect);
+        self.send(world, id, 0, Payload::Connect);
         id
     }
 
@@ -328,7 +328,7 @@ impl Network {
         {
             connection.dead = true;
         }
-        self.send(world, id, side, Load::Data(data));
+        self.send(world, id, side, Payload::Data(data));
         Ok(count)
     }
 
@@ -366,26 +366,26 @@ impl Network {
         end.received.clear();
         wake_all(&mut end.readers);
         wake_all(&mut end.writers);
-        self.send(world, id, side, Load::End);
+        self.send(world, id, side, Payload::End);
     }
 
-    /// The handle of one end was dropped.
+    /// Closes one end after its handle was dropped.
     pub(crate) fn close(&mut self, world: &World, id: ConnectionId, side: usize) {
         let Some(end) = self.end_mut(id, side) else { return };
         let before = std::mem::replace(&mut end.phase, Phase::Closed);
         if before == Phase::Closed {
             return;
         }
-        // As the kernel does: bytes that nobody will read turn the close into a reset.
-        let load = if end.received.is_empty() {
-            Load::End
+        // As in the kernel, unread bytes turn the close into a reset.
+        let payload = if end.received.is_empty() {
+            Payload::End
         } else {
-            Load::Reset
+            Payload::Reset
         };
-        let told = end.shut_down || end.broken.is_some();
+        let notified = end.shut_down || end.broken.is_some();
         end.received.clear();
-        if !told {
-            self.send(world, id, side, load);
+        if !notified {
+            self.send(world, id, side, payload);
         }
         self.forget_if_closed(id);
     }
@@ -394,11 +394,11 @@ impl Network {
     fn abort(&mut self, world: &World, id: ConnectionId, side: usize) {
         if let Some(end) = self.end_mut(id, side) {
             end.phase = Phase::Closed;
-            self.send(world, id, side, Load::Reset);
+            self.send(world, id, side, Payload::Reset);
         }
     }
 
-    /// The process of a node has ended, and perhaps the machine with it.
+    /// Closes the sockets of a node after its process has exited or its power was cut.
     pub(crate) fn node_ended(&mut self, world: &World, node: NodeId, how: NodeEnd) {
         let listeners: Vec<u64> = self
             .listeners
@@ -427,7 +427,7 @@ impl Network {
                 NodeEnd::PowerCut => {
                     if let Some(end) = self.end_mut(id, side) {
                         end.phase = Phase::Closed;
-                        end.line.clear();
+                        end.queue.clear();
                     }
                     self.forget_if_closed(id);
                 }
@@ -466,7 +466,7 @@ impl Network {
         }
     }
 
-    fn send(&mut self, world: &World, id: ConnectionId, side: usize, load: Load) {
+    fn send(&mut self, world: &World, id: ConnectionId, side: usize, payload: Payload) {
         let Some(connection) = self.connections.get_mut(&id) else {
             return;
         };
@@ -484,20 +484,20 @@ impl Network {
             delay += nanos(RETRANSMIT) + world.below(nanos(RETRANSMIT));
         }
         let sent = world.now();
-        // In order: never before the packet in front of it.
+        // Preserve order: never arrive before the previous packet.
         let arrives = end
-            .line
+            .queue
             .back()
             .map_or(0, |before| before.arrives)
             .max(sent.saturating_add(delay));
-        end.line.push_back(Packet { sent, arrives, load });
+        end.queue.push_back(Packet { sent, arrives, payload });
         if !end.delivering {
             end.delivering = true;
             world.schedule(arrives, Event::Deliver(id, side));
         }
     }
 
-    /// Hands over what has arrived of the packets that `side` sent.
+    /// Delivers the next packet that `side` sent, if it is due.
     pub(crate) fn deliver(&mut self, world: &World, id: ConnectionId, side: usize) {
         let Some(connection) = self.connections.get_mut(&id) else {
             return;
@@ -505,13 +505,13 @@ impl Network {
         let blocked = blocked(world, &self.cut, connection, side);
         let end = &mut connection.ends[side];
         end.delivering = false;
-        let Some(head) = end.line.front() else {
+        let Some(head) = end.queue.front() else {
             self.forget_if_closed(id);
             return;
         };
         if blocked {
             if world.now().saturating_sub(head.sent) >= nanos(world.options.tcp_timeout) {
-                end.line.clear();
+                end.queue.clear();
                 self.break_end(id, side, io::ErrorKind::TimedOut);
                 self.forget_if_closed(id);
                 return;
@@ -522,15 +522,15 @@ impl Network {
             return;
         }
         if head.arrives <= world.now()
-            && let Some(packet) = end.line.pop_front()
+            && let Some(packet) = end.queue.pop_front()
         {
-            self.arrive(world, id, 1 - side, packet.load);
+            self.arrive(world, id, 1 - side, packet.payload);
         }
         let Some(connection) = self.connections.get_mut(&id) else {
             return;
         };
         let end = &mut connection.ends[side];
-        match end.line.front() {
+        match end.queue.front() {
             Some(next) if !end.delivering => {
                 end.delivering = true;
                 let at = next.arrives;
@@ -541,14 +541,14 @@ impl Network {
         }
     }
 
-    /// A packet has come to the end `at`.
-    fn arrive(&mut self, world: &World, id: ConnectionId, at: usize, load: Load) {
-        world.trace(Trace::Deliver, id * 2 + at as u64, load.weight());
-        if matches!(load, Load::Connect) {
+    /// Processes a packet that has arrived at the end `at`.
+    fn arrive(&mut self, world: &World, id: ConnectionId, at: usize, payload: Payload) {
+        world.trace(Trace::Deliver, id * 2 + at as u64, payload.weight());
+        if matches!(payload, Payload::Connect) {
             self.arrive_connect(world, id);
             return;
         }
-        let reset = matches!(load, Load::Data(_))
+        let reset = matches!(payload, Payload::Data(_))
             && self
                 .end_mut(id, at)
                 .is_some_and(|end| world.roll(end.node, FaultKind::ConnectionReset));
@@ -558,8 +558,8 @@ impl Network {
             return;
         }
         let Some(end) = self.end_mut(id, at) else { return };
-        match load {
-            Load::Reset => {
+        match payload {
+            Payload::Reset => {
                 let kind = if end.phase == Phase::Connecting {
                     io::ErrorKind::ConnectionRefused
                 } else {
@@ -567,24 +567,24 @@ impl Network {
                 };
                 self.break_end(id, at, kind);
             }
-            // Nobody there to take it: the kernel answers for a process that has gone.
-            Load::Data(_) | Load::Connected if end.phase == Phase::Closed || end.shut_down => {
-                self.send(world, id, at, Load::Reset);
+            // The socket is closed, so the kernel responds with a reset.
+            Payload::Data(_) | Payload::Connected if end.phase == Phase::Closed || end.shut_down => {
+                self.send(world, id, at, Payload::Reset);
             }
-            Load::Data(data) => {
+            Payload::Data(data) => {
                 end.received.extend_from_slice(&data);
                 wake_all(&mut end.readers);
             }
-            Load::Connected => {
+            Payload::Connected => {
                 end.phase = Phase::Open;
                 wake_all(&mut end.readers);
             }
-            Load::End => {
+            Payload::End => {
                 end.ended = true;
                 wake_all(&mut end.readers);
                 wake_all(&mut end.writers);
             }
-            Load::Connect => {}
+            Payload::Connect => {}
         }
     }
 
@@ -592,13 +592,13 @@ impl Network {
         let Some(connection) = self.connections.get_mut(&id) else {
             return;
         };
-        let (node, asked) = (connection.ends[1].node, connection.asked);
+        let (node, destination) = (connection.ends[1].node, connection.destination);
         let mut open: Vec<u64> = Vec::new();
         for (number, listener) in &self.listeners {
             let ip = listener.address.ip();
             if listener.node == node
-                && listener.address.port() == asked.port()
-                && (ip == asked.ip() || ip.is_unspecified())
+                && listener.address.port() == destination.port()
+                && (ip == destination.ip() || ip.is_unspecified())
                 && listener.backlog.len() < BACKLOG
             {
                 open.push(*number);
@@ -610,7 +610,7 @@ impl Network {
         };
         let Some(listener) = chosen.and_then(|number| self.listeners.get_mut(number)) else {
             connection.ends[1].phase = Phase::Closed;
-            self.send(world, id, 1, Load::Reset);
+            self.send(world, id, 1, Payload::Reset);
             return;
         };
         connection.ends[1].phase = Phase::Open;
@@ -619,17 +619,17 @@ impl Network {
         wake_all(&mut listener.waiters);
         if world.roll(node, FaultKind::DuplicateConnection) {
             let duplicate = connection.duplicate();
-            self.made += 1;
-            listener.backlog.push_back(self.made);
-            self.connections.insert(self.made, duplicate);
+            self.last_id += 1;
+            listener.backlog.push_back(self.last_id);
+            self.connections.insert(self.last_id, duplicate);
         }
-        self.send(world, id, 1, Load::Connected);
+        self.send(world, id, 1, Payload::Connected);
     }
 
     fn break_end(&mut self, id: ConnectionId, side: usize, kind: io::ErrorKind) {
         if let Some(end) = self.end_mut(id, side) {
             end.broken.get_or_insert(kind);
-            end.line.clear();
+            end.queue.clear();
             wake_all(&mut end.readers);
             wake_all(&mut end.writers);
         }
@@ -639,8 +639,8 @@ impl Network {
     fn forget_if_closed(&mut self, id: ConnectionId) {
         let over = self.connections.get(&id).is_some_and(|connection| {
             let [client, server] = &connection.ends;
-            let silent = client.line.is_empty() && server.line.is_empty();
-            // A server that never heard of the connection holds no handle of it.
+            let silent = client.queue.is_empty() && server.queue.is_empty();
+            // A server that never received the connection holds no handle to it.
             silent && client.phase == Phase::Closed && server.phase != Phase::Open
         });
         if over {
@@ -655,20 +655,20 @@ impl Network {
     }
 
     fn free_port(&mut self) -> u16 {
-        // 16384 ports from 49152 on; a simulation has fewer connections at a time than that.
+        // 16384 ports starting at 49152; a simulation never has that many connections at once.
         self.next_port = (self.next_port + 1) % 16_384;
         49_152 + self.next_port
     }
 }
 
-impl Load {
+impl Payload {
     fn weight(&self) -> u64 {
         match self {
-            Load::Connect => 1 << 40,
-            Load::Connected => 2 << 40,
-            Load::End => 3 << 40,
-            Load::Reset => 4 << 40,
-            Load::Data(data) => data.len() as u64,
+            Payload::Connect => 1 << 40,
+            Payload::Connected => 2 << 40,
+            Payload::End => 3 << 40,
+            Payload::Reset => 4 << 40,
+            Payload::Data(data) => data.len() as u64,
         }
     }
 }
@@ -684,7 +684,7 @@ fn blocked(world: &World, cut: &BTreeSet<(NodeId, NodeId)>, connection: &Connect
 }
 
 fn gone() -> io::Error {
-    io::Error::new(io::ErrorKind::NotConnected, "the socket's process has ended")
+    io::Error::new(io::ErrorKind::NotConnected, "the socket's process has exited")
 }
 
 fn remember(waiters: &mut Vec<Waker>, waker: &Waker) {

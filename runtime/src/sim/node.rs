@@ -1,38 +1,38 @@
-//! Life of a simulated node: power, process, pauses, clock.
+//! The lifecycle of a simulated node: power, process and pauses.
 
 use crate::sim::world::{Event, Main, State, Trace, World};
-use crate::sim::{Here, NodeId, Place};
+use crate::sim::{CoreId, NodeContext, NodeId};
 use crate::world::enter;
 use std::rc::Rc;
 
-/// How a process comes to its end.
+/// How a process terminates.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum End {
-    /// The machine loses power: peers hear nothing, the disk loses what was not synced.
+    /// The machine loses power: peers are not notified, and unsynced data may be lost.
     PowerCut,
-    /// The kernel lives on: it closes the sockets and keeps the page cache.
+    /// Only the process exits: the kernel closes its sockets and keeps the page cache.
     Process,
 }
 
 impl World {
-    /// Starts the process of a node that has none.
+    /// Starts the process of a node that is not running.
     pub(crate) fn start(self: &Rc<Self>, id: NodeId, cores: usize, main: Main) {
         {
             let mut nodes = self.nodes.borrow_mut();
             let node = &mut nodes[id.0];
             assert!(
                 node.state != State::Running,
-                "node {} runs already; stop, kill or crash it first",
+                "node {} is already running; stop, kill or crash it first",
                 node.name
             );
             node.cores = cores;
             node.main = Some(main);
         }
-        self.start_again(id);
+        self.restart(id);
     }
 
-    /// Starts what the node was started with before; ends a running process first.
-    pub(crate) fn start_again(self: &Rc<Self>, id: NodeId) {
+    /// Restarts the node with its previous `main`, killing any running process first.
+    pub(crate) fn restart(self: &Rc<Self>, id: NodeId) {
         self.end(id, End::Process);
         let (main, cores, incarnation) = {
             let mut nodes = self.nodes.borrow_mut();
@@ -48,13 +48,13 @@ impl World {
             (main, node.cores, node.incarnation)
         };
         self.trace(Trace::Node, id.0 as u64, u64::from(incarnation));
-        let place = move |core| Place {
+        let place = move |core| CoreId {
             node: id,
             incarnation,
             core,
         };
         let work = {
-            let _entered = enter(Here {
+            let _entered = enter(NodeContext {
                 world: Rc::clone(self),
                 place: place(0),
             });
@@ -71,7 +71,7 @@ impl World {
         }
     }
 
-    fn core_ended(&self, place: Place) {
+    fn core_ended(&self, place: CoreId) {
         let mut nodes = self.nodes.borrow_mut();
         let node = &mut nodes[place.node.0];
         if node.incarnation == place.incarnation {
@@ -88,7 +88,7 @@ impl World {
         }
     }
 
-    /// Ends the process of a node, if there is one, and cuts the power if asked.
+    /// Terminates the node's process, if any, and cuts the power for [`End::PowerCut`].
     pub(crate) fn end(self: &Rc<Self>, id: NodeId, end: End) {
         let held = {
             let mut nodes = self.nodes.borrow_mut();
@@ -97,7 +97,7 @@ impl World {
                 return;
             }
             node.state = if end == End::PowerCut { State::Off } else { State::Idle };
-            // From here on everything of this start is dead: files, sockets and tasks check the number.
+            // Invalidates the files, sockets and tasks of this incarnation, which all check the number.
             node.incarnation += 1;
             node.paused = false;
             (std::mem::take(&mut node.held), std::mem::take(&mut node.stop_waiters))

@@ -1,4 +1,4 @@
-//! What a run did, in numbers, and what it never came by.
+//! Statistics of a run, and the faults and coverage marks that it never hit.
 
 use crate::sim::FaultKind;
 use std::collections::BTreeMap;
@@ -8,15 +8,15 @@ use std::time::Duration;
 /// Counts of one run, or of many added up by [`Report::add`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Report {
-    /// Runs in it.
+    /// Number of runs.
     pub seeds: u64,
-    /// Everything that was mixed into the trace hash.
+    /// Number of events mixed into the trace hash.
+    #[deprecated = "RENAME events"]
     pub happenings: u64,
-    /// Polls of tasks.
+    /// Number of task polls.
     pub polls: u64,
-    /// Virtual time.
     pub virtual_time: Duration,
-    /// Faults that happened, by kind.
+    /// Injected faults, by kind.
     pub faults: BTreeMap<FaultKind, u64>,
     /// Hits of coverage marks, by name.
     pub marks: BTreeMap<&'static str, u64>,
@@ -56,7 +56,7 @@ impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,
-            "{} seeds, {} happenings, {} polls, {:.1} s of virtual time; faults:",
+            "{} seeds, {} events, {} polls, {:.1} s of virtual time; faults:",
             self.seeds,
             self.happenings,
             self.polls,

@@ -1,6 +1,6 @@
-//! Handles of simulated sockets. They hold only numbers; the state is the network's.
+//! Handles of simulated sockets. They hold only IDs; the network owns the state.
 
-use crate::sim::Here;
+use crate::sim::NodeContext;
 use crate::sim::network::ConnectionId;
 use crate::sim::transient::Operation;
 use crate::world::simulated;
@@ -22,7 +22,7 @@ pub(crate) struct SimStream {
 }
 
 impl SimListener {
-    pub(crate) fn bind(here: &Here, address: SocketAddr, shared: bool) -> io::Result<SimListener> {
+    pub(crate) fn bind(here: &NodeContext, address: SocketAddr, shared: bool) -> io::Result<SimListener> {
         here.check_alive()?;
         here.attempt(Operation::OpenSocket)?;
         let own = here.node_address();
@@ -55,7 +55,7 @@ impl Drop for SimListener {
 
 impl SimStream {
     pub(crate) async fn connect(address: SocketAddr) -> io::Result<SimStream> {
-        // Made before the wait: dropping it closes the half-made connection.
+        // Created before the wait, so that cancelling closes the incomplete connection.
         let stream = SimStream::start(&expect_here(), address)?;
         poll_fn(|cx| {
             let here = expect_here();
@@ -65,7 +65,7 @@ impl SimStream {
         Ok(stream)
     }
 
-    fn start(here: &Here, address: SocketAddr) -> io::Result<SimStream> {
+    fn start(here: &NodeContext, address: SocketAddr) -> io::Result<SimStream> {
         here.check_alive()?;
         here.attempt(Operation::OpenSocket)?;
         let target = here.node_at(address.ip());
@@ -138,6 +138,6 @@ impl Drop for SimStream {
     }
 }
 
-fn expect_here() -> Here {
+fn expect_here() -> NodeContext {
     simulated().expect("a simulated socket is used by its own simulation")
 }

@@ -1,11 +1,11 @@
-//! Tasks of a simulated node, as [`crate::task`] sees them.
+//! The simulated implementation of [`crate::task`].
 
 pub(crate) use crate::sim::executor::{Join, yield_now};
 use crate::sim::time::Sleep;
 use crate::world::simulated;
 use std::time::Duration;
 
-/// Runs `work` inline, after the time a pool thread may take to come to it.
+/// Runs `work` inline, after a delay that simulates scheduling on a pool thread.
 pub(crate) async fn blocking<T>(work: impl FnOnce() -> T) -> T {
     let start = simulated().map_or(0, |here| {
         let delay = here
@@ -17,7 +17,7 @@ pub(crate) async fn blocking<T>(work: impl FnOnce() -> T) -> T {
     work()
 }
 
-/// Waits until the process was asked to stop.
+/// Waits until the process receives a stop request.
 pub(crate) async fn terminated() {
     std::future::poll_fn(|cx| {
         let here = simulated().expect("a simulated process waits in its own simulation");

@@ -1,11 +1,11 @@
-//! Virtual time: sleeping until the simulation has come to a point of time.
+//! Timers in virtual time.
 
 use crate::world::simulated;
 use std::future::Future;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
-/// Waits until a point of virtual time. It holds only numbers and finds its world by the thread's context.
+/// Waits until a virtual deadline. Holds no reference to its simulation, and finds it through the thread's context.
 pub(crate) struct Sleep {
     /// Nanoseconds since the simulation began.
     deadline: u64,

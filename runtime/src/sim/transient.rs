@@ -1,10 +1,11 @@
 //! Transient system errors: for a bounded time, a share of a node's file and socket operations fails.
 //!
-//! Unlike the disk faults of [`crate::sim::FaultKind`], they never harm stored bytes, so a server must recover from them without a
-//! restart. Syncs of files are not affected: a failed sync loses pages, which [`crate::sim::FaultKind::SyncError`] models.
+//! Unlike the disk faults of [`crate::sim::FaultKind`], they never corrupt stored bytes, so a server must recover from
+//! them without a restart. Syncs of files are not affected: a failed sync loses pages, which
+//! [`crate::sim::FaultKind::SyncError`] models.
 
 use crate::sim::world::{World, nanos};
-use crate::sim::{Here, NodeId, Simulation};
+use crate::sim::{NodeContext, NodeId, Simulation};
 use rustix::io::Errno;
 use std::io;
 use std::time::Duration;
@@ -16,14 +17,15 @@ pub enum Transient {
     Descriptors,
     /// ENOMEM from every file and socket operation except syncs.
     Memory,
-    /// ENOSPC from creating, allocating, renaming and writing, even into preallocated space, as on a copy-on-write file system.
+    /// ENOSPC from creating, allocating, renaming and writing, even into preallocated space, as on a copy-on-write file
+    /// system.
     NoSpace,
     /// EIO from open, list, stat and read.
     ReadError,
     /// EIO from write, allocate, truncate, rename and remove. A write may have been done in part.
     WriteError,
-    /// Reads return fewer bytes than are available. A file read then continues with further reads, as the real one does, and each
-    /// of those takes time and may fail.
+    /// Reads return fewer bytes than are available. A file read then continues with further reads, as the real one
+    /// does, and each of those takes time and may fail.
     ShortRead,
 }
 
@@ -93,7 +95,8 @@ impl Operation {
 }
 
 impl World {
-    /// Whether this kind affects the node's current operation. Draws nothing unless it is being injected, so that other seeds repeat.
+    /// Whether this kind affects the node's current operation. Draws a random number only during an injection, so that
+    /// other runs stay reproducible.
     pub(crate) fn injects(&self, node: NodeId, kind: Transient) -> bool {
         let injections = self.injections.borrow();
         let hit = injections.iter().any(|injection| {
@@ -108,7 +111,7 @@ impl World {
     }
 }
 
-impl Here {
+impl NodeContext {
     /// Fails if an injected error affects this operation.
     pub(crate) fn attempt(&self, operation: Operation) -> io::Result<()> {
         let mut errors = operation.errors().iter();
@@ -120,8 +123,8 @@ impl Here {
 }
 
 impl Simulation {
-    /// For the next `period` of virtual time, `per_million` of the node's operations that can meet `kind` do so. The period outlasts
-    /// restarts of the node; `Duration::MAX` lasts until [`Simulation::end_injections`].
+    /// For the next `period` of virtual time, injects `kind` into `per_million` of the node's applicable operations.
+    /// The period spans restarts of the node; `Duration::MAX` lasts until [`Simulation::end_injections`].
     pub fn inject(&self, node: NodeId, kind: Transient, per_million: u32, period: Duration) {
         let now = self.world.now();
         let mut injections = self.world.injections.borrow_mut();

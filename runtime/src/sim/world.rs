@@ -1,7 +1,7 @@
-//! The state of one simulation, and its main loop: due events, then one task, then the next point of time.
+//! The state of one simulation, and its main loop: fire due events, run one task, or else advance to the next event.
 //!
-//! Everything that happens is mixed into the trace hash: polls, timers, disk operations, packets, faults. Two runs of one
-//! seed are equal if their hashes are.
+//! Every event is mixed into the trace hash: polls, timers, disk operations, packets and faults. Two runs of one seed
+//! are identical if their hashes are equal.
 
 use crate::sim::disk::Disk;
 use crate::sim::disk::states::{CrashPoint, Moment};
@@ -9,7 +9,7 @@ use crate::sim::executor::{self, Drawn, Executor, Join, LocalFuture, TaskId};
 use crate::sim::fault::{FaultKind, Faults, MILLION};
 use crate::sim::network::{ConnectionId, Network};
 use crate::sim::transient::Injection;
-use crate::sim::{Here, NodeId, Options, Place, Report};
+use crate::sim::{CoreId, NodeContext, NodeId, Options, Report};
 use crate::world::enter;
 use std::cell::{Cell, RefCell};
 use std::cmp::Reverse;
@@ -21,7 +21,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
-/// What the trace hash is told, one code a kind of happening.
+/// The kinds of event in the trace hash.
 #[derive(Clone, Copy, Debug)]
 #[repr(u64)]
 pub(crate) enum Trace {
@@ -38,30 +38,30 @@ pub(crate) enum Trace {
     Mark,
 }
 
-/// What happens at a point of time.
+/// An event scheduled at a point in virtual time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Event {
     Timer(u64),
-    /// Packets of a connection, sent by this end, arrive.
+    /// Packets that this end of a connection sent are due.
     Deliver(ConnectionId, usize),
-    /// All that the process of this start was to do has ended.
+    /// All cores of this incarnation have finished.
     Exited(NodeId, u32),
     Restart(NodeId),
     Resume(NodeId),
     Heal(NodeId, NodeId),
 }
 
-/// How far a node is.
+/// The run state of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum State {
-    /// No power: nothing answers.
+    /// Powered off: all packets to it are lost.
     Off,
-    /// The machine answers, but no process runs.
+    /// The kernel responds, but no process is running.
     Idle,
     Running,
 }
 
-/// Makes what the cores of one start share, and gives the work of each core.
+/// Creates the state that the cores of one incarnation share, and returns the per-core entry point.
 pub(crate) type Main = Rc<dyn Fn() -> CoreWork>;
 pub(crate) type CoreWork = Rc<dyn Fn(usize) -> LocalFuture>;
 
@@ -72,7 +72,7 @@ pub(crate) struct Node {
     pub(crate) name: String,
     pub(crate) address: IpAddr,
     pub(crate) state: State,
-    /// Counts the starts; whatever belongs to an earlier one is dead.
+    /// Incremented at each start and exit. Handles of earlier incarnations are invalid.
     pub(crate) incarnation: u32,
     pub(crate) cores: usize,
     pub(crate) cores_running: usize,
@@ -85,13 +85,13 @@ pub(crate) struct Node {
     pub(crate) stop_waiters: Vec<Waker>,
 }
 
-/// What came of one step.
+/// The outcome of one step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Step {
     Ran,
-    /// The next thing to happen lies after the limit; it is the limit's time now.
+    /// The next event is after the limit, and time has advanced to the limit.
     Limit,
-    /// Nothing will ever happen again by itself.
+    /// No task is ready and no event is pending.
     Idle,
 }
 
@@ -101,7 +101,7 @@ pub(crate) struct World {
     now: Cell<u64>,
     rng: RefCell<fastrand::Rng>,
     trace: Cell<u64>,
-    happenings: Cell<u64>,
+    traced_events: Cell<u64>,
     polls: Cell<u64>,
     fault_counts: RefCell<BTreeMap<FaultKind, u64>>,
     mark_counts: RefCell<BTreeMap<&'static str, u64>>,
@@ -113,7 +113,7 @@ pub(crate) struct World {
     pub(crate) faults: RefCell<Vec<Faults>>,
     pub(crate) injections: RefCell<Vec<Injection>>,
     pub(crate) disks: RefCell<Vec<Disk>>,
-    /// Who is told of every change of one node's disk, and before every sync.
+    /// Called after every change to one node's disk, and before every sync.
     pub(crate) disk_observer: RefCell<Option<(NodeId, DiskObserver)>>,
     pub(crate) network: RefCell<Network>,
 }
@@ -126,7 +126,7 @@ impl World {
             now: Cell::new(0),
             rng: RefCell::new(fastrand::Rng::with_seed(seed)),
             trace: Cell::new(seed),
-            happenings: Cell::new(0),
+            traced_events: Cell::new(0),
             polls: Cell::new(0),
             fault_counts: RefCell::default(),
             mark_counts: RefCell::default(),
@@ -169,7 +169,7 @@ impl World {
         per_million > 0 && self.below(u64::from(MILLION)) < u64::from(per_million)
     }
 
-    /// Nanoseconds between two lengths of time.
+    /// A random duration between `least` and `most`, in nanoseconds.
     pub(crate) fn between(&self, least: Duration, most: Duration) -> u64 {
         let (least, most) = (nanos(least), nanos(most));
         least + self.below(most.saturating_sub(least).saturating_add(1))
@@ -185,7 +185,7 @@ impl World {
         hit
     }
 
-    /// The same without counting: for kinds of which a draw alone does no harm yet.
+    /// Like [`World::roll`], without counting: for kinds that may turn out to have no effect.
     pub(crate) fn allows(&self, node: NodeId, kind: FaultKind) -> bool {
         let per_million = self.faults.borrow().get(node.0).map_or(0, |faults| faults.get(kind));
         self.chance(per_million)
@@ -202,7 +202,7 @@ impl World {
     }
 
     pub(crate) fn trace(&self, kind: Trace, first: u64, second: u64) {
-        self.happenings.set(self.happenings.get() + 1);
+        self.traced_events.set(self.traced_events.get() + 1);
         let mut hash = self.trace.get();
         for word in [kind as u64, self.now.get(), first, second] {
             hash = (hash ^ word).wrapping_mul(0x9e37_79b9_7f4a_7c15).rotate_left(29);
@@ -217,7 +217,7 @@ impl World {
     pub(crate) fn report(&self) -> Report {
         Report {
             seeds: 1,
-            happenings: self.happenings.get(),
+            happenings: self.traced_events.get(),
             polls: self.polls.get(),
             virtual_time: Duration::from_nanos(self.now.get()),
             faults: self.fault_counts.borrow().clone(),
@@ -225,7 +225,7 @@ impl World {
         }
     }
 
-    /// Tells the observer of this node's disk, if there is one.
+    /// Notifies the observer of this node's disk, if there is one.
     pub(crate) fn disk_moment(&self, node: NodeId, moment: Moment) {
         let observer = self.disk_observer.borrow().clone();
         if let Some((_, observer)) = observer.filter(|(observed, _)| *observed == node) {
@@ -240,7 +240,7 @@ impl World {
         self.events.borrow_mut().push(Reverse((at, count, event)));
     }
 
-    /// Registers a wake-up; its number is for [`World::renew_timer`] and [`World::cancel_timer`].
+    /// Registers a timer. Returns its ID for [`World::renew_timer`] and [`World::cancel_timer`].
     pub(crate) fn add_timer(&self, at: u64, waker: Waker) -> u64 {
         let number = self.event_count.get() + 1;
         self.timers.borrow_mut().insert(number, waker);
@@ -259,8 +259,8 @@ impl World {
         drop(waker);
     }
 
-    /// Starts a task; without effect (the handle says "aborted") when the node's process has ended.
-    pub(crate) fn spawn<F>(self: &Rc<Self>, place: Place, task: F) -> Join<F::Output>
+    /// Spawns a task. If the node's process has exited, the task is dropped and its handle reports it as aborted.
+    pub(crate) fn spawn<F>(self: &Rc<Self>, place: CoreId, task: F) -> Join<F::Output>
     where
         F: Future + 'static,
         F::Output: 'static,
@@ -270,7 +270,7 @@ impl World {
         join
     }
 
-    pub(crate) fn add_task(self: &Rc<Self>, place: Place, future: LocalFuture) -> Option<Arc<executor::TaskWaker>> {
+    pub(crate) fn add_task(self: &Rc<Self>, place: CoreId, future: LocalFuture) -> Option<Arc<executor::TaskWaker>> {
         if self.is_alive(place) {
             return Some(self.executor.borrow_mut().add(place, future));
         }
@@ -279,7 +279,7 @@ impl World {
     }
 
     /// Whether the process that `place` belongs to still runs.
-    pub(crate) fn is_alive(&self, place: Place) -> bool {
+    pub(crate) fn is_alive(&self, place: CoreId) -> bool {
         self.nodes
             .borrow()
             .get(place.node.0)
@@ -307,7 +307,7 @@ impl World {
     }
 
     fn run(self: &Rc<Self>, id: TaskId) {
-        let paused = |place: Place| self.nodes.borrow().get(place.node.0).is_some_and(|node| node.paused);
+        let paused = |place: CoreId| self.nodes.borrow().get(place.node.0).is_some_and(|node| node.paused);
         let drawn = self.executor.borrow_mut().take(id, paused);
         match drawn {
             Drawn::Gone => {}
@@ -321,13 +321,13 @@ impl World {
         }
     }
 
-    fn poll(self: &Rc<Self>, place: Place, mut future: LocalFuture, task: &Arc<executor::TaskWaker>) {
+    fn poll(self: &Rc<Self>, place: CoreId, mut future: LocalFuture, task: &Arc<executor::TaskWaker>) {
         self.polls.set(self.polls.get() + 1);
         self.trace(Trace::Poll, task.serial(), place.node.0 as u64);
-        // Work takes time: a task that never waits must not stop the clocks.
+        // Polls consume virtual time, so that a task that never waits cannot stop the clock.
         let cost = 1 + self.below(nanos(self.options.poll_time_max));
         self.set_now(self.now() + cost);
-        let _entered = enter(Here {
+        let _entered = enter(NodeContext {
             world: Rc::clone(self),
             place,
         });
@@ -341,12 +341,12 @@ impl World {
         } else {
             self.executor.borrow_mut().put_back(task, future)
         };
-        // Dropped here, inside its node and outside every borrow.
+        // Drop it here, in its node's context and outside all borrows.
         drop(left);
     }
 
-    fn drop_future(self: &Rc<Self>, place: Place, future: LocalFuture) {
-        let _entered = enter(Here {
+    fn drop_future(self: &Rc<Self>, place: CoreId, future: LocalFuture) {
+        let _entered = enter(NodeContext {
             world: Rc::clone(self),
             place,
         });
@@ -365,7 +365,7 @@ impl World {
         self.executor.borrow_mut().release(tasks);
     }
 
-    /// How many tasks each node has, by name.
+    /// The number of tasks per node name.
     pub(crate) fn tasks_by_node(&self) -> BTreeMap<String, usize> {
         let nodes = self.nodes.borrow();
         let mut counts = BTreeMap::new();
@@ -404,13 +404,13 @@ impl World {
             }
             Event::Deliver(connection, from) => self.network.borrow_mut().deliver(self, connection, from),
             Event::Exited(node, incarnation) => self.process_ended(node, incarnation),
-            Event::Restart(node) => self.start_again(node),
+            Event::Restart(node) => self.restart(node),
             Event::Resume(node) => self.resume(node),
             Event::Heal(one, other) => self.network.borrow_mut().heal(one, other),
         }
     }
 
-    /// When the next event is that still matters.
+    /// The time of the next event, skipping cancelled timers.
     fn next_event_time(&self) -> Option<u64> {
         let mut events = self.events.borrow_mut();
         while let Some(Reverse((at, _count, event))) = events.peek() {
@@ -425,7 +425,7 @@ impl World {
     }
 }
 
-/// Nanoseconds, as many as fit.
+/// Converts to nanoseconds, saturating.
 pub(crate) fn nanos(duration: Duration) -> u64 {
     u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX)
 }

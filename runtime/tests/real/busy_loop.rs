@@ -1,13 +1,13 @@
 //! Disk operations while the event loop always has ready tasks, so that it never sleeps in epoll.
 
-use crate::in_each_way;
+use crate::on_each_io_path;
 use bytes::Bytes;
 use runtime::{File, Instant, OpenOptions};
 use std::time::Duration;
 
 #[test]
-fn a_sync_ends_while_the_loop_never_parks() {
-    in_each_way(|directory| async move {
+fn a_sync_completes_while_the_loop_never_parks() {
+    on_each_io_path(|directory| async move {
         let file = File::open(&directory.join("log"), OpenOptions::create_new())
             .await
             .unwrap();
@@ -32,7 +32,7 @@ fn a_sync_ends_while_the_loop_never_parks() {
             "20 syncs beside a spinning task: median {:?}, longest {:?}",
             times[10], times[19]
         );
-        assert!(!finished_by_itself, "the syncs ended only when the spinning did");
+        assert!(!finished_by_itself, "the syncs waited for the spinning task");
         spins.abort();
     });
 }

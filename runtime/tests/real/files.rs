@@ -1,6 +1,6 @@
 //! Files on the real kernel.
 
-use crate::in_each_way;
+use crate::on_each_io_path;
 use bytes::Bytes;
 use runtime::file::{self, File, OpenOptions};
 use runtime::probe::IoPath;
@@ -19,7 +19,7 @@ async fn new_file(directory: &Path) -> File {
 
 #[test]
 fn bytes_are_read_back_and_end_with_the_file() {
-    in_each_way(|directory| async move {
+    on_each_io_path(|directory| async move {
         let file = new_file(&directory).await;
         file.write_at(0, &[Bytes::from_static(b"hello "), Bytes::from_static(b"world")])
             .await
@@ -35,7 +35,7 @@ fn bytes_are_read_back_and_end_with_the_file() {
 
 #[test]
 fn bytes_that_the_page_cache_lacks_come_from_the_disk() {
-    in_each_way(|directory| async move {
+    on_each_io_path(|directory| async move {
         let file = new_file(&directory).await;
         let bytes: Vec<u8> = (0..1_000_000_u32)
             .map(|n| n.to_le_bytes()[0] ^ n.to_le_bytes()[1])
@@ -55,8 +55,8 @@ fn bytes_that_the_page_cache_lacks_come_from_the_disk() {
 }
 
 #[test]
-fn positions_past_4_gib_are_themselves() {
-    in_each_way(|directory| async move {
+fn positions_past_4_gib_do_not_wrap() {
+    on_each_io_path(|directory| async move {
         let file = new_file(&directory).await;
         let far = (1 << 32) + 12_345;
         file.write_at(far, &[Bytes::from_static(b"far")]).await.unwrap();
@@ -69,7 +69,7 @@ fn positions_past_4_gib_are_themselves() {
 
 #[test]
 fn more_parts_than_one_call_takes_are_written_in_order() {
-    in_each_way(|directory| async move {
+    on_each_io_path(|directory| async move {
         let file = new_file(&directory).await;
         let parts: Vec<Bytes> = (0..3000_u32).map(|n| Bytes::from(format!("{n},"))).collect();
         let mut with_empty = vec![Bytes::new()];
@@ -82,8 +82,8 @@ fn more_parts_than_one_call_takes_are_written_in_order() {
 }
 
 #[test]
-fn nothing_to_write_is_written_at_once() {
-    in_each_way(|directory| async move {
+fn empty_writes_succeed_without_effect() {
+    on_each_io_path(|directory| async move {
         let file = new_file(&directory).await;
         file.write_at(5, &[]).await.unwrap();
         file.write_at(5, &[Bytes::new()]).await.unwrap();
@@ -94,8 +94,8 @@ fn nothing_to_write_is_written_at_once() {
 }
 
 #[test]
-fn a_write_off_the_core_is_a_write_in_one_part_or_many() {
-    in_each_way(|directory| async move {
+fn an_off_core_write_accepts_one_or_many_parts() {
+    on_each_io_path(|directory| async move {
         for parts in [1, 3] {
             let file = new_file(&directory).await;
             let all = vec![Bytes::from(vec![7; 300_000]); parts];
@@ -110,7 +110,7 @@ fn a_write_off_the_core_is_a_write_in_one_part_or_many() {
 }
 
 #[test]
-fn a_write_of_the_ring_that_is_dropped_has_landed() {
+fn dropping_an_io_uring_write_waits_for_it() {
     if !crate::paths().contains(&IoPath::Ring) {
         skip::because("io_uring is not available");
     }
@@ -126,7 +126,7 @@ fn a_write_of_the_ring_that_is_dropped_has_landed() {
             let there = std::fs::read(directory.join("data")).unwrap();
             assert!(
                 there.iter().all(|byte| *byte == round),
-                "round {round}, under way: {begun}"
+                "round {round}, in flight: {begun}"
             );
         }
         assert_eq!(file.len().await.unwrap(), 4 << 20);
@@ -135,8 +135,8 @@ fn a_write_of_the_ring_that_is_dropped_has_landed() {
 }
 
 #[test]
-fn dropping_reads_under_way_harms_nobody() {
-    in_each_way(|directory| async move {
+fn dropping_in_flight_reads_corrupts_no_memory() {
+    on_each_io_path(|directory| async move {
         let file = Rc::new(new_file(&directory).await);
         file.write_at(0, &[Bytes::from(vec![9; 1 << 20])]).await.unwrap();
         file.sync_data().await.unwrap();
@@ -156,7 +156,7 @@ fn dropping_reads_under_way_harms_nobody() {
                 read.abort();
             }
             drop(reads);
-            // Were a buffer freed under the kernel, the rubbish would land in vectors like these.
+            // If a buffer were freed while the kernel still used it, the read would corrupt allocations like these.
             let others: Vec<Vec<u8>> = (0..8).map(|_| vec![0; 1 << 17]).collect();
             runtime::sleep(std::time::Duration::from_millis(1)).await;
             assert!(others.iter().flatten().all(|byte| *byte == 0));
@@ -166,9 +166,9 @@ fn dropping_reads_under_way_harms_nobody() {
 }
 
 #[test]
-fn a_loop_may_end_with_reads_and_syncs_under_way() {
+fn a_loop_may_exit_with_reads_and_syncs_in_flight() {
     for _ in 0..20 {
-        in_each_way(|directory| async move {
+        on_each_io_path(|directory| async move {
             let file = Rc::new(new_file(&directory).await);
             file.write_at(0, &[Bytes::from(vec![9; 1 << 20])]).await.unwrap();
             for part in 0..4 {
@@ -184,8 +184,8 @@ fn a_loop_may_end_with_reads_and_syncs_under_way() {
 }
 
 #[test]
-fn allocating_and_setting_the_length_do_what_they_say() {
-    in_each_way(|directory| async move {
+fn allocate_extends_and_set_len_truncates() {
+    on_each_io_path(|directory| async move {
         let file = new_file(&directory).await;
         file.allocate(1 << 20).await.unwrap();
         assert_eq!(file.len().await.unwrap(), 1 << 20);
@@ -199,7 +199,7 @@ fn allocating_and_setting_the_length_do_what_they_say() {
 
 #[test]
 fn opening_follows_its_options() {
-    in_each_way(|directory| async move {
+    on_each_io_path(|directory| async move {
         let path = directory.join("data");
         let missing = File::open(&path, OpenOptions::read_only()).await.unwrap_err();
         assert_eq!(missing.kind(), io::ErrorKind::NotFound);
@@ -214,7 +214,7 @@ fn opening_follows_its_options() {
 
 #[test]
 fn a_lock_is_held_once() {
-    in_each_way(|directory| async move {
+    on_each_io_path(|directory| async move {
         let path = directory.join("lock");
         let held = file::lock(&path).await.unwrap();
         assert_eq!(file::lock(&path).await.unwrap_err().kind(), io::ErrorKind::WouldBlock);
@@ -223,10 +223,10 @@ fn a_lock_is_held_once() {
     });
 }
 
-/// A replacement that is dropped goes on in its thread, under the same temporary name.
+/// A dropped replacement continues on its thread, and uses the same temporary name.
 #[test]
-fn a_replacement_that_nobody_waits_for_ends_before_the_next_of_the_name_begins() {
-    in_each_way(|directory| async move {
+fn a_dropped_replacement_completes_before_the_next_one_starts() {
+    on_each_io_path(|directory| async move {
         let path = directory.join("name");
         for round in 0..30_u8 {
             for _dropped in 0..3 {
@@ -241,7 +241,7 @@ fn a_replacement_that_nobody_waits_for_ends_before_the_next_of_the_name_begins()
 
 #[test]
 fn small_files_are_replaced_listed_renamed_and_removed() {
-    in_each_way(|directory| async move {
+    on_each_io_path(|directory| async move {
         let deep = directory.join("a/b");
         file::create_directory(&deep).await.unwrap();
         file::create_directory(&deep).await.unwrap();
@@ -261,7 +261,7 @@ fn small_files_are_replaced_listed_renamed_and_removed() {
 
 #[test]
 fn disk_space_counts_what_is_used() {
-    in_each_way(|directory| async move {
+    on_each_io_path(|directory| async move {
         let space = file::disk_space(&directory).await.unwrap();
         assert!(space.total > 0 && space.available <= space.total);
         assert!((0.0..=1.0).contains(&space.used_ratio()));
@@ -292,7 +292,7 @@ impl Drop for SmallDisk {
 }
 
 #[test]
-fn a_full_disk_is_storage_full_and_takes_bytes_again_once_there_is_room() {
+fn a_full_disk_returns_storage_full_until_space_is_freed() {
     for path in crate::paths() {
         let disk = SmallDisk::mount();
         let directory = disk.0.path().to_owned();
@@ -313,7 +313,7 @@ fn a_full_disk_is_storage_full_and_takes_bytes_again_once_there_is_room() {
 
 #[test]
 fn direct_writes_are_whole_blocks_of_any_parts_and_read_back_from_any_position() {
-    in_each_way(|directory| async move {
+    on_each_io_path(|directory| async move {
         if let Some(refusal) = runtime::direct_refusal(&directory).await.unwrap() {
             skip::because(&refusal.to_string());
         }
@@ -321,7 +321,7 @@ fn direct_writes_are_whole_blocks_of_any_parts_and_read_back_from_any_position()
         let file = File::open(&path, OpenOptions::create_new()).await.unwrap();
         file.allocate(8 << 20).await.unwrap();
         let direct = runtime::DirectFile::open(&path).await.unwrap();
-        // More than one write of the flusher thread, and parts that fit no block.
+        // More than one write of the flusher thread, in parts that are not block-aligned.
         let size = 3 * (1 << 20) + runtime::BLOCK_SIZE;
         let bytes: Vec<u8> = (0..size).map(|at| u8::try_from(at % 251).unwrap()).collect();
         let parts: Vec<Bytes> = bytes.chunks(70_001).map(Bytes::copy_from_slice).collect();
@@ -331,7 +331,7 @@ fn direct_writes_are_whole_blocks_of_any_parts_and_read_back_from_any_position()
             let from = usize::try_from(position).unwrap() - 4096;
             assert_eq!(read, bytes[from..from + wanted], "{wanted} at {position}");
             let through_cache = file.read_at(position, wanted).await.unwrap();
-            assert_eq!(through_cache, read, "the page cache says the same");
+            assert_eq!(through_cache, read, "a buffered read returns the same bytes");
         }
         assert_eq!(
             direct.read_at((8 << 20) - 2, 100).await.unwrap().len(),
@@ -348,8 +348,8 @@ fn direct_writes_are_whole_blocks_of_any_parts_and_read_back_from_any_position()
 }
 
 #[test]
-fn the_loop_goes_on_while_direct_writes_are_made_and_each_ends() {
-    in_each_way(|directory| async move {
+fn the_loop_keeps_running_during_direct_writes() {
+    on_each_io_path(|directory| async move {
         if let Some(refusal) = runtime::direct_refusal(&directory).await.unwrap() {
             skip::because(&refusal.to_string());
         }
@@ -406,7 +406,7 @@ fn a_file_system_without_direct_writes_is_refused_by_name_and_with_a_fix() {
         assert_eq!(
             std::fs::read_dir(directory.path()).unwrap().count(),
             1,
-            "nothing is left of the trial"
+            "the probe leaves no file"
         );
     })
     .unwrap();

@@ -1,6 +1,6 @@
-//! Event loops, sockets, timers and tasks of the real world.
+//! Real event loops, sockets, timers and tasks.
 
-use crate::{in_each_way, paths};
+use crate::{on_each_io_path, paths};
 use bytes::BytesMut;
 use runtime::core::{CoreOptions, allowed_cpus, run_cores};
 use runtime::mailbox::Mailboxes;
@@ -15,7 +15,7 @@ fn any_port() -> SocketAddr {
 }
 
 #[test]
-fn every_core_runs_and_gives_its_outcome_in_order() {
+fn every_core_runs_and_results_are_in_core_order() {
     for io in paths() {
         let options = CoreOptions {
             cores: 3,
@@ -24,21 +24,21 @@ fn every_core_runs_and_gives_its_outcome_in_order() {
         };
         let outcomes = run_cores(&options, |core| async move {
             runtime::sleep(Duration::from_millis(5)).await;
-            // One core that fails does not keep the others from ending by themselves.
+            // An error on one core does not stop the others from finishing.
             if core == 1 {
-                Err(io::Error::other("core 1 has had enough"))
+                Err(io::Error::other("core 1 failed"))
             } else {
                 Ok(core)
             }
         })
         .unwrap();
         assert!(matches!(outcomes[0], Ok(0)) && matches!(outcomes[2], Ok(2)));
-        assert_eq!(outcomes[1].as_ref().unwrap_err().to_string(), "core 1 has had enough");
+        assert_eq!(outcomes[1].as_ref().unwrap_err().to_string(), "core 1 failed");
     }
 }
 
 #[test]
-fn a_panic_in_a_core_is_passed_on_to_who_waits_for_the_cores() {
+fn a_panic_in_a_core_propagates_to_the_caller() {
     let options = CoreOptions {
         cores: 2,
         pin: false,
@@ -77,7 +77,7 @@ fn cores_talk_by_mailbox() {
                 while received.len() < 1000 {
                     post.receive(&mut received).await;
                 }
-                // A core that ends takes its flusher along, so what it sent must have gone.
+                // The flusher task stops with its core, so flush before returning.
                 post.flush();
                 received.is_sorted() && received.iter().sum::<u64>() == 499_500
             }
@@ -94,8 +94,8 @@ fn there_is_at_least_one_allowed_cpu_and_they_are_sorted() {
 }
 
 #[test]
-fn sockets_carry_bytes_and_ends() {
-    in_each_way(|_directory| async {
+fn sockets_carry_bytes_and_eof() {
+    on_each_io_path(|_directory| async {
         let listener = TcpListener::bind(any_port(), false).unwrap();
         let address = listener.local_address().unwrap();
         let echo = runtime::spawn(async move {
@@ -143,7 +143,7 @@ async fn write_all(stream: &TcpStream, mut bytes: &[u8]) {
 
 #[test]
 fn an_address_is_taken_once_unless_shared() {
-    in_each_way(|_directory| async {
+    on_each_io_path(|_directory| async {
         let alone = TcpListener::bind(any_port(), false).unwrap();
         let taken = TcpListener::bind(alone.local_address().unwrap(), false).unwrap_err();
         assert_eq!(taken.kind(), io::ErrorKind::AddrInUse);
@@ -154,7 +154,7 @@ fn an_address_is_taken_once_unless_shared() {
 
 #[test]
 fn timers_keep_their_time() {
-    in_each_way(|_directory| async {
+    on_each_io_path(|_directory| async {
         let start = runtime::Instant::now();
         runtime::sleep(Duration::from_millis(20)).await;
         assert!(start.elapsed() >= Duration::from_millis(20));
@@ -166,8 +166,8 @@ fn timers_keep_their_time() {
 }
 
 #[test]
-fn an_aborted_task_gives_none_and_a_finished_one_its_value() {
-    in_each_way(|_directory| async {
+fn an_aborted_task_returns_none_and_a_finished_one_its_value() {
+    on_each_io_path(|_directory| async {
         let task = runtime::spawn(std::future::pending::<()>());
         task.abort();
         assert_eq!(task.await, None);
@@ -177,14 +177,14 @@ fn an_aborted_task_gives_none_and_a_finished_one_its_value() {
 }
 
 #[test]
-fn asking_which_world_it_is_costs_nanoseconds() {
+fn the_simulation_check_costs_nanoseconds() {
     let rounds = 1_000_000_u32;
     let start = std::time::Instant::now();
     for _ in 0..rounds {
         runtime::mark::hit("never counted in the real world");
     }
-    // Printed, not asserted: a loaded machine says what it likes.
-    println!("{:?} for each look at the world", start.elapsed() / rounds);
+    // Printed, not asserted: timing is unreliable on a loaded machine.
+    println!("{:?} per simulation check", start.elapsed() / rounds);
 }
 
 #[test]

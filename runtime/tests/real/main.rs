@@ -1,8 +1,5 @@
-//! The real world, on the real kernel, in both ways to reach files.
-#![expect(
-    clippy::unwrap_used,
-    reason = "a test that meets an error it does not expect has failed"
-)]
+//! Tests against the real kernel, with both file I/O paths.
+#![expect(clippy::unwrap_used, reason = "an unexpected error fails the test")]
 #![expect(clippy::print_stdout, reason = "tests print their measurements")]
 
 mod busy_loop;
@@ -12,7 +9,7 @@ mod loops;
 use runtime::probe::{IoPath, Refusal, probe};
 use std::future::Future;
 
-/// The ways to reach files that this machine has.
+/// The I/O paths available on this machine.
 fn paths() -> Vec<IoPath> {
     let pool = IoPath::Blocking(Refusal::Configured);
     match probe() {
@@ -30,8 +27,8 @@ fn the_tests_cover_io_uring() {
     assert!(paths().contains(&IoPath::Ring));
 }
 
-/// Runs `work` once in each way, each time in an empty directory of its own.
-fn in_each_way<F: Future<Output = ()>>(work: impl Fn(std::path::PathBuf) -> F) {
+/// Runs `work` once per I/O path, each time in a new empty directory.
+fn on_each_io_path<F: Future<Output = ()>>(work: impl Fn(std::path::PathBuf) -> F) {
     for path in paths() {
         println!("{path}");
         let directory = tempfile::tempdir().unwrap();

@@ -1,13 +1,13 @@
-//! One seed is one run; and a scenario's check can fail.
+//! A seed reproduces its run exactly, and a scenario's check can detect data loss.
 
 use crate::ledger;
 use runtime::sim::{FaultKind, Faults, MILLION, Report};
 
-/// What a single disk may meet without losing what it acknowledged.
+/// The faults that a single disk must survive without losing acknowledged data.
 fn honest_kinds() -> Vec<FaultKind> {
     FaultKind::ALL
         .into_iter()
-        .filter(|kind| !kind.breaks_promises())
+        .filter(|kind| !kind.violates_durability())
         .collect()
 }
 
@@ -24,7 +24,7 @@ fn two_hundred_seeds_repeat_exactly() {
 }
 
 #[test]
-fn an_honest_disk_loses_nothing_acknowledged_and_every_fault_is_met() {
+fn an_honest_disk_loses_nothing_acknowledged_and_every_fault_is_hit() {
     let mut total = Report::default();
     let mut acknowledged = 0;
     for seed in 0..300 {
@@ -43,7 +43,7 @@ fn an_honest_disk_loses_nothing_acknowledged_and_every_fault_is_met() {
 }
 
 #[test]
-fn a_disk_that_lies_about_syncs_is_found_out() {
+fn a_disk_that_lies_about_syncs_is_detected() {
     let faults = Faults::power_cuts_only()
         .with(FaultKind::LyingSync, MILLION)
         .with(FaultKind::PowerCut, MILLION / 10);

@@ -1,4 +1,4 @@
-//! Disks: what is synced stays, what is not may go, and every kind of fault bites in some seeds.
+//! Simulated disks: synced data survives, unsynced data may be lost, and every fault kind triggers in some seeds.
 
 use crate::{LIMIT, one_node, wait_for_stop};
 use bytes::Bytes;
@@ -40,7 +40,7 @@ fn crash_and_restart(simulation: &Simulation, node: NodeId) {
 }
 
 #[test]
-fn what_was_synced_outlives_every_power_cut_and_what_was_not_is_lost_in_some() {
+fn synced_data_survives_power_cuts_and_unsynced_data_is_sometimes_lost() {
     let mut lost = 0;
     for seed in 0..200 {
         let (simulation, node) = one_node(seed, Faults::power_cuts_only());
@@ -125,7 +125,7 @@ fn a_name_that_was_not_synced_is_lost_in_some_seeds_and_a_synced_one_never() {
 }
 
 #[test]
-fn a_replaced_file_holds_the_old_bytes_or_the_new_ones_whenever_the_power_goes() {
+fn replace_is_atomic_across_power_cuts() {
     let mut seen = [0; 2];
     for seed in 0..300 {
         let (simulation, node) = one_node(seed, Faults::power_cuts_only());
@@ -142,7 +142,7 @@ fn a_replaced_file_holds_the_old_bytes_or_the_new_ones_whenever_the_power_goes()
         let bytes = simulation.file(node, path).unwrap();
         let new = bytes == [2; 2000];
         assert!(new || bytes == [1; 3000], "seed {seed}");
-        assert!(new || !done, "seed {seed}: replace returned and was taken back");
+        assert!(new || !done, "seed {seed}: a completed replace was reverted");
         seen[usize::from(new)] += 1;
     }
     assert!(seen[0] > 30 && seen[1] > 30, "old, new: {seen:?}");
@@ -210,7 +210,7 @@ fn a_sync_does_not_cover_what_is_written_while_it_runs() {
 }
 
 #[test]
-fn a_full_disk_refuses_and_takes_bytes_again_once_there_is_room() {
+fn a_full_disk_rejects_writes_until_space_is_freed() {
     let (simulation, node) = one_node(1, Faults::none());
     let log = std::rc::Rc::new(run(&simulation, node, make_log()));
     simulation.set_disk_capacity(node, 64 * 1024);
@@ -296,7 +296,7 @@ fn names_behave_as_on_a_real_file_system() {
 }
 
 #[test]
-fn a_lock_is_held_once_and_free_after_the_process_has_ended() {
+fn a_lock_is_exclusive_and_released_when_the_process_exits() {
     let (simulation, node) = one_node(1, Faults::none());
     let path = Path::new("/store/lock");
     run(&simulation, node, async move {
@@ -366,20 +366,20 @@ async fn make_long_log() -> File {
     log
 }
 
-/// Four blocks of the byte 2 over the log's.
+/// Overwrites the log with four blocks of the byte 2.
 async fn overwrite() -> io::Result<()> {
     let direct = runtime::DirectFile::open(Path::new(LOG)).await?;
     direct.write_at(0, vec![Bytes::from(vec![2; 16_384])]).await
 }
 
 #[test]
-fn a_direct_write_that_has_ended_outlives_every_power_cut_without_a_sync() {
+fn a_completed_direct_write_survives_power_cuts_without_a_sync() {
     for seed in 0..200 {
         let (simulation, node) = one_node(seed, Faults::power_cuts_only());
         run(&simulation, node, async {
             make_long_log().await;
             overwrite().await.unwrap();
-            // Past the end: its length is durable too. What is only cached is not.
+            // A direct write past the end also makes the new length durable.
             let direct = runtime::DirectFile::open(Path::new(LOG)).await.unwrap();
             direct.write_at(16_384, vec![Bytes::from(vec![3; 4096])]).await.unwrap();
         });
@@ -390,7 +390,7 @@ fn a_direct_write_that_has_ended_outlives_every_power_cut_without_a_sync() {
 }
 
 #[test]
-fn a_direct_write_under_way_is_torn_at_sectors_by_some_power_cuts_and_seen_half_by_some_readers() {
+fn an_in_flight_direct_write_can_be_torn_and_partly_visible() {
     let (mut torn, mut seen_half) = (0, 0);
     for seed in 0..200 {
         let (simulation, node) = one_node(seed, Faults::power_cuts_only());
@@ -422,8 +422,8 @@ fn a_direct_write_under_way_is_torn_at_sectors_by_some_power_cuts_and_seen_half_
 }
 
 #[test]
-fn a_direct_write_fails_as_others_do_and_then_any_of_its_sectors_may_be_there() {
-    for (kind, answer) in [
+fn a_failed_direct_write_may_persist_any_of_its_sectors() {
+    for (kind, expected) in [
         (FaultKind::WriteError, None),
         (FaultKind::SyncError, None),
         (FaultKind::DiskFull, Some(io::ErrorKind::StorageFull)),
@@ -443,7 +443,10 @@ fn a_direct_write_fails_as_others_do_and_then_any_of_its_sectors_may_be_there() 
                     .await
                     .unwrap_err()
             });
-            assert!(answer.is_none_or(|answer| error.kind() == answer), "{kind}: {error}");
+            assert!(
+                expected.is_none_or(|expected| error.kind() == expected),
+                "{kind}: {error}"
+            );
             crash_and_restart(&simulation, node);
             let bytes = simulation.file(node, Path::new(LOG)).unwrap();
             assert!(bytes.iter().all(|byte| [2, 3].contains(byte)));

@@ -1,4 +1,4 @@
-//! Tasks, time, randomness, life and death of a process.
+//! Simulated tasks, time, randomness and the process lifecycle.
 
 use crate::{LIMIT, address, one_node, options, wait_for_stop};
 use runtime::mailbox::Mailboxes;
@@ -58,7 +58,7 @@ fn a_task_that_yields_runs_after_all_that_were_ready() {
                             let ran = Rc::clone(&ran);
                             let _runs_on = runtime::spawn(async move { ran.set(ran.get() + 1) });
                         }
-                        // Two turns: a woken task joins this one or the next.
+                        // Yield twice: a woken task joins this round or the next.
                         runtime::yield_now().await;
                         runtime::yield_now().await;
                         ran.get()
@@ -101,7 +101,7 @@ fn a_timeout_ends_work_that_is_too_slow_and_only_that() {
 }
 
 #[test]
-fn an_aborted_task_is_dropped_and_its_handle_says_so() {
+fn an_aborted_task_is_dropped_and_its_handle_returns_none() {
     let (simulation, node) = one_node(1, Faults::none());
     let held = Rc::new(());
     let inside = Rc::clone(&held);
@@ -189,7 +189,7 @@ async fn exchange(mailboxes: Mailboxes<(usize, u32)>, core: usize, sink: Rc<RefC
 }
 
 #[test]
-fn a_stopped_process_ends_by_itself_and_a_restarted_one_runs_again() {
+fn a_stopped_process_exits_and_can_be_restarted() {
     let (simulation, node) = one_node(1, Faults::none());
     simulation.run_for(Duration::from_millis(1));
     simulation.stop(node);
@@ -225,7 +225,7 @@ fn a_crash_drops_every_task_of_the_node_and_no_other() {
 }
 
 #[test]
-fn a_paused_node_does_nothing_until_it_goes_on() {
+fn a_paused_node_does_nothing_until_it_is_resumed() {
     let (simulation, node) = one_node(1, Faults::none());
     let ticks = Rc::new(Cell::new(0));
     let counter = Rc::clone(&ticks);
@@ -246,7 +246,7 @@ fn a_paused_node_does_nothing_until_it_goes_on() {
 }
 
 #[test]
-fn a_wall_clock_jumps_alone() {
+fn a_wall_clock_jump_does_not_affect_monotonic_time() {
     let (simulation, node) = one_node(1, Faults::none());
     let read = || simulation.on(node, || (runtime::wall_clock_ms(), runtime::Instant::now()));
     let before = read();
@@ -257,7 +257,7 @@ fn a_wall_clock_jumps_alone() {
 }
 
 #[test]
-fn blocking_work_runs_after_a_delay_and_gives_its_value() {
+fn blocking_work_runs_after_a_delay_and_returns_its_value() {
     let (simulation, node) = one_node(1, Faults::none());
     let value = simulation.block_on(node, runtime::task::blocking(|| 7), LIMIT);
     assert_eq!(value, Ok(7));
@@ -281,7 +281,7 @@ fn a_nodes_randomness_and_its_maps_repeat_with_the_seed() {
 }
 
 #[test]
-fn run_cores_inside_a_node_is_refused_with_the_way_out() {
+fn run_cores_inside_a_node_fails_and_names_the_alternative() {
     let (simulation, node) = one_node(1, Faults::none());
     let options = runtime::core::CoreOptions {
         cores: 1,

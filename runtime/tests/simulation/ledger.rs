@@ -1,7 +1,8 @@
-//! A small durable server of two cores and its clients: files, sockets, timers, mailboxes and many tasks in one scenario.
+//! A small durable server of two cores and its clients: files, sockets, timers, mailboxes and many tasks in one
+//! scenario.
 //!
-//! A client sends a number of 8 bytes and gets it back once its record is synced. Record: 1024 bytes that follow from the
-//! number, so that a torn one is seen. Recovery keeps the records up to the first that is not whole.
+//! A client sends an 8-byte number, which is echoed once its record is synced. A record is 1024 bytes derived from the
+//! number, so a torn record is detectable. Recovery keeps the records before the first incomplete one.
 
 use crate::{address, options};
 use bytes::{Bytes, BytesMut};
@@ -25,17 +26,17 @@ const RECORD_SIZE: u64 = 1024;
 const CORES: usize = 2;
 const CLIENT_TASKS: u64 = 4;
 
-/// What came of one seed.
+/// The result of one seed.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Outcome {
     pub(crate) trace_hash: u64,
     pub(crate) acknowledged: Vec<u64>,
-    /// Acknowledged numbers that the log does not hold in the end.
+    /// Acknowledged numbers that are missing from the final log.
     pub(crate) lost: Vec<u64>,
     pub(crate) report: Report,
 }
 
-/// Runs the scenario: a virtual second of work and trouble, then a quiet end and a check.
+/// Runs the scenario: one virtual second of load and faults, then a fault-free period and a check.
 pub(crate) fn run(seed: u64, faults: Faults) -> Outcome {
     let simulation = Simulation::new(seed, options(faults));
     let server = simulation.node("server", address(1));
@@ -96,12 +97,12 @@ enum Message {
     Done { ticket: u64 },
 }
 
-/// What the tasks of one core share.
+/// State shared by the tasks of one core.
 struct Core {
     post: Post<Message>,
     tickets: Cell<u64>,
     waiting: RefCell<BTreeMap<u64, oneshot::Sender<()>>>,
-    /// Core 0: what is to be appended.
+    /// On core 0: the pending appends.
     appends: RefCell<Vec<(usize, u64, u64)>>,
     more: Notify,
 }
@@ -121,7 +122,7 @@ async fn serve(mailboxes: Mailboxes<Message>, core: usize) {
     if core.post.core() == 0 {
         let log = Rc::clone(&core);
         let _logs_on = runtime::spawn(async move {
-            // A log whose disk fails says nothing more; clients get no answer.
+            // After a disk failure the log is fenced, and clients get no response.
             if append_all(&log).await.is_err() {
                 runtime::mark!("fenced");
             }
@@ -183,8 +184,8 @@ async fn recover() -> io::Result<(File, u64)> {
         if number_of(&bytes).is_none() {
             break;
         }
-        // Written again: if a sync failed before a kill, the cache shows bytes that the disk lacks and that count as
-        // clean. Seed 156 lost everything acknowledged behind such a hole.
+        // Rewrite the record: if a sync failed before a kill, the cache holds clean pages that the disk lacks.
+        // Everything acknowledged after such a hole would be lost (seed 156).
         log.write_at(end, &[bytes]).await?;
         end += RECORD_SIZE;
     }
@@ -207,13 +208,13 @@ async fn accept(core: &Rc<Core>) {
     let listener = TcpListener::bind(server_address(), true).unwrap();
     while let Ok((stream, _peer)) = listener.accept().await {
         let core = Rc::clone(core);
-        let _answers_on = runtime::spawn(async move {
-            let _ended = answer(&core, &stream).await;
+        let _serves_on = runtime::spawn(async move {
+            let _ended = echo(&core, &stream).await;
         });
     }
 }
 
-async fn answer(core: &Core, stream: &TcpStream) -> io::Result<()> {
+async fn echo(core: &Core, stream: &TcpStream) -> io::Result<()> {
     loop {
         let number = read_number(stream).await?;
         let ticket = core.tickets.get();
@@ -236,11 +237,11 @@ async fn send_numbers(client: u64, acknowledged: Rc<RefCell<Vec<u64>>>) {
         .map(|task| {
             let acknowledged = Rc::clone(&acknowledged);
             runtime::spawn(async move {
-                // Never twice the same, also not after a restart.
+                // Numbers are unique, even across restarts.
                 let start = runtime::Instant::now().as_nanos() << 8 | (client * CLIENT_TASKS + task) << 4;
                 let mut number = start + 1;
                 loop {
-                    let _failed = send_until_trouble(&mut number, &acknowledged).await;
+                    let _failed = send_until_error(&mut number, &acknowledged).await;
                     runtime::sleep(Duration::from_millis(20)).await;
                 }
             })
@@ -251,7 +252,7 @@ async fn send_numbers(client: u64, acknowledged: Rc<RefCell<Vec<u64>>>) {
     }
 }
 
-async fn send_until_trouble(number: &mut u64, acknowledged: &RefCell<Vec<u64>>) -> io::Result<()> {
+async fn send_until_error(number: &mut u64, acknowledged: &RefCell<Vec<u64>>) -> io::Result<()> {
     let limit = Duration::from_millis(100);
     let late = |_elapsed| io::Error::from(io::ErrorKind::TimedOut);
     let stream = runtime::timeout(limit, TcpStream::connect(server_address()))
@@ -260,9 +261,9 @@ async fn send_until_trouble(number: &mut u64, acknowledged: &RefCell<Vec<u64>>) 
     loop {
         *number += 1 << 20;
         write_number(&stream, *number).await?;
-        let answer = runtime::timeout(limit, read_number(&stream)).await.map_err(late)??;
-        assert_eq!(answer, *number);
-        acknowledged.borrow_mut().push(answer);
+        let echo = runtime::timeout(limit, read_number(&stream)).await.map_err(late)??;
+        assert_eq!(echo, *number);
+        acknowledged.borrow_mut().push(echo);
         runtime::sleep(Duration::from_micros(runtime::rng::random_below(50_000))).await;
     }
 }

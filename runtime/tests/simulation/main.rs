@@ -1,8 +1,5 @@
-//! The simulated world, tested from outside: what a scenario may rely on.
-#![expect(
-    clippy::unwrap_used,
-    reason = "a test that meets an error it does not expect has failed"
-)]
+//! Black-box tests of the simulator: the guarantees that a scenario can rely on.
+#![expect(clippy::unwrap_used, reason = "an unexpected error fails the test")]
 
 mod determinism;
 mod disk;
@@ -29,7 +26,7 @@ fn options(faults: Faults) -> Options {
     }
 }
 
-/// A world with one node whose process only waits to be stopped; tests start their tasks in it.
+/// A simulation with one node whose process only waits to be stopped. Tests spawn their tasks in it.
 fn one_node(seed: u64, faults: Faults) -> (Simulation, NodeId) {
     let simulation = Simulation::new(seed, options(faults));
     let node = simulation.node("one", address(1));

@@ -16,7 +16,7 @@ fn server_address() -> SocketAddr {
     SocketAddr::new(address(1), PORT)
 }
 
-/// Nodes 0 and 1; the first gives back every byte, on each connection.
+/// An echo server node and a client node.
 fn echo_world(seed: u64, faults: Faults) -> (Simulation, NodeId, NodeId) {
     let simulation = Simulation::new(seed, options(faults));
     let server = simulation.node("server", address(1));
@@ -64,7 +64,7 @@ async fn read_exactly(stream: &TcpStream, size: usize) -> io::Result<Vec<u8>> {
     Ok(buffer.to_vec())
 }
 
-async fn ask(stream: &TcpStream, bytes: &[u8]) -> io::Result<Vec<u8>> {
+async fn round_trip(stream: &TcpStream, bytes: &[u8]) -> io::Result<Vec<u8>> {
     write_all(stream, bytes).await?;
     read_exactly(stream, bytes.len()).await
 }
@@ -133,14 +133,14 @@ fn a_writer_waits_when_the_reader_does_not_read() {
 }
 
 #[test]
-fn a_connection_to_a_port_where_nobody_listens_is_refused() {
+fn a_connection_to_a_closed_port_is_refused() {
     let (simulation, _server, client) = echo_world(1, Faults::none());
     let outcome = simulation.block_on(client, TcpStream::connect(SocketAddr::new(address(1), PORT + 1)), LIMIT);
     assert_eq!(outcome.unwrap().unwrap_err().kind(), io::ErrorKind::ConnectionRefused);
 }
 
 #[test]
-fn a_machine_without_power_does_not_answer_at_all() {
+fn connecting_to_a_powered_off_machine_times_out() {
     let (simulation, server, client) = echo_world(1, Faults::none());
     simulation.crash(server);
     let before = simulation.now();
@@ -150,13 +150,13 @@ fn a_machine_without_power_does_not_answer_at_all() {
 }
 
 #[test]
-fn a_killed_process_ends_its_connections_at_once() {
+fn killing_a_process_closes_its_connections_immediately() {
     let (simulation, server, client) = echo_world(1, Faults::none());
     let outcome = Rc::new(RefCell::new(None));
     let kept = Rc::clone(&outcome);
     let _runs_on = simulation.spawn(client, async move {
         let stream = TcpStream::connect(server_address()).await.unwrap();
-        ask(&stream, b"hello").await.unwrap();
+        round_trip(&stream, b"hello").await.unwrap();
         let read = stream.read(&mut BytesMut::with_capacity(10)).await;
         *kept.borrow_mut() = Some(read.map_err(|error| error.kind()));
     });
@@ -169,7 +169,7 @@ fn a_killed_process_ends_its_connections_at_once() {
 }
 
 #[test]
-fn after_a_power_cut_a_silent_peer_waits_and_a_writing_peer_is_told_by_the_restarted_machine() {
+fn after_a_power_cut_a_peer_is_reset_only_when_it_writes() {
     let (simulation, server, client) = echo_world(1, Faults::none());
     let stream = simulation
         .block_on(client, TcpStream::connect(server_address()), LIMIT)
@@ -201,32 +201,32 @@ fn a_short_partition_delays_bytes_and_a_long_one_breaks_the_writers_end() {
         let outcome = simulation.spawn(client, async {
             let stream = TcpStream::connect(server_address()).await.unwrap();
             runtime::sleep(Duration::from_secs(1)).await;
-            ask(&stream, b"through the wall").await.is_ok()
+            round_trip(&stream, b"through the wall").await.is_ok()
         });
         simulation.run_for(Duration::from_millis(500));
         simulation.partition(server, client);
         simulation.run_for(outage);
         assert_eq!(outcome.is_finished(), !survives);
         simulation.heal(server, client);
-        let answered = simulation.block_on(client, outcome, LIMIT).unwrap();
-        assert_eq!(answered, Some(survives));
+        let responded = simulation.block_on(client, outcome, LIMIT).unwrap();
+        assert_eq!(responded, Some(survives));
     }
 }
 
 #[test]
-fn a_one_way_partition_lets_requests_in_and_no_answer_out() {
+fn a_one_way_partition_delivers_requests_but_no_responses() {
     let (simulation, server, client) = echo_world(1, Faults::none());
     let stream = simulation
         .block_on(client, TcpStream::connect(server_address()), LIMIT)
         .unwrap()
         .unwrap();
     simulation.partition_one_way(server, client);
-    let answer = simulation.spawn(client, async move { ask(&stream, b"anybody?").await });
+    let response = simulation.spawn(client, async move { round_trip(&stream, b"anybody?").await });
     simulation.run_for(Duration::from_secs(30));
-    assert!(!answer.is_finished());
+    assert!(!response.is_finished());
     simulation.heal_all();
-    let answer = simulation.block_on(client, answer, LIMIT).unwrap();
-    assert_eq!(answer.unwrap().unwrap(), b"anybody?");
+    let response = simulation.block_on(client, response, LIMIT).unwrap();
+    assert_eq!(response.unwrap().unwrap(), b"anybody?");
 }
 
 #[test]
@@ -268,17 +268,17 @@ fn shared_listeners_each_get_connections_and_unshared_ones_exclude_each_other() 
 }
 
 #[test]
-fn a_half_open_connection_carries_nothing_and_tells_nobody() {
+fn a_half_open_connection_drops_data_silently() {
     let (simulation, _server, client) = echo_world(1, Faults::none());
     simulation.set_faults(client, Faults::none().with(FaultKind::HalfOpen, MILLION));
-    let answer = simulation.spawn(client, async {
+    let response = simulation.spawn(client, async {
         let stream = TcpStream::connect(server_address()).await.unwrap();
-        ask(&stream, b"hello").await
+        round_trip(&stream, b"hello").await
     });
     simulation.run_for(Duration::from_secs(30));
-    assert!(!answer.is_finished());
+    assert!(!response.is_finished());
     assert_eq!(simulation.report().faults.get(&FaultKind::HalfOpen), Some(&1));
-    let outcome = simulation.block_on(client, answer, LIMIT).unwrap().unwrap();
+    let outcome = simulation.block_on(client, response, LIMIT).unwrap().unwrap();
     assert_eq!(outcome.unwrap_err().kind(), io::ErrorKind::TimedOut);
 }
 
@@ -299,13 +299,13 @@ fn resets_break_both_ends() {
 }
 
 #[test]
-fn shutting_down_ends_reading_here_and_there() {
+fn shutdown_stops_reads_and_writes() {
     let (simulation, _server, client) = echo_world(1, Faults::none());
     let outcome = simulation.block_on(
         client,
         async {
             let stream = TcpStream::connect(server_address()).await.unwrap();
-            ask(&stream, b"hello").await.unwrap();
+            round_trip(&stream, b"hello").await.unwrap();
             stream.shut_down();
             let read = stream.read(&mut BytesMut::with_capacity(10)).await.unwrap();
             let written = stream.try_write(&[IoSlice::new(b"x")]).unwrap_err().kind();

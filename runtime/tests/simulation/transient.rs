@@ -1,4 +1,4 @@
-//! Transient errors fail the operations that can meet them, end on time, and harm no stored byte.
+//! Transient errors fail the applicable operations, end on time, and never corrupt stored data.
 
 use crate::{LIMIT, one_node};
 use bytes::Bytes;

@@ -1,8 +1,8 @@
 //! Direct writes (`O_DIRECT|O_DSYNC`) on a simulated disk.
 //!
-//! While one is under way, some of its sectors can be seen and others not, and a power cut leaves any of them; when it has
-//! ended well, all are durable, with what was pending of the same sectors before and with the file's length. It does not
-//! make other bytes of the file durable.
+//! While a write is in flight, only some of its sectors are visible, and a power cut keeps any subset. On success, all
+//! its sectors are durable, together with earlier pending changes to them and the file length. Other bytes of the file
+//! do not become durable.
 
 use super::{Disk, Pending, PendingKind, SECTOR, disk_error};
 use crate::sim::NodeId;
@@ -12,12 +12,12 @@ use bytes::Bytes;
 use std::io;
 
 impl Disk {
-    /// Begins a write of whole sectors; its number goes to [`Disk::direct_ends`].
+    /// Begins a write of whole sectors. Pass the returned sequence number to [`Disk::direct_ends`].
     pub(crate) fn direct_begins(&mut self, world: &World, inode: u64, position: u64, bytes: &[u8]) -> io::Result<u64> {
         if self.room_for(inode, position, bytes.len())? < bytes.len() {
             return Err(io::ErrorKind::StorageFull.into());
         }
-        // What the page cache holds of these sectors is written first, as the kernel does.
+        // Like the kernel, first write back the cached contents of these sectors.
         self.write_back(inode, position, bytes.len(), self.changes)?;
         self.changes += 1;
         let change = self.changes;
@@ -41,7 +41,7 @@ impl Disk {
         Ok(change)
     }
 
-    /// Ends the write: well, or with EIO after some of its sectors.
+    /// Completes the write, either successfully or with EIO after some of its sectors.
     pub(crate) fn direct_ends(
         &mut self,
         world: &World,
@@ -51,7 +51,7 @@ impl Disk {
         bytes: &[u8],
     ) -> io::Result<()> {
         if world.roll(node, FaultKind::WriteError) || world.roll(node, FaultKind::SyncError) {
-            // The disk may have written any of it, and will write no more.
+            // Any subset of the sectors may have been written, and the rest never will be.
             let file = self.inode(inode)?;
             file.durable.write_torn(world, position, bytes);
             file.pending
@@ -66,7 +66,7 @@ impl Disk {
         self.write_back(inode, position, bytes.len(), change)
     }
 
-    /// Makes the pending changes up to `up_to` durable that concern these sectors or the file's length.
+    /// Makes durable the pending changes up to `up_to` that affect these sectors or the file length.
     fn write_back(&mut self, inode: u64, position: u64, size: usize, up_to: u64) -> io::Result<()> {
         let end = position + size as u64;
         let file = self.inode(inode)?;

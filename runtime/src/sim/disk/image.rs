@@ -1,10 +1,10 @@
-//! A disk taken out of its machine: its files can be looked at and harmed, and it can be put into another one.
+//! A snapshot of a simulated disk. Its files can be inspected and corrupted, and it can be installed in any node.
 
 use super::{Disk, Entry, plain};
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// All that is on a disk. Copies share what neither has changed.
+/// The full contents of a disk. Clones share data copy-on-write.
 #[derive(Clone, Debug)]
 pub struct DiskImage(pub(crate) Disk);
 
@@ -33,7 +33,7 @@ impl DiskImage {
         self.0.flip_bit(path, position, bit)
     }
 
-    /// Puts other bytes into a file, on the disk and in the page cache.
+    /// Overwrites bytes of a file, on the disk and in the page cache.
     ///
     /// # Errors
     /// `NotFound` when there is no such file, `InvalidInput` when it is shorter.

@@ -1,8 +1,8 @@
-//! What a disk may hold after a crash at one moment: every change that is not durable is kept, lost or torn, as the caller says,
-//! within what a file system promises.
+//! The possible disk states after a crash at a given point. The caller chooses whether each unsynced change is kept,
+//! lost or torn, within the guarantees of a file system:
 //!
-//! - Names of one directory come in order: once one change is lost, the later ones of that directory are.
-//! - Lengths of one file come in order; a write after a shrinking that was lost is lost.
+//! - Changes to one directory are ordered: once one is lost, so are the later ones.
+//! - Length changes of one file are ordered, and a write after a lost truncation is lost.
 //! - Writes are kept or lost in any combination; a torn one keeps some of its 512-byte sectors.
 
 use super::image::DiskImage;
@@ -10,20 +10,19 @@ use super::{Disk, Inode, PendingKind, SECTOR_SIZE};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
-/// Why a moment of a run is worth a look.
+/// The event that produced a crash point.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Moment {
-    /// Something has been written, named, removed, lengthened or cut.
+    /// A file was written, created, renamed, removed, extended or truncated.
     Changed,
-    /// A sync is about to make changes durable: no more will be unsynced than are now.
+    /// A sync is about to complete, so the set of unsynced changes is at its largest.
     Syncing,
 }
 
-/// A moment of a run at which the power may be cut or the process be killed.
+/// A point in a run at which the power can be cut or the process killed.
 #[derive(Clone, Debug)]
 pub struct CrashPoint {
     disk: Disk,
-    /// Why it is one.
     pub moment: Moment,
 }
 
@@ -34,32 +33,29 @@ pub enum Unsynced {
     Name,
     /// A file's length.
     Length,
-    /// Bytes in so many whole sectors.
-    Write {
-        /// How many.
-        sectors: usize,
-    },
+    /// A write of whole sectors.
+    Write { sectors: usize },
 }
 
-/// What becomes of such a change.
+/// The outcome of an unsynced change in a crash.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fate {
-    /// It is on the disk.
+    /// The change reached the disk.
     Kept,
-    /// It is not.
+    /// The change did not reach the disk.
     Lost,
-    /// Some sectors of a write are; of other changes, as [`Fate::Lost`].
+    /// Some sectors of a write reached the disk. For other changes, the same as [`Fate::Lost`].
     Torn(Tear),
 }
 
-/// Which sectors of a torn write are on the disk; the others are as they were before it.
+/// The sectors of a torn write that reached the disk. The others keep their old contents.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Tear {
-    /// So many from the begin.
+    /// This many sectors at the start.
     First(usize),
-    /// So many at the end.
+    /// This many sectors at the end.
     Last(usize),
-    /// Those whose bit is set, counted round.
+    /// The sectors whose bit is set, with the index taken modulo 64.
     Mask(u64),
 }
 
@@ -88,7 +84,7 @@ impl CrashPoint {
         }
     }
 
-    /// What is not durable, in the order in which it was done.
+    /// The unsynced changes, in the order in which they were made.
     #[must_use]
     pub fn unsynced(&self) -> Vec<Unsynced> {
         let kind = |slot| match slot {
@@ -103,7 +99,7 @@ impl CrashPoint {
         self.slots().into_iter().map(kind).collect()
     }
 
-    /// The disk after the process was killed: the page cache lives on.
+    /// The disk after the process was killed: the page cache survives.
     #[must_use]
     pub fn killed(&self) -> DiskImage {
         let mut disk = self.disk.clone();
@@ -111,7 +107,8 @@ impl CrashPoint {
         DiskImage(disk)
     }
 
-    /// The disk after a power cut, with a fate for each of [`CrashPoint::unsynced`]; what has none is lost.
+    /// The disk after a power cut, with one outcome per entry of [`CrashPoint::unsynced`]. Changes without an outcome
+    /// are lost.
     #[must_use]
     pub fn cut(&self, fates: &[Fate]) -> DiskImage {
         let mut disk = self.disk.clone();
@@ -158,16 +155,16 @@ impl CrashPoint {
                 slots.push((pending.change, Slot::Of(*inode, at)));
             }
         }
-        // Stable: a write's length comes before its bytes.
+        // The sort is stable, so a write's length change stays before its bytes.
         slots.sort_by_key(|(change, _)| *change);
         slots.into_iter().map(|(_, slot)| slot).collect()
     }
 }
 
-/// One file under a power cut, change by change.
+/// Applies a power cut to one file, change by change.
 #[derive(Default)]
 struct FileCut {
-    /// Length that the file had last, durable or not.
+    /// The latest length of the file, durable or not.
     length: Option<u64>,
     lost_length: bool,
     lost_shrink: bool,
@@ -240,7 +237,7 @@ mod tests {
     }
 
     #[test]
-    fn a_point_tells_what_is_not_durable_and_its_states_are_what_the_fates_say() {
+    fn a_crash_point_lists_unsynced_changes_and_applies_their_outcomes() {
         let points = points();
         let last = points.last().unwrap();
         let unsynced = last.unsynced();
