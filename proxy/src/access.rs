@@ -1,6 +1,6 @@
-//! Who may call what: the needs of each call, and the accounts of the cluster that are asked about them.
+//! Access control: the permissions that each call requires, checked against the cluster's users.
 //!
-//! Accounts are those of the brokers: see [`remoting::access::UserCache`].
+//! Users are fetched from the brokers: see [`remoting::access::UserCache`].
 
 use crate::brokers::Brokers;
 use crate::refusal::{Outcome, Refusal};
@@ -9,22 +9,22 @@ use auth::{Caller, Guard, Need, Rights};
 use protocol::access::Action;
 use remoting::access::{Denied, Refusals, UserCache};
 
-/// What a request does to topics and groups.
+/// The permissions on topics and groups that a request requires.
 pub(crate) trait Needs {
-    /// All of it; what names no topic or group is refused later, with the reason.
+    /// A missing topic or group adds no entry; the handler rejects such a request later, with the reason.
     fn needs(&self) -> Vec<Need<'_>>;
 }
 
-/// A client that says who it is and asks for nothing yet.
-pub(crate) struct Nothing;
+/// Requires authentication only, and no permission.
+pub(crate) struct AuthenticationOnly;
 
-impl Needs for Nothing {
+impl Needs for AuthenticationOnly {
     fn needs(&self) -> Vec<Need<'_>> {
         Vec::new()
     }
 }
 
-/// Who is let in.
+/// Authenticates and authorizes gRPC calls.
 pub(crate) struct Access {
     guard: Guard,
     users: UserCache,
@@ -40,7 +40,7 @@ impl Access {
         }
     }
 
-    /// Admits a call.
+    /// Checks the caller's signature and permissions.
     pub(crate) async fn admit(&self, brokers: &Brokers, caller: Caller<'_>, needs: &[Need<'_>]) -> Outcome<()> {
         if self.guard.is_open() {
             return Ok(());
@@ -73,7 +73,7 @@ fn topic_of(queue: Option<&wire::MessageQueue>) -> Option<&Resource> {
     queue?.topic.as_ref()
 }
 
-/// The table: a request, and each thing that it needs.
+/// Implements [`Needs`] from a table of request types and their required permissions.
 macro_rules! needs {
     ($($request:ident($it:ident): $($need:expr),*;)*) => { $(
         impl Needs for wire::$request {
@@ -104,7 +104,7 @@ needs! {
 }
 
 impl Needs for wire::SendMessageRequest {
-    /// The messages of a call have one topic, which is checked when they are sent.
+    /// All messages of a call must have the same topic, which the send handler verifies.
     fn needs(&self) -> Vec<Need<'_>> {
         let first = self.messages.first().and_then(|message| message.topic.as_ref());
         topic(Action::Pub, first).into_iter().collect()

@@ -1,4 +1,4 @@
-//! The cluster behind the proxy: routes, settings of topics and groups, and requests to the broker that has a queue.
+//! The proxy's access to the cluster: routes, cached topic and group configuration, and requests to brokers.
 
 use crate::refusal::{Outcome, Refusal};
 use crate::wire::{Code, Resource};
@@ -25,26 +25,26 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// How long settings of topics and groups are used before they are asked for again.
+/// How long cached configuration is used before it is fetched again.
 const SETTINGS_AGE_MAX: Duration = Duration::from_secs(20);
-/// Settings that are kept of each kind.
+/// Maximum entries in each cache.
 const SETTINGS_MAX: usize = 10_000;
-/// How long a broker may take for what it does not hold.
-pub(crate) const ANSWER_LIMIT: Duration = Duration::from_secs(3);
+/// Timeout of a broker request, excluding any long-polling time.
+pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// A table whose entries are asked for again now and then.
-type Aging<T> = RefCell<HashMap<String, (Instant, Rc<T>)>>;
+/// A cache whose entries expire.
+type ExpiringCache<T> = RefCell<HashMap<String, (Instant, Rc<T>)>>;
 
-/// Addresses of masters by the names of their brokers.
+/// Master addresses by broker name.
 type Masters = BTreeMap<String, String>;
 
 pub(crate) struct Brokers {
-    /// For the requests of clients.
+    /// Forwards the requests of clients.
     client: Client,
-    /// For the proxy's own requests: the list of brokers, and accounts.
+    /// Sends the proxy's own requests, for the broker list and for users.
     own: Client,
-    topics: Aging<TopicConfig>,
-    groups: Aging<SubscriptionGroupConfig>,
+    topics: ExpiringCache<TopicConfig>,
+    groups: ExpiringCache<SubscriptionGroupConfig>,
     masters: RefCell<Option<(Instant, Rc<Masters>)>>,
 }
 
@@ -71,27 +71,26 @@ impl Brokers {
         &self.client
     }
 
-    /// The route of a topic.
     pub(crate) async fn route(&self, topic: &str) -> Outcome<Rc<Route>> {
         Ok(self.client.route(topic).await?)
     }
 
-    /// The master that a queue belongs to.
+    /// Returns the address of the master of `broker_name`, from the topic's route.
     pub(crate) async fn master(&self, topic: &str, broker_name: &str) -> Outcome<String> {
         let route = self.route(topic).await?;
         if !route.brokers.contains_key(broker_name) {
-            let text = format!("topic {topic} is on no broker called {broker_name:?}");
+            let text = format!("topic {topic} does not exist on broker {broker_name:?}");
             return Err(Refusal::new(Code::BadRequest, text));
         }
         let address = route.master(broker_name).map(str::to_owned);
         address.ok_or_else(|| {
             self.client.forget_route(topic);
-            let text = format!("broker {broker_name} has no master for topic {topic} now");
+            let text = format!("broker {broker_name} currently has no master for topic {topic}");
             Refusal::new(Code::InternalServerError, text)
         })
     }
 
-    /// The name of the broker at an address that has the topic.
+    /// Returns the name of the broker at `address`, from the topic's route.
     pub(crate) async fn name_of(&self, topic: &str, address: &str) -> Outcome<String> {
         let route = self.route(topic).await?;
         let known = route
@@ -99,13 +98,13 @@ impl Brokers {
             .iter()
             .find(|(_name, addresses)| addresses.values().any(|known| known == address));
         known.map(|(name, _addresses)| name.clone()).ok_or_else(|| {
-            let text = format!("no broker of topic {topic} is at {address}");
+            let text = format!("the route of topic {topic} has no broker at {address}");
             Refusal::new(Code::InternalServerError, text)
         })
     }
 
-    /// Asks a broker, whatever its answer.
-    pub(crate) async fn ask(
+    /// Sends a request to a broker and returns its response, whatever the response code.
+    pub(crate) async fn invoke(
         &self,
         address: &str,
         code: RequestCode,
@@ -113,12 +112,12 @@ impl Brokers {
         body: Bytes,
         limit: Duration,
     ) -> Outcome<Frame> {
-        self.ask_with(address, code, |out| header.encode(out), body, limit)
+        self.invoke_with(address, code, |out| header.encode(out), body, limit)
             .await
     }
 
-    /// The same for a header that is written otherwise.
-    pub(crate) async fn ask_with(
+    /// Like [`Brokers::invoke`], with a closure that writes the header.
+    pub(crate) async fn invoke_with(
         &self,
         address: &str,
         code: RequestCode,
@@ -126,8 +125,8 @@ impl Brokers {
         body: Bytes,
         limit: Duration,
     ) -> Outcome<Frame> {
-        let answered = self.client.rpc().invoke(address, code, header, body, limit).await;
-        answered.map_err(|error| {
+        let result = self.client.rpc().invoke(address, code, header, body, limit).await;
+        result.map_err(|error| {
             let code = match error {
                 remoting::RequestError::TimedOut { .. } => Code::ProxyTimeout,
                 _ => Code::InternalServerError,
@@ -136,14 +135,17 @@ impl Brokers {
         })
     }
 
-    /// Asks a broker for something that it must agree to.
-    pub(crate) async fn do_at(&self, address: &str, code: RequestCode, header: &dyn Header) -> Outcome<Frame> {
-        agreed(self.ask(address, code, header, Bytes::new(), ANSWER_LIMIT).await?)
+    /// Sends a request to a broker and fails unless the response code is `SUCCESS`.
+    pub(crate) async fn invoke_checked(&self, address: &str, code: RequestCode, header: &dyn Header) -> Outcome<Frame> {
+        check_success(
+            self.invoke(address, code, header, Bytes::new(), REQUEST_TIMEOUT)
+                .await?,
+        )
     }
 
-    /// The settings of a topic, from one of its brokers.
+    /// Returns the configuration of a topic, from the cache or from one of its brokers.
     pub(crate) async fn topic(&self, topic: &str) -> Outcome<Rc<TopicConfig>> {
-        if let Some(known) = young(&self.topics, topic) {
+        if let Some(known) = cache_get(&self.topics, topic) {
             return Ok(known);
         }
         let request = GetTopicConfigRequest {
@@ -151,16 +153,16 @@ impl Brokers {
             logical: None,
         };
         let address = self.any_master(topic).await?;
-        let asked = self
+        let pending = self
             .client
             .ask_for_body(&address, RequestCode::GET_TOPIC_CONFIG, &request);
-        Ok(keep(&self.topics, topic, asked.await?))
+        Ok(cache_insert(&self.topics, topic, pending.await?))
     }
 
-    /// The settings of a consumer group, from a broker that has the topic it consumes; the group is made there if groups may be
-    /// made by use.
+    /// Returns the configuration of a consumer group, from the cache or from a broker that has `topic`. That broker
+    /// creates the group if auto-creation is enabled.
     pub(crate) async fn group(&self, group: &str, topic: &str) -> Outcome<Rc<SubscriptionGroupConfig>> {
-        if let Some(known) = young(&self.groups, group) {
+        if let Some(known) = cache_get(&self.groups, group) {
             return Ok(known);
         }
         let request = GetSubscriptionGroupConfigRequest {
@@ -168,8 +170,8 @@ impl Brokers {
         };
         let address = self.any_master(topic).await?;
         let code = RequestCode::GET_SUBSCRIPTIONGROUP_CONFIG;
-        let asked = self.client.ask_for_body(&address, code, &request);
-        Ok(keep(&self.groups, group, asked.await?))
+        let pending = self.client.ask_for_body(&address, code, &request);
+        Ok(cache_insert(&self.groups, group, pending.await?))
     }
 
     /// The masters of the cluster, by broker name.
@@ -187,18 +189,18 @@ impl Brokers {
         Ok(masters)
     }
 
-    /// The master of the broker group with this name.
-    pub(crate) async fn named(&self, broker_name: &str) -> Outcome<String> {
+    /// Returns the master address of the replica group with this name.
+    pub(crate) async fn master_by_name(&self, broker_name: &str) -> Outcome<String> {
         let master = self.masters().await?.get(broker_name).cloned();
         master.ok_or_else(|| {
-            self.forget_any();
-            let text = format!("there is no broker {broker_name} now, or it has no master");
+            self.invalidate_masters();
+            let text = format!("broker {broker_name} is not registered or has no master");
             Refusal::new(Code::BadRequest, text)
         })
     }
 
-    /// Has [`Brokers::any`] choose again.
-    fn forget_any(&self) {
+    /// Clears the cached master addresses.
+    fn invalidate_masters(&self) {
         *self.masters.borrow_mut() = None;
     }
 
@@ -206,7 +208,7 @@ impl Brokers {
         let route = self.route(topic).await?;
         let master = route.brokers.keys().find_map(|name| route.master(name));
         master.map(str::to_owned).ok_or_else(|| {
-            let text = format!("no broker that has topic {topic} has a master now");
+            let text = format!("no master is available for topic {topic}");
             Refusal::new(Code::InternalServerError, text)
         })
     }
@@ -222,7 +224,7 @@ impl UserSource for Brokers {
         let is_reachable = |address: &String| self.own.rpc().open_connection(address).is_some();
         if !masters.values().any(is_reachable) {
             // The masters may have changed.
-            self.forget_any();
+            self.invalidate_masters();
         }
         // A proxy serves one cluster.
         Ok(masters
@@ -232,13 +234,13 @@ impl UserSource for Brokers {
     }
 }
 
-fn young<T>(table: &Aging<T>, name: &str) -> Option<Rc<T>> {
+fn cache_get<T>(table: &ExpiringCache<T>, name: &str) -> Option<Rc<T>> {
     let table = table.borrow();
     let (when, known) = table.get(name)?;
     (when.elapsed() < SETTINGS_AGE_MAX).then(|| Rc::clone(known))
 }
 
-fn keep<T>(table: &Aging<T>, name: &str, settings: T) -> Rc<T> {
+fn cache_insert<T>(table: &ExpiringCache<T>, name: &str, settings: T) -> Rc<T> {
     let settings = Rc::new(settings);
     let mut table = table.borrow_mut();
     if table.len() >= SETTINGS_MAX {
@@ -248,15 +250,15 @@ fn keep<T>(table: &Aging<T>, name: &str, settings: T) -> Rc<T> {
     settings
 }
 
-/// The answer of a broker that agrees.
-pub(crate) fn agreed(answer: Frame) -> Outcome<Frame> {
-    match answer.response_code() {
-        ResponseCode::SUCCESS => Ok(answer),
-        code => Err(Refusal::of_broker(code, &answer.remark().unwrap_or_default())),
+/// Converts any response code other than `SUCCESS` to an error.
+pub(crate) fn check_success(response: Frame) -> Outcome<Frame> {
+    match response.response_code() {
+        ResponseCode::SUCCESS => Ok(response),
+        code => Err(Refusal::of_broker(code, &response.remark().unwrap_or_default())),
     }
 }
 
-/// The topic that a call names.
+/// Validates and returns the topic name of a request.
 pub(crate) fn topic_of(resource: Option<&Resource>) -> Outcome<&str> {
     let name = resource.map(|resource| resource.name.as_str()).unwrap_or_default();
     match check_new_topic(name) {
@@ -266,7 +268,7 @@ pub(crate) fn topic_of(resource: Option<&Resource>) -> Outcome<&str> {
     }
 }
 
-/// The consumer group that a call names.
+/// Validates and returns the consumer group name of a request.
 pub(crate) fn group_of(resource: Option<&Resource>) -> Outcome<&str> {
     let name = resource.map(|resource| resource.name.as_str()).unwrap_or_default();
     match check_new_group(name) {

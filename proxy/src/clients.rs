@@ -1,4 +1,4 @@
-//! The clients of this proxy: what each has said of itself, and the stream by which it can be told things.
+//! Registry of connected gRPC clients: their settings and their telemetry streams.
 
 use crate::wire::{PubSub, Settings, TelemetryCommand};
 use bytes::Bytes;
@@ -9,25 +9,25 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// A client that has been silent for so long is forgotten.
-const SILENCE_MAX: Duration = Duration::from_secs(120);
+/// A client that is inactive for this long is removed.
+const INACTIVITY_MAX: Duration = Duration::from_secs(120);
 
 pub(crate) struct Client {
     pub(crate) settings: Settings,
     lite_topics: Option<LiteTopics>,
     stream: mpsc::Sender<Bytes>,
-    heard: Instant,
+    last_seen: Instant,
 }
 
-/// The lite topics of a client, as brokers must know them.
+/// A client's lite topic subscriptions, which the brokers must also have.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct LiteTopics {
     pub(crate) group: String,
-    /// Their parent.
+    /// The parent topic.
     pub(crate) topic: String,
     pub(crate) names: BTreeSet<String>,
-    /// A broker may have forgotten them.
-    doubtful: bool,
+    /// A broker may have lost the subscriptions, so they must be sent again.
+    needs_resync: bool,
 }
 
 #[derive(Default)]
@@ -38,28 +38,28 @@ impl Clients {
         self.0.get_or_insert_with(hash_map)
     }
 
-    /// A client has told its settings, by this stream. Gives those from before.
+    /// Registers a client's settings and stream. Returns its previous settings.
     pub(crate) fn set(&mut self, id: &Rc<str>, settings: Settings, stream: &mpsc::Sender<Bytes>) -> Option<Settings> {
-        let (stream, heard) = (stream.clone(), Instant::now());
+        let (stream, last_seen) = (stream.clone(), Instant::now());
         let lite_topics = self.table().get_mut(id).and_then(|before| before.lite_topics.take());
         let client = Client {
             settings,
             lite_topics,
             stream,
-            heard,
+            last_seen,
         };
         let before = self.table().insert(Rc::clone(id), client);
         before.map(|before| before.settings)
     }
 
-    /// A client lives. Gives its settings.
-    pub(crate) fn heard(&mut self, id: &str) -> Option<Settings> {
+    /// Records activity of a client and returns its settings.
+    pub(crate) fn touch(&mut self, id: &str) -> Option<Settings> {
         let client = self.table().get_mut(id)?;
-        client.heard = Instant::now();
+        client.last_seen = Instant::now();
         Some(client.settings.clone())
     }
 
-    /// A client has subscribed to lite topics, or from some: `change` is given those that it had.
+    /// Applies `change` to a client's lite topic subscriptions. `of` is the group and the parent topic.
     pub(crate) fn change_lite_topics(
         &mut self,
         id: &str,
@@ -72,12 +72,12 @@ impl Clients {
             group: group.to_owned(),
             topic: topic.to_owned(),
             names: BTreeSet::new(),
-            doubtful: false,
+            needs_resync: false,
         });
         change(&mut lite_topics.names);
     }
 
-    /// A client has lost a lite topic to another one.
+    /// Removes a lite topic that another client has taken over.
     pub(crate) fn lose_lite_topic(&mut self, id: &str, lite_topic: &str) {
         let client = self.table().get_mut(id);
         if let Some(lite_topics) = client.and_then(|client| client.lite_topics.as_mut()) {
@@ -85,38 +85,37 @@ impl Clients {
         }
     }
 
-    /// A broker may have forgotten what a client has subscribed to.
-    pub(crate) fn doubt_lite_topics(&mut self, id: &str) {
+    /// Notes that a broker may have lost the client's subscriptions.
+    pub(crate) fn mark_for_resync(&mut self, id: &str) {
         let client = self.table().get_mut(id);
         if let Some(lite_topics) = client.and_then(|client| client.lite_topics.as_mut()) {
-            lite_topics.doubtful = true;
+            lite_topics.needs_resync = true;
         }
     }
 
-    /// The lite topics of a client, if a broker may have forgotten them; once.
-    pub(crate) fn take_doubtful(&mut self, id: &str) -> Option<LiteTopics> {
+    /// Returns the client's lite topics if they must be sent to the brokers again, and clears that flag.
+    pub(crate) fn take_for_resync(&mut self, id: &str) -> Option<LiteTopics> {
         let lite_topics = self.table().get_mut(id)?.lite_topics.as_mut()?;
-        std::mem::take(&mut lite_topics.doubtful).then(|| lite_topics.clone())
+        std::mem::take(&mut lite_topics.needs_resync).then(|| lite_topics.clone())
     }
 
-    /// A client has left.
     pub(crate) fn remove(&mut self, id: &str) -> Option<Client> {
         self.table().remove(id)
     }
 
-    /// The stream of a client has ended. One that has a newer stream stays.
+    /// Removes a client whose stream has closed, unless it has opened a newer stream.
     pub(crate) fn stream_ended(&mut self, id: &str, stream: &mpsc::Sender<Bytes>) -> Option<Client> {
         let client = self.table().get(id)?;
         client.stream.same_channel(stream).then(|| self.table().remove(id))?
     }
 
-    /// Forgets those that have been silent for too long, and names them.
-    pub(crate) fn forget_silent(&mut self) -> Vec<(Rc<str>, Client)> {
-        let silent = |client: &Client| client.heard.elapsed() > SILENCE_MAX;
+    /// Removes and returns the clients that have been inactive for too long.
+    pub(crate) fn remove_inactive(&mut self) -> Vec<(Rc<str>, Client)> {
+        let is_inactive = |client: &Client| client.last_seen.elapsed() > INACTIVITY_MAX;
         let table = self.table();
         let gone: Vec<Rc<str>> = table
             .iter()
-            .filter(|(_id, client)| silent(client))
+            .filter(|(_id, client)| is_inactive(client))
             .map(|(id, _client)| Rc::clone(id))
             .collect();
         gone.into_iter()
@@ -132,22 +131,22 @@ impl Clients {
         }
     }
 
-    /// Topics that producers here send to.
+    /// Returns the topics that the connected producers send to.
     pub(crate) fn published_topics(&mut self) -> BTreeSet<String> {
         let settings = self.table().values().map(|client| &client.settings);
         settings.flat_map(topics_of).map(str::to_owned).collect()
     }
 
-    /// Tells a client something, if it is here.
-    pub(crate) fn tell(&mut self, id: &str, command: &TelemetryCommand) {
+    /// Sends a command to a client, if it is connected.
+    pub(crate) fn send_command(&mut self, id: &str, command: &TelemetryCommand) {
         if let Some(client) = self.table().get(id) {
-            // One that does not read notices at its next call.
-            let _unheard = client.stream.try_send(crate::grpc::framed(command));
+            // A client that is not reading its stream finds out on its next call.
+            let _dropped = client.stream.try_send(crate::grpc::framed(command));
         }
     }
 
-    /// Tells one producer of a topic something. Whether there was one.
-    pub(crate) fn tell_a_producer(&mut self, topic: &str, command: &TelemetryCommand) -> bool {
+    /// Sends a command to one producer of the topic. Returns false if no producer could take it.
+    pub(crate) fn send_to_producer(&mut self, topic: &str, command: &TelemetryCommand) -> bool {
         let command = crate::grpc::framed(command);
         self.table()
             .values()
@@ -157,7 +156,6 @@ impl Clients {
 }
 
 impl Client {
-    /// The lite topics that it had.
     pub(crate) fn into_lite_topics(self) -> Option<LiteTopics> {
         self.lite_topics
     }

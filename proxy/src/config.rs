@@ -1,4 +1,4 @@
-//! `rmq-proxy.json`, RocketMQ's file of a proxy: the keys that do something here.
+//! Parses `rmq-proxy.json`, RocketMQ's proxy configuration file.
 
 use crate::Options;
 use auth::{Credentials, Guard};
@@ -8,16 +8,16 @@ use serde_json::{Map, Value};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::Path;
 
-/// Port of the gRPC service.
+/// Default port of the gRPC service.
 pub const DEFAULT_PORT: u16 = 8081;
-/// Port for clients of the remoting protocol.
+/// Default port for remoting clients.
 const DEFAULT_REMOTING_PORT: u16 = 8080;
-/// Largest message body, unless the configuration says otherwise.
+/// Default maximum size of a message body.
 pub const DEFAULT_MESSAGE_SIZE: usize = 4 * 1024 * 1024;
-/// It is read before there is an event loop.
+/// The file is read before the event loop starts.
 const BLOCKING: IoPath = IoPath::Blocking(Refusal::Configured);
 
-/// Keys that do something; others of RocketMQ's are accepted, and named once.
+/// Supported keys. Other keys are accepted, ignored and logged once.
 const KEYS: [&str; 20] = [
     "proxyMode",
     "namesrvAddr",
@@ -43,29 +43,29 @@ const KEYS: [&str; 20] = [
 
 const OWN: &str = "innerClientAuthenticationCredentials";
 
-/// What a file says.
+/// The parsed configuration file.
 struct File(Map<String, Value>);
 
 impl Options {
-    /// From `rmq-proxy.json`, if there is one; `name_servers` come before those in it.
+    /// Reads the options from `rmq-proxy.json`, if a path is given. `name_servers` overrides the file's value.
     ///
     /// # Errors
-    /// A file that cannot be read, a value that cannot hold, no name server.
+    /// The file is unreadable, a value is invalid, or no name server is configured.
     pub fn read(path: Option<&Path>, name_servers: Option<String>) -> Result<Options, String> {
         let options = Options::read_unchecked(path, name_servers)?;
         if options.guard.authentication && options.credentials.is_none() {
             return Err(format!(
-                "authenticationEnabled=true and enableACL=true need {OWN}, with which the proxy reads the brokers' users; fix: set it as in \
-                 the file of the brokers"
+                "authenticationEnabled=true and enableACL=true need {OWN}, which the proxy uses to fetch users from the \
+                 brokers; fix: set it to the same value as in the broker configuration"
             ));
         }
         Ok(options)
     }
 
-    /// As [`Options::read`], for a proxy inside a broker, whose access configuration is `guard` and whose own account is `credentials`.
+    /// Like [`Options::read`], for a proxy embedded in a broker. `guard` and `credentials` are the broker's.
     ///
     /// # Errors
-    /// Also when the file demands authentication and the broker does not.
+    /// As [`Options::read`], and if the file enables authentication but the broker does not.
     pub fn read_for_broker(
         path: Option<&Path>,
         name_servers: String,
@@ -91,20 +91,20 @@ impl Options {
 
     fn read_unchecked(path: Option<&Path>, name_servers: Option<String>) -> Result<Options, String> {
         let file = File(path.map(read).transpose()?.unwrap_or_default());
-        let given = |addresses: &String| !addresses.trim().is_empty();
-        let name_servers = name_servers.filter(given).or_else(|| file.text("namesrvAddr"));
+        let is_set = |addresses: &String| !addresses.trim().is_empty();
+        let name_servers = name_servers.filter(is_set).or_else(|| file.text("namesrvAddr"));
         let address = match file.text("bindAddress") {
             None => IpAddr::V4(Ipv4Addr::UNSPECIFIED),
             Some(address) => {
                 let parsed = address.parse();
-                parsed.map_err(|_error| format!("bindAddress={address} is no IP address of this machine"))?
+                parsed.map_err(|_error| format!("bindAddress={address} is not a valid IP address"))?
             }
         };
         let remoting_port = file.number("remotingListenPort", DEFAULT_REMOTING_PORT)?;
         let (guard, credentials) = file.access()?;
         Ok(Options {
             name_servers: name_servers
-                .ok_or("no name server is given; fix: -n HOST:9876, or namesrvAddr in the file")?,
+                .ok_or("no name server is configured; fix: pass -n HOST:9876, or set namesrvAddr in the file")?,
             listen: SocketAddr::new(address, file.number("grpcServerPort", DEFAULT_PORT)?),
             remoting: (remoting_port != 0).then(|| SocketAddr::new(address, remoting_port)),
             remoting_name: file.text("remotingAccessAddr"),
@@ -120,26 +120,26 @@ impl Options {
 fn read(path: &Path) -> Result<Map<String, Value>, String> {
     let shown = path.display();
     let bytes = runtime::core::run_here(&BLOCKING, runtime::file::read(path)).flatten();
-    let bytes = bytes.map_err(|error| format!("cannot read {shown}: {error}"))?;
+    let bytes = bytes.map_err(|error| format!("failed to read {shown}: {error}"))?;
     let text = bytes.strip_prefix(b"\xEF\xBB\xBF").unwrap_or(&bytes);
     let file: Map<String, Value> =
-        serde_json::from_slice(text).map_err(|error| format!("{shown} is no JSON object: {error}"))?;
+        serde_json::from_slice(text).map_err(|error| format!("{shown} is not a JSON object: {error}"))?;
     if file.contains_key(OWN) {
         let protected = runtime::core::run_here(&BLOCKING, runtime::file::deny_others(path));
-        protected.map_err(|error| format!("cannot make an event loop: {error}"))?;
+        protected.map_err(|error| format!("failed to create an event loop: {error}"))?;
     }
-    let idle: Vec<&str> = file
+    let ignored: Vec<&str> = file
         .keys()
         .map(String::as_str)
         .filter(|key| !KEYS.contains(key))
         .collect();
-    if !idle.is_empty() {
-        tracing::info!(keys = idle.join(", "), file = %shown, "these keys change nothing here");
+    if !ignored.is_empty() {
+        tracing::info!(keys = ignored.join(", "), file = %shown, "ignoring configuration keys that have no effect");
     }
     Ok(file)
 }
 
-/// The account in `conf/tools.yml`, which RocketMQ's proxy signs with under ACL 1.0.
+/// Reads the account in `conf/tools.yml`, which RocketMQ's proxy uses to sign requests under ACL 1.0.
 fn tools_account() -> Result<Credentials, String> {
     let home = std::env::var_os("ROCKETMQ_HOME").unwrap_or_default();
     let path = Path::new(&home).join("conf/tools.yml");
@@ -153,7 +153,7 @@ fn tools_account() -> Result<Credentials, String> {
 }
 
 impl File {
-    /// A text that says something. RocketMQ's own reader takes an object for its text, too.
+    /// Returns a non-blank value as a string. Like RocketMQ's parser, it accepts a JSON object in place of a string.
     fn text(&self, key: &str) -> Option<String> {
         let text = match self.0.get(key)? {
             Value::String(text) => text.clone(),
@@ -163,14 +163,14 @@ impl File {
         (!text.trim().is_empty()).then_some(text)
     }
 
-    /// A number, also one that is written as a text.
+    /// Returns a number, which may be written as a string.
     fn number<T: TryFrom<u64>>(&self, key: &str, default: T) -> Result<T, String> {
         let Some(text) = self.text(key) else {
             return Ok(default);
         };
         let number = text.trim().parse::<u64>().ok();
         let number = number.and_then(|number| T::try_from(number).ok());
-        number.ok_or_else(|| format!("{key}={text} is no number that it can have"))
+        number.ok_or_else(|| format!("{key}={text} is not an integer in the allowed range"))
     }
 
     fn flag(&self, key: &str, default: bool) -> Result<bool, String> {
@@ -178,15 +178,15 @@ impl File {
             return Ok(default);
         };
         let flag = text.trim().to_ascii_lowercase().parse();
-        flag.map_err(|_error| format!("{key}={text} is neither true nor false"))
+        flag.map_err(|_error| format!("{key}={text} must be true or false"))
     }
 
-    /// Who is let in, and who the proxy is to the cluster.
+    /// Returns the access control settings and the proxy's own credentials.
     fn access(&self) -> Result<(Guard, Option<Credentials>), String> {
         let own = self.text(OWN).map(|text| Credentials::from_json(&text));
         let credentials = own
             .transpose()
-            .map_err(|problem| format!("{OWN} cannot be used: {problem}"))?;
+            .map_err(|problem| format!("{OWN} is invalid: {problem}"))?;
         let credentials = match credentials {
             None if self.flag("enableAclRpcHookForClusterMode", false)? => Some(tools_account()?),
             credentials => credentials,
@@ -202,8 +202,8 @@ impl File {
             ..Guard::default()
         };
         if guard.authorization && !guard.authentication {
-            let text = "authorizationEnabled=true asks what users may do, and authenticationEnabled=false lets everybody say to be any of them; \
-                        fix: set authenticationEnabled=true";
+            let text = "authorizationEnabled=true has no effect with authenticationEnabled=false, because a client can claim \
+                        to be any user; fix: set authenticationEnabled=true";
             return Err(text.to_owned());
         }
         for key in auth::PROVIDER_KEYS.into_iter().filter(|_key| guard.authentication) {
@@ -213,7 +213,7 @@ impl File {
         Ok((guard, credentials.map(Credentials::for_server)))
     }
 
-    /// As RocketMQ's proxy, it makes a certificate for itself unless `tlsTestModeEnable` is false.
+    /// Like RocketMQ's proxy, uses a self-signed certificate unless `tlsTestModeEnable` is false.
     fn tls(&self) -> Result<TlsOptions, String> {
         let mut options = TlsOptions {
             server_mode: self.text("tls.server.mode").unwrap_or_else(|| "permissive".to_owned()),
@@ -249,13 +249,13 @@ mod tests {
 
     fn file(value: Value) -> File {
         let Value::Object(map) = value else {
-            panic!("it is an object")
+            panic!("expected a JSON object")
         };
         File(map)
     }
 
     #[test]
-    fn numbers_are_taken_as_people_write_them() {
+    fn numbers_may_be_strings() {
         let file = file(json!({"a": 8082, "b": "8083", "c": 70000, "d": true}));
         let port = |key| file.number::<u16>(key, DEFAULT_PORT);
         assert_eq!(
@@ -274,8 +274,8 @@ mod tests {
         assert!(!guard.is_open() && credentials.is_none());
         let own = r#"{"accessKey":"root","secretKey":"secret"}"#;
         for own in [json!(own), serde_json::from_str(own).unwrap()] {
-            let closed = json!({"authenticationEnabled": "true", "innerClientAuthenticationCredentials": own});
-            let (guard, credentials) = file(closed).access().unwrap();
+            let secured = json!({"authenticationEnabled": "true", "innerClientAuthenticationCredentials": own});
+            let (guard, credentials) = file(secured).access().unwrap();
             assert!(!guard.is_open());
             assert_eq!(credentials.unwrap().access_key(), "root");
         }

@@ -1,7 +1,7 @@
-//! Entry points for the fuzz targets: what the proxy does with a client's bytes before it contacts a broker.
+//! Entry points for the fuzz targets: the parsing that the proxy applies to client input before it contacts a broker.
 
 use crate::access::Needs;
-use crate::remoting_port::destination::{self, Known};
+use crate::remoting_port::destination::{self, RouteCache};
 use crate::wire::{self, Command};
 use crate::{messages, request_limits};
 use bytes::Bytes;
@@ -32,7 +32,7 @@ fn telemetry(bytes: Bytes) -> Option<usize> {
     }
 }
 
-/// A decoder for each gRPC request. Each returns how many things the request names, or `None` if it is rejected.
+/// One decoder per gRPC request. Each returns a count of messages or permissions, or `None` if decoding fails.
 pub const GRPC: &[fn(Bytes) -> Option<usize>] = &[
     send,
     telemetry,
@@ -55,7 +55,7 @@ pub const GRPC: &[fn(Bytes) -> Option<usize>] = &[
 
 /// Routes a request of the remoting port, and reads its body as a heartbeat.
 pub fn remoting(request: &Frame) {
-    let mut known = Known::default();
+    let mut known = RouteCache::default();
     known.learn_groups(request.body());
     destination::of(request, &known);
 }

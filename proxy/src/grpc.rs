@@ -1,7 +1,7 @@
-//! gRPC over HTTP/2, as much of it as one service needs: calls with one message each way, and answers of several messages.
+//! A minimal gRPC server over HTTP/2, with unary and streaming calls.
 //!
-//! The connections belong to one core and their handlers need not be `Send`, which tonic asks for; so the messages are framed here, on
-//! hyper's HTTP/2.
+//! Each connection belongs to one core and its handlers are not `Send`, which tonic requires. This module therefore
+//! frames messages itself, on top of hyper's HTTP/2.
 
 use crate::request_limits::{self, Reservation};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
@@ -15,10 +15,10 @@ use std::future::{Future, poll_fn};
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
-/// Bytes before each message: a flag for compression, and the length.
+/// Size of the prefix of each message: a compression flag and the length.
 const PREFIX: usize = 5;
 
-/// gRPC's own statuses: what goes wrong with a call as such. What a call comes to is in its answer.
+/// Transport-level gRPC status. The application-level result is in the response message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum GrpcStatus {
     Ok = 0,
@@ -28,21 +28,21 @@ pub(crate) enum GrpcStatus {
     Internal = 13,
 }
 
-/// Why a call cannot be served at all.
+/// A transport-level failure of a call.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Broken {
+pub(crate) struct GrpcError {
     pub(crate) status: GrpcStatus,
     pub(crate) text: String,
 }
 
-impl Broken {
-    pub(crate) fn new(status: GrpcStatus, text: impl Into<String>) -> Broken {
+impl GrpcError {
+    pub(crate) fn new(status: GrpcStatus, text: impl Into<String>) -> GrpcError {
         let text = text.into();
-        Broken { status, text }
+        GrpcError { status, text }
     }
 }
 
-/// The messages of a request, one after the other.
+/// Reads the messages of a request body in order.
 #[derive(Debug)]
 pub(crate) struct Messages {
     body: Incoming,
@@ -53,7 +53,7 @@ pub(crate) struct Messages {
 }
 
 impl Messages {
-    /// Those of a body. A message larger than `size_max` is refused before it is read.
+    /// A message larger than `size_max` is rejected before it is read.
     pub(crate) fn new(body: Incoming, size_max: usize, memory: Reservation) -> Messages {
         Messages {
             body,
@@ -63,11 +63,11 @@ impl Messages {
         }
     }
 
-    /// The next one; `None` when the client has sent all.
+    /// Returns the next message, or `None` at the end of the stream.
     ///
     /// # Errors
-    /// A message that is too large, compressed or broken, or a connection that has ended.
-    pub(crate) async fn next<M: prost::Message + Default>(&mut self) -> Result<Option<M>, Broken> {
+    /// The message is too large, compressed or malformed, or the connection failed.
+    pub(crate) async fn next<M: prost::Message + Default>(&mut self) -> Result<Option<M>, GrpcError> {
         loop {
             if let Some(message) = self.take()? {
                 let (decoded, memory) = request_limits::decode(message)?;
@@ -81,25 +81,28 @@ impl Messages {
                         self.read.extend_from_slice(&data);
                     }
                 }
-                Some(Err(error)) => return Err(Broken::new(GrpcStatus::Internal, error.to_string())),
+                Some(Err(error)) => return Err(GrpcError::new(GrpcStatus::Internal, error.to_string())),
                 None if self.read.is_empty() => return Ok(None),
-                None => return Err(Broken::new(GrpcStatus::Internal, "the request ends within a message")),
+                None => return Err(GrpcError::new(GrpcStatus::Internal, "the request is truncated")),
             }
         }
     }
 
-    fn take(&mut self) -> Result<Option<Bytes>, Broken> {
+    fn take(&mut self) -> Result<Option<Bytes>, GrpcError> {
         let Some((&[compressed, a, b, c, d], rest)) = self.read.split_first_chunk::<PREFIX>() else {
             return Ok(None);
         };
         if compressed != 0 {
-            let text = "compressed requests are not served; fix: send with grpc-encoding identity";
-            return Err(Broken::new(GrpcStatus::Unimplemented, text));
+            let text = "compressed requests are not supported; fix: send with grpc-encoding identity";
+            return Err(GrpcError::new(GrpcStatus::Unimplemented, text));
         }
         let size = usize::try_from(u32::from_be_bytes([a, b, c, d])).unwrap_or(usize::MAX);
         if size > self.size_max {
-            let text = format!("a request of {size} bytes; {} are the most", self.size_max);
-            return Err(Broken::new(GrpcStatus::ResourceExhausted, text));
+            let text = format!(
+                "the request size of {size} bytes exceeds the limit of {}",
+                self.size_max
+            );
+            return Err(GrpcError::new(GrpcStatus::ResourceExhausted, text));
         }
         if rest.len() < size {
             self.memory.resize(size)?;
@@ -111,53 +114,53 @@ impl Messages {
     }
 }
 
-/// A message as it goes over the wire.
+/// Encodes a message with its gRPC prefix.
 pub(crate) fn framed(message: &impl prost::Message) -> Bytes {
     let size = message.encoded_len();
     let mut out = BytesMut::with_capacity(PREFIX + size);
     out.put_u8(0);
     out.put_u32(u32::try_from(size).unwrap_or(u32::MAX));
-    // The buffer grows, so there is room for all of it.
+    // The buffer grows as needed, so encoding cannot fail.
     let _written = message.encode(&mut out);
     out.freeze()
 }
 
-/// The messages of an answer, then gRPC's status.
+/// A response body: the messages, followed by the gRPC status in the trailers.
 #[derive(Debug)]
 pub(crate) struct Reply {
     ready: VecDeque<Bytes>,
-    /// Messages that come later.
-    later: Option<mpsc::Receiver<Bytes>>,
+    /// Messages of a streaming response that are not produced yet.
+    streaming: Option<mpsc::Receiver<Bytes>>,
     trailers: Option<HeaderMap>,
 }
 
 impl Reply {
-    /// An answer that is there.
+    /// Creates a complete response.
     pub(crate) fn of(messages: impl IntoIterator<Item = Bytes>) -> Reply {
         Reply {
             ready: messages.into_iter().collect(),
-            later: None,
+            streaming: None,
             trailers: Some(trailers(GrpcStatus::Ok, "")),
         }
     }
 
-    /// An answer whose messages come by and by, until the sender is dropped.
-    pub(crate) fn later(messages: mpsc::Receiver<Bytes>) -> Reply {
+    /// Creates a streaming response, which ends when the sender is dropped.
+    pub(crate) fn streaming(messages: mpsc::Receiver<Bytes>) -> Reply {
         Reply {
-            later: Some(messages),
+            streaming: Some(messages),
             ..Reply::of([])
         }
     }
 
-    /// No answer.
-    pub(crate) fn broken(broken: &Broken) -> Reply {
+    /// Creates a response with an error status and no message.
+    pub(crate) fn failure(failure: &GrpcError) -> Reply {
         Reply {
-            trailers: Some(trailers(broken.status, &broken.text)),
+            trailers: Some(trailers(failure.status, &failure.text)),
             ..Reply::of([])
         }
     }
 
-    /// With the headers of a gRPC answer.
+    /// Adds the gRPC response headers.
     pub(crate) fn into_response(self) -> Response<Reply> {
         let mut response = Response::new(self);
         let grpc = HeaderValue::from_static("application/grpc");
@@ -175,7 +178,7 @@ fn trailers(status: GrpcStatus, text: &str) -> HeaderMap {
     trailers
 }
 
-/// gRPC's form of a text in a header.
+/// Percent-encodes text for the `grpc-message` trailer.
 fn percent_encoded(text: &str) -> HeaderValue {
     let mut out = String::with_capacity(text.len());
     for byte in text.bytes() {
@@ -195,22 +198,22 @@ impl Body for Reply {
         if let Some(message) = self.ready.pop_front() {
             return Poll::Ready(Some(Ok(Frame::data(message))));
         }
-        if let Some(later) = &mut self.later {
-            match later.poll_recv(cx) {
+        if let Some(streaming) = &mut self.streaming {
+            match streaming.poll_recv(cx) {
                 Poll::Pending => return Poll::Pending,
                 Poll::Ready(Some(message)) => return Poll::Ready(Some(Ok(Frame::data(message)))),
-                Poll::Ready(None) => self.later = None,
+                Poll::Ready(None) => self.streaming = None,
             }
         }
         Poll::Ready(self.trailers.take().map(|trailers| Ok(Frame::trailers(trailers))))
     }
 
     fn is_end_stream(&self) -> bool {
-        self.ready.is_empty() && self.later.is_none() && self.trailers.is_none()
+        self.ready.is_empty() && self.streaming.is_none() && self.trailers.is_none()
     }
 }
 
-/// hyper's tasks are tasks of this core.
+/// Runs hyper's tasks on the current core.
 #[derive(Clone, Copy, Debug)]
 struct Tasks;
 
@@ -224,8 +227,8 @@ where
     }
 }
 
-/// Serves the calls of a connection until it ends. `answer` is given each request.
-pub(crate) async fn serve_connection<A, F>(stream: runtime::TcpStream, answer: A)
+/// Serves a connection until it closes, passing each request to `handler`.
+pub(crate) async fn serve_connection<A, F>(stream: runtime::TcpStream, handler: A)
 where
     A: Fn(Request<Incoming>) -> F,
     F: Future<Output = Reply> + 'static,
@@ -233,11 +236,11 @@ where
     let peer = stream.peer_address();
     let stream = match remoting::HttpStream::begin(stream).await {
         Ok(stream) => stream,
-        Err(error) => return tracing::debug!(?peer, %error, "a gRPC connection has ended before its first call"),
+        Err(error) => return tracing::debug!(?peer, %error, "gRPC connection closed before its first call"),
     };
     let service = hyper::service::service_fn(|request| {
-        let answered = answer(request);
-        async move { Ok::<_, Infallible>(answered.await.into_response()) }
+        let pending = handler(request);
+        async move { Ok::<_, Infallible>(pending.await.into_response()) }
     });
     let served = hyper::server::conn::http2::Builder::new(Tasks)
         .max_header_list_size(HEADERS_MAX)
@@ -247,16 +250,16 @@ where
         .serve_connection(stream, service)
         .await;
     if let Err(error) = served {
-        tracing::debug!(?peer, %error, "a gRPC connection has broken");
+        tracing::debug!(?peer, %error, "gRPC connection failed");
     }
 }
 
 const HEADERS_MAX: u32 = 16 << 10;
-/// Calls that one connection may have under way.
+/// Maximum concurrent calls per connection.
 const STREAMS_MAX: u32 = 1024;
-/// Bytes that a client may send before they are read: for one call, and for all of a connection.
+/// HTTP/2 flow control windows in bytes, per call and per connection.
 const WINDOW: u32 = 1 << 20;
 const CONNECTION_WINDOW: u32 = 4 << 20;
 
-/// Largest request beside the bodies of its messages.
+/// Maximum size of a request, excluding message bodies.
 pub(crate) const OVERHEAD_MAX: usize = 1 << 20;

@@ -1,8 +1,9 @@
-//! The gRPC service of RocketMQ 5.x clients: each call becomes requests of the remoting protocol to the brokers of a cluster.
+//! The gRPC service for RocketMQ 5.x clients. It translates each call into remoting requests to the brokers.
 //!
-//! All of it runs on one event loop: [`Proxy::serve`] takes connections, `grpc` frames their messages, `service` finds the handler
-//! of a call, and `brokers` asks the cluster. It keeps no state that a client could miss: receipt handles and transaction ids say
-//! all that another proxy needs to go on, but for messages whose time this one renews (`in_hand`).
+//! The proxy runs on one event loop: [`Proxy::serve`] accepts connections, `grpc` frames messages, `service`
+//! dispatches each call to its handler, and `brokers` sends requests to the cluster. Receipt handles and transaction
+//! IDs are self-contained, so a client can continue on another proxy. The exception is messages whose invisible time
+//! this proxy renews (`in_flight`).
 
 mod access;
 mod brokers;
@@ -11,7 +12,7 @@ pub mod config;
 #[doc(hidden)]
 pub mod decoders;
 mod grpc;
-mod in_hand;
+mod in_flight;
 mod lite;
 mod messages;
 mod offsets;

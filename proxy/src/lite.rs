@@ -1,6 +1,6 @@
-//! Lite topics: what clients subscribe to is told to every broker that has their parent, which keeps it for the pops of the client.
+//! Lite topic subscriptions. Each is sent to every broker of the parent topic, which uses it for the client's pops.
 
-use crate::brokers::{ANSWER_LIMIT, agreed, group_of, topic_of};
+use crate::brokers::{REQUEST_TIMEOUT, check_success, group_of, topic_of};
 use crate::clients::Client;
 use crate::refusal::{Outcome, Refusal, ok};
 use crate::service::{Caller, Proxy};
@@ -18,7 +18,7 @@ use protocol::request_code::RequestCode;
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
-/// SyncLiteSubscription.
+/// Handles `SyncLiteSubscription`.
 pub(crate) async fn synchronize(
     proxy: Rc<Proxy>,
     caller: Caller,
@@ -45,14 +45,14 @@ pub(crate) async fn synchronize(
         topic: topic.to_owned(),
         version: request.version.unwrap_or(0),
     };
-    tell_brokers(&proxy, subscription).await?;
+    sync_to_brokers(&proxy, subscription).await?;
     let change = |known: &mut BTreeSet<String>| match action {
         LiteAction::PartialAdd => known.extend(names),
         LiteAction::PartialRemove => known.retain(|name| !names.contains(name)),
         LiteAction::CompleteAdd | LiteAction::CompleteRemove => *known = names,
     };
     let mut clients = proxy.clients.borrow_mut();
-    clients.heard(&caller.client_id);
+    clients.touch(&caller.client_id);
     clients.change_lite_topics(&caller.client_id, (group, topic), change);
     Ok(SyncLiteSubscriptionResponse { status: ok() })
 }
@@ -67,8 +67,8 @@ fn offset_option(from: OffsetType) -> OffsetOption {
     OffsetOption { kind, value }
 }
 
-/// Each lite topic is on one of them, and they may change.
-async fn tell_brokers(proxy: &Proxy, subscription: LiteSubscription) -> Outcome<()> {
+/// Sends the subscription to all brokers of the parent topic: a lite topic is on one of them, and the set can change.
+async fn sync_to_brokers(proxy: &Proxy, subscription: LiteSubscription) -> Outcome<()> {
     let route = proxy.brokers.route(&subscription.topic).await?;
     let names: BTreeSet<&str> = route.read_queues.iter().map(|queue| &*queue.broker_name).collect();
     let body = to_standard_json(&LiteSubscriptionCtlRequestBody {
@@ -76,19 +76,19 @@ async fn tell_brokers(proxy: &Proxy, subscription: LiteSubscription) -> Outcome<
     });
     for address in names.into_iter().filter_map(|name| route.master(name)) {
         let code = RequestCode::LITE_SUBSCRIPTION_CTL;
-        let asked = proxy
+        let pending = proxy
             .brokers
-            .ask_with(address, code, |_no_fields| {}, body.clone().into(), ANSWER_LIMIT);
-        agreed(asked.await?)?;
+            .invoke_with(address, code, |_no_fields| {}, body.clone().into(), REQUEST_TIMEOUT);
+        check_success(pending.await?)?;
     }
     Ok(())
 }
 
-/// A client is about to pop: brokers that may have forgotten its lite topics are told them again.
+/// Before a pop, sends the client's subscriptions again if a broker may have lost them.
 pub(crate) async fn renew(proxy: &Rc<Proxy>, client_id: &str) -> Outcome<()> {
-    let doubtful = proxy.clients.borrow_mut().take_doubtful(client_id);
-    let Some(lite_topics) = doubtful else { return Ok(()) };
-    let told = tell_brokers(
+    let needs_resync = proxy.clients.borrow_mut().take_for_resync(client_id);
+    let Some(lite_topics) = needs_resync else { return Ok(()) };
+    let synced = sync_to_brokers(
         proxy,
         LiteSubscription {
             action: LiteAction::CompleteAdd,
@@ -99,14 +99,14 @@ pub(crate) async fn renew(proxy: &Rc<Proxy>, client_id: &str) -> Outcome<()> {
             ..LiteSubscription::default()
         },
     );
-    let told = told.await;
-    if told.is_err() {
-        proxy.clients.borrow_mut().doubt_lite_topics(client_id);
+    let synced = synced.await;
+    if synced.is_err() {
+        proxy.clients.borrow_mut().mark_for_resync(client_id);
     }
-    told
+    synced
 }
 
-/// A client has gone: others of its group get what it was given.
+/// Unsubscribes a disconnected client, so that its messages go to other members of its group.
 pub(crate) fn leave(proxy: &Rc<Proxy>, client_id: &str, gone: Client) {
     let Some(lite_topics) = gone.into_lite_topics() else {
         return;
@@ -120,13 +120,16 @@ pub(crate) fn leave(proxy: &Rc<Proxy>, client_id: &str, gone: Client) {
     };
     let proxy = Rc::clone(proxy);
     runtime::spawn(async move {
-        if let Err(refusal) = tell_brokers(&proxy, subscription).await {
-            tracing::debug!(cause = refusal.text, "a broker forgets a client later that has gone");
+        if let Err(refusal) = sync_to_brokers(&proxy, subscription).await {
+            tracing::debug!(
+                cause = refusal.text,
+                "failed to unsubscribe a disconnected client; the broker will expire it"
+            );
         }
     });
 }
 
-/// A broker says that another client of a group has taken over a lite topic.
+/// Handles a broker's notification that another client of the group has taken over a lite topic.
 pub(crate) fn on_taken_over(proxy: &Proxy, request: &Frame) {
     let Ok(header) = NotifyUnsubscribeLiteRequest::decode(request.ext()) else {
         return;
@@ -139,5 +142,5 @@ pub(crate) fn on_taken_over(proxy: &Proxy, request: &Frame) {
             lite_topic: header.lite_topic,
         })),
     };
-    clients.tell(&header.client_id, &command);
+    clients.send_command(&header.client_id, &command);
 }

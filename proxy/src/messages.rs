@@ -1,4 +1,4 @@
-//! Messages as gRPC clients have them, and as brokers store them.
+//! Conversion between gRPC messages and the brokers' message format.
 
 use crate::refusal::{Outcome, Refusal};
 use crate::wire::{
@@ -19,7 +19,7 @@ const MESSAGE_GROUP_SIZE_MAX: usize = 64;
 const RECOVERY_MAX_S: i64 = 3600;
 const DELAY_MAX_MS: i64 = 24 * 3_600_000;
 
-/// The properties to store with a message, as text. `producer_group` is asked how a transaction ended.
+/// Validates and encodes the properties to store with a message. Transaction checks go to `producer_group`.
 pub(crate) fn properties_of(message: &Message, producer_group: &str, peer: &str) -> Outcome<String> {
     let system = message.system_properties.as_ref();
     let system = system.ok_or_else(|| Refusal::new(Code::MessageCorrupted, "the message has no system properties"))?;
@@ -33,25 +33,25 @@ pub(crate) fn properties_of(message: &Message, producer_group: &str, peer: &str)
             let text = format!("property is used by system: {name}");
             return Err(Refusal::new(Code::IllegalMessagePropertyKey, text));
         }
-        clean(name, Code::IllegalMessagePropertyKey, "the name of a property")?;
-        clean(value, Code::IllegalMessagePropertyKey, "the value of a property")?;
+        check_no_control_characters(name, Code::IllegalMessagePropertyKey, "a property name")?;
+        check_no_control_characters(value, Code::IllegalMessagePropertyKey, "a property value")?;
         properties::push(&mut text, name, value);
     }
     if let Some(tag) = system.tag.as_deref().filter(|tag| !tag.is_empty()) {
-        clean(tag, Code::IllegalMessageTag, "the tag")?;
+        check_no_control_characters(tag, Code::IllegalMessageTag, "the tag")?;
         if tag.trim().is_empty() || tag.contains('|') {
             return Err(Refusal::new(
                 Code::IllegalMessageTag,
-                "a tag is not blank and has no '|'",
+                "the tag cannot be blank or contain '|'",
             ));
         }
         properties::push(&mut text, names::TAGS, tag);
     }
     if !system.keys.is_empty() {
         for key in &system.keys {
-            clean(key, Code::IllegalMessageKey, "a key")?;
+            check_no_control_characters(key, Code::IllegalMessageKey, "a key")?;
             if key.trim().is_empty() {
-                return Err(Refusal::new(Code::IllegalMessageKey, "a key is not blank"));
+                return Err(Refusal::new(Code::IllegalMessageKey, "a key cannot be blank"));
             }
         }
         properties::push(&mut text, names::KEYS, &system.keys.join(" "));
@@ -63,7 +63,7 @@ pub(crate) fn properties_of(message: &Message, producer_group: &str, peer: &str)
     if system.message_id.trim().is_empty() {
         return Err(Refusal::new(Code::IllegalMessageId, "message id cannot be empty"));
     }
-    clean(&system.message_id, Code::IllegalMessageId, "the message id")?;
+    check_no_control_characters(&system.message_id, Code::IllegalMessageId, "the message id")?;
     properties::push(&mut text, names::UNIQ_KEY, &system.message_id);
     properties::push(&mut text, names::PGROUP, producer_group);
     push_kind(&mut text, system)?;
@@ -82,7 +82,7 @@ pub(crate) fn properties_of(message: &Message, producer_group: &str, peer: &str)
     Ok(text)
 }
 
-/// What makes it a message of its kind: a half message, one with a time, one of a group, one with a priority.
+/// Appends the properties specific to transactional, timer, FIFO, lite and priority messages.
 fn push_kind(text: &mut String, system: &SystemProperties) -> Outcome<()> {
     if system.message_type() == MessageType::Transaction {
         properties::push(text, names::TRAN_MSG, "true");
@@ -103,9 +103,9 @@ fn push_kind(text: &mut String, system: &SystemProperties) -> Outcome<()> {
         properties::push(text, names::TIMER_DELIVER_MS, &due.millis().to_string());
     }
     if let Some(group) = system.message_group.as_deref().filter(|group| !group.is_empty()) {
-        clean(group, Code::IllegalMessageGroup, "the message group")?;
+        check_no_control_characters(group, Code::IllegalMessageGroup, "the message group")?;
         if group.trim().is_empty() || group.len() > MESSAGE_GROUP_SIZE_MAX {
-            let text = format!("a message group is not blank and has {MESSAGE_GROUP_SIZE_MAX} bytes at most");
+            let text = format!("the message group cannot be blank or exceed {MESSAGE_GROUP_SIZE_MAX} bytes");
             return Err(Refusal::new(Code::IllegalMessageGroup, text));
         }
         properties::push(text, names::SHARDING_KEY, group);
@@ -120,8 +120,8 @@ fn push_kind(text: &mut String, system: &SystemProperties) -> Outcome<()> {
     Ok(())
 }
 
-/// Control characters part the properties of a stored message.
-fn clean(text: &str, code: Code, what: &str) -> Outcome<()> {
+/// Rejects control characters, which separate the properties of a stored message.
+fn check_no_control_characters(text: &str, code: Code, what: &str) -> Outcome<()> {
     if text.chars().any(char::is_control) {
         return Err(Refusal::new(code, format!("{what} cannot contain control character")));
     }
@@ -132,7 +132,7 @@ fn one_line(text: &str) -> String {
     text.replace(char::is_control, "")
 }
 
-/// `sysFlag` of a message to be sent.
+/// Returns the `sysFlag` for a send request.
 pub(crate) fn sys_flag_of(system: Option<&SystemProperties>) -> i32 {
     let mut flag = 0;
     let Some(system) = system else { return flag };
@@ -145,16 +145,16 @@ pub(crate) fn sys_flag_of(system: Option<&SystemProperties>) -> i32 {
     flag
 }
 
-/// What a consumer is told of a message beside the record.
+/// Delivery metadata that is not part of the stored record.
 pub(crate) struct Delivery {
     pub(crate) receipt_handle: Option<String>,
-    /// How often it was delivered before.
+    /// Number of earlier deliveries.
     pub(crate) delivered_before: i32,
 }
 
-/// A stored message, for a consumer of `topic`.
+/// Converts a stored record to a gRPC message for a consumer of `topic`.
 pub(crate) fn of_record(record: &RecordView<'_>, topic: &str, delivery: Delivery) -> Message {
-    // gRPC knows no text but UTF-8.
+    // Protobuf strings must be UTF-8.
     let properties = String::from_utf8_lossy(record.properties);
     let mut user_properties = std::collections::HashMap::new();
     for (name, value) in properties::iter(&properties) {
@@ -278,7 +278,7 @@ mod tests {
     }
 
     #[test]
-    fn what_could_become_another_property_is_refused() {
+    fn property_injection_is_rejected() {
         let code = |system| text(system).map_err(|refusal| refusal.code);
         let system = SystemProperties::default;
         let tag = |tag: &str| SystemProperties {

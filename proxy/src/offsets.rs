@@ -1,6 +1,6 @@
-//! Consumers that keep their own place: pulling from a queue, and offsets.
+//! Calls of pull consumers: pulling from a queue, and reading and updating offsets.
 
-use crate::brokers::{ANSWER_LIMIT, group_of, topic_of};
+use crate::brokers::{REQUEST_TIMEOUT, group_of, topic_of};
 use crate::messages::{Delivery, of_record};
 use crate::receiving::{batch_of, expression_of};
 use crate::refusal::{Outcome, Refusal, ok};
@@ -24,7 +24,7 @@ use protocol::response_code::ResponseCode;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// A queue that a call names, and the broker that has it.
+/// A queue and the address of its master.
 struct Queue {
     topic: String,
     queue_id: i32,
@@ -32,7 +32,7 @@ struct Queue {
 }
 
 async fn queue_of(proxy: &Proxy, queue: Option<&MessageQueue>) -> Outcome<Queue> {
-    let queue = queue.ok_or_else(|| Refusal::new(Code::BadRequest, "the request names no queue"))?;
+    let queue = queue.ok_or_else(|| Refusal::new(Code::BadRequest, "the request has no message queue"))?;
     let topic = topic_of(queue.topic.as_ref())?.to_owned();
     let broker_name = queue
         .broker
@@ -47,7 +47,7 @@ async fn queue_of(proxy: &Proxy, queue: Option<&MessageQueue>) -> Outcome<Queue>
     })
 }
 
-/// PullMessage.
+/// Handles `PullMessage`.
 pub(crate) async fn pull(
     proxy: Rc<Proxy>,
     caller: Caller,
@@ -55,8 +55,8 @@ pub(crate) async fn pull(
 ) -> Outcome<Vec<PullMessageResponse>> {
     let group = group_of(request.group.as_ref())?;
     let queue = queue_of(&proxy, request.message_queue.as_ref()).await?;
-    let asked = request.long_polling_timeout.map_or(0, |timeout| timeout.millis());
-    let polling = Duration::from_millis(u64::try_from(asked).unwrap_or(0))
+    let requested = request.long_polling_timeout.map_or(0, |timeout| timeout.millis());
+    let polling = Duration::from_millis(u64::try_from(requested).unwrap_or(0))
         .min(POLLING_MAX)
         .min(caller.polling_max());
     let (expression_type, expression) = expression_of(request.filter_expression.as_ref());
@@ -79,27 +79,27 @@ pub(crate) async fn pull(
         broker_name: None,
     };
     let write = |out: &mut protocol::header_writer::HeaderWriter<'_>| header.encode(out);
-    let limit = polling + ANSWER_LIMIT;
+    let limit = polling + REQUEST_TIMEOUT;
     let code = RequestCode::PULL_MESSAGE;
-    let answer = proxy
+    let response = proxy
         .brokers
-        .ask_with(&queue.address, code, write, Bytes::new(), limit)
+        .invoke_with(&queue.address, code, write, Bytes::new(), limit)
         .await?;
-    let broken = |error: String| Refusal::new(Code::InternalServerError, error);
-    let status = match answer.response_code() {
+    let internal_error = |error: String| Refusal::new(Code::InternalServerError, error);
+    let status = match response.response_code() {
         ResponseCode::SUCCESS => ok().unwrap_or_default(),
         ResponseCode::PULL_NOT_FOUND | ResponseCode::PULL_RETRY_IMMEDIATELY => {
             Refusal::new(Code::MessageNotFound, "no new message").into()
         }
         ResponseCode::PULL_OFFSET_MOVED => {
-            Refusal::new(Code::IllegalOffset, "the offset is outside of the queue").into()
+            Refusal::new(Code::IllegalOffset, "the offset is out of range for the queue").into()
         }
-        code => return Err(Refusal::of_broker(code, &answer.remark().unwrap_or_default())),
+        code => return Err(Refusal::of_broker(code, &response.remark().unwrap_or_default())),
     };
-    let fields = PullResponse::decode(answer.ext()).map_err(|error| broken(error.to_string()))?;
+    let fields = PullResponse::decode(response.ext()).map_err(|error| internal_error(error.to_string()))?;
     let mut parts = vec![Pulled::Status(status)];
-    for record in Records::new(answer.body()) {
-        let record = record.map_err(|error| broken(error.to_string()))?;
+    for record in Records::new(response.body()) {
+        let record = record.map_err(|error| internal_error(error.to_string()))?;
         let delivery = Delivery {
             receipt_handle: None,
             delivered_before: record.reconsume_times,
@@ -113,7 +113,7 @@ pub(crate) async fn pull(
         .collect())
 }
 
-/// UpdateOffset.
+/// Handles `UpdateOffset`.
 pub(crate) async fn update(
     proxy: Rc<Proxy>,
     _caller: Caller,
@@ -127,11 +127,11 @@ pub(crate) async fn update(
         commit_offset: request.offset,
     };
     let code = RequestCode::UPDATE_CONSUMER_OFFSET;
-    proxy.brokers.do_at(&queue.address, code, &header).await?;
+    proxy.brokers.invoke_checked(&queue.address, code, &header).await?;
     Ok(UpdateOffsetResponse { status: ok() })
 }
 
-/// GetOffset.
+/// Handles `GetOffset`.
 pub(crate) async fn get(proxy: Rc<Proxy>, _caller: Caller, request: GetOffsetRequest) -> Outcome<GetOffsetResponse> {
     let queue = queue_of(&proxy, request.message_queue.as_ref()).await?;
     let header = QueryConsumerOffsetRequest {
@@ -148,7 +148,7 @@ pub(crate) async fn get(proxy: Rc<Proxy>, _caller: Caller, request: GetOffsetReq
     })
 }
 
-/// QueryOffset: where a queue begins, ends, or was at a time.
+/// Handles `QueryOffset`: returns a queue's minimum offset, maximum offset, or offset at a timestamp.
 pub(crate) async fn query(
     proxy: Rc<Proxy>,
     _caller: Caller,
@@ -176,7 +176,7 @@ pub(crate) async fn query(
         }
         2 => {
             let time = request.timestamp;
-            let time = time.ok_or_else(|| Refusal::new(Code::BadRequest, "the request says no time"))?;
+            let time = time.ok_or_else(|| Refusal::new(Code::BadRequest, "the request has no timestamp"))?;
             let header = SearchOffsetRequest {
                 topic,
                 lite_topic: None,
@@ -189,7 +189,7 @@ pub(crate) async fn query(
             found.offset
         }
         other => {
-            let text = format!("{other} is no way to ask for an offset: 0 the beginning, 1 the end, 2 a time");
+            let text = format!("invalid offset policy {other}; fix: use 0 (beginning), 1 (end) or 2 (timestamp)");
             return Err(Refusal::new(Code::BadRequest, text));
         }
     };
@@ -197,6 +197,6 @@ pub(crate) async fn query(
 }
 
 async fn fields<A: Header>(proxy: &Proxy, address: &str, code: RequestCode, header: &dyn Header) -> Outcome<A> {
-    let answer = proxy.brokers.do_at(address, code, header).await?;
-    A::decode(answer.ext()).map_err(|error| Refusal::new(Code::InternalServerError, error.to_string()))
+    let response = proxy.brokers.invoke_checked(address, code, header).await?;
+    A::decode(response.ext()).map_err(|error| Refusal::new(Code::InternalServerError, error.to_string()))
 }

@@ -1,6 +1,6 @@
-//! The program `mqproxy`: arguments and `rmq-proxy.json`, then the proxy until it is told to stop.
+//! The `mqproxy` program: parses the arguments and `rmq-proxy.json`, then runs the proxy until a stop signal.
 //!
-//! Exit codes: 0 after a stop, help and version; 2 for arguments that do not parse; 255 when it cannot start. As of all programs.
+//! Exit codes, as in all programs: 0 after a stop, help or version; 2 for invalid arguments; 255 if startup fails.
 
 use crate::{Options, Proxy};
 use clap::Parser;
@@ -11,7 +11,7 @@ use std::process::ExitCode;
 
 const CANNOT_START: u8 = 255;
 const BAD_ARGUMENTS: u8 = 2;
-/// It has no files.
+/// The proxy has no data files, so it does not need io_uring.
 const BLOCKING: IoPath = IoPath::Blocking(Refusal::Configured);
 
 /// The RingMQ proxy: serves RocketMQ's gRPC clients in front of a cluster.
@@ -21,7 +21,7 @@ struct Arguments {
     /// Name servers of the cluster, separated by ;
     #[arg(short = 'n', long = "namesrvAddr", value_name = "ADDRESSES")]
     namesrv_addr: Option<String>,
-    /// `cluster`; for a proxy inside the broker's process: mqbroker --enable-proxy  [also: -pm]
+    /// Only `cluster` is supported; to embed the proxy in a broker, use mqbroker --enable-proxy  [also: -pm]
     #[arg(long = "proxyMode", value_name = "MODE")]
     proxy_mode: Option<String>,
     /// Configuration file, rmq-proxy.json  [also: -pc]
@@ -34,7 +34,7 @@ Examples:
   mqproxy -n 127.0.0.1:9876                                  on port 8081
   mqproxy -pm cluster -n '10.0.0.1:9876;10.0.0.2:9876' -pc rmq-proxy.json";
 
-/// Runs it, from its arguments (the first is its name) to its exit code.
+/// Runs the program and returns its exit code. The first argument is the program name.
 pub fn main(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
     let arguments = match Arguments::try_parse_from(arguments.into_iter().map(long_form)) {
         Ok(arguments) => arguments,
@@ -70,7 +70,7 @@ pub fn main(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
     }
 }
 
-/// RocketMQ's scripts write options of two letters with one dash.
+/// Expands the two-letter, single-dash options that RocketMQ's scripts use.
 fn long_form(argument: OsString) -> OsString {
     match argument.to_str() {
         Some("-pm") => "--proxyMode".into(),
@@ -94,7 +94,7 @@ fn check_mode(mode: &str) -> Result<(), String> {
     if mode.eq_ignore_ascii_case("cluster") {
         return Ok(());
     }
-    let text = "only proxyMode cluster is served here; fix: run mqbroker --enable-proxy, which has the proxy in its own process";
+    let text = "only proxyMode cluster is supported; fix: run mqbroker --enable-proxy to embed the proxy in the broker";
     Err(text.to_owned())
 }
 
@@ -106,10 +106,10 @@ fn serve(options: Options) -> Result<(), String> {
         let proxy = Proxy::start(options)?;
         let remoting = remoting.map_or(String::new(), |address| format!(", remoting on {address}"));
         runtime::output::print(&format!("The proxy boot success. gRPC on {listen}{remoting}\n"));
-        runtime::service_manager::ready(&format!("serves gRPC at {listen}"));
+        runtime::service_manager::ready(&format!("serving gRPC at {listen}"));
         let stopped = async {
             if let Err(error) = runtime::signal::terminated().await {
-                tracing::error!(%error, "cannot wait for signals: the proxy can be ended by SIGKILL alone");
+                tracing::error!(%error, "failed to wait for signals; only SIGKILL can stop the proxy");
                 std::future::pending::<()>().await;
             }
         };
@@ -117,7 +117,7 @@ fn serve(options: Options) -> Result<(), String> {
         Ok(())
     });
     served
-        .map_err(|error| format!("cannot make an event loop: {error}"))
+        .map_err(|error| format!("failed to create an event loop: {error}"))
         .flatten()
 }
 

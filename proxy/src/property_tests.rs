@@ -1,4 +1,4 @@
-//! Whatever clients and brokers write: parsers end with a value or a refusal, and what was written reads back. The same inputs in each run.
+//! Property tests with a fixed seed: parsers return a value or an error for any input, and encodings round-trip.
 
 use crate::messages::properties_of;
 use crate::receipts::checked_time;
@@ -26,7 +26,7 @@ fn config() -> ProptestConfig {
     }
 }
 
-/// Text of all kinds, rich in what parts fields of the protocol's texts.
+/// Arbitrary text with many of the protocol's separator characters.
 fn text() -> impl Strategy<Value = String> {
     let character = prop_oneof![
         4 => any::<char>(),
@@ -36,12 +36,12 @@ fn text() -> impl Strategy<Value = String> {
     vec(character, 0..24).prop_map(|characters| characters.into_iter().collect())
 }
 
-/// Text that clients send, and seldom what they should not.
+/// Mostly valid client text, occasionally arbitrary.
 fn usual() -> impl Strategy<Value = String> {
     prop_oneof![30 => "[a-zA-Z0-9=:;,.é中-]{1,12}", 1 => text()]
 }
 
-/// Text that a name of a broker can be.
+/// A valid broker name.
 fn word() -> impl Strategy<Value = String> {
     "[a-zA-Z0-9_.-]{1,20}"
 }
@@ -105,10 +105,10 @@ proptest! {
     #![proptest_config(config())]
 
     #[test]
-    fn receipt_handles_read_back_and_no_text_is_taken_for_another(handle in receipt(), place in any::<usize>(), other in text()) {
+    fn receipt_handles_round_trip(handle in receipt(), place in any::<usize>(), other in text()) {
         let written = handle.to_string();
         prop_assert_eq!(written.parse::<ReceiptHandle>().ok(), Some(handle));
-        // One that was tampered with is none, or says so exactly what it reads as.
+        // A modified handle either fails to parse or round-trips.
         let mut changed = written;
         let at = place % (changed.len() + 1);
         changed.insert_str(at, &other);
@@ -132,9 +132,9 @@ proptest! {
     #[test]
     fn times_keep_their_length_and_never_overflow(millis in -(1_i64 << 52)..(1_i64 << 52), seconds: i64, nanos: i32, timeout in "[0-9]{0,10}[HMSmunx]?") {
         prop_assert_eq!(Duration::of_millis(millis).millis(), millis);
-        let asked = Duration { seconds, nanos }.millis();
+        let requested = Duration { seconds, nanos }.millis();
         let range = 10_000..=43_200_000;
-        prop_assert_eq!(checked_time(asked, &range).is_ok(), range.contains(&asked));
+        prop_assert_eq!(checked_time(requested, &range).is_ok(), range.contains(&requested));
         if let Some(read) = timeout_of(&timeout) {
             prop_assert!(read <= std::time::Duration::from_secs(99_999_999 * 3600));
         }
@@ -147,7 +147,7 @@ proptest! {
         if !bytes.is_empty() {
             let at = place % bytes.len();
             bytes[at] = byte;
-            // What still reads can be written and read again.
+            // Settings that still decode must encode and decode again.
             if let Ok(read) = Settings::decode(&*bytes) {
                 prop_assert!(Settings::decode(&*read.encode_to_vec()).is_ok());
             }
@@ -156,7 +156,7 @@ proptest! {
     }
 
     #[test]
-    fn an_expression_goes_to_the_broker_as_it_is(kind: i32, expression in text(), size: i32) {
+    fn an_expression_is_forwarded_unchanged(kind: i32, expression in text(), size: i32) {
         let (language, sent) = expression_of(Some(&FilterExpression { kind, expression: expression.clone() }));
         if language == "SQL92" || !expression.is_empty() {
             prop_assert_eq!(sent, expression);
@@ -192,7 +192,7 @@ proptest! {
         let Ok(stored) = properties_of(&message, "T", "10.0.0.9") else { return Ok(()) };
         let read: Vec<(&str, &str)> = properties::iter(&stored).collect();
         let theirs = read.iter().filter(|(name, _)| !names::ALL.contains(name));
-        // A name or value of nothing is not stored.
+        // A property with an empty name or value is not stored.
         let wanted = user.iter().filter(|(name, value)| !name.is_empty() && !value.is_empty()).count();
         prop_assert!(theirs.clone().count() <= user.len() && theirs.clone().count() >= wanted);
         for (name, value) in theirs {
@@ -200,9 +200,9 @@ proptest! {
         }
         prop_assert_eq!(properties::get(&stored, names::UNIQ_KEY), Some(&*id));
         prop_assert_eq!(properties::get(&stored, names::TAGS), tag.as_deref().filter(|tag| !tag.is_empty()));
-        let said = lite_topic.as_deref().filter(|name| !name.is_empty());
-        prop_assert_eq!(properties::get(&stored, names::LITE_TOPIC), said);
-        prop_assert!(said.is_none_or(|name| lite_topic::check(name).is_ok()));
+        let expected = lite_topic.as_deref().filter(|name| !name.is_empty());
+        prop_assert_eq!(properties::get(&stored, names::LITE_TOPIC), expected);
+        prop_assert!(expected.is_none_or(|name| lite_topic::check(name).is_ok()));
     }
 
     #[test]

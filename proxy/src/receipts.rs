@@ -1,8 +1,8 @@
-//! What consumers do with receipt handles: acknowledge messages, ask for more time, send them to the dead letters; and the time that this
-//! proxy asks for while they are at work.
+//! Operations on receipt handles: acknowledge, change the invisible time, forward to the dead-letter queue, and
+//! automatic renewal.
 
-use crate::brokers::{ANSWER_LIMIT, agreed, group_of, topic_of};
-use crate::in_hand::SPAN;
+use crate::brokers::{REQUEST_TIMEOUT, check_success, group_of, topic_of};
+use crate::in_flight::INVISIBLE_TIME;
 use crate::refusal::{Outcome, Refusal, ok};
 use crate::service::{Caller, Proxy};
 use crate::wire::{
@@ -26,21 +26,21 @@ use std::rc::Rc;
 use std::time::Duration;
 
 const INVISIBLE_MS: std::ops::RangeInclusive<i64> = 0..=12 * 3_600_000;
-/// When a message comes again that is given back.
-const AT_ONCE_MS: i64 = 1000;
+/// Delay before a released message is redelivered.
+const RELEASE_DELAY_MS: i64 = 1000;
 const RENEW_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Who was given a message, and of what.
+/// The consumer group and topic of a delivery.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Source {
     pub(crate) group: Rc<str>,
     pub(crate) topic: Rc<str>,
-    /// Below that topic.
+    /// If set, `topic` is its parent.
     pub(crate) lite_topic: Option<Rc<str>>,
 }
 
 impl Source {
-    /// As a call names it.
+    /// Validates the names in a request.
     fn of(topic: Option<&Resource>, group: Option<&Resource>, lite_topic: Option<&str>) -> Outcome<Source> {
         Ok(Source {
             topic: topic_of(topic)?.into(),
@@ -49,8 +49,8 @@ impl Source {
         })
     }
 
-    /// The topic that the message lies in.
-    fn lies_in(&self, receipt: &ReceiptHandle) -> String {
+    /// Returns the topic that stores the message: the topic itself, its retry topic, or an LMQ.
+    fn stored_topic(&self, receipt: &ReceiptHandle) -> String {
         match &self.lite_topic {
             Some(lite_topic) => lite_topic::light_queue(&self.topic, lite_topic),
             None => receipt.topic.name(&self.topic, &self.group),
@@ -69,13 +69,13 @@ fn checked(lite_topic: &str) -> Outcome<Rc<str>> {
     }
 }
 
-/// An invisible time within a range.
+/// Validates that an invisible time is within `range`.
 pub(crate) fn checked_time(ms: i64, range: &std::ops::RangeInclusive<i64>) -> Outcome<i64> {
     if range.contains(&ms) {
         return Ok(ms);
     }
     let (least, most) = (range.start(), range.end());
-    let text = format!("the invisible time {ms} ms is outside of {least} to {most} ms");
+    let text = format!("the invisible time {ms} ms is outside the range {least} to {most} ms");
     Err(Refusal::new(Code::IllegalInvisibleTime, text))
 }
 
@@ -85,7 +85,7 @@ fn parsed(handle: &str) -> Outcome<ReceiptHandle> {
         .map_err(|error: BadReceiptHandle| Refusal::new(Code::InvalidReceiptHandle, error.to_string()))
 }
 
-/// AckMessage.
+/// Handles `AckMessage`.
 pub(crate) async fn acknowledge(
     proxy: Rc<Proxy>,
     _caller: Caller,
@@ -96,7 +96,7 @@ pub(crate) async fn acknowledge(
     let mut entries = Vec::with_capacity(request.entries.len());
     let (mut first, mut mixed) = (None, false);
     for entry in &request.entries {
-        let newest = proxy.in_hand.borrow_mut().take(&parent, &entry.receipt_handle);
+        let newest = proxy.in_flight.borrow_mut().take(&parent, &entry.receipt_handle);
         let handle = newest.as_deref().unwrap_or(&entry.receipt_handle);
         let done = match Source::of(topic, group, entry.lite_topic.as_deref()) {
             Ok(source) => acknowledge_one(&proxy, &source, handle).await,
@@ -116,7 +116,7 @@ pub(crate) async fn acknowledge(
     let status = match entries.first().and_then(|entry| entry.status.clone()) {
         _ if mixed => Refusal::new(Code::MultipleResults, Code::MultipleResults.name()).into(),
         Some(status) => status,
-        None => Refusal::new(Code::BadRequest, "nothing to acknowledge").into(),
+        None => Refusal::new(Code::BadRequest, "the request has no entries to acknowledge").into(),
     };
     Ok(AckMessageResponse {
         status: Some(status),
@@ -135,24 +135,28 @@ async fn acknowledge_one(proxy: &Rc<Proxy>, source: &Source, handle: &str) -> Ou
         offset: receipt.queue_offset,
         lite_topic: source.lite_topic(),
     };
-    let asked = proxy
-        .brokers
-        .ask(&address, RequestCode::ACK_MESSAGE, &header, Bytes::new(), ANSWER_LIMIT);
-    of_receipt(asked.await?).map(drop)
+    let pending = proxy.brokers.invoke(
+        &address,
+        RequestCode::ACK_MESSAGE,
+        &header,
+        Bytes::new(),
+        REQUEST_TIMEOUT,
+    );
+    check_receipt_response(pending.await?).map(drop)
 }
 
-/// What a broker says of a receipt handle.
-fn of_receipt(answer: Frame) -> Outcome<Frame> {
-    match answer.response_code() {
+/// Checks a broker's response, mapping a rejected handle to `InvalidReceiptHandle`.
+fn check_receipt_response(response: Frame) -> Outcome<Frame> {
+    match response.response_code() {
         ResponseCode::NO_MESSAGE | ResponseCode::MESSAGE_ILLEGAL => {
-            let remark = answer.remark().unwrap_or_default().into_owned();
+            let remark = response.remark().unwrap_or_default().into_owned();
             Err(Refusal::new(Code::InvalidReceiptHandle, remark))
         }
-        _ => agreed(answer),
+        _ => check_success(response),
     }
 }
 
-/// ChangeInvisibleDuration: the client wants to have the message again after another time.
+/// Handles `ChangeInvisibleDuration`: sets when the message is redelivered, and stops renewing it.
 pub(crate) async fn change_invisible_duration(
     proxy: Rc<Proxy>,
     _caller: Caller,
@@ -163,9 +167,9 @@ pub(crate) async fn change_invisible_duration(
         request.group.as_ref(),
         request.lite_topic.as_deref(),
     )?;
-    let asked = request.invisible_duration.map_or(0, |duration| duration.millis());
-    let invisible_ms = checked_time(asked, &INVISIBLE_MS)?;
-    let newest = proxy.in_hand.borrow_mut().take(&source, &request.receipt_handle);
+    let requested = request.invisible_duration.map_or(0, |duration| duration.millis());
+    let invisible_ms = checked_time(requested, &INVISIBLE_MS)?;
+    let newest = proxy.in_flight.borrow_mut().take(&source, &request.receipt_handle);
     let handle = newest.as_deref().unwrap_or(&request.receipt_handle);
     let suspend = request.suspend.unwrap_or(false);
     let receipt_handle = change(&proxy, &source, handle, (invisible_ms, suspend)).await?;
@@ -175,7 +179,8 @@ pub(crate) async fn change_invisible_duration(
     })
 }
 
-/// Gives a message another time, and says whether the consumer has left it untried; the handle that holds from then on.
+/// Changes the invisible time and returns the new receipt handle. With `suspend`, the delivery does not count as an
+/// attempt.
 async fn change(
     proxy: &Rc<Proxy>,
     source: &Source,
@@ -195,9 +200,11 @@ async fn change(
         suspend,
     };
     let code = RequestCode::CHANGE_MESSAGE_INVISIBLETIME;
-    let asked = proxy.brokers.ask(&address, code, &header, Bytes::new(), ANSWER_LIMIT);
-    let answer = of_receipt(asked.await?)?;
-    let changed = ChangeInvisibleTimeResponse::decode(answer.ext())
+    let pending = proxy
+        .brokers
+        .invoke(&address, code, &header, Bytes::new(), REQUEST_TIMEOUT);
+    let response = check_receipt_response(pending.await?)?;
+    let changed = ChangeInvisibleTimeResponse::decode(response.ext())
         .map_err(|error| Refusal::new(Code::InternalServerError, error.to_string()))?;
     let now = ReceiptHandle {
         start_offset: receipt.queue_offset,
@@ -209,14 +216,18 @@ async fn change(
     Ok(now.to_string())
 }
 
-/// Somebody else gets a message at once. One that nobody has heard of was not delivered.
-pub(crate) async fn give_back(proxy: &Rc<Proxy>, source: &Source, handle: &str, unheard: bool) {
-    if let Err(refusal) = change(proxy, source, handle, (AT_ONCE_MS, unheard)).await {
-        tracing::debug!(cause = refusal.text, "a message comes again when its time is over");
+/// Makes a message available for redelivery. If it is `undelivered` (no client received it), the attempt is not
+/// counted.
+pub(crate) async fn release_message(proxy: &Rc<Proxy>, source: &Source, handle: &str, undelivered: bool) {
+    if let Err(refusal) = change(proxy, source, handle, (RELEASE_DELAY_MS, undelivered)).await {
+        tracing::debug!(
+            cause = refusal.text,
+            "failed to release a message; it is redelivered after its invisible time"
+        );
     }
 }
 
-/// ForwardMessageToDeadLetterQueue.
+/// Handles `ForwardMessageToDeadLetterQueue`.
 pub(crate) async fn forward_to_dead_letters(
     proxy: Rc<Proxy>,
     _caller: Caller,
@@ -227,16 +238,16 @@ pub(crate) async fn forward_to_dead_letters(
         request.group.as_ref(),
         request.lite_topic.as_deref(),
     )?;
-    let newest = proxy.in_hand.borrow_mut().take(&source, &request.receipt_handle);
+    let newest = proxy.in_flight.borrow_mut().take(&source, &request.receipt_handle);
     let handle = newest.as_deref().unwrap_or(&request.receipt_handle);
     let receipt = parsed(handle)?;
     let address = proxy.brokers.master(&source.topic, &receipt.broker_name).await?;
-    check_place(&proxy, &address, &source, &receipt).await?;
+    check_physical_offset(&proxy, &address, &source, &receipt).await?;
     to_dead_letters(&proxy, &address, &source, &request.message_id, handle).await?;
     Ok(ForwardMessageToDeadLetterQueueResponse { status: ok() })
 }
 
-/// Stores a message with the dead letters of its group, and acknowledges it.
+/// Copies a message to its group's dead-letter queue, then acknowledges it.
 pub(crate) async fn to_dead_letters(
     proxy: &Rc<Proxy>,
     address: &str,
@@ -258,26 +269,32 @@ pub(crate) async fn to_dead_letters(
     };
     proxy
         .brokers
-        .do_at(address, RequestCode::CONSUMER_SEND_MSG_BACK, &header)
+        .invoke_checked(address, RequestCode::CONSUMER_SEND_MSG_BACK, &header)
         .await?;
     acknowledge_one(proxy, source, handle).await
 }
 
-/// The message that becomes a dead letter is read by its place in the commitlog, which a client could have made up to read what is not for it.
-async fn check_place(proxy: &Proxy, address: &str, source: &Source, receipt: &ReceiptHandle) -> Outcome<()> {
-    let wrong = || Refusal::new(Code::InvalidReceiptHandle, "the message lies elsewhere");
-    let lies_in = source.lies_in(receipt);
+/// Verifies that the handle's physical offset points to the message that the handle describes. The broker copies the
+/// dead letter from that offset, so a forged handle could expose a message that the client may not read.
+async fn check_physical_offset(proxy: &Proxy, address: &str, source: &Source, receipt: &ReceiptHandle) -> Outcome<()> {
+    let wrong = || {
+        Refusal::new(
+            Code::InvalidReceiptHandle,
+            "the receipt handle does not match a stored message",
+        )
+    };
+    let stored_topic = source.stored_topic(receipt);
     let header = ViewMessageRequest {
-        topic: Some(lies_in.clone()),
+        topic: Some(stored_topic.clone()),
         offset: receipt.physical_offset.ok_or_else(wrong)?,
     };
     let code = RequestCode::VIEW_MESSAGE_BY_ID;
-    let found = proxy.brokers.do_at(address, code, &header).await;
+    let found = proxy.brokers.invoke_checked(address, code, &header).await;
     let found = found.map_err(|_refusal| wrong())?;
     let record = RecordView::decode(found.body()).map_err(|_broken| wrong())?;
     let place = (record.topic, record.queue_id.to_wire(), record.queue_offset.0);
-    let is_there = place == (lies_in.as_str(), receipt.queue_id, receipt.queue_offset);
-    // An Apache broker has one record for the parent's queue and the lite topic.
+    let is_there = place == (stored_topic.as_str(), receipt.queue_id, receipt.queue_offset);
+    // An Apache broker stores one record for both the parent's queue and the lite topic.
     let names_it = || {
         let name = record.property(protocol::message::properties::names::LITE_TOPIC);
         record.topic == &*source.topic && name.is_some() && name == source.lite_topic.as_deref()
@@ -285,35 +302,35 @@ async fn check_place(proxy: &Proxy, address: &str, source: &Source, receipt: &Re
     (is_there || names_it()).then_some(()).ok_or_else(wrong)
 }
 
-/// A client has gone: others get what it had.
+/// Releases the in-flight messages of a disconnected client for redelivery.
 pub(crate) fn release(proxy: &Rc<Proxy>, client_id: &str) {
-    let theirs = proxy.in_hand.borrow_mut().release(client_id);
+    let theirs = proxy.in_flight.borrow_mut().release(client_id);
     if theirs.is_empty() {
         return;
     }
     let proxy = Rc::clone(proxy);
     runtime::spawn(async move {
         for held in theirs {
-            give_back(&proxy, &held.source, &held.handle, false).await;
+            release_message(&proxy, &held.source, &held.handle, false).await;
         }
     });
 }
 
-/// Asks for more time for what push consumers have in hand, for ever.
+/// Periodically renews the invisible time of push consumers' in-flight messages. Never returns.
 pub(crate) async fn renew(proxy: Rc<Proxy>) {
     loop {
         runtime::sleep(RENEW_INTERVAL).await;
-        let ending = proxy.in_hand.borrow_mut().ending(Instant::now());
-        for (given, held) in ending {
-            let span_ms = i64::try_from(SPAN.as_millis()).unwrap_or(i64::MAX);
+        let due_for_renewal = proxy.in_flight.borrow_mut().due_for_renewal(Instant::now());
+        for (key, held) in due_for_renewal {
+            let span_ms = i64::try_from(INVISIBLE_TIME.as_millis()).unwrap_or(i64::MAX);
             let changed = change(&proxy, &held.source, &held.handle, (span_ms, false)).await;
             let handle = match changed {
                 Ok(handle) => Some(handle),
                 Err(refusal) if refusal.code == Code::InvalidReceiptHandle => None,
-                // The broker may be back before the time is over.
+                // Retry in the next round: the broker may recover before the invisible time expires.
                 Err(_refusal) => continue,
             };
-            proxy.in_hand.borrow_mut().renewed(&given, handle, Instant::now());
+            proxy.in_flight.borrow_mut().renewed(&key, handle, Instant::now());
         }
     }
 }

@@ -1,10 +1,10 @@
-//! Receiving: pops at the broker that the client names, from a topic or from the lite topics that the client has.
+//! `ReceiveMessage`: pops from a topic, or from the client's lite topics, at the broker that the client specifies.
 
-use crate::brokers::{ANSWER_LIMIT, group_of, topic_of};
-use crate::in_hand::{Held, SPAN};
+use crate::brokers::{REQUEST_TIMEOUT, group_of, topic_of};
+use crate::in_flight::{INVISIBLE_TIME, InFlightMessage};
 use crate::lite;
 use crate::messages::{Delivery, of_record};
-use crate::receipts::{Source, checked_time, give_back, to_dead_letters};
+use crate::receipts::{Source, checked_time, release_message, to_dead_letters};
 use crate::refusal::{Outcome, Refusal, ok};
 use crate::service::{Caller, Proxy};
 use crate::settings::{POLLING_MAX, attempts_max, is_lite};
@@ -27,21 +27,21 @@ use runtime::sync::oneshot;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// Shortest time that a broker holds a request, and messages that one gives at most.
+/// Minimum long-polling time.
 const POLLING_MIN: Duration = Duration::from_secs(5);
 const BATCH_MAX: i32 = 32;
-/// Times that a client may ask for.
+/// Range of invisible times that a client may request.
 const INVISIBLE_MS: std::ops::RangeInclusive<i64> = 10_000..=12 * 3_600_000;
 
-/// A message that was handed out.
+/// A popped message with its receipt handle.
 struct Popped {
     message: Message,
     source: Source,
     receipt_handle: String,
 }
 
-/// Which messages are wanted, and how.
-struct Wanted {
+/// Parameters of a pop.
+struct PopRequest {
     group: Rc<str>,
     topic: Rc<str>,
     attempts_max: i32,
@@ -49,19 +49,18 @@ struct Wanted {
     limit: Duration,
 }
 
-/// What the broker is asked.
 enum PopHeader {
     Topic(PopMessageRequest),
     Lite(PopLiteMessageRequest),
 }
 
-/// ReceiveMessage.
+/// Handles `ReceiveMessage`.
 pub(crate) async fn receive(
     proxy: Rc<Proxy>,
     caller: Caller,
     request: ReceiveMessageRequest,
 ) -> Outcome<Vec<ReceiveMessageResponse>> {
-    let settings = proxy.clients.borrow_mut().heard(&caller.client_id);
+    let settings = proxy.clients.borrow_mut().touch(&caller.client_id);
     let queue = request.message_queue.as_ref();
     let topic: Rc<str> = topic_of(queue.and_then(|queue| queue.topic.as_ref()))?.into();
     let group: Rc<str> = group_of(request.group.as_ref())?.into();
@@ -71,10 +70,10 @@ pub(crate) async fn receive(
     let address = address_of(&proxy, &topic, broker_name.unwrap_or_default()).await?;
     let polling = polling_of(&caller, &request)?;
     let invisible_ms = if request.auto_renew {
-        i64::try_from(SPAN.as_millis()).unwrap_or(i64::MAX)
+        i64::try_from(INVISIBLE_TIME.as_millis()).unwrap_or(i64::MAX)
     } else {
-        let asked = request.invisible_duration.map_or(0, |duration| duration.millis());
-        checked_time(asked, &INVISIBLE_MS)?
+        let requested = request.invisible_duration.map_or(0, |duration| duration.millis());
+        checked_time(requested, &INVISIBLE_MS)?
     };
     let max_msg_nums = batch_of(request.batch_size)?;
     let poll_time = i64::try_from(polling.as_millis()).unwrap_or(i64::MAX);
@@ -96,8 +95,8 @@ pub(crate) async fn receive(
         PopHeader::Topic(PopMessageRequest {
             consumer_group: group.to_string(),
             topic: topic.to_string(),
-            // Whatever queue a client names, it gets the messages of all that the broker has, as from RocketMQ's proxy: some ask in turn for
-            // queues that others have emptied.
+            // Like RocketMQ's proxy, pop from all of the broker's queues whichever one the client specifies: some
+            // clients cycle through queues that other consumers have already drained.
             queue_id: -1,
             max_msg_nums,
             invisible_time: invisible_ms,
@@ -110,46 +109,47 @@ pub(crate) async fn receive(
             attempt_id: request.attempt_id,
         })
     };
-    let wanted = Wanted {
+    let pop_request = PopRequest {
         attempts_max: attempts_max(settings.as_ref()),
         header,
-        limit: polling + ANSWER_LIMIT,
+        limit: polling + REQUEST_TIMEOUT,
         group: Rc::clone(&group),
         topic: Rc::clone(&topic),
     };
-    // The call may be given up while the broker holds the request; its messages must not wait for the end of their time then.
-    let (answer, answered) = oneshot::channel();
+    // The client may cancel the call while the broker holds the pop. A separate task then releases the messages,
+    // so that they do not wait out their invisible time.
+    let (sender, receiver) = oneshot::channel();
     let popping = Rc::clone(&proxy);
     runtime::spawn(async move {
-        let popped = pop(&popping, &address, &wanted).await;
-        if let (Err(_gone), PopHeader::Lite(header)) = (&popped, &wanted.header) {
-            // A broker that has been away does not know what its clients have subscribed to.
-            popping.clients.borrow_mut().doubt_lite_topics(&header.client_id);
+        let popped = pop(&popping, &address, &pop_request).await;
+        if let (Err(_gone), PopHeader::Lite(header)) = (&popped, &pop_request.header) {
+            // A broker that was down or unreachable has lost its clients' subscriptions.
+            popping.clients.borrow_mut().mark_for_resync(&header.client_id);
         }
-        if let Err(Ok(unheard)) = answer.send(popped) {
-            for one in unheard {
-                give_back(&popping, &one.source, &one.receipt_handle, true).await;
+        if let Err(Ok(undelivered)) = sender.send(popped) {
+            for one in undelivered {
+                release_message(&popping, &one.source, &one.receipt_handle, true).await;
             }
         }
     });
-    let popped = answered
+    let popped = receiver
         .await
         .map_err(|_ended| Refusal::new(Code::InternalServerError, "the proxy is stopping"))??;
     if request.auto_renew {
-        let (mut in_hand, now) = (proxy.in_hand.borrow_mut(), Instant::now());
+        let (mut in_flight, now) = (proxy.in_flight.borrow_mut(), Instant::now());
         for one in &popped {
-            let held = Held {
+            let held = InFlightMessage {
                 client_id: Rc::clone(&caller.client_id),
                 source: one.source.clone(),
                 handle: one.receipt_handle.clone(),
             };
-            in_hand.add(held, now);
+            in_flight.add(held, now);
         }
     }
-    Ok(answer_of(popped))
+    Ok(responses_of(popped))
 }
 
-fn answer_of(popped: Vec<Popped>) -> Vec<ReceiveMessageResponse> {
+fn responses_of(popped: Vec<Popped>) -> Vec<ReceiveMessageResponse> {
     let status = if popped.is_empty() {
         Status::from(Refusal::new(Code::MessageNotFound, "no new message"))
     } else {
@@ -174,22 +174,22 @@ fn polling_of(caller: &Caller, request: &ReceiveMessageRequest) -> Outcome<Durat
         let text = "the deadline time remaining is not enough for polling, please check network condition";
         return Err(Refusal::new(Code::IllegalPollingTime, text));
     }
-    let asked = request.long_polling_timeout.map_or(POLLING_MAX, |timeout| {
+    let requested = request.long_polling_timeout.map_or(POLLING_MAX, |timeout| {
         Duration::from_millis(u64::try_from(timeout.millis()).unwrap_or(0))
     });
-    Ok(asked.clamp(POLLING_MIN, POLLING_MAX).min(caller.polling_max()))
+    Ok(requested.clamp(POLLING_MIN, POLLING_MAX).min(caller.polling_max()))
 }
 
-/// The messages that a client wants at once, as far as an answer can have them.
+/// Validates the requested batch size and caps it at [`BATCH_MAX`].
 pub(crate) fn batch_of(size: i32) -> Outcome<i32> {
     if size > 0 {
         return Ok(size.min(BATCH_MAX));
     }
-    let text = format!("a batch of {size} messages cannot be received; 1 to {BATCH_MAX} can");
+    let text = format!("invalid batch size {size}; fix: use 1 to {BATCH_MAX}");
     Err(Refusal::new(Code::BadRequest, text))
 }
 
-/// Type and text of a filter, as brokers want them.
+/// Returns a filter's expression type and expression in the broker's format.
 pub(crate) fn expression_of(filter: Option<&FilterExpression>) -> (&'static str, String) {
     match filter {
         Some(filter) if filter.kind() == FilterType::Sql => ("SQL92", filter.expression.clone()),
@@ -198,7 +198,7 @@ pub(crate) fn expression_of(filter: Option<&FilterExpression>) -> (&'static str,
     }
 }
 
-/// The broker that a client names, or any that has readable queues.
+/// Returns the master address of `broker_name` or, if that is empty, of a random broker with readable queues.
 async fn address_of(proxy: &Proxy, topic: &str, broker_name: &str) -> Outcome<String> {
     if !broker_name.is_empty() {
         return proxy.brokers.master(topic, broker_name).await;
@@ -211,45 +211,45 @@ async fn address_of(proxy: &Proxy, topic: &str, broker_name: &str) -> Outcome<St
     proxy.brokers.master(topic, &queue.broker_name).await
 }
 
-async fn pop(proxy: &Rc<Proxy>, address: &str, wanted: &Wanted) -> Outcome<Vec<Popped>> {
-    let (brokers, limit) = (&proxy.brokers, wanted.limit);
+async fn pop(proxy: &Rc<Proxy>, address: &str, pop_request: &PopRequest) -> Outcome<Vec<Popped>> {
+    let (brokers, limit) = (&proxy.brokers, pop_request.limit);
     let (lite, pop) = (RequestCode::POP_LITE_MESSAGE, RequestCode::POP_MESSAGE);
-    let answer = match &wanted.header {
-        PopHeader::Topic(header) => brokers.ask(address, pop, header, Bytes::new(), limit).await?,
-        PopHeader::Lite(header) => brokers.ask(address, lite, header, Bytes::new(), limit).await?,
+    let response = match &pop_request.header {
+        PopHeader::Topic(header) => brokers.invoke(address, pop, header, Bytes::new(), limit).await?,
+        PopHeader::Lite(header) => brokers.invoke(address, lite, header, Bytes::new(), limit).await?,
     };
-    match answer.response_code() {
+    match response.response_code() {
         ResponseCode::SUCCESS => {}
         ResponseCode::POLLING_TIMEOUT | ResponseCode::PULL_NOT_FOUND => return Ok(Vec::new()),
-        code => return Err(Refusal::of_broker(code, &answer.remark().unwrap_or_default())),
+        code => return Err(Refusal::of_broker(code, &response.remark().unwrap_or_default())),
     }
-    let broken = |problem: String| {
-        let text = format!("the answer of broker {address} to a pop: {problem}");
+    let internal_error = |problem: String| {
+        let text = format!("invalid pop response from broker {address}: {problem}");
         Refusal::new(Code::InternalServerError, text)
     };
-    let places = Places::read(&answer, wanted).map_err(broken)?;
-    let broker_name = brokers.name_of(&wanted.topic, address).await?;
+    let all_metadata = PopMetadata::read(&response, pop_request).map_err(internal_error)?;
+    let broker_name = brokers.name_of(&pop_request.topic, address).await?;
     let mut popped = Vec::new();
-    for (number, record) in Records::new(answer.body()).enumerate() {
-        let record = record.map_err(|error| broken(error.to_string()))?;
-        let place = places.of(&record, number);
-        let mut place = place.ok_or_else(|| broken("a message of a queue that it does not name".to_owned()))?;
-        place.receipt.broker_name.clone_from(&broker_name);
+    for (number, record) in Records::new(response.body()).enumerate() {
+        let record = record.map_err(|error| internal_error(error.to_string()))?;
+        let metadata = all_metadata.of(&record, number);
+        let mut metadata = metadata.ok_or_else(|| internal_error("a message has no queue information".to_owned()))?;
+        metadata.receipt.broker_name.clone_from(&broker_name);
         let source = Source {
-            group: Rc::clone(&wanted.group),
-            topic: Rc::clone(&wanted.topic),
-            lite_topic: place.lite_topic,
+            group: Rc::clone(&pop_request.group),
+            topic: Rc::clone(&pop_request.topic),
+            lite_topic: metadata.lite_topic,
         };
-        let receipt_handle = place.receipt.to_string();
-        if place.delivered_before >= wanted.attempts_max {
-            bury(proxy, address, &source, &record, &receipt_handle).await;
+        let receipt_handle = metadata.receipt.to_string();
+        if metadata.delivered_before >= pop_request.attempts_max {
+            move_to_dlq(proxy, address, &source, &record, &receipt_handle).await;
             continue;
         }
         let delivery = Delivery {
             receipt_handle: Some(receipt_handle.clone()),
-            delivered_before: place.delivered_before,
+            delivered_before: metadata.delivered_before,
         };
-        let message = of_record(&record, &wanted.topic, delivery);
+        let message = of_record(&record, &pop_request.topic, delivery);
         popped.push(Popped {
             message,
             source,
@@ -259,44 +259,44 @@ async fn pop(proxy: &Rc<Proxy>, address: &str, wanted: &Wanted) -> Outcome<Vec<P
     Ok(popped)
 }
 
-/// What the answer to a pop says of its messages beside their records.
-enum Places {
+/// Per-message metadata from the header of a pop response.
+enum PopMetadata {
     Queues(PopMessageResponse, Vec<PoppedQueue>),
     Lite(PopLiteMessageResponse, Vec<i32>),
 }
 
-/// Where a message lies, and how often it was delivered before.
-struct Place {
-    /// Without the name of its broker.
+/// The location of a popped message and its number of earlier deliveries.
+struct MessageMetadata {
+    /// The broker name is not filled in yet.
     receipt: ReceiptHandle,
     lite_topic: Option<Rc<str>>,
     delivered_before: i32,
 }
 
-impl Places {
-    fn read(answer: &Frame, wanted: &Wanted) -> Result<Places, String> {
-        if let PopHeader::Lite(_header) = &wanted.header {
-            let fields = PopLiteMessageResponse::decode(answer.ext()).map_err(|error| error.to_string())?;
+impl PopMetadata {
+    fn read(response: &Frame, pop_request: &PopRequest) -> Result<PopMetadata, String> {
+        if let PopHeader::Lite(_header) = &pop_request.header {
+            let fields = PopLiteMessageResponse::decode(response.ext()).map_err(|error| error.to_string())?;
             let counts = fields.order_count_info.as_deref().unwrap_or_default().split(';');
             let counts = counts.map(|count| count.parse().unwrap_or(0)).collect();
-            return Ok(Places::Lite(fields, counts));
+            return Ok(PopMetadata::Lite(fields, counts));
         }
-        let fields = PopMessageResponse::decode(answer.ext()).map_err(|error| error.to_string())?;
+        let fields = PopMessageResponse::decode(response.ext()).map_err(|error| error.to_string())?;
         let texts = PopTexts {
             start_offsets: fields.start_offset_info.clone().unwrap_or_default(),
             offsets: fields.msg_offset_info.clone().unwrap_or_default(),
             order_counts: fields.order_count_info.clone().unwrap_or_default(),
         };
         let queues = texts.read().map_err(|error| error.to_string())?;
-        Ok(Places::Queues(fields, queues))
+        Ok(PopMetadata::Queues(fields, queues))
     }
 
-    /// That of the `number`th record.
-    fn of(&self, record: &RecordView<'_>, number: usize) -> Option<Place> {
-        // For dead letters, which are copied from there.
+    /// Returns the metadata of the record at index `number` in the response.
+    fn of(&self, record: &RecordView<'_>, number: usize) -> Option<MessageMetadata> {
+        // The broker copies a dead letter from this offset.
         let physical_offset = Some(record.physical_offset.to_wire());
         match self {
-            Places::Queues(fields, queues) => {
+            PopMetadata::Queues(fields, queues) => {
                 let topic = match record.topic.strip_prefix("%RETRY%") {
                     None => PopTopic::Normal,
                     Some(rest) if rest.contains('+') => PopTopic::RetryV2,
@@ -317,13 +317,13 @@ impl Places {
                     queue_offset,
                     physical_offset,
                 };
-                Some(Place {
+                Some(MessageMetadata {
                     receipt,
                     lite_topic: None,
                     delivered_before: record.reconsume_times.max(count.map_or(0, |(_offset, count)| *count)),
                 })
             }
-            Places::Lite(fields, counts) => {
+            PopMetadata::Lite(fields, counts) => {
                 let queue_offset = record.property(names::INNER_MULTI_QUEUE_OFFSET)?.parse().ok()?;
                 let receipt = ReceiptHandle {
                     start_offset: 0,
@@ -336,7 +336,7 @@ impl Places {
                     queue_offset,
                     physical_offset,
                 };
-                Some(Place {
+                Some(MessageMetadata {
                     receipt,
                     lite_topic: Some(record.property(names::LITE_TOPIC)?.into()),
                     delivered_before: counts.get(number).copied().unwrap_or(0),
@@ -346,11 +346,11 @@ impl Places {
     }
 }
 
-/// A message that was delivered often enough goes to the dead letters.
-async fn bury(proxy: &Rc<Proxy>, address: &str, source: &Source, record: &RecordView<'_>, handle: &str) {
+/// Moves a message that has used all its delivery attempts to the dead-letter queue.
+async fn move_to_dlq(proxy: &Rc<Proxy>, address: &str, source: &Source, record: &RecordView<'_>, handle: &str) {
     let message_id = record.property(names::UNIQ_KEY).unwrap_or_default();
     if let Err(refusal) = to_dead_letters(proxy, address, source, message_id, handle).await {
         let (topic, group) = (&source.topic, &source.group);
-        tracing::warn!(%topic, %group, message_id, cause = refusal.text, "a message is not with the dead letters yet; it comes again");
+        tracing::warn!(%topic, %group, message_id, cause = refusal.text, "failed to move a message to the dead-letter queue; will retry on its next pop");
     }
 }

@@ -1,17 +1,16 @@
-//! Why a call is refused, and the status that official clients expect for it.
+//! Errors of gRPC calls, with the status codes that the official clients expect.
 
 use crate::wire::{Code, Status};
 use protocol::response_code::ResponseCode;
 use remoting::RequestError;
 
-/// Why a call comes to nothing.
+/// The application-level error of a call.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Refusal {
     pub(crate) code: Code,
     pub(crate) text: String,
 }
 
-/// What a call comes to.
 pub(crate) type Outcome<T> = Result<T, Refusal>;
 
 impl Refusal {
@@ -20,7 +19,7 @@ impl Refusal {
         Refusal { code, text }
     }
 
-    /// What a broker's refusal is to a gRPC client.
+    /// Maps a broker's error response to a gRPC status code.
     pub(crate) fn of_broker(code: ResponseCode, remark: &str) -> Refusal {
         let code = match code {
             ResponseCode::SYSTEM_BUSY | ResponseCode::FLOW_CONTROL | ResponseCode::POLLING_FULL => {
@@ -63,7 +62,7 @@ impl From<client::Error> for Refusal {
     }
 }
 
-/// All is well.
+/// Returns the success status.
 pub(crate) fn ok() -> Option<Status> {
     Some(Status {
         code: Code::Ok as i32,

@@ -1,8 +1,9 @@
-//! Clients of the remoting protocol, for which the proxy is name server and broker at once.
+//! The port for remoting clients, to which the proxy acts as both name server and broker.
 //!
-//! The routes that they are told lead back here. A client's connection has connections of its own to the brokers, over which its frames go as they
-//! came and the answers come back: so brokers know each client, its signatures hold, and what they ask of it finds it. What is held for it, who it is and
-//! what it may do is the brokers' business; the proxy only knows which broker a request is for ([`destination`]).
+//! Routes returned to these clients point to the proxy. Each client connection has its own broker connections, over
+//! which frames are relayed unchanged. Brokers therefore see each client separately, signatures stay valid, and a
+//! broker's requests reach the right client. Long polling, authentication and authorization are left to the brokers;
+//! the proxy only selects the broker for each request ([`destination`]).
 
 pub(crate) mod destination;
 
@@ -10,7 +11,7 @@ use crate::brokers::Brokers;
 use crate::service::Proxy;
 use auth::{Credentials, relay_announcement};
 use bytes::Bytes;
-use destination::{Destination, Known};
+use destination::{Destination, RouteCache};
 use protocol::body::from_slice;
 use protocol::body::route::TopicRouteData;
 use protocol::frame::Frame;
@@ -25,19 +26,19 @@ use std::cell::RefCell;
 use std::rc::{Rc, Weak};
 use std::time::Duration;
 
-/// How long a client may take to answer a broker.
-const CLIENT_LIMIT: Duration = Duration::from_secs(10);
-/// Bytes that wait for a broker that does not read; beyond it the connection to it ends.
-const WAITING_MAX: usize = 64 * 1024 * 1024;
+/// Timeout for a client's response to a broker's request.
+const CLIENT_TIMEOUT: Duration = Duration::from_secs(10);
+/// Maximum bytes queued for a broker that is not reading. Beyond this, the connection is closed.
+const OUTPUT_BYTES_MAX: usize = 64 * 1024 * 1024;
 
-/// The clients of this port.
+/// Handles the client connections of the remoting port.
 pub(crate) struct RemotingPort {
     proxy: Weak<Proxy>,
-    /// Host, or host and port, by which clients are told to come back; without it, the address that they have come to.
+    /// Host, or host and port, advertised in routes. Defaults to the address that the client connected to.
     name: Option<String>,
     peers: RefCell<HashMap<ConnectionId, Rc<Peer>>>,
-    /// What the routes say that clients were told, by whichever connection.
-    known: Rc<RefCell<Known>>,
+    /// Routes and groups, shared by all connections.
+    known: Rc<RefCell<RouteCache>>,
     to_brokers: Connections,
     credentials: Option<Credentials>,
 }
@@ -51,7 +52,7 @@ impl RemotingPort {
             known: Rc::default(),
             credentials: proxy.options.credentials.clone(),
             to_brokers: Connections::new(Limits {
-                output_max: WAITING_MAX,
+                output_max: OUTPUT_BYTES_MAX,
                 ..Limits::default()
             }),
         }
@@ -72,21 +73,21 @@ impl Handler for RemotingPort {
         let address = own_address(self.name.as_deref(), client);
         let destination = destination::of(&request, &self.known.borrow());
         match destination {
-            Destination::Route => drop(runtime::spawn(answer_route(proxy, peer, request, address))),
-            Destination::Broker(name) => peer.pass_on(&proxy, name, request),
-            Destination::Everywhere => peer.pass_on_everywhere(&proxy, request),
-            Destination::Nowhere(code, remark) => refuse(client, &request, code, &remark),
+            Destination::Route => drop(runtime::spawn(serve_route(proxy, peer, request, address))),
+            Destination::Broker(name) => peer.forward(&proxy, name, request),
+            Destination::Broadcast => peer.broadcast(&proxy, request),
+            Destination::Rejected(code, remark) => refuse(client, &request, code, &remark),
         }
     }
 
     fn on_close(&self, client: &Rc<Connection>, _reason: &CloseReason) {
         if let Some(peer) = self.peers.borrow_mut().remove(&client.id()) {
-            peer.hang_up();
+            peer.close_upstreams();
         }
     }
 }
 
-/// Where clients that have come to this port are to send their requests.
+/// Returns the address to advertise to this client.
 fn own_address(name: Option<&str>, client: &Connection) -> String {
     let local = client.local();
     match name {
@@ -101,37 +102,38 @@ fn refuse(client: &Rc<Connection>, request: &Frame, code: ResponseCode, remark: 
         return;
     }
     client.reply(|out| {
-        let answer = HeaderWriter::response(out, request.serialize(), code, request.opaque());
-        let _fits = answer.remark(remark).finish(0);
+        let header = HeaderWriter::response(out, request.serialize(), code, request.opaque());
+        let _fits = header.remark(remark).finish(0);
     });
 }
 
-/// A request of a client that a broker has not answered yet.
-struct UnderWay {
-    line: ConnectionId,
-    /// It is held by the broker for long, and counts no more against what its client may have under way.
+/// A client request that is waiting for a broker's response.
+struct PendingRequest {
+    upstream: ConnectionId,
+    /// A long-polling request, which does not count toward the client's limit of in-flight requests.
     held: bool,
 }
 
 /// One client, and its connections to brokers.
 struct Peer {
     client: Rc<Connection>,
-    /// Tells a broker the client's address, so that the client cannot use the permissions of the proxy's.
+    /// Reports the client's address to a broker, so that the client cannot use permissions granted to the proxy's
+    /// address.
     announcement: Vec<(&'static str, String)>,
     brokers: RpcClient,
-    known: Rc<RefCell<Known>>,
-    /// Its last heartbeat: a broker that it comes to later is told at once.
+    known: Rc<RefCell<RouteCache>>,
+    /// The client's last heartbeat, replayed on each new broker connection.
     heartbeat: RefCell<Option<Frame>>,
-    /// Connections to brokers that have had it.
-    lines: RefCell<Vec<Rc<Connection>>>,
-    /// By the client's own opaque.
-    under_way: RefCell<HashMap<i32, UnderWay>>,
+    /// Broker connections that have received the announcement and the heartbeat.
+    upstreams: RefCell<Vec<Rc<Connection>>>,
+    /// Keyed by the client's opaque.
+    in_flight: RefCell<HashMap<i32, PendingRequest>>,
 }
 
 impl Peer {
     fn new(
         client: &Rc<Connection>,
-        known: &Rc<RefCell<Known>>,
+        known: &Rc<RefCell<RouteCache>>,
         to_brokers: &Connections,
         relay: Option<&Credentials>,
     ) -> Rc<Peer> {
@@ -141,32 +143,32 @@ impl Peer {
             brokers: RpcClient::new(to_brokers.clone(), Rc::new(FromBroker(Weak::clone(peer)))),
             known: Rc::clone(known),
             heartbeat: RefCell::default(),
-            lines: RefCell::default(),
-            under_way: RefCell::new(hash_map()),
+            upstreams: RefCell::default(),
+            in_flight: RefCell::new(hash_map()),
         })
     }
 
-    /// Sends a request to the broker of that name, and its answer back when it comes.
-    fn pass_on(self: &Rc<Self>, proxy: &Rc<Proxy>, broker_name: String, request: Frame) {
+    /// Forwards a request to the named broker. The response is relayed when it arrives.
+    fn forward(self: &Rc<Self>, proxy: &Rc<Proxy>, broker_name: String, request: Frame) {
         let address = self.known.borrow().masters.get(&broker_name).cloned();
-        if let Some(line) = address
+        if let Some(upstream) = address
             .as_deref()
             .and_then(|address| self.brokers.open_connection(address))
-            && self.has_greeted(&line)
+            && self.is_announced(&upstream)
         {
-            return self.send(&line, &request, true);
+            return self.send(&upstream, &request, true);
         }
         let (peer, proxy) = (Rc::clone(self), Rc::clone(proxy));
         runtime::spawn(async move {
-            let line = peer.line_to(&proxy.brokers, &broker_name, address).await;
-            match line {
-                Ok(line) => peer.send(&line, &request, true),
+            let upstream = peer.upstream_for(&proxy.brokers, &broker_name, address).await;
+            match upstream {
+                Ok(upstream) => peer.send(&upstream, &request, true),
                 Err(problem) => refuse(&peer.client, &request, ResponseCode::SYSTEM_ERROR, &problem),
             }
         });
     }
 
-    async fn line_to(
+    async fn upstream_for(
         &self,
         brokers: &Brokers,
         broker_name: &str,
@@ -174,77 +176,84 @@ impl Peer {
     ) -> Result<Rc<Connection>, String> {
         let address = match known {
             Some(address) => address,
-            // The client has its routes from before this connection.
-            None => brokers.named(broker_name).await.map_err(|refusal| refusal.text)?,
+            // The client fetched its routes before this connection existed.
+            None => brokers
+                .master_by_name(broker_name)
+                .await
+                .map_err(|refusal| refusal.text)?,
         };
-        self.line(&address).await
+        self.upstream(&address).await
     }
 
-    /// The connection to a broker, which knows the client from its last heartbeat.
-    async fn line(&self, address: &str) -> Result<Rc<Connection>, String> {
-        let line = self.brokers.connection(address).await;
-        let line = line.map_err(|error| error.to_string())?;
+    /// Returns the connection to a broker. A new connection first gets the announcement and the last heartbeat.
+    async fn upstream(&self, address: &str) -> Result<Rc<Connection>, String> {
+        let upstream = self.brokers.connection(address).await;
+        let upstream = upstream.map_err(|error| error.to_string())?;
         if self.client.is_closed() {
-            line.close(CloseReason::Ours("its client has gone"));
-        } else if !self.has_greeted(&line) {
+            upstream.close(CloseReason::Ours("the relayed client disconnected"));
+        } else if !self.is_announced(&upstream) {
             let fields =
                 |out: &mut HeaderWriter<'_>| self.announcement.iter().for_each(|(name, value)| out.put(name, value));
-            let announced = line.notify(RequestCode::RELAY_CLIENT, fields, Bytes::new());
+            let announced = upstream.notify(RequestCode::RELAY_CLIENT, fields, Bytes::new());
             announced.map_err(|error| error.to_string())?;
-            self.lines.borrow_mut().retain(|line| !line.is_closed());
-            self.lines.borrow_mut().push(Rc::clone(&line));
+            self.upstreams.borrow_mut().retain(|upstream| !upstream.is_closed());
+            self.upstreams.borrow_mut().push(Rc::clone(&upstream));
             if let Some(heartbeat) = &*self.heartbeat.borrow() {
-                self.send(&line, heartbeat, false);
+                self.send(&upstream, heartbeat, false);
             }
         }
-        Ok(line)
+        Ok(upstream)
     }
 
-    fn has_greeted(&self, line: &Connection) -> bool {
-        self.lines.borrow().iter().any(|known| known.id() == line.id())
+    fn is_announced(&self, upstream: &Connection) -> bool {
+        self.upstreams.borrow().iter().any(|known| known.id() == upstream.id())
     }
 
-    /// Sends a frame as it came. The client gets the answer if it `waits` for this one.
-    fn send(&self, line: &Rc<Connection>, request: &Frame, waits: bool) {
-        if waits && !request.is_oneway() {
+    /// Forwards a frame unchanged. The response is relayed to the client only if `relays_response` is set.
+    fn send(&self, upstream: &Rc<Connection>, request: &Frame, relays_response: bool) {
+        if relays_response && !request.is_oneway() {
             let held = destination::is_held(request.request_code());
             if held {
                 self.client.finish_request();
             }
-            let entry = UnderWay { line: line.id(), held };
-            let before = self.under_way.borrow_mut().insert(request.opaque(), entry);
+            let entry = PendingRequest {
+                upstream: upstream.id(),
+                held,
+            };
+            let before = self.in_flight.borrow_mut().insert(request.opaque(), entry);
             if before.is_some_and(|before| !before.held) {
                 self.client.finish_request();
             }
         }
-        line.send_parts(|out| request.put_head(out), [request.body().clone()]);
+        upstream.send_parts(|out| request.put_head(out), [request.body().clone()]);
     }
 
-    /// Tells every broker that the client has to do with; it gets the answer of one.
-    fn pass_on_everywhere(self: &Rc<Self>, proxy: &Rc<Proxy>, request: Frame) {
+    /// Forwards a request to every broker that the client is connected to, and relays one of the responses.
+    fn broadcast(self: &Rc<Self>, proxy: &Rc<Proxy>, request: Frame) {
         let is_heartbeat = request.request_code() == RequestCode::HEART_BEAT;
         *self.heartbeat.borrow_mut() = is_heartbeat.then(|| request.clone());
         let (peer, proxy) = (Rc::clone(self), Rc::clone(proxy));
         runtime::spawn(async move {
             if is_heartbeat {
-                peer.come_to_brokers_of(&proxy.brokers, request.body()).await;
+                peer.connect_to_brokers_of(&proxy.brokers, request.body()).await;
             }
-            // Those that it has just come to have had the heartbeat; what they answered nobody waited for.
-            let lines = peer.lines.borrow().clone();
-            let mut waits = true;
-            for line in lines.iter().filter(|line| !line.is_closed()) {
-                peer.send(line, &request, waits);
-                waits = false;
+            // Newly connected brokers have already received the heartbeat, but their responses were discarded.
+            let upstreams = peer.upstreams.borrow().clone();
+            let mut relays_response = true;
+            for upstream in upstreams.iter().filter(|upstream| !upstream.is_closed()) {
+                peer.send(upstream, &request, relays_response);
+                relays_response = false;
             }
-            if waits {
-                // Others hear of it when the client first comes to them.
+            if relays_response {
+                // No broker is connected yet. Each one receives the heartbeat when the client first uses it.
                 refuse(&peer.client, &request, ResponseCode::SUCCESS, "");
             }
         });
     }
 
-    /// A consumer must be known to every broker that has its topics, also to those whose queues others read: they are asked who the members are.
-    async fn come_to_brokers_of(&self, brokers: &Brokers, heartbeat: &[u8]) {
+    /// Connects to every broker of the consumer's topics, including those whose queues other consumers read, because
+    /// any of them can be queried for the group's members.
+    async fn connect_to_brokers_of(&self, brokers: &Brokers, heartbeat: &[u8]) {
         let topics = self.known.borrow_mut().learn_groups(heartbeat);
         for topic in topics {
             let has_route = self.known.borrow().has_route(&topic);
@@ -253,60 +262,64 @@ impl Peer {
             }
             let addresses = self.known.borrow().masters_of(&topic);
             for address in addresses {
-                if let Err(problem) = self.line(&address).await {
-                    tracing::debug!(address, problem, "a broker hears of a client later");
+                if let Err(problem) = self.upstream(&address).await {
+                    tracing::debug!(
+                        address,
+                        problem,
+                        "failed to register a client with a broker; will retry on its next heartbeat"
+                    );
                 }
             }
         }
     }
 
-    fn answer(&self, answer: &Frame) {
-        // The answer to a heartbeat that the client had sent before.
-        let Some(under_way) = self.under_way.borrow_mut().remove(&answer.opaque()) else {
+    fn relay_response(&self, response: &Frame) {
+        // Drop responses that the client is not waiting for, such as one to a replayed heartbeat.
+        let Some(in_flight) = self.in_flight.borrow_mut().remove(&response.opaque()) else {
             return;
         };
-        if !under_way.held {
+        if !in_flight.held {
             self.client.finish_request();
         }
         self.client
-            .send_parts(|out| answer.put_head(out), [answer.body().clone()]);
+            .send_parts(|out| response.put_head(out), [response.body().clone()]);
     }
 
-    /// A connection to a broker has ended: what it has not answered will not be.
-    fn line_ended(&self, line: &Connection, reason: &CloseReason) {
-        self.lines.borrow_mut().retain(|known| known.id() != line.id());
+    /// Fails all requests in flight on a broker connection that has closed.
+    fn on_upstream_closed(&self, upstream: &Connection, reason: &CloseReason) {
+        self.upstreams.borrow_mut().retain(|known| known.id() != upstream.id());
         let lost: Vec<i32> = self
-            .under_way
+            .in_flight
             .borrow()
             .iter()
-            .filter(|(_opaque, under_way)| under_way.line == line.id())
-            .map(|(opaque, _under_way)| *opaque)
+            .filter(|(_opaque, in_flight)| in_flight.upstream == upstream.id())
+            .map(|(opaque, _in_flight)| *opaque)
             .collect();
         for opaque in lost {
-            let under_way = self.under_way.borrow_mut().remove(&opaque);
-            if under_way.is_some_and(|under_way| !under_way.held) {
+            let in_flight = self.in_flight.borrow_mut().remove(&opaque);
+            if in_flight.is_some_and(|in_flight| !in_flight.held) {
                 self.client.finish_request();
             }
             let remark = format!(
-                "the connection to broker {} ended before its answer: {reason}",
-                line.peer()
+                "the connection to broker {} closed before it responded: {reason}",
+                upstream.peer()
             );
             self.client.send(|out| {
                 let code = ResponseCode::SYSTEM_ERROR;
-                let answer = HeaderWriter::response(out, protocol::frame::Serialize::Json, code, opaque);
-                let _fits = answer.remark(&remark).finish(0);
+                let header = HeaderWriter::response(out, protocol::frame::Serialize::Json, code, opaque);
+                let _fits = header.remark(&remark).finish(0);
             });
         }
     }
 
-    fn hang_up(&self) {
-        for line in self.lines.take() {
-            line.close(CloseReason::Ours("its client has gone"));
+    fn close_upstreams(&self) {
+        for upstream in self.upstreams.take() {
+            upstream.close(CloseReason::Ours("the relayed client disconnected"));
         }
     }
 }
 
-/// What brokers answer and ask, for the client whose connection it is.
+/// Relays brokers' responses and requests to one client.
 struct FromBroker(Weak<Peer>);
 
 impl Handler for FromBroker {
@@ -317,7 +330,7 @@ impl Handler for FromBroker {
         let name = peer.known.borrow().name_of(&broker.peer().to_string());
         let fields = move |request: &Frame, out: &mut HeaderWriter<'_>| {
             copy_fields(request, out);
-            // By this the client's answer, a request of its own, finds its way back.
+            // The client replies with a separate request, which the proxy routes by this broker name.
             if request.request_code() == RequestCode::CHECK_TRANSACTION_STATE
                 && request.ext().get(destination::BROKER_NAME).is_none()
                 && let Some(name) = &name
@@ -332,32 +345,35 @@ impl Handler for FromBroker {
                 request.body().clone(),
             );
             if let Err(error) = sent {
-                tracing::debug!(%error, "a broker's notice does not reach its client");
+                tracing::debug!(%error, "failed to relay a broker's notification to its client");
             }
             return;
         }
         let broker = Rc::clone(broker);
         runtime::spawn(async move {
             let body = request.body().clone();
-            let asked = peer
-                .client
-                .invoke(request.request_code(), |out| fields(&request, out), body, CLIENT_LIMIT);
-            match asked.await {
-                Ok(answer) => give_back(&broker, &request, &answer),
+            let pending = peer.client.invoke(
+                request.request_code(),
+                |out| fields(&request, out),
+                body,
+                CLIENT_TIMEOUT,
+            );
+            match pending.await {
+                Ok(response) => respond_to_broker(&broker, &request, &response),
                 Err(error) => refuse(&broker, &request, ResponseCode::SYSTEM_ERROR, &error.to_string()),
             }
         });
     }
 
-    fn on_answer(&self, _broker: &Rc<Connection>, answer: Frame) {
+    fn on_answer(&self, _broker: &Rc<Connection>, response: Frame) {
         if let Some(peer) = self.0.upgrade() {
-            peer.answer(&answer);
+            peer.relay_response(&response);
         }
     }
 
     fn on_close(&self, broker: &Rc<Connection>, reason: &CloseReason) {
         if let Some(peer) = self.0.upgrade() {
-            peer.line_ended(broker, reason);
+            peer.on_upstream_closed(broker, reason);
         }
     }
 }
@@ -368,24 +384,25 @@ fn copy_fields(from: &Frame, out: &mut HeaderWriter<'_>) {
     }
 }
 
-/// The client's answer, as one to the broker's request.
-fn give_back(broker: &Rc<Connection>, request: &Frame, answer: &Frame) {
-    let body = answer.body().clone();
+/// Relays the client's response to a broker's request.
+fn respond_to_broker(broker: &Rc<Connection>, request: &Frame, response: &Frame) {
+    let body = response.body().clone();
     broker.reply_parts(
         |out| {
-            let mut header = HeaderWriter::response(out, request.serialize(), answer.response_code(), request.opaque());
-            if let Some(remark) = answer.remark() {
+            let mut header =
+                HeaderWriter::response(out, request.serialize(), response.response_code(), request.opaque());
+            if let Some(remark) = response.remark() {
                 header.set_remark(&remark);
             }
-            copy_fields(answer, &mut header);
+            copy_fields(response, &mut header);
             let _fits = header.finish(body.len());
         },
         [body.clone()],
     );
 }
 
-/// Tells a client the route of a topic: its brokers are all here.
-async fn answer_route(proxy: Rc<Proxy>, peer: Rc<Peer>, request: Frame, own_address: String) {
+/// Responds with the topic's route, with every broker address replaced by the proxy's.
+async fn serve_route(proxy: Rc<Proxy>, peer: Rc<Peer>, request: Frame, own_address: String) {
     let (client, brokers) = (&peer.client, &proxy.brokers);
     let header = match GetRouteInfoRequest::decode(request.ext()) {
         Ok(header) => header,
@@ -397,7 +414,7 @@ async fn answer_route(proxy: Rc<Proxy>, peer: Rc<Peer>, request: Frame, own_addr
     };
     peer.known.borrow_mut().learn_route(&header.topic, &route);
     for broker in &mut route.broker_datas {
-        // Of a group without a master the slaves may be read.
+        // A replica group without a master can still be read from its slaves.
         let first = broker.broker_addrs.keys().next().copied();
         broker.broker_addrs = first.map(|id| (id, own_address.clone())).into_iter().collect();
     }
@@ -418,10 +435,10 @@ async fn route_of(brokers: &Brokers, topic: &str) -> Result<TopicRouteData, (Res
         accept_standard_json_only: Some(true),
     };
     let code = RequestCode::GET_ROUTEINFO_BY_TOPIC;
-    let asked = brokers.client().ask_name_server(code, &header, Bytes::new()).await;
-    let (_name_server, answer) = asked.map_err(|error| match error {
+    let pending = brokers.client().ask_name_server(code, &header, Bytes::new()).await;
+    let (_name_server, response) = pending.map_err(|error| match error {
         client::Error::Refused { code, remark, .. } => (code, remark),
         error => (ResponseCode::SYSTEM_ERROR, error.to_string()),
     })?;
-    from_slice(answer.body()).map_err(|error| (ResponseCode::SYSTEM_ERROR, error.to_string()))
+    from_slice(response.body()).map_err(|error| (ResponseCode::SYSTEM_ERROR, error.to_string()))
 }

@@ -1,16 +1,16 @@
-//! Bounds the memory of gRPC requests. An empty message has 2 bytes on the wire and several hundred when decoded, so a limit on bytes
-//! is not enough.
+//! Bounds the memory of gRPC requests. An empty message has 2 bytes on the wire and several hundred when decoded, so a
+//! limit on bytes is not enough.
 
-use crate::grpc::{Broken, GrpcStatus};
+use crate::grpc::{GrpcError, GrpcStatus};
 use bytes::{Buf, Bytes};
 use prost::encoding::{DecodeContext, decode_key, skip_field};
 use std::cell::Cell;
 use std::rc::Rc;
 
-/// The most fields at the top level of a request, such as the messages of a batch or the entries of an acknowledgement.
+/// Maximum top-level fields in a request, such as the messages of a batch or the entries of an acknowledgement.
 const ELEMENTS_MAX: usize = 10_000;
 const ELEMENT_SIZE: usize = 1024;
-/// The most reads of the decoder. A field at any depth takes two or three.
+/// Maximum reads by the decoder. A field at any depth takes two or three.
 const READS_MAX: usize = 500_000;
 const READ_SIZE: usize = 64;
 const CONNECTION_BYTES_MAX: usize = 128 << 20;
@@ -18,14 +18,14 @@ const TOTAL_BYTES_MAX: usize = 256 << 20;
 /// Requests up to this size count only for their connection, so that other clients' large requests cannot block them.
 const SMALL_BYTES_MAX: usize = 64 << 10;
 
-/// The memory of the requests in flight on one connection, and on all.
+/// Memory used by in-flight requests, on one connection and in total.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Budget {
     connection: Rc<Cell<usize>>,
     total: Rc<Cell<usize>>,
 }
 
-/// The memory of one request, until this is dropped.
+/// Memory reserved for one request, released on drop.
 #[derive(Debug)]
 pub(crate) struct Reservation {
     budget: Budget,
@@ -33,7 +33,7 @@ pub(crate) struct Reservation {
 }
 
 impl Budget {
-    /// The budget of another connection to the same proxy.
+    /// Creates the budget for a new connection, sharing the same total.
     pub(crate) fn for_connection(&self) -> Budget {
         Budget {
             connection: Rc::default(),
@@ -48,7 +48,7 @@ impl Budget {
 }
 
 impl Reservation {
-    pub(crate) fn resize(&mut self, bytes: usize) -> Result<(), Broken> {
+    pub(crate) fn resize(&mut self, bytes: usize) -> Result<(), GrpcError> {
         let Budget { connection, total } = &self.budget;
         let (of_connection, of_all) = (connection.get() - self.bytes + bytes, total.get() - self.bytes + bytes);
         // One request is always allowed, whatever maxMessageSize is.
@@ -63,7 +63,7 @@ impl Reservation {
                 "{holder} has more than {} MiB of requests in flight; fix: send fewer at once",
                 max >> 20
             );
-            return Err(Broken::new(GrpcStatus::ResourceExhausted, text));
+            return Err(GrpcError::new(GrpcStatus::ResourceExhausted, text));
         }
         connection.set(of_connection);
         total.set(of_all);
@@ -79,11 +79,11 @@ impl Drop for Reservation {
 }
 
 /// Decodes a request, and estimates the memory that it takes.
-pub(crate) fn decode<M: prost::Message + Default>(bytes: Bytes) -> Result<(M, usize), Broken> {
-    let malformed = |error| Broken::new(GrpcStatus::Internal, format!("the request is malformed: {error}"));
+pub(crate) fn decode<M: prost::Message + Default>(bytes: Bytes) -> Result<(M, usize), GrpcError> {
+    let malformed = |error| GrpcError::new(GrpcStatus::Internal, format!("the request is malformed: {error}"));
     let too_many = |what: String| {
         let text = format!("the request has more than {what}; fix: split it into several requests");
-        Broken::new(GrpcStatus::ResourceExhausted, text)
+        GrpcError::new(GrpcStatus::ResourceExhausted, text)
     };
     let (size, mut rest, mut elements) = (bytes.len(), &*bytes, 0);
     while !rest.is_empty() {
@@ -99,13 +99,13 @@ pub(crate) fn decode<M: prost::Message + Default>(bytes: Bytes) -> Result<(M, us
     if counted.reads > READS_MAX {
         return Err(too_many(format!("{} fields", READS_MAX / 3)));
     }
-    // The bytes, a copy of them for the broker, and the structures.
+    // The request bytes, a copy of them for the broker, and the decoded structures.
     let memory = 2 * size + elements * ELEMENT_SIZE + counted.reads * READ_SIZE;
     Ok((decoded.map_err(malformed)?, memory))
 }
 
-/// Counts the decoder's reads, which prost has no limit for. Past [`READS_MAX`] it yields bytes that are no varint, so the decoder
-/// fails at its next field.
+/// Counts the decoder's reads, which prost does not limit. Past [`READS_MAX`] it yields an invalid varint, so the
+/// decoder fails at its next field.
 struct Counted {
     bytes: Bytes,
     reads: usize,
@@ -140,7 +140,7 @@ mod tests {
     use crate::wire::{Message, SendMessageRequest, SystemProperties};
     use prost::Message as _;
 
-    fn batch(messages: usize, keys: usize) -> Result<usize, Broken> {
+    fn batch(messages: usize, keys: usize) -> Result<usize, GrpcError> {
         let system = SystemProperties {
             keys: vec![String::new(); keys],
             ..SystemProperties::default()

@@ -1,4 +1,4 @@
-//! Where queues are: every one of them behind the address by which the client has reached this proxy.
+//! Routes and assignments. Every queue is advertised at the address that the client used to reach this proxy.
 
 use crate::brokers::{group_of, topic_of};
 use crate::refusal::{Outcome, Refusal, ok};
@@ -12,12 +12,12 @@ use protocol::body::topic::TopicConfig;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
-/// Attribute of a topic that says which messages it takes.
+/// Topic attribute that sets the accepted message type.
 const MESSAGE_TYPE: &str = "message.type";
-/// Attribute of a group that consumes lite topics: their parent.
+/// Group attribute that names the parent of the lite topics that the group consumes.
 const LITE_BIND_TOPIC: &str = "lite.bind.topic";
 
-/// QueryRoute.
+/// Handles `QueryRoute`.
 pub(crate) async fn query_route(
     proxy: Rc<Proxy>,
     _caller: Caller,
@@ -48,7 +48,7 @@ pub(crate) async fn query_route(
     })
 }
 
-/// QueryAssignment: an ordered group has each queue by itself, any other has all of a broker's at once.
+/// Handles `QueryAssignment`. A FIFO group gets one assignment per queue, any other group one per broker.
 pub(crate) async fn query_assignment(
     proxy: Rc<Proxy>,
     _caller: Caller,
@@ -57,7 +57,7 @@ pub(crate) async fn query_assignment(
     let (topic, group) = (topic_of(request.topic.as_ref())?, group_of(request.group.as_ref())?);
     let route = proxy.brokers.route(topic).await?;
     let config = proxy.brokers.group(group, topic).await?;
-    // Each lite topic is in order by itself, and the broker knows which there are.
+    // The broker tracks lite topics and orders each one separately, so they need no per-queue assignment.
     let fifo = config.consume_message_orderly && !config.attributes.contains_key(LITE_BIND_TOPIC);
     let readable: BTreeSet<(String, i32)> = route
         .read_queues
@@ -81,7 +81,7 @@ pub(crate) async fn query_assignment(
     })
 }
 
-/// Which messages a topic takes. One that says nothing takes all that the cluster can store.
+/// Returns the message types that a topic accepts. Without the attribute, it accepts all types except lite.
 pub(crate) fn accepted_types(topic: &TopicConfig) -> &'static [MessageType] {
     use MessageType::{Delay, Fifo, Lite, Normal, Priority, Transaction};
     match topic.attributes.get(MESSAGE_TYPE).map(String::as_str) {

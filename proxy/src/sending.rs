@@ -1,6 +1,6 @@
-//! Sending: one call, one message or one batch, to the queue that its message group names or to the next one.
+//! `SendMessage` and `RecallMessage`. A call sends one message or one batch to a single queue.
 
-use crate::brokers::{ANSWER_LIMIT, topic_of};
+use crate::brokers::{REQUEST_TIMEOUT, topic_of};
 use crate::messages::{properties_of, sys_flag_of};
 use crate::refusal::{Outcome, Refusal, ok};
 use crate::routes::accepted_types;
@@ -25,7 +25,7 @@ use protocol::request_code::RequestCode;
 use std::borrow::Cow;
 use std::rc::Rc;
 
-/// SendMessage.
+/// Handles `SendMessage`.
 pub(crate) async fn send(
     proxy: Rc<Proxy>,
     caller: Caller,
@@ -43,7 +43,7 @@ pub(crate) async fn send(
         }
         check_body(message, proxy.options.max_message_size)?;
         check_kind(message, accepted_types(&accepted))?;
-        // The topic stands for the producer group: whoever sends to it can say how a transaction ended.
+        // The topic serves as the producer group, so any producer of the topic can resolve a transaction check.
         properties.push(properties_of(message, topic, &peer)?);
     }
     let route = proxy.brokers.route(topic).await?;
@@ -75,17 +75,17 @@ pub(crate) async fn send(
     } else {
         RequestCode::SEND_MESSAGE_V2
     };
-    let limit = caller.remaining().min(ANSWER_LIMIT);
+    let limit = caller.remaining().min(REQUEST_TIMEOUT);
     let write = |out: &mut protocol::header_writer::HeaderWriter<'_>| header.encode_v2(out);
-    let answer = proxy.brokers.ask_with(&address, code, write, body, limit).await?;
-    let Some(status) = SendStatus::of(answer.response_code()) else {
+    let response = proxy.brokers.invoke_with(&address, code, write, body, limit).await?;
+    let Some(status) = SendStatus::of(response.response_code()) else {
         proxy.brokers.client().forget_route(topic);
         return Err(Refusal::of_broker(
-            answer.response_code(),
-            &answer.remark().unwrap_or_default(),
+            response.response_code(),
+            &response.remark().unwrap_or_default(),
         ));
     };
-    let stored = SendResponse::decode(answer.ext())
+    let stored = SendResponse::decode(response.ext())
         .map_err(|error| Refusal::new(Code::InternalServerError, format!("broker {address}: {error}")))?;
     let status = status_of(status);
     let entries = request
@@ -101,7 +101,7 @@ pub(crate) async fn send(
     })
 }
 
-/// RecallMessage: a message that waits for its time is taken back. Its handle names the broker that has it.
+/// Handles `RecallMessage`: cancels a pending timer message. The recall handle names its broker.
 pub(crate) async fn recall(
     proxy: Rc<Proxy>,
     _caller: Caller,
@@ -109,18 +109,18 @@ pub(crate) async fn recall(
 ) -> Outcome<RecallMessageResponse> {
     let topic = topic_of(request.topic.as_ref())?;
     let broker_name = broker_of(&request.recall_handle)
-        .ok_or_else(|| Refusal::new(Code::BadRequest, "the recall handle is none of this service's"))?;
+        .ok_or_else(|| Refusal::new(Code::BadRequest, "the recall handle is invalid"))?;
     let address = proxy.brokers.master(topic, &broker_name).await?;
     let header = RecallHeader {
         producer_group: Some(topic.to_owned()),
         topic: topic.to_owned(),
         recall_handle: request.recall_handle,
     };
-    let answer = proxy
+    let response = proxy
         .brokers
-        .do_at(&address, RequestCode::RECALL_MESSAGE, &header)
+        .invoke_checked(&address, RequestCode::RECALL_MESSAGE, &header)
         .await?;
-    let recalled = RecalledHeader::decode(answer.ext())
+    let recalled = RecalledHeader::decode(response.ext())
         .map_err(|error| Refusal::new(Code::InternalServerError, format!("broker {address}: {error}")))?;
     Ok(RecallMessageResponse {
         status: ok(),
@@ -128,7 +128,7 @@ pub(crate) async fn recall(
     })
 }
 
-/// The broker that a recall handle names: `v1 topic broker time uniqueKey` in base64, as every broker of the protocol writes it.
+/// Extracts the broker name from a recall handle. All brokers encode it as `v1 topic broker time uniqueKey` in base64.
 pub(crate) fn broker_of(recall_handle: &str) -> Option<String> {
     let text = String::from_utf8(URL_SAFE.decode(recall_handle.trim_end_matches('=')).ok()?).ok()?;
     let mut parts = text.split(' ');
@@ -196,11 +196,11 @@ fn check_kind(message: &Message, accepted: &[MessageType]) -> Outcome<()> {
         return Ok(());
     }
     let text =
-        format!("the topic takes messages of type {accepted:?}, not {kind:?}; fix: set its attribute message.type");
+        format!("the topic accepts messages of type {accepted:?}, not {kind:?}; fix: set its attribute message.type");
     Err(Refusal::new(Code::MessagePropertyConflictWithType, text))
 }
 
-/// The queue of a message group or a lite topic is always the same; other messages take turns.
+/// Selects a queue: always the same one for a message group or lite topic, otherwise a random one.
 fn choose(route: &Route, messages: &[Message]) -> Option<RouteQueue> {
     let queues = &route.write_queues;
     let count = u32::try_from(queues.len()).ok().filter(|&count| count > 0)?;
@@ -218,8 +218,8 @@ fn choose(route: &Route, messages: &[Message]) -> Option<RouteQueue> {
     queues.get(usize::try_from(chosen).ok()?).cloned()
 }
 
-/// Jump consistent hash, with the same outcome as in RocketMQ's proxy: a message group keeps its queue when one of them takes the
-/// place of the other.
+/// Jump consistent hash. It matches RocketMQ's proxy, so a message group keeps its queue when one proxy replaces the
+/// other.
 fn bucket_of(key: i64, buckets: u32) -> u32 {
     let mut state = key.cast_unsigned();
     let (mut bucket, mut next) = (0, 0.0);
@@ -258,7 +258,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_recall_handle_names_its_broker_and_rubbish_none() {
+    fn only_a_valid_recall_handle_yields_a_broker_name() {
         let handle = |text: &str| URL_SAFE.encode(text);
         assert_eq!(broker_of(&handle("v1 T broker-a 1 U")).as_deref(), Some("broker-a"));
         assert_eq!(broker_of(&(handle("v1 T b 1 U 0") + "==")).as_deref(), Some("b"));

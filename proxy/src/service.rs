@@ -1,10 +1,10 @@
-//! The service: which handler takes which call, and what handlers share.
+//! The gRPC service: dispatch of calls to handlers, and the state that handlers share.
 
-use crate::access::{Access, Needs, Nothing};
+use crate::access::{Access, AuthenticationOnly, Needs};
 use crate::brokers::Brokers;
 use crate::clients::Clients;
-use crate::grpc::{Broken, GrpcStatus, Messages, OVERHEAD_MAX, Reply, framed, serve_connection};
-use crate::in_hand::InHand;
+use crate::grpc::{GrpcError, GrpcStatus, Messages, OVERHEAD_MAX, Reply, framed, serve_connection};
+use crate::in_flight::InFlight;
 use crate::refusal::{Outcome, Refusal};
 use crate::remoting_port::RemotingPort;
 use crate::request_limits::Budget;
@@ -29,35 +29,36 @@ use std::rc::{Rc, Weak};
 use std::time::Duration;
 
 const SERVICE: &str = "/apache.rocketmq.v2.MessagingService/";
-/// Time that a call has whose client says nothing of it.
+/// Deadline of a call that has no `grpc-timeout` header.
 const DEADLINE: Duration = Duration::from_secs(60);
-/// How long a client may take from its connection to its first call.
-const INTRODUCTION: Duration = Duration::from_secs(15);
-/// Time that an answer needs on its way.
-const ANSWER_TIME: Duration = Duration::from_millis(100);
-/// Pause after the system has given no connection, for want of file descriptors.
+/// Maximum time from accepting a connection to its first call.
+const FIRST_CALL_TIMEOUT: Duration = Duration::from_secs(15);
+/// Time reserved for the response to reach the client.
+const RESPONSE_MARGIN: Duration = Duration::from_millis(100);
+/// Delay after a failed accept, which usually means that file descriptors ran out.
 const ACCEPT_RETRY: Duration = Duration::from_millis(100);
 
-/// How a proxy is set up.
+/// Proxy configuration.
 #[derive(Clone, Debug)]
 pub struct Options {
     /// Name servers of the cluster, separated by `;`.
     pub name_servers: String,
-    /// Where gRPC clients come to.
+    /// Listen address for gRPC clients.
     pub listen: SocketAddr,
-    /// Where clients of the remoting protocol come to, if they are served.
+    /// Listen address for remoting clients, if enabled.
     pub remoting: Option<SocketAddr>,
-    /// `remotingAccessAddr`: the host that those are told to come back to; without it the address that they have come to.
+    /// `remotingAccessAddr`: the host advertised to remoting clients. Defaults to the address that they connected to.
     pub remoting_name: Option<String>,
-    /// Largest message body, in bytes.
+    /// Maximum size of a message body, in bytes.
     pub max_message_size: usize,
-    /// Who is let in.
+    /// Authentication and authorization settings.
     pub guard: Guard,
-    /// Who the proxy is to the cluster: a super user, if clients must sign in.
+    /// The proxy's own credentials. They must be a super user's if authentication is enabled.
     pub credentials: Option<Credentials>,
-    /// `allowAnonymousClients`: clients get the permissions of `credentials` although `guard` does not authenticate them.
+    /// `allowAnonymousClients`: clients get the permissions of `credentials` although `guard` does not authenticate
+    /// them.
     pub allow_anonymous: bool,
-    /// For a process that is nothing but a proxy.
+    /// Used only by a standalone proxy process.
     pub tls: TlsOptions,
 }
 
@@ -67,9 +68,9 @@ pub struct Proxy {
     access: Access,
     budget: Budget,
     pub(crate) clients: RefCell<Clients>,
-    pub(crate) in_hand: RefCell<InHand>,
+    pub(crate) in_flight: RefCell<InFlight>,
     pub(crate) options: Options,
-    /// Rung when a client has told what it publishes.
+    /// Notified when a client's published topics or subscriptions change.
     pub(crate) producers_changed: Notify,
     listener: TcpListener,
     remoting_listener: RefCell<Option<TcpListener>>,
@@ -83,7 +84,7 @@ impl fmt::Debug for Proxy {
     }
 }
 
-/// Takes what brokers ask of the proxy, once there is one.
+/// Handles requests from brokers, once the proxy has been created.
 #[derive(Default)]
 struct FromBrokers(OnceCell<Weak<Proxy>>);
 
@@ -102,10 +103,10 @@ impl Handler for FromBrokers {
 }
 
 impl Proxy {
-    /// Listens.
+    /// Creates the proxy and binds its ports.
     ///
     /// # Errors
-    /// A port that is taken, or no name server.
+    /// A port is in use, or no name server is configured.
     pub fn start(options: Options) -> Result<Rc<Proxy>, String> {
         let listener = bind("grpcServerPort", options.listen)?.speaking("h2");
         let remoting = options.remoting.map(|address| bind("remotingListenPort", address));
@@ -129,25 +130,25 @@ impl Proxy {
             access: Access::new(options.guard.clone()),
             budget: Budget::default(),
             clients: RefCell::default(),
-            in_hand: RefCell::default(),
+            in_flight: RefCell::default(),
             options,
             producers_changed: Notify::new(),
             listener,
             remoting_listener: RefCell::new(remoting.transpose()?),
         });
-        // It was made two lines above, and nobody else has it.
+        // The handler was created above, so its cell is still empty.
         let _first = handler.0.set(Rc::downgrade(&proxy));
         Ok(proxy)
     }
 
-    /// Lets a request pass if its sender may do what it asks for.
+    /// Checks that the caller has the permissions that the request requires.
     pub(crate) async fn admit(&self, caller: &Caller, request: &impl Needs) -> Outcome<()> {
         self.access
             .admit(&self.brokers, caller.signed(), &request.needs())
             .await
     }
 
-    /// Where it listens.
+    /// Returns the address of the gRPC listener.
     ///
     /// # Errors
     /// As getsockname(2).
@@ -158,10 +159,10 @@ impl Proxy {
     /// Serves until `stopped` is ready.
     pub async fn serve(self: &Rc<Self>, stopped: impl Future<Output = ()>) {
         let mut stopped = pin!(stopped);
-        let upkeep = [
+        let background_tasks = [
             runtime::spawn(receipts::renew(Rc::clone(self))),
             runtime::spawn(transactions::stay_registered(Rc::clone(self))),
-            runtime::spawn(settings::forget_silent_clients(Rc::clone(self))),
+            runtime::spawn(settings::remove_inactive_clients(Rc::clone(self))),
         ];
         let remoting = self.remoting_listener.take().map(|listener| {
             let clients = RemotingPort::new(self, self.options.remoting_name.clone());
@@ -177,18 +178,18 @@ impl Proxy {
                     runtime::spawn(serve(Rc::clone(self), stream, peer));
                 }
                 Either::Second(Err(error)) => {
-                    tracing::warn!(%error, "no gRPC connection can be taken");
+                    tracing::warn!(%error, "failed to accept a gRPC connection; will retry");
                     runtime::sleep(ACCEPT_RETRY).await;
                 }
             }
         }
-        for task in upkeep.into_iter().chain(remoting) {
+        for task in background_tasks.into_iter().chain(remoting) {
             task.abort();
         }
     }
 }
 
-/// Serves a connection until it ends, or until it has been silent for too long from its begin.
+/// Serves a connection until it closes. Drops it if no call arrives within [`FIRST_CALL_TIMEOUT`].
 async fn serve(proxy: Rc<Proxy>, stream: TcpStream, peer: SocketAddr) {
     let has_called = Rc::new(Cell::new(false));
     let called = Rc::clone(&has_called);
@@ -196,9 +197,9 @@ async fn serve(proxy: Rc<Proxy>, stream: TcpStream, peer: SocketAddr) {
     let mut served = pin!(serve_connection(stream, move |request| {
         called.set(true);
         let budget = budget.clone();
-        answer(Rc::clone(&proxy), Origin { peer, budget }, request)
+        dispatch(Rc::clone(&proxy), Origin { peer, budget }, request)
     }));
-    let ended = race(served.as_mut(), runtime::sleep(INTRODUCTION)).await;
+    let ended = race(served.as_mut(), runtime::sleep(FIRST_CALL_TIMEOUT)).await;
     if matches!(ended, Either::Second(())) && has_called.get() {
         served.await;
     }
@@ -206,13 +207,14 @@ async fn serve(proxy: Rc<Proxy>, stream: TcpStream, peer: SocketAddr) {
 
 fn bind(key: &str, address: SocketAddr) -> Result<TcpListener, String> {
     TcpListener::bind(address, false)
-        .map_err(|error| format!("cannot listen on {address}: {error}; fix: give {key} another port"))
+        .map_err(|error| format!("cannot listen on {address}: {error}; fix: set {key} to another port"))
 }
 
-/// Serves beside what else this process does, on a thread of its own.
+/// Runs the proxy on a dedicated thread of the current process.
 ///
 /// # Errors
-/// A port that is taken, or no name server.
+/// A port is in use, or no name server is configured.
+#[deprecated = "RENAME start_in_background"]
 pub fn beside(options: Options) -> Result<Beside, String> {
     Beside::start("proxy", move |life| async move {
         let proxy = Proxy::start(options)?;
@@ -227,10 +229,10 @@ struct Origin {
     budget: Budget,
 }
 
-/// Who calls, and until when the answer is of use.
+/// The identity and deadline of a call.
 #[derive(Clone, Debug)]
 pub(crate) struct Caller {
-    /// As the client calls itself, behind the name of its user: no user can speak for another's client.
+    /// The client's own ID, prefixed with its user name so that no user can impersonate another user's client.
     pub(crate) client_id: Rc<str>,
     pub(crate) peer: SocketAddr,
     pub(crate) deadline: Instant,
@@ -265,12 +267,12 @@ impl Caller {
         }
     }
 
-    /// How long a broker may hold a request of this call, so that its answer still comes in time.
+    /// Returns the longest time that a broker may hold a request without the call missing its deadline.
     pub(crate) fn polling_max(&self) -> Duration {
-        self.remaining().saturating_sub(ANSWER_TIME)
+        self.remaining().saturating_sub(RESPONSE_MARGIN)
     }
 
-    /// Time that is left.
+    /// Returns the time until the deadline.
     pub(crate) fn remaining(&self) -> Duration {
         let now = Instant::now();
         if self.deadline > now {
@@ -281,7 +283,7 @@ impl Caller {
     }
 }
 
-/// gRPC's time limits: up to eight digits and a unit.
+/// Parses a `grpc-timeout` value: up to eight digits and a unit.
 pub(crate) fn timeout_of(text: &str) -> Option<Duration> {
     let (digits, unit) = text.split_at_checked(text.len().checked_sub(1)?)?;
     let number: u64 = digits.parse().ok().filter(|_number| digits.len() <= 8)?;
@@ -296,44 +298,44 @@ pub(crate) fn timeout_of(text: &str) -> Option<Duration> {
     })
 }
 
-/// Answers with one message, which a refusal is too.
+/// Serves a unary call. An application error is also sent as a response message.
 async fn unary<Q, A, F>(
     proxy: Rc<Proxy>,
     origin: Origin,
     request: Request<Incoming>,
     handler: impl FnOnce(Rc<Proxy>, Caller, Q) -> F,
-) -> Result<Reply, Broken>
+) -> Result<Reply, GrpcError>
 where
     Q: prost::Message + Default + Needs,
     A: prost::Message + From<Status>,
     F: Future<Output = Outcome<A>>,
 {
-    let answer = call(proxy, origin, request, handler).await?;
+    let response = call(proxy, origin, request, handler).await?;
     Ok(Reply::of([framed(
-        &answer.unwrap_or_else(|refusal| A::from(refusal.into())),
+        &response.unwrap_or_else(|refusal| A::from(refusal.into())),
     )]))
 }
 
-/// Answers with several messages.
-async fn several<Q, A, F>(
+/// Serves a server-streaming call.
+async fn server_streaming<Q, A, F>(
     proxy: Rc<Proxy>,
     origin: Origin,
     request: Request<Incoming>,
     handler: impl FnOnce(Rc<Proxy>, Caller, Q) -> F,
-) -> Result<Reply, Broken>
+) -> Result<Reply, GrpcError>
 where
     Q: prost::Message + Default + Needs + Clone,
     A: prost::Message + From<Status>,
     F: Future<Output = Outcome<Vec<A>>>,
 {
     let long_poll = |proxy: Rc<Proxy>, caller: Caller, message: Q| async move {
-        let answer = handler(Rc::clone(&proxy), caller.clone(), message.clone()).await?;
+        let response = handler(Rc::clone(&proxy), caller.clone(), message.clone()).await?;
         // The user may have lost the permission while the request was held.
-        proxy.admit(&caller, &message).await.map(|()| answer)
+        proxy.admit(&caller, &message).await.map(|()| response)
     };
-    let answer = call(proxy, origin, request, long_poll).await?;
-    let answer = answer.unwrap_or_else(|refusal| vec![A::from(refusal.into())]);
-    Ok(Reply::of(answer.iter().map(framed)))
+    let response = call(proxy, origin, request, long_poll).await?;
+    let response = response.unwrap_or_else(|refusal| vec![A::from(refusal.into())]);
+    Ok(Reply::of(response.iter().map(framed)))
 }
 
 async fn call<Q, A, F>(
@@ -341,7 +343,7 @@ async fn call<Q, A, F>(
     origin: Origin,
     request: Request<Incoming>,
     handler: impl FnOnce(Rc<Proxy>, Caller, Q) -> F,
-) -> Result<Outcome<A>, Broken>
+) -> Result<Outcome<A>, GrpcError>
 where
     Q: prost::Message + Default + Needs,
     F: Future<Output = Outcome<A>>,
@@ -351,36 +353,36 @@ where
         Ok(caller) => caller,
         Err(refusal) => return Ok(Err(refusal)),
     };
-    // Of who is unknown no message is read.
-    if let Err(refusal) = proxy.admit(&caller, &Nothing).await {
+    // Authenticate before reading the request body.
+    if let Err(refusal) = proxy.admit(&caller, &AuthenticationOnly).await {
         return Ok(Err(refusal));
     }
-    // A batch may hold as much as one message may.
+    // A batch has the same size limit as a single message.
     let mut messages = Messages::new(
         body,
         proxy.options.max_message_size + OVERHEAD_MAX,
         origin.budget.reservation(),
     );
     let message = messages.next().await?;
-    let message = message.ok_or_else(|| Broken::new(GrpcStatus::InvalidArgument, "the request has no message"))?;
+    let message = message.ok_or_else(|| GrpcError::new(GrpcStatus::InvalidArgument, "the request has no message"))?;
     if let Err(refusal) = proxy.admit(&caller, &message).await {
         return Ok(Err(refusal));
     }
     Ok(handler(proxy, caller, message).await)
 }
 
-/// The table of calls.
-async fn answer(proxy: Rc<Proxy>, origin: Origin, request: Request<Incoming>) -> Reply {
+/// Dispatches a call to its handler.
+async fn dispatch(proxy: Rc<Proxy>, origin: Origin, request: Request<Incoming>) -> Reply {
     let path = request.uri().path().to_owned();
-    let answered = match path.strip_prefix(SERVICE).unwrap_or_default() {
+    let result = match path.strip_prefix(SERVICE).unwrap_or_default() {
         "QueryRoute" => unary(proxy, origin, request, routes::query_route).await,
         "Heartbeat" => unary(proxy, origin, request, settings::heartbeat).await,
         "SendMessage" => unary(proxy, origin, request, sending::send).await,
         "QueryAssignment" => unary(proxy, origin, request, routes::query_assignment).await,
-        "ReceiveMessage" => several(proxy, origin, request, receiving::receive).await,
+        "ReceiveMessage" => server_streaming(proxy, origin, request, receiving::receive).await,
         "AckMessage" => unary(proxy, origin, request, receipts::acknowledge).await,
         "ForwardMessageToDeadLetterQueue" => unary(proxy, origin, request, receipts::forward_to_dead_letters).await,
-        "PullMessage" => several(proxy, origin, request, offsets::pull).await,
+        "PullMessage" => server_streaming(proxy, origin, request, offsets::pull).await,
         "UpdateOffset" => unary(proxy, origin, request, offsets::update).await,
         "GetOffset" => unary(proxy, origin, request, offsets::get).await,
         "QueryOffset" => unary(proxy, origin, request, offsets::query).await,
@@ -391,18 +393,18 @@ async fn answer(proxy: Rc<Proxy>, origin: Origin, request: Request<Incoming>) ->
         "NotifyClientTermination" => unary(proxy, origin, request, settings::terminate).await,
         "ChangeInvisibleDuration" => unary(proxy, origin, request, receipts::change_invisible_duration).await,
         _ => {
-            let text = format!("{path} is not served here");
-            Err(Broken::new(GrpcStatus::Unimplemented, text))
+            let text = format!("{path} is not implemented");
+            Err(GrpcError::new(GrpcStatus::Unimplemented, text))
         }
     };
-    answered.unwrap_or_else(|broken| Reply::broken(&broken))
+    result.unwrap_or_else(|failure| Reply::failure(&failure))
 }
 
-async fn telemetry(proxy: Rc<Proxy>, origin: Origin, request: Request<Incoming>) -> Result<Reply, Broken> {
+async fn telemetry(proxy: Rc<Proxy>, origin: Origin, request: Request<Incoming>) -> Result<Reply, GrpcError> {
     let (parts, body) = request.into_parts();
     let caller = Caller::of(&parts.headers, origin.peer)
-        .map_err(|refusal| Broken::new(GrpcStatus::InvalidArgument, refusal.text))?;
-    if let Err(refusal) = proxy.admit(&caller, &Nothing).await {
+        .map_err(|refusal| GrpcError::new(GrpcStatus::InvalidArgument, refusal.text))?;
+    if let Err(refusal) = proxy.admit(&caller, &AuthenticationOnly).await {
         let (status, command) = (Some(refusal.into()), None);
         return Ok(Reply::of([framed(&wire::TelemetryCommand { status, command })]));
     }
@@ -410,20 +412,20 @@ async fn telemetry(proxy: Rc<Proxy>, origin: Origin, request: Request<Incoming>)
     Ok(settings::telemetry(proxy, caller, commands))
 }
 
-/// Answers that are a status and nothing else when a call is refused.
-macro_rules! refusable {
-    ($($answer:ident),*) => { $(
-        impl From<Status> for wire::$answer {
-            fn from(status: Status) -> wire::$answer {
-                let mut answer = wire::$answer::default();
-                answer.status = Some(status);
-                answer
+/// Implements `From<Status>` for response types, so that an error becomes a response with only a status.
+macro_rules! impl_from_status {
+    ($($response:ident),*) => { $(
+        impl From<Status> for wire::$response {
+            fn from(status: Status) -> wire::$response {
+                let mut response = wire::$response::default();
+                response.status = Some(status);
+                response
             }
         }
     )* };
 }
 
-refusable!(
+impl_from_status!(
     QueryRouteResponse,
     HeartbeatResponse,
     SendMessageResponse,

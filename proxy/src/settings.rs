@@ -1,4 +1,4 @@
-//! What clients and proxy agree on: the telemetry stream, heartbeats, and the end of a client.
+//! Client sessions: settings negotiation on the telemetry stream, heartbeats and termination.
 
 use crate::brokers::{group_of, topic_of};
 use crate::grpc::{Messages, Reply, framed};
@@ -17,29 +17,30 @@ use runtime::sync::mpsc;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// How a producer repeats a failed send: attempts, first and longest pause in milliseconds.
+/// Producer retry policy: the number of attempts, and the initial and maximum backoff in milliseconds.
 const SEND_ATTEMPTS: i32 = 3;
 const SEND_BACKOFF_MS: (i64, i64) = (10, 1000);
 const LITE_PUSH: i32 = ClientType::LitePushConsumer as i32;
 const LITE_SIMPLE: i32 = ClientType::LiteSimpleConsumer as i32;
-/// Attribute of a group: lite topics that one of its clients may have.
+/// Group attribute for the maximum number of lite topics per client.
 const LITE_QUOTA: &str = "lite.sub.client.quota";
 const LITE_QUOTA_DEFAULT: i32 = 2000;
-/// Messages that a push consumer asks for at once.
+/// Batch size that a push consumer requests.
 const RECEIVE_BATCH: i32 = 32;
-/// How long it lets the broker hold a request.
+/// Maximum long-polling time.
 pub(crate) const POLLING_MAX: Duration = Duration::from_secs(20);
-/// Pauses between the deliveries of a message that was not acknowledged, if its group says nothing else, in seconds.
+/// Default delays between redeliveries of an unacknowledged message, in seconds.
 const REDELIVERY_S: [i64; 18] = [
     1, 5, 10, 30, 60, 120, 180, 240, 300, 360, 420, 480, 540, 600, 1200, 1800, 3600, 7200,
 ];
-/// Commands that wait for a client that does not read; more are dropped, and asked again later.
+/// Maximum commands queued for a client that is not reading. Further ones are dropped; brokers repeat their checks.
 const UNREAD_MAX: usize = 64;
-/// From one command of a client to its next.
+/// Minimum interval between two commands from one client.
 const COMMAND_PAUSE: Duration = Duration::from_millis(50);
-const FORGET_INTERVAL: Duration = Duration::from_secs(10);
+const EXPIRY_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Telemetry: a client tells its settings and gets back what holds; later it is asked things by the same stream.
+/// Handles `Telemetry`: the client sends its settings and receives the effective ones. The proxy later sends its
+/// commands on the same stream.
 pub(crate) fn telemetry(proxy: Rc<Proxy>, caller: Caller, mut commands: Messages) -> Reply {
     let (stream, messages) = mpsc::channel(UNREAD_MAX);
     runtime::spawn(async move {
@@ -49,19 +50,20 @@ pub(crate) fn telemetry(proxy: Rc<Proxy>, caller: Caller, mut commands: Messages
                     command: Some(Command::Settings(settings)),
                     ..
                 })) => {
-                    if let Err(refusal) = agree(&proxy, &caller, settings, &stream).await {
+                    if let Err(refusal) = negotiate(&proxy, &caller, settings, &stream).await {
                         let command = TelemetryCommand {
                             status: Some(refusal.into()),
                             command: None,
                         };
-                        let _unheard = stream.try_send(framed(&command));
+                        let _dropped = stream.try_send(framed(&command));
                     }
                 }
-                // Answers to questions that this proxy does not ask.
+                // Ignore responses to commands that this proxy never sends.
                 Ok(Some(_other)) => {}
                 Ok(None) | Err(_) => break,
             }
-            // Clients say something every few minutes. One that never stops holds up nobody but itself.
+            // Clients normally send a command every few minutes. The pause keeps a flooding client from starving
+            // others.
             runtime::sleep(COMMAND_PAUSE).await;
         }
         let gone = proxy.clients.borrow_mut().stream_ended(&caller.client_id, &stream);
@@ -70,10 +72,10 @@ pub(crate) fn telemetry(proxy: Rc<Proxy>, caller: Caller, mut commands: Messages
             lite::leave(&proxy, &caller.client_id, gone);
         }
     });
-    Reply::later(messages)
+    Reply::streaming(messages)
 }
 
-async fn agree(
+async fn negotiate(
     proxy: &Rc<Proxy>,
     caller: &Caller,
     mut settings: Settings,
@@ -93,7 +95,7 @@ async fn agree(
         Some(PubSub::Subscription(subscription)) => {
             let group = group_of(subscription.group.as_ref())?.to_owned();
             let topic = subscription.subscriptions.first().and_then(|entry| entry.topic.clone());
-            // A simple consumer may subscribe later, and a topic may come later too: the group is taken as a new one until then.
+            // Use the default group configuration if there is no subscription yet (simple consumer) or no topic yet.
             let config = match &topic {
                 Some(topic) => proxy.brokers.group(&group, &topic.name).await.ok(),
                 None => None,
@@ -101,10 +103,10 @@ async fn agree(
             let config = config.as_deref().cloned().unwrap_or_default();
             settings.backoff_policy = Some(consume_backoff(&config));
             let is_lite = matches!(settings.client_type, Some(LITE_PUSH | LITE_SIMPLE));
-            agree_with_consumer(subscription, &config, is_lite);
+            apply_group_config(subscription, &config, is_lite);
         }
         None => {
-            let text = "the settings say neither what is published nor what is subscribed to";
+            let text = "the settings contain neither publishing nor subscription";
             return Err(Refusal::new(Code::BadRequest, text));
         }
     }
@@ -119,12 +121,12 @@ async fn agree(
         status: ok(),
         command: Some(Command::Settings(settings)),
     };
-    // A client that has gone is noticed where its stream ends.
-    let _unheard = stream.try_send(framed(&command));
+    // A disconnected client is cleaned up when its stream ends.
+    let _dropped = stream.try_send(framed(&command));
     Ok(())
 }
 
-fn agree_with_consumer(subscription: &mut Subscription, config: &SubscriptionGroupConfig, is_lite: bool) {
+fn apply_group_config(subscription: &mut Subscription, config: &SubscriptionGroupConfig, is_lite: bool) {
     subscription.fifo = Some(config.consume_message_orderly);
     subscription.receive_batch_size = Some(RECEIVE_BATCH);
     subscription.long_polling_timeout = Some(span(POLLING_MAX));
@@ -139,7 +141,7 @@ fn agree_with_consumer(subscription: &mut Subscription, config: &SubscriptionGro
     }
 }
 
-/// Whether these are of a consumer of lite topics.
+/// Whether the settings belong to a lite topic consumer.
 pub(crate) fn is_lite(settings: Option<&Settings>) -> bool {
     matches!(
         settings.and_then(|settings| settings.client_type),
@@ -188,7 +190,7 @@ fn consume_backoff(config: &SubscriptionGroupConfig) -> RetryPolicy {
     }
 }
 
-/// Deliveries that a message of this consumer gets at most.
+/// Returns the maximum delivery attempts per message for this consumer.
 pub(crate) fn attempts_max(settings: Option<&Settings>) -> i32 {
     let policy = settings.and_then(|settings| settings.backoff_policy.as_ref());
     policy.map_or(SubscriptionGroupConfig::default().retry_max_times + 1, |policy| {
@@ -196,15 +198,15 @@ pub(crate) fn attempts_max(settings: Option<&Settings>) -> i32 {
     })
 }
 
-/// Heartbeat.
+/// Handles `Heartbeat`.
 pub(crate) async fn heartbeat(
     proxy: Rc<Proxy>,
     caller: Caller,
     _request: HeartbeatRequest,
 ) -> Outcome<HeartbeatResponse> {
-    let settings = proxy.clients.borrow_mut().heard(&caller.client_id);
+    let settings = proxy.clients.borrow_mut().touch(&caller.client_id);
     let admitted = proxy.admit(&caller, &settings.ok_or_else(unknown_client)?).await;
-    // A producer is sent the half messages of its topics for as long as it is registered.
+    // A registered producer receives half messages in transaction checks, which must stop if it loses permission.
     if admitted
         .as_ref()
         .is_err_and(|refusal| refusal.code == Code::Unauthorized)
@@ -214,7 +216,7 @@ pub(crate) async fn heartbeat(
     Ok(HeartbeatResponse { status: ok() })
 }
 
-/// NotifyClientTermination: what the client had in hand is free for others at once.
+/// Handles `NotifyClientTermination`: removes the client and releases its in-flight messages immediately.
 pub(crate) async fn terminate(
     proxy: Rc<Proxy>,
     caller: Caller,
@@ -238,11 +240,11 @@ fn unknown_client() -> Refusal {
     )
 }
 
-/// Forgets clients that say nothing any more, for ever.
-pub(crate) async fn forget_silent_clients(proxy: Rc<Proxy>) {
+/// Periodically removes inactive clients. Never returns.
+pub(crate) async fn remove_inactive_clients(proxy: Rc<Proxy>) {
     loop {
-        runtime::sleep(FORGET_INTERVAL).await;
-        let gone = proxy.clients.borrow_mut().forget_silent();
+        runtime::sleep(EXPIRY_INTERVAL).await;
+        let gone = proxy.clients.borrow_mut().remove_inactive();
         for (client_id, gone) in gone {
             receipts::release(&proxy, &client_id);
             lite::leave(&proxy, &client_id, gone);

@@ -1,10 +1,10 @@
-//! Transactions: how they end, and asking producers about those that were forgotten.
+//! Transactions: commit, rollback and transaction checks.
 //!
-//! Brokers ask a producer group, and the group of gRPC producers is the topic they send to: the proxy registers as a member of it,
-//! and passes the question on to one of its clients.
+//! Brokers send checks to a producer group, and the group of a gRPC producer is its topic. The proxy registers as a
+//! member of that group and forwards each check to one of its clients.
 
 use crate::brokers::topic_of;
-use crate::brokers::{ANSWER_LIMIT, agreed};
+use crate::brokers::{REQUEST_TIMEOUT, check_success};
 use crate::messages::{Delivery, of_record};
 use crate::refusal::{Outcome, Refusal, ok};
 use crate::service::{Caller, Proxy};
@@ -30,7 +30,7 @@ use std::time::Duration;
 
 const REGISTER_INTERVAL: Duration = Duration::from_secs(20);
 
-/// A transaction's id: all that its end must say to the broker, so that any proxy can end it.
+/// A transaction ID. It contains everything that `END_TRANSACTION` needs, so any proxy can end the transaction.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct TransactionId {
     broker_name: String,
@@ -40,7 +40,7 @@ pub(crate) struct TransactionId {
 }
 
 impl TransactionId {
-    /// That of a half message with this offset message id.
+    /// Builds the ID of a half message. Returns `None` if `offset_id` is not a valid offset message ID.
     pub(crate) fn new(broker_name: &str, queue_offset: i64, offset_id: &str, unique_id: &str) -> Option<TransactionId> {
         let place = OffsetMessageId::decode(offset_id).ok()?;
         Some(TransactionId {
@@ -71,19 +71,15 @@ impl fmt::Display for TransactionId {
     }
 }
 
-/// EndTransaction.
+/// Handles `EndTransaction`.
 pub(crate) async fn end(
     proxy: Rc<Proxy>,
     _caller: Caller,
     request: EndTransactionRequest,
 ) -> Outcome<EndTransactionResponse> {
     let topic = topic_of(request.topic.as_ref())?;
-    let id = TransactionId::parse(&request.transaction_id).ok_or_else(|| {
-        Refusal::new(
-            Code::InvalidTransactionId,
-            "the transaction id is none of this service's",
-        )
-    })?;
+    let id = TransactionId::parse(&request.transaction_id)
+        .ok_or_else(|| Refusal::new(Code::InvalidTransactionId, "the transaction id is invalid"))?;
     let address = proxy.brokers.master(topic, &id.broker_name).await?;
     let commit_or_rollback = match request.resolution() {
         TransactionResolution::Commit => sys_flag::TRANSACTION_COMMIT,
@@ -104,38 +100,39 @@ pub(crate) async fn end(
         header.encode(out);
         out.put(ONLY_TOPIC, topic);
     };
-    let ended = proxy.brokers.ask_with(
+    let ended = proxy.brokers.invoke_with(
         &address,
         RequestCode::END_TRANSACTION,
         fields,
         Bytes::new(),
-        ANSWER_LIMIT,
+        REQUEST_TIMEOUT,
     );
-    agreed(ended.await?)?;
+    check_success(ended.await?)?;
     Ok(EndTransactionResponse { status: ok() })
 }
 
-/// A broker asks how a transaction ended.
+/// Handles a transaction check from a broker.
 pub(crate) fn on_check(proxy: &Rc<Proxy>, broker: SocketAddr, request: Frame) {
     if request.request_code() != RequestCode::CHECK_TRANSACTION_STATE {
         return;
     }
     let proxy = Rc::clone(proxy);
     runtime::spawn(async move {
-        if let Err(refusal) = pass_on(&proxy, broker, &request).await {
-            tracing::warn!(%broker, cause = refusal.text, "nobody here was asked how a transaction ended; the broker asks again");
+        if let Err(refusal) = forward_check(&proxy, broker, &request).await {
+            tracing::warn!(%broker, cause = refusal.text, "failed to forward a transaction check, so nobody here was asked for the outcome; the broker will retry");
         }
     });
 }
 
-async fn pass_on(proxy: &Rc<Proxy>, broker: SocketAddr, request: &Frame) -> Outcome<()> {
-    let broken = |text: String| Refusal::new(Code::InternalServerError, text);
-    let header = CheckTransactionStateRequest::decode(request.ext()).map_err(|error| broken(error.to_string()))?;
-    let record = RecordView::decode(request.body()).map_err(|error| broken(error.to_string()))?;
+async fn forward_check(proxy: &Rc<Proxy>, broker: SocketAddr, request: &Frame) -> Outcome<()> {
+    let internal_error = |text: String| Refusal::new(Code::InternalServerError, text);
+    let header =
+        CheckTransactionStateRequest::decode(request.ext()).map_err(|error| internal_error(error.to_string()))?;
+    let record = RecordView::decode(request.body()).map_err(|error| internal_error(error.to_string()))?;
     let topic = record.topic.to_owned();
-    // Clients here are authorized for topics, and a remoting producer may call its group after any topic.
+    // gRPC clients are authorized by topic, and a remoting producer can name its group after any topic.
     if record.property(names::PGROUP).is_some_and(|group| group != topic) {
-        return Err(broken(format!(
+        return Err(internal_error(format!(
             "the half message in {topic} is not from a gRPC producer"
         )));
     }
@@ -157,13 +154,15 @@ async fn pass_on(proxy: &Rc<Proxy>, broker: SocketAddr, request: &Frame) -> Outc
             transaction_id: id.to_string(),
         })),
     };
-    if proxy.clients.borrow_mut().tell_a_producer(&topic, &command) {
+    if proxy.clients.borrow_mut().send_to_producer(&topic, &command) {
         return Ok(());
     }
-    Err(broken(format!("no producer of topic {topic} is connected here")))
+    Err(internal_error(format!(
+        "no producer of topic {topic} is connected to this proxy"
+    )))
 }
 
-/// Stays a member of the producer groups of its clients, at every master that has their topics, for ever.
+/// Keeps the proxy registered in its clients' producer groups on every master of their topics. Never returns.
 pub(crate) async fn stay_registered(proxy: Rc<Proxy>) {
     loop {
         let topics = proxy.clients.borrow_mut().published_topics();
@@ -180,7 +179,7 @@ pub(crate) async fn stay_registered(proxy: Rc<Proxy>) {
         }
         for (address, groups) in groups {
             if let Err(error) = proxy.brokers.client().heartbeat(&address, &groups, &[]).await {
-                tracing::warn!(address, %error, "a broker does not know the proxy's producers");
+                tracing::warn!(address, %error, "failed to register the proxy's producer groups with a broker; will retry");
             }
         }
         let _changed = runtime::timeout(REGISTER_INTERVAL, proxy.producers_changed.notified()).await;
@@ -192,7 +191,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_id_says_all_that_the_end_must_say() {
+    fn transaction_ids_round_trip() {
         let id = TransactionId {
             broker_name: "broker-a".to_owned(),
             queue_offset: 7,

@@ -1,11 +1,11 @@
-//! The messages of RocketMQ's gRPC protocol (`apache.rocketmq.v2`): names and field numbers are the protocol's, the rest is ours.
+//! The messages of RocketMQ's gRPC protocol (`apache.rocketmq.v2`), with the protocol's names and field numbers.
 //!
-//! They are written as Rust types, so that no compiler for another language has to be there to build this.
+//! They are declared directly as Rust types, so the build does not need `protoc`.
 
 use prost::{Enumeration, Message as Encoded, Oneof};
 use std::collections::HashMap;
 
-/// A span of time.
+/// `google.protobuf.Duration`.
 #[derive(Clone, Copy, PartialEq, Encoded)]
 pub(crate) struct Duration {
     #[prost(int64, tag = "1")]
@@ -15,7 +15,6 @@ pub(crate) struct Duration {
 }
 
 impl Duration {
-    /// From milliseconds.
     pub(crate) fn of_millis(millis: i64) -> Duration {
         let nanos = i32::try_from(millis.rem_euclid(1000) * 1_000_000).unwrap_or(0);
         Duration {
@@ -24,7 +23,6 @@ impl Duration {
         }
     }
 
-    /// In milliseconds.
     pub(crate) fn millis(self) -> i64 {
         self.seconds
             .saturating_mul(1000)
@@ -32,10 +30,9 @@ impl Duration {
     }
 }
 
-/// A point in time; the same fields as a [`Duration`], counted from 1970.
+/// `google.protobuf.Timestamp`: a [`Duration`] since the Unix epoch.
 pub(crate) type Timestamp = Duration;
 
-/// How a transaction ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Enumeration)]
 #[repr(i32)]
 pub(crate) enum TransactionResolution {
@@ -44,10 +41,10 @@ pub(crate) enum TransactionResolution {
     Rollback = 2,
 }
 
-/// Who decided a transaction: 1 the client by itself, 2 after it was asked.
+/// Value of `EndTransactionRequest::source` after a transaction check. 1 means that the client decided unprompted.
 pub(crate) const SOURCE_SERVER_CHECK: i32 = 2;
 
-/// What a queue can be used for.
+/// Whether a queue is readable and writable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Enumeration)]
 #[repr(i32)]
 pub(crate) enum Permission {
@@ -58,7 +55,6 @@ pub(crate) enum Permission {
     ReadWrite = 4,
 }
 
-/// The language of a filter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Enumeration)]
 #[repr(i32)]
 pub(crate) enum FilterType {
@@ -67,7 +63,6 @@ pub(crate) enum FilterType {
     Sql = 2,
 }
 
-/// What kind of message it is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Enumeration)]
 #[repr(i32)]
 pub(crate) enum MessageType {
@@ -80,7 +75,7 @@ pub(crate) enum MessageType {
     Priority = 6,
 }
 
-/// How a body is packed.
+/// The compression of a message body.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Enumeration)]
 #[repr(i32)]
 pub(crate) enum Encoding {
@@ -89,7 +84,7 @@ pub(crate) enum Encoding {
     Gzip = 2,
 }
 
-/// How a body's checksum was made.
+/// The checksum algorithm of a message body.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Enumeration)]
 #[repr(i32)]
 pub(crate) enum DigestType {
@@ -99,7 +94,6 @@ pub(crate) enum DigestType {
     Sha1 = 3,
 }
 
-/// What a client is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Enumeration)]
 #[repr(i32)]
 pub(crate) enum ClientType {
@@ -112,7 +106,7 @@ pub(crate) enum ClientType {
     LiteSimpleConsumer = 6,
 }
 
-/// Outcome of a call or of one of its parts.
+/// Status code of a call, or of one entry in a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Enumeration)]
 #[repr(i32)]
 pub(crate) enum Code {
@@ -165,7 +159,7 @@ pub(crate) enum Code {
 }
 
 impl Code {
-    /// The protocol's name of it, for statuses that have nothing to add.
+    /// Returns the protocol's name of the code, for statuses that need no other message.
     pub(crate) fn name(self) -> &'static str {
         match self {
             Code::Ok => "OK",
@@ -185,58 +179,51 @@ macro_rules! messages {
 }
 
 messages! {
-    /// A code and a text.
     Status {
         code (enumeration = "Code"): i32 = "1",
         message (string): String = "2",
     }
-    /// A topic or group.
+    /// A topic or a consumer group.
     Resource {
         resource_namespace (string): String = "1",
         name (string): String = "2",
     }
-    /// A filter.
     FilterExpression {
         kind (enumeration = "FilterType"): i32 = "1",
         expression (string): String = "2",
     }
-    /// A topic that a consumer wants, and what of it.
+    /// A subscribed topic and its filter.
     SubscriptionEntry {
         topic (message, optional): Option<Resource> = "1",
         expression (message, optional): Option<FilterExpression> = "2",
     }
-    /// When a failed attempt is repeated.
     RetryPolicy {
         max_attempts (int32): i32 = "1",
         strategy (oneof = "Strategy", tags = "2, 3"): Option<Strategy>,
     }
-    /// Longer each time.
     ExponentialBackoff {
         initial (message, optional): Option<Duration> = "1",
         max (message, optional): Option<Duration> = "2",
         multiplier (float): f32 = "3",
     }
-    /// As listed.
+    /// An explicit list of retry delays.
     CustomizedBackoff {
         next (message, repeated): Vec<Duration> = "1",
     }
-    /// Host and port.
     Address {
         host (string): String = "1",
         port (int32): i32 = "2",
     }
-    /// Where a server is reached.
     Endpoints {
         scheme (int32): i32 = "1",
         addresses (message, repeated): Vec<Address> = "2",
     }
-    /// A broker, as clients see it: behind its proxy's address.
+    /// A broker as clients see it: its endpoints are the proxy's.
     Broker {
         name (string): String = "1",
         id (int32): i32 = "2",
         endpoints (message, optional): Option<Endpoints> = "3",
     }
-    /// A queue.
     MessageQueue {
         topic (message, optional): Option<Resource> = "1",
         id (int32): i32 = "2",
@@ -244,17 +231,16 @@ messages! {
         broker (message, optional): Option<Broker> = "4",
         accept_message_types (enumeration = "MessageType", repeated): Vec<i32> = "5",
     }
-    /// A checksum of a body.
+    /// The checksum of a message body.
     Digest {
         kind (enumeration = "DigestType"): i32 = "1",
         checksum (string): String = "2",
     }
-    /// Where a dead letter came from.
+    /// The original topic and message ID of a dead letter.
     DeadLetterQueue {
         topic (string): String = "1",
         message_id (string): String = "2",
     }
-    /// What the system knows of a message.
     SystemProperties {
         tag (string, optional): Option<String> = "1",
         keys (string, repeated): Vec<String> = "2",
@@ -279,25 +265,23 @@ messages! {
         lite_topic (string, optional): Option<String> = "21",
         priority (int32, optional): Option<i32> = "22",
     }
-    /// A message.
     Message {
         topic (message, optional): Option<Resource> = "1",
         user_properties (map = "string, string"): HashMap<String, String> = "2",
         system_properties (message, optional): Option<SystemProperties> = "3",
         body (bytes = "bytes"): bytes::Bytes = "4",
     }
-    /// A queue that is a consumer's to read.
+    /// A queue assigned to a consumer.
     Assignment {
         message_queue (message, optional): Option<MessageQueue> = "1",
     }
-    /// Who is speaking.
     UserAgent {
         language (int32): i32 = "1",
         version (string): String = "2",
         platform (string): String = "3",
         hostname (string): String = "4",
     }
-    /// What a client and this proxy have agreed on.
+    /// Settings negotiated between a client and the proxy.
     Settings {
         client_type (enumeration = "ClientType", optional): Option<i32> = "1",
         access_point (message, optional): Option<Endpoints> = "2",
@@ -307,13 +291,13 @@ messages! {
         user_agent (message, optional): Option<UserAgent> = "7",
         metric (message, optional): Option<Metric> = "8",
     }
-    /// Of a producer.
+    /// Producer settings.
     Publishing {
         topics (message, repeated): Vec<Resource> = "1",
         max_body_size (int32): i32 = "2",
         validate_message_type (bool): bool = "3",
     }
-    /// Of a consumer.
+    /// Consumer settings.
     Subscription {
         group (message, optional): Option<Resource> = "1",
         subscriptions (message, repeated): Vec<SubscriptionEntry> = "2",
@@ -323,7 +307,7 @@ messages! {
         lite_subscription_quota (int32, optional): Option<i32> = "6",
         max_lite_topic_size (int32, optional): Option<i32> = "7",
     }
-    /// Whether clients send figures, and where to.
+    /// Whether clients export metrics, and to which endpoints.
     Metric {
         on (bool): bool = "1",
         endpoints (message, optional): Option<Endpoints> = "2",
@@ -421,12 +405,12 @@ messages! {
     EndTransactionResponse {
         status (message, optional): Option<Status> = "1",
     }
-    /// Asks a producer how a transaction ended.
+    /// A transaction check, sent to a producer.
     RecoverOrphanedTransactionCommand {
         message (message, optional): Option<Message> = "1",
         transaction_id (string): String = "2",
     }
-    /// Tells a consumer that another one has taken over a lite topic.
+    /// Notifies a consumer that another consumer has taken over a lite topic.
     NotifyUnsubscribeLiteCommand {
         lite_topic (string): String = "1",
     }
@@ -472,7 +456,7 @@ messages! {
     SyncLiteSubscriptionResponse {
         status (message, optional): Option<Status> = "1",
     }
-    /// Where a group begins in a lite topic.
+    /// The position at which a group starts to consume a lite topic.
     OffsetOption {
         from (oneof = "OffsetType", tags = "1, 2, 3, 4"): Option<OffsetType>,
     }
@@ -503,7 +487,7 @@ messages! {
         status (message, optional): Option<Status> = "1",
         offset (int64): i64 = "2",
     }
-    /// The policy is 0 for the beginning, 1 for the end, 2 for a time.
+    /// The policy is 0 for the minimum offset, 1 for the maximum offset, 2 for a timestamp.
     QueryOffsetRequest {
         message_queue (message, optional): Option<MessageQueue> = "1",
         query_offset_policy (int32): i32 = "2",
@@ -515,7 +499,7 @@ messages! {
     }
 }
 
-/// A retry policy's kind.
+/// The backoff strategy of a retry policy.
 #[derive(Clone, PartialEq, Oneof)]
 pub(crate) enum Strategy {
     #[prost(message, tag = "2")]
@@ -524,7 +508,7 @@ pub(crate) enum Strategy {
     Customized(CustomizedBackoff),
 }
 
-/// What kind of client the settings are for.
+/// The producer-specific or consumer-specific part of the settings.
 #[derive(Clone, PartialEq, Oneof)]
 pub(crate) enum PubSub {
     #[prost(message, tag = "5")]
@@ -533,11 +517,11 @@ pub(crate) enum PubSub {
     Subscription(Subscription),
 }
 
-/// A part of the answer to a receive.
+/// One element of a `ReceiveMessage` response stream.
 #[derive(Clone, PartialEq, Oneof)]
 #[expect(
     clippy::large_enum_variant,
-    reason = "most of them are messages: a box would cost each an allocation"
+    reason = "most values are messages, and boxing would add an allocation to each"
 )]
 pub(crate) enum Received {
     #[prost(message, tag = "1")]
@@ -548,11 +532,11 @@ pub(crate) enum Received {
     DeliveryTimestamp(Timestamp),
 }
 
-/// A part of the answer to a pull.
+/// One element of a `PullMessage` response stream.
 #[derive(Clone, PartialEq, Oneof)]
 #[expect(
     clippy::large_enum_variant,
-    reason = "most of them are messages: a box would cost each an allocation"
+    reason = "most values are messages, and boxing would add an allocation to each"
 )]
 pub(crate) enum Pulled {
     #[prost(message, tag = "1")]
@@ -563,7 +547,7 @@ pub(crate) enum Pulled {
     NextOffset(i64),
 }
 
-/// What a client does to its lite topics.
+/// The kind of change to a client's lite topic subscriptions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Enumeration)]
 #[repr(i32)]
 pub(crate) enum LiteSubscriptionAction {
@@ -573,7 +557,7 @@ pub(crate) enum LiteSubscriptionAction {
     CompleteRemove = 3,
 }
 
-/// The policy is 0 for where the group is, 1 for the oldest message, 2 for the end.
+/// The policy is 0 for the group's consumer offset, 1 for the oldest message, 2 for the end of the queue.
 #[derive(Clone, Copy, PartialEq, Eq, Oneof)]
 pub(crate) enum OffsetType {
     #[prost(int32, tag = "1")]
@@ -586,9 +570,9 @@ pub(crate) enum OffsetType {
     Timestamp(i64),
 }
 
-/// What client and server tell each other beside calls.
+/// A command on the telemetry stream, in either direction.
 #[derive(Clone, PartialEq, Oneof)]
-#[expect(clippy::large_enum_variant, reason = "there are few of them")]
+#[expect(clippy::large_enum_variant, reason = "commands are rare")]
 pub(crate) enum Command {
     #[prost(message, tag = "2")]
     Settings(Settings),

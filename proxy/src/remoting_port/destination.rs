@@ -1,6 +1,6 @@
-//! Which broker a request of a remoting client is for.
+//! Selects the broker for a remoting client's request.
 //!
-//! Clients of 5.x name it in each request. Where one does not, the routes say it that clients were told, and the heartbeats of groups.
+//! 5.x clients name the broker in each request. Otherwise it is derived from cached routes and consumer heartbeats.
 
 use protocol::body::assignment::QueryAssignmentRequestBody;
 use protocol::body::group::LockBatchRequestBody;
@@ -14,29 +14,28 @@ use protocol::request_code::RequestCode as Code;
 use protocol::response_code::ResponseCode;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The field with the broker's name, and what it is called in short headers.
+/// Names of the broker name field, in normal and in compact (V2) headers.
 pub(super) const BROKER_NAME: &str = "bname";
 const SHORT_BROKER_NAME: &str = "n";
 
-/// Topics and groups that are remembered.
+/// Maximum cached topics, and maximum cached groups.
 const KNOWN_MAX: usize = 20_000;
 
-/// Where a request goes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Destination {
-    /// It asks for a route.
+    /// A route query, which the proxy handles itself.
     Route,
-    /// To the broker of that name.
+    /// The broker with this name.
     Broker(String),
-    /// To every broker that the client has to do with.
-    Everywhere,
-    /// It is refused.
-    Nowhere(ResponseCode, String),
+    /// Every broker that the client is connected to.
+    Broadcast,
+    /// The request is rejected with this code and remark.
+    Rejected(ResponseCode, String),
 }
 
-/// What routes and heartbeats have said.
+/// Routing data learned from routes and heartbeats.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Known {
+pub(crate) struct RouteCache {
     /// Addresses of masters by broker name.
     pub(super) masters: BTreeMap<String, String>,
     /// The broker names of each topic.
@@ -45,7 +44,7 @@ pub(crate) struct Known {
     groups: BTreeMap<String, String>,
 }
 
-impl Known {
+impl RouteCache {
     pub(super) fn learn_route(&mut self, topic: &str, route: &TopicRouteData) {
         let mut names = Vec::with_capacity(route.broker_datas.len());
         for broker in &route.broker_datas {
@@ -54,7 +53,7 @@ impl Known {
                 names.push(broker.broker_name.clone());
             }
         }
-        // Every client asks the same broker about a group, however the name server lists them.
+        // Sort so that all clients query the same broker about a group, whatever order the name server returns.
         names.sort();
         if self.topics.len() >= KNOWN_MAX {
             self.topics.clear();
@@ -62,7 +61,7 @@ impl Known {
         self.topics.insert(topic.to_owned(), names);
     }
 
-    /// Takes in what a heartbeat says of the client's consumers, and gives their topics. One of the second version may leave them out.
+    /// Records the consumer groups in a heartbeat and returns their topics. A V2 heartbeat may omit them.
     pub(crate) fn learn_groups(&mut self, body: &[u8]) -> BTreeSet<String> {
         let data: HeartbeatData = from_request(body).unwrap_or_default();
         if self.groups.len() >= KNOWN_MAX {
@@ -72,7 +71,7 @@ impl Known {
         for consumer in data.consumer_data_set.into_iter().take(KNOWN_MAX) {
             let topics = consumer.subscription_data_set.into_iter().map(|data| data.topic);
             let topics: BTreeSet<String> = topics.filter(|topic| !topic.starts_with("%RETRY%")).collect();
-            // The sender is not authenticated yet, and what is learned here is shared by all clients.
+            // The sender is not authenticated yet, and this cache is shared by all clients.
             let is_valid = |topic: &&String| check_group(&consumer.group_name).is_ok() && check_topic(topic).is_ok();
             if let Some(first) = topics.first().filter(is_valid) {
                 self.groups.insert(consumer.group_name, first.clone());
@@ -111,7 +110,7 @@ impl Known {
     }
 }
 
-/// Whether a broker may hold this request until there is something to answer.
+/// Whether this is a long-polling request, which a broker may hold until a message arrives.
 pub(super) fn is_held(code: Code) -> bool {
     let held = [
         Code::PULL_MESSAGE,
@@ -122,15 +121,15 @@ pub(super) fn is_held(code: Code) -> bool {
     held.contains(&code)
 }
 
-/// Decides about a request: what RocketMQ's proxy serves, and what pop consumers need beside it.
-pub(crate) fn of(request: &Frame, known: &Known) -> Destination {
+/// Routes a request. Supports the requests that RocketMQ's proxy does, plus those that pop consumers need.
+pub(crate) fn of(request: &Frame, known: &RouteCache) -> Destination {
     decide(request, known).unwrap_or_else(|error| {
         let text = format!("failed to decode the body of {}: {error}", request.request_code());
-        Destination::Nowhere(ResponseCode::SYSTEM_ERROR, text)
+        Destination::Rejected(ResponseCode::SYSTEM_ERROR, text)
     })
 }
 
-fn decide(request: &Frame, known: &Known) -> Result<Destination, BodyError> {
+fn decide(request: &Frame, known: &RouteCache) -> Result<Destination, BodyError> {
     let field = |name: &str| {
         let value = request.ext().get(name).map(|value| value.into_cow().into_owned());
         value.filter(|value| !value.is_empty())
@@ -138,7 +137,7 @@ fn decide(request: &Frame, known: &Known) -> Result<Destination, BodyError> {
     let code = request.request_code();
     let named = match code {
         Code::GET_ROUTEINFO_BY_TOPIC => return Ok(Destination::Route),
-        Code::HEART_BEAT | Code::UNREGISTER_CLIENT => return Ok(Destination::Everywhere),
+        Code::HEART_BEAT | Code::UNREGISTER_CLIENT => return Ok(Destination::Broadcast),
         Code::SEND_MESSAGE_V2 | Code::SEND_BATCH_MESSAGE | Code::SEND_REPLY_MESSAGE_V2 => field(SHORT_BROKER_NAME),
         Code::SEND_MESSAGE
         | Code::SEND_REPLY_MESSAGE
@@ -178,17 +177,18 @@ fn decide(request: &Frame, known: &Known) -> Result<Destination, BodyError> {
             topic.and_then(|topic| known.of_topic(&topic)).or_else(|| known.any())
         }
         code => {
-            let text = format!("{code} is not served by a proxy; fix: ask the broker or name server itself");
-            return Ok(Destination::Nowhere(ResponseCode::REQUEST_CODE_NOT_SUPPORTED, text));
+            let text =
+                format!("{code} is not supported by the proxy; fix: send it directly to the broker or name server");
+            return Ok(Destination::Rejected(ResponseCode::REQUEST_CODE_NOT_SUPPORTED, text));
         }
     };
-    // With one broker behind the proxy it goes without saying.
+    // If only one broker is known, the request need not name it.
     let only = || known.any().filter(|_name| known.masters.len() == 1);
     Ok(named.or_else(only).map_or_else(
         || {
-            let text = "the request does not say which broker it is for (field bname), as clients since 5.0 do; fix: renew the client, or have \
-                        it speak to name servers and brokers itself";
-            Destination::Nowhere(ResponseCode::VERSION_NOT_SUPPORTED, text.to_owned())
+            let text = "the request has no broker name (field bname), which clients send since 5.0; fix: upgrade the \
+                        client, or connect it directly to the name servers and brokers";
+            Destination::Rejected(ResponseCode::VERSION_NOT_SUPPORTED, text.to_owned())
         },
         Destination::Broker,
     ))
@@ -229,7 +229,7 @@ mod tests {
 
     #[test]
     fn a_request_goes_to_the_broker_that_it_names() {
-        let known = Known::default();
+        let known = RouteCache::default();
         let to = |request: &Frame| of(request, &known);
         let broker = |name: &str| Destination::Broker(name.to_owned());
         assert_eq!(to(&request(Code::SEND_MESSAGE_V2, &[("n", "b")], b"")), broker("b"));
@@ -240,7 +240,7 @@ mod tests {
             (Code::PULL_MESSAGE, ResponseCode::VERSION_NOT_SUPPORTED),
             (Code::UPDATE_BROKER_CONFIG, ResponseCode::REQUEST_CODE_NOT_SUPPORTED),
         ] {
-            assert!(matches!(to(&request(code, &[], b"")), Destination::Nowhere(code, _) if code == refused));
+            assert!(matches!(to(&request(code, &[], b"")), Destination::Rejected(code, _) if code == refused));
         }
     }
 
@@ -250,13 +250,16 @@ mod tests {
             r#"{{"mqSet":[{}{{}}]}}"#,
             "{},".repeat(ElementLimits::REQUEST.containers)
         );
-        let destination = of(&request(Code::LOCK_BATCH_MQ, &[], locks.as_bytes()), &Known::default());
-        assert!(matches!(destination, Destination::Nowhere(_, text) if text.contains("more than")));
+        let destination = of(
+            &request(Code::LOCK_BATCH_MQ, &[], locks.as_bytes()),
+            &RouteCache::default(),
+        );
+        assert!(matches!(destination, Destination::Rejected(_, text) if text.contains("more than")));
     }
 
     #[test]
-    fn all_members_of_a_group_ask_the_same_broker_about_it() {
-        let mut known = Known::default();
+    fn all_members_of_a_group_query_the_same_broker() {
+        let mut known = RouteCache::default();
         known.learn_route("other", &route(&["a"]));
         known.learn_route("T", &route(&["c", "b"]));
         let subscription = |topic: &str| SubscriptionData {
@@ -272,16 +275,16 @@ mod tests {
             ..HeartbeatData::default()
         };
         known.learn_groups(&to_java_json(&heartbeat));
-        let asked = request(Code::GET_CONSUMER_LIST_BY_GROUP, &[("consumerGroup", "g")], b"");
-        assert_eq!(of(&asked, &known), Destination::Broker("b".to_owned()));
+        let frame = request(Code::GET_CONSUMER_LIST_BY_GROUP, &[("consumerGroup", "g")], b"");
+        assert_eq!(of(&frame, &known), Destination::Broker("b".to_owned()));
         assert_eq!(known.name_of("c:1").as_deref(), Some("c"));
     }
 
     #[test]
     fn with_one_broker_old_clients_are_served_too() {
-        let mut known = Known::default();
+        let mut known = RouteCache::default();
         known.learn_route("T", &route(&["a"]));
-        let asked = request(Code::PULL_MESSAGE, &[], b"");
-        assert_eq!(of(&asked, &known), Destination::Broker("a".to_owned()));
+        let frame = request(Code::PULL_MESSAGE, &[], b"");
+        assert_eq!(of(&frame, &known), Destination::Broker("a".to_owned()));
     }
 }

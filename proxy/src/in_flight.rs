@@ -1,0 +1,159 @@
+//! Tracks the in-flight messages of push consumers, so that the proxy can renew their invisible time.
+//!
+//! A broker redelivers a message when its invisible time expires. A push consumer cannot know how long its listener
+//! will take, so the proxy extends the time while the client is alive, up to [`RENEW_DURATION_MAX`]. Each renewal
+//! yields a new receipt handle; the table maps the handle that the client received to the latest one.
+
+use crate::receipts::Source;
+use runtime::Instant;
+use runtime::collections::{HashMap, hash_map};
+use std::rc::Rc;
+use std::time::Duration;
+
+/// Invisible time requested by each pop and each renewal.
+pub(crate) const INVISIBLE_TIME: Duration = Duration::from_secs(60);
+/// A message is renewed when this much of its invisible time remains.
+const RENEW_MARGIN: Duration = Duration::from_secs(20);
+/// Renewal stops after this long, and the message is redelivered.
+const RENEW_DURATION_MAX: Duration = Duration::from_secs(3 * 3600);
+/// Maximum tracked messages. Further messages are not renewed, and are redelivered when their time expires.
+const IN_FLIGHT_MAX: usize = 1_000_000;
+
+/// The owner of a message and the data needed to renew it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct InFlightMessage {
+    pub(crate) client_id: Rc<str>,
+    pub(crate) source: Source,
+    /// The latest receipt handle.
+    pub(crate) handle: String,
+}
+
+/// The group, the topic, and the handle that the client received. Handles of different groups can be equal.
+pub(crate) type Key = (Rc<str>, Rc<str>, String);
+
+fn key(source: &Source, original: &str) -> Key {
+    (Rc::clone(&source.group), Rc::clone(&source.topic), original.to_owned())
+}
+
+struct Entry {
+    held: InFlightMessage,
+    since: Instant,
+    until: Instant,
+}
+
+#[derive(Default)]
+pub(crate) struct InFlight(Option<HashMap<Key, Entry>>);
+
+impl InFlight {
+    fn table(&mut self) -> &mut HashMap<Key, Entry> {
+        self.0.get_or_insert_with(hash_map)
+    }
+
+    /// Starts tracking a message that was delivered with an invisible time of [`INVISIBLE_TIME`].
+    pub(crate) fn add(&mut self, held: InFlightMessage, now: Instant) {
+        let table = self.table();
+        if table.len() < IN_FLIGHT_MAX {
+            let until = now + INVISIBLE_TIME;
+            let (original, since) = (key(&held.source, &held.handle), now);
+            table.insert(original, Entry { held, since, until });
+        }
+    }
+
+    /// Stops renewing the message and returns its latest receipt handle.
+    pub(crate) fn take(&mut self, source: &Source, original: &str) -> Option<String> {
+        self.table()
+            .remove(&key(source, original))
+            .map(|entry| entry.held.handle)
+    }
+
+    /// Drops entries older than [`RENEW_DURATION_MAX`] and returns the messages that are due for renewal.
+    pub(crate) fn due_for_renewal(&mut self, now: Instant) -> Vec<(Key, InFlightMessage)> {
+        let table = self.table();
+        table.retain(|_original, entry| entry.since + RENEW_DURATION_MAX > now);
+        table
+            .iter()
+            .filter(|(_original, entry)| entry.until <= now + RENEW_MARGIN)
+            .map(|(original, entry)| (original.clone(), entry.held.clone()))
+            .collect()
+    }
+
+    /// Records the handle from a renewal. `None` means that the broker rejected the old handle, which ends tracking.
+    pub(crate) fn renewed(&mut self, original: &Key, handle: Option<String>, now: Instant) {
+        let Some(handle) = handle else {
+            self.table().remove(original);
+            return;
+        };
+        if let Some(entry) = self.table().get_mut(original) {
+            entry.held.handle = handle;
+            entry.until = now + INVISIBLE_TIME;
+        }
+    }
+
+    /// Removes and returns all messages of a disconnected client.
+    pub(crate) fn release(&mut self, client_id: &str) -> Vec<InFlightMessage> {
+        let table = self.table();
+        let theirs: Vec<Key> = table
+            .iter()
+            .filter(|(_original, entry)| *entry.held.client_id == *client_id)
+            .map(|(original, _entry)| original.clone())
+            .collect();
+        let taken = theirs.iter().filter_map(|original| table.remove(original));
+        taken.map(|entry| entry.held).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn source() -> Source {
+        Source {
+            group: "g".into(),
+            topic: "t".into(),
+            lite_topic: None,
+        }
+    }
+
+    fn held(client_id: &str, handle: &str) -> InFlightMessage {
+        InFlightMessage {
+            client_id: client_id.into(),
+            source: source(),
+            handle: handle.to_owned(),
+        }
+    }
+
+    #[test]
+    fn a_message_is_renewed_before_expiry_and_acknowledged_by_the_latest_handle() {
+        let (mut in_flight, start) = (InFlight::default(), Instant::now());
+        in_flight.add(held("a", "1"), start);
+        assert!(in_flight.due_for_renewal(start).is_empty());
+        let late = start + (INVISIBLE_TIME - RENEW_MARGIN);
+        assert_eq!(in_flight.due_for_renewal(late), [(key(&source(), "1"), held("a", "1"))]);
+        in_flight.renewed(&key(&source(), "1"), Some("2".to_owned()), late);
+        assert!(in_flight.due_for_renewal(late).is_empty());
+        let other_group = Source {
+            group: "other".into(),
+            ..source()
+        };
+        assert_eq!(in_flight.take(&other_group, "1"), None);
+        assert_eq!(in_flight.take(&source(), "1").as_deref(), Some("2"));
+        assert_eq!(in_flight.take(&source(), "1"), None);
+    }
+
+    #[test]
+    fn a_listener_that_never_ends_loses_its_message() {
+        let (mut in_flight, start) = (InFlight::default(), Instant::now());
+        in_flight.add(held("a", "1"), start);
+        assert!(in_flight.due_for_renewal(start + RENEW_DURATION_MAX).is_empty());
+        assert_eq!(in_flight.take(&source(), "1"), None);
+    }
+
+    #[test]
+    fn a_disconnected_clients_messages_are_released() {
+        let (mut in_flight, now) = (InFlight::default(), Instant::now());
+        in_flight.add(held("a", "1"), now);
+        in_flight.add(held("b", "2"), now);
+        assert_eq!(in_flight.release("a"), [held("a", "1")]);
+        assert_eq!(in_flight.take(&source(), "2").as_deref(), Some("2"));
+    }
+}
