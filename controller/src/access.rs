@@ -1,8 +1,8 @@
-//! Who may send which request to a controller.
+//! Access control for requests to a controller.
 //!
-//! Brokers and controllers of release 3ae1e7b do not sign their requests to this port. So that a secured cluster can be upgraded one
-//! process at a time, a controller whose store is from such a release accepts those unsigned until it is configured not to.
-//! Operators' requests always need a signature.
+//! Brokers and controllers of release 3ae1e7b do not sign their requests to this port. To allow a rolling upgrade of a
+//! secured cluster, a controller whose store was created by such a release accepts their unsigned requests until it is
+//! configured not to. Operators' requests always need a signature.
 
 use crate::groups::Refused;
 use crate::raft::Rpc;
@@ -19,26 +19,24 @@ use runtime::file;
 use std::io;
 use std::path::Path;
 
-/// An empty file in the stores that were created by a release whose peers sign.
+/// An empty marker file, present in stores created by a release whose peers sign their requests.
 const SIGNED_PEERS_FILE: &str = "signed-peers";
 
 /// `controllerPeerAuthentication`: whether brokers and other controllers must sign when authentication is enabled.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum PeerAuthentication {
-    /// They must, unless the store is from an older release.
+    /// Signatures are required unless the store was created by an older release.
     #[default]
     Auto,
-    /// They must.
     Required,
-    /// They need not.
     Optional,
 }
 
 impl PeerAuthentication {
-    /// The values of the setting.
+    /// The valid values of the setting.
     pub const NAMES: &[&str] = &["auto", "required", "optional"];
 
-    /// The value with that name, which the configuration table has validated.
+    /// Parses a value that the configuration table has already validated.
     #[must_use]
     pub fn named(name: &str) -> PeerAuthentication {
         match name.to_ascii_lowercase().as_str() {
@@ -72,12 +70,12 @@ impl PeerAuthentication {
 enum Sender {
     /// A broker or controller.
     Peer,
-    /// A peer, or any user: tools find the leader with it.
+    /// A peer or any authenticated user: tools use the request to find the leader.
     Anyone,
     Operator,
 }
 
-/// Every request that a controller serves.
+/// Every supported request, with its required permission and expected sender.
 const REQUESTS: &[(Code, Access, Sender)] = &[
     (Rpc::APPEND, Cluster(Update), Sender::Peer),
     (Rpc::VOTE, Cluster(Update), Sender::Peer),
@@ -100,11 +98,11 @@ const REQUESTS: &[(Code, Access, Sender)] = &[
 ];
 
 pub(crate) fn not_supported(code: Code) -> Refused {
-    let remark = format!("a controller does not serve request code {}", code.0);
+    let remark = format!("the controller does not support request code {}", code.0);
     Refused::new(ResponseCode::REQUEST_CODE_NOT_SUPPORTED, remark)
 }
 
-/// Admits a request, and logs an operator's change.
+/// Authenticates and authorizes a request, and writes an audit log entry for an operator's change.
 pub(crate) async fn admit(controller: &Controller, connection: &Connection, frame: &Frame) -> Result<(), Refused> {
     let code = frame.request_code();
     let row = REQUESTS.iter().find(|(known, _access, _sender)| *known == code);

@@ -1,12 +1,12 @@
-//! Chooses the master of a group.
+//! Chooses the master of a replica group.
 //!
-//! Every member of the SyncStateSet has all acknowledged messages, unless its store was replaced while it was down. So a
-//! member that has replicated since its start is elected at once, and one that has restarted only after its log was
-//! compared with those of the other members and with what is known to be acknowledged.
+//! Every member of the SyncStateSet has all acknowledged messages, unless its store was replaced while it was down.
+//! A member that has replicated since it started is therefore elected immediately. A restarted member is elected only
+//! after its log is compared with those of the other members and with the highest known acknowledged position.
 
 use crate::groups::Group;
 use crate::incarnation::Report;
-use crate::liveness::{Liveness, Sign};
+use crate::liveness::{Heartbeat, Liveness};
 use runtime::Instant;
 use runtime::planted::{self, Bug};
 use std::cmp::Reverse;
@@ -18,7 +18,7 @@ pub const SETTLE: Duration = Duration::from_millis(700);
 /// How long a restarted broker, whose store shows no sign of loss, waits for the rest of the SyncStateSet.
 pub const COMPARISON_WAIT: Duration = Duration::from_secs(5);
 
-type Candidate<'a> = (i64, &'a Sign);
+type Candidate<'a> = (i64, &'a Heartbeat);
 
 /// Why a group that needs a master cannot get one.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -29,7 +29,6 @@ pub enum Obstacle {
     Forgotten(BTreeSet<i64>),
     /// The candidate may have lost messages, and cannot be compared with the absent members.
     Uncompared {
-        /// The best candidate.
         id: i64,
         /// Members of the SyncStateSet that are down.
         absent: BTreeSet<i64>,
@@ -38,17 +37,16 @@ pub enum Obstacle {
     Behind(i64),
     /// The best candidate has restarted, and a member that cannot be master now has a longer log.
     Shorter {
-        /// The best candidate.
         id: i64,
         /// The member with the longer log.
         longer: i64,
     },
-    /// The best candidate ran beside another copy of its store, which may be newer.
+    /// The best candidate ran at the same time as another copy of its store, which may be newer.
     Duplicate(i64),
 }
 
 impl Obstacle {
-    /// The cause and the commands that resolve it.
+    /// Describes the cause and the commands that resolve it.
     #[must_use]
     pub fn explain(&self, name: &str, cluster: &str, controller: &str) -> String {
         let elect = |id: &str| format!("mqadmin electMaster -a {controller} -c {cluster} -bn {name} -b {id}");
@@ -90,7 +88,7 @@ impl Obstacle {
     }
 }
 
-/// The broker to elect now; `None` if the group keeps its master or it is too early to decide.
+/// Returns the broker to elect now, or `None` if the group keeps its master or it is too early to decide.
 ///
 /// # Errors
 /// The group has no master, and no broker can be elected safely.
@@ -99,15 +97,15 @@ pub fn choose(
     group: &Group,
     liveness: &Liveness,
     now: Instant,
-    leads_since: Instant,
+    leader_since: Instant,
 ) -> Result<Option<i64>, Obstacle> {
-    let settled = now - leads_since >= SETTLE;
+    let settled = now - leader_since >= SETTLE;
     let alive = members(name, group, liveness, now);
     let master = alive
         .iter()
-        .find(|(id, sign)| liveness.holds_epoch(name, group, *id, sign));
+        .find(|(id, heartbeat)| liveness.holds_epoch(name, group, *id, heartbeat));
     match master {
-        Some((_id, sign)) if !sign.hands_over => return Ok(None),
+        Some((_id, heartbeat)) if !heartbeat.hands_over => return Ok(None),
         None if group.master.is_some() && !settled => return Ok(None),
         _ => {}
     }
@@ -115,10 +113,10 @@ pub fn choose(
         let mut absent = last_in_sync(name, liveness, now);
         absent.retain(|id| liveness.alive(name, *id, now).is_none());
         return match absent.is_empty() {
-            // A new, empty broker must not win before a broker with the group's messages could be heard.
+            // A new, empty broker must not win before a broker that has the group's messages can send a heartbeat.
             true if !settled && last_in_sync(name, liveness, now).is_empty() => Ok(None),
             true => match first(name, group, liveness, now) {
-                Some(id) => confirm_first(name, liveness, id, now, leads_since),
+                Some(id) => confirm_first(name, liveness, id, now, leader_since),
                 None => Ok(None),
             },
             false => Err(Obstacle::Forgotten(absent)),
@@ -126,25 +124,26 @@ pub fn choose(
     }
     let in_sync = electable(group, &alive);
     let mut candidates = alive.clone();
-    candidates.retain(|(id, sign)| {
-        (in_sync.contains(id) || planted::is(Bug::ElectsLongestLog)) && !sign.reports(|report| report.ineligible)
+    candidates.retain(|(id, heartbeat)| {
+        (in_sync.contains(id) || planted::is(Bug::ElectsLongestLog)) && !heartbeat.reports(|report| report.ineligible)
     });
-    if master.is_some() || candidates.iter().any(|(_id, sign)| !sign.hands_over) {
-        candidates.retain(|(_id, sign)| !sign.hands_over);
+    if master.is_some() || candidates.iter().any(|(_id, heartbeat)| !heartbeat.hands_over) {
+        candidates.retain(|(_id, heartbeat)| !heartbeat.hands_over);
     } else {
         // A master that restarts with a full disk must still serve its consumers.
-        candidates.retain(|(id, _sign)| group.master == Some(*id));
+        candidates.retain(|(id, _heartbeat)| group.master == Some(*id));
     }
-    // A master that hands over is still acknowledging, so its position runs ahead of its slaves' heartbeats.
+    // A master that is handing over still acknowledges sends, so its position is ahead of its slaves' heartbeats.
     let acknowledged = liveness
         .acknowledged(name, group.master_epoch)
         .filter(|_offset| master.is_none());
-    // Another broker goes before a new incarnation of the master: an old one that still runs cannot acknowledge without it.
-    let verified = candidates.iter().copied().filter(|(id, sign)| {
-        let has_all = Some(sign.max_offset) >= acknowledged || planted::is(Bug::ElectsLongestLog);
-        sign.is_verified() && group.master != Some(*id) && has_all
+    // Prefer another broker to a new incarnation of the master. If the old incarnation is still running, it cannot
+    // acknowledge sends without that broker.
+    let verified = candidates.iter().copied().filter(|(id, heartbeat)| {
+        let has_all = Some(heartbeat.max_offset) >= acknowledged || planted::is(Bug::ElectsLongestLog);
+        heartbeat.is_verified() && group.master != Some(*id) && has_all
     });
-    if let Some((id, _sign)) = longest_log(verified) {
+    if let Some((id, _heartbeat)) = longest_log(verified) {
         return Ok(Some(id));
     }
     if !settled {
@@ -155,7 +154,7 @@ pub fn choose(
         alive: &alive,
         candidates,
         acknowledged,
-        master: master.map(|(id, _sign)| *id),
+        master: master.map(|(id, _heartbeat)| *id),
     };
     match comparison.winner(|id| liveness.admitted_at(name, id).unwrap_or(now), now) {
         Err(_obstacle) if master.is_some() => Ok(None),
@@ -163,68 +162,80 @@ pub fn choose(
     }
 }
 
-/// Why an operator may not elect a broker that has not replicated since its start, and whose store may thus be an old copy.
+/// Why an operator may not elect a broker that has not replicated since it started, and whose store may be outdated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Objection {
     /// This live member of the SyncStateSet has a longer log.
     Longer(i64),
-    /// This member has not been heard since the broker's start, and may only be starting too.
-    Unheard(i64),
+    /// This member has sent no heartbeat since the broker started, and may still be starting.
+    NoHeartbeat(i64),
 }
 
-/// Checks an operator's election of broker `id`. If the controllers have no SyncStateSet, the one that the brokers have
-/// persisted counts.
+/// Checks an operator's election of broker `id`. If the controllers have no SyncStateSet, the one persisted by the
+/// brokers is used.
 #[must_use]
 pub fn objection(name: &str, group: &Group, liveness: &Liveness, id: i64, now: Instant) -> Option<Objection> {
-    let restarted = liveness.alive(name, id, now).filter(|sign| !sign.is_verified())?;
+    let restarted = liveness
+        .alive(name, id, now)
+        .filter(|heartbeat| !heartbeat.is_verified())?;
     let in_sync = match group.in_sync.is_empty() {
         true => last_in_sync(name, liveness, now),
         false => group.in_sync.clone(),
     };
     let mut longer = members(name, group, liveness, now);
-    longer.retain(|(other, sign)| in_sync.contains(other) && sign.max_offset > restarted.max_offset);
-    if let Some((other, _sign)) = longest_log(longer) {
+    longer.retain(|(other, heartbeat)| in_sync.contains(other) && heartbeat.max_offset > restarted.max_offset);
+    if let Some((other, _heartbeat)) = longest_log(longer) {
         return Some(Objection::Longer(other));
     }
-    // A reported obstacle names this command and the loss that it accepts.
+    // A reported obstacle has already told the operator about this command and the data loss that it accepts.
     let admitted_at = liveness.admitted_at(name, id)?;
     if now - admitted_at >= COMPARISON_WAIT || liveness.obstacle(name).is_some() {
         return None;
     }
-    let is_heard = |other: i64| {
-        let sign = liveness.alive(name, other, now);
-        sign.is_some_and(|sign| sign.heard >= admitted_at)
+    let has_heartbeat = |other: i64| {
+        let heartbeat = liveness.alive(name, other, now);
+        heartbeat.is_some_and(|heartbeat| heartbeat.received_at >= admitted_at)
     };
-    let unheard = in_sync.into_iter().find(|other| !is_heard(*other));
-    unheard.map(Objection::Unheard)
+    let missing = in_sync.into_iter().find(|other| !has_heartbeat(*other));
+    missing.map(Objection::NoHeartbeat)
 }
 
-/// The logs of a group none of whose candidates has replicated since its start.
+/// Compares the logs of a group in which no candidate has replicated since it started.
 struct Comparison<'a> {
     in_sync: BTreeSet<i64>,
     alive: &'a [Candidate<'a>],
     candidates: Vec<Candidate<'a>>,
-    /// What the last master reported.
+    /// The acknowledged position that the last master reported.
     acknowledged: Option<i64>,
-    /// The master, if it is alive and hands over. It reports exactly how much of its log is acknowledged.
+    /// The master, if it is alive and handing over. It reports exactly how much of its log is acknowledged.
     master: Option<i64>,
 }
 
 impl Comparison<'_> {
     fn winner(self, admitted_at: impl Fn(i64) -> Instant, now: Instant) -> Result<Option<i64>, Obstacle> {
-        let log_epoch = |sign: &Sign| sign.report.as_ref().map_or(sign.epoch, |report| report.log_epoch);
-        let newest = self.candidates.iter().map(|(_id, sign)| log_epoch(sign)).max();
+        let log_epoch = |heartbeat: &Heartbeat| {
+            heartbeat
+                .report
+                .as_ref()
+                .map_or(heartbeat.epoch, |report| report.log_epoch)
+        };
+        let newest = self
+            .candidates
+            .iter()
+            .map(|(_id, heartbeat)| log_epoch(heartbeat))
+            .max();
         let of_newest = self
             .candidates
             .iter()
-            .filter(|(_id, sign)| Some(log_epoch(sign)) == newest);
+            .filter(|(_id, heartbeat)| Some(log_epoch(heartbeat)) == newest);
         let Some((id, best)) = longest_log(of_newest.copied()) else {
             return Err(Obstacle::NoCandidate(self.in_sync));
         };
-        let is_suspect = |sign: &Sign| sign.reports(|report| report.lost_tail || report.restored || report.duplicate);
-        let trusted = self.candidates.iter().any(|(_id, sign)| !is_suspect(sign));
+        let is_suspect =
+            |heartbeat: &Heartbeat| heartbeat.reports(|report| report.lost_tail || report.restored || report.duplicate);
+        let trusted = self.candidates.iter().any(|(_id, heartbeat)| !is_suspect(heartbeat));
         let mut absent = self.in_sync.clone();
-        absent.retain(|id| self.alive.iter().all(|(alive, _sign)| alive != id));
+        absent.retain(|id| self.alive.iter().all(|(alive, _heartbeat)| alive != id));
         if !absent.is_empty() && !trusted {
             return Err(Obstacle::Uncompared { id, absent });
         }
@@ -234,24 +245,30 @@ impl Comparison<'_> {
             return Ok(None);
         }
         // A heartbeat from before this broker's restart does not show what its sender has replicated since.
-        let is_outdated = |(other, sign): &Candidate<'_>| self.in_sync.contains(other) && sign.heard < admitted_at(id);
+        let is_outdated = |(other, heartbeat): &Candidate<'_>| {
+            self.in_sync.contains(other) && heartbeat.received_at < admitted_at(id)
+        };
         if !best.is_verified() && self.alive.iter().any(is_outdated) {
             return Ok(None);
         }
-        let reports = self.alive.iter().filter_map(|(_id, sign)| sign.report.as_ref());
+        let reports = self
+            .alive
+            .iter()
+            .filter_map(|(_id, heartbeat)| heartbeat.report.as_ref());
         let known = reports.map(|report| report.acknowledged).max().max(self.acknowledged);
-        // Asynchronous flush allows a power cut to take the tail from the whole SyncStateSet.
+        // With asynchronous flush, a power loss can remove the log tail from the whole SyncStateSet.
         let power_cut = !trusted && best.reports(Report::only_lost_power);
         if Some(best.max_offset) < known && !power_cut {
             return Err(Obstacle::Behind(id));
         }
-        // What brokers know to be acknowledged is only a lower bound, so the logs of members that are no candidates count too.
-        let is_longer = |(other, sign): &Candidate<'_>| {
-            self.in_sync.contains(other) && (log_epoch(sign), sign.max_offset) > (log_epoch(best), best.max_offset)
+        // The known acknowledged position is only a lower bound, so also compare the logs of non-candidate members.
+        let is_longer = |(other, heartbeat): &Candidate<'_>| {
+            self.in_sync.contains(other)
+                && (log_epoch(heartbeat), heartbeat.max_offset) > (log_epoch(best), best.max_offset)
         };
         if self.master.is_none()
             && !best.is_verified()
-            && let Some((longer, _sign)) = longest_log(self.alive.iter().copied().filter(is_longer))
+            && let Some((longer, _heartbeat)) = longest_log(self.alive.iter().copied().filter(is_longer))
         {
             return Err(Obstacle::Shorter { id, longer });
         }
@@ -262,77 +279,84 @@ impl Comparison<'_> {
     }
 }
 
-/// The SyncStateSet. If a broker has seen a later epoch, the controllers' state was rolled back, and its set counts too.
+/// Returns the electable members of the SyncStateSet. If a broker has seen a later epoch, the controllers' state was
+/// rolled back, and members must be in that broker's set too.
 fn electable(group: &Group, alive: &[Candidate<'_>]) -> BTreeSet<i64> {
-    let later = alive.iter().map(|(_id, sign)| *sign).filter(|sign| {
-        sign.last_epochs > (group.master_epoch, group.in_sync_epoch)
-            && sign.reports(|report| report.history == group.history)
+    let later = alive.iter().map(|(_id, heartbeat)| *heartbeat).filter(|heartbeat| {
+        heartbeat.last_epochs > (group.master_epoch, group.in_sync_epoch)
+            && heartbeat.reports(|report| report.history == group.history)
     });
-    match later.max_by_key(|sign| sign.last_epochs) {
-        Some(sign) => &group.in_sync & &sign.last_in_sync,
+    match later.max_by_key(|heartbeat| heartbeat.last_epochs) {
+        Some(heartbeat) => &group.in_sync & &heartbeat.last_in_sync,
         None => group.in_sync.clone(),
     }
 }
 
 fn members<'a>(name: &'a str, group: &Group, liveness: &'a Liveness, now: Instant) -> Vec<Candidate<'a>> {
     let alive = liveness.all_alive(name, now);
-    alive.filter(|(id, _sign)| group.members.contains_key(id)).collect()
+    alive
+        .filter(|(id, _heartbeat)| group.members.contains_key(id))
+        .collect()
 }
 
-/// The others truncate their logs to the master's, so the longest one wins.
+/// The longest log wins, because the other replicas truncate their logs to the master's.
 fn longest_log<'a>(candidates: impl IntoIterator<Item = Candidate<'a>>) -> Option<Candidate<'a>> {
     let candidates = candidates.into_iter();
-    candidates.min_by_key(|(id, sign)| (Reverse(sign.max_offset), sign.priority, *id))
+    candidates.min_by_key(|(id, heartbeat)| (Reverse(heartbeat.max_offset), heartbeat.priority, *id))
 }
 
-/// The first master of a group. One that had masters before is known by what its brokers have kept: controllers have lost what they knew, or an
-/// operator has made them forget it. Then all that were last in sync must be there, since any of them may have been master after the others.
+/// Chooses the master of a group for which the controllers have no SyncStateSet.
+///
+/// If the group had a master before (the controllers lost their state, or an operator deleted it), the brokers'
+/// persisted SyncStateSet applies. All its members must be alive, because any of them may have been the last master.
 fn first(name: &str, group: &Group, liveness: &Liveness, now: Instant) -> Option<i64> {
     let last = last_in_sync(name, liveness, now);
-    // A file may name a slave that was about to come into the set: it does not stand in for one with a longer log that cannot be master now.
+    // A persisted set may include a slave that was only about to join. That slave must not replace a member that has
+    // a longer log but cannot be master now.
     let mut longest = 0;
     for id in &last {
         longest = longest.max(liveness.alive(name, *id, now)?.max_offset);
     }
     let mut candidates = members(name, group, liveness, now);
-    candidates.retain(|(id, sign)| match last.is_empty() {
-        _ if sign.hands_over => false,
-        true => sign.may_be_first,
-        false => last.contains(id) && sign.max_offset == longest,
+    candidates.retain(|(id, heartbeat)| match last.is_empty() {
+        _ if heartbeat.hands_over => false,
+        true => heartbeat.may_be_first,
+        false => last.contains(id) && heartbeat.max_offset == longest,
     });
-    longest_log(candidates).map(|(id, _sign)| id)
+    longest_log(candidates).map(|(id, _heartbeat)| id)
 }
 
-/// A restarted broker may run on a backup. Its persisted SyncStateSet then proves nothing, so the other brokers get time to
-/// register and to report what was acknowledged.
+/// A restarted broker may be running on a restored backup, in which case its persisted SyncStateSet is unreliable. The
+/// other brokers therefore get time to register and report their acknowledged positions.
 fn confirm_first(
     name: &str,
     liveness: &Liveness,
     id: i64,
     now: Instant,
-    leads_since: Instant,
+    leader_since: Instant,
 ) -> Result<Option<i64>, Obstacle> {
     let is_new_group = last_in_sync(name, liveness, now).is_empty();
-    let sign = liveness.alive(name, id, now);
-    let Some(restarted) = sign.filter(|sign| !is_new_group && !sign.is_verified()) else {
+    let heartbeat = liveness.alive(name, id, now);
+    let Some(restarted) = heartbeat.filter(|heartbeat| !is_new_group && !heartbeat.is_verified()) else {
         return Ok(Some(id));
     };
-    let is_ahead = |(_other, sign): Candidate<'_>| sign.reports(|report| report.acknowledged > restarted.max_offset);
+    let is_ahead =
+        |(_other, heartbeat): Candidate<'_>| heartbeat.reports(|report| report.acknowledged > restarted.max_offset);
     if liveness.all_alive(name, now).any(is_ahead) && !restarted.reports(Report::only_lost_power) {
         return Err(Obstacle::Behind(id));
     }
-    let since = leads_since.max(liveness.admitted_at(name, id).unwrap_or(now));
+    let since = leader_since.max(liveness.admitted_at(name, id).unwrap_or(now));
     Ok(Some(id).filter(|_id| now - since >= COMPARISON_WAIT))
 }
 
-/// Who had all that was acknowledged, as the broker knows that heard of it last.
+/// Returns the newest SyncStateSet persisted by any live broker.
 fn last_in_sync(name: &str, liveness: &Liveness, now: Instant) -> BTreeSet<i64> {
-    let knows = |(_id, sign): &(i64, &Sign)| !sign.last_in_sync.is_empty();
+    let knows = |(_id, heartbeat): &(i64, &Heartbeat)| !heartbeat.last_in_sync.is_empty();
     let newest = liveness
         .all_alive(name, now)
         .filter(knows)
-        .max_by_key(|(_id, sign)| sign.last_epochs);
-    newest.map_or_else(BTreeSet::new, |(_id, sign)| sign.last_in_sync.clone())
+        .max_by_key(|(_id, heartbeat)| heartbeat.last_epochs);
+    newest.map_or_else(BTreeSet::new, |(_id, heartbeat)| heartbeat.last_in_sync.clone())
 }
 
 #[cfg(test)]

@@ -1,10 +1,11 @@
-//! What controllers agree on: who belongs to a group of brokers, which of them have all that is acknowledged (the set in sync), who is
-//! master, and since which epoch. A state machine: the same commands in the same order give the same groups everywhere.
+//! The controllers' replicated state: the members, SyncStateSet, master and epochs of each replica group. It is a
+//! deterministic state machine: the same commands in the same order produce the same state on every controller.
 //!
-//! - Only a broker of the set in sync becomes master. The set is then the new master alone; the others come back when they have caught up.
-//! - Only the master of the newest epoch changes the set, and each change names the one that it follows. So a change to the same set
-//!   withdraws those that are still under way.
-//! - Ids begin with 1, and a new broker gets one that no other had: 0 is what clients call the master, whoever it is.
+//! - Only a member of the SyncStateSet can be elected. The set then contains only the new master, and the other brokers
+//!   rejoin once they have caught up.
+//! - Only the master of the current epoch can change the set, and each change names the set epoch that it is based on.
+//!   Submitting the same set again therefore cancels any changes still in flight.
+//! - Broker ids start at 1, and a new broker gets one that was never used. Clients use 0 for the current master.
 
 use protocol::body::controller::SyncStateSet;
 use protocol::header::controller::GroupStateHeader;
@@ -13,119 +14,106 @@ use runtime::planted::{self, Bug};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// No id is further from the last one than this.
+/// A requested id must be less than this far above the highest assigned id.
 const IDS_AHEAD: i64 = 1000;
 
 /// All groups, by brokerName.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Groups(BTreeMap<String, Group>);
 
-/// The brokers of one brokerName.
+/// A replica group: the brokers with one brokerName.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Group {
-    /// Its cluster.
     pub cluster: String,
-    /// By id.
+    /// Keyed by broker id.
     pub members: BTreeMap<i64, Member>,
-    /// The greatest id that was given.
+    /// The highest id assigned so far.
     pub last_id: i64,
     /// `None` before the first election, or when the master has lost messages.
     pub master: Option<i64>,
-    /// How often a master was elected.
+    /// Increases with each election.
     pub master_epoch: i32,
-    /// Who has all that is acknowledged.
+    /// The SyncStateSet: the brokers that have all acknowledged messages.
     pub in_sync: BTreeSet<i64>,
-    /// How often that has changed.
+    /// Increases with each change of the SyncStateSet.
     pub in_sync_epoch: i32,
-    /// Another one each time that controllers begin with the group, knowing nothing of it.
+    /// A random ID, regenerated whenever the controllers create the group's state from scratch.
     #[serde(default)]
     pub history: String,
 }
 
-/// One broker.
+/// A broker of a replica group.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Member {
-    /// Where clients reach it.
+    /// Address for clients.
     pub address: String,
-    /// Where its log is copied from.
+    /// Address that slaves replicate from.
     pub ha_address: String,
-    /// By which it is known when it asks for its id again.
+    /// Identifies the broker when it applies for the same id again.
     pub check_code: String,
 }
 
-/// A change that controllers agree on.
+/// A state change, committed through Raft.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Command {
-    /// A broker takes an id.
+    /// Assigns an id to a broker.
     TakeId {
-        /// Its cluster.
         cluster: String,
-        /// The id.
         id: i64,
-        /// By which a repeated request is known.
+        /// Identifies a retry by the same broker.
         check_code: String,
-        /// Names what is known of the group from now on, if nothing was.
+        /// Becomes [`Group::history`] if the group does not exist yet.
         #[serde(default)]
         history: String,
     },
-    /// A broker says where it is.
+    /// Updates a broker's addresses.
     Register {
-        /// Its id.
         id: i64,
-        /// Where clients reach it.
+        /// Address for clients.
         address: String,
-        /// Where its log is copied from; `None` leaves what is known.
+        /// Address that slaves replicate from. `None` keeps the current one.
         ha_address: Option<String>,
     },
-    /// The master changes the set in sync.
+    /// Replaces the SyncStateSet at the master's request.
     ChangeInSync {
-        /// Who says so.
+        /// The id of the requesting broker.
         master: i64,
-        /// Since when it is master.
+        /// The epoch in which that broker is master.
         master_epoch: i32,
-        /// The change that this one follows.
+        /// The SyncStateSet epoch that this change is based on.
         in_sync_epoch: i32,
-        /// The new set.
         in_sync: BTreeSet<i64>,
     },
-    /// A broker becomes master.
+    /// Makes a broker the master.
     Elect {
-        /// It.
         id: i64,
-        /// The epoch that ends: an election that comes twice does nothing.
+        /// The epoch that this election ends, so that a duplicate command has no effect.
         master_epoch: i32,
-        /// The last one that a log of the group has: controllers that have lost what they knew go on from there.
+        /// The highest epoch in any broker's log. Controllers that lost their state continue from it.
         #[serde(default)]
         last_epoch: i32,
     },
-    /// A broker has lost messages that it had acknowledged.
-    LostMessages {
-        /// It.
-        id: i64,
-    },
-    /// Brokers are forgotten; all of them without ids.
-    Forget {
-        /// Their ids.
-        ids: BTreeSet<i64>,
-    },
+    /// Records that a broker has lost messages that it had acknowledged.
+    LostMessages { id: i64 },
+    /// Deletes the metadata of these brokers, or of the whole group if `ids` is empty.
+    Forget { ids: BTreeSet<i64> },
 }
 
-/// What became of a [`Command`].
+/// The result of a [`Command`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Outcome {
-    /// It was done, or had been.
+    /// The command was applied, now or earlier.
     Done,
-    /// It does not fit the group as it is.
+    /// The command conflicts with the group's current state.
     Refused(Refused),
 }
 
-/// Why a command was refused, as RocketMQ's brokers and tools know it.
+/// A rejection, with a response code that RocketMQ's brokers and tools understand.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[error("{remark}")]
 pub struct Refused {
-    /// The response code.
+    /// A `ResponseCode` value.
     pub code: i32,
-    /// What is wrong.
     pub remark: String,
 }
 
@@ -139,18 +127,17 @@ impl Refused {
 }
 
 impl Groups {
-    /// The group of a brokerName.
     #[must_use]
     pub fn get(&self, broker_name: &str) -> Option<&Group> {
         self.0.get(broker_name)
     }
 
-    /// All of them, in the order of their names.
+    /// Iterates over all groups in name order.
     pub fn iter(&self) -> impl Iterator<Item = (&String, &Group)> {
         self.0.iter()
     }
 
-    /// Carries out what was agreed on.
+    /// Applies a committed command.
     pub fn apply(&mut self, broker_name: &str, command: &Command) -> Outcome {
         let group = match command {
             Command::TakeId { cluster, history, .. } => {
@@ -177,7 +164,7 @@ impl Groups {
     }
 }
 
-/// No broker of that name was ever here.
+/// The error for a brokerName that is not registered.
 pub(crate) fn unknown(broker_name: &str) -> Refused {
     Refused::new(
         ResponseCode::CONTROLLER_BROKER_METADATA_NOT_EXIST,
@@ -186,8 +173,8 @@ pub(crate) fn unknown(broker_name: &str) -> Refused {
 }
 
 impl Group {
-    /// Applies a command unless its result would break an invariant. Every controller applies the same log, so a panic here
-    /// would stop them all, and again at every restart.
+    /// Applies a command unless its result would break an invariant. Every controller applies the same log, so a
+    /// panic here would stop them all, and again at every restart.
     fn apply_checked(&mut self, command: &Command) -> Result<(), Refused> {
         let mut next = self.clone();
         next.apply(command)?;
@@ -272,7 +259,7 @@ impl Group {
     fn take_id(&mut self, id: i64, check_code: &str) -> Result<(), Refused> {
         match self.members.get(&id) {
             Some(member) if member.check_code == check_code => Ok(()),
-            // A broker that was forgotten, or all of them by controllers that have lost what they knew, comes back with the id that it has.
+            // A broker whose metadata was deleted, or lost by the controllers, reclaims its existing id.
             None if (1..self.last_id + IDS_AHEAD).contains(&id) => {
                 self.last_id = self.last_id.max(id);
                 let member = Member {
@@ -284,7 +271,7 @@ impl Group {
             }
             _ => Err(Refused::new(
                 ResponseCode::CONTROLLER_BROKER_ID_INVALID,
-                format!("brokerId={id} is taken, the next one is {}", self.last_id + 1),
+                format!("brokerId={id} is taken; the next free id is {}", self.last_id + 1),
             )),
         }
     }
@@ -297,29 +284,35 @@ impl Group {
         if self.master != Some(master) {
             return Err(Refused::new(
                 ResponseCode::CONTROLLER_INVALID_MASTER,
-                format!("broker {master} is not the master, {:?} is", self.master),
+                format!("broker {master} is not the master; the master is {:?}", self.master),
             ));
         }
         if epochs.0 != self.master_epoch {
             return Err(Refused::new(
                 ResponseCode::CONTROLLER_FENCED_MASTER_EPOCH,
-                format!("master epoch {} is over, it is {} now", epochs.0, self.master_epoch),
+                format!(
+                    "master epoch {} is stale; the current epoch is {}",
+                    epochs.0, self.master_epoch
+                ),
             ));
         }
         if epochs.1 != self.in_sync_epoch {
             if in_sync == &self.in_sync {
-                // It has come twice.
+                // A retry of a change that was already applied.
                 return Ok(());
             }
             return Err(Refused::new(
                 ResponseCode::CONTROLLER_FENCED_SYNC_STATE_SET_EPOCH,
-                format!("the set in sync has epoch {} now, not {}", self.in_sync_epoch, epochs.1),
+                format!(
+                    "SyncStateSet epoch {} is stale; the current epoch is {}",
+                    epochs.1, self.in_sync_epoch
+                ),
             ));
         }
         if !in_sync.contains(&master) || !in_sync.iter().all(|id| self.members.contains_key(id)) {
             return Err(Refused::new(
                 ResponseCode::CONTROLLER_INVALID_REPLICAS,
-                "a set in sync holds the master, and only brokers that have registered",
+                "the SyncStateSet must include the master and contain only registered brokers",
             ));
         }
         self.set_in_sync(in_sync.clone());
@@ -335,7 +328,10 @@ impl Group {
         if master_epoch != self.master_epoch {
             return Err(Refused::new(
                 ResponseCode::CONTROLLER_FENCED_MASTER_EPOCH,
-                format!("master epoch {master_epoch} is over, it is {} now", self.master_epoch),
+                format!(
+                    "master epoch {master_epoch} is stale; the current epoch is {}",
+                    self.master_epoch
+                ),
             ));
         }
         if !self.members.contains_key(&id) {
@@ -358,7 +354,7 @@ impl Group {
         Ok(())
     }
 
-    /// It does not have all that is acknowledged, unless nobody else has it either.
+    /// Removes a broker that lost messages from the SyncStateSet, unless it is the only member.
     fn note_loss(&mut self, id: i64) {
         let others: BTreeSet<i64> = self.in_sync.iter().copied().filter(|&other| other != id).collect();
         if others.is_empty() || !self.in_sync.contains(&id) {
@@ -377,7 +373,7 @@ impl Group {
             return Err(Refused::new(
                 ResponseCode::CONTROLLER_INVALID_CLEAN_BROKER_METADATA,
                 format!(
-                    "only {:?} have all that was acknowledged: they cannot be forgotten",
+                    "cannot delete brokers {:?}: no other broker has all acknowledged messages",
                     self.in_sync
                 ),
             ));
@@ -392,7 +388,7 @@ impl Group {
         Ok(())
     }
 
-    /// What brokers are told of the group.
+    /// Returns the group state in the header format sent to brokers.
     #[must_use]
     pub fn header(&self) -> GroupStateHeader {
         let master = self.master.and_then(|id| self.members.get(&id));
@@ -406,7 +402,7 @@ impl Group {
         }
     }
 
-    /// The set in sync, as a body.
+    /// Returns the SyncStateSet as a response body.
     #[must_use]
     pub fn sync_state_set(&self) -> SyncStateSet {
         SyncStateSet {
@@ -416,16 +412,16 @@ impl Group {
     }
 }
 
-/// The epoch that [`Command::Elect`] begins.
+/// Returns the epoch that [`Command::Elect`] starts.
 pub(crate) fn next_epoch(master_epoch: i32, last_epoch: i32) -> i32 {
     master_epoch.max(last_epoch).saturating_add(1)
 }
 
-/// A broker has no id here.
+/// The error for an unknown broker id.
 pub(crate) fn not_registered(id: i64) -> Refused {
     Refused::new(
         ResponseCode::CONTROLLER_BROKER_NEED_TO_BE_REGISTERED,
-        format!("no broker of this group has brokerId={id}: it has to register"),
+        format!("brokerId={id} is not registered in this group; the broker must register first"),
     )
 }
 
@@ -440,7 +436,7 @@ mod tests {
     fn refused(groups: &mut Groups, command: Command) -> ResponseCode {
         let before = groups.clone();
         let Outcome::Refused(refused) = groups.apply("a", &command) else {
-            panic!("{command:?} was done");
+            panic!("{command:?} was accepted");
         };
         assert_eq!(groups, &before, "a refused command changes nothing");
         ResponseCode(refused.code)
@@ -472,7 +468,7 @@ mod tests {
         }
     }
 
-    /// Three brokers, of which 1 is master and 2 has all that it has.
+    /// Three brokers: 1 is the master, and 1 and 2 form the SyncStateSet.
     fn three() -> Groups {
         let mut groups = Groups::default();
         for (id, code) in [(1, "x"), (2, "y"), (3, "z")] {
@@ -484,7 +480,7 @@ mod tests {
     }
 
     #[test]
-    fn an_id_is_given_once_and_known_again_by_its_check_code() {
+    fn an_id_is_assigned_once_and_reclaimed_by_its_check_code() {
         let mut groups = three();
         done(&mut groups, take(2, "y"));
         assert_eq!(
@@ -492,7 +488,7 @@ mod tests {
             ResponseCode::CONTROLLER_BROKER_ID_INVALID
         );
         done(&mut groups, Command::Forget { ids: [3].into() });
-        assert_eq!(groups.get("a").unwrap().last_id, 3, "not given to another one");
+        assert_eq!(groups.get("a").unwrap().last_id, 3, "the id is not reassigned");
         done(&mut groups, take(3, "z"));
         assert_eq!(
             refused(&mut groups, take(i64::MAX, "far")),
@@ -523,7 +519,7 @@ mod tests {
     }
 
     #[test]
-    fn a_change_to_the_same_set_withdraws_one_that_is_under_way() {
+    fn resubmitting_the_same_set_cancels_a_change_in_flight() {
         let mut groups = three();
         done(&mut groups, in_sync(1, (1, 2), &[1, 2]));
         assert_eq!(
@@ -533,7 +529,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_master_of_this_epoch_changes_the_set_in_sync() {
+    fn only_the_current_master_changes_the_sync_state_set() {
         let mut groups = three();
         done(&mut groups, elect(2, 1));
         let codes = [
@@ -553,7 +549,7 @@ mod tests {
             assert_eq!(refused(&mut groups, command), code);
         }
         done(&mut groups, in_sync(2, (2, 3), &[2, 3]));
-        // An answer that got lost: the same change again.
+        // The response was lost, so the master repeats the change.
         done(&mut groups, in_sync(2, (2, 3), &[2, 3]));
     }
 
@@ -569,7 +565,7 @@ mod tests {
     }
 
     #[test]
-    fn controllers_that_know_nothing_go_on_from_the_epoch_of_the_logs() {
+    fn controllers_without_state_continue_from_the_epoch_of_the_logs() {
         let mut groups = Groups::default();
         done(&mut groups, take(1, "x"));
         done(&mut groups, take(2, "y"));
@@ -594,7 +590,7 @@ mod tests {
     }
 
     #[test]
-    fn the_last_with_all_messages_is_not_forgotten_but_a_whole_group_is() {
+    fn the_last_in_sync_broker_can_be_deleted_only_with_its_group() {
         let mut groups = three();
         assert_eq!(
             refused(&mut groups, Command::Forget { ids: [1, 2].into() }),

@@ -3,7 +3,7 @@
 use crate::election::SETTLE;
 use crate::groups::{Command, Group, Refused, not_registered};
 use crate::incarnation::{DLEDGER_GROUP, DUPLICATE, INCARNATION, NOT_ADMITTED, Report, Ruling};
-use crate::liveness::{Conflict, Sign};
+use crate::liveness::{Conflict, Heartbeat};
 use crate::requests::with_group;
 use crate::server::Controller;
 use protocol::frame::Frame;
@@ -15,9 +15,9 @@ use remoting::Connection;
 use runtime::Instant;
 use std::time::Duration;
 
-/// The heartbeat timeout of a broker that names none: RocketMQ's default.
-const SILENCE_MAX_MS: i64 = 10_000;
-/// No broker has seen this many elections, so a greater epoch is not believed.
+/// RocketMQ's default heartbeat timeout, used if the broker sends none.
+const HEARTBEAT_TIMEOUT_MS: i64 = 10_000;
+/// Reported epochs are capped at this value, which no real number of elections reaches.
 const EPOCH_MAX: i32 = 1 << 30;
 
 impl Controller {
@@ -26,56 +26,56 @@ impl Controller {
         &self,
         connection: &Connection,
         request: &Frame,
-    ) -> Result<(String, i64, Sign), Refused> {
+    ) -> Result<(String, i64, Heartbeat), Refused> {
         let header = BrokerHeartbeatRequest::decode(request.ext())?;
         let more = ControllerHeartbeat::decode(request.ext())?;
-        let sign = sign(connection, request, &header, &more)?;
+        let heartbeat = heartbeat(connection, request, &header, &more)?;
         let (name, id) = (header.broker_name, header.broker_id.unwrap_or(-1));
-        // Before the broker is admitted, so that it is never elected with an outdated address or a lost tail.
+        // Commit these before admitting the broker, so that it is never elected with an outdated address or lost tail.
         let changes = with_group(self, &name, |group| {
-            self.changes_for(&name, group, id, &sign, more.lost_messages)
+            self.changes_for(&name, group, id, &heartbeat, more.lost_messages)
         })?;
         for command in changes {
             self.change(&name, command).await?;
         }
         with_group(self, &name, |group| {
             let mut liveness = self.liveness.borrow_mut();
-            let admitted = liveness.admit(&name, group, id, sign.clone());
-            admitted.map_err(|conflict| refusal(&name, id, &sign, &conflict))?;
+            let admitted = liveness.admit(&name, group, id, heartbeat.clone());
+            admitted.map_err(|conflict| refusal(&name, id, &heartbeat, &conflict))?;
             let vacant =
-                group.master.is_none_or(|master| master == id) && !liveness.holds_epoch(&name, group, id, &sign);
-            if vacant || group.master == Some(id) && sign.hands_over {
-                self.news.notify_one();
+                group.master.is_none_or(|master| master == id) && !liveness.holds_epoch(&name, group, id, &heartbeat);
+            if vacant || group.master == Some(id) && heartbeat.hands_over {
+                self.election_check.notify_one();
             }
             Ok(())
         })?;
-        Ok((name, id, sign))
+        Ok((name, id, heartbeat))
     }
 
-    /// What must be agreed on before a heartbeat is admitted.
+    /// Returns the commands that must be committed before a heartbeat is admitted.
     fn changes_for(
         &self,
         name: &str,
         group: &Group,
         id: i64,
-        sign: &Sign,
+        heartbeat: &Heartbeat,
         lost: bool,
     ) -> Result<Vec<Command>, Refused> {
         let member = group.members.get(&id).ok_or_else(|| not_registered(id))?;
         let liveness = self.liveness.borrow();
         let mut changes = Vec::new();
-        if !liveness.would_admit(name, group, id, sign) {
+        if !liveness.would_admit(name, group, id, heartbeat) {
             return Ok(changes);
         }
-        // Any other member that has restarted may be worse off, so both stay in the set and the election compares them.
+        // Another restarted member may have lost even more, so both stay in the set and the election compares them.
         let other_is_intact = liveness
-            .all_alive(name, sign.heard)
-            .any(|(other, sign)| other != id && group.in_sync.contains(&other) && sign.is_verified());
-        let leaves = other_is_intact || !sign.reports(|report| report.lost_tail);
+            .all_alive(name, heartbeat.received_at)
+            .any(|(other, heartbeat)| other != id && group.in_sync.contains(&other) && heartbeat.is_verified());
+        let leaves = other_is_intact || !heartbeat.reports(|report| report.lost_tail);
         if lost && leaves && group.in_sync.contains(&id) && group.in_sync.len() > 1 {
             changes.push(Command::LostMessages { id });
         }
-        if let Some(report) = &sign.report
+        if let Some(report) = &heartbeat.report
             && (member.address != report.address || member.ha_address != report.ha_address)
         {
             changes.push(Command::Register {
@@ -84,8 +84,8 @@ impl Controller {
                 ha_address: Some(report.ha_address.clone()),
             });
         }
-        let settled = self.leads_since.get().is_some_and(|since| since.elapsed() >= SETTLE);
-        let may_be_clone = group.master == Some(id) && !liveness.holds_epoch(name, group, id, sign);
+        let settled = self.leader_since.get().is_some_and(|since| since.elapsed() >= SETTLE);
+        let may_be_clone = group.master == Some(id) && !liveness.holds_epoch(name, group, id, heartbeat);
         if may_be_clone && !settled && !changes.is_empty() {
             let remark = format!(
                 "the controller is still checking whether the master at {} is alive",
@@ -96,17 +96,18 @@ impl Controller {
         Ok(changes)
     }
 
-    /// What a broker is told beside the state of its group.
-    pub(crate) fn ruling(&self, name: &str, group: &Group, id: i64, sign: &Sign) -> Ruling {
+    /// Returns the fields that a heartbeat response carries in addition to the group state.
+    pub(crate) fn ruling(&self, name: &str, group: &Group, id: i64, heartbeat: &Heartbeat) -> Ruling {
         let liveness = self.liveness.borrow();
         Ruling {
-            awaits_election: group.master == Some(id) && !liveness.holds_epoch(name, group, id, sign),
+            awaits_election: group.master == Some(id) && !liveness.holds_epoch(name, group, id, heartbeat),
             obstacle: liveness.obstacle(name).map(str::to_owned),
         }
     }
 
-    /// Checks that a broker is a member, records the addresses of one of an earlier release, and returns the brokerName.
-    pub(crate) async fn take_registration(&self, request: &Frame) -> Result<String, Refused> {
+    /// Checks that a broker is a member and returns its brokerName. Also records the addresses of a broker of an
+    /// earlier release, whose heartbeats lack them.
+    pub(crate) async fn handle_registration(&self, request: &Frame) -> Result<String, Refused> {
         let header = RegisterBrokerToControllerRequest::decode(request.ext())?;
         let (name, id) = (header.broker_name, header.broker_id);
         let unchanged = with_group(self, &name, |group| {
@@ -130,8 +131,8 @@ impl Controller {
         Ok(name)
     }
 
-    /// Refuses a second brokerName in a DLedger group: each name would get a master of its own, without replicas. The permit
-    /// must be held until the id is committed.
+    /// Rejects a second brokerName in a DLedger group, because each name would get its own master without replicas.
+    /// The returned permit must be held until the id is committed.
     pub(crate) async fn check_dledger_group<'a>(
         &'a self,
         request: &Frame,
@@ -156,24 +157,24 @@ impl Controller {
     }
 }
 
-fn sign(
+fn heartbeat(
     connection: &Connection,
     request: &Frame,
     header: &BrokerHeartbeatRequest,
     more: &ControllerHeartbeat,
-) -> Result<Sign, Refused> {
+) -> Result<Heartbeat, Refused> {
     let report = Report::decode(request).map_err(|field| {
         let remark = format!("the heartbeat's field {field} is missing or invalid");
         Refused::new(ResponseCode::CONTROLLER_INVALID_REQUEST, remark)
     })?;
-    let silence = header
+    let millis = header
         .heartbeat_timeout_mills
-        .unwrap_or(SILENCE_MAX_MS)
+        .unwrap_or(HEARTBEAT_TIMEOUT_MS)
         .clamp(100, 600_000);
-    Ok(Sign {
+    Ok(Heartbeat {
         connection: connection.id(),
-        heard: Instant::now(),
-        silence_max: Duration::from_millis(silence.unsigned_abs()),
+        received_at: Instant::now(),
+        timeout: Duration::from_millis(millis.unsigned_abs()),
         address: header.broker_addr.clone(),
         epoch: header.epoch.unwrap_or(0).clamp(0, EPOCH_MAX),
         last_in_sync: more.last_in_sync.split(';').filter_map(|id| id.parse().ok()).collect(),
@@ -187,8 +188,8 @@ fn sign(
     })
 }
 
-fn refusal(name: &str, id: i64, sign: &Sign, conflict: &Conflict) -> Refused {
-    let (admitted, fenced) = (&conflict.admitted, &sign.address);
+fn refusal(name: &str, id: i64, heartbeat: &Heartbeat, conflict: &Conflict) -> Refused {
+    let (admitted, fenced) = (&conflict.admitted, &heartbeat.address);
     if !conflict.proven {
         let remark =
             format!("waiting for the previous incarnation of broker {id} of {name}, at {admitted}, to time out");

@@ -1,22 +1,22 @@
-//! Heartbeat fields that identify one start of a broker (an incarnation) and say how far its log can be trusted.
+//! Heartbeat fields that identify one run of a broker (an incarnation) and report how far its log can be trusted.
 //!
-//! None of this enters the Raft log, so controllers of different releases keep identical state machines. A peer that omits
-//! the fields is of an earlier release and is treated as that release treated it.
+//! None of this enters the Raft log, so controllers of different releases keep identical state machines. A peer that
+//! omits the fields runs an earlier release and is handled by that release's rules.
 
 use protocol::frame::Frame;
 use protocol::header_writer::HeaderWriter;
 use protocol::response_code::ResponseCode;
 
-/// Refuses a heartbeat because another incarnation of the broker may still be alive.
+/// Response code for a heartbeat rejected because another incarnation of the broker may still be alive.
 pub const NOT_ADMITTED: ResponseCode = ResponseCode::CONTROLLER_BROKER_LIVE_INFO_NOT_EXISTS;
-/// Refuses a heartbeat because another incarnation of the broker is known to be alive.
+/// Response code for a heartbeat rejected because another incarnation of the broker is known to be alive.
 pub const DUPLICATE: ResponseCode = ResponseCode::CONTROLLER_MASTER_STILL_EXIST;
-/// Request field with the incarnation. A registration that has it leaves the addresses to the heartbeat.
+/// Request field with the incarnation. If a registration has it, the addresses are taken from heartbeats instead.
 pub const INCARNATION: &str = "incarnation";
-/// Request field by which a broker that applies for an id names its DLedger group.
+/// Request field with the DLedger group of a broker that applies for an id.
 pub const DLEDGER_GROUP: &str = "dLegerGroup";
 
-/// What a broker reports about its incarnation with every heartbeat.
+/// The incarnation state that a broker sends with every heartbeat.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[expect(clippy::struct_excessive_bools, reason = "independent fields of the wire format")]
 pub struct Report {
@@ -34,13 +34,13 @@ pub struct Report {
     pub history: String,
     /// How much of its log is known to be acknowledged, summed over the shards.
     pub acknowledged: i64,
-    /// Since its start it has been master or has caught up with one.
+    /// Since it started, the broker has been master or has caught up with one.
     pub verified: bool,
     /// A power cut or a truncation may have removed acknowledged data, and the broker has recorded that durably.
     pub lost_tail: bool,
     /// Its store was copied or restored, and may be out of date.
     pub restored: bool,
-    /// It was refused as a duplicate, so another store may have moved on without it.
+    /// The broker was rejected as a duplicate, so another copy of its store may be ahead.
     pub duplicate: bool,
     /// It must never be elected: it is a learner, has no store, or is stopping.
     pub ineligible: bool,
@@ -68,7 +68,7 @@ impl Report {
         out.put_bool("ineligible", self.ineligible);
     }
 
-    /// The report in a heartbeat; `None` if the broker is of an earlier release.
+    /// Decodes the report in a heartbeat. Returns `None` for a broker of an earlier release.
     ///
     /// # Errors
     /// The name of a field that is missing or invalid.
@@ -93,7 +93,7 @@ impl Report {
     }
 }
 
-/// What a controller adds to its response to a heartbeat.
+/// Extra fields in a controller's response to a heartbeat.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Ruling {
     /// The master epoch belongs to an earlier incarnation of this broker, which must wait for an election.
@@ -111,7 +111,7 @@ impl Ruling {
         }
     }
 
-    /// The ruling in a response. Controllers of earlier releases do not distinguish incarnations and send none.
+    /// Decodes the fields of a response. Controllers of earlier releases do not track incarnations and send none.
     #[must_use]
     pub fn decode(frame: &Frame) -> Ruling {
         let awaits_election = frame.ext().get("awaitsElection");

@@ -1,8 +1,8 @@
-//! The controller: it says which broker of a group is master, so that a cluster goes on when a master dies.
+//! The controller: elects the master of each replica group, so that a cluster fails over when a master dies.
 //!
-//! Controllers agree by Raft ([`raft`]) on the [`groups`]. The one that leads hears the heartbeats of all brokers ([`liveness`]) and elects
-//! another master when one is silent. Brokers and mqadmin ask on the port where controllers talk to each other, as with Apache's DLedger
-//! controller. Where it runs is up to the program: in a name server, or alone.
+//! Controllers replicate the state of the [`groups`] through Raft ([`raft`]). The leader receives all brokers'
+//! heartbeats ([`liveness`]) and elects a new master when one times out. As with Apache's DLedger controller, brokers
+//! and mqadmin use the same port as Raft. A controller runs embedded in a name server or as its own process.
 
 mod access;
 pub mod election;

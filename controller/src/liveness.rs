@@ -1,7 +1,7 @@
-//! Which incarnation of each broker is alive, as the leading controller sees it.
+//! The leader's view of which incarnation of each broker is alive.
 //!
-//! Nothing here is replicated or stored: a new leader rebuilds it from heartbeats within a moment. Each broker id has at
-//! most one admitted incarnation; heartbeats of any other are refused for as long as that one lives.
+//! Nothing here is replicated or persisted: a new leader quickly rebuilds it from heartbeats. Each broker id has at
+//! most one admitted incarnation, and heartbeats from any other are rejected while that one is alive.
 
 use crate::groups::Group;
 use crate::incarnation::Report;
@@ -12,19 +12,19 @@ use std::time::Duration;
 
 /// How long a broker whose connection broke has to reconnect.
 const RECONNECT_LIMIT: Duration = Duration::from_millis(250);
-/// Heartbeats of a process that has exited can still be in flight; two incarnations that overlap for longer both live.
+/// Heartbeats of an exited process can still be in flight. Incarnations that overlap for longer are both alive.
 const OVERLAP_MAX: Duration = Duration::from_millis(500);
 
 /// A broker's latest heartbeat.
 #[derive(Clone, Debug)]
-pub struct Sign {
+pub struct Heartbeat {
     /// The connection on which it arrived.
     pub connection: ConnectionId,
     /// When it arrived.
-    pub heard: Instant,
+    pub received_at: Instant,
     /// Without a heartbeat for this long the broker counts as dead.
-    pub silence_max: Duration,
-    /// The address that the heartbeat names.
+    pub timeout: Duration,
+    /// The broker address in the heartbeat.
     pub address: String,
     /// The latest epoch that the broker knows of, from its log or from controllers.
     pub epoch: i32,
@@ -36,9 +36,9 @@ pub struct Sign {
     pub max_offset: i64,
     /// Among equal logs the lowest value is elected.
     pub priority: i32,
-    /// It can be the first master of a group.
+    /// The broker may be the first master of a new group.
     pub may_be_first: bool,
-    /// It prefers another broker to be master.
+    /// The broker wants to hand the master role over to another broker.
     pub hands_over: bool,
     /// When its connection broke.
     pub broken: Option<Instant>,
@@ -46,16 +46,16 @@ pub struct Sign {
     pub report: Option<Report>,
 }
 
-impl Sign {
+impl Heartbeat {
     fn is_alive(&self, now: Instant) -> bool {
-        now - self.heard < self.silence_max && self.broken.is_none_or(|at| now - at < RECONNECT_LIMIT)
+        now - self.received_at < self.timeout && self.broken.is_none_or(|at| now - at < RECONNECT_LIMIT)
     }
 
     fn incarnation(&self) -> Option<i64> {
         self.report.as_ref().map(|report| report.incarnation)
     }
 
-    fn is_same_incarnation(&self, other: &Sign) -> bool {
+    fn is_same_incarnation(&self, other: &Heartbeat) -> bool {
         self.incarnation() == other.incarnation() && self.address == other.address
     }
 
@@ -64,13 +64,13 @@ impl Sign {
         self.report.as_ref().is_some_and(condition)
     }
 
-    /// Whether its log needs no comparison before an election. Earlier releases cannot say, and are trusted as they were.
+    /// Whether the log needs no comparison before an election. Earlier releases do not report this and are trusted.
     pub(crate) fn is_verified(&self) -> bool {
         self.report.as_ref().is_none_or(|report| report.verified)
     }
 }
 
-/// A heartbeat was refused because another incarnation of the broker is admitted.
+/// A heartbeat was rejected because another incarnation of the broker is admitted.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Conflict {
     /// The address of the admitted incarnation.
@@ -83,10 +83,10 @@ pub struct Conflict {
 
 #[derive(Debug)]
 struct Admitted {
-    sign: Sign,
+    heartbeat: Heartbeat,
     since: Instant,
-    /// The first refused heartbeat of each other incarnation, and whether it has been reported.
-    rivals: Vec<(Sign, bool)>,
+    /// The first rejected heartbeat of each other incarnation, and whether the conflict has been logged.
+    rivals: Vec<(Heartbeat, bool)>,
 }
 
 /// The incarnation that this controller elected for an epoch.
@@ -100,7 +100,7 @@ struct Grant {
 struct GroupLiveness {
     brokers: BTreeMap<i64, Admitted>,
     grant: Option<Grant>,
-    /// An epoch, and the most that its master has reported as acknowledged.
+    /// An epoch, and the highest acknowledged position that its master has reported.
     acknowledged: Option<(i32, i64)>,
     obstacle: Option<String>,
 }
@@ -117,26 +117,33 @@ impl Liveness {
     ///
     /// # Errors
     /// When another incarnation with this id is alive and has at least as good a claim to it.
-    pub fn admit(&mut self, name: &str, group: &Group, id: i64, sign: Sign) -> Result<(), Conflict> {
-        let displaces = self.would_admit(name, group, id, &sign);
+    pub fn admit(&mut self, name: &str, group: &Group, id: i64, heartbeat: Heartbeat) -> Result<(), Conflict> {
+        let displaces = self.would_admit(name, group, id, &heartbeat);
         let state = self.0.entry(name.to_owned()).or_default();
         if !displaces && let Some(admitted) = state.brokers.get_mut(&id) {
-            return Err(admitted.refuse(sign));
+            return Err(admitted.refuse(heartbeat));
         }
-        if let Some(report) = sign.report.as_ref().filter(|report| report.held_epoch > 0) {
+        if let Some(report) = heartbeat.report.as_ref().filter(|report| report.held_epoch > 0) {
             state.acknowledged = state.acknowledged.max(Some((report.held_epoch, report.acknowledged)));
         }
         match state.brokers.get_mut(&id) {
-            Some(admitted) if admitted.sign.is_same_incarnation(&sign) => {
-                // If this controller was paused or cut off, it has not heard the other brokers meanwhile either.
-                if !admitted.sign.is_alive(sign.heard) {
-                    admitted.since = sign.heard;
+            Some(admitted) if admitted.heartbeat.is_same_incarnation(&heartbeat) => {
+                // If this controller was paused or partitioned, it has missed the other brokers' heartbeats too.
+                if !admitted.heartbeat.is_alive(heartbeat.received_at) {
+                    admitted.since = heartbeat.received_at;
                 }
-                admitted.sign = sign;
+                admitted.heartbeat = heartbeat;
             }
             _ => {
-                let (since, rivals) = (sign.heard, Vec::new());
-                state.brokers.insert(id, Admitted { sign, since, rivals });
+                let (since, rivals) = (heartbeat.received_at, Vec::new());
+                state.brokers.insert(
+                    id,
+                    Admitted {
+                        heartbeat,
+                        since,
+                        rivals,
+                    },
+                );
             }
         }
         Ok(())
@@ -144,27 +151,31 @@ impl Liveness {
 
     /// Whether [`Liveness::admit`] would accept this heartbeat.
     #[must_use]
-    pub fn would_admit(&self, name: &str, group: &Group, id: i64, sign: &Sign) -> bool {
-        self.alive(name, id, sign.heard).is_none_or(|admitted| {
-            let restarted = admitted.broken.is_some() && admitted.address == sign.address;
-            let claim = |sign: &Sign| {
-                let leads = self.holds_epoch(name, group, id, sign)
-                    || sign.reports(|report| report.held_epoch > group.master_epoch);
-                (leads, sign.is_verified(), !sign.reports(|report| report.duplicate))
+    pub fn would_admit(&self, name: &str, group: &Group, id: i64, heartbeat: &Heartbeat) -> bool {
+        self.alive(name, id, heartbeat.received_at).is_none_or(|admitted| {
+            let restarted = admitted.broken.is_some() && admitted.address == heartbeat.address;
+            let claim = |heartbeat: &Heartbeat| {
+                let leads = self.holds_epoch(name, group, id, heartbeat)
+                    || heartbeat.reports(|report| report.held_epoch > group.master_epoch);
+                (
+                    leads,
+                    heartbeat.is_verified(),
+                    !heartbeat.reports(|report| report.duplicate),
+                )
             };
-            restarted || admitted.is_same_incarnation(sign) || claim(sign) > claim(admitted)
+            restarted || admitted.is_same_incarnation(heartbeat) || claim(heartbeat) > claim(admitted)
         })
     }
 
     /// Whether this incarnation of broker `id` is the master of the group's current epoch.
     #[must_use]
-    pub fn holds_epoch(&self, name: &str, group: &Group, id: i64, sign: &Sign) -> bool {
+    pub fn holds_epoch(&self, name: &str, group: &Group, id: i64, heartbeat: &Heartbeat) -> bool {
         let grant = Grant {
             epoch: group.master_epoch,
-            incarnation: sign.incarnation(),
+            incarnation: heartbeat.incarnation(),
         };
         group.master == Some(id)
-            && sign.report.as_ref().is_none_or(|report| {
+            && heartbeat.report.as_ref().is_none_or(|report| {
                 report.held_epoch == group.master_epoch || self.0.get(name).and_then(|state| state.grant) == Some(grant)
             })
     }
@@ -173,7 +184,10 @@ impl Liveness {
     /// heartbeat may see its result before the proposer does.
     pub fn grant(&mut self, name: &str, id: i64, epoch: i32) {
         if let Some(state) = self.0.get_mut(name) {
-            let incarnation = state.brokers.get(&id).and_then(|admitted| admitted.sign.incarnation());
+            let incarnation = state
+                .brokers
+                .get(&id)
+                .and_then(|admitted| admitted.heartbeat.incarnation());
             state.grant = Some(Grant { epoch, incarnation });
         }
     }
@@ -185,7 +199,7 @@ impl Liveness {
         }
     }
 
-    /// How much of the log the master of `epoch` has reported as acknowledged, if this controller has heard from it.
+    /// Returns the acknowledged position reported by the master of `epoch`, if this controller received one.
     #[must_use]
     pub fn acknowledged(&self, name: &str, epoch: i32) -> Option<i64> {
         let (reported_in, acknowledged) = self.0.get(name)?.acknowledged?;
@@ -211,8 +225,8 @@ impl Liveness {
     pub fn note_broken(&mut self, connection: ConnectionId, now: Instant) -> bool {
         let mut found = false;
         let brokers = self.0.values_mut().flat_map(|state| state.brokers.values_mut());
-        for admitted in brokers.filter(|admitted| admitted.sign.connection == connection) {
-            admitted.sign.broken.get_or_insert(now);
+        for admitted in brokers.filter(|admitted| admitted.heartbeat.connection == connection) {
+            admitted.heartbeat.broken.get_or_insert(now);
             found = true;
         }
         found
@@ -220,65 +234,68 @@ impl Liveness {
 
     /// The latest heartbeat of a broker that is alive.
     #[must_use]
-    pub fn alive(&self, name: &str, id: i64, now: Instant) -> Option<&Sign> {
-        let sign = &self.0.get(name)?.brokers.get(&id)?.sign;
-        sign.is_alive(now).then_some(sign)
+    pub fn alive(&self, name: &str, id: i64, now: Instant) -> Option<&Heartbeat> {
+        let heartbeat = &self.0.get(name)?.brokers.get(&id)?.heartbeat;
+        heartbeat.is_alive(now).then_some(heartbeat)
     }
 
-    /// Since when the current incarnation of a broker has been heard without interruption.
+    /// Returns the start of the current incarnation's uninterrupted run of heartbeats.
     #[must_use]
     pub fn admitted_at(&self, name: &str, id: i64) -> Option<Instant> {
         Some(self.0.get(name)?.brokers.get(&id)?.since)
     }
 
-    fn signs(&self, name: &str) -> impl Iterator<Item = (i64, &Sign)> {
+    fn heartbeats(&self, name: &str) -> impl Iterator<Item = (i64, &Heartbeat)> {
         let brokers = self.0.get(name).into_iter().flat_map(|state| &state.brokers);
-        brokers.map(|(id, admitted)| (*id, &admitted.sign))
+        brokers.map(|(id, admitted)| (*id, &admitted.heartbeat))
     }
 
     /// All brokers of a group that are alive.
-    pub fn all_alive(&self, name: &str, now: Instant) -> impl Iterator<Item = (i64, &Sign)> {
-        self.signs(name).filter(move |(_id, sign)| sign.is_alive(now))
+    pub fn all_alive(&self, name: &str, now: Instant) -> impl Iterator<Item = (i64, &Heartbeat)> {
+        self.heartbeats(name)
+            .filter(move |(_id, heartbeat)| heartbeat.is_alive(now))
     }
 
     /// The latest epoch that a live broker of a group knows of.
     #[must_use]
     pub fn last_epoch(&self, name: &str, now: Instant) -> i32 {
-        let epochs = self.all_alive(name, now).map(|(_id, sign)| sign.epoch);
+        let epochs = self.all_alive(name, now).map(|(_id, heartbeat)| heartbeat.epoch);
         epochs.max().unwrap_or(0)
     }
 
     /// The connections of a group's brokers.
     pub fn connections(&self, name: &str) -> impl Iterator<Item = ConnectionId> {
-        self.signs(name).map(|(_id, sign)| sign.connection)
+        self.heartbeats(name).map(|(_id, heartbeat)| heartbeat.connection)
     }
 
-    /// Drops what is known of groups that no longer exist.
+    /// Drops the state of groups that no longer exist.
     pub fn retain(&mut self, exists: impl Fn(&str) -> bool) {
         self.0.retain(|name, _state| exists(name));
     }
 
-    /// Drops everything: this controller no longer leads.
+    /// Drops all state. Called when this controller loses leadership.
     pub fn clear(&mut self) {
         self.0.clear();
     }
 }
 
 impl Admitted {
-    fn refuse(&mut self, sign: Sign) -> Conflict {
+    fn refuse(&mut self, heartbeat: Heartbeat) -> Conflict {
         let mut conflict = Conflict {
-            admitted: self.sign.address.clone(),
+            admitted: self.heartbeat.address.clone(),
             proven: false,
             newly_proven: false,
         };
         let mut rivals = self.rivals.iter_mut();
-        if let Some((first, reported)) = rivals.find(|(first, _reported)| first.is_same_incarnation(&sign)) {
-            // A partition can delay the heartbeats of an exited process for any time, and its successor has the same address.
-            conflict.proven = self.sign.address != sign.address && self.sign.heard > first.heard + OVERLAP_MAX;
+        if let Some((first, reported)) = rivals.find(|(first, _reported)| first.is_same_incarnation(&heartbeat)) {
+            // A partition can delay an exited process's heartbeats indefinitely, and its successor has the same
+            // address.
+            conflict.proven = self.heartbeat.address != heartbeat.address
+                && self.heartbeat.received_at > first.received_at + OVERLAP_MAX;
             conflict.newly_proven = conflict.proven && !*reported;
             *reported = conflict.proven;
         } else {
-            self.rivals.insert(0, (sign, false));
+            self.rivals.insert(0, (heartbeat, false));
             self.rivals.truncate(Liveness::RIVALS_MAX);
         }
         conflict

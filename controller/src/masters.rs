@@ -1,4 +1,4 @@
-//! The leading controller's watch over the masters: holds elections and notifies brokers of the results.
+//! The leader's monitoring of masters: runs elections and notifies brokers of the results.
 
 use crate::election::{self, Objection, Obstacle};
 use crate::groups::{Command, Group, Refused, next_epoch};
@@ -15,12 +15,12 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// How often the masters are checked when nothing happens.
+/// How often masters are checked if no event triggers a check.
 const WATCH_INTERVAL: Duration = Duration::from_millis(100);
 /// An obstacle is reported once it has lasted this long; shorter ones are part of an ordinary restart.
 const REPORT_AFTER: Duration = Duration::from_secs(2);
 
-/// The obstacle of each group that has one, and since when.
+/// The current obstacle of each blocked group, and when it first appeared.
 type Obstacles = BTreeMap<String, (Obstacle, Instant)>;
 
 impl Controller {
@@ -44,7 +44,8 @@ impl Controller {
         elected
     }
 
-    /// The epoch that an operator's election of broker `id` ends; `None` if it is master already.
+    /// Validates an operator's election of broker `id` and returns the epoch that it ends, or `None` if the broker is
+    /// already master.
     ///
     /// # Errors
     /// The broker is down or must not be elected.
@@ -55,22 +56,22 @@ impl Controller {
                 ResponseCode::CONTROLLER_BROKER_NOT_ALIVE,
                 format!("broker {id} of {name} sends no heartbeats; fix: start it, or name another one"),
             )),
-            Some(sign) if liveness.holds_epoch(name, group, id, sign) => Ok(None),
-            Some(sign) if sign.reports(|report| report.ineligible) => Err(Refused::new(
+            Some(heartbeat) if liveness.holds_epoch(name, group, id, heartbeat) => Ok(None),
+            Some(heartbeat) if heartbeat.reports(|report| report.ineligible) => Err(Refused::new(
                 ResponseCode::CONTROLLER_ELECT_MASTER_FAILED,
                 format!(
                     "broker {id} of {name} has asyncLearner=true, has lost its store or is stopping; fix: name another one, or \
                      restart it without asyncLearner"
                 ),
             )),
-            Some(_sign) => {
+            Some(_heartbeat) => {
                 let cause = match election::objection(name, group, &liveness, id, Instant::now()) {
                     None => return Ok(Some(group.master_epoch)),
                     Some(Objection::Longer(other)) => format!(
                         "broker {other} has a longer log; fix: name that one, or wait until this one is in sync; to give up the \
                          other's messages, stop it first"
                     ),
-                    Some(Objection::Unheard(other)) => format!(
+                    Some(Objection::NoHeartbeat(other)) => format!(
                         "its log has not been compared with that of broker {other}; fix: start that broker; or retry in {} s to \
                          give up the messages that only it has",
                         election::COMPARISON_WAIT.as_secs()
@@ -88,18 +89,18 @@ impl Controller {
     pub(crate) async fn watch(self: Rc<Self>) {
         let (mut notified, mut obstacles) = (BTreeMap::new(), Obstacles::new());
         loop {
-            let news = race(self.news.notified(), self.states.changed.notified());
-            let _whichever = runtime::timeout(WATCH_INTERVAL, news).await;
+            let event = race(self.election_check.notified(), self.states.changed.notified());
+            let _whichever = runtime::timeout(WATCH_INTERVAL, event).await;
             if !self.leads() {
-                if self.leads_since.take().is_some() {
+                if self.leader_since.take().is_some() {
                     self.liveness.borrow_mut().clear();
                     notified.clear();
                     obstacles.clear();
                 }
                 continue;
             }
-            let leads_since = self.leads_since.get().unwrap_or_else(Instant::now);
-            self.leads_since.set(Some(leads_since));
+            let leader_since = self.leader_since.get().unwrap_or_else(Instant::now);
+            self.leader_since.set(Some(leader_since));
             let exists = |name: &str| self.machine().groups.get(name).is_some();
             self.liveness.borrow_mut().retain(exists);
             notified.retain(|name: &String, _epochs| exists(name));
@@ -111,8 +112,8 @@ impl Controller {
                 .map(|(name, _group)| name.clone())
                 .collect();
             for name in names {
-                // Decided right before it is proposed: another incarnation may be admitted during an earlier election.
-                let Some((id, master_epoch)) = self.decide(&name, leads_since, &mut obstacles) else {
+                // Decide just before proposing: another incarnation may be admitted during an earlier election.
+                let Some((id, master_epoch)) = self.decide(&name, leader_since, &mut obstacles) else {
                     continue;
                 };
                 match self.elect(&name, id, master_epoch).await {
@@ -127,11 +128,11 @@ impl Controller {
         }
     }
 
-    /// The broker to elect and the epoch to end, if any. Reports what prevents an election.
-    fn decide(&self, name: &str, leads_since: Instant, obstacles: &mut Obstacles) -> Option<(i64, i32)> {
+    /// Returns the broker to elect and the epoch to end, if any. Logs any obstacle to an election.
+    fn decide(&self, name: &str, leader_since: Instant, obstacles: &mut Obstacles) -> Option<(i64, i32)> {
         let (machine, mut liveness, now) = (self.machine(), self.liveness.borrow_mut(), Instant::now());
         let group = machine.groups.get(name)?;
-        let obstacle = match election::choose(name, group, &liveness, now, leads_since) {
+        let obstacle = match election::choose(name, group, &liveness, now, leader_since) {
             Ok(chosen) => {
                 obstacles.remove(name);
                 liveness.set_obstacle(name, None);
@@ -144,7 +145,7 @@ impl Controller {
                         id,
                         end,
                         acknowledged,
-                        "acknowledged messages were lost: a power cut took them from the only replica in the SyncStateSet"
+                        "acknowledged messages were lost: a power failure removed them from the only replica in the SyncStateSet"
                     );
                 }
                 return Some((id, group.master_epoch));
@@ -165,7 +166,7 @@ impl Controller {
         None
     }
 
-    /// Notifies the brokers of each group that has changed. One that misses this learns it from its next heartbeat.
+    /// Notifies the brokers of each changed group. A broker that misses this finds out from its next heartbeat.
     fn notify_changed(&self, notified: &mut BTreeMap<String, (i32, i32)>) {
         for (name, group) in self.machine().groups.iter() {
             let epochs = (group.master_epoch, group.in_sync_epoch);

@@ -1,7 +1,8 @@
 //! Reconciles the configured peer list with the stored Raft membership.
 //!
-//! The stored membership decides who the controllers are and which Raft id each has. The configuration supplies their addresses. Version 0.1
-//! stored ids only, numbered in the order of the names, and could not change its membership; such a membership is named by the configuration.
+//! The stored membership determines the set of controllers and their Raft ids; the configuration supplies their
+//! addresses. Version 0.1 stored only ids, numbered in name order, and could not change its membership. The names for
+//! such a membership come from the configuration.
 
 use crate::peers::{Peer, Peers};
 use crate::raft::{Membership, Node, read_json};
@@ -13,14 +14,15 @@ use std::path::Path;
 
 const FILE: &str = "member.json";
 
-/// This controller's place in its cluster, persisted before it stores a log entry or a vote.
+/// This controller's identity in its cluster, persisted before it stores a log entry or a vote.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Identity {
     /// Its Raft id.
     pub(crate) id: u64,
     /// The names that the cluster was bootstrapped with. Raft requests from a cluster with other founders are rejected.
     pub(crate) founders: String,
-    /// Every list of names that has been valid here. A configuration that has one of them is outdated rather than wrong.
+    /// Every list of names that has been valid for this controller. A configuration with one of them is merely
+    /// outdated.
     pub(crate) known_lists: BTreeSet<String>,
 }
 
@@ -44,7 +46,7 @@ impl Identity {
     }
 }
 
-/// The members by id, at the addresses of `configured` where that lists them. `None` for a membership without names.
+/// Returns the members by id, preferring the addresses in `configured`. Returns `None` if the membership has no names.
 pub(crate) fn named(membership: &Membership, configured: &Peers) -> Option<BTreeMap<u64, Peer>> {
     let members = membership.nodes().map(|(id, node)| {
         let peer = configured.find(&node.name).map(|(_id, peer)| peer.clone());
@@ -66,10 +68,10 @@ pub(crate) fn set_peers_command(peers: &Peers) -> String {
     )
 }
 
-/// The peers to run with, given a stored membership.
+/// Returns the effective peers, given a stored membership.
 ///
 /// # Errors
-/// The configured list has never been this cluster's, or this controller is no longer a member. The text includes the fix.
+/// The configured list was never this cluster's, or this controller is no longer a member. The text includes the fix.
 pub(crate) fn reconcile(
     key: &str,
     configured: &Peers,

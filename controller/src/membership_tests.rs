@@ -1,4 +1,4 @@
-//! Controllers that are added, removed, replaced and far apart, in the simulator.
+//! Simulation tests of adding, removing and replacing controllers, and of high network latency.
 
 use crate::raft::Rpc;
 use crate::survey::{Stage, Status};
@@ -163,12 +163,12 @@ impl Cluster {
 
     /// The highest broker id that the leader knows of, and the peer list that it sends to brokers.
     fn state(&self) -> (i64, String) {
-        let ask = |code| self.request_leader(code, 1, "").expect("there is a leader").1;
-        let _linearized = ask(RequestCode::CONTROLLER_GET_REPLICA_INFO);
-        let next = ask(RequestCode::CONTROLLER_GET_NEXT_BROKER_ID)
+        let query = |code| self.request_leader(code, 1, "").expect("there is a leader").1;
+        let _linearized = query(RequestCode::CONTROLLER_GET_REPLICA_INFO);
+        let next = query(RequestCode::CONTROLLER_GET_NEXT_BROKER_ID)
             .ext()
             .number::<i64>("nextBrokerId");
-        let heartbeat = ask(RequestCode::BROKER_HEARTBEAT);
+        let heartbeat = query(RequestCode::BROKER_HEARTBEAT);
         (
             next.unwrap() - 1,
             heartbeat.ext().get("peers").unwrap().to_cow().into_owned(),

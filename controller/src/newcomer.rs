@@ -1,9 +1,10 @@
-//! A controller with an empty store: it bootstraps a cluster, joins one as a new member, or replaces a member that lost its store.
+//! Startup with an empty store: bootstrap a cluster, join as a new member, or replace a member that lost its store.
 //!
-//! A replacement has forgotten the votes and entries that it acknowledged. Together with a controller that was down, it would form a majority
-//! that knows nothing of the latest master. So it surveys the others until those that do not respond, itself included, cannot form a quorum:
-//! every earlier decision is then known to a responder. It accepts entries only from a leader at least as recent as the responders' votes, and
-//! votes only once its log is as recent as theirs. A marker file keeps it in this state across restarts.
+//! A replacement has lost the votes and entries that it acknowledged. Together with a controller that was down, it
+//! could form a majority that is unaware of the latest master. It therefore polls the others until the controllers that
+//! do not respond, itself included, cannot form a quorum; every earlier decision is then known to a responder. It
+//! accepts entries only from a leader at least as recent as the responders' votes, and votes only once its log is as
+//! recent as theirs. A marker file keeps it in this state across restarts.
 
 use crate::members::{self, Identity};
 use crate::peers::{Peer, Peers};
@@ -36,11 +37,11 @@ pub(crate) struct Newcomer {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Joined {
     Voting,
-    /// The cluster knows this controller by another Raft id than it started with. The id is persisted, and Raft must restart to use it.
+    /// The cluster has assigned this controller a different Raft id. The id is persisted; Raft must restart to use it.
     Renumbered,
 }
 
-/// What a survey allows.
+/// The next action, decided from a survey.
 #[derive(Debug, PartialEq, Eq)]
 enum Step {
     Bootstrap,
@@ -55,7 +56,7 @@ enum Step {
 }
 
 impl Newcomer {
-    /// The state that the previous run left.
+    /// Restores the state of the previous run.
     pub(crate) async fn read(directory: &Path, store_is_empty: bool) -> io::Result<Newcomer> {
         let marker = directory.join("listens");
         let stage = match file::read(&marker).await {
@@ -75,8 +76,8 @@ impl Newcomer {
         self.stage.get()
     }
 
-    /// Whether entries may be accepted from the leader with this vote. An acknowledgement counts towards a quorum just as a vote does, and a
-    /// deposed leader that restarts resumes replicating without an election.
+    /// Whether entries may be accepted from the leader with this vote. An acknowledgement counts towards a quorum just
+    /// as a vote does, and a deposed leader that restarts resumes replicating without an election.
     pub(crate) fn accepts(&self, vote: &Vote<u64>) -> bool {
         self.stage() == Stage::Voting || self.oldest_leader.get().is_some_and(|oldest| vote.leader_id >= oldest)
     }
@@ -150,7 +151,7 @@ pub(crate) async fn join(controller: &Controller) -> io::Result<Joined> {
                 newcomer.oldest_leader.set(Some(leader));
                 if own.vote.leader_id >= leader && own.last_log_id >= last_log_id {
                     newcomer.start_voting().await?;
-                    tracing::info!("this controller has caught up and votes");
+                    tracing::info!("this controller has caught up and votes from now on");
                     break;
                 }
                 "no leader has replicated the log to it yet".to_owned()
@@ -211,12 +212,13 @@ fn decide(configured: &Peers, own: &Status, others: &[Status]) -> Step {
     }
 }
 
-/// No responder has a log. A majority may bootstrap, unless one of them has seen a cluster: then all must confirm that it is gone.
+/// Decides when no responder has a log. A majority may bootstrap, unless one of them has seen a cluster: then all
+/// controllers must confirm that it is gone.
 fn decide_bootstrap(configured: &Peers, own: &Status, others: &[Status]) -> Step {
     let names = configured.names();
     if let Some(other) = others.iter().find(|status| status.founders != names) {
         return Step::Wait(format!(
-            "{} lists the controllers {}, and this one lists {names}; fix: give all the same list",
+            "{} lists the controllers {}, and this one lists {names}; fix: configure the same list on all controllers",
             other.name, other.founders
         ));
     }

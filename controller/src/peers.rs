@@ -1,38 +1,38 @@
-//! The controllers of a group, as controllerDLegerPeers lists them: `n0-127.0.0.1:9878;n1-127.0.0.1:9868`.
+//! The controller peer list, as in `controllerDLegerPeers`: `n0-127.0.0.1:9878;n1-127.0.0.1:9868`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The controllers by Raft id. A parsed list numbers them in the order of their names; a stored membership overrides that.
+/// The controllers by Raft id. A parsed list numbers them in name order; a stored membership overrides that.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Peers {
     all: BTreeMap<u64, Peer>,
     own: u64,
 }
 
-/// One controller.
+/// An entry of the peer list.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Peer {
-    /// `n0`
+    /// For example `n0`.
     pub name: String,
     /// `host:port`
     pub address: String,
 }
 
 impl Peers {
-    /// Reads controllerDLegerPeers and controllerDLegerSelfId.
+    /// Parses `controllerDLegerPeers` and `controllerDLegerSelfId`.
     ///
     /// # Errors
-    /// What is wrong, with the fix.
+    /// The list is invalid or does not contain `own`. The text includes the fix.
     pub fn parse(peers: &str, own: &str) -> Result<Peers, String> {
         Peers::of((0..).zip(Peers::parse_list(peers)?).collect(), own).ok_or_else(|| {
-            format!("controllerDLegerSelfId={own} is not among controllerDLegerPeers={peers}; fix: name the one that this program is")
+            format!("controllerDLegerSelfId={own} is not among controllerDLegerPeers={peers}; fix: set it to this controller's name in that list")
         })
     }
 
-    /// The controllers of a list, in the order of their names.
+    /// Parses a peer list, sorted by name.
     ///
     /// # Errors
-    /// What is wrong, with the fix.
+    /// The list is empty, or has a malformed or duplicate entry. The text includes the fix.
     pub(crate) fn parse_list(peers: &str) -> Result<Vec<Peer>, String> {
         let mut by_name = BTreeMap::new();
         for text in peers.split(';').map(str::trim).filter(|text| !text.is_empty()) {
@@ -41,12 +41,12 @@ impl Peers {
                 .filter(|(name, address)| !name.is_empty() && has_port(address));
             let Some((name, address)) = peer else {
                 return Err(format!(
-                    "controllerDLegerPeers has {text}, which is no controller; fix: write each as n0-HOST:PORT, separated by ;"
+                    "controllerDLegerPeers has an invalid entry, {text}; fix: write each as n0-HOST:PORT, separated by ;"
                 ));
             };
             if by_name.insert(name.to_owned(), address.to_owned()).is_some() {
                 return Err(format!(
-                    "controllerDLegerPeers names {name} twice; fix: give each a name of its own"
+                    "controllerDLegerPeers names {name} twice; fix: give each controller a unique name"
                 ));
             }
         }
@@ -62,15 +62,15 @@ impl Peers {
         Some(Peers { all, own })
     }
 
-    /// This controller among `members`; `None` if it is not one of them.
+    /// Builds the peers from `members`. Returns `None` if this controller is not one of them.
     pub(crate) fn with_members(&self, members: BTreeMap<u64, Peer>) -> Option<Peers> {
         Peers::of(members, &self.own().name)
     }
 
-    /// The same controllers, of which others than this one are elsewhere now.
+    /// Returns the same controllers with updated addresses for the other ones.
     ///
     /// # Errors
-    /// Any other change, with the fix.
+    /// The new list changes anything else, or repeats an address. The text includes the fix.
     pub(crate) fn moved(&self, peers: &str) -> Result<Peers, String> {
         let own = self.own();
         let moved = Peers::parse(peers, &own.name)?;
@@ -85,7 +85,7 @@ impl Peers {
         let addresses: BTreeSet<&String> = moved.all.values().map(|peer| &peer.address).collect();
         if addresses.len() < moved.all.len() {
             return Err(format!(
-                "{peers} has an address twice, whose vote would count twice; fix: give each its own"
+                "{peers} repeats an address, whose vote would count twice; fix: give each controller a unique address"
             ));
         }
         let mut renumbered = self.clone();
@@ -131,25 +131,24 @@ impl Peers {
         names.join(";")
     }
 
-    /// The number of this one.
+    /// The Raft id of this controller.
     #[must_use]
     pub fn own_id(&self) -> u64 {
         self.own
     }
 
-    /// One of them.
     #[must_use]
     pub fn get(&self, id: u64) -> Option<&Peer> {
         self.all.get(&id)
     }
 
-    /// All numbers.
+    /// All Raft ids.
     #[must_use]
     pub fn ids(&self) -> BTreeSet<u64> {
         self.all.keys().copied().collect()
     }
 
-    /// All as mqadmin shows them.
+    /// Formats the list as in `controllerDLegerPeers`, which is also how mqadmin shows it.
     #[must_use]
     pub fn text(&self) -> String {
         let shown = self
@@ -159,7 +158,7 @@ impl Peers {
         shown.collect::<Vec<_>>().join(";")
     }
 
-    /// The port that this one serves.
+    /// The port that this controller listens on.
     #[must_use]
     pub fn own_port(&self) -> u16 {
         let port = self.get(self.own).and_then(|own| own.address.rsplit_once(':'));
@@ -206,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_list_is_refused_with_the_fix() {
+    fn an_invalid_list_is_rejected_with_the_fix() {
         for (peers, own) in [
             ("", "n0"),
             ("n0", "n0"),

@@ -1,4 +1,4 @@
-//! How controllers agree: Raft, by the crate openraft, on the tasks, clock, randomness, disk and network of `runtime`.
+//! Consensus between controllers: openraft, running on the tasks, clock, randomness, disk and network of `runtime`.
 
 mod network;
 mod state_machine;
@@ -13,12 +13,12 @@ use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::time::Duration;
 
-pub(crate) use network::{Network, Rpc, answer};
+pub(crate) use network::{Network, Rpc, handle_request};
 pub(crate) use state_machine::{Machine, StateMachine};
 pub(crate) use store::{LogStore, open, read_json};
 
-/// The time limit of a request to another controller. It covers connecting, a round trip between regions and the receiver's fsync. A failed
-/// leader is detected by its missing heartbeats, not by this limit.
+/// Timeout of a request to another controller. It covers connecting, a round trip between regions and the receiver's
+/// fsync. A failed leader is detected by its missing heartbeats, not by this timeout.
 pub(crate) const RPC_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A controller in the stored membership. Version 0.1 writes `{}` and ignores these fields.
@@ -43,12 +43,10 @@ impl From<Node> for Peer {
     }
 }
 
-/// An entry of the log: a command for one group.
+/// A Raft log entry: a command for one replica group.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Change {
-    /// brokerName of the group.
     pub broker_name: String,
-    /// What is to be done.
     pub command: Command,
 }
 
@@ -59,7 +57,7 @@ impl fmt::Display for Change {
 }
 
 openraft::declare_raft_types!(
-    /// The types of the controllers' Raft.
+    /// The openraft type configuration.
     pub Types:
         D = Change,
         R = Option<Outcome>,

@@ -15,11 +15,11 @@ const LIMIT: Duration = Duration::from_secs(20);
 /// Pause between polls of a controller that is catching up.
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// Makes the controllers of `list` the voters. New ones are learners until they have caught up. Repeating the request completes an interrupted
-/// change, and repeating it with the previous list reverts one.
+/// Makes the controllers of `list` the voters. New ones are learners until they have caught up. Repeating the request
+/// completes an interrupted change, and repeating it with the previous list reverts one.
 ///
 /// # Errors
-/// What prevents the change, with the fix.
+/// The change is invalid, was interrupted or timed out. The text includes the fix.
 pub(crate) async fn set_peers(controller: &Controller, list: &str) -> Result<(), String> {
     let Ok(_permit) = controller.reconfiguring.try_acquire() else {
         return Err("another membership change is in progress; fix: retry when it has finished".to_owned());
@@ -36,7 +36,7 @@ pub(crate) async fn set_peers(controller: &Controller, list: &str) -> Result<(),
     })
 }
 
-/// Members keep their ids. New ones get the lowest free ids in the order of their names, as version 0.1 would number them.
+/// Existing members keep their ids. New ones get the lowest free ids in name order, as version 0.1 would number them.
 fn assign_ids(current: &Peers, membership: &Membership, list: Vec<Peer>) -> Result<BTreeMap<u64, Peer>, String> {
     let mut free = (0..).filter(|id| current.get(*id).is_none() && membership.get_node(id).is_none());
     let mut target = BTreeMap::new();
@@ -64,7 +64,7 @@ async fn change(controller: &Controller, current: &Peers, target: &BTreeMap<u64,
         let written = controller.raft.change_membership(change, false).await;
         written.map_err(|error| format!("the membership change was interrupted: {error}; fix: repeat the command"))
     };
-    // This also names the members of a membership that version 0.1 stored.
+    // This also adds names to a membership that version 0.1 stored.
     let mut nodes = members::nodes(current);
     nodes.extend(target.iter().map(|(id, peer)| (*id, peer.clone().into())));
     let written = write(ChangeMembers::SetNodes(nodes)).await?;
@@ -85,11 +85,13 @@ async fn change(controller: &Controller, current: &Peers, target: &BTreeMap<u64,
     Ok(())
 }
 
-/// Every controller of the new list must run, so that the change cannot cost the quorum.
+/// Every controller of the new list must be running, so that the change cannot lose the quorum.
 async fn check_candidate(controller: &Controller, current: &Peers, peer: &Peer) -> Result<(), String> {
     let Peer { name, address } = peer;
     let status = survey::status(&controller.rpc, current, peer).await.map_err(|error| {
-        format!("{name} at {address} does not respond: {error}; fix: start it with the new list, or leave it out")
+        format!(
+            "{name} at {address} does not respond: {error}; fix: start it with the new list, or remove it from the list"
+        )
     })?;
     if status.is_legacy {
         return Err(format!(
@@ -106,7 +108,8 @@ async fn check_candidate(controller: &Controller, current: &Peers, peer: &Peer) 
     Ok(())
 }
 
-/// Keeps the peer list, which brokers learn, and the configuration file in step with the membership. Returns when the store has failed.
+/// Keeps the peer list (which is sent to brokers) and the configuration file in sync with the membership. Returns only
+/// if the store fails.
 pub(crate) async fn follow(controller: &Controller) -> io::Error {
     let mut followed = None;
     loop {

@@ -1,4 +1,4 @@
-//! What brokers, mqadmin and other controllers ask: 904, 1001 to 1006 and 1009 to 1013, and the messages of Raft.
+//! Handlers for requests from brokers and mqadmin (codes 904, 1001 to 1006, 1009 to 1013) and for Raft messages.
 
 use crate::groups::{Command, Group, Refused, unknown};
 use crate::raft::{self, Rpc};
@@ -27,43 +27,43 @@ use std::rc::Rc;
 
 type WriteFields = Box<dyn FnOnce(&mut HeaderWriter<'_>)>;
 
-/// An answer to a request that was done.
+/// A successful response.
 #[derive(Default)]
-struct Answer {
+struct Response {
     fields: Option<WriteFields>,
     body: Vec<u8>,
 }
 
-impl Answer {
-    fn header(header: impl Header + 'static) -> Answer {
-        Answer {
+impl Response {
+    fn header(header: impl Header + 'static) -> Response {
+        Response {
             fields: Some(Box::new(move |writer| header.encode(writer))),
             body: Vec::new(),
         }
     }
 
-    fn with_body(self, body: Vec<u8>) -> Answer {
-        Answer { body, ..self }
+    fn with_body(self, body: Vec<u8>) -> Response {
+        Response { body, ..self }
     }
 
     /// Adds the peer list, so that brokers learn of a membership change that leaves the leader in place.
-    fn with_peers(self, peers: String) -> Answer {
-        let Answer { fields, body } = self;
+    fn with_peers(self, peers: String) -> Response {
+        let Response { fields, body } = self;
         let fields: WriteFields = Box::new(move |writer| {
             if let Some(fields) = fields {
                 fields(writer);
             }
             writer.put("peers", &peers);
         });
-        Answer {
+        Response {
             fields: Some(fields),
             body,
         }
     }
 
-    /// Who is master, and who is in sync.
-    fn group(group: &Group) -> Answer {
-        Answer::header(group.header()).with_body(to_java_json(&group.sync_state_set()))
+    /// A response with the group's master and SyncStateSet.
+    fn group(group: &Group) -> Response {
+        Response::header(group.header()).with_body(to_java_json(&group.sync_state_set()))
     }
 }
 
@@ -83,57 +83,57 @@ impl From<UpdateError> for Refused {
     }
 }
 
-/// Handles a request and answers it, unless it is oneway.
-pub(crate) fn take(controller: &Rc<Controller>, connection: &Rc<Connection>, request: Frame) {
+/// Handles a request and responds, unless it is oneway.
+pub(crate) fn dispatch(controller: &Rc<Controller>, connection: &Rc<Connection>, request: Frame) {
     let (controller, connection) = (Rc::clone(controller), Rc::clone(connection));
     runtime::spawn(async move {
         let done = handle(&controller, &connection, &request).await;
         if !request.is_oneway() {
-            answer(&connection, &request, done);
+            respond(&connection, &request, done);
         }
     });
 }
 
-fn answer(connection: &Rc<Connection>, request: &Frame, done: Result<Answer, Refused>) {
-    let (code, remark, answer) = match done {
-        Ok(answer) => (ResponseCode::SUCCESS, None, answer),
-        Err(refused) => (ResponseCode(refused.code), Some(refused.remark), Answer::default()),
+fn respond(connection: &Rc<Connection>, request: &Frame, done: Result<Response, Refused>) {
+    let (code, remark, response) = match done {
+        Ok(response) => (ResponseCode::SUCCESS, None, response),
+        Err(refused) => (ResponseCode(refused.code), Some(refused.remark), Response::default()),
     };
-    let size = answer.body.len();
+    let size = response.body.len();
     let write = |out: &mut BytesMut| {
         let mut writer = HeaderWriter::response(out, request.serialize(), code, request.opaque());
         if let Some(remark) = &remark {
             writer.set_remark(remark);
         }
-        if let Some(fields) = answer.fields {
+        if let Some(fields) = response.fields {
             fields(&mut writer);
         }
         if let Err(error) = writer.finish(size) {
-            tracing::error!(%error, "an answer of the controller fits into no frame");
+            tracing::error!(%error, "failed to encode a controller response: it exceeds the frame size limit");
         }
     };
-    connection.reply_parts(write, [Bytes::from(answer.body)]);
+    connection.reply_parts(write, [Bytes::from(response.body)]);
 }
 
-async fn handle(controller: &Controller, connection: &Connection, request: &Frame) -> Result<Answer, Refused> {
+async fn handle(controller: &Controller, connection: &Connection, request: &Frame) -> Result<Response, Refused> {
     access::admit(controller, connection, request).await?;
     let code = request.request_code();
     match code {
         Rpc::APPEND | Rpc::VOTE | Rpc::SNAPSHOT | Rpc::HAS_BEGUN | Rpc::STATUS => {
-            let answer = raft::answer(controller, request).await;
+            let response = raft::handle_request(controller, request).await;
             let body =
-                answer.map_err(|error| Refused::new(ResponseCode::CONTROLLER_INVALID_REQUEST, error.to_string()))?;
-            return Ok(Answer::default().with_body(body));
+                response.map_err(|error| Refused::new(ResponseCode::CONTROLLER_INVALID_REQUEST, error.to_string()))?;
+            return Ok(Response::default().with_body(body));
         }
         RequestCode::CONTROLLER_GET_METADATA_INFO => return Ok(metadata(controller)),
         RequestCode::GET_CONTROLLER_CONFIG => {
             let text = controller.options.settings.get().to_text();
-            return Ok(Answer::default().with_body(text.into_bytes()));
+            return Ok(Response::default().with_body(text.into_bytes()));
         }
         RequestCode::UPDATE_CONTROLLER_CONFIG => {
             let text = String::from_utf8_lossy(request.body());
             update_config(&controller.options, &text).await?;
-            return Ok(Answer::default());
+            return Ok(Response::default());
         }
         _ => {}
     }
@@ -142,21 +142,21 @@ async fn handle(controller: &Controller, connection: &Connection, request: &Fram
         let leader = controller.leader().and_then(|id| peers.get(id));
         let remark = match leader {
             Some(leader) if Some(leader) != peers.get(peers.own_id()) => {
-                format!("this controller does not lead, {} does", leader.address)
+                format!("this controller is not the leader; the leader is {}", leader.address)
             }
-            _ => "no controller leads now: a majority of controllerDLegerPeers has to run".to_owned(),
+            _ => "the controllers have no leader; a majority of controllerDLegerPeers must be running".to_owned(),
         };
         return Err(Refused::new(ResponseCode::CONTROLLER_NOT_LEADER, remark));
     }
     match code {
         RequestCode::BROKER_HEARTBEAT => {
-            let answer = heartbeat(controller, connection, request).await?;
-            Ok(answer.with_peers(controller.options.peers.borrow().text()))
+            let response = heartbeat(controller, connection, request).await?;
+            Ok(response.with_peers(controller.options.peers.borrow().text()))
         }
         RequestCode::CONTROLLER_SET_PEERS => {
             let changed = reconfigure::set_peers(controller, &String::from_utf8_lossy(request.body())).await;
             changed.map_err(|problem| Refused::new(ResponseCode::CONTROLLER_INVALID_REQUEST, problem))?;
-            Ok(Answer::default())
+            Ok(Response::default())
         }
         RequestCode::CONTROLLER_REGISTER_BROKER => register(controller, request).await,
         RequestCode::CONTROLLER_GET_NEXT_BROKER_ID => next_id(controller, request),
@@ -164,9 +164,9 @@ async fn handle(controller: &Controller, connection: &Connection, request: &Fram
         RequestCode::CONTROLLER_ALTER_SYNC_STATE_SET => change_in_sync(controller, request).await,
         RequestCode::CONTROLLER_GET_REPLICA_INFO => {
             let header = GroupRequest::decode(request.ext())?;
-            // A master decides by this what it may acknowledge: nothing that was agreed on may be missing.
+            // A master uses this to decide what it may acknowledge, so the read must include every committed change.
             controller.await_current_state().await?;
-            with_group(controller, &header.broker_name, |group| Ok(Answer::group(group)))
+            with_group(controller, &header.broker_name, |group| Ok(Response::group(group)))
         }
         RequestCode::CONTROLLER_GET_SYNC_STATE_DATA => replicas(controller, request),
         RequestCode::CONTROLLER_ELECT_MASTER => elect(controller, request).await,
@@ -175,7 +175,7 @@ async fn handle(controller: &Controller, connection: &Connection, request: &Fram
     }
 }
 
-/// The list of controllers changes only here, and alone: no table of keys can tell which lists are safe.
+/// The peer list can be updated only here, and only on its own: the configuration table cannot validate it.
 async fn update_config(options: &Options, text: &str) -> Result<(), Refused> {
     let entries = properties_file::parse(text).map(|parsed| parsed.entries);
     match entries.as_deref() {
@@ -199,10 +199,10 @@ pub(crate) fn with_group<T>(
     work(machine.groups.get(name).ok_or_else(|| unknown(name))?)
 }
 
-fn metadata(controller: &Controller) -> Answer {
+fn metadata(controller: &Controller) -> Response {
     let peers = controller.options.peers.borrow();
     let leader = controller.leader().and_then(|id| peers.get(id));
-    Answer::header(ControllerMetadataResponse {
+    Response::header(ControllerMetadataResponse {
         group: Some(controller.options.group.clone()),
         controller_leader_id: leader.map(|leader| leader.name.clone()),
         controller_leader_address: leader.map(|leader| leader.address.clone()),
@@ -211,25 +211,25 @@ fn metadata(controller: &Controller) -> Answer {
     })
 }
 
-fn next_id(controller: &Controller, request: &Frame) -> Result<Answer, Refused> {
+fn next_id(controller: &Controller, request: &Frame) -> Result<Response, Refused> {
     let header = GroupRequest::decode(request.ext())?;
     let last = controller
         .machine()
         .groups
         .get(&header.broker_name)
         .map_or(0, |group| group.last_id);
-    Ok(Answer::header(NextBrokerIdResponse {
+    Ok(Response::header(NextBrokerIdResponse {
         cluster_name: Some(header.cluster_name),
         broker_name: Some(header.broker_name),
         next_broker_id: last + 1,
     }))
 }
 
-async fn heartbeat(controller: &Controller, connection: &Connection, request: &Frame) -> Result<Answer, Refused> {
-    let (name, id, sign) = controller.take_heartbeat(connection, request).await?;
+async fn heartbeat(controller: &Controller, connection: &Connection, request: &Frame) -> Result<Response, Refused> {
+    let (name, id, heartbeat) = controller.take_heartbeat(connection, request).await?;
     with_group(controller, &name, |group| {
-        let (header, ruling) = (group.header(), controller.ruling(&name, group, id, &sign));
-        Ok(Answer {
+        let (header, ruling) = (group.header(), controller.ruling(&name, group, id, &heartbeat));
+        Ok(Response {
             fields: Some(Box::new(move |writer| {
                 header.encode(writer);
                 ruling.encode(writer);
@@ -239,12 +239,12 @@ async fn heartbeat(controller: &Controller, connection: &Connection, request: &F
     })
 }
 
-async fn register(controller: &Controller, request: &Frame) -> Result<Answer, Refused> {
-    let name = controller.take_registration(request).await?;
-    with_group(controller, &name, |group| Ok(Answer::group(group)))
+async fn register(controller: &Controller, request: &Frame) -> Result<Response, Refused> {
+    let name = controller.handle_registration(request).await?;
+    with_group(controller, &name, |group| Ok(Response::group(group)))
 }
 
-async fn apply_id(controller: &Controller, request: &Frame) -> Result<Answer, Refused> {
+async fn apply_id(controller: &Controller, request: &Frame) -> Result<Response, Refused> {
     let header = ApplyBrokerIdRequest::decode(request.ext())?;
     let _permit = controller.check_dledger_group(request, &header.broker_name).await?;
     let command = Command::TakeId {
@@ -254,13 +254,13 @@ async fn apply_id(controller: &Controller, request: &Frame) -> Result<Answer, Re
         history: format!("{:016x}", runtime::rng::random_u64()),
     };
     controller.change(&header.broker_name, command).await?;
-    Ok(Answer::header(ApplyBrokerIdResponse {
+    Ok(Response::header(ApplyBrokerIdResponse {
         cluster_name: Some(header.cluster_name),
         broker_name: Some(header.broker_name),
     }))
 }
 
-async fn change_in_sync(controller: &Controller, request: &Frame) -> Result<Answer, Refused> {
+async fn change_in_sync(controller: &Controller, request: &Frame) -> Result<Response, Refused> {
     let header = AlterSyncStateSetRequest::decode(request.ext())?;
     let body: SyncStateSet = read(request)?;
     let command = Command::ChangeInSync {
@@ -274,7 +274,7 @@ async fn change_in_sync(controller: &Controller, request: &Frame) -> Result<Answ
         let header = AlterSyncStateSetResponse {
             new_sync_state_set_epoch: group.in_sync_epoch,
         };
-        Ok(Answer::header(header).with_body(to_java_json(&group.sync_state_set())))
+        Ok(Response::header(header).with_body(to_java_json(&group.sync_state_set())))
     })
 }
 
@@ -283,7 +283,7 @@ fn read<T: serde::de::DeserializeOwned>(request: &Frame) -> Result<T, Refused> {
         .map_err(|error| Refused::new(ResponseCode::CONTROLLER_INVALID_REQUEST, error.to_string()))
 }
 
-fn replicas(controller: &Controller, request: &Frame) -> Result<Answer, Refused> {
+fn replicas(controller: &Controller, request: &Frame) -> Result<Response, Refused> {
     let names: Vec<String> = read(request)?;
     let (machine, liveness, now) = (controller.machine(), controller.liveness.borrow(), Instant::now());
     let mut info = BrokerReplicasInfo::default();
@@ -314,10 +314,10 @@ fn replicas(controller: &Controller, request: &Frame) -> Result<Answer, Refused>
         }
         info.replicas_info_table.insert(name, replicas);
     }
-    Ok(Answer::default().with_body(to_java_json(&info)))
+    Ok(Response::default().with_body(to_java_json(&info)))
 }
 
-async fn elect(controller: &Controller, request: &Frame) -> Result<Answer, Refused> {
+async fn elect(controller: &Controller, request: &Frame) -> Result<Response, Refused> {
     let header = ElectMasterRequest::decode(request.ext())?;
     let (name, id) = (&header.broker_name, header.broker_id);
     let epoch = with_group(controller, name, |group| controller.epoch_to_end(name, group, id))?;
@@ -338,18 +338,22 @@ async fn elect(controller: &Controller, request: &Frame) -> Result<Answer, Refus
             broker_member_group: member_group,
             sync_state_set: group.in_sync.clone(),
         };
-        Ok(Answer::header(group.header()).with_body(to_java_json(&body)))
+        Ok(Response::header(group.header()).with_body(to_java_json(&body)))
     })
 }
 
-async fn forget(controller: &Controller, request: &Frame) -> Result<Answer, Refused> {
+async fn forget(controller: &Controller, request: &Frame) -> Result<Response, Refused> {
     let header = CleanBrokerDataRequest::decode(request.ext())?;
     let invalid = |remark: String| Refused::new(ResponseCode::CONTROLLER_INVALID_CLEAN_BROKER_METADATA, remark);
     let mut ids = BTreeSet::new();
     let listed = header.broker_controller_ids_to_clean.unwrap_or_default();
     for text in listed.split(';').map(str::trim).filter(|text| !text.is_empty()) {
         let id = text.parse::<i64>();
-        ids.insert(id.map_err(|_error| invalid(format!("{text} is no id of a broker; fix: -b 1;2")))?);
+        ids.insert(id.map_err(|_error| {
+            invalid(format!(
+                "{text} is not a valid broker id; fix: list numeric ids, as in -b 1;2"
+            ))
+        })?);
     }
     with_group(controller, &header.broker_name, |group| {
         let (liveness, now) = (controller.liveness.borrow(), Instant::now());
@@ -358,12 +362,12 @@ async fn forget(controller: &Controller, request: &Frame) -> Result<Answer, Refu
         });
         match living {
             Some(id) if !header.is_clean_living_broker => Err(invalid(format!(
-                "broker {id} of {} is alive; fix: stop it and retry after a few seconds, or give -l",
+                "broker {id} of {} is alive; fix: stop it and retry after a few seconds, or pass -l",
                 header.broker_name
             ))),
             _ => Ok(()),
         }
     })?;
     controller.change(&header.broker_name, Command::Forget { ids }).await?;
-    Ok(Answer::default())
+    Ok(Response::default())
 }

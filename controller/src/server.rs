@@ -1,4 +1,4 @@
-//! A running controller: its port, its Raft, and the watch over the masters.
+//! A running controller: its listener, its Raft instance and its background tasks.
 
 use crate::access::PeerAuthentication;
 use crate::groups::{Command, Outcome, Refused};
@@ -26,58 +26,45 @@ use std::rc::{Rc, Weak};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Raft: how often a leader is heard, and how long the others wait for it; the rest of the way to a new leader is as long again.
+/// Raft heartbeat interval and election timeout. Electing a new leader takes about as long again as the timeout.
 const HEARTBEAT_MS: u64 = 100;
 const ELECTION_MS: std::ops::Range<u64> = 300..600;
-/// A leader that no majority has answered for so long does not speak for it.
-const QUORUM_SILENCE_MS: u64 = 1000;
-/// Entries between snapshots, and entries that are kept for controllers that were away.
+/// A leader that has had no response from a majority for this long stops acting as leader.
+const QUORUM_TIMEOUT_MS: u64 = 1000;
+/// Entries between snapshots, and entries retained after a snapshot for lagging controllers.
 const SNAPSHOT_ENTRIES: u64 = 200;
 const KEPT_ENTRIES: u64 = 50;
-/// How long a stop waits for answers under way.
+/// How long shutdown waits for in-flight responses.
 const STOP_LIMIT: Duration = Duration::from_secs(1);
 
-/// What a controller is started with.
+/// Controller configuration.
 #[derive(Clone, Debug)]
 pub struct Options {
     /// controllerDLegerGroup.
     pub group: String,
-    /// All controllers, where they are now.
+    /// All controllers, with their current addresses.
     pub peers: Rc<RefCell<Peers>>,
-    /// The key of `settings` that lists them.
+    /// The key in `settings` that holds the peer list.
     pub peers_key: &'static str,
     /// The address to listen on; the port is that of `peers`.
     pub bind_address: IpAddr,
-    /// What it keeps lies there.
+    /// The store directory.
     pub directory: PathBuf,
     /// The configuration, which mqadmin shows and changes.
     pub settings: Rc<KeptSettings>,
-    /// Admits requests, and has the credentials for its own.
+    /// Checks incoming requests, and holds the credentials for outgoing ones.
     pub gate: Rc<Gate>,
     /// Whether the gate applies to brokers and other controllers.
     pub peer_authentication: PeerAuthentication,
 }
 
-/// Why a controller does not start.
+/// Why a controller failed to start.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
-    /// Its port.
     #[error("the controller cannot listen on {address}, which controllerDLegerPeers names: {source}")]
-    Listen {
-        /// The address.
-        address: SocketAddr,
-        /// What the system said.
-        source: io::Error,
-    },
-    /// What it keeps.
-    #[error("the controller cannot use {}: {source}; fix: set controllerStorePath to a folder that can be written", path.display())]
-    Store {
-        /// The folder.
-        path: PathBuf,
-        /// What is wrong.
-        source: io::Error,
-    },
-    /// Raft.
+    Listen { address: SocketAddr, source: io::Error },
+    #[error("the controller cannot use {}: {source}; fix: set controllerStorePath to a writable directory", path.display())]
+    Store { path: PathBuf, source: io::Error },
     #[error("the controller cannot start: {0}")]
     Raft(String),
     /// The peer list disagrees with the stored membership.
@@ -98,7 +85,7 @@ pub struct Controller {
     pub(crate) options: Options,
     pub(crate) peers_must_sign: bool,
     pub(crate) raft: Raft,
-    /// Says whether Raft has reported since this was last called, which it does at each tick.
+    /// Returns whether Raft has published metrics since the last call. Raft publishes them on every tick.
     has_reported: RefCell<Box<dyn FnMut() -> bool>>,
     reported_at: Cell<Instant>,
     pub(crate) newcomer: Newcomer,
@@ -111,16 +98,17 @@ pub struct Controller {
     pub(crate) rpc: RpcClient,
     ended: RefCell<Option<Ended>>,
     has_ended: Notify,
-    /// Relays each change of Raft's metrics. Its channel wakes several waiters in random order, so a simulation would not repeat.
+    /// Relays each change of Raft's metrics. Raft's own channel wakes waiters in random order, which would make
+    /// simulations nondeterministic.
     pub(crate) metrics_changed: Notify,
     log: LogStore,
     pub(crate) states: StateMachine,
     pub(crate) liveness: RefCell<Liveness>,
-    /// Rung when a broker is lost or wants to hand over.
-    pub(crate) news: Notify,
+    /// Notified when a broker disconnects, a master wants to hand over, or a group has no active master.
+    pub(crate) election_check: Notify,
     pub(crate) connections: Connections,
-    pub(crate) leads_since: Cell<Option<Instant>>,
-    /// Serializes the ids given to brokers of a DLedger group.
+    pub(crate) leader_since: Cell<Option<Instant>>,
+    /// Serializes id assignment for the brokers of a DLedger group.
     pub(crate) dledger_ids: Semaphore,
     tasks: RefCell<Vec<JoinHandle<()>>>,
     _lock: file::DirectoryLock,
@@ -130,7 +118,7 @@ impl Controller {
     /// Starts a controller on this core.
     ///
     /// # Errors
-    /// A port that is taken, a folder that cannot be used, files in it that are damaged.
+    /// The port is in use, the directory is unusable, or its files are corrupt.
     pub async fn start(options: Options) -> Result<Rc<Controller>, StartError> {
         let directory = options.directory.clone();
         let unusable = |source| StartError::Store {
@@ -214,9 +202,9 @@ impl Controller {
             log,
             states,
             liveness: RefCell::default(),
-            news: Notify::new(),
+            election_check: Notify::new(),
             connections: connections.clone(),
-            leads_since: Cell::new(None),
+            leader_since: Cell::new(None),
             dledger_ids: Semaphore::new(1),
             tasks: RefCell::default(),
             _lock: lock,
@@ -227,10 +215,10 @@ impl Controller {
                 serving.await;
             }),
             runtime::spawn(Rc::clone(&controller).relay_metrics()),
-            runtime::spawn(Rc::clone(&controller).take_part()),
+            runtime::spawn(Rc::clone(&controller).join_and_follow()),
             runtime::spawn(Rc::clone(&controller).watch()),
         ]);
-        tracing::info!(%address, peers = controller.options.peers.borrow().text(), "the controller serves");
+        tracing::info!(%address, peers = controller.options.peers.borrow().text(), "controller started");
         Ok(controller)
     }
 
@@ -240,15 +228,17 @@ impl Controller {
         SocketAddr::new(self.options.bind_address, self.options.peers.borrow().own_port())
     }
 
-    /// Stops.
+    /// Stops the background tasks and Raft, then closes all connections.
     pub async fn stop(&self) {
         for task in self.tasks.take() {
             task.abort();
         }
         if let Err(error) = self.raft.shutdown().await {
-            tracing::warn!(%error, "the controller did not stop in good order");
+            tracing::warn!(%error, "failed to shut down the controller cleanly");
         }
-        self.connections.close_all("the controller stops", STOP_LIMIT).await;
+        self.connections
+            .close_all("the controller is stopping", STOP_LIMIT)
+            .await;
     }
 
     /// Waits until the controller has to restart.
@@ -270,7 +260,7 @@ impl Controller {
             }
             self.metrics_changed.notify_waiters();
             if metrics.changed().await.is_err() {
-                break "its Raft has ended".to_owned();
+                break "the Raft task has exited".to_owned();
             }
         };
         self.end(Ended::Failed(failure));
@@ -302,7 +292,7 @@ impl Controller {
         self.raft.metrics().borrow().membership_config.membership().clone()
     }
 
-    /// The state that surveys ask for. It is read in Raft's task, where no write is in flight.
+    /// Returns the state that a survey requests. It is read in Raft's task, where no write is in flight.
     pub(crate) async fn status(&self) -> Result<Status, Fatal<u64>> {
         let (log, stage) = (self.log.clone(), self.newcomer.stage());
         let state = self.raft.with_raft_state(move |state| {
@@ -336,27 +326,28 @@ impl Controller {
         Ok(())
     }
 
-    /// What was agreed on, as far as it is known here.
+    /// The committed state that this controller has applied so far.
     pub(crate) fn machine(&self) -> Ref<'_, Machine> {
         self.states.machine.borrow()
     }
 
-    /// The controller that leads, as far as it is known here.
+    /// The Raft id of the leader, if this controller knows it.
     #[must_use]
     pub fn leader(&self) -> Option<u64> {
         self.is_up_to_date()
             .then(|| self.raft.metrics().borrow().current_leader)?
     }
 
-    /// A Raft that waits for its disk reports nothing, and its last report may say that it leads long after another one does.
+    /// Whether Raft's metrics are recent. Raft publishes none while it is blocked on disk I/O, so the last ones may
+    /// show this controller as leader long after another has taken over.
     fn is_up_to_date(&self) -> bool {
         if self.has_reported.borrow_mut()() {
             self.reported_at.set(Instant::now());
         }
-        self.reported_at.get().elapsed() < Duration::from_millis(QUORUM_SILENCE_MS)
+        self.reported_at.get().elapsed() < Duration::from_millis(QUORUM_TIMEOUT_MS)
     }
 
-    /// Whether this one leads, and a majority has lately said so.
+    /// Whether this controller is the leader and a majority has recently acknowledged it.
     #[must_use]
     pub fn leads(&self) -> bool {
         if !self.is_up_to_date() {
@@ -367,13 +358,13 @@ impl Controller {
         metrics.state == ServerState::Leader
             && metrics
                 .millis_since_quorum_ack
-                .is_some_and(|silence| silence < QUORUM_SILENCE_MS)
+                .is_some_and(|millis| millis < QUORUM_TIMEOUT_MS)
     }
 
-    /// Has all controllers agree on a change.
+    /// Commits a command through Raft.
     ///
     /// # Errors
-    /// One that does not fit, or that this controller cannot make.
+    /// The state machine rejected the command, or this controller is not the leader.
     pub(crate) async fn change(&self, broker_name: &str, command: Command) -> Result<(), Refused> {
         let change = Change {
             broker_name: broker_name.to_owned(),
@@ -389,7 +380,7 @@ impl Controller {
     }
 
     /// Joins the cluster if necessary, then follows its membership.
-    async fn take_part(self: Rc<Self>) {
+    async fn join_and_follow(self: Rc<Self>) {
         let ended = match newcomer::join(&self).await {
             Ok(Joined::Renumbered) => Ended::Renumbered,
             Ok(Joined::Voting) => Ended::Failed(reconfigure::follow(&self).await.to_string()),
@@ -431,13 +422,13 @@ async fn stored_peers(
     peers.ok_or(StartError::Membership(problem))
 }
 
-/// Takes the requests of all connections.
+/// Handles the requests of all connections.
 struct Requests(Weak<Controller>);
 
 impl Handler for Requests {
     fn on_request(&self, connection: &Rc<Connection>, request: Frame) {
         if let Some(controller) = self.0.upgrade() {
-            requests::take(&controller, connection, request);
+            requests::dispatch(&controller, connection, request);
         }
     }
 
@@ -448,7 +439,7 @@ impl Handler for Requests {
                 .borrow_mut()
                 .note_broken(connection.id(), Instant::now())
         {
-            controller.news.notify_one();
+            controller.election_check.notify_one();
         }
     }
 }

@@ -1,4 +1,4 @@
-//! A controller that goes on: one whose disk has failed once agrees to nothing any more, and is started again.
+//! Supervises a controller: after a disk failure its Raft instance stops for good, so the controller is restarted.
 
 use crate::server::{Controller, Ended, Options, StartError};
 use runtime::JoinHandle;
@@ -9,13 +9,13 @@ use std::pin::Pin;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// Pause before the next try.
+/// Delay before each restart attempt.
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// An async function's code is compiled where it is awaited. Boxed, that of Raft is compiled here, and not again in each program.
+/// An async function is compiled where it is awaited. Boxing compiles the Raft code once, here, not in each program.
 type Boxed<'a, T> = Pin<Box<dyn Future<Output = T> + 'a>>;
 
-/// A controller, whichever is the present one.
+/// A controller that is restarted after failures.
 pub struct Service {
     address: SocketAddr,
     current: Rc<RefCell<Option<Rc<Controller>>>>,
@@ -23,10 +23,10 @@ pub struct Service {
 }
 
 impl Service {
-    /// Starts a controller on this core, and again as often as it fails.
+    /// Starts a controller on this core, and restarts it whenever it fails.
     ///
     /// # Errors
-    /// Those of the first start: [`Controller::start`].
+    /// The first start failed: see [`Controller::start`].
     pub fn start(options: Options) -> Boxed<'static, Result<Service, StartError>> {
         Box::pin(async {
             let controller = Controller::start(options.clone()).await?;
@@ -47,7 +47,7 @@ impl Service {
         self.address
     }
 
-    /// Whether it leads, or follows one that does.
+    /// Whether the controller is the leader or follows one.
     #[must_use]
     pub fn is_with_majority(&self) -> bool {
         self.current.borrow().as_ref().is_some_and(|controller| {
@@ -56,7 +56,7 @@ impl Service {
         })
     }
 
-    /// Stops it.
+    /// Stops the controller and its supervision.
     pub fn stop(&self) -> Boxed<'_, ()> {
         self.watch.abort();
         let controller = self.current.take();
@@ -84,7 +84,7 @@ async fn watch(current: Rc<RefCell<Option<Rc<Controller>>>>, options: Options) {
         runtime::sleep(PAUSE).await;
         match Controller::start(options.clone()).await {
             Ok(controller) => *current.borrow_mut() = Some(controller),
-            Err(error) => tracing::error!(%error, "the controller does not start again yet"),
+            Err(error) => tracing::error!(%error, "failed to restart the controller; will retry"),
         }
     }
 }

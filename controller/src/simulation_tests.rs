@@ -1,7 +1,7 @@
-//! Three controllers and two brokers in a simulated world.
+//! Simulation tests with three controllers and two brokers.
 //!
-//! Claims: an epoch has one master, whatever fails; when a master dies, alone or with the controller that leads, the other broker that has all
-//! messages is master soon; what was agreed on outlives power cuts.
+//! They check that each epoch has one master under any faults, that the other in-sync broker quickly takes over when
+//! the master dies (alone or with the Raft leader), and that committed state survives power loss.
 
 use crate::{Controller, Options, Peers};
 use bytes::Bytes;
@@ -34,14 +34,14 @@ fn ip(last: u8) -> IpAddr {
     IpAddr::from([10, 0, 0, last])
 }
 
-/// What all have been told: the master of each epoch.
+/// The master of each epoch, as reported to any broker.
 type Masters = Rc<RefCell<BTreeMap<i32, i64>>>;
 
-struct World {
+struct Cluster {
     simulation: Simulation,
     controllers: Vec<NodeId>,
     leads: Vec<Rc<Cell<bool>>>,
-    /// By id, from 1 on.
+    /// Indexed by broker id minus 1.
     brokers: Vec<NodeId>,
     masters: Masters,
 }
@@ -64,27 +64,32 @@ async fn controller(number: usize, leads: Rc<Cell<bool>>) {
     }
 }
 
-struct Asker {
+struct ControllerClient {
     client: RpcClient,
     masters: Masters,
 }
 
-impl Asker {
-    async fn ask(&self, code: RequestCode, fields: impl Fn(&mut HeaderWriter<'_>), body: Bytes) -> Option<Frame> {
+impl ControllerClient {
+    async fn invoke_any(
+        &self,
+        code: RequestCode,
+        fields: impl Fn(&mut HeaderWriter<'_>),
+        body: Bytes,
+    ) -> Option<Frame> {
         for last in 1..=3 {
             let address = format!("10.0.0.{last}:9878");
             match self.client.invoke(&address, code, &fields, body.clone(), LIMIT).await {
-                Ok(answer) if answer.response_code() == ResponseCode::SUCCESS => return Some(answer),
+                Ok(response) if response.response_code() == ResponseCode::SUCCESS => return Some(response),
                 Ok(_refused) => {}
-                Err(_silent) => self.client.disconnect(&address),
+                Err(_timed_out) => self.client.disconnect(&address),
             }
         }
         None
     }
 
-    /// Notes who is master, and that nobody was told otherwise.
-    fn note(&self, answer: &Frame) -> (GroupStateHeader, SyncStateSet) {
-        let header = GroupStateHeader::decode(answer.ext()).unwrap();
+    /// Records the master of the response's epoch, and asserts that no other master was reported for it.
+    fn note(&self, response: &Frame) -> (GroupStateHeader, SyncStateSet) {
+        let header = GroupStateHeader::decode(response.ext()).unwrap();
         if let (Some(epoch), Some(master)) = (header.master_epoch, header.master_broker_id) {
             let before = self.masters.borrow_mut().insert(epoch, master);
             assert!(
@@ -92,14 +97,14 @@ impl Asker {
                 "epoch {epoch} has two masters"
             );
         }
-        (header, from_slice(answer.body()).unwrap())
+        (header, from_slice(response.body()).unwrap())
     }
 }
 
-/// A broker as controllers see one; it always has all messages.
+/// A mock broker that always has all messages.
 async fn broker(id: i64, masters: Masters) {
     let client = RpcClient::new(Connections::new(Limits::default()), Rc::new(NoRequests));
-    let asker = Asker { client, masters };
+    let controllers = ControllerClient { client, masters };
     let named = move |out: &mut HeaderWriter<'_>| {
         out.put("clusterName", "c");
         out.put("brokerName", "a");
@@ -114,16 +119,19 @@ async fn broker(id: i64, masters: Masters) {
         out.put_i64("heartbeatTimeoutMills", 2000);
         out.put_bool("mayBeFirst", true);
     };
-    while asker
-        .ask(RequestCode::CONTROLLER_APPLY_BROKER_ID, fields, Bytes::new())
+    while controllers
+        .invoke_any(RequestCode::CONTROLLER_APPLY_BROKER_ID, fields, Bytes::new())
         .await
         .is_none()
     {
         runtime::sleep(Duration::from_millis(100)).await;
     }
     loop {
-        if let Some(answer) = asker.ask(RequestCode::BROKER_HEARTBEAT, fields, Bytes::new()).await {
-            let (header, set) = asker.note(&answer);
+        if let Some(response) = controllers
+            .invoke_any(RequestCode::BROKER_HEARTBEAT, fields, Bytes::new())
+            .await
+        {
+            let (header, set) = controllers.note(&response);
             if header.master_broker_id == Some(id) && set.sync_state_set.len() < 2 {
                 let both = SyncStateSet {
                     sync_state_set: [1, 2].into(),
@@ -135,15 +143,17 @@ async fn broker(id: i64, masters: Masters) {
                     out.put_i64("masterEpoch", header.master_epoch.unwrap_or(0).into());
                 };
                 let code = RequestCode::CONTROLLER_ALTER_SYNC_STATE_SET;
-                let _agreed = asker.ask(code, change, Bytes::from(to_java_json(&both))).await;
+                let _response = controllers
+                    .invoke_any(code, change, Bytes::from(to_java_json(&both)))
+                    .await;
             }
         }
         runtime::sleep(Duration::from_millis(500)).await;
     }
 }
 
-impl World {
-    fn new(seed: u64, faults: Faults) -> World {
+impl Cluster {
+    fn new(seed: u64, faults: Faults) -> Cluster {
         let options = runtime::sim::Options {
             faults,
             ..runtime::sim::Options::default()
@@ -165,7 +175,7 @@ impl World {
             node
         });
         let brokers = brokers.collect();
-        World {
+        Cluster {
             simulation,
             controllers,
             leads,
@@ -174,13 +184,13 @@ impl World {
         }
     }
 
-    /// The newest master, and its epoch.
+    /// The latest epoch and its master.
     fn master(&self) -> Option<(i32, i64)> {
         let masters = self.masters.borrow();
         masters.last_key_value().map(|(epoch, master)| (*epoch, *master))
     }
 
-    /// Waits until both brokers are in sync, as the one that is asked says.
+    /// Runs long enough for both brokers to be in sync, and returns the epoch and the master.
     fn settle(&self) -> (i32, i64) {
         self.simulation.run_for(Duration::from_secs(8));
         self.master().expect("a group with brokers has a master")
@@ -194,19 +204,19 @@ impl World {
 #[test]
 fn another_broker_is_master_within_two_seconds_or_four_if_the_leading_controller_dies_too() {
     for seed in 0..12 {
-        let world = World::new(seed, Faults::none());
-        let (epoch, master) = world.settle();
-        world.simulation.kill(world.node_of(master));
+        let cluster = Cluster::new(seed, Faults::none());
+        let (epoch, master) = cluster.settle();
+        cluster.simulation.kill(cluster.node_of(master));
         let mut limit = Duration::from_secs(2);
         if seed % 2 == 1 {
             limit = Duration::from_secs(4);
-            let leader = world.leads.iter().position(|leads| leads.get());
-            world
+            let leader = cluster.leads.iter().position(|leads| leads.get());
+            cluster
                 .simulation
-                .kill(world.controllers[leader.expect("one controller leads")]);
+                .kill(cluster.controllers[leader.expect("one controller leads")]);
         }
-        let taken_over = || world.master().is_some_and(|(now, id)| now > epoch && id != master);
-        world
+        let taken_over = || cluster.master().is_some_and(|(now, id)| now > epoch && id != master);
+        cluster
             .simulation
             .run_until(taken_over, limit)
             .unwrap_or_else(|error| panic!("seed {seed}: {error}"));
@@ -229,21 +239,21 @@ fn an_epoch_has_one_master_whatever_fails_and_afterwards_there_is_one() {
     ];
     let mut elections = 0;
     for seed in 0..20 {
-        let world = World::new(seed, Faults::swarm(seed, &kinds));
-        let mut nodes = world.brokers.clone();
-        nodes.extend(&world.controllers);
+        let cluster = Cluster::new(seed, Faults::swarm(seed, &kinds));
+        let mut nodes = cluster.brokers.clone();
+        nodes.extend(&cluster.controllers);
         for _second in 0..20 {
-            world.simulation.run_for(Duration::from_secs(1));
-            world.simulation.disturb(&nodes, Duration::from_secs(3));
+            cluster.simulation.run_for(Duration::from_secs(1));
+            cluster.simulation.disturb(&nodes, Duration::from_secs(3));
         }
-        world.simulation.set_all_faults(&Faults::none());
-        world.simulation.heal_all();
-        world.simulation.run_for(Duration::from_secs(15));
-        let (epoch, master) = world.settle();
+        cluster.simulation.set_all_faults(&Faults::none());
+        cluster.simulation.heal_all();
+        cluster.simulation.run_for(Duration::from_secs(15));
+        let (epoch, master) = cluster.settle();
         elections += epoch;
-        world.simulation.kill(world.node_of(master));
-        world.simulation.run_for(Duration::from_secs(3));
-        assert_ne!(world.master().unwrap().1, master, "seed {seed}");
+        cluster.simulation.kill(cluster.node_of(master));
+        cluster.simulation.run_for(Duration::from_secs(3));
+        assert_ne!(cluster.master().unwrap().1, master, "seed {seed}");
     }
-    assert!(elections > 25, "faults must make elections: {elections}");
+    assert!(elections > 25, "faults must trigger elections: {elections}");
 }

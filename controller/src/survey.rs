@@ -1,4 +1,4 @@
-//! Polls other controllers for their Raft state. Joining, membership changes and the start-up check decide by it.
+//! Polls other controllers for their Raft state. Used for joining, membership changes and the startup check.
 
 use crate::members;
 use crate::peers::{Peer, Peers};
@@ -13,7 +13,7 @@ use remoting::{RequestError, RpcClient};
 use runtime::sync::join_all;
 use serde::{Deserialize, Serialize};
 
-/// How far a controller is from voting.
+/// A controller's progress towards becoming a voter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Stage {
     /// Its store is empty and it has not seen a cluster yet.
@@ -33,13 +33,14 @@ pub(crate) struct Status {
     pub(crate) last_log_id: Option<LogId<u64>>,
     /// With the names and addresses that the responder uses.
     pub(crate) membership: Membership,
-    /// The responder runs version 0.1, and the status is pieced together from a vote request.
+    /// The responder runs version 0.1, and the status is derived from its response to a vote request.
     #[serde(skip)]
     pub(crate) is_legacy: bool,
 }
 
 impl Status {
-    /// Whether a leader has ever replicated to it. Entry 0 is the initial membership, which each founder writes by itself.
+    /// Whether a leader has ever replicated to it. Entry 0 is the initial membership, which each founder writes by
+    /// itself.
     pub(crate) fn has_log(&self) -> bool {
         self.last_log_id.is_some_and(|last| last.index > 0)
     }
@@ -54,7 +55,7 @@ pub(crate) async fn survey(rpc: &RpcClient, configured: &Peers, targets: &[Peer]
 /// The status of one controller.
 ///
 /// # Errors
-/// It does not respond, or another controller does.
+/// The controller does not respond, or a controller with another name responds.
 pub(crate) async fn status(rpc: &RpcClient, configured: &Peers, peer: &Peer) -> Result<Status, String> {
     let response = invoke(rpc, peer, Rpc::STATUS, Vec::new()).await?;
     let status = match response.response_code() {
@@ -70,8 +71,8 @@ pub(crate) async fn status(rpc: &RpcClient, configured: &Peers, peer: &Peer) -> 
     Ok(status)
 }
 
-/// Version 0.1 has no status request, and after a restart its response to [`Rpc::HAS_BEGUN`] is wrong. A request for the lowest possible vote
-/// changes nothing, and the response carries the vote and the end of the log.
+/// Version 0.1 has no status request, and after a restart its response to [`Rpc::HAS_BEGUN`] is wrong. A request for
+/// the lowest possible vote changes nothing, and the response carries the vote and the end of the log.
 async fn legacy_status(rpc: &RpcClient, configured: &Peers, peer: &Peer) -> Result<Status, String> {
     let probe = serde_json::to_vec(&VoteRequest::<u64>::new(Vote::default(), None));
     let response = invoke(rpc, peer, Rpc::VOTE, probe.map_err(|error| error.to_string())?).await?;

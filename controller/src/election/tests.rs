@@ -1,13 +1,13 @@
-//! Elections, decided from heartbeats alone.
+//! Unit tests of election decisions, driven by heartbeats alone.
 
 use super::*;
 use crate::groups::Member;
 
-fn sign(last_epochs: (i32, i32), last_in_sync: &[i64], max_offset: i64) -> Sign {
-    Sign {
+fn heartbeat(last_epochs: (i32, i32), last_in_sync: &[i64], max_offset: i64) -> Heartbeat {
+    Heartbeat {
         connection: remoting::ConnectionId::default(),
-        heard: Instant::now(),
-        silence_max: Duration::from_secs(1),
+        received_at: Instant::now(),
+        timeout: Duration::from_secs(1),
         epoch: last_epochs.0,
         last_in_sync: last_in_sync.iter().copied().collect(),
         last_epochs,
@@ -21,12 +21,12 @@ fn sign(last_epochs: (i32, i32), last_in_sync: &[i64], max_offset: i64) -> Sign 
     }
 }
 
-/// Who is elected of brokers that controllers without any memory hear, and for whom they wait.
-fn elected(signs: &[(i64, Sign)]) -> (Option<i64>, Vec<i64>) {
+/// Returns the broker that controllers with no state elect from these heartbeats, and the brokers that they wait for.
+fn elected(heartbeats: &[(i64, Heartbeat)]) -> (Option<i64>, Vec<i64>) {
     let (mut group, mut liveness, now) = (Group::default(), Liveness::default(), Instant::now());
-    for (id, sign) in signs {
+    for (id, heartbeat) in heartbeats {
         group.members.insert(*id, Member::default());
-        liveness.admit("a", &group, *id, sign.clone()).unwrap();
+        liveness.admit("a", &group, *id, heartbeat.clone()).unwrap();
     }
     match choose("a", &group, &liveness, now + SETTLE, now) {
         Err(Obstacle::Forgotten(awaited)) => (None, awaited.into_iter().collect()),
@@ -35,29 +35,32 @@ fn elected(signs: &[(i64, Sign)]) -> (Option<i64>, Vec<i64>) {
 }
 
 #[test]
-fn controllers_that_have_lost_their_memory_wait_for_all_that_may_have_the_newest_messages() {
-    // 1 was master, and 2 after it.
-    let old = (1, sign((4, 7), &[1, 2], 900));
+fn controllers_without_state_wait_for_all_brokers_that_may_have_the_newest_messages() {
+    // Broker 1 was master, then broker 2.
+    let old = (1, heartbeat((4, 7), &[1, 2], 900));
     assert_eq!(elected(std::slice::from_ref(&old)), (None, vec![2]));
-    assert_eq!(elected(&[old.clone(), (2, sign((5, 1), &[2], 100))]), (Some(2), vec![]));
     assert_eq!(
-        elected(&[old.clone(), (2, sign((5, 2), &[2, 3], 100))]),
+        elected(&[old.clone(), (2, heartbeat((5, 1), &[2], 100))]),
+        (Some(2), vec![])
+    );
+    assert_eq!(
+        elected(&[old.clone(), (2, heartbeat((5, 2), &[2, 3], 100))]),
         (None, vec![3])
     );
-    // 2 has not heard that it was left behind.
+    // Broker 2 does not know that it was removed from the SyncStateSet.
     assert_eq!(
-        elected(&[(1, sign((4, 8), &[1], 900)), (2, sign((4, 7), &[1, 2], 950))]),
+        elected(&[(1, heartbeat((4, 8), &[1], 900)), (2, heartbeat((4, 7), &[1, 2], 950))]),
         (Some(1), vec![])
     );
-    // 2 was about to come into the set, and the disk of 1 is full.
-    let full = Sign {
+    // Broker 2 was about to join the SyncStateSet, and the disk of broker 1 is full.
+    let full = Heartbeat {
         hands_over: true,
         ..old.1
     };
-    assert_eq!(elected(&[(1, full), (2, sign((4, 6), &[1], 800))]), (None, vec![]));
+    assert_eq!(elected(&[(1, full), (2, heartbeat((4, 6), &[1], 800))]), (None, vec![]));
     // A group that never had a master.
     assert_eq!(
-        elected(&[(1, sign((0, 0), &[], 0)), (2, sign((0, 0), &[], 10))]),
+        elected(&[(1, heartbeat((0, 0), &[], 0)), (2, heartbeat((0, 0), &[], 10))]),
         (Some(2), vec![])
     );
 }
@@ -66,12 +69,12 @@ fn controllers_that_have_lost_their_memory_wait_for_all_that_may_have_the_newest
 fn an_empty_broker_is_not_the_first_master_before_the_others_could_be_heard() {
     let (mut group, mut liveness, now) = (Group::default(), Liveness::default(), Instant::now());
     group.members.insert(1, Member::default());
-    liveness.admit("a", &group, 1, sign((0, 0), &[], 0)).unwrap();
+    liveness.admit("a", &group, 1, heartbeat((0, 0), &[], 0)).unwrap();
     assert_eq!(choose("a", &group, &liveness, now, now), Ok(None));
     assert_eq!(choose("a", &group, &liveness, now + SETTLE, now), Ok(Some(1)));
 }
 
-/// A group in epoch 4 whose master is broker 1, as a controller that has led for a while sees it.
+/// A group in epoch 4 whose master is broker 1, as seen by an established leader.
 struct Watched {
     group: Group,
     liveness: Liveness,
@@ -97,15 +100,15 @@ impl Watched {
         }
     }
 
-    fn hear(&mut self, id: i64, max_offset: i64, report: &Report) -> Result<(), crate::liveness::Conflict> {
-        let sign = Sign {
-            heard: self.now,
+    fn receive(&mut self, id: i64, max_offset: i64, report: &Report) -> Result<(), crate::liveness::Conflict> {
+        let heartbeat = Heartbeat {
+            received_at: self.now,
             hands_over: report.ineligible,
             address: report.address.clone(),
             report: Some(report.clone()),
-            ..sign((4, 2), &[1, 2], max_offset)
+            ..heartbeat((4, 2), &[1, 2], max_offset)
         };
-        self.liveness.admit("a", &self.group, id, sign)
+        self.liveness.admit("a", &self.group, id, heartbeat)
     }
 
     fn pass(&mut self, millis: u64) {
@@ -113,10 +116,10 @@ impl Watched {
     }
 
     /// One broker keeps sending heartbeats for the whole wait.
-    fn hear_for_a_while(&mut self, id: i64, max_offset: i64, report: &Report) {
+    fn receive_for_comparison_wait(&mut self, id: i64, max_offset: i64, report: &Report) {
         for _beat in 0..COMPARISON_WAIT.as_millis() / 250 {
             self.pass(250);
-            self.hear(id, max_offset, report).unwrap();
+            self.receive(id, max_offset, report).unwrap();
         }
     }
 
@@ -154,42 +157,46 @@ fn master(acknowledged: i64) -> Report {
 #[test]
 fn a_restarted_master_is_elected_again_and_yields_to_a_slave_that_kept_running() {
     let mut sole = Watched::new(&[1]);
-    sole.hear(1, 900, &started(7)).unwrap();
+    sole.receive(1, 900, &started(7)).unwrap();
     assert_eq!(sole.choose(), Ok(Some(1)));
     sole.liveness.grant("a", 1, 5);
     sole.group.master_epoch = 5;
     assert_eq!(sole.choose(), Ok(None));
 
     let mut pair = Watched::new(&[1, 2]);
-    pair.hear(1, 900, &started(7)).unwrap();
-    pair.hear(2, 800, &verified(8)).unwrap();
+    pair.receive(1, 900, &started(7)).unwrap();
+    pair.receive(2, 800, &verified(8)).unwrap();
     assert_eq!(pair.choose(), Ok(Some(2)));
 }
 
 #[test]
 fn restarted_brokers_are_compared_and_an_absent_one_is_awaited_for_a_while() {
     let mut pair = Watched::new(&[1, 2]);
-    pair.hear(1, 500, &started(7)).unwrap();
+    pair.receive(1, 500, &started(7)).unwrap();
     assert_eq!(pair.choose(), Ok(None));
-    pair.hear(2, 900, &started(8)).unwrap();
+    pair.receive(2, 900, &started(8)).unwrap();
     assert_eq!(pair.choose(), Ok(Some(2)));
     pair.pass(60_000);
-    pair.hear(1, 500, &started(7)).unwrap();
-    assert_eq!(pair.choose(), Ok(None), "the controller has heard nobody meanwhile");
-    pair.hear_for_a_while(1, 500, &started(7));
+    pair.receive(1, 500, &started(7)).unwrap();
+    assert_eq!(
+        pair.choose(),
+        Ok(None),
+        "the controller has received no heartbeats meanwhile"
+    );
+    pair.receive_for_comparison_wait(1, 500, &started(7));
     assert_eq!(pair.choose(), Ok(Some(1)));
 }
 
 #[test]
 fn a_restarted_master_is_not_compared_with_a_heartbeat_from_before_its_restart() {
     let mut pair = Watched::new(&[1, 2]);
-    pair.hear(1, 500, &master(500)).unwrap();
-    pair.hear(2, 400, &verified(8)).unwrap();
+    pair.receive(1, 500, &master(500)).unwrap();
+    pair.receive(2, 400, &verified(8)).unwrap();
     pair.pass(50);
     pair.liveness.note_broken(remoting::ConnectionId::default(), pair.now);
-    pair.hear(1, 600, &started(7)).unwrap();
+    pair.receive(1, 600, &started(7)).unwrap();
     assert_eq!(pair.choose(), Ok(None));
-    pair.hear(2, 900, &verified(8)).unwrap();
+    pair.receive(2, 900, &verified(8)).unwrap();
     assert_eq!(pair.choose(), Ok(Some(2)));
 }
 
@@ -200,10 +207,10 @@ fn controllers_without_state_wait_before_they_elect_a_restarted_broker_that_was_
     let admitted = forgotten.now;
     while forgotten.now - admitted <= COMPARISON_WAIT {
         let chosen = Some(1).filter(|_id| forgotten.now - admitted == COMPARISON_WAIT);
-        let alone = Sign {
-            heard: forgotten.now,
+        let alone = Heartbeat {
+            received_at: forgotten.now,
             report: Some(started(7)),
-            ..sign((2, 1), &[1], 500)
+            ..heartbeat((2, 1), &[1], 500)
         };
         forgotten.liveness.admit("a", &forgotten.group, 1, alone).unwrap();
         assert_eq!(forgotten.choose(), Ok(chosen));
@@ -216,13 +223,13 @@ fn a_restarted_broker_does_not_win_because_the_disk_of_a_longer_log_is_full() {
     for both_are_full in [false, true] {
         let mut pair = Watched::new(&[1, 2]);
         for (id, max_offset, hands_over) in [(1, 500, both_are_full), (2, 900, true)] {
-            let sign = Sign {
-                heard: pair.now,
+            let heartbeat = Heartbeat {
+                received_at: pair.now,
                 hands_over,
                 report: Some(started(id)),
-                ..sign((4, 2), &[1, 2], max_offset)
+                ..heartbeat((4, 2), &[1, 2], max_offset)
             };
-            pair.liveness.admit("a", &pair.group, id, sign).unwrap();
+            pair.liveness.admit("a", &pair.group, id, heartbeat).unwrap();
         }
         assert_eq!(pair.choose(), Err(Obstacle::Shorter { id: 1, longer: 2 }));
     }
@@ -231,11 +238,11 @@ fn a_restarted_broker_does_not_win_because_the_disk_of_a_longer_log_is_full() {
 #[test]
 fn an_operator_cannot_elect_an_empty_broker_over_one_that_the_controllers_have_forgotten() {
     let mut forgotten = Watched::new(&[]);
-    forgotten.hear(2, 900, &started(8)).unwrap();
-    let empty = Sign {
-        heard: forgotten.now,
+    forgotten.receive(2, 900, &started(8)).unwrap();
+    let empty = Heartbeat {
+        received_at: forgotten.now,
         report: Some(started(9)),
-        ..sign((0, 0), &[], 0)
+        ..heartbeat((0, 0), &[], 0)
     };
     forgotten.liveness.admit("a", &forgotten.group, 1, empty).unwrap();
     assert_eq!(forgotten.objection(1), Some(Objection::Longer(2)));
@@ -244,19 +251,19 @@ fn an_operator_cannot_elect_an_empty_broker_over_one_that_the_controllers_have_f
 #[test]
 fn an_operator_cannot_elect_a_restarted_broker_while_another_member_may_be_starting() {
     let mut pair = Watched::new(&[1, 2]);
-    pair.hear(2, 500, &started(7)).unwrap();
-    assert_eq!(pair.objection(2), Some(Objection::Unheard(1)));
-    pair.hear_for_a_while(2, 500, &started(7));
+    pair.receive(2, 500, &started(7)).unwrap();
+    assert_eq!(pair.objection(2), Some(Objection::NoHeartbeat(1)));
+    pair.receive_for_comparison_wait(2, 500, &started(7));
     assert_eq!(pair.objection(2), None);
 
-    let mut told = Watched::new(&[1, 2]);
-    told.hear(2, 500, &started(7)).unwrap();
-    told.liveness.set_obstacle("a", Some("broker 1 is down".to_owned()));
-    assert_eq!(told.objection(2), None);
+    let mut reported = Watched::new(&[1, 2]);
+    reported.receive(2, 500, &started(7)).unwrap();
+    reported.liveness.set_obstacle("a", Some("broker 1 is down".to_owned()));
+    assert_eq!(reported.objection(2), None);
 
     let mut compared = Watched::new(&[1, 2]);
-    compared.hear(2, 500, &started(7)).unwrap();
-    compared.hear(1, 500, &started(8)).unwrap();
+    compared.receive(2, 500, &started(7)).unwrap();
+    compared.receive(1, 500, &started(8)).unwrap();
     assert_eq!(compared.objection(2), None);
 }
 
@@ -265,20 +272,20 @@ fn a_restored_master_does_not_win_after_the_operator_has_deleted_its_group() {
     let mut forgotten = Watched::new(&[]);
     forgotten.group.master = None;
     forgotten.pass(60_000);
-    let mut hear = |id, max_offset, acknowledged| {
-        let sign = Sign {
-            heard: forgotten.now,
+    let mut receive = |id, max_offset, acknowledged| {
+        let heartbeat = Heartbeat {
+            received_at: forgotten.now,
             report: Some(Report {
                 acknowledged,
                 ..started(id)
             }),
-            ..sign((4, 2), &[1], max_offset)
+            ..heartbeat((4, 2), &[1], max_offset)
         };
-        forgotten.liveness.admit("a", &forgotten.group, id, sign).unwrap();
+        forgotten.liveness.admit("a", &forgotten.group, id, heartbeat).unwrap();
         forgotten.choose()
     };
-    assert_eq!(hear(1, 500, 500), Ok(None));
-    assert_eq!(hear(2, 900, 900), Err(Obstacle::Behind(1)));
+    assert_eq!(receive(1, 500, 500), Ok(None));
+    assert_eq!(receive(2, 900, 900), Err(Obstacle::Behind(1)));
     assert_eq!(forgotten.objection(2), None);
 }
 
@@ -289,51 +296,51 @@ fn a_restored_store_is_not_elected_without_a_comparison_unless_it_is_the_only_on
         ..started(7)
     };
     let mut pair = Watched::new(&[1, 2]);
-    pair.hear(1, 500, &restored).unwrap();
+    pair.receive(1, 500, &restored).unwrap();
     pair.pass(60_000);
-    pair.hear(1, 500, &restored).unwrap();
+    pair.receive(1, 500, &restored).unwrap();
     let absent = BTreeSet::from([2]);
     assert_eq!(pair.choose(), Err(Obstacle::Uncompared { id: 1, absent }));
 
     let mut sole = Watched::new(&[1]);
-    sole.hear(1, 500, &restored).unwrap();
+    sole.receive(1, 500, &restored).unwrap();
     assert_eq!(sole.choose(), Ok(None), "its original may still reconnect");
-    sole.hear_for_a_while(1, 500, &restored);
+    sole.receive_for_comparison_wait(1, 500, &restored);
     assert_eq!(sole.choose(), Ok(Some(1)));
 }
 
 #[test]
 fn a_log_shorter_than_what_was_acknowledged_is_elected_only_after_a_power_cut() {
     let mut sole = Watched::new(&[1]);
-    sole.hear(1, 900, &master(900)).unwrap();
+    sole.receive(1, 900, &master(900)).unwrap();
     sole.pass(2_000);
-    sole.hear(1, 500, &started(7)).unwrap();
+    sole.receive(1, 500, &started(7)).unwrap();
     assert_eq!(sole.choose(), Err(Obstacle::Behind(1)));
     let power_cut = Report {
         lost_tail: true,
         ..started(7)
     };
-    sole.hear(1, 500, &power_cut).unwrap();
+    sole.receive(1, 500, &power_cut).unwrap();
     assert_eq!(sole.choose(), Ok(Some(1)));
 
     let mut witnessed = Watched::new(&[1]);
-    witnessed.hear(1, 500, &started(7)).unwrap();
+    witnessed.receive(1, 500, &started(7)).unwrap();
     let witness = Report {
         acknowledged: 700,
         ..started(8)
     };
-    witnessed.hear(2, 700, &witness).unwrap();
+    witnessed.receive(2, 700, &witness).unwrap();
     assert_eq!(witnessed.choose(), Err(Obstacle::Behind(1)));
 }
 
 #[test]
 fn delayed_heartbeats_of_an_exited_process_do_not_make_its_successor_a_duplicate() {
     let mut sole = Watched::new(&[1]);
-    sole.hear(1, 900, &master(900)).unwrap();
-    assert!(!sole.hear(1, 900, &started(7)).unwrap_err().proven);
+    sole.receive(1, 900, &master(900)).unwrap();
+    assert!(!sole.receive(1, 900, &started(7)).unwrap_err().proven);
     sole.pass(600);
-    sole.hear(1, 900, &master(900)).unwrap();
-    assert!(!sole.hear(1, 900, &started(7)).unwrap_err().proven);
+    sole.receive(1, 900, &master(900)).unwrap();
+    assert!(!sole.receive(1, 900, &started(7)).unwrap_err().proven);
 }
 
 #[test]
@@ -343,13 +350,13 @@ fn a_second_incarnation_is_refused_while_the_first_lives_and_never_displaces_the
         ..started(7)
     };
     let mut sole = Watched::new(&[1]);
-    sole.hear(1, 500, &clone).unwrap();
-    sole.hear(1, 900, &master(900)).unwrap();
-    assert!(!sole.hear(1, 500, &clone).unwrap_err().proven);
+    sole.receive(1, 500, &clone).unwrap();
+    sole.receive(1, 900, &master(900)).unwrap();
+    assert!(!sole.receive(1, 500, &clone).unwrap_err().proven);
     sole.pass(600);
-    sole.hear(1, 900, &master(900)).unwrap();
-    assert!(sole.hear(1, 500, &clone).unwrap_err().newly_proven);
-    let again = sole.hear(1, 500, &clone).unwrap_err();
+    sole.receive(1, 900, &master(900)).unwrap();
+    assert!(sole.receive(1, 500, &clone).unwrap_err().newly_proven);
+    let again = sole.receive(1, 500, &clone).unwrap_err();
     assert!(again.proven && !again.newly_proven);
     assert_eq!(sole.choose(), Ok(None));
 
@@ -358,9 +365,9 @@ fn a_second_incarnation_is_refused_while_the_first_lives_and_never_displaces_the
         duplicate: true,
         ..started(7)
     };
-    new_leader.hear(1, 500, &duplicate).unwrap();
+    new_leader.receive(1, 500, &duplicate).unwrap();
     assert_eq!(new_leader.choose(), Err(Obstacle::Duplicate(1)));
-    new_leader.hear(1, 900, &started(9)).unwrap();
+    new_leader.receive(1, 900, &started(9)).unwrap();
     assert_eq!(new_leader.choose(), Ok(Some(1)));
 }
 
@@ -371,18 +378,18 @@ fn a_learner_is_not_elected_even_from_the_sync_state_set() {
         ineligible: true,
         ..verified(8)
     };
-    pair.hear(2, 900, &learner).unwrap();
+    pair.receive(2, 900, &learner).unwrap();
     assert_eq!(pair.choose(), Err(Obstacle::NoCandidate([1, 2].into())));
 }
 
 #[test]
 fn controllers_that_were_rolled_back_do_not_elect_from_their_outdated_set() {
     let mut pair = Watched::new(&[1, 2]);
-    pair.hear(1, 500, &verified(7)).unwrap();
-    let later = Sign {
-        heard: pair.now,
+    pair.receive(1, 500, &verified(7)).unwrap();
+    let later = Heartbeat {
+        received_at: pair.now,
         report: Some(started(8)),
-        ..sign((6, 9), &[2], 400)
+        ..heartbeat((6, 9), &[2], 400)
     };
     pair.liveness.admit("a", &pair.group, 2, later).unwrap();
     assert_eq!(pair.choose(), Ok(Some(2)));

@@ -1,4 +1,4 @@
-//! What controllers tell each other: openraft's messages as JSON in frames of the remoting protocol, on the port where brokers and mqadmin ask.
+//! Raft transport: openraft's messages as JSON in remoting frames, on the port that brokers and mqadmin also use.
 
 use crate::members::Identity;
 use crate::peers::Peers;
@@ -27,13 +27,13 @@ use std::io;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// Pause before a controller that cannot be reached is tried again.
+/// Delay before retrying an unreachable controller.
 const PAUSE: Duration = Duration::from_millis(100);
 
 /// The header field with the sender's [`Identity::founders`]. Version 0.1 does not send it.
 const FOUNDERS: &str = "founders";
 
-/// The request codes of [`answer`]. RocketMQ has none near.
+/// The request codes that [`handle_request`] serves, far from any that RocketMQ uses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Rpc;
 
@@ -54,19 +54,19 @@ struct WholeSnapshot {
     text: String,
 }
 
-/// The way to the other controllers.
+/// Creates the clients for the other controllers.
 #[derive(Clone, Debug)]
 pub(crate) struct Network {
     rpc: RpcClient,
     peers: Rc<RefCell<Peers>>,
     identity: Rc<RefCell<Identity>>,
-    /// Those whose last answer has not come.
-    silent: Rc<RefCell<BTreeSet<u64>>>,
+    /// The controllers whose last request failed.
+    unreachable: Rc<RefCell<BTreeSet<u64>>>,
 }
 
-/// The way to one of them.
+/// The client for one other controller.
 #[derive(Debug)]
-pub(crate) struct PeerLine {
+pub(crate) struct PeerClient {
     network: Network,
     id: u64,
     node: Node,
@@ -78,29 +78,31 @@ impl Network {
             rpc,
             peers,
             identity,
-            silent: Rc::default(),
+            unreachable: Rc::default(),
         }
     }
 
-    /// Tells the log when a controller falls silent and when it is back, not of each try.
+    /// Sends a request. Logs only when a controller becomes unreachable or reachable again, not on every attempt.
     async fn invoke(&self, id: u64, address: &str, code: RequestCode, body: Bytes) -> io::Result<Frame> {
         let header = |out: &mut HeaderWriter<'_>| out.put(FOUNDERS, &self.identity.borrow().founders);
-        let answer = self.rpc.invoke(address, code, header, body, RPC_TIMEOUT).await;
-        let mut silent = self.silent.borrow_mut();
-        match &answer {
-            Ok(_) if silent.remove(&id) => tracing::info!(address, "a controller answers again"),
-            Err(error) if silent.insert(id) => tracing::warn!(address, %error, "a controller does not answer"),
+        let response = self.rpc.invoke(address, code, header, body, RPC_TIMEOUT).await;
+        let mut unreachable = self.unreachable.borrow_mut();
+        match &response {
+            Ok(_) if unreachable.remove(&id) => tracing::info!(address, "controller is reachable again"),
+            Err(error) if unreachable.insert(id) => {
+                tracing::warn!(address, %error, "controller is unreachable; will retry")
+            }
             _ => {}
         }
-        answer.map_err(io::Error::other)
+        response.map_err(io::Error::other)
     }
 }
 
 impl RaftNetworkFactory<Types> for Network {
-    type Network = PeerLine;
+    type Network = PeerClient;
 
-    async fn new_client(&mut self, id: u64, node: &Node) -> PeerLine {
-        PeerLine {
+    async fn new_client(&mut self, id: u64, node: &Node) -> PeerClient {
+        PeerClient {
             network: self.clone(),
             id,
             node: node.clone(),
@@ -108,7 +110,7 @@ impl RaftNetworkFactory<Types> for Network {
     }
 }
 
-impl PeerLine {
+impl PeerClient {
     /// The configured address if there is one, since a controller can move without a membership change.
     fn address(&self) -> String {
         let peers = self.network.peers.borrow();
@@ -119,22 +121,23 @@ impl PeerLine {
         peer.map_or(&self.node.address, |peer| &peer.address).clone()
     }
 
-    async fn ask<A: DeserializeOwned>(&self, code: RequestCode, request: &impl Serialize) -> io::Result<A> {
+    async fn call<A: DeserializeOwned>(&self, code: RequestCode, request: &impl Serialize) -> io::Result<A> {
         let body = serde_json::to_vec(request).map_err(io::Error::other)?;
-        let answer = self.network.invoke(self.id, &self.address(), code, body.into()).await?;
-        if answer.response_code() != ResponseCode::SUCCESS {
-            return Err(io::Error::other(answer.remark().unwrap_or_default().into_owned()));
+        let response = self.network.invoke(self.id, &self.address(), code, body.into()).await?;
+        if response.response_code() != ResponseCode::SUCCESS {
+            return Err(io::Error::other(response.remark().unwrap_or_default().into_owned()));
         }
-        serde_json::from_slice(answer.body()).map_err(io::Error::other)
+        serde_json::from_slice(response.body()).map_err(io::Error::other)
     }
 
-    /// Pauses after a failure. openraft's own backoff draws from tokio's unseeded generator, so a simulation would not repeat.
+    /// Sleeps after a failure. openraft's own backoff uses tokio's unseeded RNG, which would make simulations
+    /// nondeterministic.
     async fn replicate<A: DeserializeOwned>(
         &self,
         code: RequestCode,
         request: &impl Serialize,
     ) -> Result<A, NetworkError> {
-        let response = self.ask(code, request).await;
+        let response = self.call(code, request).await;
         if response.is_err() {
             runtime::sleep(PAUSE).await;
         }
@@ -144,20 +147,20 @@ impl PeerLine {
 
 type Failed = RPCError<u64, Node, RaftError<u64>>;
 
-impl RaftNetwork<Types> for PeerLine {
+impl RaftNetwork<Types> for PeerClient {
     async fn append_entries(
         &mut self,
         request: AppendEntriesRequest<Types>,
         _option: RPCOption,
     ) -> Result<AppendEntriesResponse<u64>, Failed> {
-        let answer: Result<_, RaftError<u64>> = self.replicate(Rpc::APPEND, &request).await?;
-        answer.map_err(|error| RemoteError::new(self.id, error).into())
+        let response: Result<_, RaftError<u64>> = self.replicate(Rpc::APPEND, &request).await?;
+        response.map_err(|error| RemoteError::new(self.id, error).into())
     }
 
     async fn vote(&mut self, request: VoteRequest<u64>, _option: RPCOption) -> Result<VoteResponse<u64>, Failed> {
-        let answer = self.ask::<Result<_, RaftError<u64>>>(Rpc::VOTE, &request);
-        let answer = answer.await.map_err(|error| Unreachable::new(&error))?;
-        answer.map_err(|error| RemoteError::new(self.id, error).into())
+        let response = self.call::<Result<_, RaftError<u64>>>(Rpc::VOTE, &request);
+        let response = response.await.map_err(|error| Unreachable::new(&error))?;
+        response.map_err(|error| RemoteError::new(self.id, error).into())
     }
 
     async fn full_snapshot(
@@ -173,8 +176,8 @@ impl RaftNetwork<Types> for PeerLine {
             meta: snapshot.meta,
             text,
         };
-        let answer: Result<_, Fatal<u64>> = self.replicate(Rpc::SNAPSHOT, &request).await?;
-        answer.map_err(|error| StreamingError::RemoteError(RemoteError::new(self.id, error)))
+        let response: Result<_, Fatal<u64>> = self.replicate(Rpc::SNAPSHOT, &request).await?;
+        response.map_err(|error| StreamingError::RemoteError(RemoteError::new(self.id, error)))
     }
 }
 
@@ -182,7 +185,7 @@ impl RaftNetwork<Types> for PeerLine {
 ///
 /// # Errors
 /// The request is malformed or comes from another cluster, or this controller has not caught up enough to take part.
-pub(crate) async fn answer(controller: &Controller, request: &Frame) -> io::Result<Vec<u8>> {
+pub(crate) async fn handle_request(controller: &Controller, request: &Frame) -> io::Result<Vec<u8>> {
     let (raft, newcomer, body) = (&controller.raft, &controller.newcomer, request.body());
     if let Some(founders) = request.ext().get(FOUNDERS)
         && founders.to_cow() != controller.identity.borrow().founders

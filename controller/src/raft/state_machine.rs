@@ -1,4 +1,4 @@
-//! The groups as the log makes them, and their snapshot: a file that stands for the part of the log that is deleted.
+//! The Raft state machine, and its snapshot file, which replaces the purged part of the log.
 
 use crate::groups::Groups;
 use crate::raft::{Node, StorageError, Types, read_json};
@@ -18,7 +18,7 @@ use std::time::Duration;
 /// How long a purge waits for the snapshot. A failed write is not signalled, so this also ends that wait.
 const SAVE_LIMIT: Duration = Duration::from_secs(5);
 
-/// What all entries up to one have made.
+/// The state after applying all entries up to `applied`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Machine {
     pub(crate) groups: Groups,
@@ -26,17 +26,17 @@ pub(crate) struct Machine {
     membership: StoredMembership<u64, Node>,
 }
 
-/// The state machine. Cloning gives the same one.
+/// The state machine. Clones share the same state.
 #[derive(Clone, Debug)]
 pub(crate) struct StateMachine {
     path: PathBuf,
     pub(crate) machine: Rc<RefCell<Machine>>,
-    /// Rung when groups have changed.
+    /// Notified when entries or a snapshot have been applied.
     pub(crate) changed: Rc<Notify>,
     pub(super) saved: Rc<SavedSnapshot>,
 }
 
-/// How far the durable snapshot reaches.
+/// The last log entry that the durable snapshot covers.
 #[derive(Debug, Default)]
 pub(super) struct SavedSnapshot {
     last_log_id: Cell<Option<LogId<u64>>>,
@@ -147,7 +147,7 @@ impl RaftStateMachine<Types> for StateMachine {
     ) -> Result<(), StorageError> {
         let machine: Machine =
             serde_json::from_slice(&snapshot).map_err(|error| StorageIOError::read_snapshot(None, &error))?;
-        // Memory first: a snapshot that is built during the write must not replace this one with older state.
+        // Update memory first: a snapshot built during the write must not replace this one with older state.
         self.machine.borrow_mut().clone_from(&machine);
         let _saved = self.save(&machine).await?;
         self.changed.notify_one();
@@ -155,9 +155,9 @@ impl RaftStateMachine<Types> for StateMachine {
     }
 
     async fn get_current_snapshot(&mut self) -> Result<Option<Snapshot<Types>>, StorageError> {
-        let kept = read_json::<Machine>(&self.path).await;
-        let kept = kept.map_err(|error| StorageIOError::read_snapshot(None, &error))?;
-        let Some(machine) = kept else { return Ok(None) };
+        let saved = read_json::<Machine>(&self.path).await;
+        let saved = saved.map_err(|error| StorageIOError::read_snapshot(None, &error))?;
+        let Some(machine) = saved else { return Ok(None) };
         let text = serde_json::to_vec(&machine).map_err(|error| StorageIOError::read_snapshot(None, &error))?;
         Ok(Some(snapshot(&machine, text)))
     }

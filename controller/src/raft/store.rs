@@ -1,5 +1,6 @@
-//! The log and the vote of a controller: a few entries, since who is master changes seldom. Both are one file, which is replaced as a whole
-//! and durable before anybody is told, so a controller never votes twice and never forgets what it has agreed to.
+//! A controller's Raft log and vote. The log is small, because masters rarely change. Both are stored in one file,
+//! which is replaced atomically and synced before any response, so a controller never votes twice and never loses an
+//! entry that it has acknowledged.
 
 use crate::raft::state_machine::SavedSnapshot;
 use crate::raft::{StateMachine, StorageError, Types};
@@ -16,9 +17,9 @@ use std::ops::{Bound, RangeBounds};
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
-/// What is in the file.
+/// The content of `log.json`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-struct Kept {
+struct LogFile {
     vote: Option<Vote<u64>>,
     purged: Option<LogId<u64>>,
     /// Replayed into the state machine at start. Version 0.1 neither writes nor reads it.
@@ -27,11 +28,11 @@ struct Kept {
     entries: BTreeMap<u64, Entry<Types>>,
 }
 
-/// The log. Cloning gives the same one.
+/// The Raft log. Clones share the same state.
 #[derive(Clone, Debug)]
 pub(crate) struct LogStore {
     path: PathBuf,
-    kept: Rc<RefCell<Kept>>,
+    contents: Rc<RefCell<LogFile>>,
     /// The snapshot that must cover entries before they are purged.
     snapshot: Option<Rc<SavedSnapshot>>,
 }
@@ -39,56 +40,57 @@ pub(crate) struct LogStore {
 /// Opens the log and the state machine in a directory.
 ///
 /// # Errors
-/// A file cannot be read or is corrupt, or one is missing that the other needs.
+/// A file is unreadable or corrupt, or one of the two files is missing although the other depends on it.
 pub(crate) async fn open(directory: &Path) -> io::Result<(LogStore, StateMachine)> {
     let mut log = LogStore::open(directory).await?;
     let states = StateMachine::open(directory).await?;
     let snapshot = states.saved.last_log_id();
-    if log.kept.borrow().purged > snapshot {
+    if log.contents.borrow().purged > snapshot {
         return Err(corrupt(directory, "snapshot.json is missing or older than log.json"));
     }
     if log.is_empty() && snapshot.is_some() {
         return Err(corrupt(directory, "log.json is missing"));
     }
     log.snapshot = Some(Rc::clone(&states.saved));
-    // With a committed vote, a former leader resumes its term without an election. If its store was restored from a backup, it would
-    // write new entries over those that the others have committed.
-    if let Some(vote) = &mut log.kept.borrow_mut().vote {
+    // With a committed vote, a former leader resumes its term without an election. If its store was restored from a
+    // backup, it would overwrite entries that the others have committed.
+    if let Some(vote) = &mut log.contents.borrow_mut().vote {
         vote.committed = false;
     }
     Ok((log, states))
 }
 
 impl LogStore {
-    /// Opens the log in a directory, or begins one.
+    /// Opens the log in a directory. A missing file yields an empty log.
     pub(crate) async fn open(directory: &Path) -> io::Result<LogStore> {
         let path = directory.join("log.json");
-        let kept: Kept = read_json(&path).await?.unwrap_or_default();
+        let contents: LogFile = read_json(&path).await?.unwrap_or_default();
         Ok(LogStore {
             path,
-            kept: Rc::new(RefCell::new(kept)),
+            contents: Rc::new(RefCell::new(contents)),
             snapshot: None,
         })
     }
 
     /// Whether it has neither a vote nor an entry.
     pub(crate) fn is_empty(&self) -> bool {
-        self.kept.borrow().vote.is_none() && self.last_log_id().is_none()
+        self.contents.borrow().vote.is_none() && self.last_log_id().is_none()
     }
 
     pub(crate) fn last_log_id(&self) -> Option<LogId<u64>> {
-        let kept = self.kept.borrow();
-        let last = kept.entries.last_key_value().map(|(_index, entry)| entry.log_id);
-        last.or(kept.purged)
+        let contents = self.contents.borrow();
+        let last = contents.entries.last_key_value().map(|(_index, entry)| entry.log_id);
+        last.or(contents.purged)
     }
 
     async fn save(&self) -> io::Result<()> {
-        let text = serde_json::to_vec(&*self.kept.borrow()).map_err(io::Error::other)?;
+        let text = serde_json::to_vec(&*self.contents.borrow()).map_err(io::Error::other)?;
         file::replace(&self.path, text).await
     }
 }
 
-/// Reads a file of the store. Only a file that does not exist is `None`: any other error leaves its content unknown.
+/// Reads a file of the store. Returns `None` only if the file does not exist; after any other error its content is
+/// unknown.
 pub(crate) async fn read_json<T: DeserializeOwned>(path: &Path) -> io::Result<Option<T>> {
     match file::read(path).await {
         Ok(bytes) => serde_json::from_slice(&bytes)
@@ -99,7 +101,7 @@ pub(crate) async fn read_json<T: DeserializeOwned>(path: &Path) -> io::Result<Op
     }
 }
 
-/// A controller that has forgotten its vote could elect two masters, so it does not start.
+/// A controller that has lost its vote could elect two masters, so corruption prevents startup.
 fn corrupt(path: &Path, problem: &str) -> io::Error {
     io::Error::new(
         io::ErrorKind::InvalidData,
@@ -115,14 +117,18 @@ impl RaftLogReader<Types> for LogStore {
         &mut self,
         range: R,
     ) -> Result<Vec<Entry<Types>>, StorageError> {
-        let kept = self.kept.borrow();
+        let contents = self.contents.borrow();
         if let (Bound::Included(start), Bound::Excluded(end)) = (range.start_bound(), range.end_bound())
             && start > end
         {
             let error = corrupt(&self.path, "the leader's commit index precedes committed entries");
             return Err(StorageIOError::read_logs(&error).into());
         }
-        Ok(kept.entries.range(range).map(|(_index, entry)| entry.clone()).collect())
+        Ok(contents
+            .entries
+            .range(range)
+            .map(|(_index, entry)| entry.clone())
+            .collect())
     }
 }
 
@@ -131,7 +137,7 @@ impl RaftLogStorage<Types> for LogStore {
 
     async fn get_log_state(&mut self) -> Result<LogState<Types>, StorageError> {
         Ok(LogState {
-            last_purged_log_id: self.kept.borrow().purged,
+            last_purged_log_id: self.contents.borrow().purged,
             last_log_id: self.last_log_id(),
         })
     }
@@ -141,25 +147,25 @@ impl RaftLogStorage<Types> for LogStore {
     }
 
     async fn save_vote(&mut self, vote: &Vote<u64>) -> Result<(), StorageError> {
-        self.kept.borrow_mut().vote = Some(*vote);
+        self.contents.borrow_mut().vote = Some(*vote);
         self.save()
             .await
             .map_err(|error| StorageIOError::write_vote(&error).into())
     }
 
     async fn read_vote(&mut self) -> Result<Option<Vote<u64>>, StorageError> {
-        Ok(self.kept.borrow().vote)
+        Ok(self.contents.borrow().vote)
     }
 
     async fn save_committed(&mut self, committed: Option<LogId<u64>>) -> Result<(), StorageError> {
-        self.kept.borrow_mut().committed = committed;
+        self.contents.borrow_mut().committed = committed;
         self.save()
             .await
             .map_err(|error| StorageIOError::write_logs(&error).into())
     }
 
     async fn read_committed(&mut self) -> Result<Option<LogId<u64>>, StorageError> {
-        Ok(self.kept.borrow().committed)
+        Ok(self.contents.borrow().committed)
     }
 
     async fn append<I>(&mut self, entries: I, callback: LogFlushed<Types>) -> Result<(), StorageError>
@@ -167,18 +173,18 @@ impl RaftLogStorage<Types> for LogStore {
         I: IntoIterator<Item = Entry<Types>>,
     {
         let entries = entries.into_iter().map(|entry| (entry.log_id.index, entry));
-        self.kept.borrow_mut().entries.extend(entries);
+        self.contents.borrow_mut().entries.extend(entries);
         callback.log_io_completed(self.save().await);
         Ok(())
     }
 
     async fn truncate(&mut self, from: LogId<u64>) -> Result<(), StorageError> {
-        let committed = self.kept.borrow().committed;
+        let committed = self.contents.borrow().committed;
         if committed.is_some_and(|committed| from.index <= committed.index) {
             let error = corrupt(&self.path, "the leader's log conflicts with committed entries");
             return Err(StorageIOError::write_logs(&error).into());
         }
-        let _removed = self.kept.borrow_mut().entries.split_off(&from.index);
+        let _removed = self.contents.borrow_mut().entries.split_off(&from.index);
         self.save()
             .await
             .map_err(|error| StorageIOError::write_logs(&error).into())
@@ -191,9 +197,9 @@ impl RaftLogStorage<Types> for LogStore {
             covered.map_err(|error| StorageIOError::write_logs(&error))?;
         }
         {
-            let mut kept = self.kept.borrow_mut();
-            kept.purged = Some(upto);
-            kept.entries = kept.entries.split_off(&(upto.index + 1));
+            let mut contents = self.contents.borrow_mut();
+            contents.purged = Some(upto);
+            contents.entries = contents.entries.split_off(&(upto.index + 1));
         }
         self.save()
             .await

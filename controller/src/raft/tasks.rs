@@ -1,4 +1,4 @@
-//! openraft's view of `runtime`: the same code runs on a core of a server and in the simulator.
+//! Adapts `runtime` to openraft's `AsyncRuntime`, so that the same code runs in a server and in the simulator.
 
 use crate::raft::RPC_TIMEOUT;
 use openraft::AsyncRuntime;
@@ -11,7 +11,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-/// Tasks of the core that it is on.
+/// Runs openraft's tasks on the current core.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct CoreTasks;
 
@@ -58,68 +58,67 @@ impl Sub for Moment {
     }
 }
 
-/// A task was ended before it was done.
+/// A task was aborted before it completed.
 #[derive(Clone, Copy, Debug, thiserror::Error)]
-#[error("the task was ended")]
-pub struct Ended;
+#[error("the task was aborted")]
+pub struct Aborted;
 
-/// A task.
+/// The join handle of a task.
 #[derive(Debug)]
 pub struct Join<T>(runtime::JoinHandle<T>);
 
 impl<T> Future for Join<T> {
-    type Output = Result<T, Ended>;
+    type Output = Result<T, Aborted>;
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        Pin::new(&mut self.0).poll(cx).map(|done| done.ok_or(Ended))
+        Pin::new(&mut self.0).poll(cx).map(|done| done.ok_or(Aborted))
     }
 }
 
 type Pause = Pin<Box<dyn Future<Output = ()>>>;
 
-/// Work with a time limit.
-pub struct Limited<F> {
+/// A future with a timeout.
+pub struct WithTimeout<F> {
     work: Pin<Box<F>>,
-    over: Pause,
+    timer: Pause,
 }
 
-impl<F> fmt::Debug for Limited<F> {
+impl<F> fmt::Debug for WithTimeout<F> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Limited")
+        f.write_str("WithTimeout")
     }
 }
 
-impl<F: Future> Future for Limited<F> {
+impl<F: Future> Future for WithTimeout<F> {
     type Output = Result<F::Output, runtime::timer::Elapsed>;
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         if let Poll::Ready(done) = self.work.as_mut().poll(cx) {
             return Poll::Ready(Ok(done));
         }
-        self.over.as_mut().poll(cx).map(|()| Err(runtime::timer::Elapsed))
+        self.timer.as_mut().poll(cx).map(|()| Err(runtime::timer::Elapsed))
     }
 }
 
-/// Sends one value.
-pub struct OneValue<T>(oneshot::Sender<T>);
+/// The sender of a oneshot channel.
+pub struct OneshotSender<T>(oneshot::Sender<T>);
 
-impl<T> fmt::Debug for OneValue<T> {
+impl<T> fmt::Debug for OneshotSender<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("OneValue")
+        f.write_str("OneshotSender")
     }
 }
 
-impl<T> AsyncOneshotSendExt<T> for OneValue<T> {
+impl<T> AsyncOneshotSendExt<T> for OneshotSender<T> {
     fn send(self, value: T) -> Result<(), T> {
         self.0.send(value)
     }
 }
 
-/// The core's randomness, which a simulation repeats.
+/// The core's random number generator, which is deterministic in a simulation.
 #[derive(Clone, Copy, Debug)]
 pub struct Rng;
 
 impl rand::RngCore for Rng {
     fn next_u32(&mut self) -> u32 {
-        // The upper half.
         u32::try_from(self.next_u64() >> 32).unwrap_or_default()
     }
 
@@ -143,14 +142,14 @@ impl rand::RngCore for Rng {
 }
 
 impl AsyncRuntime for CoreTasks {
-    type JoinError = Ended;
+    type JoinError = Aborted;
     type JoinHandle<T: 'static> = Join<T>;
     type Sleep = Pause;
     type Instant = Moment;
     type TimeoutError = runtime::timer::Elapsed;
-    type Timeout<R, F: Future<Output = R>> = Limited<F>;
+    type Timeout<R, F: Future<Output = R>> = WithTimeout<F>;
     type ThreadLocalRng = Rng;
-    type OneshotSender<T> = OneValue<T>;
+    type OneshotSender<T> = OneshotSender<T>;
     type OneshotReceiverError = oneshot::error::RecvError;
     type OneshotReceiver<T> = oneshot::Receiver<T>;
 
@@ -170,24 +169,24 @@ impl AsyncRuntime for CoreTasks {
         Self::sleep(deadline - <Moment as openraft::Instant>::now())
     }
 
-    /// openraft 0.9 uses this for its requests only, and derives the limits from the heartbeat interval and the election timeout. Raising
-    /// those would slow down every failover, so the limit is raised here instead.
-    fn timeout<R, F: Future<Output = R>>(limit: Duration, work: F) -> Limited<F> {
-        Limited {
+    /// openraft 0.9 uses this only for its requests, and derives the limits from the heartbeat interval and the
+    /// election timeout. Raising those would slow down every failover, so the limit is raised here instead.
+    fn timeout<R, F: Future<Output = R>>(limit: Duration, work: F) -> WithTimeout<F> {
+        WithTimeout {
             work: Box::pin(work),
-            over: Self::sleep(limit.max(RPC_TIMEOUT)),
+            timer: Self::sleep(limit.max(RPC_TIMEOUT)),
         }
     }
 
-    fn timeout_at<R, F: Future<Output = R>>(deadline: Moment, work: F) -> Limited<F> {
-        Limited {
+    fn timeout_at<R, F: Future<Output = R>>(deadline: Moment, work: F) -> WithTimeout<F> {
+        WithTimeout {
             work: Box::pin(work),
-            over: Self::sleep_until(deadline),
+            timer: Self::sleep_until(deadline),
         }
     }
 
-    fn is_panic(_ended: &Ended) -> bool {
-        // `runtime` passes panics on.
+    fn is_panic(_ended: &Aborted) -> bool {
+        // `runtime` propagates panics, so a join error is never one.
         false
     }
 
@@ -195,8 +194,8 @@ impl AsyncRuntime for CoreTasks {
         Rng
     }
 
-    fn oneshot<T>() -> (OneValue<T>, oneshot::Receiver<T>) {
+    fn oneshot<T>() -> (OneshotSender<T>, oneshot::Receiver<T>) {
         let (sender, receiver) = oneshot::channel();
-        (OneValue(sender), receiver)
+        (OneshotSender(sender), receiver)
     }
 }
