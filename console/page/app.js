@@ -1,55 +1,56 @@
-// The frame: which view an address stands for, who looks at it, in which language.
-import { el, fill, field, trouble } from "./parts.js";
-import { t, language, speak } from "./words.js";
+// The application shell: routing, the session and the language switch.
+import { el, fill, field, errorNote } from "./parts.js";
+import { t, language, setLanguage } from "./words.js";
 import { post, session } from "./ask.js";
 import { overview, broker } from "./overview.js";
 import { topics, topic } from "./topics.js";
 import { groups, group, dead } from "./groups.js";
 import { messages, message } from "./messages.js";
 
-// Each makes a page from the parts and the options of its address. A page may have `every`, milliseconds, and `again`, what is done then.
+// Each view builds a page from the path segments and query options of its URL. A page may set `refresh`, a function
+// that is called every `interval` milliseconds.
 const VIEWS = { "": overview, broker, topics, topic, groups, group, dead, messages, message };
 const NAV = [["", "Overview"], ["topics", "Topics"], ["groups", "Groups"], ["messages", "Messages"], ["dead", "Dead letters"]];
-const BELONGS = { broker: "", topic: "topics", group: "groups", message: "messages" };
+const NAV_PARENT = { broker: "", topic: "topics", group: "groups", message: "messages" };
 
 const main = document.getElementById("main");
 let timer;
 
-function place() {
+function currentRoute() {
   const [path, query = ""] = location.hash.replace(/^#\/?/, "").split("?");
   const [name, ...parts] = path.split("/").map(decodeURIComponent);
   return { name, parts, options: Object.fromEntries(new URLSearchParams(query)) };
 }
 
-function frame(name, who) {
-  const current = BELONGS[name] ?? name;
+function renderHeader(name, auth) {
+  const current = NAV_PARENT[name] ?? name;
   fill(document.getElementById("nav"), NAV.map(([key, title]) => el("a", { href: `#/${key}`, "aria-current": key === current && "page" }, t(title))));
   const other = language() === "zh" ? "English" : "中文";
   fill(document.getElementById("who"),
-    who.user && [who.user, el("button", { class: "plain", click: async () => { await post("api/sign-out", {}); show(); } }, t("Sign out"))],
-    el("button", { class: "plain", lang: language() === "zh" ? "en" : "zh", click: () => { speak(language() === "zh" ? "en" : "zh"); show(); } }, other));
+    auth.user && [auth.user, el("button", { class: "plain", click: async () => { await post("api/sign-out", {}); show(); } }, t("Sign out"))],
+    el("button", { class: "plain", lang: language() === "zh" ? "en" : "zh", click: () => { setLanguage(language() === "zh" ? "en" : "zh"); show(); } }, other));
   document.documentElement.lang = language();
 }
 
 async function show() {
   clearInterval(timer);
   document.querySelectorAll("dialog").forEach((dialog) => dialog.close());
-  let where, who;
+  let route, auth;
   try {
-    where = place();
-    who = await session();
+    route = currentRoute();
+    auth = await session();
   } catch (error) {
-    return fill(main, trouble(error), el("button", { click: show }, t("Try again")));
+    return fill(main, errorNote(error), el("button", { click: show }, t("Try again")));
   }
-  frame(where.name, who);
-  if (who.signsIn && !who.user) return signIn();
-  const view = VIEWS[where.name] || overview;
-  const page = view(...where.parts, where.options);
+  renderHeader(route.name, auth);
+  if (auth.signsIn && !auth.user) return signIn();
+  const view = VIEWS[route.name] || overview;
+  const page = view(...route.parts, route.options);
   fill(main, page.node);
   document.title = `${page.title || "RingMQ"} · RingMQ`;
   window.scrollTo(0, 0);
-  if (page.again) {
-    timer = setInterval(() => { if (!document.hidden) page.again(); }, page.every);
+  if (page.refresh) {
+    timer = setInterval(() => { if (!document.hidden) page.refresh(); }, page.interval);
   }
 }
 
@@ -63,12 +64,12 @@ function signIn() {
         await post("api/sign-in", { accessKey, secretKey });
         show();
       } catch (error) {
-        fill(note, trouble(error));
+        fill(note, errorNote(error));
       }
     },
   },
   el("h2", {}, t("Sign in")),
-  el("p", { class: "soft" }, t("With the name and password of a user of this cluster. What you may do here is what that user may do.")),
+  el("p", { class: "soft" }, t("Use the name and password of a cluster user. The console has that user's permissions.")),
   field(t("User (access key)"), el("input", { name: "accessKey", autocomplete: "username", required: true })),
   field(t("Password (secret key)"), el("input", { name: "secretKey", type: "password", autocomplete: "current-password", required: true })),
   note, el("button", { class: "main" }, t("Sign in")));

@@ -1,7 +1,7 @@
-// Questions to the cluster and changes to it: each is a command of mqadmin, answered with what `mqadmin -o json` prints.
+// The API client. Each query or change runs an mqadmin command and returns the output of `mqadmin -o json`.
 import { t } from "./words.js";
 
-export class Trouble extends Error {
+export class ApiError extends Error {
   constructor(message, fix, status) {
     super(message);
     this.fix = fix;
@@ -9,39 +9,39 @@ export class Trouble extends Error {
   }
 }
 
-async function send(path, given) {
-  let answer, text;
+async function send(path, init) {
+  let response, text;
   try {
-    answer = await fetch(path, { credentials: "same-origin", cache: "no-store", ...given });
-    text = await answer.text();
+    response = await fetch(path, { credentials: "same-origin", cache: "no-store", ...init });
+    text = await response.text();
   } catch {
-    throw new Trouble(t("The broker does not answer."), "", 0);
+    throw new ApiError(t("The broker is not responding."), "", 0);
   }
-  if (answer.ok) return text;
-  let said = {};
-  try { said = JSON.parse(text); } catch { said = { error: text }; }
-  if (answer.status === 401) window.dispatchEvent(new Event("signed-out"));
-  throw new Trouble(said.error || `HTTP ${answer.status}`, said.fix, answer.status);
+  if (response.ok) return text;
+  let failure = {};
+  try { failure = JSON.parse(text); } catch { failure = { error: text }; }
+  if (response.status === 401) window.dispatchEvent(new Event("signed-out"));
+  throw new ApiError(failure.error || `HTTP ${response.status}`, failure.fix, response.status);
 }
 
-const given = (options) => Object.entries(options).filter(([, value]) => value !== undefined && value !== null && value !== "");
+const definedEntries = (options) => Object.entries(options).filter(([, value]) => value !== undefined && value !== null && value !== "");
 
-/** What a command prints. */
-export async function look(command, options = {}) {
-  const query = new URLSearchParams(given(options));
+/** Runs a read-only command and returns its parsed output. */
+export async function runQuery(command, options = {}) {
+  const query = new URLSearchParams(definedEntries(options));
   return JSON.parse(await send(`api/ask/${command}?${query}`));
 }
 
-/** For commands that print a document a line. */
-export async function lines(command, options = {}) {
-  const query = new URLSearchParams(given(options));
+/** Runs a read-only command that prints one JSON document per line. */
+export async function runLinesQuery(command, options = {}) {
+  const query = new URLSearchParams(definedEntries(options));
   const text = await send(`api/ask/${command}?${query}`);
   return text.split("\n").filter(Boolean).map((line) => JSON.parse(line));
 }
 
-/** Changes something. */
+/** Runs a mutating command. */
 export function change(command, options = {}) {
-  return post(`api/do/${command}`, Object.fromEntries(given(options)));
+  return post(`api/do/${command}`, Object.fromEntries(definedEntries(options)));
 }
 
 export function post(path, body) {
@@ -50,7 +50,7 @@ export function post(path, body) {
 
 export const session = async () => JSON.parse(await send("api/session"));
 
-/** Metrics of the broker behind this page: a map from each series' labels to its value, by name. */
+/** Fetches the named metrics of the broker that serves this page, as a list of `{ name, labels, value }`. */
 export async function metrics(...names) {
   const query = new URLSearchParams(names.map((name) => ["name[]", name]));
   const text = await send(`metrics?${query}`);
@@ -59,17 +59,17 @@ export async function metrics(...names) {
     if (!line || line.startsWith("#")) continue;
     const [, name, labels = "", value] = /^([^{ ]+)(?:\{(.*)\})? (\S+)$/.exec(line) || [];
     if (!name) continue;
-    const known = {};
+    const parsedLabels = {};
     for (const [, key, text] of labels.matchAll(/([a-zA-Z_]\w*)="((?:[^"\\]|\\.)*)"/g)) {
-      known[key] = text.replace(/\\(.)/g, (_, escaped) => (escaped === "n" ? "\n" : escaped));
+      parsedLabels[key] = text.replace(/\\(.)/g, (_, escaped) => (escaped === "n" ? "\n" : escaped));
     }
-    series.push({ name, labels: known, value: Number(value) });
+    series.push({ name, labels: parsedLabels, value: Number(value) });
   }
   return series;
 }
 
-/** Every broker there is. */
-export const brokers = () => look("clusterList");
+/** Lists all registered brokers. */
+export const brokers = () => runQuery("clusterList");
 
-/** The names of the clusters. */
+/** Lists the cluster names. */
 export const clusters = async () => [...new Set((await brokers()).map((broker) => broker.clusterName))];

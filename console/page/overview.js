@@ -1,15 +1,15 @@
-// The cluster at a glance: rates, latencies, brokers, and what is wrong.
-import { el, fill, section, table, pairs, properties, number, milliseconds, span, trouble, later, link, bytes } from "./parts.js";
+// The overview page (rates, latencies, brokers and doctor findings) and the broker detail page.
+import { el, fill, section, table, pairs, properties, number, milliseconds, span, errorNote, whenLoaded, link, bytes } from "./parts.js";
 import { t } from "./words.js";
-import { look, brokers, metrics } from "./ask.js";
+import { runQuery, brokers, metrics } from "./ask.js";
 import { Plot, Percentiles } from "./plots.js";
 
-const EVERY = 3000;
-/** Hours. A broker without messages tells of 1970. */
-const EVER = 400000;
+const REFRESH_MS = 3000;
+/** An age in hours above this means that there are no messages: such a broker reports the Unix epoch. */
+const AGE_MAX_HOURS = 400000;
 const LATENCY = "rocketmq_rpc_latency_milliseconds";
 
-// They go on while other pages are looked at.
+// Module-level state, so that the charts keep their history while other pages are open.
 const sends = new Percentiles([0.5, 0.99, 0.999]);
 let rates, latencies;
 
@@ -19,32 +19,32 @@ export function overview() {
   rates.names = [t("in"), t("out")];
   const tiles = el("div", { class: "tiles" });
   const list = el("div");
-  const again = async () => {
+  const refresh = async () => {
     try {
       const found = await brokers();
       fill(tiles, summary(found));
       fill(list, brokerTable(found));
       rates.add([sum(found, "inTps"), sum(found, "outTps")]);
     } catch (error) {
-      fill(list, trouble(error));
+      fill(list, errorNote(error));
     }
-    // A broker may keep them to itself (enableRemotingMetrics).
+    // This metric is missing if enableRemotingMetrics is off.
     const series = await metrics(LATENCY).catch(() => []);
     latencies.add(sends.since(buckets(series)));
   };
-  again();
+  refresh();
   const node = el("div", {}, tiles,
-    section(t("What is wrong"), later(look("doctor").then(findings))),
+    section(t("Diagnostics"), whenLoaded(runQuery("doctor").then(findings))),
     el("div", { class: "sides" },
-      section(t("Messages a second, all brokers"), rates.node),
-      section(t("How long sends take, at this broker"), latencies.node)),
+      section(t("Messages per second, all brokers"), rates.node),
+      section(t("Send latency, this broker"), latencies.node)),
     section(t("Brokers"), list));
-  return { node, again, every: EVERY, title: t("Overview") };
+  return { node, refresh, interval: REFRESH_MS, title: t("Overview") };
 }
 
 const sum = (rows, name) => rows.reduce((all, row) => all + (row[name] || 0), 0);
 
-/** Sends of all kinds that were stored, by upper bound. */
+/** Sums the latency buckets of all send request codes, by upper bound. */
 function buckets(series) {
   const found = new Map();
   for (const { name, labels, value } of series) {
@@ -57,19 +57,19 @@ function buckets(series) {
 
 function summary(found) {
   const fullest = Math.max(0, ...found.map((broker) => broker.diskRatio));
-  const away = found.filter((broker) => broker.error).length;
+  const offline = found.filter((broker) => broker.error).length;
   const tile = (value, name, kind) => el("div", { class: "tile" }, el("b", { class: kind }, value), el("span", {}, name));
   return [
     tile(number(sum(found, "inTps")), t("messages in / s")),
     tile(number(sum(found, "outTps")), t("messages out / s")),
     tile(number(sum(found, "inToday")), t("messages in today")),
-    tile(`${number(found.length - away)} / ${number(found.length)}`, t("brokers answer"), away ? "bad" : ""),
-    tile(`${number(fullest * 100)} %`, t("of the fullest disk used"), fullest > 0.8 ? "bad" : ""),
+    tile(`${number(found.length - offline)} / ${number(found.length)}`, t("brokers online"), offline ? "bad" : ""),
+    tile(`${number(fullest * 100)} %`, t("highest disk usage"), fullest > 0.8 ? "bad" : ""),
   ];
 }
 
 function findings(found) {
-  if (!found.length) return el("p", { class: "good" }, t("Nothing."));
+  if (!found.length) return el("p", { class: "good" }, t("No problems found."));
   return found.map(({ severity, about, cause, fix }) =>
     el("div", { class: `note ${severity === "error" ? "bad" : "warn"}` }, el("b", {}, about), `: ${cause}`, el("span", { class: "fix" }, fix)));
 }
@@ -83,25 +83,25 @@ function brokerTable(found) {
     [t("In / s"), (row) => number(row.inTps, 1), "n"],
     [t("Out / s"), (row) => number(row.outTps, 1), "n"],
     [t("Disk"), (row) => `${number(row.diskRatio * 100)} %`, "n"],
-    [t("Oldest message"), (row) => (row.hours > EVER ? "–" : span(row.hours * 3600000)), "n"],
-    [t("State"), (row) => (row.error ? el("span", { class: "bad" }, row.error.split("\n")[0]) : row.active ? t("active") : el("span", { class: "warn" }, t("not active")))],
+    [t("Oldest message"), (row) => (row.hours > AGE_MAX_HOURS ? "–" : span(row.hours * 3600000)), "n"],
+    [t("State"), (row) => (row.error ? el("span", { class: "bad" }, row.error.split("\n")[0]) : row.active ? t("active") : el("span", { class: "warn" }, t("inactive")))],
   ], found, t("No broker is registered."));
 }
 
-/** All that a broker tells of itself. */
+/** The broker detail page: runtime statistics and configuration. */
 export function broker(address) {
   const of = (document) => Object.entries(Object.values(document)[0] || {});
-  const figures = look("brokerStatus", { brokerAddr: address });
-  const highlights = figures.then((document) => {
+  const status = runQuery("brokerStatus", { brokerAddr: address });
+  const highlights = status.then((document) => {
     const known = Object.fromEntries(of(document));
     return pairs([
-      [t("Version"), known.brokerVersionDesc], [t("Running for"), span(Date.now() - Number(known.bootTimestamp))], [t("Commitlog"), bytes(Number(known.commitLogMaxOffset) - Number(known.commitLogMinOffset) || 0)],
-      [t("Sends of the last minute"), `p99 ${known.putLatency99 ?? "–"} ms, p99.9 ${known.putLatency999 ?? "–"} ms`], [t("Connections"), known.connections],
+      [t("Version"), known.brokerVersionDesc], [t("Uptime"), span(Date.now() - Number(known.bootTimestamp))], [t("Commitlog"), bytes(Number(known.commitLogMaxOffset) - Number(known.commitLogMinOffset) || 0)],
+      [t("Send latency, last minute"), `p99 ${known.putLatency99 ?? "–"} ms, p99.9 ${known.putLatency999 ?? "–"} ms`], [t("Connections"), known.connections],
     ]);
   });
-  const node = el("div", {}, el("h1", {}, t("Broker"), " ", address), section("", later(highlights)),
+  const node = el("div", {}, el("h1", {}, t("Broker"), " ", address), section("", whenLoaded(highlights)),
     el("div", { class: "sides" },
-      section(t("Figures"), later(figures.then((document) => properties(of(document))))),
-      section(t("Configuration"), later(look("getBrokerConfig", { brokerAddr: address }).then((document) => properties(of(document)))))));
+      section(t("Runtime statistics"), whenLoaded(status.then((document) => properties(of(document))))),
+      section(t("Configuration"), whenLoaded(runQuery("getBrokerConfig", { brokerAddr: address }).then((document) => properties(of(document)))))));
   return { node, title: address };
 }

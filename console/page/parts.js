@@ -1,16 +1,16 @@
-// Pieces that pages are made of. Whatever comes from the cluster becomes text nodes, so it stays text.
+// Shared UI components. All cluster data is inserted as text nodes, so it is never interpreted as markup.
 import { t, language } from "./words.js";
 
-/** An element: `given` are attributes, and functions for events; texts inside are text. */
-export function el(name, given = {}, ...inside) {
-  const made = document.createElement(name);
-  for (const [key, value] of Object.entries(given)) {
-    if (typeof value === "function") made.addEventListener(key, value);
-    else if (key === "value" || key === "checked" || key === "disabled") made[key] = value;
-    else if (value !== undefined && value !== null && value !== false) made.setAttribute(key, value === true ? "" : value);
+/** Creates an element. Functions in `attributes` become event listeners, and string children become text nodes. */
+export function el(name, attributes = {}, ...children) {
+  const element = document.createElement(name);
+  for (const [key, value] of Object.entries(attributes)) {
+    if (typeof value === "function") element.addEventListener(key, value);
+    else if (key === "value" || key === "checked" || key === "disabled") element[key] = value;
+    else if (value !== undefined && value !== null && value !== false) element.setAttribute(key, value === true ? "" : value);
   }
-  put(made, inside);
-  return made;
+  put(element, children);
+  return element;
 }
 
 function put(into, parts) {
@@ -27,7 +27,7 @@ export function fill(into, ...parts) {
 
 const locale = () => (language() === "zh" ? "zh-CN" : "en-GB");
 
-/** A count or a rate, as people read it. */
+/** Formats a count or a rate for the current locale. */
 export function number(value, digits = 0) {
   if (value === undefined || value === null || Number.isNaN(value)) return "–";
   return value.toLocaleString(locale(), { maximumFractionDigits: digits });
@@ -40,7 +40,7 @@ export function bytes(value) {
   return `${number(value, value < 10 && at ? 1 : 0)} ${units[at]}`;
 }
 
-/** Milliseconds, down to microseconds. */
+/** Formats a duration in milliseconds as µs, ms or s. */
 export function milliseconds(value) {
   if (value === undefined || value === null || Number.isNaN(value)) return "–";
   if (value < 1) return `${number(value * 1000)} µs`;
@@ -54,99 +54,102 @@ export function time(ms) {
   return `${day} ${two(at.getHours())}:${two(at.getMinutes())}:${two(at.getSeconds())}.${String(at.getMilliseconds()).padStart(3, "0")}`;
 }
 
-/** How long something takes or is ago, in its largest unit. */
+/** Formats a duration or an age in its largest unit. */
 export function span(ms) {
   const units = [["d", 86400000], ["h", 3600000], ["min", 60000], ["s", 1000]];
   const unit = units.find(([, size]) => ms >= size);
   return unit ? `${number(ms / unit[1], ms / unit[1] < 10 ? 1 : 0)} ${t(unit[0])}` : `${number(Math.max(0, ms))} ms`;
 }
 
-/** A table; on a phone each row is a card. Columns: `[title, cell of a row, kind]`, the kind being n, name or time. */
-export function table(columns, rows, whenEmpty = t("There are none.")) {
+/** A table, shown as cards on a phone. Each column is `[title, row => cell, kind]`, with kind n, name or time. */
+export function table(columns, rows, whenEmpty = t("No data.")) {
   if (!rows.length) return el("p", { class: "soft" }, whenEmpty);
   const head = columns.map(([title, , kind]) => el("th", { class: kind, scope: "col" }, title));
   const body = rows.map((row) => el("tr", {}, columns.map(([title, cell, kind]) => el("td", { class: kind, "data-name": title }, cell(row)))));
   return el("div", { class: "wide" }, el("table", { class: "cards" }, el("thead", {}, el("tr", {}, head)), el("tbody", {}, body)));
 }
 
-/** Names and what each stands for; those without a value are left out. */
+/** A list of names and values. Entries without a value are omitted. */
 export function pairs(rows) {
   return el("dl", {}, rows.filter(([, value]) => value !== undefined && value !== null && value !== "").map(([name, value]) => [el("dt", {}, name), el("dd", {}, value)]));
 }
 
-/** The same for names that programs have given: many, and long. */
+/** Like `pairs`, laid out for many long, machine-generated names. */
 export function properties(rows) {
   return el("dl", { class: "properties" }, rows.map(([name, value]) => [el("dt", {}, el("code", {}, name)), el("dd", {}, value)]));
 }
 
-/** How many of something there are. */
+/** Formats a count with its singular or plural noun. */
 export const count = (value, one, more) => `${number(value)} ${t(value === 1 ? one : more)}`;
 
-/** Rows of which 50 are shown at a time. `show` makes the table of those. */
+/** Paginates rows, `size` per page. `show` renders the table of one page. */
 export function paged(rows, show, size = 50) {
-  const place = el("div");
-  const turn = (page) => {
+  const container = el("div");
+  const showPage = (page) => {
     const last = Math.max(0, Math.ceil(rows.length / size) - 1);
     page = Math.min(Math.max(0, page), last);
-    const step = (to, text) => el("button", { click: () => turn(to), disabled: to < 0 || to > last }, text);
+    const step = (to, text) => el("button", { click: () => showPage(to), disabled: to < 0 || to > last }, text);
     const bar = last > 0 && el("div", { class: "bar" }, step(page - 1, "←"), step(page + 1, "→"),
       el("span", { class: "soft" }, `${number(page * size + 1)}–${number(Math.min(rows.length, (page + 1) * size))} / ${number(rows.length)}`));
-    fill(place, show(rows.slice(page * size, (page + 1) * size)), bar);
+    fill(container, show(rows.slice(page * size, (page + 1) * size)), bar);
   };
-  turn(0);
-  return place;
+  showPage(0);
+  return container;
 }
 
-export function section(title, ...inside) {
-  return el("section", {}, title && el("h2", {}, title), inside);
+export function section(title, ...children) {
+  return el("section", {}, title && el("h2", {}, title), children);
 }
 
 export function field(label, input) {
   return el("label", { class: "field" }, el("span", {}, label), input);
 }
 
-/** What went wrong, with what helps. */
-export function trouble(error) {
+/** Shows an error and its suggested fix. */
+export function errorNote(error) {
   return el("div", { class: "note bad", role: "alert" }, error.message, error.fix && el("span", { class: "fix" }, error.fix));
 }
 
-/** Shows what `work` comes to, or why it does not. */
-export function later(work, whenFailed = trouble) {
-  const place = el("div", {}, el("p", { class: "soft" }, t("Asking…")));
-  work.then((made) => fill(place, made), (error) => fill(place, whenFailed(error)));
-  return place;
+/** Shows a placeholder until the promise `work` settles, then its result or its error. */
+export function whenLoaded(work, whenFailed = errorNote) {
+  const container = el("div", {}, el("p", { class: "soft" }, t("Loading…")));
+  work.then((element) => fill(container, element), (error) => fill(container, whenFailed(error)));
+  return container;
 }
 
-/** Asks for data and for the word that it is meant. `act` gets the form's values; the window stays while it fails. */
-export function ask({ title, text, fields = [], word, danger, act, done }) {
+/**
+ * Opens a form dialog. If `confirmation` is set, the user must type it to submit. `act` receives the form's values,
+ * and the dialog stays open if it fails.
+ */
+export function openDialog({ title, text, fields = [], confirmation, danger, act, done }) {
   const note = el("div");
-  const typed = word && el("input", { autocomplete: "off" });
-  const go = el("button", { class: danger ? "danger" : "main", type: "submit", disabled: Boolean(word) }, title);
-  if (typed) typed.addEventListener("input", () => { go.disabled = typed.value !== word; });
+  const typed = confirmation && el("input", { autocomplete: "off" });
+  const submitButton = el("button", { class: danger ? "danger" : "main", type: "submit", disabled: Boolean(confirmation) }, title);
+  if (typed) typed.addEventListener("input", () => { submitButton.disabled = typed.value !== confirmation; });
   const form = el("form", {
     submit: async (event) => {
       event.preventDefault();
-      go.disabled = true;
+      submitButton.disabled = true;
       try {
         const result = await act(Object.fromEntries(new FormData(form)));
         dialog.close();
         if (done) done(result);
       } catch (error) {
-        fill(note, trouble(error));
-        go.disabled = false;
+        fill(note, errorNote(error));
+        submitButton.disabled = false;
       }
     },
   },
   el("h2", {}, title), text && el("p", {}, text), fields,
-  word && field(`${t("Type this to go on:")} ${word}`, typed), note,
-  el("div", { class: "bar" }, el("button", { type: "button", click: () => dialog.close() }, t("Cancel")), go));
+  confirmation && field(`${t("Type this to confirm:")} ${confirmation}`, typed), note,
+  el("div", { class: "bar" }, el("button", { type: "button", click: () => dialog.close() }, t("Cancel")), submitButton));
   const dialog = el("dialog", { close: () => dialog.remove() }, form);
   document.body.append(dialog);
   dialog.showModal();
   return dialog;
 }
 
-/** The address of a view; parts and options may hold anything. */
+/** Builds the URL of a view, escaping its path segments and options. */
 export function link(...parts) {
   const options = typeof parts.at(-1) === "object" ? parts.pop() : {};
   const query = new URLSearchParams(options).toString();

@@ -1,28 +1,28 @@
-// Lines over time, drawn as SVG. A plot keeps what it was given for a while, so that it goes on when people come back to it.
+// Time series charts, drawn as SVG. A chart keeps its recent points, so it continues when the user returns to the page.
 import { el, fill } from "./parts.js";
 
 const HEIGHT = 170, LEFT = 52, BOTTOM = 20, TOP = 8;
-const KEPT_MS = 15 * 60 * 1000;
+const HISTORY_MS = 15 * 60 * 1000;
 
-const svg = (name, given, ...inside) => {
-  const made = document.createElementNS("http://www.w3.org/2000/svg", name);
-  for (const [key, value] of Object.entries(given)) made.setAttribute(key, value);
-  made.append(...inside);
-  return made;
+const svg = (name, attributes, ...children) => {
+  const element = document.createElementNS("http://www.w3.org/2000/svg", name);
+  for (const [key, value] of Object.entries(attributes)) element.setAttribute(key, value);
+  element.append(...children);
+  return element;
 };
 
 export class Plot {
-  /** `show` writes a value; `log` is for what spans orders of magnitude. */
+  /** `show` formats a value. `log` selects a logarithmic scale. */
   constructor(names, show, { log = false } = {}) {
     Object.assign(this, { names, show, log, points: [] });
     this.node = el("div", { class: "plot" });
     new ResizeObserver(() => { if (this.node.clientWidth && this.node.clientWidth !== this.width) this.draw(); }).observe(this.node);
   }
 
-  /** One value for each name; null where there is none. */
+  /** Adds one value per series; null marks a gap. */
   add(values, now = Date.now()) {
     this.points.push({ now, values });
-    this.points = this.points.filter((point) => now - point.now <= KEPT_MS);
+    this.points = this.points.filter((point) => now - point.now <= HISTORY_MS);
     this.draw();
   }
 
@@ -34,9 +34,9 @@ export class Plot {
     const span = Math.max(60000, last.now - this.points[0].now);
     const all = this.points.flatMap((point) => point.values).filter((value) => value !== null && (!this.log || value > 0));
     const [low, high, ticks] = this.log ? powers(all) : round(all);
-    const place = (value) => (this.log ? Math.log10(value) : value);
+    const scale = (value) => (this.log ? Math.log10(value) : value);
     const x = (now) => LEFT + ((now - last.now + span) / span) * (width - LEFT - 4);
-    const y = (value) => TOP + (1 - (place(value) - low) / (high - low)) * (HEIGHT - TOP - BOTTOM);
+    const y = (value) => TOP + (1 - (scale(value) - low) / (high - low)) * (HEIGHT - TOP - BOTTOM);
     const parts = ticks.flatMap((tick) => [
       svg("line", { class: "grid", x1: LEFT, x2: width, y1: y(tick), y2: y(tick) }),
       svg("text", { x: LEFT - 6, y: y(tick) + 4, "text-anchor": "end" }, this.show(tick)),
@@ -52,7 +52,7 @@ export class Plot {
         path += `${pen}${x(now).toFixed(1)} ${y(value).toFixed(1)}`;
         pen = "L";
       }
-      // A single point is a line to itself, which a round end makes visible.
+      // Draw a single point as a tiny line, which the round line cap makes visible.
       if (path) parts.push(svg("path", { class: `c${number}`, d: path.includes("L") ? path : `${path}h0.1`, "stroke-linecap": "round" }));
     });
     const title = this.names.map((name, number) => `${name}: ${this.show(last.values[number])}`).join(", ");
@@ -62,7 +62,7 @@ export class Plot {
   }
 }
 
-/** From 0 to a round number above all. */
+/** Returns a linear axis from 0 to a round number that covers all values. */
 function round(values) {
   const most = Math.max(2, ...values);
   const power = 10 ** Math.floor(Math.log10(most));
@@ -70,17 +70,17 @@ function round(values) {
   return [0, top, [0, top / 2, top]];
 }
 
-/** Between powers of ten. */
+/** Returns a logarithmic axis between powers of ten. */
 function powers(values) {
   const low = values.length ? Math.floor(Math.log10(Math.min(...values))) : -1;
   const high = values.length ? Math.max(low + 1, Math.ceil(Math.log10(Math.max(...values)))) : 1;
   return [low, high, Array.from({ length: high - low + 1 }, (_, step) => 10 ** (low + step))];
 }
 
-/** What the counts of a histogram have become since the last look, as percentiles in its unit. */
+/** Computes percentiles, in the histogram's unit, from the change in its counts since the previous poll. */
 export class Percentiles {
-  constructor(shares) {
-    this.shares = shares;
+  constructor(quantiles) {
+    this.quantiles = quantiles;
   }
 
   /** `buckets` maps upper bounds to cumulative counts. */
@@ -88,15 +88,15 @@ export class Percentiles {
     const before = this.before;
     this.before = buckets;
     const bounds = [...buckets.keys()].sort((one, other) => one - other);
-    if (!before) return this.shares.map(() => null);
+    if (!before) return this.quantiles.map(() => null);
     const counts = bounds.map((bound) => buckets.get(bound) - (before.get(bound) || 0));
     const all = counts.at(-1) || 0;
-    if (all <= 0) return this.shares.map(() => null);
-    return this.shares.map((share) => {
-      const wanted = share * all;
+    if (all <= 0) return this.quantiles.map(() => null);
+    return this.quantiles.map((quantile) => {
+      const wanted = quantile * all;
       const at = counts.findIndex((count) => count >= wanted);
       const low = at > 0 ? bounds[at - 1] : 0, below = at > 0 ? counts[at - 1] : 0;
-      // Above the last bound nobody knows more than that bound.
+      // The last bucket has no upper bound, so report its lower bound.
       if (!Number.isFinite(bounds[at])) return low;
       return low + (bounds[at] - low) * ((wanted - below) / (counts[at] - below));
     });

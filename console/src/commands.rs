@@ -1,66 +1,66 @@
-//! What the pages may ask of the cluster: commands of mqadmin, each with the options that it may be given here. What reads or writes files of
-//! this machine, or goes on for ever, is not among them.
+//! The allowlist of mqadmin commands, and of their options, that the console may run. It excludes commands that read or
+//! write local files or that never terminate.
 
 use crate::query;
 use serde::de::{self, Deserialize, Deserializer, MapAccess, Visitor};
 use std::fmt;
 
-/// Bytes of an option's value.
+/// Maximum size of an option's value, in bytes.
 const VALUE_MAX: usize = 1 << 20;
 const OPTIONS_MAX: usize = 32;
 
-/// A command of mqadmin.
+/// An allowed mqadmin command.
 #[derive(Debug)]
 struct Command {
     name: &'static str,
     options: &'static [&'static str],
-    changes: bool,
+    is_mutating: bool,
 }
 
-const fn look(name: &'static str, options: &'static [&'static str]) -> Command {
+const fn read_only(name: &'static str, options: &'static [&'static str]) -> Command {
     Command {
         name,
         options,
-        changes: false,
+        is_mutating: false,
     }
 }
 
-const fn change(name: &'static str, options: &'static [&'static str]) -> Command {
+const fn mutating(name: &'static str, options: &'static [&'static str]) -> Command {
     Command {
         name,
         options,
-        changes: true,
+        is_mutating: true,
     }
 }
 
 const COMMANDS: &[Command] = &[
-    look("clusterList", &["clusterName"]),
-    look("brokerStatus", &["brokerAddr"]),
-    look("getBrokerConfig", &["brokerAddr"]),
-    look("haStatus", &["brokerAddr", "clusterName"]),
-    look("doctor", &["lag"]),
-    look("topicList", &[]),
-    look("topicRoute", &["topic"]),
-    look("topicStatus", &["topic"]),
-    look("statsAll", &["topic"]),
-    look("brokerConsumeStats", &["brokerAddr"]),
-    look("consumerProgress", &["groupName", "topicName", "showClientIP"]),
-    look("consumerConnection", &["consumerGroup"]),
-    look("getConsumerConfig", &["groupName"]),
-    look("producer", &["broker"]),
-    look(
+    read_only("clusterList", &["clusterName"]),
+    read_only("brokerStatus", &["brokerAddr"]),
+    read_only("getBrokerConfig", &["brokerAddr"]),
+    read_only("haStatus", &["brokerAddr", "clusterName"]),
+    read_only("doctor", &["lag"]),
+    read_only("topicList", &[]),
+    read_only("topicRoute", &["topic"]),
+    read_only("topicStatus", &["topic"]),
+    read_only("statsAll", &["topic"]),
+    read_only("brokerConsumeStats", &["brokerAddr"]),
+    read_only("consumerProgress", &["groupName", "topicName", "showClientIP"]),
+    read_only("consumerConnection", &["consumerGroup"]),
+    read_only("getConsumerConfig", &["groupName"]),
+    read_only("producer", &["broker"]),
+    read_only(
         "queryMsgByKey",
         &["topic", "msgKey", "beginTimestamp", "endTimestamp", "maxNum"],
     ),
-    look("queryMsgByUniqueKey", &["topic", "msgId"]),
-    look("queryMsgById", &["topic", "msgId"]),
-    look("queryMsgByOffset", &["topic", "brokerName", "queueId", "offset"]),
-    look("queryMsgTraceById", &["msgId", "traceTopic"]),
-    look(
+    read_only("queryMsgByUniqueKey", &["topic", "msgId"]),
+    read_only("queryMsgById", &["topic", "msgId"]),
+    read_only("queryMsgByOffset", &["topic", "brokerName", "queueId", "offset"]),
+    read_only("queryMsgTraceById", &["msgId", "traceTopic"]),
+    read_only(
         "printMsg",
         &["topic", "subExpression", "beginTimestamp", "endTimestamp", "newest"],
     ),
-    change(
+    mutating(
         "updateTopic",
         &[
             "clusterName",
@@ -71,39 +71,39 @@ const COMMANDS: &[Command] = &[
             "attributes",
         ],
     ),
-    change("deleteTopic", &["clusterName", "topic"]),
-    change(
+    mutating("deleteTopic", &["clusterName", "topic"]),
+    mutating(
         "updateSubGroup",
         &["clusterName", "groupName", "consumeEnable", "retryMaxTimes"],
     ),
-    change("deleteSubGroup", &["clusterName", "groupName", "removeOffset"]),
-    change(
+    mutating("deleteSubGroup", &["clusterName", "groupName", "removeOffset"]),
+    mutating(
         "resetOffsetByTime",
         &["group", "topic", "timestamp", "broker", "queue", "offset"],
     ),
-    change("skipAccumulatedMessage", &["group", "topic"]),
-    change("sendMessage", &["topic", "body", "key", "tags"]),
-    change("redeliver", &["group", "msgId", "to-topic"]),
+    mutating("skipAccumulatedMessage", &["group", "topic"]),
+    mutating("sendMessage", &["topic", "body", "key", "tags"]),
+    mutating("redeliver", &["group", "msgId", "to-topic"]),
 ];
 
-/// The arguments of a look, from the query of an address; or what is wrong.
-pub(crate) fn of_look(name: &str, query: &str) -> Result<Vec<String>, String> {
+/// Builds the arguments of a read-only command from a URL query string.
+pub(crate) fn read_only_arguments(name: &str, query: &str) -> Result<Vec<String>, String> {
     arguments(find(name, false)?, query::pairs(query))
 }
 
-/// The arguments of a change, from a JSON object of texts, numbers and booleans; or what is wrong.
-pub(crate) fn of_change(name: &str, body: &[u8]) -> Result<Vec<String>, String> {
+/// Builds the arguments of a mutating command from a JSON object of strings, numbers and booleans.
+pub(crate) fn mutating_arguments(name: &str, body: &[u8]) -> Result<Vec<String>, String> {
     let command = find(name, true)?;
-    let Fields(fields) =
-        serde_json::from_slice(body).map_err(|error| format!("the request is no JSON object of options: {error}"))?;
+    let Fields(fields) = serde_json::from_slice(body)
+        .map_err(|error| format!("the request is not a JSON object of options: {error}"))?;
     let pairs = fields.into_iter().map(|(name, Scalar(value))| (name, value));
     arguments(command, pairs.collect())
 }
 
-/// The options of a change. They are decoded by hand so that nested values and long lists are rejected before they take memory.
+/// The options of a mutating command. A custom decoder rejects nested values and long lists before they use memory.
 struct Fields(Vec<(String, Scalar)>);
 
-/// A text, number or boolean, as mqadmin takes it.
+/// A string, number or boolean, converted to mqadmin's argument syntax.
 struct Scalar(String);
 
 impl<'de> Deserialize<'de> for Scalar {
@@ -111,7 +111,7 @@ impl<'de> Deserialize<'de> for Scalar {
         let raw = <&serde_json::value::RawValue>::deserialize(deserializer)?.get();
         match raw.bytes().next() {
             Some(b'"') => serde_json::from_str(raw).map(Scalar).map_err(de::Error::custom),
-            Some(b'{' | b'[' | b'n') => Err(de::Error::custom("a value is not a text, number or boolean")),
+            Some(b'{' | b'[' | b'n') => Err(de::Error::custom("a value is not a string, number or boolean")),
             _ => Ok(Scalar(raw.to_owned())),
         }
     }
@@ -141,22 +141,25 @@ impl<'de> Visitor<'de> for Fields {
     }
 }
 
-fn find(name: &str, changes: bool) -> Result<&'static Command, String> {
+fn find(name: &str, is_mutating: bool) -> Result<&'static Command, String> {
     let mut commands = COMMANDS.iter();
-    let found = commands.find(|command| command.name == name && command.changes == changes);
-    found.ok_or_else(|| format!("the console has no command {name:?} of this kind"))
+    let found = commands.find(|command| command.name == name && command.is_mutating == is_mutating);
+    found.ok_or_else(|| format!("the console does not allow command {name:?} on this route"))
 }
 
 fn arguments(command: &Command, pairs: Vec<(String, String)>) -> Result<Vec<String>, String> {
     let mut arguments = vec![command.name.to_owned(), "--output=json".to_owned()];
     for (name, value) in pairs {
         if !command.options.contains(&name.as_str()) {
-            return Err(format!("{} has no option {name:?} here", command.name));
+            return Err(format!(
+                "the console does not allow option {name:?} for {}",
+                command.name
+            ));
         }
         if value.len() > VALUE_MAX {
-            return Err(format!("{name} has {} bytes; {VALUE_MAX} are the most", value.len()));
+            return Err(format!("{name} has {} bytes; the limit is {VALUE_MAX}", value.len()));
         }
-        // One word each, so that no value is taken for an option.
+        // Join name and value in one argument, so that a value is never parsed as an option.
         arguments.push(format!("--{name}={value}"));
     }
     Ok(arguments)
@@ -168,7 +171,7 @@ mod tests {
 
     #[test]
     fn a_value_is_never_taken_for_an_option() {
-        let arguments = of_look("topicStatus", "topic=--config%3D/etc/passwd").unwrap();
+        let arguments = read_only_arguments("topicStatus", "topic=--config%3D/etc/passwd").unwrap();
         assert_eq!(
             arguments,
             ["topicStatus", "--output=json", "--topic=--config=/etc/passwd"]
@@ -176,16 +179,22 @@ mod tests {
     }
 
     #[test]
-    fn only_what_is_listed_may_be_asked_and_changes_not_by_an_address() {
-        assert!(of_look("doctor", "config=/etc/passwd").is_err());
-        assert!(of_look("exportMetadata", "").is_err() && of_look("deleteTopic", "topic=a").is_err());
-        assert!(of_change("topicList", b"{}").is_err());
-        assert!(of_change("deleteTopic", b"[]").is_err() && of_change("deleteTopic", br#"{"topic":{}}"#).is_err());
+    fn only_listed_commands_are_allowed_and_changes_need_a_post() {
+        assert!(read_only_arguments("doctor", "config=/etc/passwd").is_err());
+        assert!(
+            read_only_arguments("exportMetadata", "").is_err()
+                && read_only_arguments("deleteTopic", "topic=a").is_err()
+        );
+        assert!(mutating_arguments("topicList", b"{}").is_err());
+        assert!(
+            mutating_arguments("deleteTopic", b"[]").is_err()
+                && mutating_arguments("deleteTopic", br#"{"topic":{}}"#).is_err()
+        );
     }
 
     #[test]
     fn numbers_and_booleans_are_written_as_mqadmin_takes_them() {
-        let arguments = of_change("deleteSubGroup", br#"{"groupName":"g","removeOffset":true}"#).unwrap();
+        let arguments = mutating_arguments("deleteSubGroup", br#"{"groupName":"g","removeOffset":true}"#).unwrap();
         assert_eq!(arguments[2..], ["--groupName=g", "--removeOffset=true"]);
     }
 }

@@ -1,8 +1,8 @@
-//! Who may use the console: by where a request comes from, by the name that its browser knows this machine by, and by the page that sent it.
+//! Access control for the console, by source address, `Host` header and request origin.
 //!
-//! A page of another site can have a browser send requests here. It cannot read the answers, unless its own name has come to stand for this
-//! machine (DNS rebinding): the name in `Host` tells. Requests that change something are JSON and say where they come from, which no foreign
-//! page can forge.
+//! A page on another site can make a browser send requests here. It cannot read the responses unless its own host name
+//! resolves to this machine (DNS rebinding), which the `Host` header reveals. Mutating requests must be JSON and carry
+//! a matching `Origin`, which a cross-site page cannot forge.
 
 use crate::{Access, Rules};
 use http::header::{CONTENT_TYPE, FORWARDED, HOST, ORIGIN, VIA};
@@ -12,21 +12,21 @@ use std::net::IpAddr;
 const FETCH_SITE: HeaderName = HeaderName::from_static("sec-fetch-site");
 const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
 
-/// Both ends of a connection.
+/// The remote and local addresses of a connection.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Visitor {
+pub(crate) struct Endpoints {
     pub(crate) peer: IpAddr,
-    pub(crate) here: IpAddr,
+    pub(crate) local: IpAddr,
 }
 
-impl Visitor {
+impl Endpoints {
     fn is_local(&self) -> bool {
         let peer = self.peer.to_canonical();
-        peer.is_loopback() || peer == self.here.to_canonical()
+        peer.is_loopback() || peer == self.local.to_canonical()
     }
 }
 
-/// Why somebody may not, with what helps.
+/// Why access is denied, and how to fix that.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Refusal {
     pub(crate) status: StatusCode,
@@ -42,35 +42,35 @@ fn refuse(cause: impl Into<String>, fix: &'static str) -> Result<(), Refusal> {
     })
 }
 
-/// Whether a request to the console is answered at all.
-pub(crate) fn admit(rules: &Rules, visitor: Visitor, headers: &HeaderMap) -> Result<(), Refusal> {
+/// Checks whether a request may access the console at all.
+pub(crate) fn admit(rules: &Rules, endpoints: Endpoints, headers: &HeaderMap) -> Result<(), Refusal> {
     if rules.access == Access::Off {
-        return refuse("the console is switched off", "set consoleAccess=local or all");
+        return refuse("the console is disabled", "set consoleAccess=local or all");
     }
     if headers
         .get(FETCH_SITE)
         .is_some_and(|site| site == "cross-site" || site == "same-site")
     {
-        let fix = "open the console itself: type its address, or use a bookmark";
-        // A link from elsewhere may lead here; a script from elsewhere may not ask.
+        let fix = "open the console directly: type its address, or use a bookmark";
+        // Allow links from other sites, but not requests from their scripts.
         let follows_link = headers.get("sec-fetch-mode").is_some_and(|mode| mode == "navigate");
         if !follows_link {
-            return refuse("a page of another site asks", fix);
+            return refuse("cross-site requests are not allowed", fix);
         }
     }
-    if rules.signs_in {
+    if rules.requires_sign_in {
         return Ok(());
     }
     let is_forwarded = [FORWARDED, FORWARDED_FOR, VIA]
         .iter()
         .any(|name| headers.contains_key(name));
-    if rules.access == Access::Local && (is_forwarded || !visitor.is_local()) {
+    if rules.access == Access::Local && (is_forwarded || !endpoints.is_local()) {
         return refuse(
             format!(
-                "nobody has to sign in here, so the console is for people at this machine, not for {}",
-                visitor.peer
+                "authentication is disabled, so the console accepts only local connections, not one from {}",
+                endpoints.peer
             ),
-            "ssh -L 5557:127.0.0.1:5557 to this machine and open http://127.0.0.1:5557; or let people sign in (authenticationEnabled), or set consoleAccess=all",
+            "ssh -L 5557:127.0.0.1:5557 to this machine and open http://127.0.0.1:5557; or set authenticationEnabled=true; or set consoleAccess=all",
         );
     }
     let host = headers
@@ -82,12 +82,12 @@ pub(crate) fn admit(rules: &Rules, visitor: Visitor, headers: &HeaderMap) -> Res
         return Ok(());
     }
     refuse(
-        format!("the console is not known by the name {name:?}"),
-        "open it by an address or localhost, or add the name to consoleNames",
+        format!("the host name {name:?} is not allowed for the console"),
+        "use an IP address or localhost, or add the name to consoleNames",
     )
 }
 
-/// Whether a request that changes something comes from the console's own pages, or from no browser.
+/// Checks that a mutating request comes from the console's own pages or from a client that is not a browser.
 pub(crate) fn admit_change(headers: &HeaderMap) -> Result<(), Refusal> {
     let text = |name| headers.get(name).and_then(|value| value.to_str().ok());
     let kind = text(CONTENT_TYPE)
@@ -95,7 +95,7 @@ pub(crate) fn admit_change(headers: &HeaderMap) -> Result<(), Refusal> {
         .unwrap_or_default();
     if !kind.trim().eq_ignore_ascii_case("application/json") {
         return refuse(
-            "a change is asked for by JSON alone",
+            "a request that makes changes must be JSON",
             "send it with content-type: application/json",
         );
     }
@@ -109,10 +109,10 @@ pub(crate) fn admit_change(headers: &HeaderMap) -> Result<(), Refusal> {
     if origin.is_some() && origin == text(HOST) {
         return Ok(());
     }
-    refuse("a page of another site asks for a change", "open the console itself")
+    refuse("cross-site changes are not allowed", "open the console directly")
 }
 
-/// The name or address in `Host`, without port and brackets.
+/// Returns the name or address in a `Host` header, without the port and brackets.
 fn name_of(host: &str) -> &str {
     if let Some(rest) = host.strip_prefix('[') {
         return rest.split(']').next().unwrap_or_default();
@@ -131,11 +131,11 @@ mod tests {
     use super::*;
     use http::HeaderValue;
 
-    fn rules(access: Access, signs_in: bool) -> Rules {
+    fn rules(access: Access, requires_sign_in: bool) -> Rules {
         Rules {
             access,
-            signs_in,
-            guards_metrics: false,
+            requires_sign_in,
+            metrics_require_auth: false,
             names: vec!["mq1.example.com".to_owned()],
         }
     }
@@ -147,15 +147,15 @@ mod tests {
         pairs.collect()
     }
 
-    fn from(peer: &str) -> Visitor {
-        Visitor {
+    fn from(peer: &str) -> Endpoints {
+        Endpoints {
             peer: peer.parse().unwrap(),
-            here: "10.0.0.1".parse().unwrap(),
+            local: "10.0.0.1".parse().unwrap(),
         }
     }
 
     #[test]
-    fn without_users_it_is_for_this_machine_unless_the_operator_says_otherwise() {
+    fn without_authentication_access_is_local_unless_configured() {
         let host = headers(&[("host", "10.0.0.1:5557")]);
         let may = |access, peer| admit(&rules(access, false), from(peer), &host).is_ok();
         for (peer, is_local) in [
@@ -173,13 +173,13 @@ mod tests {
     }
 
     #[test]
-    fn what_a_proxy_forwards_is_not_from_this_machine() {
+    fn a_forwarded_request_is_not_local() {
         let forwarded = headers(&[("host", "127.0.0.1:5557"), ("x-forwarded-for", "203.0.113.9")]);
         assert!(admit(&rules(Access::Local, false), from("127.0.0.1"), &forwarded).is_err());
     }
 
     #[test]
-    fn a_foreign_name_that_has_come_to_stand_for_this_machine_is_refused() {
+    fn dns_rebinding_is_rejected() {
         let rules = rules(Access::Local, false);
         for (host, is_known) in [
             ("127.0.0.1:5557", true),
@@ -198,7 +198,7 @@ mod tests {
 
     #[test]
     fn a_script_of_another_site_is_refused_and_a_link_followed() {
-        let ask = |mode| {
+        let is_allowed = |mode| {
             let map = headers(&[
                 ("host", "localhost"),
                 ("sec-fetch-site", "cross-site"),
@@ -206,11 +206,11 @@ mod tests {
             ]);
             admit(&rules(Access::Local, false), from("127.0.0.1"), &map).is_ok()
         };
-        assert!(ask("navigate") && !ask("no-cors") && !ask("cors"));
+        assert!(is_allowed("navigate") && !is_allowed("no-cors") && !is_allowed("cors"));
     }
 
     #[test]
-    fn changes_come_as_json_from_pages_of_this_very_address() {
+    fn changes_must_be_same_origin_json() {
         let json = ("content-type", "application/json; charset=utf-8");
         let host = ("host", "localhost:5557");
         let may = |pairs: &[(&'static str, &'static str)]| admit_change(&headers(pairs)).is_ok();

@@ -1,8 +1,8 @@
-//! The HTTP port beside a broker: metrics for Prometheus, health, and the console.
+//! The broker's HTTP port: Prometheus metrics, health checks and the web console.
 //!
-//! [`beside`] serves it on a thread of its own. `server` takes the connections, `site` says what a path answers, `guard` who may use the
-//! console, `sessions` who has signed in, `commands` what its pages may ask of the cluster; the pages are files in `page/`, as browsers read
-//! them. All that is known of the broker and its cluster comes through [`Source`].
+//! [`start_in_background`] serves it on a dedicated thread. `server` accepts connections, `site` routes requests,
+//! `guard` controls access, `sessions` tracks signed-in users, and `commands` lists the allowed mqadmin commands. The
+//! pages are static files in `page/`, with no build step. All broker and cluster data comes through [`Source`].
 
 mod commands;
 #[doc(hidden)]
@@ -14,82 +14,80 @@ mod server;
 mod sessions;
 mod site;
 
-pub use server::{Options, beside};
+pub use server::{Options, start_in_background};
 
 use auth::Credentials;
 use std::future::Future;
 use std::net::IpAddr;
 use std::pin::Pin;
 
-/// What a [`Source`] answers later.
-pub type Later<'a, T> = Pin<Box<dyn Future<Output = T> + 'a>>;
+/// The boxed future that [`Source`] methods return.
+pub type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + 'a>>;
 
-/// What is known of the broker and its cluster.
+/// Provides the data about the broker and its cluster.
 pub trait Source {
-    /// Who may use the console now.
+    /// Returns the current access rules.
     fn rules(&self) -> Rules;
 
-    /// The metrics with these names, or all, in Prometheus' text format; or why there are none.
-    fn metrics(&self, names: Vec<String>) -> Later<'_, Result<String, String>>;
+    /// Returns the named metrics, or all if `names` is empty, in the Prometheus text format.
+    fn metrics(&self, names: Vec<String>) -> BoxFuture<'_, Result<String, String>>;
 
-    /// How the broker is.
-    fn health(&self) -> Later<'_, Health>;
+    /// Returns the broker's health.
+    fn health(&self) -> BoxFuture<'_, Health>;
 
-    /// Whether somebody with this name and password may use the console; or why not.
-    fn sign_in(&self, credentials: Credentials, peer: IpAddr) -> Later<'_, Result<(), String>>;
+    /// Verifies a user name and password for the console. The error is the reason for the rejection.
+    fn sign_in(&self, credentials: Credentials, peer: IpAddr) -> BoxFuture<'_, Result<(), String>>;
 
     /// Whether a user at this address may read the metrics.
-    fn may_read_metrics(&self, credentials: Credentials, peer: IpAddr) -> Later<'_, Result<(), String>>;
+    fn may_read_metrics(&self, credentials: Credentials, peer: IpAddr) -> BoxFuture<'_, Result<(), String>>;
 
-    /// What mqadmin prints for these arguments, with its name before them, when somebody with these credentials asks.
-    fn ask(
+    /// Runs mqadmin as the user with these credentials and returns its output. The first argument is the command name.
+    fn run_command(
         &self,
         arguments: Vec<String>,
         credentials: Option<Credentials>,
         peer: IpAddr,
-    ) -> Later<'_, Result<Vec<u8>, Trouble>>;
+    ) -> BoxFuture<'_, Result<Vec<u8>, CommandError>>;
 }
 
-/// How a broker is.
+/// The health of a broker.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Health {
-    /// It opens its store, or waits for its master.
+    /// The broker is opening its store or waiting for its master.
     Starting,
-    /// It answers. What keeps it from taking messages, if anything does.
-    Serves(Vec<String>),
-    /// It does not answer, and why.
-    StandsStill(String),
+    /// The broker responds. The list has the reasons why it cannot accept messages, if any.
+    Serving(Vec<String>),
+    /// The broker does not respond, for this reason.
+    Stalled(String),
 }
 
-/// Why a question to the cluster has no answer.
+/// The failure of an mqadmin command.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Trouble {
-    /// What has happened.
+pub struct CommandError {
     pub cause: String,
-    /// What helps.
+    /// The suggested remedy.
     pub fix: String,
 }
 
-/// Who may use the console.
+/// Access rules of the HTTP port.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Rules {
-    /// Of those who need not sign in.
     pub access: Access,
-    /// Whether people sign in.
-    pub signs_in: bool,
-    /// Whether `/metrics` needs a user.
-    pub guards_metrics: bool,
-    /// Names that browsers may reach it by, beside addresses and `localhost`.
+    /// Whether users must sign in.
+    pub requires_sign_in: bool,
+    /// Whether `/metrics` requires authentication.
+    pub metrics_require_auth: bool,
+    /// Allowed host names, in addition to IP addresses and `localhost`.
     pub names: Vec<String>,
 }
 
-/// Who may use the console of a cluster that asks nobody who they are.
+/// Which clients may use the console when authentication is disabled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Access {
-    /// People at this machine.
+    /// Only clients on this machine.
     Local,
-    /// Whoever reaches the port.
+    /// Any client that can reach the port.
     All,
-    /// Nobody, also where people sign in.
+    /// The console is disabled, even if authentication is enabled.
     Off,
 }

@@ -1,4 +1,4 @@
-//! Answers as they go out, and the files that browsers load.
+//! HTTP response bodies and headers, and the console's static files.
 
 use bytes::Bytes;
 use http::header::{CACHE_CONTROL, CONTENT_TYPE};
@@ -10,10 +10,10 @@ use std::pin::Pin;
 use std::rc::Rc;
 use std::task::{Context, Poll};
 
-/// Bytes that are given to a connection at once: a long page goes out as its reader takes it.
-const PART: usize = 64 * 1024;
+/// Size of a body chunk. A large response is sent only as fast as the client reads it.
+const CHUNK_SIZE: usize = 64 * 1024;
 
-/// Files of the console: path, kind, text.
+/// The static files: path, content type, content.
 const FILES: &[(&str, &str, &str)] = &[
     ("/", HTML, include_str!("../page/index.html")),
     ("/style.css", CSS, include_str!("../page/style.css")),
@@ -33,16 +33,16 @@ const SCRIPT: &str = "text/javascript; charset=utf-8";
 pub(crate) const JSON: &str = "application/json";
 pub(crate) const TEXT: &str = "text/plain; charset=utf-8";
 
-/// What a browser may do with a page: run and load what comes from here, and nothing else, whatever a topic is called.
+/// Content security policy: pages load and run only this server's files, even if a topic name contains markup.
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self' data:; connect-src 'self'; \
                       base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
 
-/// A text on its way out.
+/// A response body.
 #[derive(Debug)]
 pub(crate) struct Page {
     rest: Bytes,
-    /// Counts parts, so that a reader who takes none is noticed.
-    pub(crate) taken: Rc<Cell<u64>>,
+    /// Counts the chunks sent, to detect a client that has stopped reading.
+    pub(crate) chunks_sent: Rc<Cell<u64>>,
 }
 
 impl Body for Page {
@@ -53,8 +53,8 @@ impl Body for Page {
         if self.rest.is_empty() {
             return Poll::Ready(None);
         }
-        self.taken.set(self.taken.get().wrapping_add(1));
-        let size = self.rest.len().min(PART);
+        self.chunks_sent.set(self.chunks_sent.get().wrapping_add(1));
+        let size = self.rest.len().min(CHUNK_SIZE);
         Poll::Ready(Some(Ok(Frame::data(self.rest.split_to(size)))))
     }
 
@@ -67,11 +67,11 @@ impl Body for Page {
     }
 }
 
-/// An answer of this kind.
+/// Builds a response with the given content type and the security headers.
 pub(crate) fn respond(status: StatusCode, kind: &'static str, text: impl Into<Bytes>) -> Response<Page> {
     let rest = text.into();
-    let taken = Rc::default();
-    let mut response = Response::new(Page { rest, taken });
+    let chunks_sent = Rc::default();
+    let mut response = Response::new(Page { rest, chunks_sent });
     *response.status_mut() = status;
     let headers = response.headers_mut();
     for (name, value) in [
@@ -87,7 +87,7 @@ pub(crate) fn respond(status: StatusCode, kind: &'static str, text: impl Into<By
     response
 }
 
-/// The file at a path.
+/// Returns the static file at `path`.
 pub(crate) fn file(path: &str) -> Option<Response<Page>> {
     let (_path, kind, text) = FILES.iter().find(|(own, _kind, _text)| *own == path)?;
     Some(respond(StatusCode::OK, kind, Bytes::from_static(text.as_bytes())))
@@ -98,11 +98,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_text_has_its_chinese() {
+    fn every_text_has_a_chinese_translation() {
         let texts = FILES
             .iter()
             .flat_map(|(_path, _kind, text)| text.split("t(\"").skip(1).zip(text.split("t(\"")));
-        // What ends with a letter before `t(` is another function.
+        // Skip calls of other functions whose names end in `t`.
         let texts =
             texts.filter(|(_text, before)| !before.ends_with(|letter: char| letter.is_alphanumeric() || letter == '.'));
         let texts: Vec<&str> = texts.filter_map(|(text, _before)| text.split('"').next()).collect();
@@ -114,7 +114,7 @@ mod tests {
         assert!(texts.len() > 100 && missing.is_empty(), "{missing:?}");
     }
 
-    /// A machine without the internet must show the whole console.
+    /// The console must work fully without internet access.
     #[test]
     fn pages_load_files_that_are_here_and_nothing_from_elsewhere() {
         for (path, kind, text) in FILES {

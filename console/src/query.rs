@@ -1,18 +1,18 @@
-//! The query of an address: `name=value` parted by `&`, as forms and scripts write it.
+//! Parses URL query strings: form-encoded `name=value` pairs separated by `&`.
 
-/// Its names and values, in order.
+/// Returns the decoded pairs, in order.
 pub(crate) fn pairs(query: &str) -> Vec<(String, String)> {
     let parts = query.split('&').filter(|part| !part.is_empty());
     parts
         .map(|part| {
             let (name, value) = part.split_once('=').unwrap_or((part, ""));
-            (plain(name), plain(value))
+            (decode(name), decode(value))
         })
         .collect()
 }
 
-/// The text that was meant; what is no UTF-8 is marked.
-fn plain(text: &str) -> String {
+/// Decodes `+` and percent escapes. Invalid UTF-8 becomes U+FFFD.
+fn decode(text: &str) -> String {
     let mut out = Vec::with_capacity(text.len());
     let mut rest = text.as_bytes();
     while let Some((&byte, more)) = rest.split_first() {
@@ -20,8 +20,8 @@ fn plain(text: &str) -> String {
         match byte {
             b'+' => out.push(b' '),
             b'%' => match hex(more) {
-                Some((meant, more)) => {
-                    out.push(meant);
+                Some((decoded, more)) => {
+                    out.push(decoded);
                     rest = more;
                 }
                 None => out.push(b'%'),
@@ -35,7 +35,7 @@ fn plain(text: &str) -> String {
 fn hex(text: &[u8]) -> Option<(u8, &[u8])> {
     let (digits, rest) = text.split_first_chunk::<2>()?;
     let digits = std::str::from_utf8(digits).ok()?;
-    // `from_str_radix` takes a sign.
+    // `from_str_radix` would accept a sign.
     if !digits.bytes().all(|digit| digit.is_ascii_hexdigit()) {
         return None;
     }
@@ -47,7 +47,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn escapes_are_undone_and_what_is_none_stays() {
+    fn escapes_are_decoded_and_invalid_ones_are_kept() {
         let of = |query: &str| -> Vec<String> {
             let pairs = pairs(query).into_iter();
             pairs.map(|(name, value)| format!("{name}|{value}")).collect()

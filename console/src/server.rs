@@ -1,7 +1,7 @@
-//! Connections: who comes, how many at a time, and how long somebody may do nothing.
+//! The HTTP listener: accepts connections, limits their number and closes idle ones.
 
 use crate::Source;
-use crate::guard::Visitor;
+use crate::guard::Endpoints;
 use crate::sessions::Sessions;
 use crate::site::Site;
 use runtime::beside::Beside;
@@ -14,31 +14,31 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// Connections at a time. Browsers take six each.
+/// Maximum concurrent connections. Each browser opens up to six.
 const CONNECTIONS_MAX: usize = 512;
-/// Who neither asks nor takes an answer for so long is let go.
+/// A connection that neither sends a request nor reads a response for this long is closed.
 const IDLE_MAX: Duration = Duration::from_secs(60);
-/// Bytes of a request before its body.
+/// Maximum size of the request line and headers, in bytes.
 pub(crate) const HEADER_MAX: usize = 64 * 1024;
-/// Pause after the system has given no connection, for want of file descriptors.
+/// Delay after a failed accept, which usually means that file descriptors ran out.
 const ACCEPT_RETRY: Duration = Duration::from_millis(100);
-/// How often a port is tried again that somebody else has.
+/// Interval between attempts to bind a port that is in use.
 const PORT_RETRY: Duration = Duration::from_secs(5);
 
-/// How the port is served.
+/// Listener configuration.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// Where it listens; the first of them matters, the others are for convenience.
+    /// Listen addresses. Only a failure to bind the first one is an error.
     pub listen: Vec<SocketAddr>,
-    /// Goes on without a port that is taken, and takes it as soon as it is free.
-    pub patient: bool,
+    /// If the port is in use, start anyway and bind it as soon as it is free.
+    pub retry_bind: bool,
 }
 
-/// Serves on a thread of its own, where `source` makes what is known of the broker.
+/// Runs the HTTP server on a dedicated thread. `source` is called on that thread.
 ///
 /// # Errors
-/// A port that is taken, unless the options are patient.
-pub fn beside<S: Source + 'static>(
+/// The port is in use and `retry_bind` is not set.
+pub fn start_in_background<S: Source + 'static>(
     options: Options,
     source: impl FnOnce() -> S + Send + 'static,
 ) -> Result<Beside, String> {
@@ -53,13 +53,15 @@ pub fn beside<S: Source + 'static>(
             let (site, connections) = (Rc::clone(&site), Rc::clone(&connections));
             match TcpListener::bind(address, false) {
                 Ok(listener) => drop(runtime::spawn(accept(listener, site, connections))),
-                // The loopback beside another address.
-                Err(_taken) if number > 0 => tracing::info!(%address, "somebody else serves HTTP there"),
-                Err(error) if options.patient => {
-                    tracing::error!(%address, %error, "no metrics and no console until the port is free; fix: metricsPromExporterPort");
+                // An optional extra address, such as loopback.
+                Err(_taken) if number > 0 => {
+                    tracing::info!(%address, "failed to bind an additional HTTP address; skipping it")
+                }
+                Err(error) if options.retry_bind => {
+                    tracing::error!(%address, %error, "failed to bind the HTTP port; will retry, with no metrics or console until then; fix: free the port or change metricsPromExporterPort");
                     runtime::spawn(async move {
-                        let listener = patiently(address).await;
-                        tracing::info!(%address, "serves HTTP");
+                        let listener = bind_with_retry(address).await;
+                        tracing::info!(%address, "HTTP server started");
                         accept(listener, site, connections).await;
                     });
                 }
@@ -71,7 +73,7 @@ pub fn beside<S: Source + 'static>(
     })
 }
 
-async fn patiently(address: SocketAddr) -> TcpListener {
+async fn bind_with_retry(address: SocketAddr) -> TcpListener {
     loop {
         runtime::sleep(PORT_RETRY).await;
         if let Ok(listener) = TcpListener::bind(address, false) {
@@ -89,61 +91,61 @@ async fn accept(listener: TcpListener, site: Rc<Site>, connections: Rc<Cell<usiz
                 connections.set(connections.get() + 1);
                 runtime::spawn(async move {
                     if let Err(error) = serve(stream, site).await {
-                        tracing::debug!(%error, "an HTTP connection has broken");
+                        tracing::debug!(%error, "HTTP connection failed");
                     }
                     connections.set(connections.get() - 1);
                 });
             }
             Err(error) => {
-                tracing::warn!(%error, "no HTTP connection can be taken");
+                tracing::warn!(%error, "failed to accept an HTTP connection; will retry");
                 runtime::sleep(ACCEPT_RETRY).await;
             }
         }
     }
 }
 
-/// What a connection does; the watch looks whether that changes.
+/// A connection's activity, used to detect that it is idle.
 #[derive(Debug, Default)]
 struct Activity {
-    /// Requests that are being answered.
-    answering: Cell<u32>,
-    /// Requests that came, and parts of answers that went.
+    /// Number of requests being handled.
+    in_flight: Cell<u32>,
+    /// Counts handled requests and sent response chunks.
     steps: Rc<Cell<u64>>,
 }
 
 async fn serve(stream: TcpStream, site: Rc<Site>) -> io::Result<()> {
-    let visitor = Visitor {
+    let endpoints = Endpoints {
         peer: stream.peer_address()?.ip(),
-        here: stream.local_address()?.ip(),
+        local: stream.local_address()?.ip(),
     };
     let activity = Rc::new(Activity::default());
-    let watch = watch(Rc::clone(&activity));
+    let idle = wait_until_idle(Rc::clone(&activity));
     let service = hyper::service::service_fn(move |request| {
         let (site, activity) = (Rc::clone(&site), Rc::clone(&activity));
         async move {
-            activity.answering.set(activity.answering.get() + 1);
-            let mut answer = site.answer(visitor, request).await;
-            activity.answering.set(activity.answering.get() - 1);
+            activity.in_flight.set(activity.in_flight.get() + 1);
+            let mut response = site.handle(endpoints, request).await;
+            activity.in_flight.set(activity.in_flight.get() - 1);
             activity.steps.set(activity.steps.get().wrapping_add(1));
-            answer.body_mut().taken = Rc::clone(&activity.steps);
-            Ok::<_, Infallible>(answer)
+            response.body_mut().chunks_sent = Rc::clone(&activity.steps);
+            Ok::<_, Infallible>(response)
         }
     });
     let connection = hyper::server::conn::http1::Builder::new()
         .max_buf_size(HEADER_MAX)
         .serve_connection(remoting::HttpStream::new(stream), service);
-    match race(connection, watch).await {
+    match race(connection, idle).await {
         Either::First(served) => served.map_err(io::Error::other),
         Either::Second(()) => Ok(()),
     }
 }
 
-/// Ends when nothing has happened for a while.
-async fn watch(activity: Rc<Activity>) {
+/// Returns once the connection has been idle for [`IDLE_MAX`].
+async fn wait_until_idle(activity: Rc<Activity>) {
     loop {
         let before = activity.steps.get();
         runtime::sleep(IDLE_MAX).await;
-        if activity.answering.get() == 0 && activity.steps.get() == before {
+        if activity.in_flight.get() == 0 && activity.steps.get() == before {
             return;
         }
     }

@@ -1,4 +1,4 @@
-//! Who has signed in: a cookie that nobody can guess stands for a name and a password, in memory alone.
+//! In-memory sessions of signed-in users: an unguessable cookie maps to a user name and password.
 
 use auth::Credentials;
 use http::HeaderMap;
@@ -8,16 +8,16 @@ use runtime::collections::{HashMap, hash_map};
 use std::cell::RefCell;
 use std::time::Duration;
 
-/// Who does nothing for so long signs in again.
+/// A session expires after being idle for this long.
 const IDLE_MAX: Duration = Duration::from_secs(8 * 3_600);
-/// People at a time; beyond that the one who has done nothing for longest is signed out.
+/// Maximum sessions. Beyond this, the least recently used one is evicted.
 const SESSIONS_MAX: usize = 1_000;
 
 #[derive(Debug)]
 pub(crate) struct Sessions {
-    /// Browsers give the cookies of a host to each of its ports, so the port is in the name.
+    /// The cookie name. It includes the port, because browsers send a host's cookies to all its ports.
     cookie: String,
-    known: RefCell<HashMap<String, Session>>,
+    by_token: RefCell<HashMap<String, Session>>,
 }
 
 #[derive(Debug)]
@@ -30,30 +30,30 @@ impl Sessions {
     pub(crate) fn new(port: u16) -> Sessions {
         Sessions {
             cookie: format!("ringmq-{port}"),
-            known: RefCell::new(hash_map()),
+            by_token: RefCell::new(hash_map()),
         }
     }
 
-    /// Lets somebody in; the value of `Set-Cookie`.
+    /// Creates a session and returns the `Set-Cookie` value.
     pub(crate) fn begin(&self, credentials: Credentials) -> std::io::Result<String> {
         let token = runtime::rng::unguessable()?;
-        let mut known = self.known.borrow_mut();
-        known.retain(|_token, session| session.used.elapsed() < IDLE_MAX);
-        if known.len() >= SESSIONS_MAX {
-            let idlest = known.iter().min_by_key(|(_token, session)| session.used);
+        let mut by_token = self.by_token.borrow_mut();
+        by_token.retain(|_token, session| session.used.elapsed() < IDLE_MAX);
+        if by_token.len() >= SESSIONS_MAX {
+            let idlest = by_token.iter().min_by_key(|(_token, session)| session.used);
             if let Some(token) = idlest.map(|(token, _session)| token.clone()) {
-                known.remove(&token);
+                by_token.remove(&token);
             }
         }
         let used = Instant::now();
-        known.insert(token.clone(), Session { credentials, used });
+        by_token.insert(token.clone(), Session { credentials, used });
         Ok(format!("{}={token}; Path=/; HttpOnly; SameSite=Strict", self.cookie))
     }
 
-    /// Whose request this is.
-    pub(crate) fn whose(&self, headers: &HeaderMap) -> Option<Credentials> {
-        let mut known = self.known.borrow_mut();
-        let session = known.get_mut(self.token(headers)?)?;
+    /// Returns the credentials of the request's session, and resets its idle time.
+    pub(crate) fn credentials_of(&self, headers: &HeaderMap) -> Option<Credentials> {
+        let mut by_token = self.by_token.borrow_mut();
+        let session = by_token.get_mut(self.token(headers)?)?;
         if session.used.elapsed() >= IDLE_MAX {
             return None;
         }
@@ -61,10 +61,10 @@ impl Sessions {
         Some(session.credentials.clone())
     }
 
-    /// Signs out; the value of `Set-Cookie`.
+    /// Deletes the request's session and returns the `Set-Cookie` value that clears the cookie.
     pub(crate) fn end(&self, headers: &HeaderMap) -> String {
         if let Some(token) = self.token(headers) {
-            self.known.borrow_mut().remove(token);
+            self.by_token.borrow_mut().remove(token);
         }
         format!("{}=; Path=/; Max-Age=0; HttpOnly; SameSite=Strict", self.cookie)
     }
@@ -92,29 +92,29 @@ mod tests {
     }
 
     #[test]
-    fn a_cookie_stands_for_its_owner_until_the_end() {
+    fn a_cookie_identifies_its_user_until_sign_out() {
         let sessions = Sessions::new(5557);
         let set = sessions.begin(Credentials::new("ann", "secret")).unwrap();
         assert!(set.contains("HttpOnly") && set.contains("SameSite=Strict") && !set.contains("secret"));
         let headers = with_cookie(&format!("other=1; {}", set.split(';').next().unwrap()));
         let name = || {
             sessions
-                .whose(&headers)
+                .credentials_of(&headers)
                 .map(|credentials| credentials.access_key().to_owned())
         };
         assert_eq!(name().as_deref(), Some("ann"));
-        assert!(sessions.whose(&with_cookie("ringmq-5557=x")).is_none());
-        assert!(Sessions::new(5558).whose(&headers).is_none());
+        assert!(sessions.credentials_of(&with_cookie("ringmq-5557=x")).is_none());
+        assert!(Sessions::new(5558).credentials_of(&headers).is_none());
         sessions.end(&headers);
         assert_eq!(name(), None);
     }
 
     #[test]
-    fn there_are_never_more_than_the_most() {
+    fn the_number_of_sessions_is_bounded() {
         let sessions = Sessions::new(1);
         for _one_too_many in 0..=SESSIONS_MAX {
             sessions.begin(Credentials::new("a", "b")).unwrap();
         }
-        assert_eq!(sessions.known.borrow().len(), SESSIONS_MAX);
+        assert_eq!(sessions.by_token.borrow().len(), SESSIONS_MAX);
     }
 }

@@ -1,9 +1,9 @@
-//! What each path answers.
+//! HTTP routing and request handlers.
 
-use crate::guard::{Refusal, Visitor, admit, admit_change};
+use crate::guard::{Endpoints, Refusal, admit, admit_change};
 use crate::page::{JSON, Page, TEXT, file, respond};
 use crate::sessions::Sessions;
-use crate::{Health, Source, Trouble, commands, query};
+use crate::{CommandError, Health, Source, commands, query};
 use auth::Credentials;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -18,23 +18,23 @@ use std::future::poll_fn;
 use std::pin::Pin;
 use std::time::Duration;
 
-/// Bytes that a request may have behind its header.
+/// Maximum size of a request body, in bytes.
 const BODY_MAX: usize = 2 << 20;
 const SIGN_IN_MAX: usize = 16 << 10;
-/// Who needs longer to send them is not waited for.
-const BODY_PATIENCE: Duration = Duration::from_secs(10);
-/// What a wrong password costs whoever tries many.
-const WRONG_PASSWORD: Duration = Duration::from_millis(500);
-/// As Prometheus' text format is known.
+/// Timeout for receiving a request body.
+const BODY_TIMEOUT: Duration = Duration::from_secs(10);
+/// Delay after a wrong password, to slow down brute-force attempts.
+const WRONG_PASSWORD_DELAY: Duration = Duration::from_millis(500);
+/// Content type of the Prometheus text format.
 const PROMETHEUS: &str = "text/plain; version=0.0.4; charset=utf-8";
 
-/// All that can be asked for at one port.
+/// The state shared by all requests to the port.
 pub(crate) struct Site {
     pub(crate) source: Box<dyn Source>,
     pub(crate) sessions: Sessions,
 }
 
-type Answer = Response<Page>;
+type HttpResponse = Response<Page>;
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
@@ -44,66 +44,67 @@ struct SignIn {
 }
 
 impl Site {
-    pub(crate) async fn answer(&self, visitor: Visitor, request: Request<Incoming>) -> Answer {
+    pub(crate) async fn handle(&self, endpoints: Endpoints, request: Request<Incoming>) -> HttpResponse {
         let (head, body) = request.into_parts();
         let (path, query) = (head.uri.path(), head.uri.query().unwrap_or_default());
-        let is_look = head.method == Method::GET || head.method == Method::HEAD;
-        match (is_look, path) {
-            (true, "/metrics") => return self.metrics(query, visitor, &head.headers).await,
+        let is_read_only = head.method == Method::GET || head.method == Method::HEAD;
+        match (is_read_only, path) {
+            (true, "/metrics") => return self.metrics(query, endpoints, &head.headers).await,
             (true, "/healthz") => return self.healthz().await,
             (true, "/readyz") => return self.readyz().await,
             _ => {}
         }
-        if let Err(refusal) = admit(&self.source.rules(), visitor, &head.headers) {
+        if let Err(refusal) = admit(&self.source.rules(), endpoints, &head.headers) {
             return refused(&refusal);
         }
-        if is_look {
+        if is_read_only {
             if let Some(name) = path.strip_prefix("/api/ask/") {
-                return match commands::of_look(name, query) {
-                    Ok(arguments) => self.ask(arguments, visitor, &head.headers).await,
-                    Err(problem) => bad(&problem),
+                return match commands::read_only_arguments(name, query) {
+                    Ok(arguments) => self.run_command(arguments, endpoints, &head.headers).await,
+                    Err(problem) => bad_request(&problem),
                 };
             }
             return match path {
                 "/api/session" => self.session(&head.headers),
-                path => file(path).unwrap_or_else(|| missing(path)),
+                path => file(path).unwrap_or_else(|| not_found(path)),
             };
         }
         if head.method != Method::POST {
-            let text = "GET looks, POST changes; there is nothing else\n";
+            let text = "method not allowed; use GET to query and POST to make changes\n";
             return respond(StatusCode::METHOD_NOT_ALLOWED, TEXT, text);
         }
         if let Err(refusal) = admit_change(&head.headers) {
             return refused(&refusal);
         }
         // Only a signed-in user may send more than a name and a password.
-        let is_anonymous = self.source.rules().signs_in && self.sessions.whose(&head.headers).is_none();
+        let is_anonymous =
+            self.source.rules().requires_sign_in && self.sessions.credentials_of(&head.headers).is_none();
         let body = match read(body, if is_anonymous { SIGN_IN_MAX } else { BODY_MAX }).await {
             Ok(body) => body,
-            Err(problem) => return bad(&problem),
+            Err(problem) => return bad_request(&problem),
         };
         match path {
-            "/api/sign-in" => self.sign_in(visitor, &body).await,
+            "/api/sign-in" => self.sign_in(endpoints, &body).await,
             "/api/sign-out" => with_cookie(respond(StatusCode::OK, JSON, "{}"), &self.sessions.end(&head.headers)),
             path => match path.strip_prefix("/api/do/") {
-                Some(name) => match commands::of_change(name, &body) {
-                    Ok(arguments) => self.ask(arguments, visitor, &head.headers).await,
-                    Err(problem) => bad(&problem),
+                Some(name) => match commands::mutating_arguments(name, &body) {
+                    Ok(arguments) => self.run_command(arguments, endpoints, &head.headers).await,
+                    Err(problem) => bad_request(&problem),
                 },
-                None => missing(path),
+                None => not_found(path),
             },
         }
     }
 
-    async fn metrics(&self, query: &str, visitor: Visitor, headers: &HeaderMap) -> Answer {
-        if self.source.rules().guards_metrics {
+    async fn metrics(&self, query: &str, endpoints: Endpoints, headers: &HeaderMap) -> HttpResponse {
+        if self.source.rules().metrics_require_auth {
             let Some(credentials) = basic_credentials(headers) else {
                 return unauthorized("metricsAuthenticationEnabled=true needs a user and password (HTTP Basic)");
             };
             let user = credentials.access_key().to_owned();
-            if let Err(cause) = self.source.may_read_metrics(credentials, visitor.peer).await {
-                tracing::warn!(target: "audit", user = %user.escape_debug(), peer = %visitor.peer, request = "/metrics", "refused");
-                runtime::sleep(WRONG_PASSWORD).await;
+            if let Err(cause) = self.source.may_read_metrics(credentials, endpoints.peer).await {
+                tracing::warn!(target: "audit", user = %user.escape_debug(), peer = %endpoints.peer, request = "/metrics", "refused");
+                runtime::sleep(WRONG_PASSWORD_DELAY).await;
                 return unauthorized(&cause);
             }
         }
@@ -114,60 +115,59 @@ impl Site {
         }
     }
 
-    /// Whether the process does its work; another start would help it if not.
-    async fn healthz(&self) -> Answer {
+    /// Liveness check: fails if restarting the process would help.
+    async fn healthz(&self) -> HttpResponse {
         match self.source.health().await {
             Health::Starting => respond(StatusCode::OK, TEXT, "starting\n"),
-            Health::Serves(_) => respond(StatusCode::OK, TEXT, "ok\n"),
-            Health::StandsStill(problem) => respond(StatusCode::SERVICE_UNAVAILABLE, TEXT, problem + "\n"),
+            Health::Serving(_) => respond(StatusCode::OK, TEXT, "ok\n"),
+            Health::Stalled(problem) => respond(StatusCode::SERVICE_UNAVAILABLE, TEXT, problem + "\n"),
         }
     }
 
-    /// Whether it takes and gives messages.
-    async fn readyz(&self) -> Answer {
+    /// Readiness check: succeeds if the broker accepts and delivers messages.
+    async fn readyz(&self) -> HttpResponse {
         let text = match self.source.health().await {
-            Health::Serves(troubles) if troubles.is_empty() => return respond(StatusCode::OK, TEXT, "ok\n"),
-            Health::Serves(troubles) => troubles.join("\n"),
+            Health::Serving(problems) if problems.is_empty() => return respond(StatusCode::OK, TEXT, "ok\n"),
+            Health::Serving(problems) => problems.join("\n"),
             Health::Starting => "starting".to_owned(),
-            Health::StandsStill(problem) => problem,
+            Health::Stalled(problem) => problem,
         };
         respond(StatusCode::SERVICE_UNAVAILABLE, TEXT, text + "\n")
     }
 
-    /// Who looks at the page.
-    fn session(&self, headers: &HeaderMap) -> Answer {
-        let user = self.sessions.whose(headers);
+    /// Returns the signed-in user, whether sign-in is required, and the version.
+    fn session(&self, headers: &HeaderMap) -> HttpResponse {
+        let user = self.sessions.credentials_of(headers);
         let name = user.as_ref().map(Credentials::access_key);
-        let document =
-            json!({"signsIn": self.source.rules().signs_in, "user": name, "version": env!("CARGO_PKG_VERSION")});
+        let document = json!({"signsIn": self.source.rules().requires_sign_in, "user": name, "version": env!("CARGO_PKG_VERSION")});
         respond(StatusCode::OK, JSON, document.to_string())
     }
 
-    async fn sign_in(&self, visitor: Visitor, body: &[u8]) -> Answer {
-        // What is wrong with it is not repeated: there is a password in it.
+    async fn sign_in(&self, endpoints: Endpoints, body: &[u8]) -> HttpResponse {
+        // Do not echo the parse error, which could contain the password.
         let Ok(SignIn { access_key, secret_key }) = serde_json::from_slice(body) else {
-            return bad("the request is no object with accessKey and secretKey");
+            return bad_request("the request must be a JSON object with accessKey and secretKey");
         };
         let credentials = Credentials::new(&access_key, &secret_key);
-        if let Err(cause) = self.source.sign_in(credentials.clone(), visitor.peer).await {
-            tracing::warn!(target: "audit", user = %access_key.escape_debug(), peer = %visitor.peer, "the console has refused to sign somebody in");
-            runtime::sleep(WRONG_PASSWORD).await;
-            return troubled(StatusCode::FORBIDDEN, &cause, "");
+        if let Err(cause) = self.source.sign_in(credentials.clone(), endpoints.peer).await {
+            tracing::warn!(target: "audit", user = %access_key.escape_debug(), peer = %endpoints.peer, "console sign-in rejected");
+            runtime::sleep(WRONG_PASSWORD_DELAY).await;
+            return error_response(StatusCode::FORBIDDEN, &cause, "");
         }
         match self.sessions.begin(credentials) {
             Ok(cookie) => with_cookie(respond(StatusCode::OK, JSON, "{}"), &cookie),
-            Err(error) => troubled(StatusCode::INTERNAL_SERVER_ERROR, &error.to_string(), ""),
+            Err(error) => error_response(StatusCode::INTERNAL_SERVER_ERROR, &error.to_string(), ""),
         }
     }
 
-    async fn ask(&self, arguments: Vec<String>, visitor: Visitor, headers: &HeaderMap) -> Answer {
-        let credentials = self.sessions.whose(headers);
-        if self.source.rules().signs_in && credentials.is_none() {
-            return troubled(StatusCode::UNAUTHORIZED, "nobody has signed in", "sign in");
+    async fn run_command(&self, arguments: Vec<String>, endpoints: Endpoints, headers: &HeaderMap) -> HttpResponse {
+        let credentials = self.sessions.credentials_of(headers);
+        if self.source.rules().requires_sign_in && credentials.is_none() {
+            return error_response(StatusCode::UNAUTHORIZED, "not signed in", "sign in");
         }
-        match self.source.ask(arguments, credentials, visitor.peer).await {
+        match self.source.run_command(arguments, credentials, endpoints.peer).await {
             Ok(document) => respond(StatusCode::OK, JSON, document),
-            Err(Trouble { cause, fix }) => troubled(StatusCode::BAD_GATEWAY, &cause, &fix),
+            Err(CommandError { cause, fix }) => error_response(StatusCode::BAD_GATEWAY, &cause, &fix),
         }
     }
 }
@@ -176,18 +176,18 @@ async fn read(mut body: Incoming, max: usize) -> Result<BytesMut, String> {
     let reading = async {
         let mut read = BytesMut::new();
         while let Some(frame) = poll_fn(|cx| Pin::new(&mut body).poll_frame(cx)).await {
-            let frame = frame.map_err(|error| format!("the request has broken off: {error}"))?;
+            let frame = frame.map_err(|error| format!("failed to read the request body: {error}"))?;
             if let Ok(data) = frame.into_data() {
                 if read.len() + data.len() > max {
-                    return Err(format!("the request is too long; {max} bytes are the most"));
+                    return Err(format!("the request is too long; the limit is {max} bytes"));
                 }
                 read.extend_from_slice(&data);
             }
         }
         Ok(read)
     };
-    let read = runtime::timeout(BODY_PATIENCE, reading).await;
-    read.map_err(|_late| format!("the request has not come within {} s", BODY_PATIENCE.as_secs()))
+    let read = runtime::timeout(BODY_TIMEOUT, reading).await;
+    read.map_err(|_late| format!("the request body was not received within {} s", BODY_TIMEOUT.as_secs()))
         .flatten()
 }
 
@@ -200,30 +200,30 @@ pub(crate) fn basic_credentials(headers: &HeaderMap) -> Option<Credentials> {
     Some(Credentials::new(name, password))
 }
 
-fn unauthorized(cause: &str) -> Answer {
-    let mut answer = respond(StatusCode::UNAUTHORIZED, TEXT, format!("{cause}\n"));
+fn unauthorized(cause: &str) -> HttpResponse {
+    let mut response = respond(StatusCode::UNAUTHORIZED, TEXT, format!("{cause}\n"));
     let challenge = HeaderValue::from_static("Basic realm=\"RingMQ\"");
-    answer.headers_mut().insert(WWW_AUTHENTICATE, challenge);
-    answer
+    response.headers_mut().insert(WWW_AUTHENTICATE, challenge);
+    response
 }
 
-fn with_cookie(mut answer: Answer, cookie: &str) -> Answer {
+fn with_cookie(mut response: HttpResponse, cookie: &str) -> HttpResponse {
     if let Ok(cookie) = HeaderValue::from_str(cookie) {
-        answer.headers_mut().insert(SET_COOKIE, cookie);
+        response.headers_mut().insert(SET_COOKIE, cookie);
     }
-    answer
+    response
 }
 
-fn troubled(status: StatusCode, cause: &str, fix: &str) -> Answer {
+fn error_response(status: StatusCode, cause: &str, fix: &str) -> HttpResponse {
     respond(status, JSON, json!({"error": cause, "fix": fix}).to_string())
 }
 
-fn bad(problem: &str) -> Answer {
-    troubled(StatusCode::BAD_REQUEST, problem, "")
+fn bad_request(problem: &str) -> HttpResponse {
+    error_response(StatusCode::BAD_REQUEST, problem, "")
 }
 
-/// For people, who see this in place of the page.
-fn refused(refusal: &Refusal) -> Answer {
+/// Plain text, because the browser shows it in place of the page.
+fn refused(refusal: &Refusal) -> HttpResponse {
     respond(
         refusal.status,
         TEXT,
@@ -231,8 +231,8 @@ fn refused(refusal: &Refusal) -> Answer {
     )
 }
 
-fn missing(path: &str) -> Answer {
+fn not_found(path: &str) -> HttpResponse {
     let shown: String = path.chars().take(100).collect();
-    let text = format!("there is no {shown}; there are /, /metrics, /healthz and /readyz\n");
+    let text = format!("{shown} was not found; the available paths are /, /metrics, /healthz and /readyz\n");
     respond(StatusCode::NOT_FOUND, TEXT, text)
 }

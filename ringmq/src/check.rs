@@ -1,4 +1,4 @@
-//! `ringmq check`: what is wrong with brokers' configuration files, alone and side by side.
+//! `ringmq check`: validates broker configuration files, individually and against each other.
 
 use crate::Failure;
 use broker::config::{BrokerConfig, Finding, Machine, Severity};
@@ -10,13 +10,13 @@ use std::path::{Path, PathBuf};
 /// Options of `ringmq check`.
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct Options {
-    /// Configuration files of brokers that are to run on this machine
+    /// Configuration files of the brokers that will run on this machine
     #[arg(required = true, value_name = "FILE")]
     files: Vec<PathBuf>,
 }
 
 /// # Errors
-/// When one of the brokers could not start; what there is to say has been said.
+/// A broker could not start. The findings have already been printed.
 pub(crate) fn run(options: &Options) -> Result<(), Failure> {
     let mut findings = Vec::new();
     let configs = read(&options.files, &mut findings);
@@ -29,11 +29,11 @@ pub(crate) fn run(options: &Options) -> Result<(), Failure> {
         say(&format!("{}: {finding}\n", finding.severity));
     }
     if stops == 0 {
-        say(&format!("{} can start side by side\n", count(options.files.len())));
+        say(&format!("{} can start on this machine\n", count(options.files.len())));
         return Ok(());
     }
     Err(Failure {
-        text: format!("ringmq: {stops} of these stop a start\n"),
+        text: format!("ringmq: {stops} of these findings prevent startup\n"),
         code: BAD_CONFIGURATION,
     })
 }
@@ -45,23 +45,23 @@ fn count(brokers: usize) -> String {
     }
 }
 
-/// Reads each file, as a start of its broker would; what there is to say goes to `findings`, and who could not start is left out.
+/// Reads each file as a starting broker would, appending to `findings`. Files with fatal findings are skipped.
 pub(crate) fn read(files: &[PathBuf], findings: &mut Vec<Finding>) -> Vec<(PathBuf, BrokerConfig)> {
     let machine = Machine::here();
     let mut configs = Vec::new();
     for file in files {
         match program::configure(Some(file), &[], &machine, Look::AtOnce) {
-            Ok((config, said)) => {
-                findings.extend(said);
+            Ok((config, file_findings)) => {
+                findings.extend(file_findings);
                 configs.push((file.clone(), config));
             }
-            Err(said) => findings.extend(said),
+            Err(file_findings) => findings.extend(file_findings),
         }
     }
     configs
 }
 
-/// What is wrong between any two.
+/// Returns the conflicts between any two brokers.
 pub(crate) fn together(configs: &[(PathBuf, BrokerConfig)]) -> Vec<Finding> {
     let brokers: Vec<(&Path, &BrokerConfig)> = configs.iter().map(|(file, config)| (file.as_path(), config)).collect();
     judge_together(&brokers)

@@ -1,9 +1,10 @@
-//! A cluster on this machine, each service a process of its own: started, watched, stopped.
+//! Starts, monitors and stops a cluster on this machine, with one process per service.
 //!
-//! In order: configuration files are written where there are none; all of them are read and checked, also against each other,
-//! before anything starts; name servers, then brokers; a message through every master; then `ready` and the list of services.
+//! `up` writes any missing configuration files and checks all of them, also against each other, before it starts
+//! anything. It then starts the name servers and the brokers, sends a test message through every master, and prints
+//! `ready` and the list of services.
 
-use crate::layout::{self, Kind, Layout, Place, Planned};
+use crate::layout::{self, Kind, Layout, Placement, Planned};
 use crate::services::{self, Cluster, Service};
 use crate::{Failure, check, first_message, secure, status};
 use broker::config::{BrokerConfig, BrokerRole, Severity};
@@ -19,29 +20,29 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
-/// How long a service may take from its start to "boot success": a store is walked over, on however slow a disk.
+/// Time allowed from launching a service to its "boot success" line. It must cover store recovery on a slow disk.
 const BOOT_LIMIT: Duration = Duration::from_secs(60);
 
 /// Options of `ringmq down`.
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct DownOptions {
-    /// The data directory that `ringmq up` was given
+    /// The data directory that was passed to `ringmq up`
     #[arg(long, value_name = "DIR", default_value = "ringmq-data")]
     data: PathBuf,
 }
 
-/// Starts what does not run yet, and stays until a signal unless `detach` is set.
+/// Starts the services that are not running yet, then waits for a signal unless `detach` is set.
 ///
 /// # Errors
-/// What keeps a service from starting.
-pub(crate) fn up(layout: Layout, place: &Place, detach: bool) -> Result<(), Failure> {
+/// The configuration is invalid, or a service failed to start.
+pub(crate) fn up(layout: Layout, placement: &Placement, detach: bool) -> Result<(), Failure> {
     if !detach {
         broker::serving::start::handle_signals();
     }
     let begun = Instant::now();
-    let planned = layout::plan(layout, place)?;
-    write_configurations(&planned, place)?;
-    let known = Cluster::load(&place.data)?.unwrap_or_default();
+    let planned = layout::plan(layout, placement)?;
+    write_configurations(&planned, placement)?;
+    let known = Cluster::load(&placement.data)?.unwrap_or_default();
     let mut cluster = Cluster {
         name_servers: String::new(),
         services: known.services.into_iter().filter(Service::is_running).collect(),
@@ -49,8 +50,8 @@ pub(crate) fn up(layout: Layout, place: &Place, detach: bool) -> Result<(), Fail
     let to_start = configured(&planned, &cluster, true)?;
     cluster.name_servers = to_start.name_servers.join(";");
     let mut children = Vec::new();
-    let started = start(&to_start, place, &mut cluster, &mut children)
-        .and_then(|()| first_messages(&to_start, &cluster.name_servers, &place.data));
+    let started = start(&to_start, placement, &mut cluster, &mut children)
+        .and_then(|()| first_messages(&to_start, &cluster.name_servers, &placement.data));
     if let Err(problem) = started {
         services::stop(&own(&cluster, &children));
         return Err(problem.into());
@@ -58,14 +59,14 @@ pub(crate) fn up(layout: Layout, place: &Place, detach: bool) -> Result<(), Fail
     let console = to_start
         .console
         .map_or_else(String::new, |url| format!("Console: {url}\n"));
-    let operator = secure::server(&place.data).map_or_else(String::new, |_server| {
-        let (file, data) = (secure::file(&place.data), place.data.display());
+    let operator = secure::server(&placement.data).map_or_else(String::new, |_server| {
+        let (file, data) = (secure::file(&placement.data), placement.data.display());
         format!(
-            "Authentication is enabled. The operator is in {}; mqadmin finds it with ROCKETMQ_HOME={data}.\n",
+            "Authentication is enabled. The admin credentials are in {}; mqadmin uses them if you set ROCKETMQ_HOME={data}.\n",
             file.display()
         )
     });
-    say(&(ready(&cluster, &place.data, begun.elapsed(), detach) + &console + &operator));
+    say(&(ready(&cluster, &placement.data, begun.elapsed(), detach) + &console + &operator));
     if detach {
         return Ok(());
     }
@@ -73,41 +74,45 @@ pub(crate) fn up(layout: Layout, place: &Place, detach: bool) -> Result<(), Fail
 }
 
 /// # Errors
-/// Nothing was started, or a service does not end.
+/// No cluster was started with this data directory, or a service did not exit.
 pub(crate) fn down(options: &DownOptions) -> Result<(), Failure> {
     let data = layout::absolute(&options.data)?;
     let Some(cluster) = Cluster::load(&data)? else {
         return Err(format!(
-            "nothing was started with {}; --data names another directory",
+            "nothing was started with {}; fix: pass the cluster's data directory with --data",
             data.display()
         )
         .into());
     };
-    let left = services::stop(&cluster.services);
-    if left.is_empty() {
-        say(&format!("stopped: the data stays in {}\n", data.display()));
+    let still_running = services::stop(&cluster.services);
+    if still_running.is_empty() {
+        say(&format!("stopped: the data is kept in {}\n", data.display()));
         return Ok(());
     }
-    Err(format!("{} did not end within a minute; look into the logs", left.join(", ")).into())
+    Err(format!(
+        "{} did not exit within a minute; check the logs",
+        still_running.join(", ")
+    )
+    .into())
 }
 
-/// Writes the configuration files that are not there yet, and checks all of them, alone and side by side.
+/// Writes any missing configuration files and checks all of them, individually and against each other.
 ///
 /// # Errors
-/// What would keep a service from starting.
-pub(crate) fn prepare(layout: Layout, place: &Place) -> Result<Vec<Planned>, Failure> {
-    let planned = layout::plan(layout, place)?;
-    write_configurations(&planned, place)?;
-    // Whatever runs here now may be the very services that are to be kept in another way.
+/// A file cannot be written, or its configuration would prevent a service from starting.
+pub(crate) fn prepare(layout: Layout, placement: &Placement) -> Result<Vec<Planned>, Failure> {
+    let planned = layout::plan(layout, placement)?;
+    write_configurations(&planned, placement)?;
+    // Skip the port checks: the ports may be held by the very services that the generated files will take over.
     configured(&planned, &Cluster::default(), false)?;
     Ok(planned)
 }
 
-fn write_configurations(planned: &[Planned], place: &Place) -> Result<(), Failure> {
+fn write_configurations(planned: &[Planned], placement: &Placement) -> Result<(), Failure> {
     let is_open = |text: String| !text.contains("authenticationEnabled=true") && !text.contains("aclEnable=true");
     let mut files = planned.iter().map(Planned::configuration_file);
     let open = files.find(|file| fs::read_to_string(file).is_ok_and(is_open));
-    if let Some(file) = open.as_ref().filter(|_file| place.secure) {
+    if let Some(file) = open.as_ref().filter(|_file| placement.secure) {
         return Err(format!(
             "--secure: {} exists and does not enable authentication; fix: stop the cluster and move its *.conf files away, \
              so that they are written again",
@@ -115,7 +120,7 @@ fn write_configurations(planned: &[Planned], place: &Place) -> Result<(), Failur
         )
         .into());
     }
-    let accounts = secure::Accounts::of(&place.data, place.secure)?;
+    let accounts = secure::Accounts::of(&placement.data, placement.secure)?;
     for service in planned {
         let file = service.configuration_file();
         let keys = accounts.iter().flat_map(|accounts| match service.kind {
@@ -127,33 +132,33 @@ fn write_configurations(planned: &[Planned], place: &Place) -> Result<(), Failur
         let mode = if accounts.is_some() { 0o600 } else { 0o666 };
         let write = || {
             fs::create_dir_all(&service.folder)?;
-            let mut made = OpenOptions::new().write(true).create_new(true).mode(mode).open(&file)?;
-            io::Write::write_all(&mut made, text.as_bytes())
+            let mut created = OpenOptions::new().write(true).create_new(true).mode(mode).open(&file)?;
+            io::Write::write_all(&mut created, text.as_bytes())
         };
         match write() {
-            // What people have made of it stays.
+            // Keep an existing file, which the user may have edited.
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
-            written => written.map_err(|error| format!("{} cannot be written: {error}", file.display()))?,
+            written => written.map_err(|error| format!("failed to write {}: {error}", file.display()))?,
         }
     }
     Ok(())
 }
 
-/// What is to be started, as its configuration files say.
+/// The services to start, according to their configuration files.
 struct Configured {
-    /// Addresses of all name servers, also of those that run.
+    /// Addresses of all name servers, including those already running.
     name_servers: Vec<String>,
-    /// What does not run yet: service and address.
+    /// The services that are not running yet, with their addresses.
     missing: Vec<(Planned, String)>,
-    /// brokerName of every group.
+    /// The brokerName of every replica group.
     groups: Vec<String>,
-    /// Where a browser finds the first broker.
+    /// The console URL of the first broker.
     console: Option<String>,
 }
 
-/// Reads all files, and checks them; with `look` also whether the machine is ready for those that do not run yet: ports of
-/// the others are taken, by themselves.
-fn configured(planned: &[Planned], running: &Cluster, look: bool) -> Result<Configured, Failure> {
+/// Reads and checks all configuration files. With `probe`, also checks that the machine is ready for the services that
+/// are not running yet; running ones are skipped because they hold their own ports.
+fn configured(planned: &[Planned], running: &Cluster, probe: bool) -> Result<Configured, Failure> {
     let mut configured = Configured {
         name_servers: Vec::new(),
         missing: Vec::new(),
@@ -174,15 +179,19 @@ fn configured(planned: &[Planned], running: &Cluster, look: bool) -> Result<Conf
             Kind::Master | Kind::Slave => {
                 let machine = broker::config::Machine::here();
                 // A cluster that was killed a moment ago may still hold its ports.
-                let look = if look && !is_running {
+                let probe = if probe && !is_running {
                     Look::Patiently
                 } else {
                     Look::Not
                 };
-                match program::configure(Some(&file), &[], &machine, look) {
-                    Ok((config, said)) => {
+                match program::configure(Some(&file), &[], &machine, probe) {
+                    Ok((config, file_findings)) => {
                         let address = config.broker_address();
-                        findings.extend(said.into_iter().filter(|finding| finding.severity > Severity::Warning));
+                        findings.extend(
+                            file_findings
+                                .into_iter()
+                                .filter(|finding| finding.severity > Severity::Warning),
+                        );
                         if config.broker_role != BrokerRole::Slave {
                             configured.groups.push(config.broker_name.clone());
                         }
@@ -190,8 +199,8 @@ fn configured(planned: &[Planned], running: &Cluster, look: bool) -> Result<Conf
                         brokers.push((file, config));
                         address
                     }
-                    Err(said) => {
-                        findings.extend(said);
+                    Err(file_findings) => {
+                        findings.extend(file_findings);
                         continue;
                     }
                 }
@@ -213,7 +222,7 @@ fn configured(planned: &[Planned], running: &Cluster, look: bool) -> Result<Conf
 
 fn name_server_address(file: &Path) -> Result<String, String> {
     let shown = file.display().to_string();
-    let contents = fs::read(file).map_err(|error| format!("{shown} cannot be read: {error}"))?;
+    let contents = fs::read(file).map_err(|error| format!("failed to read {shown}: {error}"))?;
     let mut settings = namesrv::config::TABLE.defaults();
     settings.read_file(&shown, contents).map_err(|errors| {
         let lines: Vec<String> = errors.iter().map(ToString::to_string).collect();
@@ -226,7 +235,12 @@ fn name_server_address(file: &Path) -> Result<String, String> {
     Ok(format!("{host}:{}", settings.text("listenPort")))
 }
 
-fn start(what: &Configured, place: &Place, cluster: &mut Cluster, children: &mut Vec<Child>) -> Result<(), String> {
+fn start(
+    what: &Configured,
+    placement: &Placement,
+    cluster: &mut Cluster,
+    children: &mut Vec<Child>,
+) -> Result<(), String> {
     for kind in [Kind::NameServer, Kind::Master, Kind::Slave] {
         let mut logs = Vec::new();
         for (service, address) in what.missing.iter().filter(|(service, _)| service.kind == kind) {
@@ -242,8 +256,8 @@ fn start(what: &Configured, place: &Place, cluster: &mut Cluster, children: &mut
                 started: services::started(pid).unwrap_or(0),
                 log: log.clone(),
             });
-            // From now on `ringmq down` finds it, whatever becomes of this process.
-            cluster.save(&place.data)?;
+            // Save now, so that `ringmq down` finds the service even if this process dies.
+            cluster.save(&placement.data)?;
             children.push(child);
             logs.push((children.len() - 1, service.name.clone(), log, from));
         }
@@ -271,22 +285,23 @@ fn spawn(service: &Planned, log: &Path) -> Result<Child, String> {
             .stdin(Stdio::null())
             .stdout(output.try_clone()?)
             .stderr(output)
-            // Ctrl-C is for this process, which stops them in order; and they stay when it detaches.
+            // With its own process group, a service survives --detach and does not receive Ctrl-C. This process stops
+            // the services in order instead.
             .process_group(0)
             .spawn()
     };
-    spawn().map_err(|error| format!("{} cannot be started: {error}", service.name))
+    spawn().map_err(|error| format!("failed to start {}: {error}", service.name))
 }
 
-/// Waits until the log, read from where this start began, says that the service runs.
+/// Waits until the service logs "boot success" after position `from` of its log.
 fn await_boot(child: &mut Child, name: &str, log: &Path, from: u64) -> Result<(), String> {
     let end = Instant::now() + BOOT_LIMIT;
     loop {
-        // Asked first: what an ended process has written is all there then.
+        // Check for an exit before reading, so that the log of an exited process is complete.
         let ended = child
             .try_wait()
-            .map_err(|error| format!("{name} cannot be waited for: {error}"))?;
-        let text = read_from(log, from).map_err(|error| format!("{} cannot be read: {error}", log.display()))?;
+            .map_err(|error| format!("failed to wait for {name}: {error}"))?;
+        let text = read_from(log, from).map_err(|error| format!("failed to read {}: {error}", log.display()))?;
         if text.contains("boot success") {
             return Ok(());
         }
@@ -326,7 +341,7 @@ fn first_messages(what: &Configured, name_servers: &str, data: &Path) -> Result<
     let work = async {
         for name in &what.groups {
             let sent = first_message::send(name_servers, name, secure::server(data)).await;
-            sent.map_err(|problem| format!("the first message did not come through {name}: {problem}"))?;
+            sent.map_err(|problem| format!("the test message through {name} failed: {problem}"))?;
         }
         Ok(())
     };
@@ -336,7 +351,7 @@ fn first_messages(what: &Configured, name_servers: &str, data: &Path) -> Result<
 fn run_here(work: impl Future<Output = Result<(), String>>) -> Result<(), String> {
     let blocking = IoPath::Blocking(Refusal::Configured);
     let ran = runtime::core::run_here(&blocking, work);
-    ran.map_err(|error| format!("cannot make an event loop: {error}"))
+    ran.map_err(|error| format!("failed to create an event loop: {error}"))
         .flatten()
 }
 
@@ -348,9 +363,9 @@ fn ready(cluster: &Cluster, data: &Path, took: Duration, detach: bool) -> String
         .count();
     let name_servers = &cluster.name_servers;
     let end = if detach {
-        "It runs on: `ringmq status` shows it, `ringmq down` stops it"
+        "The cluster keeps running: `ringmq status` shows it, `ringmq down` stops it"
     } else {
-        "Ctrl-C stops it"
+        "Press Ctrl-C to stop the cluster"
     };
     format!(
         "ready in {:.3} s: a message went through each of {masters} masters (name servers {name_servers})\n\n{}\n\
@@ -367,7 +382,7 @@ fn own(cluster: &Cluster, children: &[Child]) -> Vec<Service> {
     cluster.services.iter().filter(is_own).cloned().collect()
 }
 
-/// Stays until a signal, then stops the services that this process started; says so when one of them ends before.
+/// Waits for a signal, then stops the services that this process started. Reports any service that exits earlier.
 fn watch(cluster: &Cluster, children: Vec<Child>) -> Result<(), Failure> {
     let own = own(cluster, &children);
     let (sender, mut ends) = mpsc::unbounded_channel();
@@ -376,8 +391,8 @@ fn watch(cluster: &Cluster, children: Vec<Child>) -> Result<(), Failure> {
         std::thread::spawn(move || {
             let pid = child.id();
             if let Ok(status) = child.wait() {
-                // Nobody listens any more when this process ends.
-                let _heard = sender.send((pid, status));
+                // The receiver is gone once this process is shutting down.
+                let _sent = sender.send((pid, status));
             }
         });
     }
@@ -388,26 +403,30 @@ fn watch(cluster: &Cluster, children: Vec<Child>) -> Result<(), Failure> {
                 Either::First(came) => {
                     return came
                         .map(drop)
-                        .map_err(|error| format!("cannot wait for signals: {error}"));
+                        .map_err(|error| format!("failed to wait for signals: {error}"));
                 }
-                Either::Second(Some((pid, status))) => tell_end(&own, pid, status),
-                // There is a sender as long as this function runs.
+                Either::Second(Some((pid, status))) => report_exit(&own, pid, status),
+                // Not reached: `sender` outlives this loop.
                 Either::Second(None) => return Ok(()),
             }
         }
     })?;
     drop(sender);
-    let left = services::stop(&own);
-    if left.is_empty() {
+    let still_running = services::stop(&own);
+    if still_running.is_empty() {
         return Ok(());
     }
-    Err(format!("{} did not end within a minute; look into the logs", left.join(", ")).into())
+    Err(format!(
+        "{} did not exit within a minute; check the logs",
+        still_running.join(", ")
+    )
+    .into())
 }
 
-fn tell_end(services: &[Service], pid: u32, status: ExitStatus) {
+fn report_exit(services: &[Service], pid: u32, status: ExitStatus) {
     if let Some(service) = services.iter().find(|service| service.pid == pid) {
         complain(&format!(
-            "ringmq: {} has ended ({status}); its log is {}; `ringmq up` with the same arguments starts it again\n",
+            "ringmq: {} exited ({status}); its log is {}; run `ringmq up` with the same arguments to restart it\n",
             service.name,
             service.log.display()
         ));

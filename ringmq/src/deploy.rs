@@ -1,11 +1,11 @@
-//! What a production host needs to run the services of a cluster: systemd units, or a compose file with its seccomp profile.
+//! Generates deployment files for a production host: systemd units, or a compose file with its seccomp profile.
 //!
-//! The configuration files are those of `up`, written once and checked; units and compose file are made anew each time.
-//! Nothing is started and nothing is fetched.
+//! The configuration files are the same as for `up`: written once, then only checked. The units and the compose file
+//! are regenerated each time. Nothing is started or downloaded.
 
 use crate::Failure;
 use crate::cluster;
-use crate::layout::{Kind, Layout, Place, Planned};
+use crate::layout::{Kind, Layout, Placement, Planned};
 use broker::serving::start::say;
 use std::fmt::Write as _;
 use std::fs;
@@ -14,9 +14,9 @@ use std::path::{Path, PathBuf};
 /// Writes a unit for each service.
 ///
 /// # Errors
-/// What would keep a service from starting, and files that cannot be written.
-pub(crate) fn systemd(layout: Layout, place: &Place, directory: &Path) -> Result<(), Failure> {
-    let services = cluster::prepare(layout, place)?;
+/// The configuration is invalid, or a file cannot be written.
+pub(crate) fn systemd(layout: Layout, placement: &Placement, directory: &Path) -> Result<(), Failure> {
+    let services = cluster::prepare(layout, placement)?;
     let program = program()?;
     let mut names = Vec::new();
     for service in &services {
@@ -38,17 +38,17 @@ pub(crate) fn systemd(layout: Layout, place: &Place, directory: &Path) -> Result
 ///
 /// # Errors
 /// As [`systemd`].
-pub(crate) fn compose(layout: Layout, place: &Place, directory: &Path) -> Result<(), Failure> {
-    let services = cluster::prepare(layout, place)?;
+pub(crate) fn compose(layout: Layout, placement: &Placement, directory: &Path) -> Result<(), Failure> {
+    let services = cluster::prepare(layout, placement)?;
     write(directory, "seccomp.json", include_str!("deploy/seccomp.json"))?;
     let directory = directory.canonicalize().unwrap_or_else(|_error| directory.to_owned());
-    let around = Around {
+    let host = HostSettings {
         program: program()?,
         seccomp: directory.join("seccomp.json"),
         user: rustix::process::geteuid().as_raw(),
         group: rustix::process::getegid().as_raw(),
     };
-    write(&directory, "compose.yaml", &compose_file(&services, &around))?;
+    write(&directory, "compose.yaml", &compose_file(&services, &host))?;
     let directory = directory.display();
     say(&format!(
         "compose.yaml and seccomp.json are in {directory}. Next:\n  docker compose -f {directory}/compose.yaml up -d\n"
@@ -56,25 +56,25 @@ pub(crate) fn compose(layout: Layout, place: &Place, directory: &Path) -> Result
     Ok(())
 }
 
-/// What all containers have of this host.
-struct Around {
+/// Host settings shared by all containers.
+struct HostSettings {
     program: PathBuf,
-    /// An absolute path: not every version looks beside the compose file.
+    /// An absolute path, because not every Compose version resolves it relative to the compose file.
     seccomp: PathBuf,
-    /// Whose the data is. Without capabilities the container's root could not write into it.
+    /// The owner of the data. Without capabilities, the container's root user could not write to it.
     user: u32,
     group: u32,
 }
 
 fn program() -> Result<PathBuf, String> {
-    std::env::current_exe().map_err(|error| format!("this program does not know where it is: {error}"))
+    std::env::current_exe().map_err(|error| format!("failed to determine the path of this executable: {error}"))
 }
 
 fn write(directory: &Path, name: &str, text: &str) -> Result<(), String> {
     let path = directory.join(name);
     fs::create_dir_all(directory)
         .and_then(|()| fs::write(&path, text))
-        .map_err(|error| format!("{} cannot be written: {error}", path.display()))
+        .map_err(|error| format!("failed to write {}: {error}", path.display()))
 }
 
 fn subcommand(kind: Kind) -> &'static str {
@@ -90,8 +90,8 @@ fn description(service: &Planned) -> String {
     format!("RingMQ {kind} {}", service.name)
 }
 
-/// The name servers, which brokers are started after.
-fn before(service: &Planned, services: &[Planned]) -> Vec<String> {
+/// Returns the services that must start before this one: for a broker, the name servers.
+fn dependencies(service: &Planned, services: &[Planned]) -> Vec<String> {
     let names = services.iter().filter(|other| other.kind == Kind::NameServer);
     match service.kind {
         Kind::NameServer => Vec::new(),
@@ -102,8 +102,8 @@ fn before(service: &Planned, services: &[Planned]) -> Vec<String> {
 fn unit(service: &Planned, services: &[Planned], program: &Path) -> String {
     let folder = service.folder.display();
     let mut after = "network-online.target".to_owned();
-    for name in before(service, services) {
-        // Writing to a string does not fail.
+    for name in dependencies(service, services) {
+        // Writing to a string cannot fail.
         let _written = write!(after, " ringmq-{name}.service");
     }
     format!(
@@ -118,9 +118,9 @@ fn unit(service: &Planned, services: &[Planned], program: &Path) -> String {
          WorkingDirectory={folder}\n\
          Restart=always\n\
          RestartSec=1\n\
-         # A configuration with which it cannot start is not mended by another start.\n\
+         # Restarting does not fix invalid arguments or an invalid configuration.\n\
          RestartPreventExitStatus=2 253\n\
-         # A slave waits for its master, and a large store for its disk.\n\
+         # Startup can take long: a slave waits for its master, and a large store needs recovery.\n\
          TimeoutStartSec=infinity\n\
          TimeoutStopSec=60\n\
          LimitNOFILE=655350\n\
@@ -142,7 +142,7 @@ fn unit(service: &Planned, services: &[Planned], program: &Path) -> String {
     )
 }
 
-/// A path as a word of a unit's command line.
+/// Quotes a path as one argument of a unit's command line.
 fn quoted(path: &Path) -> String {
     let text = path.display().to_string().replace('%', "%%");
     if text.contains([' ', '\t', '"', '\\', '$', ';']) {
@@ -152,13 +152,13 @@ fn quoted(path: &Path) -> String {
     text
 }
 
-fn compose_file(services: &[Planned], around: &Around) -> String {
-    let mut text = "# Written by `ringmq up --compose`. The image needs no more than a C library: the program comes from this host.\nservices:\n".to_owned();
+fn compose_file(services: &[Planned], host: &HostSettings) -> String {
+    let mut text = "# Written by `ringmq up --compose`. The image needs only a C library: the binary is mounted from this host.\nservices:\n".to_owned();
     for service in services {
         let (folder, file) = (yaml(&service.folder), yaml(&service.configuration_file()));
         let _written = write!(
             text,
-            "  {}:\n    image: debian:stable-slim\n    # Clients are told addresses of this host, so there is no bridge between.\n    network_mode: host\n\
+            "  {}:\n    image: debian:stable-slim\n    # Routes advertise this host's addresses, so a bridge network cannot be used.\n    network_mode: host\n\
              \x20   command: [/usr/local/bin/ringmq, serve, {}, -c, {file}]\n    volumes:\n\
              \x20     - {{type: bind, source: {}, target: /usr/local/bin/ringmq, read_only: true}}\n\
              \x20     - {{type: bind, source: {folder}, target: {folder}}}\n    read_only: true\n    user: \"{}:{}\"\n    cap_drop: [ALL]\n\
@@ -167,20 +167,20 @@ fn compose_file(services: &[Planned], around: &Around) -> String {
              \x20   restart: unless-stopped\n    stop_grace_period: 60s\n",
             service.name,
             subcommand(service.kind),
-            yaml(&around.program),
-            around.user,
-            around.group,
-            yaml(Path::new(&format!("seccomp={}", around.seccomp.display()))),
+            yaml(&host.program),
+            host.user,
+            host.group,
+            yaml(Path::new(&format!("seccomp={}", host.seccomp.display()))),
         );
-        let before = before(service, services);
-        if !before.is_empty() {
-            let _written = writeln!(text, "    depends_on: [{}]", before.join(", "));
+        let dependencies = dependencies(service, services);
+        if !dependencies.is_empty() {
+            let _written = writeln!(text, "    depends_on: [{}]", dependencies.join(", "));
         }
     }
     text
 }
 
-/// A path as a string of a compose file: JSON's strings are YAML's, and a dollar sign would begin a variable.
+/// Quotes a path for a compose file. JSON strings are valid YAML, and `$` is doubled to prevent variable expansion.
 fn yaml(path: &Path) -> String {
     serde_json::Value::from(path.display().to_string().replace('$', "$$")).to_string()
 }
@@ -189,10 +189,10 @@ fn yaml(path: &Path) -> String {
 mod tests {
     use super::*;
 
-    /// With all capabilities dropped a container's root may not write what is another's.
+    /// With all capabilities dropped, a container's root user cannot write to another user's files.
     #[test]
     fn a_container_runs_as_the_owner_of_its_data_under_the_profile_beside_the_file() {
-        let around = Around {
+        let host = HostSettings {
             program: PathBuf::from("/opt/ringmq"),
             seccomp: PathBuf::from("/srv/c d/seccomp.json"),
             user: 1000,
@@ -204,7 +204,7 @@ mod tests {
             folder: PathBuf::from("/srv/data"),
             configuration: String::new(),
         };
-        let text = compose_file(&[service], &around);
+        let text = compose_file(&[service], &host);
         assert!(text.contains("\n    user: \"1000:100\"\n"), "{text}");
         assert!(
             text.contains("security_opt: [\"seccomp=/srv/c d/seccomp.json\", "),

@@ -1,27 +1,27 @@
-//! A message through a broker, as any client would send and read it: what `up` calls ready.
+//! The readiness check of `up`: sends a test message through a broker and reads it back, as any client would.
 
 use client::{Admin, Client, Credentials, Message, Producer, PullConsumer, PullOptions};
 use protocol::body::topic::TopicConfig;
 use std::time::Duration;
 
-/// The topic of the first message.
+/// The topic of the test message.
 const TOPIC: &str = "ringmq-up";
-/// The group that sends and reads it.
+/// The producer and consumer group of the test message.
 const GROUP: &str = "ringmq-up";
-/// How long it may take.
+/// Timeout of the whole check.
 pub(crate) const LIMIT: Duration = Duration::from_secs(10);
 
-/// Sends a message through the name servers and the master of this name, and reads it back.
+/// Sends a message to the master of `broker_name`, found through the name servers, and reads it back.
 ///
 /// # Errors
-/// What went wrong, or that it took too long.
+/// A request failed, the message was not returned, or the check timed out.
 pub(crate) async fn send(
     name_servers: &str,
     broker_name: &str,
     credentials: Option<Credentials>,
 ) -> Result<(), String> {
     let sent = runtime::timeout(LIMIT, send_and_read(name_servers, broker_name, credentials)).await;
-    sent.map_err(|_late| format!("no answer within {} s", LIMIT.as_secs()))
+    sent.map_err(|_late| format!("timed out after {} s", LIMIT.as_secs()))
         .flatten()
 }
 
@@ -38,7 +38,7 @@ async fn send_and_read(name_servers: &str, broker_name: &str, credentials: Optio
         ..TopicConfig::default()
     };
     let admin = Admin::new(&client);
-    // Where controllers elect, it need not be the one that was configured as master.
+    // In controller mode, the elected master may differ from the configured one.
     let master = loop {
         let info = admin.cluster_info().await.map_err(problem)?;
         let group = info.broker_addr_table.get(broker_name);
@@ -49,7 +49,7 @@ async fn send_and_read(name_servers: &str, broker_name: &str, credentials: Optio
     };
     admin.create_topic(&master, &topic).await.map_err(problem)?;
     let producer = Producer::new(&client, GROUP);
-    // The broker tells the name servers of a new topic a moment later.
+    // The broker registers a new topic with the name servers asynchronously.
     let queue = loop {
         if client.fresh_route(TOPIC).await.is_ok() {
             let queues = producer.queues(TOPIC).await.map_err(problem)?;
@@ -78,7 +78,7 @@ async fn send_and_read(name_servers: &str, broker_name: &str, credentials: Optio
         Ok(())
     } else {
         Err(format!(
-            "it was stored as {} and is not there: {:?}",
+            "the message was stored as {}, but the pull did not return it: {:?}",
             sent.offset_message_id, pulled.status
         ))
     }

@@ -1,30 +1,30 @@
-//! What the HTTP port beside a broker knows: the broker's own figures, and the cluster as mqadmin sees it.
+//! The data source of a broker's HTTP port: the broker's own metrics, and cluster queries through mqadmin.
 
 use auth::Credentials;
 use broker::config::{BrokerConfig, ConsoleAccess, ExporterType, access};
 use broker::metrics::{self, Questions, Wanted};
-use console::{Access, Health, Later, Options, Rules, Source, Trouble};
+use console::{Access, BoxFuture, CommandError, Health, Options, Rules, Source};
 use runtime::beside::Beside;
 use runtime::machine;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
-/// Serves it if the configuration says so. A port that somebody else has keeps no broker from starting.
+/// Starts the HTTP server if it is configured. A port that is in use does not prevent the broker from starting.
 #[must_use]
-pub fn beside(config: &BrokerConfig, questions: Questions) -> Option<Beside> {
+pub fn start_in_background(config: &BrokerConfig, questions: Questions) -> Option<Beside> {
     if config.metrics_exporter_type != ExporterType::Prom {
         return None;
     }
     let started = serve(config, questions, true);
     started
-        .inspect_err(|problem| tracing::error!(%problem, "no metrics and no console"))
+        .inspect_err(|problem| tracing::error!(%problem, "failed to start the HTTP server; continuing without metrics and console"))
         .ok()
 }
 
-/// Serves it; a port that is taken is an error unless `patient` is set.
+/// Starts the HTTP server. With `retry_bind`, a port that is in use is retried in the background.
 ///
 /// # Errors
-/// What keeps it from serving.
-pub fn serve(config: &BrokerConfig, questions: Questions, patient: bool) -> Result<Beside, String> {
+/// The access configuration is invalid, or the port is in use and `retry_bind` is not set.
+pub fn serve(config: &BrokerConfig, questions: Questions, retry_bind: bool) -> Result<Beside, String> {
     let listen = addresses(config);
     let names = config
         .console_names
@@ -33,7 +33,7 @@ pub fn serve(config: &BrokerConfig, questions: Questions, patient: bool) -> Resu
         .filter(|name| !name.is_empty());
     let mut names: Vec<String> = names.map(str::to_owned).collect();
     names.extend([machine::host_name(), config.broker_ip1.clone()]);
-    let known = Known {
+    let source = BrokerSource {
         questions,
         server: access::guard(config)?.server,
         name_servers: config.name_servers().join(";"),
@@ -43,18 +43,18 @@ pub fn serve(config: &BrokerConfig, questions: Questions, patient: bool) -> Resu
                 ConsoleAccess::All => Access::All,
                 ConsoleAccess::Off => Access::Off,
             },
-            signs_in: config.authentication_enabled || config.acl_enable,
-            guards_metrics: config.metrics_authentication_enabled,
+            requires_sign_in: config.authentication_enabled || config.acl_enable,
+            metrics_require_auth: config.metrics_authentication_enabled,
             names,
         },
     };
-    console::beside(Options { listen, patient }, move || known)
+    console::start_in_background(Options { listen, retry_bind }, move || source)
 }
 
-/// Where it listens: as Apache's does, and on the loopback too, so that people at this machine find it.
+/// Returns the listen addresses: the one that Apache's exporter uses, plus loopback for local users.
 #[must_use]
 pub fn addresses(config: &BrokerConfig) -> Vec<SocketAddr> {
-    let given = config
+    let configured = config
         .metrics_prom_exporter_host
         .as_deref()
         .and_then(|host| host.parse().ok());
@@ -66,7 +66,7 @@ pub fn addresses(config: &BrokerConfig) -> Vec<SocketAddr> {
             .ok()
             .filter(|own| machine::is_own_address(*own))
     };
-    let first = given
+    let first = configured
         .or_else(|| bound.filter(IpAddr::is_loopback))
         .or_else(own)
         .or(bound)
@@ -84,7 +84,7 @@ pub fn addresses(config: &BrokerConfig) -> Vec<SocketAddr> {
     all.into_iter().map(|address| SocketAddr::new(address, port)).collect()
 }
 
-/// What people at this machine type into their browser, if the configuration has the port served.
+/// Returns the console URL for a browser on this machine, if the console is enabled.
 #[must_use]
 pub fn url(config: &BrokerConfig) -> Option<String> {
     if config.metrics_exporter_type != ExporterType::Prom || config.console_access == ConsoleAccess::Off {
@@ -101,59 +101,59 @@ pub fn url(config: &BrokerConfig) -> Option<String> {
     Some(format!("http://{address}"))
 }
 
-struct Known {
+struct BrokerSource {
     questions: Questions,
-    /// Vouches for the addresses of users.
+    /// The server's credentials, which vouch for the source addresses of relayed users.
     server: Option<Credentials>,
     name_servers: String,
     rules: Rules,
 }
 
-impl Source for Known {
+impl Source for BrokerSource {
     fn rules(&self) -> Rules {
         self.rules.clone()
     }
 
-    fn metrics(&self, names: Vec<String>) -> Later<'_, Result<String, String>> {
+    fn metrics(&self, names: Vec<String>) -> BoxFuture<'_, Result<String, String>> {
         Box::pin(async move {
             let wanted = Wanted(names);
-            let figures = self.questions.figures(wanted.clone()).await;
-            figures
-                .map(|figures| figures.page(&wanted))
-                .ok_or_else(|| "the broker does not serve yet".to_owned())
+            let snapshot = self.questions.figures(wanted.clone()).await;
+            snapshot
+                .map(|snapshot| snapshot.page(&wanted))
+                .ok_or_else(|| "the broker is still starting".to_owned())
         })
     }
 
-    fn health(&self) -> Later<'_, Health> {
+    fn health(&self) -> BoxFuture<'_, Health> {
         Box::pin(async move {
             match self.questions.health().await {
                 metrics::Health::Away => Health::Starting,
-                metrics::Health::Serves(troubles) => Health::Serves(troubles),
-                metrics::Health::StandsStill(problem) => Health::StandsStill(problem),
+                metrics::Health::Serves(troubles) => Health::Serving(troubles),
+                metrics::Health::StandsStill(problem) => Health::Stalled(problem),
             }
         })
     }
 
-    fn sign_in(&self, credentials: Credentials, peer: IpAddr) -> Later<'_, Result<(), String>> {
+    fn sign_in(&self, credentials: Credentials, peer: IpAddr) -> BoxFuture<'_, Result<(), String>> {
         Box::pin(self.questions.sign_in(credentials, peer, None))
     }
 
-    fn may_read_metrics(&self, credentials: Credentials, peer: IpAddr) -> Later<'_, Result<(), String>> {
+    fn may_read_metrics(&self, credentials: Credentials, peer: IpAddr) -> BoxFuture<'_, Result<(), String>> {
         let access = protocol::access::Access::Cluster(protocol::access::Action::Get);
         Box::pin(self.questions.sign_in(credentials, peer, Some(access)))
     }
 
-    fn ask(
+    fn run_command(
         &self,
         mut arguments: Vec<String>,
         credentials: Option<Credentials>,
         peer: IpAddr,
-    ) -> Later<'_, Result<Vec<u8>, Trouble>> {
+    ) -> BoxFuture<'_, Result<Vec<u8>, CommandError>> {
         let credentials = credentials.map(|user| user.relayed_from(peer, self.server.as_ref()));
         arguments.push(format!("--namesrvAddr={}", self.name_servers));
         Box::pin(async move {
-            let asked = tools::admin::ask(arguments, credentials).await;
-            asked.map_err(|tools::admin::Unanswered { cause, fix }| Trouble { cause, fix })
+            let output = tools::admin::ask(arguments, credentials).await;
+            output.map_err(|tools::admin::Unanswered { cause, fix }| CommandError { cause, fix })
         })
     }
 }

@@ -1,22 +1,22 @@
-//! Which services a cluster has: names, ports, folders, and the configuration file of each.
+//! Plans the services of a cluster: their names, ports, directories and configuration files.
 
 use std::fmt::Write as _;
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
-/// Masters that one command may start: beyond that nobody would want one machine.
+/// Maximum masters that one command starts. More are not useful on a single machine.
 const MASTERS_MAX: u16 = 9;
 /// A broker listens on its port L, on L - 2 (VIP channel) and on L + 1 (for slaves).
 const PORT_STEP: u16 = 20;
-/// A controller listens so far above its name server.
+/// Offset of a controller's port from its name server's port.
 const CONTROLLER_STEP: u16 = 20;
-/// Fewer could not go on when one is lost.
+/// Fewer controllers could not tolerate the loss of one.
 const CONTROLLERS_MIN: u16 = 3;
-/// Bytes of a segment: a cluster on one machine should not take a gigabyte for each shard.
+/// Segment size in bytes, reduced so that a single-machine cluster does not use a gigabyte per shard.
 pub(crate) const SEGMENT_SIZE: &str = "134217728";
 
-/// How many brokers of which kind.
+/// The number of masters and slaves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Layout {
     pub(crate) masters: u16,
@@ -28,7 +28,7 @@ impl FromStr for Layout {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Layout, String> {
-        let wanted = || format!("{text} is no layout; try 2m2s (two masters, a slave each) or 2m-noslave");
+        let wanted = || format!("{text} is not a valid layout; try 2m2s (two masters, a slave each) or 2m-noslave");
         let (masters, rest) = text.split_once('m').ok_or_else(wanted)?;
         let masters: u16 = masters.parse().map_err(|_not_a_number| wanted())?;
         if masters == 0 || masters > MASTERS_MAX {
@@ -49,17 +49,17 @@ impl FromStr for Layout {
     }
 }
 
-/// Where a cluster is to be.
+/// The data directory, host and ports of a cluster.
 #[derive(Clone, Debug)]
-pub(crate) struct Place {
-    /// Absolute.
+pub(crate) struct Placement {
+    /// An absolute path.
     pub(crate) data: PathBuf,
     pub(crate) host: IpAddr,
-    /// Of the first name server; the next ones follow.
+    /// Port of the first name server; the others use consecutive ports.
     pub(crate) namesrv_port: u16,
-    /// Of the first broker; the next ones follow in steps of 20.
+    /// Port of the first broker; the others follow in steps of 20.
     pub(crate) port: u16,
-    /// For browsers and Prometheus, of the first broker; the next ones follow.
+    /// Console and metrics port of the first broker; the others use consecutive ports.
     pub(crate) http_port: u16,
     pub(crate) name_servers: u16,
     /// `--secure` was given.
@@ -86,14 +86,14 @@ enum Role {
     Slave,
 }
 
-/// A service as planned.
+/// A planned service.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Planned {
     pub(crate) name: String,
     pub(crate) kind: Kind,
-    /// Of it alone: configuration, log, data.
+    /// The service's own directory, for its configuration, log and data.
     pub(crate) folder: PathBuf,
-    /// What its configuration file says if there is none yet.
+    /// The content to write if the configuration file does not exist yet.
     pub(crate) configuration: String,
 }
 
@@ -113,15 +113,15 @@ impl Planned {
 /// Plans every service, name servers first.
 ///
 /// # Errors
-/// Ports that there are not.
-pub(crate) fn plan(layout: Layout, place: &Place) -> Result<Vec<Planned>, String> {
+/// A port would exceed 65535.
+pub(crate) fn plan(layout: Layout, placement: &Placement) -> Result<Vec<Planned>, String> {
     let mut services = Vec::new();
     let mut addresses = Vec::new();
-    let controllers = controllers(layout, place)?;
-    for number in 0..place.name_servers {
-        let port = port(place.namesrv_port, number, "--namesrv-port")?;
-        addresses.push(SocketAddr::new(place.host, port).to_string());
-        services.push(name_server(place, number, port, &controllers));
+    let controllers = controllers(layout, placement)?;
+    for number in 0..placement.name_servers {
+        let port = port(placement.namesrv_port, number, "--namesrv-port")?;
+        addresses.push(SocketAddr::new(placement.host, port).to_string());
+        services.push(name_server(placement, number, port, &controllers));
     }
     let roles: &[Role] = if layout.slaves {
         &[Role::Master, Role::Slave]
@@ -131,44 +131,45 @@ pub(crate) fn plan(layout: Layout, place: &Place) -> Result<Vec<Planned>, String
     let mut further = 0;
     for &role in roles {
         for number in 0..layout.masters {
-            let http_port = port(place.http_port, further / PORT_STEP, "--http-port")?;
-            let port = port(place.port, further, "--port")?;
+            let http_port = port(placement.http_port, further / PORT_STEP, "--http-port")?;
+            let port = port(placement.port, further, "--port")?;
             let known = (addresses.join(";"), controllers.join(";"));
-            services.push(broker(place, (number, role), (port, http_port), &known));
+            services.push(broker(placement, (number, role), (port, http_port), &known));
             further += PORT_STEP;
         }
     }
     Ok(services)
 }
 
-/// Where controllers listen, if there are any: three name servers can lose one, and a slave can take its master's place.
-fn controllers(layout: Layout, place: &Place) -> Result<Vec<String>, String> {
-    if !layout.slaves || place.name_servers < CONTROLLERS_MIN {
+/// Returns the controller addresses. Controllers are used only with slaves to fail over to, and with at least three
+/// name servers, so that the loss of one is tolerated.
+fn controllers(layout: Layout, placement: &Placement) -> Result<Vec<String>, String> {
+    if !layout.slaves || placement.name_servers < CONTROLLERS_MIN {
         return Ok(Vec::new());
     }
     let address = |number| {
-        let port = port(place.namesrv_port, CONTROLLER_STEP + number, "--namesrv-port")?;
-        Ok(SocketAddr::new(place.host, port).to_string())
+        let port = port(placement.namesrv_port, CONTROLLER_STEP + number, "--namesrv-port")?;
+        Ok(SocketAddr::new(placement.host, port).to_string())
     };
-    (0..place.name_servers).map(address).collect()
+    (0..placement.name_servers).map(address).collect()
 }
 
 fn port(first: u16, further: u16, option: &str) -> Result<u16, String> {
     first
         .checked_add(further)
-        .ok_or_else(|| format!("{option} {first} leaves no room: a service would need port {first} + {further}"))
+        .ok_or_else(|| format!("{option} {first} is too high: a service would need port {first} + {further}"))
 }
 
-const HEAD: &str = "# Written by `ringmq up`, once: edit it as you like.\n";
+const HEAD: &str = "# Written by `ringmq up`. You can edit this file; it is never overwritten.\n";
 
-fn name_server(place: &Place, number: u16, port: u16, controllers: &[String]) -> Planned {
+fn name_server(placement: &Placement, number: u16, port: u16, controllers: &[String]) -> Planned {
     let name = format!("namesrv-{}", number + 1);
-    let folder = place.data.join(&name);
+    let folder = placement.data.join(&name);
     let mut text = HEAD.to_owned();
-    let listen = listen_on(place.host);
+    let listen = listen_on(placement.host);
     let kv = folder.join("kvConfig.json");
     let store = folder.join("namesrv.properties");
-    // Writing to a string does not fail.
+    // Writing to a string cannot fail.
     let _written = write!(
         text,
         "listenPort={port}\nbindAddress={listen}\nkvConfigPath={}\nconfigStorePath={}\n",
@@ -197,21 +198,21 @@ fn name_server(place: &Place, number: u16, port: u16, controllers: &[String]) ->
 }
 
 fn broker(
-    place: &Place,
+    placement: &Placement,
     (number, role): (u16, Role),
     (port, http_port): (u16, u16),
     (name_servers, controllers): &(String, String),
 ) -> Planned {
     let letter = char::from(b'a' + u8::try_from(number).unwrap_or(0));
     let broker_name = format!("broker-{letter}");
-    // RocketMQ's sample files are named so.
+    // The names follow RocketMQ's sample configuration files.
     let (name, kind, id, role) = match role {
         Role::Master => (broker_name.clone(), Kind::Master, 0, "ASYNC_MASTER"),
         Role::Slave => (format!("{broker_name}-s"), Kind::Slave, 1, "SLAVE"),
     };
-    let folder = place.data.join(&name);
+    let folder = placement.data.join(&name);
     let mut text = HEAD.to_owned();
-    let (host, listen) = (place.host, listen_on(place.host));
+    let (host, listen) = (placement.host, listen_on(placement.host));
     let _written = write!(
         text,
         "brokerClusterName=DefaultCluster\nbrokerName={broker_name}\nbrokerId={id}\nbrokerRole={role}\nflushDiskType=ASYNC_FLUSH\n\
@@ -230,32 +231,33 @@ fn broker(
     }
 }
 
-/// What to listen on so that clients reach `host`: for a loopback address nothing more.
+/// Returns the bind address for `host`: the address itself if it is loopback, otherwise the wildcard address.
 pub(crate) fn listen_on(host: IpAddr) -> String {
     if host.is_loopback() {
         host.to_string()
     } else if host.is_ipv6() {
-        // Both families.
+        // Accepts both IPv4 and IPv6.
         "::".to_owned()
     } else {
         "0.0.0.0".to_owned()
     }
 }
 
-/// The data directory as an absolute path: services are started from anywhere.
+/// Makes the data directory absolute, because services may be started from any working directory.
 ///
 /// # Errors
-/// When there is no working directory.
+/// The working directory cannot be determined.
 pub(crate) fn absolute(data: &Path) -> Result<PathBuf, String> {
-    std::path::absolute(data).map_err(|error| format!("{} cannot be made absolute: {error}", data.display()))
+    std::path::absolute(data)
+        .map_err(|error| format!("failed to resolve the absolute path of {}: {error}", data.display()))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn place() -> Place {
-        Place {
+    fn placement() -> Placement {
+        Placement {
             data: PathBuf::from("/data"),
             host: IpAddr::from([127, 0, 0, 1]),
             namesrv_port: 9876,
@@ -267,7 +269,7 @@ mod tests {
     }
 
     #[test]
-    fn layouts_are_read_and_what_cannot_be_started_is_said() {
+    fn layouts_are_parsed_and_invalid_ones_rejected() {
         let layout = |masters, slaves| Ok(Layout { masters, slaves });
         assert_eq!("2m-noslave".parse(), layout(2, false));
         assert_eq!("9m-noslave".parse(), layout(9, false));
@@ -276,13 +278,13 @@ mod tests {
         assert!(refused("2m4s").contains("each master has one: 2m2s"));
         assert!(refused("0m-noslave").contains("has 0 masters"));
         for rubbish in ["", "m", "2", "2m", "twom-noslave", "2m-slave", "2mxs", "-1m-noslave"] {
-            assert!(refused(rubbish).contains("is no layout"), "{rubbish}");
+            assert!(refused(rubbish).contains("is not a valid layout"), "{rubbish}");
         }
     }
 
     #[test]
     fn services_of_a_plan_share_no_port_and_no_folder_and_know_all_name_servers() {
-        let services = plan("2m2s".parse().unwrap(), &place()).unwrap();
+        let services = plan("2m2s".parse().unwrap(), &placement()).unwrap();
         let names: Vec<&str> = services.iter().map(|service| service.name.as_str()).collect();
         assert_eq!(
             names,
@@ -326,11 +328,11 @@ mod tests {
     #[test]
     fn three_name_servers_elect_masters_and_fewer_do_not() {
         let text = |name_servers, layout: &str| {
-            let place = Place {
+            let placement = Placement {
                 name_servers,
-                ..place()
+                ..placement()
             };
-            let services = plan(layout.parse().unwrap(), &place).unwrap();
+            let services = plan(layout.parse().unwrap(), &placement).unwrap();
             services
                 .into_iter()
                 .map(|service| service.configuration)
@@ -346,9 +348,9 @@ mod tests {
 
     #[test]
     fn ports_end_at_65535() {
-        let late = Place {
+        let late = Placement {
             port: 65_530,
-            ..place()
+            ..placement()
         };
         assert!(plan("1m-noslave".parse().unwrap(), &late).is_ok());
         assert!(

@@ -1,4 +1,4 @@
-//! What the programs of this package share, their version, and `mqshutdown`, which is in no other package.
+//! Code shared by the programs of this package, their version, and the implementation of `mqshutdown`.
 
 pub mod http;
 pub mod shutdown;
@@ -8,7 +8,7 @@ use std::io::Write as _;
 
 const COMMIT: &str = env!("RINGMQ_COMMIT");
 
-/// Version and commit, as `--version` prints them behind the program's name.
+/// The version and commit, as `--version` prints them after the program name.
 #[must_use]
 pub fn version() -> String {
     let version = env!("CARGO_PKG_VERSION");
@@ -19,8 +19,8 @@ pub fn version() -> String {
     }
 }
 
-/// Lets SIGTERM and SIGINT end a tool that runs as process 1 of a container, which receives only signals that it handles. The exit
-/// code is the one that a shell reports for the signal.
+/// Lets SIGTERM and SIGINT terminate a tool that runs as PID 1 of a container, where only handled signals are
+/// delivered. The exit code is the one that a shell reports for the signal.
 pub fn exit_on_signal_as_process_1() {
     use runtime::probe::{IoPath, Refusal};
     if std::process::id() != 1 {
@@ -36,16 +36,16 @@ pub fn exit_on_signal_as_process_1() {
     });
 }
 
-/// Answers `PROGRAM --version` and `PROGRAM -V`; says whether that was asked.
+/// Prints the version if the first argument is `--version` or `-V`. Returns whether it did.
 #[must_use]
-pub fn told_version(program: &str) -> bool {
+pub fn print_version_if_requested(program: &str) -> bool {
     let mut arguments = std::env::args_os().skip(1);
-    let asked = arguments
+    let requested = arguments
         .next()
         .is_some_and(|word| word == OsStr::new("--version") || word == OsStr::new("-V"));
-    if asked {
-        // Nobody may be reading.
+    if requested {
+        // Standard output may be a closed pipe.
         let _closed_pipe = writeln!(std::io::stdout(), "{program} {}", version());
     }
-    asked
+    requested
 }

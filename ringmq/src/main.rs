@@ -1,4 +1,4 @@
-//! `ringmq`: what there is for people beside RocketMQ's programs: a broker or a whole cluster with one command.
+//! `ringmq`: starts a broker or a whole cluster with one command. It has no counterpart in RocketMQ.
 
 mod check;
 mod cluster;
@@ -21,7 +21,7 @@ use std::process::ExitCode;
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// RingMQ: a message broker that RocketMQ's clients and tools use as they are
+/// RingMQ: a message broker that works with unmodified RocketMQ clients and tools
 #[derive(Debug, Parser)]
 #[command(name = "ringmq", version, about, after_help = EXAMPLES)]
 struct Arguments {
@@ -35,17 +35,17 @@ enum Command {
     #[command(after_help = UP_EXAMPLES)]
     Up(up::Options),
     /// Show the services that `ringmq up` started
-    #[command(after_help = "Exit code: 0 when all of them run, 1 when one does not.")]
+    #[command(after_help = "Exit code: 0 if all services are running, otherwise 1.")]
     Status(status::Options),
-    /// Stop the services that `ringmq up` started; the data stays
+    /// Stop the services that `ringmq up` started, keeping their data
     Down(cluster::DownOptions),
-    /// Say what is wrong with configuration files of brokers, each alone and all of them on one machine
+    /// Check broker configuration files, individually and for conflicts on one machine
     #[command(after_help = CHECK_EXAMPLES)]
     Check(check::Options),
-    /// Man pages and completions of all programs, for packages
+    /// Generate man pages and shell completions for all programs, for packaging
     #[command(hide = true)]
     Pages(pages::Options),
-    /// mqnamesrv and mqbroker, for the processes that `up` starts
+    /// Run mqnamesrv or mqbroker; used by the processes that `up` starts
     #[command(hide = true, subcommand)]
     Serve(Serve),
 }
@@ -66,38 +66,38 @@ enum Serve {
 
 const EXAMPLES: &str = "\
 Examples:
-  ringmq up                                 a name server and a broker, to try things with
-  ringmq up 2m2s --detach                   two masters with a slave each, and back to the shell
+  ringmq up                                 a name server and a broker, for trying things out
+  ringmq up 2m2s --detach                   two masters with a slave each, in the background
   ringmq status; ringmq down
   ringmq check broker-a.properties broker-b-s.properties
 
-`ringmq COMMAND --help` has more of each.";
+Run `ringmq COMMAND --help` for details.";
 
 const UP_EXAMPLES: &str = "\
 Examples:
   ringmq up                                a name server and a broker in this process
-  ringmq up 2m2s                           two masters, a slave each, a name server; each a process of its own, until Ctrl-C
+  ringmq up 2m2s                           two masters, a slave each, a name server; one process each, until Ctrl-C
   ringmq up 3m-noslave --name-servers 3 --detach
   ringmq up 2m2s --systemd units           writes a unit for each service, and starts nothing
   ringmq status
   ringmq down
 
-With a layout, each service gets a folder in --data with a configuration file, which is yours to edit and is not written
-again. `up` once more starts what does not run.";
+With a layout, each service gets a directory in --data with a configuration file, which you can edit and which is never
+overwritten. Running `up` again starts any services that are not running.";
 
 const CHECK_EXAMPLES: &str = "\
 Examples:
   ringmq check broker-a.properties
   ringmq check broker-a.properties broker-b.properties
 
-Nothing is started. Exit code: 0 when all of them could start side by side, 253 when not.";
+Nothing is started. Exit code: 0 if all the brokers could start together, otherwise 253.";
 
-/// Why a command ended.
+/// The failure of a command.
 #[derive(Debug)]
 struct Failure {
-    /// For standard error.
+    /// The message for standard error.
     text: String,
-    /// Exit code, as of mqbroker.
+    /// The exit code, with the same meaning as mqbroker's.
     code: u8,
 }
 
@@ -111,7 +111,7 @@ impl From<String> for Failure {
 }
 
 fn main() -> ExitCode {
-    if ringmq::told_version("ringmq") {
+    if ringmq::print_version_if_requested("ringmq") {
         return ExitCode::SUCCESS;
     }
     let command = match Arguments::try_parse() {
@@ -133,7 +133,7 @@ fn main() -> ExitCode {
         Command::Pages(options) => pages::write(&options).map(|()| ExitCode::SUCCESS),
         Command::Serve(Serve::Namesrv { arguments }) => return namesrv::program::main(named("mqnamesrv", arguments)),
         Command::Serve(Serve::Broker { arguments }) => {
-            return broker::serving::start::main(named("mqbroker", arguments), ringmq::http::beside);
+            return broker::serving::start::main(named("mqbroker", arguments), ringmq::http::start_in_background);
         }
     };
     ended.unwrap_or_else(|failure| {

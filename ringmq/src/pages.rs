@@ -1,4 +1,4 @@
-//! Man pages and completions of all programs, made of the same command lines that they parse.
+//! Generates man pages and shell completions for all programs from their clap definitions.
 
 use crate::Failure;
 use clap::CommandFactory as _;
@@ -11,12 +11,12 @@ use std::path::{Path, PathBuf};
 /// Options of `ringmq pages`.
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct Options {
-    /// The directory, which gets one folder for man pages and one for each shell
+    /// Output directory; a subdirectory is created for the man pages and for each shell
     directory: PathBuf,
 }
 
 /// # Errors
-/// Files that cannot be written.
+/// A file cannot be written.
 pub(crate) fn write(options: &Options) -> Result<(), Failure> {
     let commands = [
         crate::Arguments::command(),
@@ -30,7 +30,7 @@ pub(crate) fn write(options: &Options) -> Result<(), Failure> {
     ];
     for command in commands {
         let written = pages(&options.directory, command);
-        written.map_err(|error| format!("{} cannot be written: {error}", options.directory.display()))?;
+        written.map_err(|error| format!("failed to write to {}: {error}", options.directory.display()))?;
     }
     Ok(())
 }

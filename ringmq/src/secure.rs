@@ -1,7 +1,7 @@
-//! The accounts of `ringmq up --secure`, created at the first start in the `conf` directory of the data.
+//! The accounts of `ringmq up --secure`, created on the first start in `conf` under the data directory.
 //!
-//! The operator is in `tools.yml`, where mqadmin looks for it. The servers have their own account in `server.yml`, so that changing
-//! the operator's password does not separate them.
+//! The admin account is in `tools.yml`, where mqadmin reads it. The servers have their own account in `server.yml`, so
+//! that changing the admin password does not break authentication between them.
 
 use crate::Failure;
 use client::Credentials;
@@ -19,18 +19,19 @@ pub(crate) struct Accounts {
     server: Credentials,
 }
 
-/// The file with the operator's name and first password.
+/// Returns the path of the file with the admin user's name and initial password.
 pub(crate) fn file(data: &Path) -> PathBuf {
     data.join("conf/tools.yml")
 }
 
-/// The servers' credentials, if the data has any.
+/// Returns the servers' credentials, if the data directory has them.
 pub(crate) fn server(data: &Path) -> Option<Credentials> {
     read(&data.join(SERVER_FILE)).ok().map(Credentials::for_server)
 }
 
 impl Accounts {
-    /// The accounts, if they are `wanted` or the data has been secured before: omitting a flag must not expose it.
+    /// Loads or creates the accounts if they are `wanted` or already exist: omitting the flag must not expose secured
+    /// data.
     ///
     /// # Errors
     /// A file cannot be read or written.
@@ -52,7 +53,8 @@ impl Accounts {
         }))
     }
 
-    /// The configuration of a name server. It looks the operator up at the brokers, so that an old password ends everywhere.
+    /// Returns the name server's settings. It fetches the admin user from the brokers, so that a password change takes
+    /// effect everywhere.
     pub(crate) fn name_server_keys(&self) -> Vec<(&'static str, String)> {
         vec![
             ("authenticationEnabled", "true".to_owned()),
@@ -60,7 +62,7 @@ impl Accounts {
         ]
     }
 
-    /// The configuration of a broker.
+    /// Returns the broker's settings.
     pub(crate) fn broker_keys(&self) -> Vec<(&'static str, String)> {
         let mut keys = self.name_server_keys();
         keys.push(("authorizationEnabled", "true".to_owned()));
@@ -84,7 +86,7 @@ fn read(path: &Path) -> Result<Credentials, Failure> {
 
 fn failed(path: &Path, error: &dyn std::fmt::Display) -> Failure {
     let path = path.display();
-    format!("{path} cannot be used: {error}; fix: repair the file, or give --data a directory of yours").into()
+    format!("{path} cannot be used: {error}; fix: repair the file, or pass a directory that you own to --data").into()
 }
 
 #[cfg(test)]

@@ -1,5 +1,5 @@
-//! Services that were started: who they are, whether they still run, and how to stop them. `DIR/cluster.json` remembers them
-//! between commands.
+//! Tracks started services, checks whether they are still running, and stops them. The state is kept in
+//! `DIR/cluster.json` between commands.
 
 use crate::layout::Kind;
 use rustix::process::{Pid, Signal, kill_process};
@@ -15,10 +15,10 @@ use std::time::{Duration, Instant};
 pub(crate) struct Service {
     pub(crate) name: String,
     pub(crate) kind: Kind,
-    /// As clients reach it, `host:port`.
+    /// The address for clients, as `host:port`.
     pub(crate) address: String,
     pub(crate) pid: u32,
-    /// When the process started, in clock ticks since the machine did: with the pid it is nobody else.
+    /// The process start time in clock ticks since boot. It guards against PID reuse.
     pub(crate) started: u64,
     pub(crate) log: PathBuf,
 }
@@ -32,11 +32,11 @@ pub(crate) struct Cluster {
     pub(crate) services: Vec<Service>,
 }
 
-/// People try things in their projects: what lies in the data directory is not for their repositories.
+/// Adds a `.gitignore`, because users often try RingMQ inside a project's repository.
 fn keep_out_of_git(data: &Path) {
     let file = data.join(".gitignore");
     if !file.exists() {
-        // Nothing depends on it.
+        // Best effort: nothing depends on this file.
         let _unwritable = fs::create_dir_all(data).and_then(|()| fs::write(file, "*\n"));
     }
 }
@@ -46,28 +46,28 @@ fn state_file(data: &Path) -> PathBuf {
 }
 
 impl Cluster {
-    /// What was started with this data directory; `None` if nothing was.
+    /// Loads the services started with this data directory. Returns `None` if there is no state file.
     ///
     /// # Errors
-    /// A file that cannot be read or understood.
+    /// The state file is unreadable or corrupt.
     pub(crate) fn load(data: &Path) -> Result<Option<Cluster>, String> {
         let file = state_file(data);
         let text = match fs::read(&file) {
             Ok(text) => text,
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-            Err(error) => return Err(format!("{} cannot be read: {error}", file.display())),
+            Err(error) => return Err(format!("failed to read {}: {error}", file.display())),
         };
         let cluster = serde_json::from_slice(&text);
         cluster.map(Some).map_err(|error| {
             format!(
-                "{} is damaged: {error}; fix: stop its services by hand and delete the file",
+                "{} is corrupt: {error}; fix: stop its services manually and delete the file",
                 file.display()
             )
         })
     }
 
     /// # Errors
-    /// The file system's.
+    /// The state file cannot be written.
     pub(crate) fn save(&self, data: &Path) -> Result<(), String> {
         let file = state_file(data);
         keep_out_of_git(data);
@@ -76,14 +76,14 @@ impl Cluster {
             fs::write(&new, serde_json::to_vec_pretty(self)?)?;
             fs::rename(&new, &file)
         };
-        save().map_err(|error: io::Error| format!("{} cannot be written: {error}", file.display()))
+        save().map_err(|error: io::Error| format!("failed to write {}: {error}", file.display()))
     }
 
-    /// Adds services that run in this process to what is remembered of those that still run.
+    /// Records this process's name server and broker in the state file, dropping services that have exited.
     ///
     /// # Errors
-    /// The file system's.
-    pub(crate) fn remember_here(data: &Path, name_server: &str, broker: &str) -> Result<(), String> {
+    /// The state file cannot be read or written.
+    pub(crate) fn record_this_process(data: &Path, name_server: &str, broker: &str) -> Result<(), String> {
         let pid = std::process::id();
         let here = |name: &str, kind, address: &str| Service {
             name: name.to_owned(),
@@ -111,19 +111,19 @@ impl Service {
         started(self.pid) == Some(self.started)
     }
 
-    /// Asks it to stop, if it still runs.
-    pub(crate) fn ask_to_stop(&self) {
+    /// Sends SIGTERM if the service is still running.
+    pub(crate) fn request_stop(&self) {
         let pid = i32::try_from(self.pid).ok().and_then(Pid::from_raw);
         if self.is_running()
             && let Some(pid) = pid
         {
-            // Ended meanwhile: what is wanted.
+            // The process may have exited in the meantime, which is fine.
             let _gone = kill_process(pid, Signal::TERM);
         }
     }
 
-    /// Whether it has ended within `limit`.
-    pub(crate) fn await_end(&self, limit: Duration) -> bool {
+    /// Waits up to `limit` for the process to exit. Returns whether it did.
+    pub(crate) fn await_exit(&self, limit: Duration) -> bool {
         let end = Instant::now() + limit;
         while self.is_running() {
             if Instant::now() >= end {
@@ -134,7 +134,7 @@ impl Service {
         true
     }
 
-    /// Resident memory in bytes; `None` when it has ended.
+    /// Returns the resident memory in bytes, or `None` if the process has exited.
     pub(crate) fn resident(&self) -> Option<u64> {
         let status = fs::read_to_string(format!("/proc/{}/status", self.pid)).ok()?;
         let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"))?;
@@ -142,7 +142,7 @@ impl Service {
         Some(kibibytes * 1024)
     }
 
-    /// How long it has run.
+    /// Returns the uptime of the process.
     pub(crate) fn age(&self) -> Option<Duration> {
         let uptime = fs::read_to_string("/proc/uptime").ok()?;
         let up: f64 = uptime.split_whitespace().next()?.parse().ok()?;
@@ -153,11 +153,11 @@ impl Service {
     }
 }
 
-/// When a process that runs was started, in clock ticks since the machine was: field 22 of proc(5)'s stat. `None` for one that
-/// has ended, and is only waited for by its parent.
+/// Returns a process's start time in clock ticks since boot: field 22 of `stat` in proc(5). Returns `None` if the
+/// process has exited or is a zombie.
 pub(crate) fn started(pid: u32) -> Option<u64> {
     let stat = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
-    // The second field, the name, may hold anything; the last parenthesis ends it.
+    // The second field, the name, may contain any character; the last parenthesis ends it.
     let (_, rest) = stat.rsplit_once(')')?;
     let mut fields = rest.split_whitespace();
     let state = fields.next()?;
@@ -167,26 +167,26 @@ pub(crate) fn started(pid: u32) -> Option<u64> {
     fields.nth(18)?.parse().ok()
 }
 
-/// Stops services, the brokers first, so that they can still say goodbye to the name servers. Gives the names of those that did
-/// not end in time.
+/// Stops the services, brokers first so that they can unregister from the name servers. Returns the names of those
+/// that did not exit in time.
 pub(crate) fn stop(services: &[Service]) -> Vec<&str> {
-    /// A broker makes everything durable, on however slow a disk.
+    /// Long enough for a broker to flush everything to a slow disk.
     const LIMIT: Duration = Duration::from_secs(60);
-    let mut left = Vec::new();
+    let mut still_running = Vec::new();
     for brokers in [true, false] {
         let of_kind = || {
             services
                 .iter()
                 .filter(move |service| service.kind.is_broker() == brokers)
         };
-        of_kind().for_each(Service::ask_to_stop);
-        left.extend(
+        of_kind().for_each(Service::request_stop);
+        still_running.extend(
             of_kind()
-                .filter(|service| !service.await_end(LIMIT))
+                .filter(|service| !service.await_exit(LIMIT))
                 .map(|service| service.name.as_str()),
         );
     }
-    left
+    still_running
 }
 
 #[cfg(test)]
@@ -213,8 +213,8 @@ mod tests {
         assert!(itself.is_running() && !another.is_running());
         assert!(itself.resident().is_some_and(|bytes| bytes > 0));
         assert!(itself.age().is_some_and(|age| age < Duration::from_secs(60)));
-        // A stranger with the same pid is left alone.
-        another.ask_to_stop();
+        // A different process with the same PID is not signalled.
+        another.request_stop();
         assert!(child.try_wait().unwrap().is_none());
         assert!(stop(std::slice::from_ref(&itself)).is_empty());
         assert!(!itself.is_running());
@@ -222,7 +222,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cluster_is_found_again_and_damage_is_told() {
+    fn the_state_file_round_trips_and_corruption_is_reported() {
         let data = tempfile::tempdir().unwrap();
         assert_eq!(Cluster::load(data.path()), Ok(None));
         let cluster = Cluster {
@@ -232,6 +232,6 @@ mod tests {
         cluster.save(data.path()).unwrap();
         assert_eq!(Cluster::load(data.path()), Ok(Some(cluster)));
         fs::write(state_file(data.path()), "{").unwrap();
-        assert!(Cluster::load(data.path()).unwrap_err().contains("is damaged"));
+        assert!(Cluster::load(data.path()).unwrap_err().contains("is corrupt"));
     }
 }

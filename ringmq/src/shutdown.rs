@@ -1,20 +1,20 @@
-//! `mqshutdown broker`, `mqshutdown namesrv`, `mqshutdown controller`: asks those that run on this machine to stop, with RocketMQ's words.
+//! `mqshutdown broker|namesrv|controller`: stops the matching processes on this machine. The output matches RocketMQ's.
 
 use clap::{CommandFactory as _, Parser, ValueEnum};
 use rustix::process::{Pid, Signal, kill_process};
 use std::io::Write as _;
 use std::process::ExitCode;
 
-/// Ask the brokers, name servers or controllers that run on this machine to stop
+/// Stop the brokers, name servers or controllers that run on this machine
 #[derive(Debug, Parser)]
 #[command(name = "mqshutdown")]
 struct Arguments {
-    /// What is to stop
-    what: What,
+    /// The kind of process to stop
+    what: Target,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-enum What {
+enum Target {
     /// Every mqbroker
     Broker,
     /// Every mqnamesrv
@@ -23,23 +23,23 @@ enum What {
     Controller,
 }
 
-impl What {
+impl Target {
     fn program(self) -> &'static str {
         match self {
-            What::Broker => "mqbroker",
-            What::Namesrv => "mqnamesrv",
-            What::Controller => "mqcontroller",
+            Target::Broker => "mqbroker",
+            Target::Namesrv => "mqnamesrv",
+            Target::Controller => "mqcontroller",
         }
     }
 
-    /// Whether a process is one, by the words that started it: the program itself, or `ringmq serve`.
+    /// Whether a command line starts this kind of service, either directly or through `ringmq serve`.
     fn is(self, command: &[u8]) -> bool {
         let words: Vec<&[u8]> = command.split(|byte| *byte == 0).collect();
         let name = |word: &[u8]| word.rsplit(|byte| *byte == b'/').next().map(<[u8]>::to_vec);
         let own = match self {
-            What::Broker => &b"broker"[..],
-            What::Namesrv => &b"namesrv"[..],
-            What::Controller => &b"controller"[..],
+            Target::Broker => &b"broker"[..],
+            Target::Namesrv => &b"namesrv"[..],
+            Target::Controller => &b"controller"[..],
         };
         match &words[..] {
             [program, b"serve", kind, ..] if name(program).as_deref() == Some(&b"ringmq"[..]) => *kind == own,
@@ -49,13 +49,13 @@ impl What {
     }
 }
 
-/// The command line, for its man page.
+/// Returns the clap definition, for the man page.
 #[must_use]
 pub fn command_line() -> clap::Command {
     Arguments::command()
 }
 
-/// The program, from the arguments of this process to its exit code.
+/// Runs the program with this process's arguments and returns its exit code.
 #[must_use]
 pub fn main() -> ExitCode {
     let what = match Arguments::try_parse() {
@@ -67,31 +67,33 @@ pub fn main() -> ExitCode {
     };
     let found = running(what);
     let mut out = std::io::stdout();
-    let mut say = |line: String| {
-        // Nobody may be reading any more, which is no reason to leave the rest running.
+    let mut print = |line: String| {
+        // A closed pipe must not prevent the remaining processes from being stopped.
         let _closed_pipe = writeln!(out, "{line}");
     };
     let program = what.program();
     if found.is_empty() {
-        say(format!("No {program} running."));
+        print(format!("No {program} running."));
         return ExitCode::from(255);
     }
     let mut refused = false;
     for pid in found {
         let shown = pid.as_raw_nonzero();
-        say(format!("The {program}({shown}) is running..."));
+        print(format!("The {program}({shown}) is running..."));
         match kill_process(pid, Signal::TERM) {
-            Ok(()) => say(format!("Send shutdown request to {program}({shown}) OK")),
+            Ok(()) => print(format!("Send shutdown request to {program}({shown}) OK")),
             Err(error) => {
                 refused = true;
-                say(format!("{program}({shown}) cannot be asked to stop: {error}"));
+                print(format!(
+                    "failed to send the shutdown request to {program}({shown}): {error}"
+                ));
             }
         }
     }
     ExitCode::from(u8::from(refused))
 }
 
-fn running(what: What) -> Vec<Pid> {
+fn running(what: Target) -> Vec<Pid> {
     let processes = std::fs::read_dir("/proc").into_iter().flatten().flatten();
     let numbers = processes.filter_map(|entry| entry.file_name().to_str()?.parse::<i32>().ok());
     let is_it = |pid: &i32| std::fs::read(format!("/proc/{pid}/cmdline")).is_ok_and(|command| what.is(&command));
@@ -103,7 +105,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_service_is_known_by_the_words_that_started_it() {
+    fn a_service_is_identified_by_its_command_line() {
         for (command, broker, namesrv) in [
             (&b"/usr/lib/ringmq/mqbroker\0-c\0b.conf\0"[..], true, false),
             (b"mqbroker\0", true, false),
@@ -114,7 +116,10 @@ mod tests {
             (b"vi\0mqbroker\0", false, false),
             (b"", false, false),
         ] {
-            assert_eq!((What::Broker.is(command), What::Namesrv.is(command)), (broker, namesrv));
+            assert_eq!(
+                (Target::Broker.is(command), Target::Namesrv.is(command)),
+                (broker, namesrv)
+            );
         }
     }
 }

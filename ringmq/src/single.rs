@@ -1,9 +1,9 @@
-//! `ringmq up` without a layout: a name server and a broker in one process, for a first look.
+//! `ringmq up` without a layout: a name server and a broker in one process, for trying RingMQ out.
 //!
-//! In order: the configuration is made from the options and checked; the name server starts, on a thread of its own; the
-//! broker starts, on its cores; a client sends one message through both and reads it back; a line that begins with `ready`
-//! is printed. SIGTERM or SIGINT stops the broker, then the name server. The data stays, and is found again the next time.
-//! Both listen on the loopback alone unless `--host` names another address: nothing here asks who a client is.
+//! It builds the configuration from the options and checks it, starts the name server on its own thread and the broker
+//! on its cores, sends a test message and reads it back, then prints a line that starts with `ready`. SIGTERM or SIGINT
+//! stops the broker, then the name server. The data is kept for the next run. Both listen only on loopback unless
+//! `--host` sets another address, because clients are not authenticated without `--secure`.
 
 use crate::layout::{self, SEGMENT_SIZE, listen_on};
 use crate::secure::Accounts;
@@ -25,9 +25,9 @@ const BROKER_NAME: &str = "broker-a";
 /// Runs until a signal.
 ///
 /// # Errors
-/// What keeps the name server or the broker from starting.
+/// The name server or the broker failed to start.
 pub(crate) fn run(options: &Options) -> Result<(), Failure> {
-    if let Some(problem) = ports_that_meet(options) {
+    if let Some(problem) = port_conflict(options) {
         return Err(Failure {
             text: format!("ringmq: {problem}\n"),
             code: BAD_ARGUMENTS,
@@ -43,38 +43,38 @@ pub(crate) fn run(options: &Options) -> Result<(), Failure> {
     let proxy = proxy(options, &config);
     let questions = Questions::default();
     let console = console(&config, questions.clone());
-    let words = Words::new(options, &config, (proxy.is_some(), console.is_some()));
-    Cluster::remember_here(&layout::absolute(&options.data)?, &words.name_server, &words.broker)?;
+    let banner = Banner::new(options, &config, (proxy.is_some(), console.is_some()));
+    Cluster::record_this_process(&layout::absolute(&options.data)?, &banner.name_server, &banner.broker)?;
     let ended = start::prepare(config).and_then(|prepared| {
         prepared.run(move |broker| {
             broker.answer(questions.clone());
-            let (words, credentials) = (words.clone(), credentials.clone());
+            let (banner, credentials) = (banner.clone(), credentials.clone());
             async move {
                 start::ready_unless_stopped(&broker).await;
-                match first_message::send(&words.name_server, BROKER_NAME, credentials).await {
-                    Ok(()) => say(&words.ready(started.elapsed())),
-                    Err(problem) => give_up(&problem),
+                match first_message::send(&banner.name_server, BROKER_NAME, credentials).await {
+                    Ok(()) => say(&banner.ready(started.elapsed())),
+                    Err(problem) => exit_with_failure(&problem),
                 }
             }
         })
     });
     for service in proxy.into_iter().chain(console).chain([name_server]) {
         if !service.stop() {
-            complain("ringmq: a service beside the broker did not end well\n");
+            complain("ringmq: an auxiliary service did not shut down cleanly\n");
         }
     }
     ended.map_err(Failure::from)
 }
 
-/// Two of this process' own ports that are the same: the system would blame somebody else.
-fn ports_that_meet(options: &Options) -> Option<String> {
+/// Detects two options that need the same port. The bind error would wrongly suggest that another process has it.
+fn port_conflict(options: &Options) -> Option<String> {
     let port = options.port;
     let all = [
         (port, format!("--port {port}")),
-        (port - 2, format!("--port {port} (the port two below is served too)")),
+        (port - 2, format!("--port {port} (the VIP channel uses this port - 2)")),
         (
             port.saturating_add(1),
-            format!("--port {port} (slaves come to the next one)"),
+            format!("--port {port} (replication uses this port + 1)"),
         ),
         (options.namesrv_port, format!("--namesrv-port {}", options.namesrv_port)),
         (options.grpc_port, format!("--grpc-port {}", options.grpc_port)),
@@ -91,8 +91,8 @@ fn ports_that_meet(options: &Options) -> Option<String> {
     ))
 }
 
-fn give_up(problem: &str) -> ! {
-    complain(&format!("ringmq: the first message did not come through: {problem}\n"));
+fn exit_with_failure(problem: &str) -> ! {
+    complain(&format!("ringmq: the test message failed: {problem}\n"));
     std::process::exit(START_FAILED.into());
 }
 
@@ -119,7 +119,7 @@ fn broker_config(options: &Options, accounts: Option<&Accounts>) -> Result<Broke
     ];
     settings.extend(access.iter().map(|(key, value)| ("--secure", *key, value.as_str())));
     match program::configure(None, &settings, &Machine::here(), Look::Patiently) {
-        // That a loopback address is for this machine alone is known to who asked for a first look.
+        // Drop the warnings: a loopback-only address is expected in this mode.
         Ok((config, _findings)) => Ok(config),
         Err(findings) => Err(Failure {
             text: program::complaint("ringmq", &findings),
@@ -150,7 +150,7 @@ fn name_server(options: &Options, accounts: Option<&Accounts>) -> Result<Beside,
     namesrv::beside(name_server_settings(options, accounts).map_err(|error| error.to_string())?)
 }
 
-/// The gRPC service, unless its port is in use: most clients of a first look do without.
+/// Starts the gRPC proxy. A port that is in use is not fatal, because most trials do not need gRPC.
 fn proxy(options: &Options, config: &BrokerConfig) -> Option<Beside> {
     let started = access::guard(config).and_then(|guard| {
         proxy::beside(proxy::Options {
@@ -169,44 +169,44 @@ fn proxy(options: &Options, config: &BrokerConfig) -> Option<Beside> {
         Ok(proxy) => Some(proxy),
         Err(problem) => {
             complain(&format!(
-                "ringmq: gRPC clients are not served: {problem}; fix: --grpc-port PORT\n"
+                "ringmq: continuing without the gRPC proxy: {problem}; fix: --grpc-port PORT\n"
             ));
             None
         }
     }
 }
 
-/// The console and the metrics, unless their port is in use.
+/// Starts the console and the metrics endpoint. A port that is in use is not fatal.
 fn console(config: &BrokerConfig, questions: Questions) -> Option<Beside> {
     match ringmq::http::serve(config, questions, false) {
         Ok(console) => Some(console),
         Err(problem) => {
             complain(&format!(
-                "ringmq: there is no console: {problem}\nfix: --http-port PORT\n"
+                "ringmq: continuing without the console: {problem}\nfix: --http-port PORT\n"
             ));
             None
         }
     }
 }
 
-/// What is told to people.
+/// The values shown in the startup banner.
 #[derive(Clone, Debug)]
-struct Words {
+struct Banner {
     name_server: String,
     broker: String,
     data: String,
     cluster: String,
-    /// Where the operator's name and password are, if clients must sign in.
+    /// The file with the admin credentials, if authentication is enabled.
     operator: Option<String>,
-    /// Unless nobody serves it.
+    /// The gRPC address, if the proxy started.
     grpc: Option<String>,
-    /// Unless nobody serves it.
+    /// The console URL, if the console started.
     console: Option<String>,
 }
 
-impl Words {
-    fn new(options: &Options, config: &BrokerConfig, (serves_grpc, has_console): (bool, bool)) -> Words {
-        Words {
+impl Banner {
+    fn new(options: &Options, config: &BrokerConfig, (serves_grpc, has_console): (bool, bool)) -> Banner {
+        Banner {
             console: ringmq::http::url(config).filter(|_url| has_console),
             grpc: serves_grpc.then(|| SocketAddr::new(options.host, options.grpc_port).to_string()),
             name_server: SocketAddr::new(options.host, options.namesrv_port).to_string(),
@@ -220,7 +220,7 @@ impl Words {
     }
 
     fn ready(&self, elapsed: Duration) -> String {
-        let Words {
+        let Banner {
             name_server,
             broker,
             data,
@@ -235,15 +235,15 @@ impl Words {
         };
         let console = console
             .as_ref()
-            .map_or(String::new(), |url| format!("\x20 In the browser: {url}\n"));
+            .map_or(String::new(), |url| format!("\x20 Console in the browser: {url}\n"));
         let grpc = grpc.as_ref().map_or(String::new(), |address| {
-            format!("\x20 clients of 5.x (gRPC): endpoints {address}{credentials}\n")
+            format!("\x20 5.x clients (gRPC): endpoints {address}{credentials}\n")
         });
         let seconds = elapsed.as_secs_f64();
         let signing = operator.as_ref().map_or_else(String::new, |file| {
             format!(
                 "\n\
-                 Only who signs in is served. Name and password of the operator are in {file}; mqadmin finds them with ROCKETMQ_HOME={data}.\n\
+                 Authentication is enabled. The admin credentials are in {file}; mqadmin uses them if you set ROCKETMQ_HOME={data}.\n\
                  \x20 Java: RPCHook hook = new AclClientRPCHook(new SessionCredentials(accessKey, secretKey));\n\
                  \x20       producer = new DefaultMQProducer(\"group\", hook);\n\
                  \x20       producer.setUseTLS(true);\n"
@@ -252,7 +252,7 @@ impl Words {
         format!(
             "ready in {seconds:.3} s: a message went through (name server {name_server}, broker {broker}, data in {data})\n\
              \n\
-             What next, with RocketMQ's own tools and clients:\n\
+             Next steps, with RocketMQ's own tools and clients:\n\
              \x20 mqadmin clusterList -n {name_server}\n\
              \x20 mqadmin updateTopic -n {name_server} -c {cluster} -t orders -r 8 -w 8\n\
              \x20 mqadmin sendMessage -n {name_server} -t orders -p hello\n\
@@ -261,7 +261,7 @@ impl Words {
              {grpc}\
              {console}\
              \n\
-             Stop with Ctrl-C. The data stays in {data}.\n"
+             Stop with Ctrl-C. The data is kept in {data}.\n"
         )
     }
 }
@@ -300,7 +300,7 @@ mod tests {
     }
 
     #[test]
-    fn ports_that_are_none_are_refused() {
+    fn invalid_ports_are_rejected() {
         for bad in [
             ["--port", "0"],
             ["--port", "2"],
@@ -313,13 +313,13 @@ mod tests {
     }
 
     #[test]
-    fn ports_that_meet_are_named_with_their_options() {
-        let problem = |arguments: &[&str]| ports_that_meet(&options(arguments).unwrap());
+    fn port_conflicts_name_their_options() {
+        let problem = |arguments: &[&str]| port_conflict(&options(arguments).unwrap());
         assert_eq!(problem(&[]), None);
-        let said = problem(&["--namesrv-port", "10909"]).unwrap();
+        let message = problem(&["--namesrv-port", "10909"]).unwrap();
         assert!(
-            said.contains("port 10909 is needed twice: --port 10911") && said.contains("--namesrv-port 10909"),
-            "{said}"
+            message.contains("port 10909 is needed twice: --port 10911") && message.contains("--namesrv-port 10909"),
+            "{message}"
         );
         assert!(problem(&["--http-port", "8081"]).is_some());
     }
@@ -350,7 +350,7 @@ mod tests {
     #[test]
     fn the_first_line_begins_with_ready_and_the_commands_have_the_addresses() {
         let options = options(&["--port", "25951", "--namesrv-port", "25976"]).unwrap();
-        let words = Words {
+        let banner = Banner {
             name_server: "127.0.0.1:25976".to_owned(),
             broker: "127.0.0.1:25951".to_owned(),
             data: options.data.display().to_string(),
@@ -359,7 +359,7 @@ mod tests {
             grpc: Some("127.0.0.1:8081".to_owned()),
             console: Some("http://127.0.0.1:5557".to_owned()),
         };
-        let text = words.ready(Duration::from_millis(120));
+        let text = banner.ready(Duration::from_millis(120));
         assert!(text.starts_with("ready in 0.120 s: "));
         assert!(text.contains("mqadmin clusterList -n 127.0.0.1:25976\n"));
         assert!(text.contains("gRPC): endpoints 127.0.0.1:8081\n"));

@@ -1,4 +1,4 @@
-//! `ringmq status`: the services of a cluster, and how they are. Where masters are elected the brokers say who is one now.
+//! `ringmq status`: shows the state of a cluster's services. In controller mode, brokers report their current role.
 
 use crate::Failure;
 use crate::layout::{self, Kind};
@@ -15,7 +15,7 @@ use std::time::Duration;
 /// Options of `ringmq status`.
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct Options {
-    /// The data directory that `ringmq up` was given
+    /// The data directory that was passed to `ringmq up`
     #[arg(long, value_name = "DIR", default_value = "ringmq-data")]
     data: PathBuf,
     /// Print JSON
@@ -23,10 +23,10 @@ pub(crate) struct Options {
     json: bool,
 }
 
-/// How long a broker may take to say what it is.
-const ASK_LIMIT: Duration = Duration::from_secs(1);
+/// Timeout for querying a broker's role.
+const QUERY_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// What an elected broker says of itself.
+/// The role that a broker in controller mode reports.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Elected {
     role: String,
@@ -34,48 +34,48 @@ struct Elected {
     in_sync: bool,
 }
 
-/// The brokers that run and have controllers, by address.
+/// Returns the roles of the running brokers that are in controller mode, by address.
 fn elected(services: &[Service], data: &Path) -> BTreeMap<String, Elected> {
     let brokers = services
         .iter()
         .filter(|service| service.kind.is_broker() && service.is_running());
     let addresses: Vec<String> = brokers.map(|service| service.address.clone()).collect();
-    let ask = async {
-        let mut asked = Vec::new();
+    let query = async {
+        let mut tasks = Vec::new();
         for address in addresses {
-            // A broker is asked directly: any name server will do.
+            // The broker is queried directly, so the name server address is never used.
             let Ok(client) = Client::new(&address) else { continue };
-            client.set_request_limit(ASK_LIMIT);
+            client.set_request_limit(QUERY_TIMEOUT);
             if let Some(server) = crate::secure::server(data) {
                 client.sign_as(server);
             }
             let admin = Admin::new(&client);
-            asked.push(runtime::spawn(async move {
-                let mut figures = admin.runtime_info(&address).await.ok()?;
+            tasks.push(runtime::spawn(async move {
+                let mut info = admin.runtime_info(&address).await.ok()?;
                 let elected = Elected {
-                    role: figures.remove("electedAs")?,
-                    epoch: figures.remove("masterEpoch")?,
-                    in_sync: figures.remove("inSync")? == "true",
+                    role: info.remove("electedAs")?,
+                    epoch: info.remove("masterEpoch")?,
+                    in_sync: info.remove("inSync")? == "true",
                 };
                 Some((address, elected))
             }));
         }
         let mut found = BTreeMap::new();
-        for answer in asked {
-            found.extend(answer.await.flatten());
+        for task in tasks {
+            found.extend(task.await.flatten());
         }
         found
     };
-    runtime::core::run_here(&IoPath::Blocking(Refusal::Configured), ask).unwrap_or_default()
+    runtime::core::run_here(&IoPath::Blocking(Refusal::Configured), query).unwrap_or_default()
 }
 
 /// # Errors
-/// Nothing was started.
+/// No cluster was started with this data directory.
 pub(crate) fn run(options: &Options) -> Result<ExitCode, Failure> {
     let data = layout::absolute(&options.data)?;
     let Some(cluster) = Cluster::load(&data)? else {
         return Err(format!(
-            "nothing was started with {}; --data names another directory",
+            "nothing was started with {}; fix: pass the cluster's data directory with --data",
             data.display()
         )
         .into());
@@ -116,7 +116,7 @@ fn as_json(cluster: &Cluster, data: &Path) -> serde_json::Value {
     json!({"nameServers": cluster.name_servers, "services": services})
 }
 
-/// The services as lines for people.
+/// Formats the services as a table.
 pub(crate) fn table(services: &[Service], data: &Path) -> String {
     let elected = elected(services, data);
     let more = if elected.is_empty() {
@@ -170,7 +170,7 @@ fn columns<const N: usize>(rows: &[[String; N]]) -> String {
     text
 }
 
-/// `42 s`, `3 min`, `5 h`, `2 d`: the largest unit that fits.
+/// Formats a duration in the largest unit that fits: `42 s`, `3 min`, `5 h`, `2 d`.
 fn duration(age: Duration) -> String {
     let seconds = age.as_secs();
     match seconds {
@@ -193,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn ages_are_told_in_the_largest_unit_that_fits() {
+    fn ages_use_the_largest_unit_that_fits() {
         let text = |seconds| duration(Duration::from_secs(seconds));
         assert_eq!(
             [text(0), text(119), text(120), text(7200), text(172_800)],

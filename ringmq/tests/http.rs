@@ -1,5 +1,5 @@
-//! The HTTP port of a broker as a process: metrics, health, and the console's questions and changes, with users and without.
-#![expect(clippy::unwrap_used, reason = "a test stops where something is not as it should be")]
+//! Tests the HTTP port of a broker process: metrics, health and the console API, with and without authentication.
+#![expect(clippy::unwrap_used, reason = "a test should panic on any unexpected error")]
 
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::TcpStream;
@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 const RINGMQ: &str = env!("CARGO_BIN_EXE_ringmq");
 const MQADMIN: &str = env!("CARGO_BIN_EXE_mqadmin");
 
-/// `ringmq up` in a folder of its own, until the end of the test.
+/// A `ringmq up` process with its own data directory, killed on drop.
 struct Up {
     process: Child,
     folder: tempfile::TempDir,
@@ -18,7 +18,7 @@ struct Up {
 }
 
 impl Up {
-    /// Takes nine ports from `first` on.
+    /// Uses nine ports, starting at `first`.
     fn start(first: u16, more: &[&str]) -> Up {
         let folder = tempfile::tempdir().unwrap();
         let port = |further: u16| (first + further).to_string();
@@ -46,7 +46,7 @@ impl Up {
         let url = format!("http://127.0.0.1:{}", first + 8);
         assert!(
             lines.by_ref().map_while(Result::ok).any(|line| line.ends_with(&url)),
-            "it tells where the console is"
+            "the banner must show the console URL"
         );
         Up {
             process,
@@ -56,7 +56,7 @@ impl Up {
         }
     }
 
-    /// Status, header and body of the answer to a request with these further lines in its header.
+    /// Sends a request with extra header lines, and returns the response's status, headers and body.
     fn request(&self, line: &str, header: &str, body: &str) -> (u16, String, String) {
         let mut stream = TcpStream::connect(("127.0.0.1", self.http_port)).unwrap();
         let host = if header.contains("Host:") {
@@ -70,9 +70,9 @@ impl Up {
             "{line} HTTP/1.1\r\n{host}{header}Content-Length: {length}\r\nConnection: close\r\n\r\n{body}"
         )
         .unwrap();
-        let mut answer = String::new();
-        stream.read_to_string(&mut answer).unwrap();
-        let (header, body) = answer.split_once("\r\n\r\n").unwrap();
+        let mut response = String::new();
+        stream.read_to_string(&mut response).unwrap();
+        let (header, body) = response.split_once("\r\n\r\n").unwrap();
         let status = header.split(' ').nth(1).unwrap().parse().unwrap();
         (status, header.to_ascii_lowercase(), body.to_owned())
     }
@@ -109,7 +109,7 @@ impl Drop for Up {
 }
 
 #[test]
-fn a_broker_tells_how_it_is_and_what_it_has_counted() {
+fn a_broker_reports_health_and_metrics() {
     let up = Up::start(26_160, &[]);
     assert_eq!(up.get("/healthz"), (200, "ok\n".to_owned()));
     assert_eq!(up.get("/readyz"), (200, "ok\n".to_owned()));
@@ -131,7 +131,7 @@ fn a_broker_tells_how_it_is_and_what_it_has_counted() {
 }
 
 #[test]
-fn the_console_tells_what_mqadmin_prints_and_changes_what_its_own_pages_ask_for() {
+fn the_console_returns_mqadmin_output_and_accepts_only_same_origin_changes() {
     let up = Up::start(26_170, &[]);
     assert_eq!(up.get("/api/ask/topicList").1, up.mqadmin(&["topicList", "-o", "json"]));
     let (status, header, page) = up.request("GET /", "", "");
@@ -153,17 +153,18 @@ fn the_console_tells_what_mqadmin_prints_and_changes_what_its_own_pages_ask_for(
         403
     );
     assert!(!up.mqadmin(&["topicList"]).contains("made-here"));
-    let (status, _header, said) = up.post(path, &format!("Origin: http://127.0.0.1:{}\r\n", up.http_port), change);
-    assert_eq!(status, 200, "{said}");
+    let (status, _header, output_text) =
+        up.post(path, &format!("Origin: http://127.0.0.1:{}\r\n", up.http_port), change);
+    assert_eq!(status, 200, "{output_text}");
     assert!(up.mqadmin(&["topicList"]).contains("made-here"));
 
-    let (status, said) = up.get("/api/ask/topicStatus?topic=no-such-topic");
-    assert!(status == 502 && said.contains("\"fix\""), "{said}");
+    let (status, output_text) = up.get("/api/ask/topicStatus?topic=no-such-topic");
+    assert!(status == 502 && output_text.contains("\"fix\""), "{output_text}");
     assert_eq!(up.get("/api/ask/exportMetadata?filePath=/tmp").0, 400);
 }
 
 #[test]
-fn a_closed_cluster_asks_who_somebody_is_and_follows_their_rights() {
+fn a_secured_cluster_requires_sign_in_and_enforces_permissions() {
     let up = Up::start(26_180, &["--secure"]);
     assert_eq!(up.get("/api/ask/clusterList").0, 401);
     let file = std::fs::read_to_string(up.folder.path().join("conf/tools.yml")).unwrap();
@@ -172,7 +173,7 @@ fn a_closed_cluster_asks_who_somebody_is_and_follows_their_rights() {
         line.trim_start_matches(':').trim().trim_matches('"').to_owned()
     };
     let sign_in = |user: &str, password: &str| {
-        let (status, header, said) = up.post(
+        let (status, header, output_text) = up.post(
             "/api/sign-in",
             "",
             &format!(r#"{{"accessKey":"{user}","secretKey":"{password}"}}"#),
@@ -184,19 +185,19 @@ fn a_closed_cluster_asks_who_somebody_is_and_follows_their_rights() {
         (
             status,
             cookie.and_then(|cookie| Some(cookie.split(';').next()?.to_owned())),
-            said,
+            output_text,
         )
     };
     let (operator, password) = (value("accessKey"), value("secretKey"));
     assert_eq!(sign_in(&operator, "guessed").0, 403);
-    let (status, cookie, said) = sign_in(&operator, &password);
-    assert_eq!(status, 200, "{said}");
+    let (status, cookie, output_text) = sign_in(&operator, &password);
+    assert_eq!(status, 200, "{output_text}");
     let with = |cookie: &str| format!("Cookie: {cookie}\r\n");
     let operator = with(&cookie.unwrap());
-    let asked = up.request("GET /api/ask/clusterList", &operator, "");
-    assert!(asked.0 == 200 && asked.2.contains("broker-a"), "{asked:?}");
+    let result = up.request("GET /api/ask/clusterList", &operator, "");
+    assert!(result.0 == 200 && result.2.contains("broker-a"), "{result:?}");
 
-    // Somebody who may do nothing signs in, and does nothing.
+    // A user without permissions can sign in, but cannot change anything.
     let ann = r#"{"clusterName":"DefaultCluster","topic":"by-ann"}"#;
     let made = Command::new(MQADMIN)
         .args([
@@ -216,11 +217,11 @@ fn a_closed_cluster_asks_who_somebody_is_and_follows_their_rights() {
     assert!(made.status.success(), "{}", String::from_utf8_lossy(&made.stderr));
     let deadline = Instant::now() + Duration::from_secs(10);
     let cookie = loop {
-        let (status, cookie, said) = sign_in("ann", "ann-secret");
+        let (status, cookie, output_text) = sign_in("ann", "ann-secret");
         if status == 200 {
             break cookie.unwrap();
         }
-        assert!(Instant::now() < deadline, "{said}");
+        assert!(Instant::now() < deadline, "{output_text}");
     };
     let refused = up.post("/api/do/updateTopic", &with(&cookie), ann);
     assert!(refused.0 == 502 && refused.2.contains("NO_PERMISSION"), "{refused:?}");

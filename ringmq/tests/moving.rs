@@ -1,5 +1,5 @@
-//! `mqstore import` and `export`, on a store as Apache's broker writes it.
-#![expect(clippy::unwrap_used, reason = "a test stops where something is not as it should be")]
+//! Tests `mqstore import` and `export` on a store in Apache RocketMQ's format.
+#![expect(clippy::unwrap_used, reason = "a test should panic on any unexpected error")]
 
 use bytes::BytesMut;
 use protocol::message::record::{self, RecordFields, RecordView};
@@ -15,13 +15,13 @@ use tools::store::import::{Import, Summary};
 const FILE_SIZE: usize = 1 << 20;
 const SEGMENT_SIZE: u64 = 1 << 20;
 
-/// A store of Apache's that grows.
+/// Builds a store in Apache's format.
 struct ApacheStore {
     directory: tempfile::TempDir,
     log: Vec<u8>,
 }
 
-/// A message as it is in a queue: topic, queue, queue offset, body.
+/// The queue offsets and bodies of messages, by topic and queue id.
 type Found = BTreeMap<(String, u32), Vec<(i64, Vec<u8>)>>;
 
 impl ApacheStore {
@@ -32,7 +32,7 @@ impl ApacheStore {
         }
         let offsets = "{\"offsetTable\":{\"t@g\":{0:7}}}";
         fs::write(directory.path().join("config/consumerOffset.json"), offsets).unwrap();
-        // Apache's broker falls back on the copy of the version before.
+        // With an empty file, Apache's broker falls back to the `.bak` copy.
         fs::write(directory.path().join("config/topics.json"), "").unwrap();
         fs::write(
             directory.path().join("config/topics.json.bak"),
@@ -83,7 +83,7 @@ impl ApacheStore {
         self.log.extend_from_slice(&out);
     }
 
-    /// As after a stop in good order: whole files, and one made ready.
+    /// Writes the commitlog as after a clean shutdown: full-size files, plus a preallocated one.
     fn write(&self) -> &Path {
         let mut log = self.log.clone();
         log.resize(log.len().next_multiple_of(FILE_SIZE) + FILE_SIZE, 0);
@@ -94,7 +94,7 @@ impl ApacheStore {
         self.directory.path()
     }
 
-    /// A queue whose messages are all deleted, by its consume queue.
+    /// Writes the consume queue of a queue whose messages have all been deleted.
     fn put_queue_end(&self, topic: &str, queue_id: u32, end: usize) {
         let directory = self.directory.path().join(format!("consumequeue/{topic}/{queue_id}"));
         fs::create_dir_all(&directory).unwrap();
@@ -120,7 +120,7 @@ impl ApacheStore {
     }
 }
 
-/// Every message of a store of ours, by an export: that reads queues as consumers do.
+/// Reads every message of a RingMQ store through an export, which reads queues as consumers do.
 fn read_by_export(store: &Path) -> (Found, Exported, PathBuf, tempfile::TempDir) {
     let directory = tempfile::tempdir().unwrap();
     let to = directory.path().join("apache");
@@ -183,12 +183,12 @@ fn a_queue_with_a_gap_closes_up_in_an_export_and_consumer_groups_stay_where_they
 }
 
 #[test]
-fn an_import_keeps_every_message_at_its_queue_offset_and_an_export_gives_them_back() {
+fn import_and_export_keep_every_message_at_its_queue_offset() {
     let mut apache = ApacheStore::new();
     let mut expected = Found::new();
     for number in 0..3000_i64 {
         let (queue_id, offset) = (u32::try_from(number % 4).unwrap(), number / 4);
-        // Queue 3 has lost its first thousand to retention.
+        // Retention has deleted the first thousand messages of queue 3.
         let offset = if queue_id == 3 { offset + 1000 } else { offset };
         let body = number.to_be_bytes().repeat(usize::try_from(number % 200).unwrap());
         apache.put("t", queue_id, offset, &body);
@@ -225,7 +225,7 @@ fn an_import_keeps_every_message_at_its_queue_offset_and_an_export_gives_them_ba
     assert_eq!(summary, wanted);
     assert!(
         to.join("config/import-unfinished").exists(),
-        "the broker takes the tables in"
+        "the broker has yet to load the imported tables"
     );
     assert_eq!(
         fs::read(to.join("config/topics.json")).unwrap(),
@@ -241,7 +241,7 @@ fn an_import_keeps_every_message_at_its_queue_offset_and_an_export_gives_them_ba
         fs::read(again.join("config/consumerOffset.json")).unwrap(),
         fs::read(from.join("config/consumerOffset.json")).unwrap()
     );
-    // Neither goes into a directory that is in use.
+    // Importing into a directory that already has a store is rejected.
     let refused = apache.import(&to).run(&mut |_step, _at, _end| {}).unwrap_err();
     assert!(refused.to_string().contains("holds a store already"), "{refused}");
 }
@@ -266,7 +266,7 @@ fn text_of(output: &Output) -> String {
 }
 
 #[test]
-fn an_import_that_is_killed_anywhere_is_not_opened_and_goes_on_when_it_is_run_again() {
+fn a_killed_import_cannot_be_opened_and_resumes_when_rerun() {
     let mut apache = ApacheStore::new();
     let mut count = 0_u64;
     while apache.log.len() < 6 << 20 {
@@ -298,7 +298,7 @@ fn an_import_that_is_killed_anywhere_is_not_opened_and_goes_on_when_it_is_run_ag
     let (mut killed, mut pause) = (0, Duration::from_millis(40));
     let last = loop {
         let mut import = run().spawn().unwrap();
-        // Longer each time, so that it comes to its end at last.
+        // Wait longer each time, so that the import eventually finishes.
         std::thread::sleep(pause);
         pause = pause * 3 / 2;
         if import.try_wait().unwrap().is_some() {
@@ -325,11 +325,14 @@ fn an_import_that_is_killed_anywhere_is_not_opened_and_goes_on_when_it_is_run_ag
     let text = text_of(&last);
     assert!(last.status.success(), "after {killed} kills: {text}");
     assert!(text.contains(&format!("\"messages\":{count},")), "{text}");
-    assert!(!text.contains("\"from\":0,"), "it began anew: {text}");
+    assert!(
+        !text.contains("\"from\":0,"),
+        "the import restarted from the beginning: {text}"
+    );
 }
 
 #[test]
-fn what_cannot_be_imported_is_named_with_its_fix() {
+fn import_errors_name_the_cause_and_the_fix() {
     let mut apache = ApacheStore::new();
     apache.put("t", 0, 0, &[7; 1000]);
     apache.put("t", 0, 1, &[7; 1000]);
@@ -349,7 +352,7 @@ fn what_cannot_be_imported_is_named_with_its_fix() {
     assert!(running.contains("stop it in good order first"), "{running}");
     assert_eq!(import("b", true).unwrap().messages, 2);
     fs::remove_file(from.join("abort")).unwrap();
-    // A record's end that was never written, as after a power cut.
+    // A torn record, as after a power loss.
     let file = from.join(format!("commitlog/{:020}", 0));
     let mut torn = fs::read(&file).unwrap();
     let second = apache.log.len() / 2;

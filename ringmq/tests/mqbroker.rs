@@ -1,5 +1,5 @@
-//! The program as a process: what it prints, its exit codes.
-#![expect(clippy::unwrap_used, reason = "a test stops where something is not as it should be")]
+//! Tests the output and exit codes of the `mqbroker` process.
+#![expect(clippy::unwrap_used, reason = "a test should panic on any unexpected error")]
 
 use std::io::{BufRead as _, BufReader};
 use std::path::PathBuf;
@@ -63,7 +63,7 @@ fn printing_ends_with_0_and_bad_arguments_with_2() {
     assert_eq!(run(&["--enable-proxy"]).status.code(), Some(2));
 }
 
-/// Shared memory that a process has made and left: /proc/sysvipc/shm names its maker in the fifth column.
+/// Counts the shared memory segments that a process leaked. Column 5 of /proc/sysvipc/shm is the creator's PID.
 fn memory_left_by(pid: u32) -> usize {
     let table = std::fs::read_to_string("/proc/sysvipc/shm").unwrap_or_default();
     let makers = table.lines().filter_map(|line| line.split_whitespace().nth(4));
@@ -71,7 +71,7 @@ fn memory_left_by(pid: u32) -> usize {
 }
 
 #[test]
-fn a_refused_start_leaves_no_memory_and_the_next_one_takes_the_tables_in() {
+fn a_failed_start_leaks_no_shared_memory_and_the_next_one_loads_the_tables() {
     let folder = Folder::new("refused");
     let (file, tables) = (folder.path("broker.conf"), folder.path("store/config"));
     std::fs::create_dir_all(&tables).unwrap();

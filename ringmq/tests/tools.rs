@@ -1,5 +1,5 @@
-//! The programs as processes: exit codes, output that others parse, and that mqstore opens nothing for writing.
-#![expect(clippy::unwrap_used, reason = "a test stops where something is not as it should be")]
+//! Tests the tools as processes: exit codes, machine-readable output, and that mqstore opens nothing for writing.
+#![expect(clippy::unwrap_used, reason = "a test should panic on any unexpected error")]
 
 use engine::{Hooks, NewMessage, Shard, StoreOptions, prepare_store};
 use protocol::model::{QueueId, ShardId};
@@ -42,8 +42,8 @@ async fn send(shard: &Shard, topic: &str, properties: &str) {
     shard.committed(appended.batch).await.unwrap();
 }
 
-/// A store with two topics, while it is open.
-fn with_open_store(look: impl FnOnce(&Path)) {
+/// Creates a store with two topics, and calls `inspect` while it is open.
+fn with_open_store(inspect: impl FnOnce(&Path)) {
     let directory = tempfile::tempdir().unwrap();
     let done = runtime::core::run_here(&IoPath::Blocking(Refusal::Configured), async {
         let options = StoreOptions {
@@ -58,14 +58,14 @@ fn with_open_store(look: impl FnOnce(&Path)) {
         send(&shard, "Bills", "").await;
         shard.append_metadata(7, b"payload").unwrap();
         shard.checkpoint().await.unwrap();
-        look(directory.path());
+        inspect(directory.path());
         shard.close().await.unwrap();
     });
     done.unwrap();
 }
 
 #[test]
-fn dump_gives_what_the_filters_ask_for_as_json_lines() {
+fn dump_prints_filtered_records_as_json_lines() {
     with_open_store(|root| {
         let root = root.to_str().unwrap();
         let lines = |arguments: &[&str]| {
@@ -124,7 +124,7 @@ fn find_stats_and_extract_read_the_log_without_an_index() {
             .map(Result::unwrap)
             .collect();
         assert_eq!((records.len(), records[1].queue_offset.0), (2, 1));
-        // A file that is there is not written over.
+        // An existing file is not overwritten.
         assert_eq!(run(MQSTORE, &arguments).status.code(), Some(1));
     });
 }
@@ -156,7 +156,7 @@ fn a_log_that_is_followed_is_printed_as_it_is_written() {
         let mut follower = command.stdout(std::process::Stdio::piped()).spawn().unwrap();
         let mut lines = std::io::BufReader::new(follower.stdout.take().unwrap()).lines();
         assert!(lines.next().unwrap().unwrap().contains("before"));
-        // Over the end of a segment.
+        // Write enough to cross a segment boundary.
         let body = "x".repeat(1000);
         for _ in 0..100 {
             send(&shard, "Orders", &format!("KEYS\u{1}{body}\u{2}")).await;
@@ -204,12 +204,12 @@ fn repair_plans_and_applies_and_refuses_an_open_store() {
     assert_eq!(
         run(MQSTORE, &["repair", root]).status.code(),
         Some(2),
-        "one of the two must be said"
+        "either --plan or --apply is required"
     );
 }
 
 #[test]
-fn verify_says_clean_damaged_or_usage_by_its_exit_code() {
+fn verify_exit_codes_distinguish_clean_corrupt_and_usage() {
     with_open_store(|root| {
         let output = run(MQSTORE, &["verify", root.to_str().unwrap()]);
         assert_eq!(output.status.code(), Some(0), "{}", text(&output.stdout));
@@ -244,7 +244,7 @@ fn verify_says_clean_damaged_or_usage_by_its_exit_code() {
     }
 }
 
-/// Runs mqstore on a store under strace. It has to read `part` of it, and to open, lock, change or remove nothing.
+/// Runs mqstore under strace. It must read `part` of the store, and must not write, lock or remove any file.
 fn only_reads(root: &Path, command: &[&str], part: &str) {
     let name = root.to_str().unwrap();
     let trace = tempfile::NamedTempFile::new().unwrap();
@@ -278,7 +278,7 @@ fn only_reads(root: &Path, command: &[&str], part: &str) {
     }
 }
 
-/// A store as Apache has it, with one message and nothing beside the log but an empty checkpoint.
+/// Creates a store in Apache's format with one message in its commitlog, and otherwise only an empty checkpoint.
 fn apache_store() -> tempfile::TempDir {
     let directory = tempfile::tempdir().unwrap();
     let mut log = bytes::BytesMut::new();
@@ -341,8 +341,8 @@ fn mqstore_opens_nothing_for_writing_and_takes_no_lock() {
 }
 
 #[test]
-fn mqadmin_names_cause_and_fix_when_nobody_answers() {
-    // Nothing listens on a port that was just given back.
+fn mqadmin_names_cause_and_fix_when_the_server_is_unreachable() {
+    // Nothing listens on a port that was just released.
     let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap().to_string();
     drop(listener);
@@ -356,7 +356,7 @@ fn mqadmin_names_cause_and_fix_when_nobody_answers() {
 }
 
 #[test]
-fn mqadmin_tells_help_from_usage_by_its_exit_code() {
+fn mqadmin_exit_codes_distinguish_help_from_usage_errors() {
     let help = run(MQADMIN, &["topic", "create", "--help"]);
     assert_eq!(help.status.code(), Some(0));
     assert!(text(&help.stdout).contains("Examples:"));

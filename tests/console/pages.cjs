@@ -1,10 +1,11 @@
-// The console in a real browser: every page, with no, one and very many topics, in both languages, on a phone and on a large screen.
+// Tests the console in a real browser: every page with zero, one and many topics, in both languages and two widths.
 //
 // pages.cjs --url URL --namesrv HOST:PORT --broker HOST:PORT --mqadmin PATH [--shots FOLDER]
-// or, for a cluster that asks who somebody is: pages.cjs --url URL --user NAME --password SECRET
-// With --brief yes it looks at a cluster with one of each alone, in English on a phone and in Chinese on a large screen.
-// With --pages FOLDER the console's files are taken from there: who changes them need not build a broker to look.
-// Prints one line each, "PASS name (ms)" or "FAIL name: reason", then "TOTAL passed=N failed=M ms=T"; exit status 1 when one failed.
+// or, for a cluster with authentication enabled: pages.cjs --url URL --user NAME --password SECRET
+// --brief yes tests only a cluster with one topic and group, in English at phone width and in Chinese at desktop width.
+// --pages FOLDER serves the console's files from that directory, so that page changes need no broker rebuild.
+// Prints "PASS name (ms)" or "FAIL name: reason" per scenario, then "TOTAL passed=N failed=M ms=T".
+// Exits with status 1 if any scenario failed.
 'use strict';
 
 const { execFile } = require('node:child_process');
@@ -25,20 +26,20 @@ for (let i = 2; i + 1 < process.argv.length; i += 2) {
   options[process.argv[i].replace(/^--/, '')] = process.argv[i + 1];
 }
 
-/** The widths that are looked at in each language. */
+/** The viewport widths to test in each language. */
 const LANGUAGES = options.brief ? { en: [380], zh: [1400] } : { en: WIDTHS, zh: WIDTHS };
 
-function check(holds, what) {
-  if (!holds) throw new Error(what);
+function check(condition, what) {
+  if (!condition) throw new Error(what);
 }
 
-/** Debian's Chromium, or what RINGMQ_BROWSER names. */
+/** Returns RINGMQ_BROWSER if it is set, or else the Chromium found in PATH. */
 function browserPath() {
   const folders = process.env.PATH.split(':');
   const names = ['chromium', 'chromium-browser', 'google-chrome', 'google-chrome-stable'];
   const found = names.flatMap((name) => folders.map((folder) => path.join(folder, name))).find(fs.existsSync);
   const chosen = process.env.RINGMQ_BROWSER || found;
-  check(chosen, 'no Chromium; install chromium, or name one by RINGMQ_BROWSER');
+  check(chosen, 'Chromium not found; install chromium, or set RINGMQ_BROWSER');
   return chosen;
 }
 
@@ -49,7 +50,7 @@ async function mqadmin(command, ...more) {
 
 let browser;
 
-/** A page of its own, which notes what must not happen. */
+/** Opens a page in a new browser context, and records its errors, external requests and changes. */
 async function open(width, language) {
   const context = await browser.newContext({ viewport: { width, height: 900 }, locale: language === 'zh' ? 'zh-CN' : 'en-GB' });
   context.setDefaultTimeout(LIMIT_MS);
@@ -57,12 +58,12 @@ async function open(width, language) {
   const seen = { problems: [], changes: [], close: () => context.close() };
   page.on('pageerror', (error) => seen.problems.push(`error: ${error.message}`));
   page.on('console', (message) => {
-    // What the cluster refuses is told in the page, and by the browser once more.
+    // The browser also logs failed API calls, which the page already displays.
     if (message.type() === 'error' && !/status of 50[23]/.test(message.text())) seen.problems.push(message.text());
   });
   page.on('request', (request) => {
     const url = request.url();
-    if (!url.startsWith(options.url) && !url.startsWith('data:')) seen.problems.push(`asks ${url}`);
+    if (!url.startsWith(options.url) && !url.startsWith('data:')) seen.problems.push(`external request to ${url}`);
     if (url.includes('/api/do/')) seen.changes.push(url.split('/').at(-1));
   });
   if (options.pages) {
@@ -75,7 +76,7 @@ async function open(width, language) {
   return [page, seen];
 }
 
-/** Goes to a page of the console and waits until it has all it asked for. */
+/** Navigates to a console page and waits until all its data has loaded. */
 async function go(page, hash) {
   const url = `${options.url}/#/${hash}`;
   if (page.url().startsWith(options.url) && page.url() !== url) {
@@ -89,11 +90,11 @@ async function go(page, hash) {
 
 async function settle(page) {
   await page.locator('#main > :not([data-old])').first().waitFor({ timeout: LIMIT_MS });
-  const done = () => !/Asking…|查询中…/.test(document.body.innerText) && ![...document.querySelectorAll('td span')].some((cell) => cell.textContent === '…');
+  const done = () => !/Loading…|查询中…/.test(document.body.innerText) && ![...document.querySelectorAll('td span')].some((cell) => cell.textContent === '…');
   await page.waitForFunction(done, undefined, { timeout: LIMIT_MS });
 }
 
-/** What does not fit, or is not as it should be. Runs in the page. */
+/** Finds layout overflows, injected markup and error alerts. Runs in the page. */
 function faults() {
   const found = [], name = (node) => `${node.tagName.toLowerCase()}.${node.className || ''} ${JSON.stringify((node.textContent || node.value || '').slice(0, 40))}`;
   const wide = document.documentElement.scrollWidth;
@@ -102,11 +103,11 @@ function faults() {
     const box = node.getBoundingClientRect();
     if (!box.width || node.closest('svg')) continue;
     if (box.right > window.innerWidth + 1 && !node.closest('pre')) found.push(`${name(node)} ends at ${Math.round(box.right)}`);
-    const cut = node.scrollWidth > node.clientWidth + 1 && node.clientWidth > 0 && getComputedStyle(node).display !== 'inline';
-    if (cut && !/^(INPUT|TEXTAREA|SELECT|METER)$/.test(node.tagName)) found.push(`${name(node)} needs ${node.scrollWidth} and has ${node.clientWidth}`);
+    const clipped = node.scrollWidth > node.clientWidth + 1 && node.clientWidth > 0 && getComputedStyle(node).display !== 'inline';
+    if (clipped && !/^(INPUT|TEXTAREA|SELECT|METER)$/.test(node.tagName)) found.push(`${name(node)} needs ${node.scrollWidth} and has ${node.clientWidth}`);
   }
-  if (window.hacked || document.getElementById('hacked')) found.push('text has become markup');
-  for (const alert of document.querySelectorAll('[role=alert]')) found.push(`it says: ${alert.textContent}`);
+  if (window.hacked || document.getElementById('hacked')) found.push('text was rendered as markup');
+  for (const alert of document.querySelectorAll('[role=alert]')) found.push(`error alert: ${alert.textContent}`);
   return found.slice(0, 5);
 }
 
@@ -124,7 +125,7 @@ async function everyPage(stage, pages) {
         problems.push(...found.concat(seen.problems.splice(0)).map((problem) => `${where}: ${problem}`));
       }
     }
-    check(seen.changes.length === 0, `looking changes something: ${seen.changes}`);
+    check(seen.changes.length === 0, `viewing a page made changes: ${seen.changes}`);
     await seen.close();
   }
   check(problems.length === 0, problems.join('; '));
@@ -132,37 +133,37 @@ async function everyPage(stage, pages) {
 
 const PAGES = { overview: '', topics: 'topics', groups: 'groups', messages: 'messages', dead: 'dead' };
 
-/** A cluster that somebody has just started. */
+/** A newly started, empty cluster. */
 async function nothing_there() {
   await everyPage('none', { ...PAGES, broker: `broker/${options.broker}` });
 }
 
-/** Everything there is of one topic, its texts full of markup. */
+/** One topic with a group, messages and a dead letter, with markup in their text fields. */
 async function one_of_each() {
   await mqadmin('updateTopic', '-c', 'DefaultCluster', '-t', 'orders', '-r', '4', '-w', '4');
   for (let number = 0; number < 3; number += 1) {
     await mqadmin('sendMessage', '-t', 'orders', '-p', `{"order":${number},"note":${JSON.stringify(MARKUP)}}`, '-k', `order-${number}`, '-c', MARKUP);
   }
   const stored = (await mqadmin('printMsg', '-t', 'orders', '-o', 'json')).split('\n').filter(Boolean).map((line) => JSON.parse(line));
-  check(stored.length === 3, `${stored.length} messages are there`);
+  check(stored.length === 3, `expected 3 messages, found ${stored.length}`);
   const consumer = await Remoting.connect(options.broker);
   await consumer.consume(`10.0.0.7@${MARKUP}`, 'billing', 'orders');
-  // All that is there, so that the group is not behind.
+  // Commit the end of each queue, so that the group has no lag.
   const ends = new Map(stored.map(({ queueId }) => [queueId, stored.filter((one) => one.queueId === queueId).length]));
   for (const [queueId, commitOffset] of ends) {
-    await consumer.ask('updateConsumerOffset', { consumerGroup: 'billing', topic: 'orders', queueId, commitOffset });
+    await consumer.request('updateConsumerOffset', { consumerGroup: 'billing', topic: 'orders', queueId, commitOffset });
   }
-  // Below 0 a message is given up at once.
+  // A negative delay level sends the message straight to the dead-letter queue.
   const offset = String(BigInt(`0x${stored[0].offsetMessageId.slice(-16)}`));
-  await consumer.ask('consumerSendMsgBack', { offset, group: 'billing', delayLevel: -1, originMsgId: stored[0].messageId, originTopic: 'orders', unitMode: false, maxReconsumeTimes: 16 });
+  await consumer.request('consumerSendMsgBack', { offset, group: 'billing', delayLevel: -1, originMsgId: stored[0].messageId, originTopic: 'orders', unitMode: false, maxReconsumeTimes: 16 });
   const found = `messages?topic=orders&by=key&key=order-1`;
   await everyPage('one', {
     ...PAGES, topic: 'topic/orders', group: 'group/billing', letters: 'dead/billing', found, message: `message/orders/${stored[0].offsetMessageId}`,
   });
 }
 
-/** Clicks, and is asked first: nothing has changed until the window's own button is pressed. */
-async function asked(page, seen, button, fill) {
+/** Clicks a button and checks that nothing changes until its dialog is confirmed. */
+async function confirmChange(page, seen, button, fill) {
   seen.changes.length = 0;
   const window = page.locator('dialog');
   await page.getByRole('button', { name: button, exact: true }).first().click();
@@ -178,43 +179,43 @@ async function asked(page, seen, button, fill) {
   check(seen.changes.length === 0, `${button} changes something before it is confirmed: ${seen.changes}`);
   await window.locator('button[type=submit]').click();
   await window.waitFor({ state: 'detached', timeout: LIMIT_MS });
-  check(seen.changes.length === 1, `${button} asks for ${seen.changes.length} changes`);
+  check(seen.changes.length === 1, `${button} made ${seen.changes.length} changes`);
 }
 
 async function changes_ask_first() {
   const [page, seen] = await open(380, 'en');
   await go(page, 'topics');
-  await asked(page, seen, 'New topic', (window) => window.locator('[name=topic]').fill('made-here'));
+  await confirmChange(page, seen, 'New topic', (window) => window.locator('[name=topic]').fill('made-here'));
   await go(page, 'topic/made-here');
-  await asked(page, seen, 'Change', (window) => window.locator('[name=writeQueueNums]').fill('3'));
-  await asked(page, seen, 'Send a message', async (window) => {
+  await confirmChange(page, seen, 'Edit', (window) => window.locator('[name=writeQueueNums]').fill('3'));
+  await confirmChange(page, seen, 'Send a message', async (window) => {
     await window.locator('[name=body]').fill(MARKUP);
     await window.locator('[name=key]').fill('by-hand');
   });
   await page.getByText('by-hand').waitFor();
-  await asked(page, seen, 'Delete', async (window) => {
-    check(await window.locator('button[type=submit]').isDisabled(), 'Delete needs no name');
+  await confirmChange(page, seen, 'Delete', async (window) => {
+    check(await window.locator('button[type=submit]').isDisabled(), 'Delete is enabled before the name is typed');
     await window.locator('input:not([name])').fill('made-here');
   });
   await page.waitForURL(/#\/topics$/);
-  check(!(await mqadmin('topicList')).includes('made-here'), 'the topic is still there');
+  check(!(await mqadmin('topicList')).includes('made-here'), 'the topic was not deleted');
 
-  const behind = async () => JSON.parse(await mqadmin('consumerProgress', '-g', 'billing', '-o', 'json')).diffTotal;
-  check(await behind() === 0, 'the group is behind before');
+  const lag = async () => JSON.parse(await mqadmin('consumerProgress', '-g', 'billing', '-o', 'json')).diffTotal;
+  check(await lag() === 0, 'the group has lag before the reset');
   await go(page, 'group/billing');
-  await asked(page, seen, 'Set offsets', async (window) => {
+  await confirmChange(page, seen, 'Reset offsets', async (window) => {
     await window.locator('[name=topic]').selectOption('orders');
     await window.locator('[name=to]').selectOption('0');
   });
-  check(await behind() === 3, `${await behind()} messages come again`);
+  check(await lag() === 3, `expected a lag of 3 after the reset, found ${await lag()}`);
 
-  const waiting = async () => JSON.parse(await mqadmin('topicStatus', '-t', '%RETRY%billing', '-o', 'json')).queues.reduce((all, queue) => all + queue.maxOffset, 0);
-  check(await waiting() === 0, 'something is retried before');
+  const retryCount = async () => JSON.parse(await mqadmin('topicStatus', '-t', '%RETRY%billing', '-o', 'json')).queues.reduce((all, queue) => all + queue.maxOffset, 0);
+  check(await retryCount() === 0, 'the retry topic is not empty before the redelivery');
   await go(page, 'dead/billing');
-  check(await page.getByRole('button', { name: 'Send again' }).isDisabled(), 'nothing is chosen yet');
+  check(await page.getByRole('button', { name: 'Redeliver' }).isDisabled(), 'Redeliver is enabled with no selection');
   await page.locator('td input[type=checkbox]').check();
-  await asked(page, seen, 'Send again', async () => {});
-  check(await waiting() === 1, 'the dead letter does not come again');
+  await confirmChange(page, seen, 'Redeliver', async () => {});
+  check(await retryCount() === 1, 'the dead letter was not redelivered');
   check(seen.problems.length === 0, seen.problems.join('; '));
   await seen.close();
 }
@@ -228,12 +229,12 @@ async function very_many() {
   await everyPage('many', { ...PAGES, topic: `topic/${names[7]}`, group: 'group/billing', broker: `broker/${options.broker}` });
 }
 
-/** A cluster with users shows nothing to strangers, and everything to who signs in. */
+/** With authentication enabled, the console shows nothing until a user signs in. */
 async function sign_in() {
   for (const width of WIDTHS) {
     const [page, seen] = await open(width, 'en');
     await go(page, 'topics');
-    check(await page.getByText('New topic').count() === 0, 'a stranger sees the topics');
+    check(await page.getByText('New topic').count() === 0, 'an unauthenticated user sees the topics');
     const enter = async (password) => {
       await page.locator('[name=accessKey]').fill(options.user);
       await page.locator('[name=secretKey]').fill(password);
@@ -249,7 +250,7 @@ async function sign_in() {
     check(problems.length === 0, problems.join('; '));
     await page.getByRole('button', { name: 'Sign out' }).click();
     await page.locator('[name=accessKey]').waitFor();
-    // A wrong password is refused, which browsers note.
+    // The browser logs the rejection of the wrong password.
     check(seen.problems.every((problem) => /status of 40[13]/.test(problem)), seen.problems.join('; '));
     await seen.close();
   }

@@ -1,4 +1,4 @@
-// As much of RocketMQ's remoting protocol as it takes to be a consumer that a console shows.
+// A minimal RocketMQ remoting client, just enough to appear as a consumer in the console.
 'use strict';
 
 const net = require('node:net');
@@ -9,46 +9,46 @@ class Remoting {
   /** Connects to a broker, `host:port`. */
   static async connect(address) {
     const [host, port] = address.split(':');
-    const made = new Remoting();
-    made.socket = net.connect(Number(port), host);
-    made.waiting = new Map();
-    made.opaque = 0;
+    const client = new Remoting();
+    client.socket = net.connect(Number(port), host);
+    client.pending = new Map();
+    client.opaque = 0;
     let read = Buffer.alloc(0);
-    made.socket.on('data', (data) => {
+    client.socket.on('data', (data) => {
       read = Buffer.concat([read, data]);
       while (read.length >= 4 && read.length >= 4 + read.readUInt32BE(0)) {
         const size = read.readUInt32BE(0), header = read.readUInt32BE(4) & 0xffffff;
-        const answer = JSON.parse(read.subarray(8, 8 + header));
+        const response = JSON.parse(read.subarray(8, 8 + header));
         read = read.subarray(4 + size);
-        // What a broker asks of its own accord is not answered.
-        if (answer.flag & 1) made.waiting.get(answer.opaque)?.(answer);
+        // Ignore requests from the broker.
+        if (response.flag & 1) client.pending.get(response.opaque)?.(response);
       }
     });
-    await new Promise((resolve, reject) => made.socket.once('connect', resolve).once('error', reject));
-    return made;
+    await new Promise((resolve, reject) => client.socket.once('connect', resolve).once('error', reject));
+    return client;
   }
 
-  /** Asks, and waits for success. */
-  async ask(name, extFields, body = '') {
+  /** Sends a request and throws unless the response is a success. */
+  async request(name, extFields, body = '') {
     this.opaque += 1;
     const header = Buffer.from(JSON.stringify({ code: CODES[name], language: 'JAVA', version: 493, opaque: this.opaque, flag: 0, extFields }));
     const bytes = Buffer.from(body), lengths = Buffer.alloc(8);
     lengths.writeUInt32BE(4 + header.length + bytes.length, 0);
     lengths.writeUInt32BE(header.length, 4);
-    const answered = new Promise((resolve) => this.waiting.set(this.opaque, resolve));
+    const responded = new Promise((resolve) => this.pending.set(this.opaque, resolve));
     this.socket.write(Buffer.concat([lengths, header, bytes]));
-    const answer = await answered;
-    if (answer.code !== 0) throw new Error(`${name}: ${answer.code} ${answer.remark}`);
+    const response = await responded;
+    if (response.code !== 0) throw new Error(`${name}: ${response.code} ${response.remark}`);
   }
 
-  /** Is a consumer of a group from now on, as long as its heart beats. */
+  /** Registers as a consumer of a group, and keeps sending heartbeats. */
   async consume(clientID, groupName, topic) {
     const subscription = { topic, subString: '*', tagsSet: [], codeSet: [], subVersion: 1, classFilterMode: false, expressionType: 'TAG' };
     const group = {
       groupName, consumeType: 'CONSUME_PASSIVELY', messageModel: 'CLUSTERING', consumeFromWhere: 'CONSUME_FROM_FIRST_OFFSET',
       subscriptionDataSet: [subscription], unitMode: false,
     };
-    const beat = () => this.ask('heartBeat', {}, JSON.stringify({ clientID, producerDataSet: [], consumerDataSet: [group] }));
+    const beat = () => this.request('heartBeat', {}, JSON.stringify({ clientID, producerDataSet: [], consumerDataSet: [group] }));
     await beat();
     setInterval(beat, 10_000).unref();
   }

@@ -1,9 +1,9 @@
-//! `mqadmin`: questions to a cluster and changes to it.
+//! `mqadmin`: queries and administers a cluster.
 
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
-    if ringmq::told_version("mqadmin") {
+    if ringmq::print_version_if_requested("mqadmin") {
         return ExitCode::SUCCESS;
     }
     ringmq::exit_on_signal_as_process_1();

@@ -1,4 +1,4 @@
-//! `mqbench`: load on any broker that speaks RocketMQ's remoting protocol.
+//! `mqbench`: a load generator for any broker that supports RocketMQ's remoting protocol.
 
 use std::process::ExitCode;
 
@@ -6,7 +6,7 @@ use std::process::ExitCode;
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
-    if ringmq::told_version("mqbench") {
+    if ringmq::print_version_if_requested("mqbench") {
         return ExitCode::SUCCESS;
     }
     ringmq::exit_on_signal_as_process_1();

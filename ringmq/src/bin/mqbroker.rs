@@ -1,4 +1,4 @@
-//! `mqbroker`: a broker until it is told to stop.
+//! `mqbroker`: runs a broker.
 
 use std::process::ExitCode;
 
@@ -6,8 +6,8 @@ use std::process::ExitCode;
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
-    if ringmq::told_version("mqbroker") {
+    if ringmq::print_version_if_requested("mqbroker") {
         return ExitCode::SUCCESS;
     }
-    broker::serving::start::main(std::env::args_os(), ringmq::http::beside)
+    broker::serving::start::main(std::env::args_os(), ringmq::http::start_in_background)
 }

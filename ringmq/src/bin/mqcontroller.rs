@@ -1,10 +1,10 @@
-//! `mqcontroller`: a controller until it is told to stop.
+//! `mqcontroller`: runs a standalone controller.
 
 use namesrv::program::{Program, run};
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
-    if ringmq::told_version("mqcontroller") {
+    if ringmq::print_version_if_requested("mqcontroller") {
         return ExitCode::SUCCESS;
     }
     run(Program::Controller, std::env::args_os())

@@ -1,9 +1,9 @@
-//! `mqnamesrv`: a name server until it is told to stop.
+//! `mqnamesrv`: runs a name server.
 
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
-    if ringmq::told_version("mqnamesrv") {
+    if ringmq::print_version_if_requested("mqnamesrv") {
         return ExitCode::SUCCESS;
     }
     namesrv::program::main(std::env::args_os())

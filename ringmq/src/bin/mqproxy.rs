@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
-    if ringmq::told_version("mqproxy") {
+    if ringmq::print_version_if_requested("mqproxy") {
         return ExitCode::SUCCESS;
     }
     proxy::program::main(std::env::args_os())

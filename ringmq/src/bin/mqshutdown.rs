@@ -1,9 +1,9 @@
-//! `mqshutdown`: asks the brokers or name servers of this machine to stop.
+//! `mqshutdown`: stops the brokers, name servers or controllers on this machine.
 
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
-    if ringmq::told_version("mqshutdown") {
+    if ringmq::print_version_if_requested("mqshutdown") {
         return ExitCode::SUCCESS;
     }
     ringmq::shutdown::main()

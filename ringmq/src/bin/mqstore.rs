@@ -1,9 +1,9 @@
-//! `mqstore`: the files of a store, read, checked, repaired and moved.
+//! `mqstore`: inspects, verifies, repairs and migrates the files of a store.
 
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
-    if ringmq::told_version("mqstore") {
+    if ringmq::print_version_if_requested("mqstore") {
         return ExitCode::SUCCESS;
     }
     ringmq::exit_on_signal_as_process_1();

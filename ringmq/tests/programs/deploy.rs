@@ -1,4 +1,4 @@
-//! Units and a compose file for production hosts, and what a service manager hears.
+//! Tests the generated systemd units and compose file, and the notifications to the service manager.
 
 use crate::{Process, RINGMQ, path, run, text};
 use std::os::unix::net::UnixDatagram;
@@ -29,10 +29,10 @@ fn up(data: &str, option: &str, directory: &str) -> String {
 fn units_are_written_for_every_service_and_systemd_finds_nothing_wrong_with_them() {
     let folder = tempfile::tempdir().unwrap();
     let (data, units) = (path(&folder, "da ta"), path(&folder, "units"));
-    let said = up(&data, "--systemd", &units);
+    let output_text = up(&data, "--systemd", &units);
     assert!(
-        said.contains("systemctl enable --now ringmq-namesrv-1.service"),
-        "{said}"
+        output_text.contains("systemctl enable --now ringmq-namesrv-1.service"),
+        "{output_text}"
     );
     let mut files = Vec::new();
     for name in SERVICES {
@@ -60,9 +60,9 @@ fn units_are_written_for_every_service_and_systemd_finds_nothing_wrong_with_them
         .args(&files)
         .output()
         .unwrap();
-    let said = format!("{}{}", text(&output.stdout), text(&output.stderr));
-    // It also reports on the machine's own units.
-    let ours: Vec<&str> = said.lines().filter(|line| line.contains("ringmq-")).collect();
+    let output_text = format!("{}{}", text(&output.stdout), text(&output.stderr));
+    // systemd-analyze also reports on the machine's own units.
+    let ours: Vec<&str> = output_text.lines().filter(|line| line.contains("ringmq-")).collect();
     assert_eq!(ours, Vec::<&str>::new(), "{}", output.status);
 }
 
@@ -89,7 +89,7 @@ fn a_compose_file_comes_with_a_profile_that_allows_io_uring() {
 }
 
 #[test]
-fn a_service_manager_hears_when_a_service_serves_and_when_it_stops() {
+fn the_service_manager_is_notified_of_readiness_and_shutdown() {
     let folder = tempfile::tempdir().unwrap();
     let (socket, conf) = (path(&folder, "notify"), path(&folder, "namesrv.conf"));
     let manager = UnixDatagram::bind(&socket).unwrap();

@@ -1,5 +1,5 @@
-//! The program as a process: one broker, a cluster, and what it says of broken files.
-#![expect(clippy::unwrap_used, reason = "a test stops where something is not as it should be")]
+//! Tests the `ringmq` process: a single broker, a cluster, and errors for invalid configuration files.
+#![expect(clippy::unwrap_used, reason = "a test should panic on any unexpected error")]
 
 use serde_json::Value;
 use std::io::{BufRead, BufReader, Read};
@@ -32,7 +32,7 @@ impl Process {
         Process(command.spawn().unwrap())
     }
 
-    /// The first line on standard output, and all that follows once it has ended.
+    /// Returns the first line of standard output, and a reader for the rest.
     fn first_line(&mut self) -> (String, BufReader<impl Read + use<>>) {
         let mut output = BufReader::new(self.0.stdout.take().unwrap());
         let mut line = String::new();
@@ -53,7 +53,7 @@ impl Process {
             }
             std::thread::sleep(Duration::from_millis(10));
         }
-        panic!("it still runs 30 s after {signal}");
+        panic!("the process is still running 30 s after {signal}");
     }
 }
 
@@ -87,7 +87,7 @@ fn one_broker_is_ready_after_a_message_and_another_joins_it_and_both_stop_on_sig
 
     let (code, running) = status(&data);
     assert_eq!((code, services(&running).len()), (Some(0), 2), "{running}");
-    // The data is not for the repository that somebody tries this in.
+    // The data directory must be ignored by any enclosing Git repository.
     assert_eq!(
         std::fs::read_to_string(Path::new(&data).join(".gitignore")).unwrap(),
         "*\n"
@@ -105,19 +105,19 @@ fn one_broker_is_ready_after_a_message_and_another_joins_it_and_both_stop_on_sig
         line,
         "The broker[broker-b, 127.0.0.1:25971] boot success. serializeType=JSON and name server is 127.0.0.1:25986\n"
     );
-    // A second one finds the port and the store taken.
+    // A second broker finds the port and the store in use.
     let second = run(&["serve", "broker", "-c", &file, "-n", "127.0.0.1:25986"]);
     assert_eq!(second.status.code(), Some(253));
     assert!(text(&second.stderr).contains("is in use"));
 
     assert_eq!(broker.signal_and_wait("-TERM"), Some(0));
     assert_eq!(up.signal_and_wait("-TERM"), Some(0));
-    let mut words = String::new();
-    rest.read_to_string(&mut words).unwrap();
-    assert!(words.contains("mqadmin clusterList -n 127.0.0.1:25986"), "{words}");
+    let mut stdout = String::new();
+    rest.read_to_string(&mut stdout).unwrap();
+    assert!(stdout.contains("mqadmin clusterList -n 127.0.0.1:25986"), "{stdout}");
     assert!(Path::new(&data).join("broker/store.json").exists());
 
-    // What was there is found again, also after a kill.
+    // It restarts on the existing data, also after a kill.
     for signal in ["-KILL", "-INT"] {
         let mut again = Process::start(&arguments);
         let (line, _rest) = again.first_line();
@@ -127,7 +127,7 @@ fn one_broker_is_ready_after_a_message_and_another_joins_it_and_both_stop_on_sig
     }
 }
 
-/// `ringmq down`, however the test ends.
+/// Runs `ringmq down` on drop.
 struct Down(String);
 
 impl Drop for Down {
@@ -141,7 +141,7 @@ fn status(data: &str) -> (Option<i32>, Value) {
     (output.status.code(), serde_json::from_slice(&output.stdout).unwrap())
 }
 
-/// Name, pid, and whether it runs.
+/// Returns each service's name, PID and whether it is running.
 fn services(status: &Value) -> Vec<(String, u64, bool)> {
     let services = status["services"].as_array().unwrap();
     let service = |service: &Value| {
@@ -173,9 +173,9 @@ fn a_cluster_starts_is_listed_loses_a_master_gets_it_back_and_stops() {
         "25711",
     ];
     let output = run(&up);
-    let words = text(&output.stdout);
-    assert!(output.status.success(), "{words}{}", text(&output.stderr));
-    assert!(words.starts_with("ready in "), "{words}");
+    let stdout = text(&output.stdout);
+    assert!(output.status.success(), "{stdout}{}", text(&output.stderr));
+    assert!(stdout.starts_with("ready in "), "{stdout}");
     for service in [
         "namesrv-1",
         "namesrv-2",
@@ -185,16 +185,16 @@ fn a_cluster_starts_is_listed_loses_a_master_gets_it_back_and_stops() {
         "broker-b-s",
     ] {
         assert!(
-            words
+            stdout
                 .lines()
                 .any(|line| line.starts_with(&format!("{service} ")) && line.contains(" running ")),
-            "{words}"
+            "{stdout}"
         );
     }
     let (code, before) = status(&data);
     assert_eq!(code, Some(0));
 
-    // A master is killed: the list says so, and `up` brings back that one alone, with its data.
+    // Kill a master: the status shows it, and `up` restarts only that broker, with its data.
     let (_, killed, _) = services(&before)
         .into_iter()
         .find(|(name, ..)| name == "broker-b")
@@ -216,7 +216,7 @@ fn a_cluster_starts_is_listed_loses_a_master_gets_it_back_and_stops() {
         .map(|(name, ..)| name)
         .collect();
     assert_eq!(ended, ["broker-b"]);
-    // What people have written into a file stays.
+    // Manual edits of a configuration file are kept.
     let conf = format!("{data}/broker-b/broker.conf");
     let edited = std::fs::read_to_string(&conf).unwrap() + "sendThreadPoolQueueCapacity=5000\n";
     std::fs::write(&conf, &edited).unwrap();
@@ -259,7 +259,7 @@ fn a_cluster_in_the_foreground_ends_with_all_its_services_on_a_signal() {
 }
 
 #[test]
-fn what_cannot_start_is_said_before_anything_starts() {
+fn configuration_errors_are_reported_before_anything_starts() {
     let folder = tempfile::tempdir().unwrap();
     let data = path(&folder, "data");
     let slaves = run(&["up", "2m3s", "--data", &data]);
@@ -269,7 +269,7 @@ fn what_cannot_start_is_said_before_anything_starts() {
         "{}",
         text(&slaves.stderr)
     );
-    // Somebody has given both brokers the same directory.
+    // Both brokers are configured with the same store directory.
     for (name, port) in [("broker-a", 25511), ("broker-b", 25531)] {
         let broker = folder.path().join("data").join(name);
         std::fs::create_dir_all(&broker).unwrap();
@@ -287,7 +287,7 @@ fn what_cannot_start_is_said_before_anything_starts() {
         text(&shared.stderr)
     );
     assert!(!folder.path().join("same").exists() && !folder.path().join("data/cluster.json").exists());
-    // `check` says the same of the files by themselves.
+    // `check` reports the same conflict from the files alone.
     let files = ["broker-a", "broker-b"].map(|name| format!("{data}/{name}/broker.conf"));
     let check = run(&["check", &files[0], &files[1]]);
     assert_eq!(check.status.code(), Some(253));

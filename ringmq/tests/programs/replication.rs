@@ -1,4 +1,4 @@
-//! A master and its slave, each killed in turn: the slave has what its master had.
+//! Kills a master and its slave in turn, and checks that the slave has all of the master's data.
 
 use crate::{Down, path, run, services, status, text};
 use client::{Admin, Client, Message, Producer, PullConsumer, PullOptions};
@@ -53,7 +53,7 @@ fn run_here<T>(work: impl Future<Output = T>) -> T {
     runtime::core::run_here(&IoPath::Blocking(Refusal::Configured), work).unwrap()
 }
 
-/// Sends messages `first..first + 100`, and commits that a group has read so many.
+/// Sends messages `first..first + 100`, and commits a group's offsets to the end of each queue.
 async fn send(first: usize) {
     let client = Client::new(NAME_SERVERS).unwrap();
     let group = SubscriptionGroupConfig {
@@ -76,7 +76,7 @@ async fn send(first: usize) {
     }
 }
 
-/// Bodies of all messages that a broker of the route gives, and how far the group says that it has read.
+/// Returns the bodies of all readable messages, and the sum of the group's committed offsets.
 async fn read_all() -> Result<(Vec<String>, i64), client::Error> {
     let client = Client::new(NAME_SERVERS)?;
     let consumer = PullConsumer::new(&client, "readers");
@@ -98,7 +98,7 @@ async fn read_all() -> Result<(Vec<String>, i64), client::Error> {
     Ok((bodies, read))
 }
 
-/// Waits until what the route's brokers give is messages `0..count`, all of them read by the group.
+/// Waits until exactly messages `0..count` are readable and the group's offsets cover them all.
 fn await_messages(count: usize, why: &str) {
     let mut expected: Vec<String> = (0..count).map(|number| format!("message {number}")).collect();
     expected.sort();
@@ -124,17 +124,17 @@ fn a_slave_has_what_its_master_had_whichever_of_them_is_killed() {
     let _down = Down(data.clone());
     up(&data);
     run_here(send(0));
-    // The slave misses a part, and gets it when it is back.
+    // The slave misses some messages, and catches up after its restart.
     kill(&data, "broker-a-s");
     run_here(send(100));
     up(&data);
     run_here(send(200));
-    // How far the slave is can be seen only from the slave; the master goes once both logs are the same.
+    // Only the slave's files show its progress, so wait until both logs are identical before killing the master.
     await_same_logs(&data);
     kill(&data, "broker-a");
     await_messages(300, "the slave alone");
 
-    // A slave takes nothing of its own, and says why.
+    // A slave rejects changes from clients, with the reason.
     let refused = run_here(async {
         let client = Client::new(NAME_SERVERS).unwrap();
         let topic = protocol::body::topic::TopicConfig {
@@ -145,7 +145,7 @@ fn a_slave_has_what_its_master_had_whichever_of_them_is_killed() {
     });
     assert!(refused.to_string().contains("this broker is a slave"), "{refused}");
 
-    // The master comes back, and the slave goes on copying it.
+    // The master restarts, and the slave resumes replicating.
     up(&data);
     run_here(send(300));
     await_same_logs(&data);
@@ -164,14 +164,14 @@ fn await_same_logs(data: &str) {
             let commitlog = shard.unwrap().path().join("commitlog");
             for file in std::fs::read_dir(commitlog).into_iter().flatten() {
                 let path = file.unwrap().path();
-                // All that is sent here lies at the begin of a large file.
+                // The test's messages all fit at the start of a large segment.
                 let mut bytes = Vec::new();
                 File::open(&path)
                     .unwrap()
                     .take(4 << 20)
                     .read_to_end(&mut bytes)
                     .unwrap();
-                // The next segment is made ahead.
+                // Skip the preallocated next segment, which is all zeros.
                 if let Some(last) = bytes.iter().rposition(|byte| *byte != 0) {
                     logs.push((
                         path.iter().rev().take(3).map(ToOwned::to_owned).collect::<Vec<_>>(),
@@ -184,7 +184,7 @@ fn await_same_logs(data: &str) {
         logs
     };
     while logs("broker-a") != logs("broker-a-s") {
-        assert!(Instant::now() < end, "the slave does not get what its master has");
+        assert!(Instant::now() < end, "the slave did not catch up with its master");
         std::thread::sleep(Duration::from_millis(50));
     }
 }

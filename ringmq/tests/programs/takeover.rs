@@ -1,4 +1,4 @@
-//! A master is killed while messages are sent, and the other broker goes on in its place, again and again.
+//! Repeatedly kills the master under load, and checks that the other broker takes over without losing messages.
 
 use crate::{Down, path, run, status, text};
 use client::{Admin, Client, Message, Producer, PullConsumer, PullOptions, SendStatus};
@@ -33,29 +33,29 @@ fn up(data: &str) {
         "--port",
         "25851",
     ]);
-    let said = (text(&output.stdout), text(&output.stderr));
-    assert!(output.status.success(), "{}{}", said.0, said.1);
+    let output_text = (text(&output.stdout), text(&output.stderr));
+    assert!(output.status.success(), "{}{}", output_text.0, output_text.1);
 }
 
 fn run_here<T>(work: impl Future<Output = T>) -> T {
     runtime::core::run_here(&IoPath::Blocking(Refusal::Configured), work).unwrap()
 }
 
-/// Waits until both brokers have all messages, and says how the group is then.
+/// Waits until both brokers are in the SyncStateSet, and returns the group's state.
 fn in_sync() -> ReplicasInfo {
     let end = Instant::now() + LIMIT;
     loop {
-        let asked = run_here(async {
+        let result = run_here(async {
             let admin = Admin::new(&Client::new(NAME_SERVERS).unwrap());
             admin.replicas(CONTROLLER, &[GROUP.to_owned()]).await
         });
-        if let Ok(info) = &asked
+        if let Ok(info) = &result
             && let Some(group) = info.replicas_info_table.get(GROUP)
             && group.in_sync_replicas.len() == 2
         {
             return group.clone();
         }
-        assert!(Instant::now() < end, "the brokers do not come to be in sync: {asked:?}");
+        assert!(Instant::now() < end, "the brokers did not get in sync: {result:?}");
         std::thread::sleep(Duration::from_millis(50));
     }
 }
@@ -68,10 +68,10 @@ fn kill(data: &str, address: &str) {
     assert!(killed.unwrap().success());
 }
 
-/// Numbers that were answered SEND_OK, and the address of the broker that stored the last one.
+/// The numbers acknowledged with SEND_OK, and the address of the broker that stored the last one.
 type Sent = Arc<Mutex<(Vec<u64>, String)>>;
 
-/// Sends numbers as fast as they are answered, until told to stop.
+/// Sends consecutive numbers, one at a time, until `stop` is set.
 fn send(sent: &Sent, stop: &AtomicBool) {
     run_here(async {
         let client = Client::new(NAME_SERVERS).unwrap();
@@ -81,8 +81,8 @@ fn send(sent: &Sent, stop: &AtomicBool) {
                 return;
             }
             match producer.send(&Message::new(TOPIC, number.to_string())).await {
-                Ok(answer) if answer.status == SendStatus::Ok => {
-                    let id = OffsetMessageId::decode(&answer.offset_message_id).unwrap();
+                Ok(response) if response.status == SendStatus::Ok => {
+                    let id = OffsetMessageId::decode(&response.offset_message_id).unwrap();
                     let mut sent = sent.lock().unwrap();
                     sent.0.push(number);
                     sent.1 = id.store_host.to_string();
@@ -97,7 +97,7 @@ fn send(sent: &Sent, stop: &AtomicBool) {
     });
 }
 
-/// All numbers that are there, and how far the group of readers is.
+/// Returns all stored numbers, and the sum of the consumer group's committed offsets.
 async fn read_all() -> (BTreeSet<u64>, i64) {
     let client = Client::new(NAME_SERVERS).unwrap();
     let consumer = PullConsumer::new(&client, "readers");
@@ -132,7 +132,7 @@ fn a_master_is_killed_under_load_and_nothing_is_lost_that_was_acknowledged() {
             ..SubscriptionGroupConfig::default()
         };
         Admin::new(&client).create_group(&master, &group).await.unwrap();
-        // So many were read before the first kill.
+        // Commit a consumer offset before the first kill.
         let producer = Producer::new(&client, "p");
         producer.send(&Message::new(TOPIC, "1000000000")).await.unwrap();
         let consumer = PullConsumer::new(&client, "readers");
@@ -153,13 +153,13 @@ fn a_master_is_killed_under_load_and_nothing_is_lost_that_was_acknowledged() {
         let begun = Instant::now();
         let killed = group.master_address.as_deref().unwrap();
         kill(&data, killed);
-        // No clock can tell: the last answer of the killed one may be noted at any time.
+        // Compare addresses, not times: the killed broker's last response may be recorded at any moment.
         while sent.lock().unwrap().1 == killed {
             assert!(begun.elapsed() < LIMIT, "no slave took over; before: {takeovers:?}");
             std::thread::sleep(Duration::from_millis(1));
         }
         takeovers.push(begun.elapsed());
-        // The killed one comes back as a slave.
+        // The killed broker restarts as a slave.
         up(&data);
         let now = in_sync();
         assert_ne!(now.master_address, group.master_address);
@@ -171,8 +171,8 @@ fn a_master_is_killed_under_load_and_nothing_is_lost_that_was_acknowledged() {
     let sent = sent.lock().unwrap();
     let lost: Vec<&u64> = sent.0.iter().filter(|number| !found.contains(*number)).collect();
     assert!(lost.is_empty(), "{} of {} are lost: {lost:?}", lost.len(), sent.0.len());
-    assert!(sent.0.len() > 100, "the sender must get on: {}", sent.0.len());
-    assert_eq!(committed, 1, "where consumers are goes on");
+    assert!(sent.0.len() > 100, "the sender must make progress: {}", sent.0.len());
+    assert_eq!(committed, 1, "consumer offsets must survive failover");
     println!("from kill -9 to the next SEND_OK: {takeovers:?}; {} sent", sent.0.len());
     drop(sent);
     assert!(run(&["down", "--data", &data]).status.success());
