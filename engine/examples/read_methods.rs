@@ -15,7 +15,7 @@ const PULL: usize = 32;
 
 type Pull = Vec<(u64, usize)>;
 
-/// The pulls of one queue among so many; adjacent records are one range.
+/// The pulls of one queue out of `queues` interleaved ones. Adjacent records form one range.
 fn pulls(queues: usize) -> Vec<Pull> {
     let positions: Vec<u64> = (0..RECORDS)
         .step_by(queues)
@@ -56,7 +56,7 @@ fn mapped(map: &MappedFile, pulls: &[Pull]) {
 
 async fn measure(path: &Path) -> io::Result<()> {
     let file = File::open(path, OpenOptions::create_new()).await?;
-    // In the size of a small group commit, which decides how large the folios of the page cache are.
+    // Write in the size of a small group commit, which determines the size of the page cache's folios.
     let part = bytes::Bytes::from(vec![7; RECORD * 64]);
     for position in (0..RECORDS * RECORD as u64).step_by(part.len()) {
         file.write_at(position, std::slice::from_ref(&part)).await?;
@@ -86,8 +86,7 @@ async fn measure(path: &Path) -> io::Result<()> {
 
 fn main() -> io::Result<()> {
     let directory = std::env::args().nth(1);
-    let directory =
-        directory.ok_or_else(|| io::Error::other("no directory is named; fix: name one with 1 GiB free"))?;
+    let directory = directory.ok_or_else(|| io::Error::other("missing argument; pass a directory with 1 GiB free"))?;
     runtime::core::run_here(
         &runtime::probe::probe(),
         measure(&Path::new(&directory).join("read-methods")),

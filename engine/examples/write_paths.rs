@@ -1,12 +1,12 @@
-//! Measures a write path of one shard over time: messages a second, latency from append to acknowledgement, CPU.
+//! Measures a write path of one shard over time: messages per second, append-to-acknowledgement latency and CPU.
 //!
 //! `cargo run --release -p engine --example write_paths -- --path direct --flush sync --seconds 60 --dir DIR`
 //!
-//! Each producer appends a message, waits for its group commit and appends the next: closed loops, all on the shard's core.
-//! An append that is refused as busy is tried again in the next turn of the loop, and its wait counts. Old segments go, so
-//! that the store keeps to `--keep-mib` and a few segments; it is deleted at the end. CPU is that of the process with its
-//! threads; what kernel threads do for it (writeback, completions) is not in it.
-#![expect(clippy::print_stdout, reason = "it prints what it has measured")]
+//! Each producer is a closed loop on the shard's core: it appends a message, waits for the group commit and appends the
+//! next. An append that is refused as busy is retried in the next iteration, and the wait counts towards its latency.
+//! Old segments are deleted to keep the store within `--keep-mib` plus a few segments, and the store is deleted at the
+//! end. CPU time covers all threads of the process, but not kernel threads (writeback, completions).
+#![expect(clippy::print_stdout, reason = "it prints its measurements")]
 
 use clap::{Parser, ValueEnum};
 use engine::{
@@ -39,31 +39,31 @@ enum Flush {
 /// Measures a write path of one shard.
 #[derive(Debug, Parser)]
 struct Arguments {
-    /// How batches reach the disk.
+    /// Write path to measure.
     #[arg(long)]
     path: Path,
-    /// When a message is acknowledged.
+    /// Flush mode, which determines when a message is acknowledged.
     #[arg(long)]
     flush: Flush,
-    /// How long to append.
+    /// Duration of the measurement in seconds.
     #[arg(long, default_value_t = 60)]
     seconds: u64,
-    /// A directory, made if it is not there; the store in it is deleted before and after.
+    /// Working directory, created if missing; the store in it is deleted before and after the run.
     #[arg(long)]
     dir: PathBuf,
-    /// Bytes of a message's body.
+    /// Message body size in bytes.
     #[arg(long, default_value_t = 1024)]
     size: usize,
-    /// Closed loops.
+    /// Number of closed-loop producers.
     #[arg(long, default_value_t = 64)]
     producers: usize,
-    /// Megabytes of log that are kept.
+    /// Amount of commitlog to retain, in MiB.
     #[arg(long, default_value_t = 3072)]
     keep_mib: u64,
-    /// Megabytes of a segment.
+    /// Segment size in MiB.
     #[arg(long, default_value_t = 256)]
     segment_mib: u64,
-    /// Megabytes that may be written and not synced (buffered).
+    /// Limit on written but unsynced data, in MiB (buffered path only).
     #[arg(long, default_value_t = 256)]
     unsynced_mib: u64,
 }
@@ -144,11 +144,11 @@ fn remove(root: &std::path::Path) -> std::io::Result<()> {
     }
 }
 
-/// What the producers wait for and have seen.
+/// The state of the producers, and their measurements.
 struct Load {
-    /// Batch, and when the append was first tried; in order.
+    /// The batch and the time of the first attempt of each uncommitted append, in order.
     waiting: RefCell<VecDeque<(u64, Instant)>>,
-    /// Producers that may append, each with when it first tried.
+    /// Producers that may append, each with the time of its first attempt if that was refused.
     ready: RefCell<VecDeque<Option<Instant>>>,
     woken: Notify,
     latency_us: RefCell<Histogram<u64>>,
@@ -179,7 +179,7 @@ impl Load {
         let mut latency = self.latency_us.borrow_mut();
         let done = waiting.partition_point(|(batch, _since)| *batch <= commit.batch.0);
         for (_batch, since) in waiting.drain(..done) {
-            // A histogram that grows takes every time.
+            // An auto-resizing histogram accepts any value.
             let _recorded = latency.record(u64::try_from((now - since).as_micros()).unwrap_or(u64::MAX));
             self.ready.borrow_mut().push_back(None);
         }
@@ -190,7 +190,7 @@ impl Load {
     fn report(&self, shard: &Shard, took: Duration, cpu: f64) {
         let (latency, stats) = (self.latency_us.borrow(), shard.stats());
         let count = self.acknowledged.get();
-        #[expect(clippy::cast_precision_loss, reason = "figures for people")]
+        #[expect(clippy::cast_precision_loss, reason = "the results are only printed")]
         let (count, written) = (count as f64, stats.end as f64);
         let seconds = took.as_secs_f64();
         let ms = |quantile| Duration::from_micros(latency.value_at_quantile(quantile)).as_secs_f64() * 1e3;
@@ -229,14 +229,14 @@ async fn produce(shard: &Shard, load: &Load, arguments: &Arguments, began: Insta
         if load.ready.borrow().is_empty() {
             load.woken.notified().await;
         } else {
-            // Refused for now: the writer goes on first.
+            // An append was refused, so let the writer run first.
             runtime::sleep(Duration::from_micros(200)).await;
         }
     }
     Ok(())
 }
 
-/// One message of each producer that is ready, until one is refused.
+/// Appends one message for each ready producer, until one is refused.
 fn append_ready(
     shard: &Shard,
     load: &Load,
@@ -282,14 +282,14 @@ fn append(shard: &Shard, (queue, queue_id): (QueueSlot, QueueId), body: &[u8]) -
     })
 }
 
-/// Lets old segments go, as retention would.
+/// Deletes old segments, as retention would.
 async fn keep_small(shard: Shard, bytes: u64, stops: Rc<Cell<bool>>) {
     while !stops.get() {
         let stats = shard.stats();
         if stats.end - stats.min > bytes {
             for outcome in [shard.checkpoint().await, shard.clean_expired().await.map(|_count| ())] {
                 if let Err(error) = outcome {
-                    println!("old segments stay: {error}");
+                    println!("failed to delete old segments: {error}");
                 }
             }
         }
@@ -297,7 +297,7 @@ async fn keep_small(shard: Shard, bytes: u64, stops: Rc<Cell<bool>>) {
     }
 }
 
-/// Says every ten seconds how it goes, and how many pages the page cache has not written.
+/// Prints the throughput and the peak size of dirty pages every ten seconds.
 async fn watch(load: Rc<Load>, shard: Shard, stops: Rc<Cell<bool>>) {
     let (mut before, mut dirty_max) = (0, 0);
     for second in 1_u64.. {
@@ -318,7 +318,7 @@ async fn watch(load: Rc<Load>, shard: Shard, stops: Rc<Cell<bool>>) {
     }
 }
 
-/// Pages of the machine that are dirty or being written, in KiB.
+/// The system-wide size of pages that are dirty or under writeback, in KiB.
 fn dirty_kib() -> u64 {
     let text = std::fs::read_to_string("/proc/meminfo").unwrap_or_default();
     let field = |line: &str| {
@@ -332,10 +332,10 @@ fn dirty_kib() -> u64 {
 
 /// User and system time of this process, with all its threads.
 fn cpu_seconds() -> Result<f64, Box<dyn Error>> {
-    const TICKS_A_SECOND: f64 = 100.0;
+    const TICKS_PER_SECOND: f64 = 100.0;
     let text = std::fs::read_to_string("/proc/self/stat")?;
-    // The name of the process, in parentheses, may have blanks.
+    // The process name, in parentheses, may contain spaces.
     let (_name, rest) = text.rsplit_once(')').ok_or("no name in /proc/self/stat")?;
     let ticks = rest.split_whitespace().skip(11).take(2).map(str::parse::<f64>);
-    Ok(ticks.sum::<Result<f64, _>>()? / TICKS_A_SECOND)
+    Ok(ticks.sum::<Result<f64, _>>()? / TICKS_PER_SECOND)
 }

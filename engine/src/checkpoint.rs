@@ -1,20 +1,25 @@
-//! Checkpoint of a shard: what a start need not look at again. Replaced as a whole; the one before is kept beside it as
-//! `checkpoint.previous`. Everything it promises was made durable before it is written.
+//! The checkpoint of a shard, which limits how much of the log recovery must read. The file is replaced atomically, and
+//! its predecessor is kept as `checkpoint.previous`. All data that it describes is durable before it is written.
 //!
 //! ```text
-//! magic u32 | CRC-32 of the rest u32 | format u8 | shard u8 | flags u16 (1: closed in good order; 2: it copies another log)
-//! store id u64 | last epoch u32 | CRC of the seal before `start` u32 | start u64 | synced u64 | end u64 | snapshot position u64
-//! wall clock ms i64 | unsynced bytes at most u64
-//! boot id: length u16, bytes | damaged ranges: count u32, each from u64, to u64, reason: length u16, bytes
-//! metadata: count u32, each kind u16, length u32, bytes | epochs: count u32, each epoch u32, begin u64 | metadata of the kinds that
-//! release 6702b96 does not know: as before | shown u64 | clock gaps: count u32, each from ms i64, to ms i64
+//! magic u32 | CRC-32 of the rest u32 | format u8 | shard u8 | flags u16 (1: clean shutdown; 2: the log is a replica)
+//! store id u64 | last epoch u32 | CRC of the seal before `start` u32
+//! start u64 | synced u64 | end u64 | snapshot position u64 | wall clock ms i64 | maximum unsynced bytes u64
+//! boot id: length u16, bytes | corrupt ranges: count u32, each from u64, to u64, reason: length u16, bytes
+//! metadata: count u32, each kind u16, length u32, bytes | epochs: count u32, each epoch u32, start u64
+//! metadata of kinds unknown to release 6702b96: same layout
+//! shown u64 | clock gaps: count u32, each from ms i64, to ms i64
 //! ```
-//! Release 6702b96 ends before the epochs, and does not look at what follows. The second metadata list holds every record from the
-//! first one of a later kind on, so that their order survives; those of the old kinds are also at the end of the first list.
-//! Numbers are big-endian. `start` is where a walk over the log begins: below it nothing is missing in any index, and all
-//! metadata is in the snapshot. `snapshot position`: metadata records from there on are not all in the snapshot. `end` is where
-//! the log ends, and counts only when the shard was closed in good order. Below `shown` readers may have seen
-//! the log, and below `end` where it is missing.
+//! Release 6702b96 reads and writes only the fields before the epochs. To preserve the order of records, the second
+//! metadata list holds every record from the first one of a later kind on. Those of the old kinds are also at the end
+//! of the first list.
+//!
+//! Numbers are big-endian. The positions are:
+//! - `start`: where recovery starts to scan the log. Below it, all indexes are complete and all metadata is in the
+//!   snapshot.
+//! - `snapshot position`: metadata records from here on may be missing from the snapshot.
+//! - `end`: the end of the log, valid only after a clean shutdown.
+//! - `shown`: the confirm offset, below which consumers may have read the log. It defaults to `end`.
 
 use crate::error::Error;
 use crate::index_file::{Reader, seal, unseal};
@@ -33,12 +38,13 @@ const FORMAT: u8 = 1;
 const FLAG_CLEAN: u16 = 1;
 const FLAG_COPIES: u16 = 2;
 
-/// What a checkpoint file says.
+/// The contents of a checkpoint file.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Checkpoint {
     pub(crate) shard: u8,
     pub(crate) clean: bool,
-    /// What was written since is another log's: its seals say what was durable there, not here.
+    /// Data written after the checkpoint is replicated, so the synced positions in its seals refer to the master's
+    /// disk.
     pub(crate) copies: bool,
     pub(crate) store_id: u64,
     pub(crate) start_crc: u32,
@@ -47,23 +53,24 @@ pub(crate) struct Checkpoint {
     pub(crate) end: u64,
     pub(crate) snapshot_position: u64,
     pub(crate) newest_ms: i64,
-    /// Bytes behind what is durable that may have been written when everything stops.
+    /// The maximum number of bytes that may have been written after the durable position at the time of a crash.
     pub(crate) unsynced_max: u64,
     pub(crate) boot_id: Vec<u8>,
-    pub(crate) damage: Vec<DamagedRange>,
+    pub(crate) damage: Vec<CorruptRange>,
     pub(crate) metadata: Vec<MetaRecord>,
     pub(crate) epochs: Epochs,
-    /// Readers may have seen the log below; what was behind was not acknowledged by all who must have it. `None`: all up to `end`.
+    /// The confirm offset: consumers may have read the log below it, and later data was not yet acknowledged by all
+    /// required replicas. `None` means `end`.
     pub(crate) shown: Option<u64>,
     /// Periods of the wall clock that retention does not count; see [`crate::checkpointer::ages`].
     pub(crate) clock_gaps: Vec<Range<i64>>,
-    /// A version wrote it that stepped over metadata of [`LATER_META_KINDS`].
+    /// The checkpoint was written by a release that skipped metadata of [`LATER_META_KINDS`].
     pub(crate) lacks_later_metadata: bool,
 }
 
-/// A damaged part of the log that an earlier start found.
+/// A known corrupt range of the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct DamagedRange {
+pub(crate) struct CorruptRange {
     pub(crate) from: u64,
     pub(crate) to: u64,
     pub(crate) reason: String,
@@ -117,7 +124,7 @@ impl Checkpoint {
 
     pub(crate) fn decode(bytes: &[u8]) -> Result<Checkpoint, &'static str> {
         let mut reader = unseal(MAGIC, bytes)?;
-        Self::decode_fields(&mut reader).ok_or("it is of another format")
+        Self::decode_fields(&mut reader).ok_or("unsupported format")
     }
 
     fn decode_fields(reader: &mut Reader<'_>) -> Option<Checkpoint> {
@@ -144,7 +151,7 @@ impl Checkpoint {
             ..Checkpoint::default()
         };
         for _ in 0..reader.u32()? {
-            checkpoint.damage.push(DamagedRange {
+            checkpoint.damage.push(CorruptRange {
                 from: reader.u64()?,
                 to: reader.u64()?,
                 reason: String::from_utf8(take_short(reader)?).ok()?,
@@ -152,7 +159,7 @@ impl Checkpoint {
         }
         let first = reader.u32()?;
         take_metadata(reader, first, &mut checkpoint.metadata)?;
-        // Release 6702b96 ends here: it knew one epoch.
+        // Checkpoints of release 6702b96 end here; it had only one epoch.
         for _ in 0..reader.u32().unwrap_or(0) {
             checkpoint.epochs.0.push(EpochStart {
                 epoch: reader.u32()?,
@@ -178,7 +185,7 @@ impl Checkpoint {
         checkpoint.is_possible().then_some(checkpoint)
     }
 
-    /// Whether a log can have all places that it names.
+    /// Whether all its positions are valid log positions.
     fn is_possible(&self) -> bool {
         let places = [self.start, self.synced, self.end, self.snapshot_position];
         let mut damage = self.damage.iter();
@@ -186,7 +193,7 @@ impl Checkpoint {
             && damage.all(|range| range.from <= range.to && range.to <= PhysicalOffset::POSITION_MAX)
     }
 
-    /// Replaces the checkpoint in `directory`; the present one becomes the previous one.
+    /// Replaces the checkpoint in `directory`, and keeps the current one as `checkpoint.previous`.
     pub(crate) async fn write(&self, directory: &Path) -> Result<(), Error> {
         let path = current(directory);
         if planted::is(Bug::CheckpointInPlace) {
@@ -201,7 +208,7 @@ impl Checkpoint {
             .map_err(Error::io("write", &path))
     }
 
-    /// As Apache's brokers write theirs: over the old bytes, in no order with anything.
+    /// Overwrites the file in place and without ordering, as Apache RocketMQ does.
     async fn write_in_place(&self, path: &Path) -> Result<(), Error> {
         let write = async {
             let file = runtime::File::open(path, runtime::OpenOptions::read_write()).await?;
@@ -210,7 +217,7 @@ impl Checkpoint {
         write.await.map_err(Error::io("write", path))
     }
 
-    /// How far the log of a shard had come by its checkpoints; 0 without any.
+    /// The highest log position recorded in the shard's checkpoints; 0 if there are none.
     pub(crate) async fn reached(directory: &Path, store_id: u64, shard: u8) -> Result<u64, Error> {
         let mut reached = 0;
         for path in [current(directory), previous(directory)] {
@@ -225,11 +232,12 @@ impl Checkpoint {
         Ok(reached)
     }
 
-    /// The newest checkpoint in `directory` that is sound and of this shard; what is wrong with others goes to `reports`. The one
-    /// before never says that the log ends: a start has followed it, and the log may have grown since.
+    /// Reads the newest valid checkpoint of this shard in `directory`, and adds problems with the others to `reports`.
+    /// The previous checkpoint never counts as a clean shutdown: the shard was opened after it, so the log may have
+    /// grown.
     ///
-    /// A newest one that is not sound is put aside as `checkpoint.damaged`: the next that is written would otherwise take the
-    /// place of the one before with it, and a crash at that moment would leave none.
+    /// A corrupt current checkpoint is renamed to `checkpoint.damaged`. Otherwise the next write would move it over the
+    /// previous one, and a crash at that moment would leave no valid checkpoint.
     pub(crate) async fn read(
         directory: &Path,
         store_id: u64,
@@ -241,7 +249,7 @@ impl Checkpoint {
             let bytes = match file::read(&path).await {
                 Ok(bytes) => bytes,
                 Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
-                // It may be sound: to go on without it would be to forget what was durable.
+                // The file may be intact, and continuing without it would lose the durable position.
                 Err(error) => return Err(Error::io("read", &path)(error)),
             };
             match Checkpoint::decode(&bytes) {
@@ -254,9 +262,12 @@ impl Checkpoint {
                     }
                     return Ok(Some(checkpoint));
                 }
-                Ok(_) => reports.push(format!("{} is of another store or shard; not used", path.display())),
+                Ok(_) => reports.push(format!(
+                    "{} belongs to another store or shard; ignoring it",
+                    path.display()
+                )),
                 Err(reason) => {
-                    reports.push(format!("{} is damaged ({reason}); not used", path.display()));
+                    reports.push(format!("{} is corrupt ({reason}); ignoring it", path.display()));
                     damaged = Some(path);
                 }
             }
@@ -273,10 +284,10 @@ fn previous(directory: &Path) -> PathBuf {
     directory.join("checkpoint.previous")
 }
 
-/// Text that is cut where it is longer than its length can say.
+/// Writes length-prefixed bytes, truncated to 4096.
 fn put_short(out: &mut Vec<u8>, bytes: &[u8]) {
     let mut end = bytes.len().min(4096);
-    // Reasons are UTF-8: not cut inside of a character.
+    // Reasons are UTF-8, so truncate at a character boundary.
     while bytes.get(end).is_some_and(|byte| byte & 0xc0 == 0x80) {
         end -= 1;
     }
@@ -285,7 +296,7 @@ fn put_short(out: &mut Vec<u8>, bytes: &[u8]) {
     out.put_slice(bytes);
 }
 
-/// Whether release 6702b96 does not know the record's kind.
+/// Whether the record's kind is unknown to release 6702b96.
 pub(crate) fn is_later(record: &MetaRecord) -> bool {
     record.kind >= LATER_META_KINDS
 }
@@ -314,8 +325,8 @@ fn take_short(reader: &mut Reader<'_>) -> Option<Vec<u8>> {
     reader.take(usize::from(length)).map(<[u8]>::to_vec)
 }
 
-/// Where damage ends that is known to be at `position`.
-pub(crate) fn known_damage(damage: &[DamagedRange], position: u64) -> Option<u64> {
+/// The end of the known corrupt range that contains `position`, if any.
+pub(crate) fn corrupt_range_end(damage: &[CorruptRange], position: u64) -> Option<u64> {
     let range = damage.iter().find(|range| (range.from..range.to).contains(&position))?;
     Some(range.to)
 }
@@ -338,10 +349,10 @@ mod tests {
             newest_ms: -1,
             unsynced_max: 20,
             boot_id: b"boot".to_vec(),
-            damage: vec![DamagedRange {
+            damage: vec![CorruptRange {
                 from: 11,
                 to: 12,
-                reason: "rot".to_owned(),
+                reason: "bad".to_owned(),
             }],
             metadata: [13, LATER_META_KINDS + 1]
                 .map(|kind| MetaRecord {
@@ -375,27 +386,27 @@ mod tests {
     }
 
     #[test]
-    fn a_checkpoint_of_places_that_no_log_has_is_none() {
+    fn a_checkpoint_with_invalid_positions_is_rejected() {
         let far = PhysicalOffset::POSITION_MAX;
-        let is_one = |checkpoint: Checkpoint| Checkpoint::decode(&checkpoint.encode()).is_ok();
+        let is_valid = |checkpoint: Checkpoint| Checkpoint::decode(&checkpoint.encode()).is_ok();
         let damage = |from, to| {
-            let reason = "rot".to_owned();
-            vec![DamagedRange { from, to, reason }]
+            let reason = "bad".to_owned();
+            vec![CorruptRange { from, to, reason }]
         };
-        assert!(is_one(Checkpoint {
+        assert!(is_valid(Checkpoint {
             end: far,
             damage: damage(1, far),
             ..checkpoint()
         }));
-        assert!(!is_one(Checkpoint {
+        assert!(!is_valid(Checkpoint {
             end: far + 1,
             ..checkpoint()
         }));
-        assert!(!is_one(Checkpoint {
+        assert!(!is_valid(Checkpoint {
             damage: damage(1, far + 1),
             ..checkpoint()
         }));
-        assert!(!is_one(Checkpoint {
+        assert!(!is_valid(Checkpoint {
             damage: damage(2, 1),
             ..checkpoint()
         }));
@@ -413,7 +424,7 @@ mod tests {
     }
 
     #[test]
-    fn a_damaged_checkpoint_gives_way_to_the_one_before_and_is_reported() {
+    fn a_corrupt_checkpoint_is_reported_and_the_previous_one_is_used() {
         crate::tests::run(async {
             let directory = tempfile::tempdir().unwrap();
             let path = directory.path();
@@ -432,10 +443,7 @@ mod tests {
             checkpoint.write(path).await.unwrap();
             let kept = file::read(&path.join("checkpoint.previous")).await.unwrap();
             let kept = Checkpoint::decode(&kept).unwrap();
-            assert_eq!(
-                kept.start, 7,
-                "the damaged one has not taken the place of the sound one"
-            );
+            assert_eq!(kept.start, 7, "the corrupt checkpoint must not replace the intact one");
             assert!(Checkpoint::read(path, 5, 3, &mut reports).await.unwrap().is_none());
         });
     }

@@ -31,8 +31,8 @@ const RETRY: Duration = Duration::from_secs(1);
 
 /// Writes the indexes, the queue floors and checkpoints.
 pub(crate) struct Checkpointer {
-    /// The last checkpoint. Its corrupt ranges are in [`CommitLog::damage`], and its metadata is kept only until the broker
-    /// provides a snapshot.
+    /// The last checkpoint. Its corrupt ranges are in [`CommitLog::damage`], and its metadata is kept only until the
+    /// broker provides a snapshot.
     last: RefCell<Checkpoint>,
     /// Recovery may use either of the last two checkpoints, so only segments below the start of both may be deleted.
     deletable_to: Cell<u64>,
@@ -58,7 +58,7 @@ pub(crate) struct CheckpointerStart {
 }
 
 /// Writes index pages as they fill, and takes checkpoints.
-pub(crate) async fn run_upkeep(checkpointer: Rc<Checkpointer>) {
+pub(crate) async fn run_checkpointer(checkpointer: Rc<Checkpointer>) {
     // Take a checkpoint at once after a long recovery. Otherwise a broker that restarts often would read more each
     // time.
     let walked = checkpointer.signal.taken_at() - checkpointer.last.borrow().start;
@@ -78,7 +78,7 @@ pub(crate) async fn run_upkeep(checkpointer: Rc<Checkpointer>) {
             }
         }
         if retry {
-            checkpointer.reserve.give_back_if_needed().await;
+            checkpointer.reserve.release_if_needed().await;
         }
         let wait = match (retry, checkpoint_due) {
             (true, _) => Some(RETRY),
@@ -178,7 +178,7 @@ impl Checkpointer {
 
     /// Takes the checkpoint of a clean shutdown. All tasks must have exited.
     pub(crate) async fn take_final_checkpoint(&self) -> Result<(), Error> {
-        self.reserve.give_back_if_needed().await;
+        self.reserve.release_if_needed().await;
         self.checkpoint_at_least(self.log.confirmed(), true).await
     }
 
@@ -203,14 +203,14 @@ impl Checkpointer {
         written
     }
 
-    /// Takes a checkpoint of what is committed now.
+    /// Takes a checkpoint at the committed position.
     pub(crate) async fn take_checkpoint(&self) -> Result<(), Error> {
         self.checkpoint_at_least(self.signal.taken_at(), false).await
     }
 
     /// Takes a checkpoint after which no index needs a replay from below `target`.
     async fn checkpoint_at_least(&self, target: u64, clean: bool) -> Result<(), Error> {
-        let _turn = self.log.lock_checkpoints().await;
+        let _lock = self.log.lock_checkpoints().await;
         self.log.check_fence()?;
         self.signal.set_dirty(false);
         let position = self.log.confirmed();
@@ -225,9 +225,9 @@ impl Checkpointer {
             // In this order the file holds no record twice.
             next.metadata.sort_by_key(is_later);
             // The snapshot may reflect uncommitted records, so their batches must be durable before the checkpoint is.
-            let said = self.writer.end();
-            self.writer.committed_to(said).await?;
-            self.writer.sync_to(said).await?;
+            let appended_end = self.writer.end();
+            self.writer.committed_to(appended_end).await?;
+            self.writer.sync_to(appended_end).await?;
         }
         // A task that waited for a commit may not have applied it yet, so recovery also replays the records since the
         // last checkpoint.
@@ -300,7 +300,8 @@ impl Checkpointer {
         next.write(&self.log.layout().shard_dir(self.log.id())).await
     }
 
-    /// Writes the file for a log that begins at `log_start`. The caller holds the checkpoint lock and has raised the queue bounds.
+    /// Writes the file for a log that begins at `log_start`. The caller holds the checkpoint lock and has raised the
+    /// queue bounds.
     pub(crate) async fn write_floors(&self, log_start: u64) -> Result<(), Error> {
         self.floors_dirty.set(false);
         let floors = QueueFloors {
@@ -316,7 +317,7 @@ impl Checkpointer {
     }
 
     pub(crate) fn raise_queue_floors(&self, chunk: &[u8]) -> Result<(), InvalidFloors> {
-        let floors = Floor::decode_all(chunk).ok_or_else(|| InvalidFloors("they do not parse".to_owned()))?;
+        let floors = Floor::decode_all(chunk).ok_or_else(|| InvalidFloors("malformed encoding".to_owned()))?;
         // The master's floors are current, so no deletion in this log voids them.
         let raised = self.indexes.queues().raise_floors(&floors, u64::MAX, self.log.min());
         if raised.map_err(|error| InvalidFloors(error.to_string()))? > 0 {
@@ -333,7 +334,7 @@ impl Checkpointer {
         if self.copies.replace(copies) == copies {
             return Ok(());
         }
-        self.reserve.give_back_if_needed().await;
+        self.reserve.release_if_needed().await;
         let taken = self.take_checkpoint().await;
         if taken.is_err() {
             self.copies.set(!copies);

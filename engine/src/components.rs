@@ -1,11 +1,11 @@
 //! Connects the components of an open shard.
 //!
-//! Each component keeps its fields private and holds handles only to components below it, so there are no reference cycles.
-//! Notifications go upward through [`crate::signals`]. All components run on one core. No borrow of a cell is held across an
-//! await or while a hook runs.
+//! Each component keeps its fields private and holds handles only to components below it, so there are no reference
+//! cycles. Notifications go upward through [`crate::signals`]. All components run on one core. No borrow of a cell is
+//! held across an await or while a hook runs.
 //!
-//! The commitlog holds the store's lock. Every component holds the commitlog in its last field, so the lock is released only
-//! after all tasks have exited and all files are closed.
+//! The commitlog holds the store's lock. Every component holds the commitlog in its last field, so the lock is released
+//! only after all tasks have exited and all files are closed.
 
 use crate::checkpointer::{Checkpointer, CheckpointerStart};
 use crate::consume_queue::ConsumeQueues;

@@ -1,17 +1,18 @@
-//! Consume queues of one shard: where each message of each queue lies in the shard's commitlog.
+//! The consume queues of one shard, which map each queue offset to a position in the shard's commitlog.
 //!
-//! Entries gather in memory, in the tail of their queue. A full tail becomes a page of the page log (see `page` for the format);
-//! a checkpoint writes what would otherwise have to be fed again after a start, many tails to a page. What a page holds is
-//! never looked for on disk: each queue knows its runs of entries (see `queue`), and a start reads that from the manifest and
-//! the directories (see `directory`).
+//! Entries accumulate in memory, in the tail of their queue. A full tail becomes a page of the page log (see `page` for
+//! the format). A checkpoint writes the tails that recovery would otherwise have to replay, packing many into one page.
+//! Pages are never searched on disk: each queue keeps a list of its runs of entries (see `queue`), which is loaded from
+//! the manifest and the directories (see `directory`).
 //!
-//! All of this is made from the commitlog and can be made again. Order of events, so that a crash at any moment costs nothing:
-//! 1. pages are written and synced;
-//! 2. directories of files that are full now;
-//! 3. the manifest, with the new durable end and "rebuilt from", the position from which records are fed again after a start;
-//! 4. only then files are deleted that the manifest no longer names.
+//! All of this is derived from the commitlog and can be rebuilt. The following order makes a crash safe at any point:
+//! 1. Pages are written and synced.
+//! 2. Directories are written for files that are now full.
+//! 3. The manifest is replaced. It holds the new durable end and `rebuilt_from`, the position from which recovery
+//!    replays.
+//! 4. Files that the manifest no longer lists are deleted.
 //!
-//! No borrow is held over an await; work on files takes turns (`turn`), appends and reads go on meanwhile.
+//! No borrow is held across an await. A lock serializes changes to the files, while appends and reads continue.
 
 mod directory;
 mod entry;
@@ -41,33 +42,29 @@ use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-/// Handle of a queue in this shard, dense from 0; valid until the shard is closed, also when the topic is deleted and made
-/// again.
+/// The handle of a queue in this shard. Slots are dense from 0 and stay valid until the shard is closed, even if the
+/// topic is deleted and recreated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct QueueSlot(pub(crate) u32);
 
 impl QueueSlot {
-    /// The number, to find a queue's place in a table of one's own.
+    /// The slot as an index into a per-queue table.
     #[must_use]
     pub const fn index(self) -> usize {
         self.0 as usize
     }
 }
 
-/// Entries of a queue that its pages do not give.
+/// A range of queue offsets whose entries are missing or corrupt.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Hole {
-    /// The queue.
     pub slot: QueueSlot,
-    /// Its topic.
     pub topic: String,
-    /// Its number.
     pub queue_id: u32,
-    /// The queue offsets that are missing.
+    /// The missing queue offsets.
     pub queue_offsets: Range<i64>,
-    /// Their records start within these positions of the commitlog; the end is `u64::MAX` when it is not known.
+    /// The commitlog range in which their records start. The end is `u64::MAX` if unknown.
     pub positions: Range<u64>,
-    /// Why.
     pub reason: String,
 }
 
@@ -75,71 +72,69 @@ impl fmt::Display for Hole {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,
-            "queue {} of topic {} has no entries {}..{}: {}",
+            "queue {} of topic {} is missing entries {}..{}: {}",
             self.queue_id, self.topic, self.queue_offsets.start, self.queue_offsets.end, self.reason
         )
     }
 }
 
-/// What became of an entry that recovery fed.
+/// The outcome of replaying an entry during recovery.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Fed {
-    /// It was the next one, or was missing.
+    /// The entry was the next one of its queue, or filled a hole.
     Added,
-    /// It was there, and equal.
+    /// An identical entry already exists.
     AlreadyThere,
     /// The topic was deleted after this record was written, or the queue's min offset lies above it.
     NotWanted,
-    /// It is added, but the entries before it never came.
+    /// The entry was added, but its predecessors are missing.
     AddedAfterGap {
         /// Queue offsets without an entry.
         missing: Range<i64>,
     },
-    /// There was another entry with this queue offset. The commitlog is right, so the new one is in its place now.
+    /// A different entry had this queue offset. It was replaced, because the commitlog is authoritative.
     Replaced {
-        /// The entry that was there.
+        /// The replaced entry.
         old: Entry,
     },
 }
 
-/// How the consume queues of a shard are kept.
+/// Options for the consume queues of a shard.
 #[derive(Clone, Debug)]
 pub struct ConsumeQueueOptions {
-    /// The directory, made if it is not there.
+    /// Created if it does not exist.
     pub directory: PathBuf,
-    /// The shard, below 128.
+    /// The shard id, below 128.
     pub shard: u8,
-    /// 4 KiB pages a file, for new files; a store keeps the number it began with. 4096 is good.
+    /// The number of 4 KiB pages per file; 4096 is recommended. An existing store keeps its original value.
     pub file_pages: u32,
-    /// Bytes of pages kept in memory for readers.
+    /// The size of the page cache for readers, in bytes.
     pub cache_bytes: usize,
 }
 
-/// Consume queues as opened.
+/// The result of [`ConsumeQueues::open`].
 #[derive(Debug)]
 pub struct OpenedConsumeQueues {
-    /// The queues.
     pub queues: ConsumeQueues,
-    /// Every record of the commitlog from this position on must be fed again, in order, before appends begin. It may lie below
-    /// the begin of the commitlog.
+    /// All commitlog records from this position on must be replayed, in order, before the first append. It may be below
+    /// the start of the commitlog.
     pub rebuilt_from: u64,
-    /// Nothing in here is of a record at or beyond this position. When the recovered commitlog ends below it,
-    /// [`ConsumeQueues::truncate`] must be called before feeding.
+    /// No entry refers to a record at or after this position. If the recovered commitlog ends below it, call
+    /// [`ConsumeQueues::truncate`] before the replay.
     pub end_position: u64,
-    /// What was damaged and is made again by feeding; to be logged.
+    /// Descriptions of corruption that the replay will repair, for the caller to log.
     pub reports: Vec<String>,
 }
 
-/// Figures for metrics.
+/// Consume queue metrics.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ConsumeQueueStats {
-    /// Queues that are there.
     pub queues: usize,
-    /// Bytes of pages that wait for [`ConsumeQueues::write_pages`].
+    /// The size of the pages that are waiting for [`ConsumeQueues::write_pages`].
     pub unwritten_bytes: usize,
-    /// Bytes of pages kept for readers.
+    /// The size of the pages cached for readers.
     pub cache_bytes: usize,
-    /// Files of pages.
+    /// The number of page files.
     pub files: usize,
 }
 
@@ -148,8 +143,8 @@ pub struct ConsumeQueueStats {
 pub struct ConsumeQueues {
     log: PageLog,
     state: RefCell<State>,
-    /// Held by whoever writes, syncs or deletes files.
-    turn: Semaphore,
+    /// Held while files are written, synced or deleted.
+    files_lock: Semaphore,
 }
 
 #[derive(Debug)]
@@ -160,22 +155,21 @@ struct State {
     queue_count: usize,
     /// Slots of the queues with a tail.
     listed: Vec<u32>,
-    /// What was deleted, to be staged before anything else is.
+    /// Pending deletions, which must be staged before any other page.
     deletions: Vec<(Deletion, u64)>,
-    /// Records below this position are of an earlier queue of this topic and number. Few ever are here.
+    /// By topic and queue id: records below this position belong to a deleted queue. Usually almost empty.
     queues_deleted_below: HashMap<(u32, u32), u64>,
-    /// Where the commitlog begins.
+    /// The start of the commitlog.
     log_min: u64,
-    /// Where queues begin that are made from now on.
+    /// The initial offset of new queues.
     first_offset: i64,
 }
 
-/// What is deleted: a topic with all its queues, or one queue of it.
+/// The deletion of a whole topic, or of one of its queues.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Deletion {
-    /// The topic.
     pub topic: String,
-    /// The queue, if it is one.
+    /// `None` deletes all queues of the topic.
     pub queue_id: Option<u32>,
 }
 
@@ -183,7 +177,7 @@ pub struct Deletion {
 struct Topic {
     name: Arc<str>,
     queues: QueueIds,
-    /// Records below this position are of an earlier topic of this name.
+    /// Records below this position belong to a deleted topic of the same name.
     deleted_below: u64,
 }
 
@@ -195,14 +189,14 @@ enum QueueIds {
     Many(HashMap<u32, u32>),
 }
 
-/// From here on a sorted list is too slow to insert into.
+/// Above this size, insertion into a sorted list is too slow.
 const FEW_QUEUES_MAX: usize = 256;
 
 impl QueueIds {
     fn get(&self, queue_id: u32) -> Option<u32> {
         match self {
             QueueIds::Few(queues) => {
-                // Queues are mostly numbered from 0 on without gaps.
+                // Queue ids are usually consecutive from 0.
                 let guess = queues.get(queue_id as usize).filter(|(id, _)| *id == queue_id);
                 let found = guess.or_else(|| {
                     let at = queues.binary_search_by_key(&queue_id, |(id, _)| *id).ok()?;
@@ -251,7 +245,8 @@ impl QueueIds {
 }
 
 impl ConsumeQueues {
-    /// The queue, made if it is not there: one hash look-up, two in a topic of very many queues.
+    /// Returns the slot of a queue, creating the queue if necessary. Costs one hash lookup, or two in a topic with very
+    /// many queues.
     ///
     /// # Errors
     /// [`IndexError::TopicTooLong`]; [`IndexError::UsedUp`] at 2^32 queues.
@@ -264,7 +259,7 @@ impl ConsumeQueues {
         state.make(topic, queue_id, &self.log).map(QueueSlot)
     }
 
-    /// The queue, if it is there.
+    /// Returns the slot of a queue if it exists.
     #[must_use]
     pub fn find(&self, topic: &str, queue_id: u32) -> Option<QueueSlot> {
         let state = self.state.borrow();
@@ -272,10 +267,10 @@ impl ConsumeQueues {
         state.get(slot)?.exists.then_some(QueueSlot(slot))
     }
 
-    /// Topic and queue id.
+    /// The topic and queue id of a slot.
     ///
     /// # Panics
-    /// When the slot is not of this shard.
+    /// If the slot belongs to another shard.
     #[must_use]
     pub fn name(&self, slot: QueueSlot) -> (Arc<str>, u32) {
         let state = self.state.borrow();
@@ -283,10 +278,10 @@ impl ConsumeQueues {
         (Arc::clone(&state.topic(queue.topic).name), queue.queue_id)
     }
 
-    /// First kept queue offset (min) and next queue offset (max).
+    /// The first retained queue offset (min) and the next queue offset (max).
     ///
     /// # Panics
-    /// When the slot is not of this shard.
+    /// If the slot belongs to another shard.
     #[must_use]
     pub fn bounds(&self, slot: QueueSlot) -> Range<i64> {
         let state = self.state.borrow();
@@ -294,7 +289,7 @@ impl ConsumeQueues {
         queue.min..queue.max()
     }
 
-    /// Visits every queue that is there, with its bounds. `visit` must not call back.
+    /// Visits every existing queue with its bounds. `visit` must not access the consume queues.
     pub fn for_each(&self, mut visit: impl FnMut(QueueSlot, &Arc<str>, u32, Range<i64>)) {
         let state = self.state.borrow();
         for (slot, queue) in (0_u32..).zip(&state.queues).filter(|(_, queue)| queue.exists) {
@@ -320,28 +315,28 @@ impl ConsumeQueues {
                 found: queue_offset,
             });
         }
-        self.log.check_numbers()?;
+        self.log.check_page_numbers()?;
         state.push(slot, entry, &self.log);
         Ok(())
     }
 
     /// As [`ConsumeQueues::feed`], with checksums.
-    pub(crate) async fn feed_stored(
+    pub(crate) async fn replay_stored(
         &self,
         topic: &str,
         queue_id: u32,
         queue_offset: i64,
         entry: StoredEntry,
     ) -> Result<Fed, IndexError> {
-        let Some(slot) = self.feed_in_memory(topic, queue_id, entry)? else {
+        let Some(slot) = self.slot_for_replay(topic, queue_id, entry)? else {
             return Ok(Fed::NotWanted);
         };
         let bounds = self.bounds(slot);
         if queue_offset < bounds.start {
-            return Ok(self.feed_below(slot, queue_offset, entry));
+            return Ok(self.replay_below_min(slot, queue_offset, entry));
         }
         if queue_offset >= bounds.end {
-            return Ok(self.feed_next(slot, queue_offset, entry));
+            return Ok(self.replay_at_end(slot, queue_offset, entry));
         }
         let mut found = Vec::with_capacity(1);
         match self.entries_stored(slot, queue_offset, 1, &mut found).await {
@@ -362,24 +357,25 @@ impl ConsumeQueues {
         queue_offset: i64,
         entry: StoredEntry,
     ) -> Result<(), IndexError> {
-        self.log.check_numbers()?;
+        self.log.check_page_numbers()?;
         if queue_offset <= self.bounds(slot).end {
             return self.append_stored(slot, queue_offset, entry);
         }
-        if let Fed::AddedAfterGap { missing } = self.feed_next(slot, queue_offset, entry) {
+        if let Fed::AddedAfterGap { missing } = self.replay_at_end(slot, queue_offset, entry) {
             let (topic, queue_id) = self.name(slot);
-            tracing::warn!(%topic, queue_id, ?missing, "a copied queue misses messages");
+            tracing::warn!(%topic, queue_id, ?missing, "replicated or imported queue has a gap in its offsets; continuing after it");
         }
         Ok(())
     }
 
-    /// A queue without entries goes on at `next`, as of `position` of the log, durably with the next checkpoint; not one with entries, or one
-    /// that is further. The metadata record at `position` says so until then.
+    /// Makes an empty queue continue at `next`, as of `position` in the log. Does nothing if the queue has entries or
+    /// has already reached `next`. Durable with the next checkpoint; until then, recovery replays the metadata record
+    /// at `position`.
     ///
     /// # Errors
     /// As [`ConsumeQueues::queue`].
     pub fn begin_empty(&self, topic: &str, queue_id: u32, next: i64, position: u64) -> Result<(), IndexError> {
-        self.log.check_numbers()?;
+        self.log.check_page_numbers()?;
         let slot = self.queue(topic, queue_id)?;
         let mut state = self.state.borrow_mut();
         let queue = state.queue_mut(slot);
@@ -395,13 +391,14 @@ impl ConsumeQueues {
         Ok(())
     }
 
-    /// Recovery: queues that nothing is known of begin here from now on, since damage may have held their messages.
+    /// Sets the initial offset of new queues. Recovery raises it, because corrupt ranges may have held messages of
+    /// unknown queues.
     pub fn set_first_offset(&self, first_offset: i64) {
         self.state.borrow_mut().first_offset = first_offset;
     }
 
-    /// Recovery, when all is fed: the next message of each queue gets an offset that is higher by what `lost` says, durably
-    /// with the next checkpoint. The log ends at `log_end`. Returns how many queues it concerned.
+    /// Advances the next offset of each queue by `lost(slot)`, after recovery has replayed the log up to its end at
+    /// `log_end`. Durable with the next checkpoint. Returns the number of affected queues.
     pub fn skip_offsets(&self, log_end: u64, lost: impl Fn(QueueSlot) -> i64) -> usize {
         let mut state = self.state.borrow_mut();
         state.stage_deletions(&self.log);
@@ -443,8 +440,8 @@ impl ConsumeQueues {
         self.append_stored(slot, queue_offset, entry)
     }
 
-    fn feed_in_memory(&self, topic: &str, queue_id: u32, entry: StoredEntry) -> Result<Option<QueueSlot>, IndexError> {
-        self.log.check_numbers()?;
+    fn slot_for_replay(&self, topic: &str, queue_id: u32, entry: StoredEntry) -> Result<Option<QueueSlot>, IndexError> {
+        self.log.check_page_numbers()?;
         let deleted_below = {
             let state = self.state.borrow();
             let index = state.by_name.get(topic);
@@ -456,8 +453,9 @@ impl ConsumeQueues {
         self.queue(topic, queue_id).map(Some)
     }
 
-    /// After damage, the next offset of a queue without entries may be a guess that is too high: what the log has is right.
-    fn feed_below(&self, slot: QueueSlot, queue_offset: i64, entry: StoredEntry) -> Fed {
+    /// After corruption, the next offset of an empty queue may be an estimate that is too high. The log is
+    /// authoritative.
+    fn replay_below_min(&self, slot: QueueSlot, queue_offset: i64, entry: StoredEntry) -> Fed {
         let mut state = self.state.borrow_mut();
         if queue_offset < 0 || entry.position < state.log_min || !state.queue(slot).is_empty() {
             return Fed::NotWanted;
@@ -469,7 +467,7 @@ impl ConsumeQueues {
         Fed::Added
     }
 
-    fn feed_next(&self, slot: QueueSlot, queue_offset: i64, entry: StoredEntry) -> Fed {
+    fn replay_at_end(&self, slot: QueueSlot, queue_offset: i64, entry: StoredEntry) -> Fed {
         let mut state = self.state.borrow_mut();
         let next = state.queue(slot).max();
         if queue_offset == next {
@@ -480,7 +478,7 @@ impl ConsumeQueues {
         let queue = state.queue_mut(slot);
         let is_empty = queue.min == next;
         if is_empty {
-            // Its older entries went with the log's older segments.
+            // Its older entries were deleted with the log's older segments.
             queue.min = queue_offset;
         }
         queue.tail_first = queue_offset;
@@ -546,18 +544,18 @@ impl ConsumeQueues {
                 Place::Tail(_) => unreachable!("a tail is in memory"),
                 Place::Hole { .. } if done > 0 => break,
                 Place::Hole { first, end } => {
-                    let reason = "they never came";
+                    let reason = "no records were indexed at these offsets";
                     return Err(IndexError::Hole(self.hole(slot, first..end, reason.to_owned()).await));
                 }
                 Place::Run(run) => {
                     let (topic, queue_id) = self.name(slot);
                     let reason = match self.log.page(run.page).await {
                         Ok(page) if push_run(&page, &topic, queue_id, run, count_max - done, out) > 0 => continue,
-                        Ok(_) => format!("page {} holds something else", run.page),
+                        Ok(_) => format!("page {} does not contain the expected entries", run.page),
                         Err(PageError::Damaged { path, reason }) => format!("{}: {reason}", path.display()),
                         Err(PageError::Other(error)) => return Err(error),
                     };
-                    // While the page was read its file may have been dropped, with the queue's entries in it.
+                    // The page's file may have been deleted during the read, together with these entries.
                     let unchanged = self.state.borrow().queue(slot).find(next) == place;
                     if unchanged && done > 0 {
                         break;
@@ -570,7 +568,7 @@ impl ConsumeQueues {
         Ok(out.len() - before)
     }
 
-    /// The hole at these queue offsets, with the bounds of where its records are.
+    /// Describes the hole at these queue offsets, including the commitlog range of its records.
     async fn hole(&self, slot: QueueSlot, queue_offsets: Range<i64>, reason: String) -> Hole {
         let (topic, queue_id) = self.name(slot);
         let (before, after, first_of_tail, min_position) = {
@@ -621,7 +619,7 @@ impl ConsumeQueues {
 
     /// As [`ConsumeQueues::fill`], with checksums.
     pub(crate) async fn fill_stored(&self, hole: &Hole, entries: &[(i64, StoredEntry)]) -> Result<(), IndexError> {
-        self.log.check_numbers()?;
+        self.log.check_page_numbers()?;
         self.put_in_place(hole, entries);
         let (log_min, min_position) = {
             let state = self.state.borrow();
@@ -660,10 +658,11 @@ impl ConsumeQueues {
         }
     }
 
-    /// Deletes queues as of `position`, in memory: entries of records below it do not come back by feeding.
-    /// The deletion itself must be a metadata record of the commitlog, at `position`; recovery calls this again, in order, when
-    /// it walks over that record. If a crash takes that record away, all queues are fed again, which undoes the deletion.
-    /// Queues made later start at offset 0.
+    /// Deletes queues in memory, as of `position`: a replay does not restore entries of records below it. Recreated
+    /// queues start at offset 0.
+    ///
+    /// The deletion must be a metadata record at `position` of the commitlog, for which recovery calls this again, in
+    /// order. If a crash loses that record, all queues are rebuilt, which undoes the deletion.
     pub fn delete(&self, deletion: &Deletion, position: u64) {
         let mut state = self.state.borrow_mut();
         let Some(&topic) = state.by_name.get(&*deletion.topic) else {
@@ -693,13 +692,12 @@ impl ConsumeQueues {
         &self.log.open_files
     }
 
-    /// Whether pages wait for [`ConsumeQueues::write_pages`].
+    /// Whether pages are waiting for [`ConsumeQueues::write_pages`].
     #[must_use]
     pub fn wants_write(&self) -> bool {
         self.log.staged_bytes() > 0
     }
 
-    /// Figures.
     #[must_use]
     pub fn stats(&self) -> ConsumeQueueStats {
         ConsumeQueueStats {
@@ -710,7 +708,7 @@ impl ConsumeQueues {
         }
     }
 
-    /// Bytes of memory that the queues take, without the cache. Walks all queues, so not for every second.
+    /// The memory used by the queues, excluding the cache. Iterates over all queues, so do not call it frequently.
     #[must_use]
     pub fn memory_bytes(&self) -> usize {
         let state = self.state.borrow();
@@ -740,8 +738,8 @@ fn push_run(page: &[u8], topic: &str, queue_id: u32, run: RunRef, wanted: usize,
     out.len() - before
 }
 
-/// The entries of a run, if the page has this run of this queue. It has another one when a write to the page was lost that the
-/// disk said it had done, and older, once valid bytes are still there.
+/// The entries of a run, if the page contains that run of this queue. It does not if the disk lost an acknowledged
+/// write and left an older valid page in place.
 fn entries_of<'a>(page: &'a [u8], topic: &str, queue_id: u32, run: RunRef) -> Option<Entries<'a>> {
     page::runs(page).find_map(|found| {
         let Content::Entries(entries) = found.content else {
@@ -749,12 +747,13 @@ fn entries_of<'a>(page: &'a [u8], topic: &str, queue_id: u32, run: RunRef) -> Op
         };
         let part = entries.part(run.at, run.count)?;
         let skipped = i64::from(run.at - entries.at) / i64::try_from(page::ENTRY_SIZE).ok()?;
-        let is_it = found.queue_id == queue_id && found.topic == topic && found.queue_offset + skipped == run.first;
-        is_it.then_some(part)
+        let is_expected =
+            found.queue_id == queue_id && found.topic == topic && found.queue_offset + skipped == run.first;
+        is_expected.then_some(part)
     })
 }
 
-/// Puts runs of several queues into shared pages.
+/// Packs runs of several queues into shared pages.
 #[derive(Debug)]
 struct Packer {
     builder: Option<PageBuilder>,
@@ -854,7 +853,7 @@ impl State {
         self.topic(topic).deleted_below.max(of_queue.unwrap_or(0))
     }
 
-    /// One queue of a topic, or all.
+    /// The slot of one queue of a topic, or of all its queues if `queue_id` is `None`.
     fn slots(&self, topic: u32, queue_id: Option<u32>) -> Vec<u32> {
         let queues = &self.topic(topic).queues;
         match queue_id {
@@ -863,7 +862,7 @@ impl State {
         }
     }
 
-    /// They are gone, as of `position`.
+    /// Marks the queues as deleted as of `position`.
     fn forget(&mut self, topic: u32, queue_id: Option<u32>, position: u64) {
         match queue_id {
             Some(queue_id) => drop(self.queues_deleted_below.insert((topic, queue_id), position)),
@@ -876,7 +875,7 @@ impl State {
         }
     }
 
-    /// Adds to the tail; a tail that is full becomes a page.
+    /// Appends to the tail, and stages the tail as a page when it is full.
     fn push(&mut self, slot: QueueSlot, entry: StoredEntry, log: &PageLog) {
         let queue = &mut self.queues[slot.index()];
         queue.push(entry);
@@ -906,7 +905,7 @@ impl State {
         });
     }
 
-    /// A deletion voids what earlier pages say of its queues, so it is staged before any page of later queues of that name.
+    /// A deletion voids all earlier pages of its queues, so it must be staged before any page of a recreated queue.
     fn stage_deletions(&mut self, log: &PageLog) {
         if self.deletions.is_empty() {
             return;
@@ -922,7 +921,7 @@ impl State {
         log.stage(builder);
     }
 
-    /// Entries of one queue go into shared pages; they are found there after [`State::finish`].
+    /// Packs entries of one queue into shared pages. They become readable there after [`State::finish`].
     fn pack(&mut self, packer: &mut Packer, slot: QueueSlot, first: i64, entries: &[StoredEntry], log: &PageLog) {
         let mut first = first;
         let mut rest = entries;
@@ -952,7 +951,7 @@ impl State {
         }
     }
 
-    /// Stages the page that the packer has begun.
+    /// Stages the packer's current page.
     fn finish(&mut self, packer: &mut Packer, log: &PageLog) {
         let Some(builder) = packer.builder.take() else { return };
         self.stage_deletions(log);
@@ -964,7 +963,7 @@ impl State {
         }
     }
 
-    /// Writes the rest of a tail, which begins anew then.
+    /// Stages the unwritten entries of a tail and starts a new tail.
     fn write_tail(&mut self, slot: QueueSlot, log: &PageLog) {
         let (first, entries) = self.queue(slot).unwritten();
         let entries = entries.to_vec();
@@ -976,7 +975,7 @@ impl State {
         queue.release_tail();
     }
 
-    /// Puts one entry in the place of another.
+    /// Replaces one entry.
     fn patch(&mut self, slot: QueueSlot, queue_offset: i64, entry: StoredEntry, log: &PageLog) {
         let queue = self.queue_mut(slot);
         if let Place::Tail(index) = queue.find(queue_offset) {

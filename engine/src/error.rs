@@ -1,4 +1,4 @@
-//! What can go wrong in a store, by what was asked of it.
+//! The errors of a store, by kind of operation.
 
 use crate::IndexError;
 use protocol::message::record::RecordError;
@@ -8,47 +8,36 @@ use std::io;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 
-/// Why a store or a shard cannot be opened, or a task of upkeep failed.
+/// Why a store or shard cannot be opened, or a maintenance task failed.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The file system said no.
-    #[error("cannot {action} {}: {source}", path.display())]
+    /// An I/O error.
+    #[error("failed to {action} {}: {source}", path.display())]
     Io {
-        /// What was tried, as a verb.
+        /// The failed operation, as a verb.
         action: &'static str,
-        /// On which file or directory.
         path: PathBuf,
-        /// What it answered.
         source: io::Error,
     },
     /// Another process has the store open.
     #[error(
-        "{} is in use by another process (its file `lock` is held); stop that one or give this one another directory",
+        "{} is in use by another process (its file `lock` is held); stop that process or use another directory",
         directory.display()
     )]
-    InUse {
-        /// The directory.
-        directory: PathBuf,
-    },
+    InUse { directory: PathBuf },
     /// The directory holds a store of Apache RocketMQ.
     #[error(
-        "{} holds a store of Apache RocketMQ (there is {found} in it); give this broker a directory of its own",
+        "{} holds a store of Apache RocketMQ (it contains {found}); use a separate directory for this broker",
         directory.display()
     )]
     ForeignStore {
-        /// The directory.
         directory: PathBuf,
-        /// What gave it away.
+        /// The file or directory that identified it.
         found: String,
     },
-    /// `store.json` cannot be understood.
-    #[error("{} does not describe a store: {reason}", path.display())]
-    BadDescription {
-        /// The file.
-        path: PathBuf,
-        /// Why.
-        reason: String,
-    },
+    /// `store.json` is missing or invalid.
+    #[error("{} is not a valid store description: {reason}", path.display())]
+    BadDescription { path: PathBuf, reason: String },
     /// Root and commitlog directory belong to different stores.
     #[error(
         "{} belongs to store {found:016x}, but {} is store {expected:016x}; check storePathCommitLog",
@@ -64,26 +53,25 @@ pub enum Error {
         /// Store of the root directory.
         expected: u64,
     },
-    /// The store has a log that is not where it should be.
+    /// A commitlog of the store is missing.
     #[error(
-        "{} has a log that reached {reached} in shard {shard}, but {} is not there: mount its disk, or correct storePathCommitLog; to go on \
-         without the messages in it, make that directory",
+        "{} has a log that reached {reached} in shard {shard}, but {} is missing: mount its disk, or correct storePathCommitLog; to continue \
+         without its messages, create that directory",
         root.display(), missing.display()
     )]
     NoLog {
         /// Directory of the store.
         root: PathBuf,
-        /// Which shard's log.
         shard: ShardId,
-        /// Up to which position it was.
+        /// The highest position of the log, according to the checkpoints.
         reached: u64,
-        /// Where it should be.
+        /// The expected directory of the log.
         missing: PathBuf,
     },
-    /// There are commitlogs, but not the store that they belong to.
+    /// The commitlog directory belongs to a store whose root directory is missing or empty.
     #[error(
         "{} holds the commitlogs of store {found:016x}, but {} holds no store: mount its disk, or correct storePathRootDir; for a new store \
-         give it another storePathCommitLog",
+         use another storePathCommitLog",
         commitlog.display(), root.display()
     )]
     NoStore {
@@ -94,67 +82,55 @@ pub enum Error {
         /// Store that the commitlogs belong to.
         found: u64,
     },
-    /// An import into the store has not come to its end.
+    /// An import into the store has not finished.
     #[error(
-        "{} is being filled by an import that has not come to its end: run the same import again, it goes on where it was; or delete the directory",
+        "{} holds an unfinished import; run the same import again to resume it, or delete the directory",
         directory.display()
     )]
-    UnfinishedImport {
-        /// The directory.
-        directory: PathBuf,
-    },
-    /// There is a store already, and an import makes its own.
-    #[error("{} holds a store already; give the import a directory of its own", directory.display())]
-    NotEmpty {
-        /// The directory.
-        directory: PathBuf,
-    },
-    /// The store is no copy of the one that it should be a copy of.
+    UnfinishedImport { directory: PathBuf },
+    /// An import requires a new store, but the directory already holds one.
+    #[error("{} already holds a store; import into a new directory", directory.display())]
+    NotEmpty { directory: PathBuf },
+    /// The store is not a replica of the expected store.
     #[error(
-        "{} holds store {found:016x}, and should be a copy of store {expected:016x}: it is another master's, or this master's from before it was \
-         made anew; give this broker another directory, or move that one away",
+        "{} holds store {found:016x}, but should be a replica of store {expected:016x}: it belongs to another master, or the master's store was \
+         recreated; use another directory for this broker, or move this one away",
         directory.display()
     )]
     OtherStore {
-        /// Its directory.
         directory: PathBuf,
-        /// Which store it is.
+        /// The id of the store in the directory.
         found: u64,
-        /// Which it should be.
+        /// The id of the master's store.
         expected: u64,
     },
-    /// An option that cannot be.
+    /// An option has an invalid value.
     #[error("{option} is {value}: {reason}")]
     BadOption {
-        /// Its name.
         option: &'static str,
-        /// Its value.
         value: String,
-        /// What it should be.
+        /// The constraint that the value violates.
         reason: &'static str,
     },
     /// No such shard.
-    #[error("shard {shard} is not one of the {shards} of this store")]
+    #[error("shard {shard} does not exist; this store has {shards} shards")]
     NoSuchShard {
-        /// What was asked for.
         shard: ShardId,
-        /// How many there are.
+        /// The number of shards in the store.
         shards: u8,
     },
-    /// The log has been led in a later epoch.
-    #[error("shard {shard} cannot be led in epoch {epoch}: its log is in epoch {last} already")]
+    /// The log already has a later epoch than the requested one.
+    #[error("shard {shard} cannot become master in epoch {epoch}: its log is already in epoch {last}")]
     OldEpoch {
-        /// Which one.
         shard: ShardId,
-        /// What was asked for.
         epoch: u32,
         /// The last epoch of the log.
         last: u32,
     },
-    /// An index said no.
+    /// An index operation failed.
     #[error(transparent)]
     Index(#[from] IndexError),
-    /// The shard takes no more data; see [`FenceReason`].
+    /// The shard is fenced; see [`FenceReason`].
     #[error(transparent)]
     Fenced(#[from] FenceReason),
     /// A part of the log could not be read.
@@ -169,17 +145,16 @@ impl Error {
     }
 }
 
-/// Why a shard takes no more data until it is opened again. What was acknowledged before can still be read.
+/// Why a shard rejects all writes until it is reopened. Acknowledged messages remain readable.
 ///
-/// After a failed sync nobody knows which bytes are on the disk, and a later sync would not say: the kernel has
-/// marked the pages clean. So nothing is tried twice on the same bytes.
+/// After a failed sync, the contents of the disk are unknown. Another sync would not report the error, because the
+/// kernel has marked the pages clean, so a failed sync is never retried.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FenceReason {
-    /// What was tried, as a verb.
+    /// The failed operation, as a verb.
     pub action: &'static str,
-    /// On which file.
     pub path: PathBuf,
-    /// What the file system answered.
+    /// The text of the underlying error.
     pub answer: String,
 }
 
@@ -187,7 +162,7 @@ impl fmt::Display for FenceReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,
-            "the log takes no more messages since it could not {} {} ({}); mend the disk and restart the broker",
+            "the shard is fenced and rejects writes: failed to {} {} ({}); repair the disk and restart the broker",
             self.action,
             self.path.display(),
             self.answer
@@ -197,45 +172,42 @@ impl fmt::Display for FenceReason {
 
 impl std::error::Error for FenceReason {}
 
-/// Why a message was not taken, or not committed. Nothing of it is left unless it says so.
+/// Why a message was rejected or not committed. Nothing is stored, unless the variant documents otherwise.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum AppendError {
-    /// It does not fit into a segment.
-    #[error("a record of {size} bytes does not fit into a segment, which takes {size_max}")]
+    /// The record does not fit into a segment.
+    #[error("a record of {size} bytes does not fit into a segment, whose limit is {size_max} bytes")]
     TooLarge {
-        /// Bytes it would have.
+        /// The size of the record in bytes.
         size: usize,
-        /// Bytes a record may have.
+        /// The maximum size in bytes.
         size_max: usize,
     },
     /// A field does not fit into a record.
     #[error(transparent)]
     Unfit(#[from] RecordError),
-    /// The store is full for now: try again, or elsewhere.
+    /// The store is temporarily overloaded. Retry later or on another broker.
     #[error("{}", busy_text(resource, *used, *limit))]
     Busy {
-        /// What is used up.
         resource: &'static str,
-        /// How much is used.
+        /// The current usage of `resource`.
         used: u64,
-        /// How much may be.
         limit: u64,
     },
-    /// The disk is full. Appends go on by themselves when there is space again.
+    /// The disk is full. Appends resume automatically when space is available.
     #[error("the disk of {} is full: {available} bytes free, {used_percent}% used; free space or add a disk", path.display())]
     DiskFull {
-        /// A directory on it.
+        /// A directory on the full disk.
         path: PathBuf,
-        /// Bytes that are free.
+        /// Free space in bytes.
         available: u64,
-        /// Used share in percent.
         used_percent: u8,
     },
-    /// The shard takes no more data. A message that waited for its commit may or may not be there after a restart.
+    /// The shard is fenced. A message that was waiting for its commit may or may not exist after a restart.
     #[error(transparent)]
     Fenced(#[from] FenceReason),
-    /// The shard follows another one, and takes copies alone.
-    #[error("this broker is a slave and takes no messages; send to its master")]
+    /// The shard is a slave or is importing, and accepts no local appends.
+    #[error("this broker is a slave and does not accept messages; send to its master")]
     Follows,
     /// The shard is closing.
     #[error("the store is closing")]
@@ -251,48 +223,39 @@ fn busy_text(resource: &str, used: u64, limit: u64) -> String {
             "the store's file system has no free inodes ({used} of {limit} used, see `df -i`); delete files there or enlarge it"
         )
     } else {
-        format!("too much waits for the disk: {resource} at {used} of {limit}; try again later")
+        format!("the store is busy: {resource} at {used} of {limit}; try again later")
     }
 }
 
-/// Why a message cannot be read. [`ReadError::classify`] tells corrupt data from a system error.
+/// Why a message cannot be read. [`ReadError::classify`] distinguishes corrupt data from a system error.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum ReadError {
-    /// The file system said no.
-    #[error("cannot read {size} bytes at {physical_offset} of {}: {reason}", path.display())]
+    /// An I/O error.
+    #[error("failed to read {size} bytes at {physical_offset} of {}: {reason}", path.display())]
     Io {
-        /// Where in the log.
         physical_offset: PhysicalOffset,
-        /// How much.
         size: usize,
-        /// The file.
         path: PathBuf,
-        /// What it answered.
         reason: String,
     },
-    /// The bytes in the log are not what was stored there. `next` is the queue offset after it, where there is one.
-    #[error("the message at {physical_offset} is damaged: {reason}")]
+    /// The message is corrupt.
+    #[error("the message at {physical_offset} is corrupt: {reason}")]
     Damaged {
-        /// Where in the log.
         physical_offset: PhysicalOffset,
-        /// What is wrong.
         reason: String,
-        /// Where a reader of the queue can go on who gives the message up.
+        /// The queue offset at which a reader that skips the message continues, if known.
         next: Option<QueueOffset>,
     },
-    /// The part of the log that held these messages is damaged.
+    /// The part of the log that held these messages is corrupt.
     #[error("messages {}..{} of queue {queue_id} of topic {topic} are lost: {reason}", queue_offsets.start, queue_offsets.end)]
     Lost {
-        /// The topic.
         topic: String,
-        /// The queue.
         queue_id: u32,
-        /// Their queue offsets; a reader who gives them up goes on at the end.
+        /// The lost queue offsets. A reader that skips them continues at the end of the range.
         queue_offsets: Range<i64>,
-        /// What is wrong.
         reason: String,
     },
-    /// An index said no.
+    /// An index operation failed.
     #[error("{0}")]
     Index(String),
 }

@@ -1,70 +1,72 @@
-//! Records that another broker's log has given their places already: they keep queue, queue offset and every other byte, only
-//! the physical offset becomes the one they have here.
+//! Imports records from another broker's log. Each keeps its queue, queue offset and all other bytes; only its physical
+//! offset changes.
 //!
-//! What a call brings is one group commit, together with a record that says up to where the other log has been imported into this shard.
-//! So a crash leaves both or neither, and who goes on from [`crate::Shard::source_position`] neither loses nor repeats a message.
+//! The records of one call form one group commit, together with a record of the position up to which the source log has
+//! been imported into this shard. A crash leaves both or neither, so an import that resumes at
+//! [`crate::Shard::source_position`] neither loses nor duplicates a message.
 //!
-//! Queue offsets are taken as they are:
-//! - a queue without messages begins wherever its first one says (the other broker has deleted the ones before);
-//! - one that is further on than the next leaves a hole, which is counted: the other log had lost messages;
-//! - offset 0 in a queue that is further says that the queue was deleted and made again there, with its topic or alone (Apache drops a
-//!   consume queue whose messages have all expired): so it is here, and the topic's other queues stay;
-//! - a queue whose messages are all deleted there goes on where it was ([`crate::Shard::begin_queue`]);
-//! - any other that is taken already is left out and counted. The other broker's consume queue had no place for it either.
+//! Queue offsets are preserved:
+//! - An empty queue starts at the offset of its first message; the source broker has deleted the earlier ones.
+//! - An offset beyond the next one leaves a hole, which is counted. The source log has lost those messages.
+//! - Offset 0 in a queue that is past it means that the source broker deleted and recreated the queue, with its topic
+//!   or alone (Apache RocketMQ drops a consume queue whose messages have all expired). The queue is recreated here too,
+//!   and the topic's other queues are unaffected.
+//! - A queue whose messages were all deleted at the source continues at its last offset
+//!   ([`crate::Shard::begin_queue`]).
+//! - Any other record whose offset is already used is skipped and counted. The source's consume queue did not index it
+//!   either.
 
 use crate::error::AppendError;
 use crate::log::control_record::KIND_SOURCE_POSITION;
 use crate::message::{BatchId, MetaRecord};
 use protocol::message::record::RecordError;
 
-/// Why records of another log were not taken. Nothing of the call is left then.
+/// Why records were not imported. None of the call's records is stored.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum ImportError {
-    /// Bytes that are no record.
-    #[error("record {index} of those to import cannot be read: {reason}")]
+    /// A record cannot be decoded.
+    #[error("failed to decode imported record {index}: {reason}")]
     Unreadable {
-        /// Which one of the call.
+        /// The index of the record in the call.
         index: usize,
-        /// What is wrong.
         reason: RecordError,
     },
-    /// The consume queues cannot take its queue.
-    #[error("the queue of record {index} of those to import cannot be made: {reason}")]
+    /// The queue of a record cannot be created.
+    #[error("failed to create the queue of imported record {index}: {reason}")]
     NoQueue {
-        /// Which one of the call.
+        /// The index of the record in the call.
         index: usize,
-        /// What is wrong.
         reason: String,
     },
-    /// The part of the other log does not follow what was imported of it.
-    #[error("the other log was imported up to {imported}, so its part from {found} on is not the next one")]
+    /// The part does not start at the imported position of the source log.
+    #[error("the source log was imported up to {imported}, but the next part starts at {found}")]
     NotNext {
-        /// Up to where it was imported, committed or not.
+        /// The imported position, committed or not.
         imported: u64,
-        /// Where the part begins.
+        /// The start of the part.
         found: u64,
     },
-    /// The store has no room for it now, or no more at all; [`AppendError::Busy`] passes.
+    /// The store refuses appends. [`AppendError::Busy`] is temporary.
     #[error(transparent)]
     Refused(#[from] AppendError),
 }
 
-/// What became of the records of a call.
+/// The result of importing a part of the source log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Imported {
-    /// The group commit that they belong to.
+    /// The group commit of the records.
     pub batch: BatchId,
-    /// Records taken.
+    /// The number of imported records.
     pub taken: u64,
-    /// Queue offsets that were passed over inside of queues.
+    /// The number of queue offsets left as holes inside queues.
     pub missing: u64,
-    /// Records that were left out, since their queue has passed their offset.
+    /// The number of records that were skipped because their queue was already past their offset.
     pub passed: u64,
-    /// Queues deleted, since the other broker had deleted and made them again.
+    /// The number of queues that were reset because the source broker had deleted and recreated them.
     pub begun_again: u64,
 }
 
-/// A queue without messages that goes on at an offset, as a record of the log says it.
+/// The payload of a metadata record that makes an empty queue continue at an offset.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct QueueBegin {
     pub(crate) topic: String,
@@ -89,7 +91,7 @@ impl QueueBegin {
     }
 }
 
-/// What a checkpoint keeps of the position.
+/// Encodes the imported position for a checkpoint.
 pub(crate) fn position_record(position: u64) -> MetaRecord {
     MetaRecord {
         kind: KIND_SOURCE_POSITION,
@@ -101,7 +103,7 @@ pub(crate) fn decode_position(payload: &[u8]) -> Option<u64> {
     payload.try_into().ok().map(u64::from_be_bytes)
 }
 
-/// Takes the engine's own records out of what a start has found; the last position counts.
+/// Removes the source position records from recovered metadata, and returns the last position.
 pub(crate) fn take_positions(found: &mut Vec<MetaRecord>) -> Option<u64> {
     let mut last = None;
     found.retain(|record| {

@@ -1,72 +1,66 @@
-//! What the files of both indexes share: their errors, big-endian numbers read with bounds, and a checksum around a small file.
+//! Shared by both indexes: errors, bounds-checked big-endian reads, and the checksummed envelope of small files.
 
 use crate::consume_queue::Hole;
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// What can go wrong in an index. None of it costs a message: indexes are made from the commitlog and can be made again.
+/// An index error. No message is lost, because indexes can be rebuilt from the commitlog.
 #[derive(Debug, thiserror::Error)]
 pub enum IndexError {
-    /// The file system said no.
-    #[error("cannot {action} {}: {source}", path.display())]
+    /// An I/O error.
+    #[error("failed to {action} {}: {source}", path.display())]
     Io {
-        /// What was tried, as a verb.
+        /// The failed operation, as a verb.
         action: &'static str,
-        /// On which file or directory.
         path: PathBuf,
-        /// What it answered.
         source: io::Error,
     },
-    /// A sync failed earlier. What was written since the last good one may be gone, and a later sync would not say so, so
-    /// nothing more is promised; a restart makes the index again from its last good checkpoint.
-    #[error("the index in {} is fenced since a sync failed ({reason}); mend the disk and restart", directory.display())]
+    /// An earlier sync failed. Writes since the last successful sync may be lost, and another sync would not report
+    /// that, so the index accepts no more writes. A restart rebuilds it from its last checkpoint.
+    #[error("the index in {} is fenced because a sync failed ({reason}); repair the disk and restart", directory.display())]
     Fenced {
         /// The directory of the index.
         directory: PathBuf,
         /// The error of the sync that failed.
         reason: String,
     },
-    /// Entries of a queue are missing or damaged; [`crate::consume_queue::ConsumeQueues::fill`] puts them back.
+    /// Entries of a queue are missing or corrupt; [`crate::consume_queue::ConsumeQueues::fill`] restores them.
     #[error("{0}")]
     Hole(Hole),
-    /// A page of an index file does not read as it was written.
-    #[error("page {page} of {} is damaged: {reason}", path.display())]
+    /// A page of an index file failed verification.
+    #[error("page {page} of {} is corrupt: {reason}", path.display())]
     DamagedPage {
-        /// The file.
         path: PathBuf,
         /// The page in the file, from 0.
         page: u64,
-        /// What is wrong with it.
         reason: &'static str,
     },
     /// An entry is not the next one of its queue.
-    #[error("entry {found} of queue {queue_id} of topic {topic} came where {expected} was next")]
+    #[error("queue {queue_id} of topic {topic} expected an entry at offset {expected}, but got offset {found}")]
     NotNext {
-        /// The topic.
         topic: String,
-        /// The queue.
         queue_id: u32,
-        /// Queue offset that was next.
+        /// The next offset of the queue.
         expected: i64,
-        /// Queue offset that came.
+        /// The queue offset of the entry.
         found: i64,
     },
     /// A topic that does not fit in a page of the index.
     #[error("a topic of {length} bytes is longer than the {length_max} that the consume queue can hold; shorten it")]
     TopicTooLong {
-        /// Bytes it has.
+        /// The length of the topic in bytes.
         length: usize,
-        /// Bytes it may have.
+        /// The maximum length in bytes.
         length_max: usize,
     },
-    /// All page or slot numbers are used up.
-    #[error("the {what} of {} are used up at {limit}; move the topics to a new store", directory.display())]
+    /// The page or slot numbers are exhausted.
+    #[error("the {what} of {} are exhausted at {limit}; move the topics to a new store", directory.display())]
     UsedUp {
-        /// Which kind of number.
+        /// The kind of number.
         what: &'static str,
         /// The directory of the index.
         directory: PathBuf,
-        /// The highest one.
+        /// The highest number.
         limit: u64,
     },
 }
@@ -78,7 +72,7 @@ impl IndexError {
     }
 }
 
-/// Takes big-endian numbers off the front of bytes that may be damaged: every read says `None` at the end.
+/// Reads big-endian numbers from untrusted bytes. Each read returns `None` at the end of the input.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Reader<'a>(pub(crate) &'a [u8]);
 
@@ -116,10 +110,10 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// Bytes of [`seal`] before what it seals.
+/// The size of the header that [`seal`] adds.
 const SEAL_SIZE: usize = 8;
 
-/// A small file: `magic` | CRC-32 of the rest u32 | `contents`.
+/// Encodes a small file: `magic` | CRC-32 of the rest u32 | `contents`.
 pub(crate) fn seal(magic: u32, contents: &[u8]) -> Vec<u8> {
     let mut sealed = Vec::with_capacity(SEAL_SIZE + contents.len());
     sealed.extend_from_slice(&magic.to_be_bytes());
@@ -128,14 +122,14 @@ pub(crate) fn seal(magic: u32, contents: &[u8]) -> Vec<u8> {
     sealed
 }
 
-/// What [`seal`] sealed; else what is wrong.
+/// Verifies a file encoded by [`seal`]. Returns its contents, or the reason why it is invalid.
 pub(crate) fn unseal(magic: u32, sealed: &[u8]) -> Result<Reader<'_>, &'static str> {
     let mut reader = Reader(sealed);
     let (Some(found_magic), Some(crc)) = (reader.u32(), reader.u32()) else {
         return Err("it is too short");
     };
     if found_magic != magic {
-        return Err("it is of another kind");
+        return Err("wrong magic number");
     }
     if crc32fast::hash(reader.0) != crc {
         return Err("its checksum does not match");
@@ -143,12 +137,12 @@ pub(crate) fn unseal(magic: u32, sealed: &[u8]) -> Result<Reader<'_>, &'static s
     Ok(reader)
 }
 
-/// A number of things in memory as the formats' 32 bits.
+/// Converts an in-memory count to the 32 bits that the formats use.
 pub(crate) fn count_u32(count: usize) -> u32 {
-    u32::try_from(count).expect("what is counted here is far below 2^32")
+    u32::try_from(count).expect("the count is far below 2^32")
 }
 
-/// A number of pages or bytes in a page as an index.
+/// Converts a page count or an offset within a page to `usize`.
 pub(crate) const fn index(number: u32) -> usize {
     number as usize
 }
@@ -160,7 +154,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_sealed_file_with_any_bit_flipped_or_cut_is_refused() {
+    fn a_corrupt_or_truncated_sealed_file_is_rejected() {
         let sealed = seal(7, b"contents");
         assert_eq!(unseal(7, &sealed).unwrap().0, b"contents");
         assert!(unseal(8, &sealed).is_err());

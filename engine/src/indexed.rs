@@ -1,5 +1,5 @@
-//! What a record of the log adds to what is made from the log: the one place that says it. Appends, copies of another log, imports,
-//! starts, rebuilds, readers and tools ask here, so that an index says the same however it came to be.
+//! Defines how each log record changes the indexes. Appends, replication, imports, recovery, rebuilds, readers and
+//! tools all use this module, so an index has the same contents however it was built.
 
 use crate::Entry;
 use crate::consume_queue::{Deletion, StoredEntry};
@@ -10,21 +10,22 @@ use crate::message::{Hooks, NewMessage, is_brokers_kind};
 use protocol::message::record::RecordView;
 use protocol::message::{properties, sys_flag};
 
-/// What a message adds.
+/// The index entries of a message.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct MessageAdds<'a> {
     topic: &'a str,
     store_timestamp: i64,
     keys: Keys<'a>,
-    /// What tag filters compare, where the message gets an entry in its consume queue: where consumers can see it.
+    /// The hash that tag filters compare; `None` if the message is not visible to consumers and has no consume queue
+    /// entry.
     pub(crate) tag_hash: Option<i64>,
 }
 
-/// Unique key and the words of the keys.
+/// The unique key and the user's keys of a message.
 #[derive(Clone, Copy, Debug)]
 enum Keys<'a> {
     Known(&'a [&'a str]),
-    /// Properties of a record: UNIQ_KEY and KEYS.
+    /// The properties UNIQ_KEY and KEYS of a record.
     In(Option<&'a str>, &'a str),
 }
 
@@ -40,7 +41,7 @@ impl<'a> MessageAdds<'a> {
         debug_assert_eq!(
             adds.tag_hash.is_some(),
             message.in_consume_queue,
-            "a start would see the message otherwise"
+            "in_consume_queue must agree with sys_flag, which recovery uses"
         );
         adds
     }
@@ -59,7 +60,7 @@ impl<'a> MessageAdds<'a> {
         adds.as_flagged(record.sys_flag)
     }
 
-    /// Half messages have keys alone, rolled back ones nothing.
+    /// Half messages get only key index entries, and rolled-back messages get none.
     fn as_flagged(mut self, flags: i32) -> MessageAdds<'a> {
         if !is_visible(flags) {
             self.tag_hash = None;
@@ -89,18 +90,18 @@ impl<'a> MessageAdds<'a> {
     }
 }
 
-/// What a metadata record adds.
+/// The effect of a metadata record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum MetadataAdds {
     /// Queues are deleted.
     Deletes(Deletion),
-    /// A queue without messages goes on elsewhere.
+    /// An empty queue continues at another offset.
     BeginsQueue(QueueBegin),
-    /// So far has another broker's log been imported.
+    /// The source log has been imported up to this position.
     Imported(u64),
-    /// Whatever the broker makes of it.
-    Tells,
-    /// It is of a later version, or of none.
+    /// The broker interprets the record.
+    ForBroker,
+    /// The record is from a later version, or malformed.
     Nothing,
 }
 
@@ -114,7 +115,7 @@ impl MetadataAdds {
             KIND_DELETE_QUEUE => decode_queue(payload).map(MetadataAdds::Deletes),
             KIND_QUEUE_BEGIN => QueueBegin::decode(payload).map(MetadataAdds::BeginsQueue),
             KIND_SOURCE_POSITION => imported::decode_position(payload).map(MetadataAdds::Imported),
-            kind if is_brokers_kind(kind) => Some(MetadataAdds::Tells),
+            kind if is_brokers_kind(kind) => Some(MetadataAdds::ForBroker),
             _ => None,
         };
         known.unwrap_or(MetadataAdds::Nothing)
@@ -129,7 +130,7 @@ fn decode_queue(payload: &[u8]) -> Option<Deletion> {
     })
 }
 
-/// Whether consumers can see a record: half messages and rolled back ones are in the log only.
+/// Whether consumers can see a record. Half messages and rolled-back messages are only in the log.
 #[must_use]
 pub fn in_consume_queue(record: &RecordView<'_>) -> bool {
     is_visible(record.sys_flag)
@@ -146,7 +147,7 @@ fn has_keys(flags: i32) -> bool {
     sys_flag::transaction(flags) != sys_flag::TRANSACTION_ROLLBACK
 }
 
-/// What the key index holds of a record: unique key and the words of its keys; nothing of rolled back ones.
+/// The indexed keys of a record: its unique key and the user's keys. A rolled-back message has none.
 pub(crate) fn index_keys<'a>(record: &RecordView<'a>) -> impl Iterator<Item = &'a str> + use<'a> {
     let indexed = has_keys(record.sys_flag);
     let text = |name| record.property(name).filter(|_text| indexed);

@@ -154,14 +154,16 @@ impl Indexes {
 
     /// Rebuilds the entries of a hole from the log.
     async fn fill(&self, hole: &crate::consume_queue::Hole) -> Result<(), ReadError> {
-        tracing::warn!(shard = self.log.id().get(), %hole, "consume queue entries are made again from the log");
+        tracing::warn!(shard = self.log.id().get(), %hole, "consume queue entries are missing or corrupt; rebuilding them from the commitlog");
         let from = hole.positions.start.max(self.log.min());
         let to = hole.positions.end.min(self.log.confirmed());
         let mut entries: Vec<(i64, StoredEntry)> = Vec::new();
         self.log
             .each_record(from, to, |position, view| {
-                let is_it = view.topic == hole.topic && view.queue_id.get() == hole.queue_id;
-                if is_it && let Some(entry) = MessageAdds::of_record(view, &self.hooks).entry(position, view.bytes) {
+                let is_expected = view.topic == hole.topic && view.queue_id.get() == hole.queue_id;
+                if is_expected
+                    && let Some(entry) = MessageAdds::of_record(view, &self.hooks).entry(position, view.bytes)
+                {
                     entries.push((view.queue_offset.0, entry));
                 }
             })
@@ -178,12 +180,12 @@ impl Indexes {
             keys.write_runs().await?;
             self.merger_wake.notify_one();
         }
-        Ok(self.feed_missing_keys(keys).await?)
+        Ok(self.reindex_missing_keys(keys).await?)
     }
 
     /// Rebuilds corrupt runs of the key index from the log.
-    pub(crate) async fn feed_missing_keys(&self, keys: &KeyIndex) -> Result<(), ReadError> {
-        let _turn = self.reindex_lock.acquire().await;
+    pub(crate) async fn reindex_missing_keys(&self, keys: &KeyIndex) -> Result<(), ReadError> {
+        let _lock = self.reindex_lock.acquire().await;
         for range in keys.missing() {
             self.log
                 .each_record(range.start, range.end, |position, view| {
@@ -230,7 +232,7 @@ pub(crate) async fn run_merger(indexes: Rc<Indexes>) {
                 race(indexes.merger_wake.notified(), indexes.log.stopped()).await;
             }
             Either::Second(Err(error)) => {
-                tracing::warn!(shard = indexes.log.id().get(), %error, "runs of the key index are not merged for now");
+                tracing::warn!(shard = indexes.log.id().get(), %error, "failed to merge key index runs; will retry");
                 race(runtime::sleep(RETRY), indexes.log.stopped()).await;
             }
         }

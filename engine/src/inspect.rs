@@ -1,8 +1,8 @@
-//! The store's formats for tools that read a store they have not opened: decoders alone, no file is touched here. Each is the
-//! one that the engine itself uses.
+//! Decoders of the store's formats, for tools that read a store without opening it. They perform no I/O and are the
+//! same ones that the engine uses.
 //!
-//! What counts when: a log is trusted batch by batch, each up to its [`Seal`]; a consume queue only below the durable end of
-//! its [`Manifest`]; what a broker will not look at again is said by its [`Checkpoint`].
+//! A log is valid batch by batch, each up to its [`Seal`]. Consume queue pages are valid only below the durable end of
+//! their [`Manifest`]. The [`Checkpoint`] records which part of the log recovery skips.
 
 pub use crate::consume_queue::Deletion;
 pub use crate::consume_queue::inspect::{Manifest, Page, PageRun, RunContent, decode_directory};
@@ -18,32 +18,31 @@ use protocol::message::record::RecordView;
 use protocol::model::{OffsetForm, PhysicalOffset, ShardCount, ShardId};
 use std::ops::Range;
 
-/// Bytes of a seal.
+/// The size of a seal in bytes.
 pub const SEAL_SIZE: usize = control::SEAL_SIZE;
-/// Bytes of a consume queue page.
+/// The size of a consume queue page in bytes.
 pub const PAGE_SIZE: usize = crate::consume_queue::inspect::PAGE_SIZE;
-/// Most bytes of a record: what says that it is longer is no record.
+/// The maximum size of a record in bytes. A header with a larger size is invalid.
 pub const RECORD_SIZE_MAX: usize = crate::log::staging::RECORD_SIZE_MAX;
-/// Kind of the metadata record after which the queues of a topic, its payload, begin at 0 again.
+/// The kind of the metadata record that resets the queues of a topic to offset 0. Its payload is the topic.
 pub const KIND_DELETE_TOPIC: u16 = control::KIND_DELETE_TOPIC;
 
-/// What `store.json` says.
+/// The contents of `store.json`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Description {
-    /// Tells this store's data from any other's.
+    /// Distinguishes this store's data from that of other stores.
     pub store_id: u64,
-    /// How many shards it has.
     pub shards: ShardCount,
-    /// Bytes of a segment.
+    /// The size of a segment in bytes.
     pub segment_size: u64,
     /// Milliseconds since 1970.
     pub created_at: i64,
-    /// Of all that is in it.
+    /// The version of all formats in the store.
     pub format: u32,
 }
 
 impl Description {
-    /// How its physical offsets say where a record is.
+    /// How the store's physical offsets encode a shard and a position.
     #[must_use]
     pub fn offset_form(&self) -> OffsetForm {
         let identity = StoreIdentity {
@@ -55,17 +54,18 @@ impl Description {
         identity.offset_form()
     }
 
-    /// From the file's text; else what is wrong with it.
+    /// Decodes the contents of the file.
     ///
     /// # Errors
-    /// It is no JSON, of another format, or a number in it cannot be.
+    /// If the text is not valid JSON, has an unknown format, or holds an invalid number.
     pub fn decode(text: &[u8]) -> Result<Description, String> {
         store::inspect(text)
     }
 }
 
-/// Bytes of a shard's log that a killed broker of an earlier release had acknowledged and not written: they are in memory that outlives it,
-/// by the shard's file `crash-memory`, and the broker's next start writes them. 0 while a broker has the store open.
+/// The number of acknowledged but unwritten bytes that a killed broker of an earlier release left in shared memory.
+/// `handle` is the contents of the shard's `crash-memory` file. Recovery writes these bytes to the log. Returns 0 while
+/// a broker has the store open.
 #[must_use]
 pub fn left_in_memory(handle: &[u8], store_id: u64, shard: ShardId) -> u64 {
     let owner = crate::log::crash_memory::Owner {
@@ -75,12 +75,12 @@ pub fn left_in_memory(handle: &[u8], store_id: u64, shard: ShardId) -> u64 {
     crate::log::crash_memory::left_in_memory(handle, owner)
 }
 
-/// What lies at a position of the log.
+/// The kind of a record in the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RecordKind {
-    /// A message, half messages too.
+    /// A message, including half messages.
     Message,
-    /// A record of the broker's own or of the engine's.
+    /// A metadata record of the broker or the engine.
     Metadata,
     /// The end of a batch.
     Seal,
@@ -94,7 +94,7 @@ fn inner(kind: RecordKind) -> control::Kind {
     }
 }
 
-/// Kind and size in bytes of the record that begins with these 8 bytes, if its size can be.
+/// The kind and size in bytes of the record that starts with these 8 bytes; `None` if the header is invalid.
 #[must_use]
 pub fn kind_and_size(header: &[u8]) -> Option<(RecordKind, usize)> {
     let (kind, size) = control::kind_and_size(header)?;
@@ -106,50 +106,48 @@ pub fn kind_and_size(header: &[u8]) -> Option<(RecordKind, usize)> {
     (size <= RECORD_SIZE_MAX).then_some((kind, size))
 }
 
-/// The physical offset that a message or metadata record says it has; seals say it by [`Seal::position`].
+/// The physical offset stored in a message or metadata record. For seals, use [`Seal::position`].
 #[must_use]
 pub fn own_offset(kind: RecordKind, record: &[u8]) -> Option<PhysicalOffset> {
     control::own_offset(inner(kind), record)
 }
 
-/// Takes that out of a record: all that a copy in a store of another format has otherwise.
+/// Zeroes the physical offset stored in a record, which is the only field that differs between store formats.
 pub fn clear_own_offset(kind: RecordKind, record: &mut [u8]) {
     control::set_own_offset(inner(kind), record, PhysicalOffset::default());
 }
 
-/// What a seal says of the batch before it. Positions are bytes in the shard's log.
+/// The seal that ends a batch. Positions are byte offsets in the shard's log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Seal {
     /// The rest of the segment is not used.
     pub ends_segment: bool,
-    /// The shard.
     pub shard: ShardId,
-    /// Number of the master's reign.
+    /// The master's epoch when the batch was written.
     pub epoch: u32,
-    /// The store.
     pub store_id: u64,
     /// Position of the batch's first byte.
     pub start: u64,
-    /// Bytes of the batch, without the seal.
+    /// The size of the batch in bytes, without the seal.
     pub length: u32,
-    /// Records of the batch, without the seal.
+    /// The number of records in the batch, without the seal.
     pub records: u32,
-    /// What readers might see when it was made.
+    /// The committed position when the batch was sealed.
     pub confirm_offset: u64,
-    /// Below it the log was durable when it was made: damage there is rot, not a write that was cut short.
+    /// The durable position when the batch was sealed. Invalid data below it is corruption, not a torn write.
     pub synced_to: u64,
     /// Milliseconds since 1970.
     pub wall_clock_ms: i64,
-    /// CRC of the seal before.
+    /// The CRC of the previous seal.
     pub previous: u32,
     /// CRC-32 of the batch's bytes.
     pub batch_crc: u32,
-    /// CRC-32 of this seal: what the next one calls `previous`.
+    /// The CRC-32 of this seal, which the next seal stores as `previous`.
     pub crc: u32,
 }
 
 impl Seal {
-    /// The seal that `bytes` begin with, if they are one and its own checksum matches. Nothing is said of the batch.
+    /// Decodes the seal at the start of `bytes` and verifies its own checksum. Does not verify the batch.
     #[must_use]
     pub fn decode(bytes: &[u8]) -> Option<Seal> {
         let seal = control::Seal::decode(bytes)?;
@@ -170,26 +168,25 @@ impl Seal {
         })
     }
 
-    /// Where the seal itself starts; `None` for a start that no log has.
+    /// The position of the seal itself; `None` on overflow.
     #[must_use]
     pub fn position(&self) -> Option<u64> {
         self.start.checked_add(u64::from(self.length))
     }
 }
 
-/// What a metadata record says.
+/// A decoded metadata record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Metadata<'a> {
     /// Milliseconds since 1970.
     pub wall_clock_ms: i64,
-    /// Its kind: the broker's up to [`crate::META_KIND_MAX`], above it the engine's.
+    /// See [`crate::is_brokers_kind`] for the kinds that belong to the broker. The others belong to the engine.
     pub kind: u16,
-    /// Its content.
     pub payload: &'a [u8],
 }
 
 impl<'a> Metadata<'a> {
-    /// The record that `bytes` are, and no more.
+    /// Decodes `bytes`, which must be exactly one record.
     #[must_use]
     pub fn decode(bytes: &'a [u8]) -> Option<Metadata<'a>> {
         let meta = control::Metadata::decode(bytes)?;
@@ -201,7 +198,7 @@ impl<'a> Metadata<'a> {
     }
 }
 
-/// What a metadata record deletes, if anything.
+/// The deletion that a metadata record describes, if any.
 #[must_use]
 pub fn deletion_of(metadata: &Metadata<'_>) -> Option<Deletion> {
     match MetadataAdds::of(metadata.kind, metadata.payload) {
@@ -210,39 +207,37 @@ pub fn deletion_of(metadata: &Metadata<'_>) -> Option<Deletion> {
     }
 }
 
-/// The keys that a record is found by: its unique id and the words of its keys.
+/// The indexed keys of a record: its unique key and the user's keys.
 pub fn keys<'a>(record: &RecordView<'a>) -> impl Iterator<Item = &'a str> + use<'a> {
     index_keys(record)
 }
 
-/// What a checkpoint says, as far as it is of use to others. Positions are bytes in the shard's log.
+/// The fields of a checkpoint that are useful to tools. Positions are byte offsets in the shard's log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Checkpoint {
-    /// The shard.
     pub shard: u8,
-    /// The store.
     pub store_id: u64,
-    /// The shard was closed in good order, and its log ends at `end`.
+    /// The shard was shut down cleanly, and its log ends at `end`.
     pub clean: bool,
-    /// Where a start begins to read.
+    /// The position at which recovery starts to read.
     pub start: u64,
-    /// Below it the log is durable.
+    /// The log is durable below this position.
     pub synced: u64,
-    /// Where the log ended.
+    /// The end of the log when the checkpoint was taken.
     pub end: u64,
-    /// Bytes behind what is durable that may have been written when everything stops.
+    /// The maximum number of bytes that may have been written after the durable position at the time of a crash.
     pub unsynced_max: u64,
-    /// Damage that earlier starts have found.
+    /// The known corrupt ranges.
     pub damage: Vec<Range<u64>>,
     /// The snapshot of the broker's metadata.
     pub metadata: Vec<MetaRecord>,
 }
 
 impl Checkpoint {
-    /// From the file's bytes; else what is wrong with it.
+    /// Decodes the contents of the file.
     ///
     /// # Errors
-    /// Too short, of another kind or format, or its checksum does not match.
+    /// If the file is too short, or has the wrong magic, format or checksum.
     pub fn decode(bytes: &[u8]) -> Result<Checkpoint, &'static str> {
         let found = checkpoint::Checkpoint::decode(bytes)?;
         Ok(Checkpoint {

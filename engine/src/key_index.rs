@@ -1,15 +1,16 @@
 //! Key index of one shard: message key -> positions in the shard's commitlog.
 //!
-//! Entries gather in a table in memory. A full table, or at a checkpoint one that holds what would otherwise have to be fed
-//! again, becomes a run: a sorted, immutable file (see `run`). Small runs are merged into larger ones. The manifest names the runs
-//! that count: it is replaced after new runs are synced and before old ones are deleted, so a crash at any moment costs nothing.
+//! Entries accumulate in an in-memory table. When the table is full, or a checkpoint needs its entries to be durable,
+//! it becomes a run: a sorted, immutable file (see `run`). Small runs are merged into larger ones. The manifest lists
+//! the valid runs. It is replaced after new runs are synced and before old ones are deleted, so a crash is safe at any
+//! point.
 //!
-//! Manifest, `manifest`: magic u32 | CRC-32 of the rest u32 | version u16 | shard u8 | next sequence u64 | rebuilt from u64 |
-//! number of runs u32, each sequence u64, least position u64, greatest position u64 | number of missing ranges u32, each begin
-//! u64, end u64.
+//! Manifest, `manifest`: magic u32 | CRC-32 of the rest u32 | version u16 | shard u8 | next sequence u64 | rebuilt from
+//! u64 | number of runs u32, each sequence u64, least position u64, greatest position u64 | number of missing ranges
+//! u32, each begin u64, end u64.
 //!
-//! The index answers with candidates: whoever asks reads the records and compares topic and key. So entries that point to what
-//! the log no longer holds, or holds twice, do no harm.
+//! A query returns candidates, and the caller reads their records to compare topic and key. Stale and duplicate entries
+//! are therefore harmless.
 
 pub(crate) mod inspect;
 mod open;
@@ -33,58 +34,58 @@ use std::time::Duration;
 const MANIFEST_NAME: &str = "manifest";
 const MANIFEST_MAGIC: u32 = 0x524d_4b4d; // RMKM
 const VERSION: u16 = 1;
-/// Runs of about the same size that are merged into one.
+/// The number of similarly sized runs that are merged into one.
 const MERGE_RUNS: usize = 4;
-/// Runs of more entries than this are not merged: a merge of them would take long and make few runs of many.
+/// The maximum number of entries in a merged run. Larger merges would take long and hardly reduce the number of runs.
 const MERGED_ENTRIES_MAX: u64 = 1 << 26;
-/// Entries merged between two looks at other tasks.
-const MERGE_ENTRIES_A_TURN: usize = 4096;
+/// The number of entries merged before yielding to other tasks.
+const MERGE_ENTRIES_PER_YIELD: usize = 4096;
 
-/// How the key index of a shard is kept.
+/// Options for the key index of a shard.
 #[derive(Clone, Debug)]
 pub struct KeyIndexOptions {
-    /// The directory, made if it is not there.
+    /// Created if it does not exist.
     pub directory: PathBuf,
-    /// The shard, below 128.
+    /// The shard id, below 128.
     pub shard: u8,
-    /// Entries gathered in memory before they become a run; 24 bytes each. 2^19 is good.
+    /// The number of entries, of 24 bytes each, buffered in memory before they become a run; 2^19 is recommended.
     pub table_entries: usize,
-    /// Bytes of pages kept in memory for queries.
+    /// The size of the page cache for queries, in bytes.
     pub cache_bytes: usize,
-    /// Bytes a second that merging may read and write together.
+    /// The limit on the combined read and write rate of merges.
     pub merge_bytes_per_second: u64,
 }
 
-/// Key index as opened.
+/// The result of [`KeyIndex::open`].
 #[derive(Debug)]
 pub struct OpenedKeyIndex {
-    /// The index.
     pub index: KeyIndex,
-    /// Every record from this position on must be fed again ([`KeyIndex::add`]), besides those of [`KeyIndex::missing`].
+    /// All records from this position on must be replayed ([`KeyIndex::add`]), as well as those in
+    /// [`KeyIndex::missing`].
     pub rebuilt_from: u64,
-    /// Nothing in here is of a record at or beyond this position. When the recovered commitlog ends below it, [`KeyIndex::truncate`] must be
-    /// called before feeding.
+    /// No entry refers to a record at or after this position. If the recovered commitlog ends below it, call
+    /// [`KeyIndex::truncate`] before the replay.
     pub end_position: u64,
-    /// What was damaged and is made again by feeding; to be logged.
+    /// Descriptions of corruption that the replay will repair, for the caller to log.
     pub reports: Vec<String>,
 }
 
-/// What to look for.
+/// The parameters of a key lookup.
 #[derive(Clone, Copy, Debug)]
 pub struct KeyQuery<'a> {
-    /// Topic of the messages.
     pub topic: &'a str,
-    /// One of their keys, or their unique key.
+    /// A user's key or a unique key.
     pub key: &'a str,
-    /// Store times in milliseconds since 1970, both inclusive; whole seconds are compared, so check the record's own.
+    /// An inclusive range of store times, in milliseconds since 1970. The index compares whole seconds, so check the
+    /// record too.
     pub store_time_ms: (i64, i64),
-    /// Only records below this position: to go on after a first answer.
+    /// Only records below this position match. Used to page through results.
     pub below: u64,
-    /// Most positions wanted.
+    /// The maximum number of positions to return.
     pub max: usize,
 }
 
-/// Figures for metrics.
+/// Key index metrics.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct KeyIndexStats {
     /// Runs on disk.
@@ -93,7 +94,7 @@ pub struct KeyIndexStats {
     pub disk_bytes: u64,
     /// Entries in memory, 24 bytes each.
     pub unwritten_entries: usize,
-    /// Bytes of pages kept for queries.
+    /// The size of the pages cached for queries.
     pub cache_bytes: usize,
 }
 
@@ -108,8 +109,8 @@ pub struct KeyIndex {
     cache: RefCell<PageCache>,
     /// By sequence number.
     files: Rc<OpenFiles<File>>,
-    /// Held by whoever changes which runs there are.
-    turn: Semaphore,
+    /// Held while the set of runs changes.
+    files_lock: Semaphore,
     merging: Semaphore,
     fenced: RefCell<Option<String>>,
     /// Runs of earlier manifests, to be deleted.
@@ -120,23 +121,23 @@ pub struct KeyIndex {
 #[derive(Debug, Default)]
 struct State {
     active: Table,
-    /// Full tables, oldest first, that are to become runs.
+    /// Full tables that are waiting to be written as runs, oldest first.
     full: VecDeque<Arc<Table>>,
     runs: Vec<Rc<Run>>,
-    /// As the last manifest has it.
+    /// The value in the last manifest.
     rebuilt_from: u64,
     log_min: u64,
     missing: Vec<Range<u64>>,
-    /// Ranges that were missing and are in tables or runs again.
+    /// Missing ranges that have been reindexed but may not be durable yet.
     refed: Vec<Range<u64>>,
-    /// Second and position of the last entry.
+    /// The store time in seconds and the position of the last entry.
     last: Option<(u32, u64)>,
 }
 
 #[derive(Debug)]
 struct Table {
     entries: Vec<KeyEntry>,
-    /// Least position of its entries, without those that were fed again for a missing range.
+    /// The lowest position of its entries, excluding those reindexed for a missing range.
     first_position: u64,
 }
 
@@ -175,7 +176,7 @@ fn entry(topic: &str, key: &str, position: u64, store_time_ms: i64) -> KeyEntry 
 }
 
 impl KeyIndex {
-    /// Notes that the record at `position` has `key`. No I/O. Also for feeding again: doubles do no harm.
+    /// Indexes the record at `position` under `key`, without I/O. Also used for replay, since duplicates are harmless.
     pub fn add(&self, topic: &str, key: &str, position: u64, store_time_ms: i64) {
         let entry = entry(topic, key, position, store_time_ms);
         let mut state = self.state.borrow_mut();
@@ -191,17 +192,17 @@ impl KeyIndex {
         }
     }
 
-    /// Positions of records that may have the key (a hash is compared: check the record), greatest position first. A damaged
-    /// run is passed over and its range becomes [`KeyIndex::missing`]. A run that cannot be read is passed over too: use
-    /// [`KeyIndex::try_query`] if the result must be complete.
+    /// Returns the positions of records that may have the key, highest first. Only hashes are compared, so check each
+    /// record. A corrupt run is skipped, and its range is added to [`KeyIndex::missing`]. An unreadable run is skipped
+    /// too: use [`KeyIndex::try_query`] if the result must be complete.
     pub async fn query(&self, query: KeyQuery<'_>) -> Vec<u64> {
         self.search(query).await.0
     }
 
-    /// As [`KeyIndex::query`], but fails instead of passing over a run that cannot be read.
+    /// As [`KeyIndex::query`], but fails instead of skipping an unreadable run.
     ///
     /// # Errors
-    /// The file system's.
+    /// On an I/O error.
     pub async fn try_query(&self, query: KeyQuery<'_>) -> Result<Vec<u64>, IndexError> {
         let (found, error) = self.search(query).await;
         error.map_or(Ok(found), Err)
@@ -255,7 +256,7 @@ impl KeyIndex {
                 Ok(entries) => found.extend(entries.iter().filter(|entry| wanted(entry)).map(|entry| entry.position)),
                 Err(RunError::Unavailable(error)) => failure = Some(error),
                 Err(RunError::Corrupt(damage)) => {
-                    if !self.give_up(&run, &damage) {
+                    if !self.discard_run(&run, &damage) {
                         return None;
                     }
                 }
@@ -264,8 +265,8 @@ impl KeyIndex {
         Some((found.into_iter().rev().take(query.max).collect(), failure))
     }
 
-    /// Does without a run from now on. Returns whether it was still part of the index.
-    fn give_up(&self, run: &Run, damage: &run::Damage) -> bool {
+    /// Discards a corrupt run. Returns whether it was still part of the index.
+    fn discard_run(&self, run: &Run, damage: &run::Damage) -> bool {
         let mut state = self.state.borrow_mut();
         let before = state.runs.len();
         state.runs.retain(|other| other.head.sequence != run.head.sequence);
@@ -273,7 +274,7 @@ impl KeyIndex {
             return false;
         }
         let path = run.path().display();
-        tracing::error!(%path, page = damage.page, reason = %damage.reason, "a run of the key index is damaged");
+        tracing::error!(%path, page = damage.page, reason = %damage.reason, "key index run is corrupt; rebuilding it from the commitlog");
         state.missing.push(run.head.min_position..run.head.max_position + 1);
         self.garbage.borrow_mut().push(run.head.sequence);
         true
@@ -287,14 +288,13 @@ impl KeyIndex {
         last.map(|(second, position)| (i64::from(second) * 1000, position))
     }
 
-    /// Positions whose entries were in runs that turned out damaged: feed the records in them again, then call
-    /// [`KeyIndex::refed`].
+    /// The log ranges whose entries were in corrupt runs. Reindex their records, then call [`KeyIndex::refed`].
     #[must_use]
     pub fn missing(&self) -> Vec<Range<u64>> {
         self.state.borrow().missing.clone()
     }
 
-    /// All records of a range of [`KeyIndex::missing`] that the log still has were fed again.
+    /// Reports that all retained records in a range of [`KeyIndex::missing`] have been reindexed.
     pub fn refed(&self, range: &Range<u64>) {
         let mut state = self.state.borrow_mut();
         if let Some(at) = state.missing.iter().position(|missing| missing == range) {
@@ -303,13 +303,12 @@ impl KeyIndex {
         }
     }
 
-    /// Whether a full table waits for [`KeyIndex::write_runs`].
+    /// Whether a full table is waiting for [`KeyIndex::write_runs`].
     #[must_use]
     pub fn wants_write(&self) -> bool {
         !self.state.borrow().full.is_empty()
     }
 
-    /// Figures.
     #[must_use]
     pub fn stats(&self) -> KeyIndexStats {
         let state = self.state.borrow();
@@ -326,8 +325,8 @@ impl KeyIndex {
         }
     }
 
-    async fn take_turn(&self) -> impl Drop + '_ {
-        self.turn.acquire().await.expect("the semaphore is never closed")
+    async fn lock_files(&self) -> impl Drop + '_ {
+        self.files_lock.acquire().await.expect("the semaphore is never closed")
     }
 
     fn check_fence(&self) -> Result<(), IndexError> {
@@ -340,13 +339,13 @@ impl KeyIndex {
         }
     }
 
-    /// Writes full tables as runs. For a background task; sorting happens off the core.
+    /// Writes full tables as runs. Meant for a background task; sorting runs on a blocking thread.
     ///
     /// # Errors
-    /// The file system refuses: the tables stay in memory, and can be written later. [`IndexError::Fenced`] after a sync has
-    /// failed.
+    /// On an I/O error: the tables stay in memory, and the write can be retried. [`IndexError::Fenced`] after a failed
+    /// sync.
     pub async fn write_runs(&self) -> Result<(), IndexError> {
-        let _turn = self.take_turn().await;
+        let _lock = self.lock_files().await;
         self.write_full_tables().await
     }
 
@@ -410,7 +409,7 @@ impl KeyIndex {
     async fn create_run(&self, sequence: u64) -> Result<File, IndexError> {
         let path = run::path(&self.directory, sequence);
         let created = File::open(&path, OpenOptions::create_new()).await;
-        created.map_err(IndexError::io("make", &path))
+        created.map_err(IndexError::io("create", &path))
     }
 
     async fn end_run(&self, file: File, head: run::Head) -> Result<Run, IndexError> {
@@ -428,7 +427,7 @@ impl KeyIndex {
         outcome
     }
 
-    /// Replaces the manifest by what is so now, and deletes runs that no manifest names any more.
+    /// Writes the current state to the manifest, and deletes the runs that it no longer lists.
     async fn write_manifest(&self, rebuilt_from: u64) -> Result<(), IndexError> {
         self.check_fence()?;
         let garbage = self.garbage.borrow().clone();
@@ -476,13 +475,13 @@ impl KeyIndex {
         seal(MANIFEST_MAGIC, &bytes)
     }
 
-    /// As [`crate::consume_queue::ConsumeQueues::checkpoint`]: makes durable what is needed so that no record below `target` has
-    /// to be fed again; every record below `indexed_to` must have been added. Returns the new `rebuilt_from`.
+    /// As [`crate::consume_queue::ConsumeQueues::checkpoint`]: makes the index durable so that no record below `target`
+    /// needs a replay. Every record below `indexed_to` must have been added. Returns the new `rebuilt_from`.
     ///
     /// # Errors
-    /// The file system refuses: the old `rebuilt_from` still holds. [`IndexError::Fenced`] after a sync has failed.
+    /// On an I/O error, after which the old `rebuilt_from` stays valid. [`IndexError::Fenced`] after a failed sync.
     pub async fn checkpoint(&self, target: u64, indexed_to: u64) -> Result<u64, IndexError> {
-        let _turn = self.take_turn().await;
+        let _lock = self.lock_files().await;
         let refed = {
             let mut state = self.state.borrow_mut();
             if state.active.first_position < target || !state.refed.is_empty() {
@@ -500,12 +499,12 @@ impl KeyIndex {
         Ok(self.state.borrow().rebuilt_from.min(indexed_to))
     }
 
-    /// The commitlog begins at `log_min` now: deletes runs that lie wholly below. Returns how many.
+    /// Deletes the runs that are entirely below `log_min`, the new start of the commitlog. Returns their number.
     ///
     /// # Errors
-    /// The file system refuses; it can be called again.
+    /// On an I/O error. The call can be retried.
     pub async fn drop_below(&self, log_min: u64) -> Result<usize, IndexError> {
-        let _turn = self.take_turn().await;
+        let _lock = self.lock_files().await;
         let dropped = {
             let mut state = self.state.borrow_mut();
             state.log_min = state.log_min.max(log_min);
@@ -525,13 +524,13 @@ impl KeyIndex {
         Ok(dropped.len())
     }
 
-    /// The commitlog ends at `log_end` now: records from there on will be others, and must be added again. Returns the new
-    /// `rebuilt_from`, which is durable then.
+    /// Applies a truncation of the commitlog at `log_end`, so that new records from there on are indexed. Returns the
+    /// new `rebuilt_from`, which is durable on return.
     ///
     /// # Errors
-    /// The file system refuses.
+    /// On an I/O error.
     pub async fn truncate(&self, log_end: u64) -> Result<u64, IndexError> {
-        let _turn = self.take_turn().await;
+        let _lock = self.lock_files().await;
         let rebuilt_from = {
             let mut state = self.state.borrow_mut();
             state.end_table(0);
@@ -552,11 +551,11 @@ impl KeyIndex {
         Ok(rebuilt_from)
     }
 
-    /// Merges some runs of about the same size into one, if there are enough of them, within the I/O budget. Returns whether
-    /// it did; call it again then. For a background task: it may take minutes, and nothing waits for it.
+    /// Merges similarly sized runs into one, if there are enough of them, within the I/O budget. Returns true if it
+    /// should be called again. Meant for a background task: it may take minutes, but blocks no other operation.
     ///
     /// # Errors
-    /// The file system refuses: nothing has changed. A damaged run is no error, see [`KeyIndex::missing`].
+    /// On an I/O error, which leaves the index unchanged. A corrupt run is not an error: see [`KeyIndex::missing`].
     pub async fn merge(&self) -> Result<bool, IndexError> {
         let _merging = self.merging.acquire().await.expect("the semaphore is never closed");
         self.check_fence()?;
@@ -570,7 +569,7 @@ impl KeyIndex {
         let sequence = self.take_sequence();
         let merged = self.merge_runs(&runs, sequence, log_min).await;
         let merged = self.discard_on_error(sequence, merged).await?;
-        let _turn = self.take_turn().await;
+        let _lock = self.lock_files().await;
         let Some(merged) = merged else { return Ok(true) };
         let gone: Vec<u64> = runs.iter().map(|run| run.head.sequence).collect();
         let rebuilt_from = {
@@ -588,21 +587,21 @@ impl KeyIndex {
         Ok(true)
     }
 
-    /// `None` when a run turned out damaged.
+    /// Returns `None` if an input run is corrupt.
     async fn merge_runs(&self, runs: &[Rc<Run>], sequence: u64, log_min: u64) -> Result<Option<Run>, IndexError> {
         let entries_max: u32 = runs.iter().map(|run| run.head.entries).sum();
         let mut encoder = RunEncoder::new(self.shard, sequence, entries_max);
         let file = self.create_run(sequence).await?;
         let mut inputs: Vec<Input<'_>> = runs.iter().map(|run| Input::new(run)).collect();
-        let mut pace = Pace::new(self.merge_bytes_per_second);
+        let mut limiter = RateLimiter::new(self.merge_bytes_per_second);
         let mut previous = None;
         loop {
             for input in &mut inputs {
                 match input.fill().await {
-                    Ok(pages) => pace.spent(index(pages) * run::PAGE_SIZE),
+                    Ok(pages) => limiter.spent(index(pages) * run::PAGE_SIZE),
                     Err(RunError::Unavailable(error)) => return Err(error),
                     Err(RunError::Corrupt(damage)) => {
-                        self.give_up(input.run, &damage);
+                        self.discard_run(input.run, &damage);
                         self.garbage.borrow_mut().push(sequence);
                         return Ok(None);
                     }
@@ -611,9 +610,9 @@ impl KeyIndex {
             if !merge_some(&mut inputs, &mut previous, log_min, &mut encoder) {
                 break;
             }
-            pace.spent(encoder.out.iter().map(|(_, bytes)| bytes.len()).sum());
+            limiter.spent(encoder.out.iter().map(|(_, bytes)| bytes.len()).sum());
             write_chunks(&file, encoder.out.drain(..).collect()).await?;
-            pace.wait().await;
+            limiter.wait().await;
         }
         let head = encoder.finish();
         write_chunks(&file, std::mem::take(&mut encoder.out)).await?;
@@ -639,7 +638,7 @@ async fn write_chunks(file: &File, chunks: Vec<(u64, bytes::Bytes)>) -> Result<(
     Ok(())
 }
 
-/// The oldest runs of a size of which there are enough: sizes count as the same within a factor of four.
+/// The oldest runs of the smallest size class that has enough of them. Each class spans a factor of four.
 fn runs_to_merge(runs: &[Rc<Run>]) -> Vec<Rc<Run>> {
     let class = |run: &Run| run.head.entries.max(1).ilog2() / 2;
     let mut sorted: Vec<&Rc<Run>> = runs.iter().collect();
@@ -658,7 +657,7 @@ fn runs_to_merge(runs: &[Rc<Run>]) -> Vec<Rc<Run>> {
     })
 }
 
-/// A run that is read in order.
+/// A sequential reader of a run.
 #[derive(Debug)]
 struct Input<'a> {
     run: &'a Run,
@@ -675,7 +674,7 @@ impl<'a> Input<'a> {
         }
     }
 
-    /// Reads on if there is nothing left. Returns how many pages it read.
+    /// Reads more entries if the buffer is empty. Returns the number of pages read.
     async fn fill(&mut self) -> Result<u32, RunError> {
         if !self.entries.is_empty() {
             return Ok(0);
@@ -687,14 +686,15 @@ impl<'a> Input<'a> {
     }
 }
 
-/// Merges until an input must be filled, or for a while. Returns false when there is nothing left.
+/// Merges a bounded number of entries, and stops early if an input needs refilling. Returns false when all inputs are
+/// exhausted.
 fn merge_some(
     inputs: &mut [Input<'_>],
     previous: &mut Option<KeyEntry>,
     log_min: u64,
     encoder: &mut RunEncoder,
 ) -> bool {
-    for _ in 0..MERGE_ENTRIES_A_TURN {
+    for _ in 0..MERGE_ENTRIES_PER_YIELD {
         let heads = inputs.iter_mut().filter(|input| !input.entries.is_empty());
         let Some(least) = heads.min_by_key(|input| input.entries.front().copied()) else {
             return false;
@@ -714,17 +714,17 @@ fn merge_some(
     true
 }
 
-/// Keeps to a number of bytes a second.
+/// Limits a rate of bytes per second.
 #[derive(Debug)]
-struct Pace {
+struct RateLimiter {
     began: runtime::Instant,
     bytes: u64,
     bytes_per_second: u64,
 }
 
-impl Pace {
-    fn new(bytes_per_second: u64) -> Pace {
-        Pace {
+impl RateLimiter {
+    fn new(bytes_per_second: u64) -> RateLimiter {
+        RateLimiter {
             began: runtime::Instant::now(),
             bytes: 0,
             bytes_per_second: bytes_per_second.max(1),
@@ -748,7 +748,7 @@ impl Pace {
 }
 
 impl State {
-    /// The active table is one that is full now.
+    /// Queues the active table for writing and starts a new one.
     fn end_table(&mut self, capacity: usize) {
         if self.active.entries.is_empty() {
             return;
@@ -760,7 +760,7 @@ impl State {
         self.full.push_back(Arc::new(std::mem::replace(&mut self.active, next)));
     }
 
-    /// The last entry below `log_end`; roughly, where a run reaches beyond it.
+    /// The last entry below `log_end`. The result is approximate if a run extends beyond it.
     fn last_below(&self, log_end: u64) -> Option<(u32, u64)> {
         let last = self.last?;
         if last.1 < log_end {

@@ -1,14 +1,15 @@
 //! The storage of one broker: shards, each with a commitlog, consume queues and a key index, on one core.
 //!
-//! [`prepare_store`] opens the directory for the process, [`Shard::open`] one shard on its core. Messages go in by
-//! [`Shard::append`] and are acknowledged when [`Hooks::on_commit`] tells of their group commit; they come out by
-//! [`Shard::read_hot`] and [`Shard::read`].
+//! [`prepare_store`] opens the directory for the process, and [`Shard::open`] opens one shard on its core.
+//! [`Shard::append`] adds a message, which may be acknowledged when [`Hooks::on_commit`] reports its group commit.
+//! [`Shard::read_hot`] and [`Shard::read`] read messages.
 
 mod checkpoint;
 mod checkpointer;
 mod components;
 pub mod consume_queue;
 mod error;
+mod idle;
 mod imported;
 mod index_file;
 mod indexed;
@@ -27,7 +28,6 @@ mod read_failure;
 mod reader;
 mod recovery;
 mod reserve;
-mod rest;
 mod retention;
 mod role;
 mod shard;

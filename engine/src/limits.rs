@@ -1,17 +1,18 @@
 //! Per-shard limits on descriptors, preallocation and index memory, which a host's resource plan may lower.
 
-/// Limits for each shard, in addition to the cache sizes in [`crate::StoreOptions`]. Start from `default()` and set fields.
+/// Limits for each shard, in addition to the cache sizes in [`crate::StoreOptions`]. Start from `default()` and set
+/// fields.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ResourceLimits {
-    /// Commitlog segments kept open for reading. The least recently used are closed first. Segments that are being written or
-    /// are not yet synced stay open and do not count.
+    /// Commitlog segments kept open for reading. The least recently used are closed first. Segments that are being
+    /// written or are not yet synced stay open and do not count.
     pub open_segments_max: usize,
     /// Files kept open for reading by each of the two indexes (consume queues and key index).
     pub open_index_files_max: usize,
-    /// Bytes of commitlog allocated at a time, and roughly how far allocation runs ahead of the log's end. At least 8 MiB is
-    /// used. A value of at least the segment size allocates whole segments: the current one and the next. `None` chooses a value
-    /// with which all shards together preallocate at most about 5% of the volume.
+    /// Bytes of commitlog allocated at a time, and roughly how far allocation runs ahead of the log's end. At least 8
+    /// MiB is used. A value of at least the segment size allocates whole segments: the current one and the next. `None`
+    /// chooses a value with which all shards together preallocate at most about 5% of the volume.
     pub preallocation_bytes: Option<u64>,
     /// Bytes of key index pages cached for queries.
     pub key_cache_bytes: usize,

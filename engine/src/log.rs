@@ -18,7 +18,7 @@ pub(crate) mod staging;
 pub(crate) mod tail_cache;
 pub(crate) mod tail_size;
 
-use crate::checkpoint::{DamagedRange, known_damage};
+use crate::checkpoint::{CorruptRange, corrupt_range_end};
 use crate::error::{AppendError, FenceReason, ReadError};
 use crate::log::batches::LogPosition;
 use crate::log::health::Health;
@@ -58,8 +58,9 @@ pub(crate) struct CommitLog {
     cached: Notify,
     /// Positions where a walk can start: the start of a batch, with the CRC of the previous seal.
     boundaries: RefCell<VecDeque<(u64, u32)>>,
-    /// Known corrupt ranges. They change only under `checkpoint_lock`, since a checkpoint replaces them when it completes.
-    damage: RefCell<Vec<DamagedRange>>,
+    /// Known corrupt ranges. They change only under `checkpoint_lock`, since a checkpoint replaces them when it
+    /// completes.
+    damage: RefCell<Vec<CorruptRange>>,
     checkpoint_lock: Semaphore,
     health: Health,
     fence: RefCell<Option<FenceReason>>,
@@ -88,7 +89,7 @@ impl CommitLog {
         segments: SegmentedLog,
         end: LogPosition,
         boundaries: VecDeque<(u64, u32)>,
-        damage: Vec<DamagedRange>,
+        damage: Vec<CorruptRange>,
     ) -> CommitLog {
         let positions = Positions {
             min: Cell::new(segments.min().unwrap_or(end.position)),
@@ -213,12 +214,12 @@ impl CommitLog {
 
     /// The known corrupt ranges.
     #[inline]
-    pub(crate) fn damage(&self) -> Ref<'_, Vec<DamagedRange>> {
+    pub(crate) fn damage(&self) -> Ref<'_, Vec<CorruptRange>> {
         self.damage.borrow()
     }
 
     /// The caller must hold [`CommitLog::lock_checkpoints`].
-    pub(crate) fn damage_mut(&self) -> RefMut<'_, Vec<DamagedRange>> {
+    pub(crate) fn damage_mut(&self) -> RefMut<'_, Vec<CorruptRange>> {
         self.damage.borrow_mut()
     }
 
@@ -343,7 +344,7 @@ impl CommitLog {
         }
     }
 
-    /// Visits the records between two positions, except those in corrupt batches. Returns whether there were none of those.
+    /// Visits the records between two positions, skipping corrupt batches. Returns false if any batch was skipped.
     pub(crate) async fn each_record(
         &self,
         from: u64,
@@ -361,7 +362,7 @@ impl CommitLog {
                 Ok(batch) => batch,
                 Err(Unsound::Unreadable(error)) => return Err(error),
                 Err(Unsound::Corrupt(_)) => {
-                    position = walk.behind_damage(position).await?.map_or(to, |gap| gap.to);
+                    position = walk.skip_corrupt_range(position).await?.map_or(to, |gap| gap.to);
                     whole &= position <= from;
                     continue;
                 }
@@ -383,7 +384,7 @@ impl CommitLog {
 
     /// The end of the corrupt range that contains `position`, if any.
     pub(crate) fn quarantined(&self, position: u64) -> Option<u64> {
-        known_damage(&self.damage(), position)
+        corrupt_range_end(&self.damage(), position)
     }
 
     pub(crate) fn disk_full(&self, space: Option<DiskSpace>) -> AppendError {

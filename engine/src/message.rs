@@ -1,4 +1,4 @@
-//! A message on its way into the log, and what becomes of it.
+//! The types for appending messages and metadata, and the hooks that report their commits.
 
 use crate::QueueSlot;
 use crate::error::AppendError;
@@ -8,30 +8,30 @@ use protocol::model::{PhysicalOffset, QueueId, QueueOffset};
 use std::fmt;
 use std::net::SocketAddr;
 
-/// Number of a group commit of a shard, counted from 1 at each start; grows by one.
+/// The sequence number of a shard's group commit. It starts at 1 each time the shard is opened.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct BatchId(pub u64);
 
-/// A message to be stored. Queue offset, physical offset and store timestamp are given by the shard.
+/// A message to be stored. The shard assigns its queue offset, physical offset and store timestamp.
 #[derive(Clone, Copy, Debug)]
 pub struct NewMessage<'a> {
-    /// Its queue's handle, of this shard.
+    /// The handle of its queue in this shard.
     pub queue: QueueSlot,
-    /// Its topic, the one of `queue`.
+    /// Must match `queue`.
     pub topic: &'a str,
-    /// Its queue in the topic, the one of `queue`.
+    /// Must match `queue`.
     pub queue_id: QueueId,
-    /// The user's own number.
+    /// An application-defined value.
     pub flag: i32,
     /// See [`protocol::message::sys_flag`].
     pub sys_flag: i32,
     /// Milliseconds since 1970 on the producer's clock.
     pub born_timestamp: i64,
-    /// The producer.
+    /// The producer's address.
     pub born_host: SocketAddr,
-    /// This broker, as clients reach it.
+    /// This broker's advertised address.
     pub store_host: SocketAddr,
-    /// How often it has been given back.
+    /// The number of redeliveries so far.
     pub reconsume_times: i32,
     /// Queue or physical offset of the half message.
     pub prepared_transaction_offset: i64,
@@ -39,11 +39,14 @@ pub struct NewMessage<'a> {
     pub body: &'a [u8],
     /// Its properties as text, see [`protocol::message::properties`].
     pub properties: &'a str,
-    /// What tag filters compare: [`tag_hash_of`], or what [`crate::Hooks::tag_hash`] gives for it after a restart.
+    /// The hash that tag filters compare. It must equal the result of [`crate::Hooks::tag_hash`], by default
+    /// [`tag_hash_of`].
     pub tag_hash: i64,
-    /// Its unique key and the words of its keys, for the key index, which has none of rolled back ones; the same as in its properties.
+    /// The unique key and the user's keys, which must match the properties. They are not indexed for rolled-back
+    /// messages.
     pub keys: &'a [&'a str],
-    /// Whether consumers can see it: not so for half messages and rolled back ones, whose queue offset is 0.
+    /// Whether consumers can see the message. False for half messages and rolled-back messages, whose queue offset is
+    /// 0.
     pub in_consume_queue: bool,
 }
 
@@ -68,16 +71,13 @@ impl<'a> NewMessage<'a> {
     }
 }
 
-/// A message that has its place. It is stored when the group commit `batch` has ended well.
+/// The offsets assigned to a message. It is stored once the group commit `batch` has succeeded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Appended {
-    /// The group commit that it belongs to.
     pub batch: BatchId,
-    /// Its position in its queue.
     pub queue_offset: QueueOffset,
-    /// Where its record starts.
     pub physical_offset: PhysicalOffset,
-    /// Bytes of its record.
+    /// The size of its record in bytes.
     pub size: usize,
     /// Milliseconds since 1970 on this broker's clock.
     pub store_timestamp: i64,
@@ -86,56 +86,53 @@ pub struct Appended {
 /// A message that has become readable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Arrival {
-    /// Its queue.
     pub queue: QueueSlot,
-    /// Its position in its queue.
     pub queue_offset: QueueOffset,
-    /// Where its record starts.
     pub physical_offset: PhysicalOffset,
-    /// Bytes of its record.
+    /// The size of its record in bytes.
     pub size: u32,
-    /// What tag filters compare.
+    /// The hash that tag filters compare.
     pub tag_hash: i64,
     /// Milliseconds since 1970 on this broker's clock.
     pub store_timestamp: i64,
 }
 
-/// The end of a group commit.
+/// The outcome of a group commit.
 #[derive(Clone, Copy, Debug)]
 pub struct Commit<'a> {
-    /// Which one; they end in order.
+    /// Batches complete in order.
     pub batch: BatchId,
-    /// Byte position in the shard's log behind it.
+    /// The position after the batch in the shard's log.
     pub end: u64,
-    /// Whether what it holds is stored as the flush mode asks.
+    /// `Ok` if the batch is stored as the flush mode requires.
     pub result: Result<(), &'a AppendError>,
-    /// Messages of the batch that consumers can see, in the order of the log; readable already. Empty when it failed.
+    /// The batch's messages that consumers can see, in log order. They are already readable. Empty if the commit
+    /// failed.
     pub arrivals: &'a [Arrival],
 }
 
-/// A record of the broker's own, kept in the log among the messages: topics, offsets, progress.
+/// A broker's metadata record, stored in the log among the messages: topics, offsets, progress.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MetaRecord {
-    /// What it is, by the broker's numbering; those that [`is_brokers_kind`] does not name are the engine's.
+    /// The record type, defined by the broker. Kinds for which [`is_brokers_kind`] is false are reserved for the
+    /// engine.
     pub kind: u16,
-    /// Its content.
     pub payload: Vec<u8>,
 }
 
-/// A metadata record on its way into the log.
+/// A metadata record to be stored.
 #[derive(Clone, Copy, Debug)]
 pub struct NewMetadata<'a> {
     /// As [`MetaRecord::kind`].
     pub kind: u16,
-    /// Its content.
     pub payload: &'a [u8],
 }
 
-/// The highest kind that a broker may use, but for those from [`LATER_META_KINDS`] on.
+/// The highest kind that a broker may use, apart from those from [`LATER_META_KINDS`] on.
 pub const META_KIND_MAX: u16 = 0xfeff;
 
-/// Kinds from here on are a broker's too. Release 6702b96 takes them for the engine's and steps over them, where another kind that it does not
-/// know keeps it from starting: so whatever came after it is written as one of these, and its slaves can copy newer masters.
+/// The start of the second range of broker kinds, which all new kinds must use. Release 6702b96 skips these as engine
+/// records, but fails to start on any other unknown kind. Its slaves can therefore replicate newer masters.
 pub const LATER_META_KINDS: u16 = 0xff80;
 
 /// Whether a broker may use this kind.
@@ -144,27 +141,30 @@ pub const fn is_brokers_kind(kind: u16) -> bool {
     kind <= META_KIND_MAX || kind >= LATER_META_KINDS
 }
 
-/// What a shard tells its broker. The functions run on the shard's core, outside of any borrow: they may use the shard.
+/// Callbacks from a shard to its broker. They run on the shard's core with no borrow held, so they may use the shard.
 pub struct Hooks {
-    /// Called once for each group commit, in order, when its messages may be acknowledged and can be read, or when it failed.
+    /// Called once per group commit, in order, when its messages are readable and may be acknowledged, or when it has
+    /// failed.
     pub on_commit: Box<dyn Fn(&Commit<'_>)>,
-    /// Called in sync flush mode when a batch has been written but is not durable yet: its messages that do not want to wait
-    /// for the disk (property WAIT=false) may be acknowledged. They become readable with the commit.
+    /// Called in sync flush mode when a batch is written but not yet durable. Its messages with the property WAIT=false
+    /// may then be acknowledged. They become readable with the commit.
     pub on_written: Box<dyn Fn(BatchId)>,
-    /// Called for each metadata record of a copied batch, in order, when the batch is committed: what a broker's own records say it
-    /// knows already, those of the log that it follows it does not.
+    /// Called for each metadata record of a replicated batch, in order, when the batch is committed. It is not called
+    /// for local records, which the broker has already applied.
     pub on_copied_metadata: Box<dyn Fn(MetaRecord)>,
-    /// Gives metadata records that say the same as all committed ones so far. It may also hold what is appended and not
-    /// committed: it counts only once that is durable, so no start finds a record's word without the rest of its batch. After a
-    /// crash come the snapshot and then records of the log from a little before it on, in order: saying a thing twice must do no harm.
+    /// Returns metadata records that are equivalent to all committed ones. The snapshot may also reflect uncommitted
+    /// records: it takes effect only once those are durable, so recovery never finds the effect of a partial batch.
+    /// Recovery returns the snapshot, followed in order by the log's records from slightly before it, so applying a
+    /// record must be idempotent.
     pub snapshot: Box<dyn Fn() -> Vec<MetaRecord>>,
-    /// What tag filters compare for a record of the log, when an index must be made again: the same as
-    /// [`NewMessage::tag_hash`] was. [`tag_hash_of`] where the broker has no queue of its own meaning.
+    /// Computes the tag hash of a record when an index is rebuilt. The result must equal the original
+    /// [`NewMessage::tag_hash`]. Use [`tag_hash_of`] unless the broker stores something else in that field for some
+    /// queues.
     pub tag_hash: Box<dyn Fn(&RecordView<'_>) -> i64>,
 }
 
 impl Default for Hooks {
-    /// Nobody listens, and there is no metadata.
+    /// Hooks that ignore all events and return no metadata.
     fn default() -> Self {
         Hooks {
             on_commit: Box::new(|_commit| {}),

@@ -1,6 +1,7 @@
 //! A bounded set of open files, so that the size of a store does not depend on the descriptor limit.
 //!
-//! A file with unsynced writes is pinned: closing it could lose the report of a failed writeback, and reopening it could fail.
+//! A file with unsynced writes is pinned: closing it could lose the report of a failed writeback, and reopening it
+//! could fail.
 
 use runtime::Instant;
 use std::cell::{Cell, RefCell};
@@ -41,7 +42,8 @@ impl<F> OpenFiles<F> {
         self.evict();
     }
 
-    /// The file under `key`, opened with `open` if necessary. With `pin` it stays open until [`OpenFiles::unpin_below`].
+    /// The file under `key`, opened with `open` if necessary. With `pin` it stays open until
+    /// [`OpenFiles::unpin_below`].
     pub(crate) async fn get<E>(
         &self,
         key: u64,

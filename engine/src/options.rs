@@ -1,14 +1,14 @@
-//! How a store is kept: places, sizes, when data is made durable and when it goes.
+//! Store options: directories, sizes, durability and retention.
 
 use protocol::model::{OffsetForm, ShardCount};
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// What an acknowledged message has survived.
+/// The durability of an acknowledged message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FlushMode {
-    /// Acknowledged once it is written: a killed process loses nothing, a power cut what came since the last background flush. RocketMQ's
-    /// ASYNC_FLUSH.
+    /// Acknowledged once it is written. Killing the process loses nothing; a power failure loses the data since the
+    /// last background flush. RocketMQ's ASYNC_FLUSH.
     Async,
     /// Acknowledged once it is on the disk. RocketMQ's SYNC_FLUSH.
     Sync,
@@ -17,17 +17,17 @@ pub enum FlushMode {
 /// How batches reach the disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WritePath {
-    /// What was measured to be better for the flush mode: direct in sync flush mode, else buffered.
+    /// The faster path for the flush mode: direct in sync flush mode, otherwise buffered.
     Auto,
-    /// Through the page cache, and a sync where one is due.
+    /// Through the page cache, with separate syncs.
     Buffered,
-    /// Past the page cache, by the core's flusher thread: durable once written. Where the file system has no direct writes,
-    /// as `Buffered`.
+    /// Direct I/O on the core's flusher thread, durable once written. Falls back to `Buffered` if the file system does
+    /// not support it.
     Direct,
 }
 
 impl WritePath {
-    /// Whether it is the direct one, in a flush mode.
+    /// Whether this setting selects direct I/O in the given flush mode.
     #[must_use]
     pub fn is_direct(self, flush: FlushMode) -> bool {
         match self {
@@ -38,25 +38,25 @@ impl WritePath {
     }
 }
 
-/// When old segments go.
+/// The rules for deleting old segments.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Retention {
     /// How long a segment is kept after its last record (RocketMQ's fileReservedTime).
     pub reserved: Duration,
-    /// Hours of the local day, 0 to 23, in which segments that are old enough are deleted (RocketMQ's deleteWhen).
+    /// The local hours, 0 to 23, in which expired segments are deleted (RocketMQ's deleteWhen).
     pub delete_hours: Vec<u8>,
-    /// Local time minus UTC, in minutes: `delete_hours` are hours of the people who run the broker.
+    /// Local time minus UTC, in minutes, for `delete_hours`.
     pub utc_offset_minutes: i32,
-    /// Used share of the disk, 0.0 to 1.0, from which segments that are old enough are deleted at any hour.
+    /// The disk usage, 0.0 to 1.0, from which expired segments are deleted at any hour.
     pub clean_ratio: f64,
-    /// Used share from which the oldest segments are deleted whatever their age; `None`: nothing young is ever deleted, not on a
-    /// disk without a free byte either.
+    /// The disk usage from which the oldest segments are deleted regardless of their age. With `None`, unexpired
+    /// segments are never deleted, even on a full disk.
     pub force_ratio: Option<f64>,
-    /// Used share from which appends are refused.
+    /// The disk usage from which appends are refused.
     pub stop_ratio: f64,
-    /// How often all this is looked at (RocketMQ's cleanResourceInterval).
+    /// The interval between retention rounds (RocketMQ's cleanResourceInterval).
     pub interval: Duration,
-    /// Most segments deleted at once (RocketMQ's deleteFileBatchMax).
+    /// The maximum number of segments deleted per round (RocketMQ's deleteFileBatchMax).
     pub batch_max: usize,
 }
 
@@ -76,25 +76,23 @@ impl Default for Retention {
     }
 }
 
-/// How many messages, and how many bytes, one read gives.
+/// The limits on the result of one read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TransferLimit {
-    /// Bytes of records; the first message is given whatever its size.
+    /// The total size of the records. The first message is returned regardless of its size.
     pub bytes: usize,
-    /// Messages.
     pub messages: usize,
 }
 
-/// What a store has in common with its copies.
+/// The properties that a store shares with its replicas.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct StoreIdentity {
-    /// Of all that it writes: [`StoreIdentity::FORMAT`] in new stores.
+    /// The version of all formats in the store; [`StoreIdentity::FORMAT`] in new stores.
     pub format: u32,
-    /// Tells this store's data from any other's.
+    /// Distinguishes this store's data from that of other stores.
     pub store_id: u64,
-    /// How many shards it has.
     pub shards: u8,
-    /// Bytes of a segment.
+    /// The size of a segment in bytes.
     pub segment_size: u64,
 }
 
@@ -102,7 +100,7 @@ impl StoreIdentity {
     /// The format of new stores.
     pub const FORMAT: u32 = 2;
 
-    /// How physical offsets say where a record is: format 1 differs in nothing else.
+    /// How physical offsets encode a shard and a position. This is the only difference between formats 1 and 2.
     #[must_use]
     pub fn offset_form(&self) -> OffsetForm {
         match ShardCount::new(self.shards) {
@@ -112,66 +110,65 @@ impl StoreIdentity {
     }
 }
 
-/// How a store is kept. `shards` and `segment_size` are fixed when the store is made; an existing store keeps its own.
+/// The options of a store. `shards` and `segment_size` apply only when it is created; an existing store keeps its own.
 #[derive(Clone, Debug)]
 pub struct StoreOptions {
-    /// Its directory, made if it is not there (RocketMQ's storePathRootDir).
+    /// The store's directory, created if it does not exist (RocketMQ's storePathRootDir).
     pub root: PathBuf,
-    /// Another directory for the commitlogs (RocketMQ's storePathCommitLog, where it is not `root`/commitlog).
+    /// A separate directory for the commitlogs (RocketMQ's storePathCommitLog, unless that is `root`/commitlog).
     pub commitlog_dir: Option<PathBuf>,
-    /// Shards of a new store, 1 to 128.
+    /// The number of shards of a new store, 1 to 128.
     pub shards: u8,
-    /// Bytes of a segment of a new store (RocketMQ's mappedFileSizeCommitLog).
+    /// The segment size of a new store, in bytes (RocketMQ's mappedFileSizeCommitLog).
     pub segment_size: u64,
-    /// The store is being filled with another broker's messages: until that is done nothing else may open it. See [`crate::finish_import`].
+    /// Opens the store for an import. Nothing else may open it until [`crate::finish_import`] is called.
     pub importing: bool,
-    /// The store that this one is a copy of: a new one is made like it, one that exists must be one already.
+    /// The store that this one replicates. A new store adopts this identity, and an existing one must already have it.
     pub copy_of: Option<StoreIdentity>,
-    /// What is written from now on is copied from another log: its seals say what was durable there, not here.
+    /// New data will be replicated from a master, so the synced positions in its seals refer to the master's disk.
     pub copies: bool,
-    /// When a message counts as stored.
+    /// When a message may be acknowledged.
     pub flush: FlushMode,
-    /// How it gets to the disk.
+    /// Selects buffered or direct I/O.
     pub write_path: WritePath,
     /// How often the log is made durable in the background (RocketMQ's flushIntervalCommitLog).
     pub flush_interval: Duration,
-    /// When old segments go.
     pub retention: Retention,
     /// Bytes of the newest records that each shard keeps in memory for readers.
     pub tail_cache_bytes: usize,
-    /// Where the log is written past the page cache: more of them, as far as memory is free.
+    /// With direct I/O, lets the tail cache grow into free memory.
     pub tail_cache_grows: bool,
     /// Bytes of older parts of the log that each shard keeps in memory for readers.
     pub cold_cache_bytes: usize,
-    /// More of them while readers want the same parts again, as far as memory is free.
+    /// Lets the cold cache grow into free memory while readers reread the same blocks.
     pub cold_cache_grows: bool,
     /// Bytes of consume queue pages that each shard keeps in memory for readers.
     pub queue_cache_bytes: usize,
     /// Whether messages can be found by key.
     pub key_index: bool,
-    /// Bytes that may be appended and not committed yet, for each shard; above it appends are refused as busy.
+    /// The limit on appended but uncommitted bytes per shard. Above it, appends are refused as busy.
     pub staged_bytes_max: usize,
-    /// Bytes that may be written and not durable yet, for each shard. They are in the page cache, of which the log takes a quarter of this
-    /// before writes wait for the disk.
+    /// The limit on written but unsynced bytes per shard. Writes are throttled when a quarter of this is waiting for
+    /// writeback in the page cache.
     pub unsynced_bytes_max: u64,
-    /// Records not further than this from the end of their shard's log count as in memory (RocketMQ's
-    /// accessMessageInMemoryMaxRatio of the memory, shared by the shards).
+    /// Records within this distance of the end of their shard's log count as in memory (RocketMQ's
+    /// accessMessageInMemoryMaxRatio of the memory, divided among the shards).
     pub in_memory_distance: u64,
     /// Limit of a read of records that count as in memory.
     pub limit_in_memory: TransferLimit,
     /// Limit of a read of other records.
     pub limit_on_disk: TransferLimit,
-    /// Bytes appended after which a checkpoint is taken, so that a restart has less to read.
+    /// A checkpoint is taken after this many appended bytes, which limits recovery time.
     pub checkpoint_bytes: u64,
-    /// Time after which a checkpoint is taken when anything was appended.
+    /// A checkpoint is taken after this time if anything was appended.
     pub checkpoint_interval: Duration,
-    /// Bytes a second at which each shard reads its own log in the background to find rot that no reader meets; 0: never.
+    /// The rate at which each shard scans its log in the background for corruption; 0 disables the scrubber.
     pub scrub_bytes_per_second: u64,
 }
 
 impl StoreOptions {
-    /// Bytes that one shard holds in memory at most: caches that fill with time, and what waits for the disk under load. Not
-    /// counted are its tables, which grow with queues and groups, and what the kernel caches.
+    /// The maximum memory use of one shard in bytes: its caches, and the data that waits for the disk under load.
+    /// Excludes its tables, which grow with the number of queues and groups, and the kernel's page cache.
     #[must_use]
     pub fn memory_max(&self) -> u64 {
         let caches = self.tail_cache_bytes + self.cold_cache_bytes + self.queue_cache_bytes;

@@ -1,17 +1,18 @@
-//! Pages of files kept in memory for readers, within a bound of bytes.
+//! A size-limited cache of file pages.
 //!
-//! Second chance: a page that was read since the hand last passed it stays for another round; pages that were put in and
-//! never read go first, so one long scan does not drive out what is read again and again.
+//! Eviction uses the second-chance (clock) algorithm: a page that was read since the clock hand last passed it stays
+//! for another round. Pages that were never read are evicted first, so a long scan does not displace frequently read
+//! pages.
 
 use bytes::Bytes;
 use runtime::collections::{HashMap, hash_map};
 use std::collections::VecDeque;
 
-/// Pages by a key that its user makes of file and page number.
+/// Pages by a key that the caller derives from the file and page number.
 #[derive(Debug)]
 pub(crate) struct PageCache<P = Bytes> {
     pages: HashMap<u64, Cached<P>>,
-    /// Every key of `pages` once, in the order in which the hand comes to them.
+    /// Each key of `pages` exactly once, in clock order.
     order: VecDeque<u64>,
     bytes: usize,
     bytes_max: usize,
@@ -40,7 +41,7 @@ impl<P: AsRef<[u8]> + Clone> PageCache<P> {
         Some(cached.page.clone())
     }
 
-    /// Whether it is here; asking does not keep it.
+    /// Whether the page is cached. This does not count as a read.
     pub(crate) fn contains(&self, key: u64) -> bool {
         self.pages.contains_key(&key)
     }
@@ -84,7 +85,7 @@ impl<P: AsRef<[u8]> + Clone> PageCache<P> {
         }
     }
 
-    /// Forgets the pages whose key `gone` picks.
+    /// Evicts the pages for whose key `gone` returns true.
     pub(crate) fn remove_where(&mut self, gone: impl Fn(u64) -> bool) {
         let keys: Vec<u64> = self.order.iter().copied().filter(|&key| gone(key)).collect();
         for key in keys {
@@ -93,7 +94,7 @@ impl<P: AsRef<[u8]> + Clone> PageCache<P> {
         self.order.retain(|key| self.pages.contains_key(key));
     }
 
-    /// Bytes of the pages it holds.
+    /// The total size of the cached pages.
     pub(crate) fn bytes(&self) -> usize {
         self.bytes
     }
@@ -131,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn a_page_put_in_again_is_replaced_and_counted_once() {
+    fn a_reinserted_page_is_replaced_and_counted_once() {
         let mut cache = PageCache::new(1_000);
         cache.insert(1, page(1));
         cache.insert(1, page(2));

@@ -1,8 +1,8 @@
-//! Queue floors: the offset at which each queue stands where the log begins.
+//! Queue floors: the offset of each queue at the start of the log.
 //!
-//! The log determines every queue offset, except those whose messages retention has deleted. Floors replace that deleted prefix,
-//! so floors and log together give the end offset of every queue, whatever happens to the index. They are written to the file
-//! `queue-floors` before segments are deleted, and a master sends them to its slaves.
+//! The log determines every queue offset, except those whose messages retention has deleted. Floors replace that
+//! deleted prefix, so floors and log together determine the end offset of every queue, whatever happens to the index.
+//! They are written to the file `queue-floors` before segments are deleted, and a master sends them to its slaves.
 //!
 //! ```text
 //! magic u32 | CRC-32 of the rest u32 | store id u64 | shard u8 | log start u64 | floors until the end
@@ -62,7 +62,7 @@ impl<'a> Floor<'a> {
 /// The contents of the file.
 #[derive(Debug)]
 pub(crate) struct QueueFloors {
-    /// Retention has given up everything below this position.
+    /// Retention has released everything below this position.
     pub(crate) log_start: u64,
     pub(crate) encoded: Vec<u8>,
 }
@@ -91,11 +91,12 @@ impl QueueFloors {
                 log_start,
                 encoded: reader.0.to_vec(),
             }),
-            _ => Err("it does not parse"),
+            _ => Err("malformed contents"),
         }
     }
 
-    /// Reads the file in a shard's directory. A corrupt file is reported and ignored, since the index holds the same offsets.
+    /// Reads the file in a shard's directory. A corrupt file is reported and ignored, since the index holds the same
+    /// offsets.
     pub(crate) async fn read(
         directory: &Path,
         identity: LogIdentity,

@@ -1,4 +1,4 @@
-//! What readers ask for and what they get.
+//! Read requests and their results.
 
 use crate::QueueSlot;
 use bytes::Bytes;
@@ -7,40 +7,39 @@ use protocol::message::record::RecordView;
 use protocol::model::QueueOffset;
 use std::sync::Arc;
 
-/// Which messages of a queue are wanted.
+/// A request for messages of a queue.
 #[derive(Clone, Debug)]
 pub struct ReadRequest {
-    /// The queue.
     pub queue: QueueSlot,
     /// The first queue offset.
     pub from: QueueOffset,
-    /// Most messages; the store's own limits may be lower.
+    /// The maximum number of messages. The store's own limits may be lower.
     pub max_messages: usize,
-    /// Most bytes of records, if the reader has a limit of its own. The first message is given whatever its size.
+    /// An optional limit on the total size of the records. The first message is returned regardless of its size.
     pub max_bytes: Option<usize>,
-    /// Which of them; `None` takes all. Tags are told by their hashes, which others may share: the reader looks at the tags again.
+    /// `None` matches all messages. Tags are compared by hash, so the consumer must check them again.
     pub filter: Option<Arc<Filter>>,
 }
 
 impl ReadRequest {
-    /// As far as its entry in the consume queue says.
+    /// Whether the filter accepts the tag hash of a consume queue entry.
     pub(crate) fn wants(&self, tag_hash: i64) -> bool {
         self.filter.as_ref().is_none_or(|filter| filter.wants_tag(tag_hash))
     }
 
-    /// As far as the record says.
+    /// Whether the filter accepts the properties of a record.
     pub(crate) fn wants_record(&self, record: &[u8]) -> bool {
         let filter = self.filter.as_ref().filter(|filter| filter.reads_properties());
         filter.is_none_or(|filter| RecordView::decode(record).is_ok_and(|record| filter.wants(&record)))
     }
 }
 
-/// How a read ended: RocketMQ's GetMessageStatus.
+/// The outcome of a read: RocketMQ's GetMessageStatus.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReadStatus {
     /// There are messages.
     Found,
-    /// There are messages, but none that the filter wants.
+    /// There are messages, but none matches the filter.
     NoMatchedMessage,
     /// The messages were deleted while they were read.
     MessageWasRemoving,
@@ -48,35 +47,34 @@ pub enum ReadStatus {
     NoMatchedLogicQueue,
     /// The queue has never had a message.
     NoMessageInQueue,
-    /// The wanted one is the next that will come.
+    /// The requested offset is the next one to be assigned.
     OffsetOverflowOne,
-    /// The wanted one lies beyond the next.
+    /// The requested offset is beyond the next one.
     OffsetOverflowBadly,
-    /// The wanted one is older than the oldest.
+    /// The requested offset is below the min offset.
     OffsetTooSmall,
-    /// The wanted one is not there though its neighbours are.
+    /// The requested offset is within the queue's bounds but has no message.
     OffsetFoundNull,
 }
 
-/// Messages of a queue, as records one behind the other.
+/// Messages of a queue, as concatenated records.
 #[derive(Clone, Debug)]
 pub struct ReadResult {
-    /// How it ended.
     pub status: ReadStatus,
-    /// Where to read on.
+    /// The queue offset for the next read.
     pub next: QueueOffset,
-    /// The oldest message there is; equal to `max` when there is none.
+    /// The offset of the oldest message; equal to `max` if the queue is empty.
     pub min: QueueOffset,
-    /// One more than the newest message.
+    /// The offset after the newest message.
     pub max: QueueOffset,
-    /// The records' bytes, in parts that follow each other; a part holds whole records.
+    /// The records, in consecutive buffers. Each buffer holds whole records.
     pub records: Vec<Bytes>,
-    /// How many messages.
+    /// The number of messages.
     pub count: usize,
-    /// How many bytes.
+    /// The total size of the records in bytes.
     pub size: usize,
-    /// Bytes of the log between the last message given and the end: more than
-    /// [`crate::StoreOptions::in_memory_distance`] means that the reader is slow and may be sent to a slave.
+    /// The number of log bytes after the last returned message. Above [`crate::StoreOptions::in_memory_distance`], the
+    /// consumer is lagging and may be redirected to a slave.
     pub behind: u64,
 }
 
@@ -95,32 +93,30 @@ impl ReadResult {
     }
 }
 
-/// Which message a search by time means when none, or more than one, has that time.
+/// Which message a search by time returns if no message, or more than one, has that time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Boundary {
-    /// The first that was stored at that time or later; the next that will come, if there is none.
+    /// The first one stored at or after that time; the next offset if there is none.
     Lower,
-    /// The last that was stored at that time or earlier; 0, if there is none.
+    /// The last one stored at or before that time; 0 if there is none.
     Upper,
 }
 
-/// Which messages with a key are wanted.
+/// A query for messages by key.
 #[derive(Clone, Copy, Debug)]
 pub struct KeyRequest<'a> {
-    /// Their topic.
     pub topic: &'a str,
-    /// One of their keys, or the unique key.
+    /// A user's key or a unique key.
     pub key: &'a str,
     /// Store times in milliseconds since 1970, both inclusive.
     pub store_time_ms: (i64, i64),
-    /// Most messages.
+    /// The maximum number of messages.
     pub max: usize,
 }
 
-/// Messages with a key, the newest first.
+/// The messages with a key, newest first.
 #[derive(Clone, Debug, Default)]
 pub struct KeyResult {
-    /// Their records.
     pub records: Vec<Bytes>,
     /// Store time in milliseconds of the last message in the index; 0 when it is empty.
     pub index_last_timestamp: i64,

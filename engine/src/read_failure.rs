@@ -1,7 +1,7 @@
 //! The two ways in which a read fails, as separate types.
 //!
-//! Only [`Corrupt`] carries the offset at which a reader may continue, and only the engine constructs it, so a caller cannot
-//! skip a message because of a system error.
+//! Only [`Corrupt`] carries the offset at which a reader may continue, and only the engine constructs it, so a caller
+//! cannot skip a message because of a system error.
 
 use crate::error::ReadError;
 use protocol::model::QueueOffset;
@@ -9,10 +9,10 @@ use protocol::model::QueueOffset;
 /// A [`ReadError`], classified by what the caller may conclude from it.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum ReadFailure {
-    /// The bytes were read and do not verify. The caller may give the message up.
+    /// The bytes were read and do not verify. The caller may skip the message.
     #[error(transparent)]
     Corrupt(Corrupt),
-    /// The system returned an error, which says nothing about the data. The caller must retry or pass the error on.
+    /// The system returned an error, so the data may be intact. The caller must retry or pass the error on.
     #[error(transparent)]
     Unavailable(Unavailable),
 }

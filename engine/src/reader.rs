@@ -1,7 +1,8 @@
 //! Reads the messages of a queue.
 //!
-//! The newest records come from the tail cache, as slices of the bytes that were written. Older ones are read from the page cache or
-//! the disk and are verified first: by the checksum in their entry ([`exact`]), or else by the seal of their batch ([`crate::reader::cold`]).
+//! The newest records come from the tail cache, as slices of the bytes that were written. Older ones are read from the
+//! page cache or the disk and are verified first: by the checksum in their entry ([`exact`]), or else by the seal of
+//! their batch ([`crate::reader::cold`]).
 
 mod batches;
 pub(crate) mod cold;
@@ -142,7 +143,7 @@ impl Reader {
                 }
             }
         };
-        // What is in memory is returned at once; the rest is for a read that may wait.
+        // Return the cached messages immediately, and leave the rest to a read that may wait for the disk.
         (is_complete || gathering.result.count > 0).then(|| self.finish(gathering))
     }
 
@@ -166,9 +167,9 @@ impl Reader {
             match step {
                 Ok(Step::More) => inspected += usize::try_from(gathering.result.next.0 - from).unwrap_or(ENTRIES_MAX),
                 Ok(Step::Full) => break,
-                // What was found so far is returned; the next read meets the problem first.
+                // Return the messages found so far. The next read starts at the problem and reports it.
                 Ok(Step::Removed) | Err(_) if gathering.result.count > 0 => break,
-                Ok(Step::Removed) => return Ok(self.behind_removed(request.queue, gathering.result.next).await),
+                Ok(Step::Removed) => return Ok(self.result_after_removal(request.queue, gathering.result.next).await),
                 Err(error) => return Err(error),
             }
         }
@@ -210,7 +211,8 @@ impl Reader {
         Ok(Step::More)
     }
 
-    /// How many of the entries fit into the result, and those among them whose records must be read, all from one segment.
+    /// How many of the entries fit into the result, and those among them whose records must be read, all from one
+    /// segment.
     fn plan(&self, request: &ReadRequest, gathering: &Gathering, entries: &[StoredEntry]) -> (usize, Vec<StoredEntry>) {
         let tail_start = self.log.tail().start().unwrap_or(u64::MAX);
         let (mut old, mut count, mut size) = (Vec::with_capacity(entries.len()), 0, 0);
@@ -243,7 +245,8 @@ impl Reader {
         true
     }
 
-    /// Reads a record and verifies its batch. Returns a buffer and where in it the record lies; `None` if it was deleted.
+    /// Reads a record and verifies its batch. Returns a buffer and where in it the record lies; `None` if it was
+    /// deleted.
     async fn read_with_batch(
         &self,
         entry: &StoredEntry,
@@ -261,10 +264,10 @@ impl Reader {
             return Ok(None);
         };
         let (topic, queue_id) = self.indexes.queues().name(queue);
-        let is_it = |view: &RecordView<'_>| {
+        let is_expected = |view: &RecordView<'_>| {
             view.topic == &*topic && view.queue_id.get() == queue_id && view.queue_offset == queue_offset
         };
-        self.check(entry.position, &buffer[within.clone()], is_it)?;
+        self.check(entry.position, &buffer[within.clone()], is_expected)?;
         Ok(Some((buffer, within)))
     }
 
@@ -307,7 +310,7 @@ impl Reader {
 
     /// Returns the next offset once the deletion has finished. Until then the queue's bounds still include the message,
     /// and a consumer of a compacted topic would skip its copy as well.
-    async fn behind_removed(&self, queue: QueueSlot, removed: QueueOffset) -> ReadResult {
+    async fn result_after_removal(&self, queue: QueueSlot, removed: QueueOffset) -> ReadResult {
         drop(self.log.lock_checkpoints().await);
         let bounds = self.indexes.readable_bounds(queue);
         let next = bounds.start.max(removed.0 + 1);
@@ -329,7 +332,12 @@ impl Reader {
     }
 
     /// Checks that a record from a verified batch is the expected one.
-    fn check(&self, position: u64, bytes: &[u8], is_it: impl FnOnce(&RecordView<'_>) -> bool) -> Result<(), ReadError> {
+    fn check(
+        &self,
+        position: u64,
+        bytes: &[u8],
+        is_expected: impl FnOnce(&RecordView<'_>) -> bool,
+    ) -> Result<(), ReadError> {
         let physical_offset = self.log.physical(position);
         let damaged = |reason: String| ReadError::Damaged {
             physical_offset,
@@ -338,9 +346,9 @@ impl Reader {
         };
         let view = RecordView::decode(bytes).map_err(|error| damaged(error.to_string()))?;
         if view.size() != bytes.len() || view.physical_offset != physical_offset {
-            return Err(damaged("another record lies there".to_owned()));
+            return Err(damaged("another record is stored there".to_owned()));
         }
-        if is_it(&view) {
+        if is_expected(&view) {
             Ok(())
         } else {
             Err(damaged(format!(

@@ -1,22 +1,23 @@
-//! Opening a shard: where its log ends, what is damaged, and what the indexes miss.
+//! Recovers a shard: finds the end of its log and any corruption, and brings the indexes up to date.
 //!
-//! 1. The log is walked from the checkpoint on. It ends behind the last batch that is sound and follows the one before.
-//! 2. Where the walk meets something else, the highest position that the checkpoint or any seal, also one further on, calls
-//!    synced decides. At or beyond it: a write that a crash ended; it is cut. Below it: rot in what was durable; it is
-//!    remembered as damage, never cut, and the walk goes on at the next sound batch.
-//! 3. What was not known to be durable is written once more, with the bytes that were checked, and synced. The page cache may
-//!    show bytes that a failed sync has left behind, and a sync alone would then say that they are on the disk.
-//! 4. Consume queues and key index get what they miss; metadata records since the snapshot are gathered. A queue that may have
-//!    had messages in damage that nothing else knows of goes on behind all offsets that fit in there: see `feed`.
+//! 1. The log is scanned from the checkpoint. It ends after the last valid batch that links to its predecessor.
+//! 2. Invalid data is classified by the highest synced position in the checkpoint or in any seal, including later ones.
+//!    At or beyond that position it is a torn write, and is truncated. Below it, it is corruption of durable data: the
+//!    range is recorded and never truncated, and the scan continues at the next valid batch.
+//! 3. Data that is not known to be durable is rewritten from the verified bytes, and synced. The page cache may hold
+//!    bytes left by a failed sync, which another sync alone would wrongly report as durable.
+//! 4. Missing entries are replayed into the consume queues and the key index, and the metadata records since the
+//!    snapshot are collected. A queue that may have had unindexed messages in a corrupt range skips as many offsets as
+//!    could fit there; see `replay`.
 //!
-//! A system error fails the start: nothing is truncated or marked because it could not be read.
+//! A system error fails recovery: nothing is truncated or marked because it could not be read.
 //!
-//! All of it may be cut short by a crash and done again.
+//! Recovery can be interrupted by a crash at any point and repeated.
 
-mod feed;
+mod replay;
 mod verdict;
 
-use crate::checkpoint::{Checkpoint, DamagedRange, known_damage};
+use crate::checkpoint::{Checkpoint, CorruptRange, corrupt_range_end};
 use crate::checkpointer::CheckpointerStart;
 use crate::checkpointer::ages::Ages;
 use crate::components::Components;
@@ -28,7 +29,7 @@ use crate::log::batches::LogPosition;
 use crate::log::control_record::Seal;
 use crate::log::crash_memory;
 use crate::log::cut::want_metadata;
-use crate::log::log_walk::{LogWalk, SoundBatch, Unsound};
+use crate::log::log_walk::{LogWalk, Unsound, VerifiedBatch};
 use crate::log::log_writer::LogWriter;
 use crate::log::recheck::recheck;
 use crate::log::segmented_log::SegmentedLog;
@@ -41,8 +42,8 @@ use crate::role::Epochs;
 use crate::store::StoreLayout;
 use crate::writer::WriterStart;
 use bytes::Bytes;
-use feed::Feed;
 use protocol::model::{PhysicalOffset, ShardId};
+use replay::Replay;
 use runtime::{Instant, file};
 use std::collections::VecDeque;
 use std::io;
@@ -50,51 +51,50 @@ use std::path::Path;
 use std::time::Duration;
 use verdict::{Place, Verdict};
 
-/// A part of the log that is damaged. It is left as it is; readers get an error for the messages in it.
+/// A corrupt range of the log. It is left in place, and reading a message in it returns an error.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Damage {
-    /// Where it begins.
     pub from: PhysicalOffset,
-    /// Where sound data begins again.
+    /// The offset at which valid data resumes.
     pub to: PhysicalOffset,
-    /// What is wrong.
     pub reason: String,
 }
 
-/// What opening a shard found.
+/// The result of recovering a shard.
 #[derive(Clone, Debug, Default)]
 pub struct Recovered {
-    /// Metadata: the last snapshot, then what was logged after it, in order. A record of the log may repeat what the snapshot
-    /// holds.
+    /// The last metadata snapshot, followed by the records logged after it, in order. A record may repeat part of the
+    /// snapshot.
     pub metadata: Vec<MetaRecord>,
-    /// The shard was closed in good order before, or is new.
+    /// The shard was shut down cleanly, or is new.
     pub clean: bool,
-    /// The machine has not been restarted since the shard was last open: what was written was not lost with the page cache.
+    /// The machine has not rebooted since the shard was last open, so written data was not lost with the page cache.
     pub same_boot: bool,
-    /// First kept position.
+    /// The first retained position.
     pub min: u64,
-    /// Where the log ends.
+    /// The end of the log.
     pub end: u64,
-    /// Up to here readers may have seen the log before; what is behind may never have been acknowledged.
+    /// The previous confirm offset: consumers may have read the log up to here. Later data may never have been
+    /// acknowledged.
     pub shown: u64,
-    /// Bytes that were read.
+    /// The number of log bytes that recovery read.
     pub bytes_read: u64,
-    /// Bytes of unfinished writes that were cut from the end: never acknowledged, or acknowledged in async flush mode
-    /// before a power cut.
+    /// The size of the torn writes truncated from the end. They were never acknowledged, or were acknowledged in async
+    /// flush mode before a power failure.
     pub torn_bytes: u64,
-    /// Damage in what was durable before, also from earlier starts. Never cut.
+    /// Corrupt ranges in durable data, including those found earlier. They are never truncated.
     pub damage: Vec<Damage>,
-    /// What was mended or is missing, in words.
+    /// Descriptions of repairs and missing data.
     pub reports: Vec<String>,
-    /// How long it took.
+    /// The duration of the recovery.
     pub took: Duration,
 }
 
-/// Bytes a second that merging runs of the key index may read and write.
+/// The limit on the combined read and write rate of key index merges.
 const KEY_MERGE_BYTES_PER_SECOND: u64 = 32 << 20;
-/// 4 KiB pages of a consume queue file.
+/// The number of 4 KiB pages per consume queue file.
 pub(crate) const QUEUE_FILE_PAGES: u32 = 4096;
-/// How many reports of one kind are told one by one.
+/// The maximum number of reports; the replay drops further ones.
 const REPORTS_MAX: usize = 100;
 
 /// Opens a shard; its tasks are not started yet.
@@ -110,8 +110,8 @@ pub(crate) async fn open_shard(
     let started = Instant::now();
     let directory = layout.shard_dir(id);
     let created = file::create_directory(&directory).await;
-    created.map_err(Error::io("make the directory", &directory))?;
-    Reserve::new(&directory).give_back_for_start().await;
+    created.map_err(Error::io("create the directory", &directory))?;
+    Reserve::new(&directory).release_for_startup().await;
     let log = SegmentedLog::open(layout.commitlog_dir(id), layout.segment_size(), layout.is_direct()).await?;
     log.set_open_limit(layout.limits().open_segments_max);
     let mut found = Recovered::default();
@@ -128,7 +128,8 @@ pub(crate) async fn open_shard(
 
     let floors = QueueFloors::read(&directory, layout.log_identity(id), &mut found.reports).await?;
     if floors.as_ref().is_some_and(|floors| Some(floors.log_start) > log.min()) {
-        // The indexes are about to forget what lies below, and a killed process may not have made the file's name durable.
+        // The indexes are about to drop entries below the log start, and a killed process may not have synced the
+        // file's directory entry.
         let synced = file::sync_directory(&directory).await;
         synced.map_err(Error::io("sync the directory", &directory))?;
     }
@@ -166,14 +167,14 @@ pub(crate) async fn open_shard(
     let floors_are_current = indexes.restore_floors(floors.as_ref(), &mut found)?;
     let metadata = std::mem::take(&mut checkpoint.metadata);
     found.metadata = metadata;
-    let feed = Feed::new(&indexes, &hooks, &checkpoint, end.end);
+    let replay = Replay::new(&indexes, &hooks, &checkpoint, end.end);
     let damage = &mut checkpoint.damage;
-    feed.run(&mut walk, &log, &end.boundaries, damage, &mut found).await?;
-    indexes.queues.set_first_offset(feed::damaged_messages_max(damage));
+    replay.run(&mut walk, &log, &end.boundaries, damage, &mut found).await?;
+    indexes.queues.set_first_offset(replay::lost_messages_max(damage));
     found.bytes_read = walk.bytes_read;
     indexes.drop_below(found.min).await?;
 
-    // From here on the log grows: a checkpoint that says that it ends must not be found again.
+    // The log grows from now on, so the clean-shutdown checkpoint must be replaced.
     checkpoint.clean = false;
     checkpoint.copies = layout.options().copies;
     checkpoint.lacks_later_metadata = false;
@@ -222,7 +223,7 @@ pub(crate) async fn open_shard(
     Ok((components, found))
 }
 
-/// Drops the segments that retention had given up before a crash, and the marks from ranges that verify.
+/// Drops the segments that retention had released before a crash, and unmarks corrupt ranges that now verify.
 async fn prepare_walk(
     log: &SegmentedLog,
     walk: &mut LogWalk<'_>,
@@ -250,8 +251,8 @@ async fn settle_end(log: &SegmentedLog, end: &mut LogEnd) -> Result<(), Error> {
             end.synced
         );
     }
-    // Into what a recycled segment holds the page cache would read before each write.
-    let was_direct = !log.is_direct() && log.is_used_behind(end.end).await;
+    // Buffered writes over the stale contents of a recycled segment would each need a read first.
+    let was_direct = !log.is_direct() && log.has_data_after(end.end).await;
     if (is_torn || was_direct) && !planted::is(Bug::NoCut) {
         log.cut(end.end).await?;
     }
@@ -263,7 +264,7 @@ async fn settle_end(log: &SegmentedLog, end: &mut LogEnd) -> Result<(), Error> {
     Ok(())
 }
 
-impl DamagedRange {
+impl CorruptRange {
     pub(crate) fn to_damage(&self, physical: impl Fn(u64) -> PhysicalOffset) -> Damage {
         Damage {
             from: physical(self.from),
@@ -273,7 +274,7 @@ impl DamagedRange {
     }
 }
 
-/// Identifies this start of the machine; empty where there is no such thing.
+/// The id of the current boot; empty if the system provides none.
 pub(crate) async fn boot_id() -> Result<Vec<u8>, Error> {
     let path = Path::new("/proc/sys/kernel/random/boot_id");
     match file::read(path).await {
@@ -284,27 +285,27 @@ pub(crate) async fn boot_id() -> Result<Vec<u8>, Error> {
     }
 }
 
-/// Where a log ends and what a walk to there has seen.
+/// The end of a log, and the findings of the scan up to it.
 #[derive(Debug)]
 struct LogEnd {
     end: u64,
     /// CRC of the last seal; 0 where it is not known.
     chain: u32,
-    /// Where the walk began, and the CRC of the seal before.
+    /// The start of the scan. `start_crc` is the CRC of the seal before it.
     start: u64,
     start_crc: u32,
     /// Everything below is known to be durable.
     synced: u64,
-    /// It was copied from another log, whose disk the seals speak of.
+    /// The log is a replica, so the synced positions in its seals refer to the master's disk.
     copied: bool,
     unsynced: Unsynced,
-    /// Behind the last byte that is to go: where the log is written through the page cache, all that is not zero.
+    /// The end of the data to truncate. For a buffered log, this is the position after the last nonzero byte.
     last_used: u64,
-    /// Behind the last byte that an unfinished write has left.
+    /// The end of the data left by torn writes.
     torn_to: u64,
     /// Wall clock of the checkpoint, or without one of the last seal, in milliseconds since 1970.
     newest_ms: Option<i64>,
-    damage: Vec<DamagedRange>,
+    damage: Vec<CorruptRange>,
     boundaries: VecDeque<(u64, u32)>,
     epochs: Epochs,
 }
@@ -325,13 +326,13 @@ async fn find_end(
         .map(|checkpoint| checkpoint.end);
     let reach = checkpoint.map_or(u64::MAX, |checkpoint| checkpoint.unsynced_max);
     loop {
-        if let Some(to) = known_damage(&end.damage, end.end) {
+        if let Some(to) = corrupt_range_end(&end.damage, end.end) {
             end.end = to;
             previous = None;
             continue;
         }
         if clean_end == Some(end.end) {
-            // Nothing was written behind it.
+            // Nothing was written after a clean shutdown.
             end.last_used = end.end;
             break;
         }
@@ -357,24 +358,24 @@ async fn find_end(
             position: end.end,
             synced: end.synced,
             segment_is_lost: false,
-            called_synced_behind: None,
+            synced_in_later_seals: None,
         };
         if planted::is(Bug::RotIsTorn) {
             end.last_used = walk.scan_seals(end.end, u64::MAX, |_| false).await?;
             break;
         }
-        if place.verdict() == Verdict::LookBehind {
-            look_behind(walk, log, &mut end, &mut place, reach).await?;
+        if place.verdict() == Verdict::ScanLaterSeals {
+            scan_later_seals(walk, log, &mut end, &mut place, reach).await?;
         }
-        if place.verdict() != Verdict::Rot {
+        if place.verdict() != Verdict::Corrupt {
             break;
         }
-        let gap = walk.behind_damage(end.end).await?;
-        let to = place.goes_on_at(gap.as_ref().map(|gap| gap.to));
+        let gap = walk.skip_corrupt_range(end.end).await?;
+        let to = place.resume_position(gap.as_ref().map(|gap| gap.to));
         previous = gap.and_then(|gap| gap.previous);
         runtime::mark!("damage found in the log");
-        tracing::error!(from = end.end, to, %reason, "the log is damaged");
-        end.damage.push(DamagedRange {
+        tracing::error!(from = end.end, to, %reason, "the log is damaged; marking the range as corrupt");
+        end.damage.push(CorruptRange {
             from: end.end,
             to,
             reason,
@@ -382,19 +383,19 @@ async fn find_end(
         end.end = to;
     }
     end.chain = previous.unwrap_or(0);
-    end.epochs.cut(end.end);
+    end.epochs.truncate(end.end);
     if end.epochs.0.is_empty()
         && let Some(min) = log.min().filter(|min| *min < end.end)
     {
-        // Checkpoints of release 6702b96 list no epochs: there was one.
+        // Checkpoints of release 6702b96 list no epochs, because it had only one.
         end.epochs.note(end.epochs.last(), min);
     }
     thin_out(&mut end.boundaries, log.end_of(0));
     Ok(end)
 }
 
-/// Finds what seals behind a place say of it, and the last byte that an unfinished write has left.
-async fn look_behind(
+/// Scans the seals after `place` for their synced positions, and finds the end of any torn write.
+async fn scan_later_seals(
     walk: &mut LogWalk<'_>,
     log: &SegmentedLog,
     end: &mut LogEnd,
@@ -407,27 +408,27 @@ async fn look_behind(
         return Ok(());
     }
     let (mut later_synced_to, copied) = (0, end.copied);
-    // Of the log itself: the batch that was begun, and batches behind it.
+    // The end of this log's own data: the incomplete batch and any later batches.
     let mut own_end = walk.reached;
     let visit = |seal: &Seal| {
-        // What is durable where it was copied from says nothing of this disk.
+        // The master's synced position does not apply to this disk.
         let synced_to = if copied { 0 } else { seal.synced_to };
         later_synced_to = synced_to;
         own_end = own_end.max(seal.end());
         synced_to > from
     };
     let last_used = walk.scan_seals(from, from.saturating_add(reach), visit).await?;
-    // A recycled segment is full of what it held before, which may stay: it is not where it says it is.
+    // Stale data in a recycled segment may stay, because its stored positions do not match.
     end.last_used = if log.is_direct() { own_end } else { last_used };
     end.torn_to = own_end;
     if later_synced_to > from {
         end.synced = end.synced.max(later_synced_to);
     }
-    place.called_synced_behind = Some(later_synced_to);
+    place.synced_in_later_seals = Some(later_synced_to);
     Ok(())
 }
 
-/// Where the walk begins.
+/// The initial state of the scan.
 fn begin(log: &SegmentedLog, checkpoint: Option<&Checkpoint>, found: &mut Recovered) -> LogEnd {
     let wanted = checkpoint.map_or(0, |checkpoint| checkpoint.start);
     let synced = checkpoint.map_or(0, |checkpoint| checkpoint.synced);
@@ -436,22 +437,22 @@ fn begin(log: &SegmentedLog, checkpoint: Option<&Checkpoint>, found: &mut Recove
         Some(min) => wanted.max(min),
         None if synced == 0 => 0,
         None => {
-            // All segments are gone. Offsets must not be given out twice, so the log goes on behind where it was.
+            // All segments are missing. Offsets must not be reused, so the log continues after its previous end.
             let start = log.end_of(synced);
             found.reports.push(format!(
-                "no segment is left of a log that reached {synced}; it goes on at {start}"
+                "all segments of a log that reached {synced} are missing; continuing at {start}"
             ));
-            damage.push(DamagedRange {
+            damage.push(CorruptRange {
                 from: 0,
                 to: start,
-                reason: "its segments are gone".to_owned(),
+                reason: "its segments are missing".to_owned(),
             });
             start
         }
     };
     if start > wanted && checkpoint.is_some() {
         found.reports.push(format!(
-            "the log begins at {start}, but the checkpoint counts on it from {wanted}"
+            "the log begins at {start}, but the checkpoint requires it from {wanted}"
         ));
     }
     LogEnd {
@@ -484,22 +485,23 @@ fn thin_out(boundaries: &mut VecDeque<(u64, u32)>, segment_size: u64) {
     });
 }
 
-/// Sound batches that are not known to be durable; see 3. at the head of this file. They are written as they were read: to read
-/// them again could show something else, once the page cache has dropped what a failed sync left in it.
+/// Valid batches that are not known to be durable; see step 3 in the module documentation. They are rewritten from
+/// memory, because a second read could return other bytes once the page cache has dropped what a failed sync left in
+/// it.
 #[derive(Debug, Default)]
 struct Unsynced {
     batches: VecDeque<(u64, Bytes)>,
     bytes: usize,
-    /// The first position that was written again.
+    /// The first rewritten position.
     written_from: Option<u64>,
 }
 
 impl Unsynced {
-    /// Bytes held in memory.
+    /// The maximum size of the batches held in memory.
     const BYTES_MAX: usize = 32 << 20;
 
-    /// Takes a batch that was read; forgets those below `synced`.
-    async fn push(&mut self, log: &SegmentedLog, batch: &SoundBatch, synced: u64) -> Result<(), Error> {
+    /// Adds a verified batch, and drops the batches below `synced`.
+    async fn push(&mut self, log: &SegmentedLog, batch: &VerifiedBatch, synced: u64) -> Result<(), Error> {
         self.bytes += batch.whole.len();
         self.batches.push_back((batch.seal.start, batch.whole.clone()));
         while let Some((start, bytes)) = self.batches.front()
@@ -522,13 +524,10 @@ impl Unsynced {
         self.written_from.get_or_insert(start);
         let Some(segment) = log.get(start) else { return Ok(()) };
         let written = segment.write(start, vec![bytes]).await;
-        written.map_err(Error::io(
-            "write again what is not known to be durable in",
-            segment.path(),
-        ))
+        written.map_err(Error::io("rewrite unsynced data in", segment.path()))
     }
 
-    /// Makes all of it durable, up to `end`.
+    /// Rewrites all remaining batches, and syncs the log up to `end`.
     async fn make_durable(mut self, log: &SegmentedLog, end: u64) -> Result<(), Error> {
         while !self.batches.is_empty() {
             self.write_first(log).await?;
@@ -544,12 +543,12 @@ impl Unsynced {
     }
 }
 
-/// The indexes of a shard while it is opened.
+/// The indexes of a shard during recovery.
 #[derive(Debug)]
 struct OpenedIndexes {
     queues: ConsumeQueues,
     keys: Option<KeyIndex>,
-    /// From where on each of them must be fed.
+    /// The position from which the consume queues need a replay. `keys_from` is the same for the key index.
     queues_from: u64,
     keys_from: u64,
     queues_end: u64,
@@ -575,7 +574,7 @@ impl OpenedIndexes {
             .open_files()
             .set_limit(layout.limits().open_index_files_max);
         for report in &queues.reports {
-            tracing::warn!(shard = id.get(), %report, "consume queues");
+            tracing::warn!(shard = id.get(), %report, "repairing the consume queues");
         }
         let mut indexes = OpenedIndexes {
             queues: queues.queues,
@@ -596,7 +595,7 @@ impl OpenedIndexes {
             .await?;
             keys.index.open_files().set_limit(layout.limits().open_index_files_max);
             for report in &keys.reports {
-                tracing::warn!(shard = id.get(), %report, "key index");
+                tracing::warn!(shard = id.get(), %report, "repairing the key index");
             }
             indexes.keys_from = keys.rebuilt_from;
             indexes.keys_end = keys.end_position;
@@ -609,7 +608,7 @@ impl OpenedIndexes {
     async fn cut(&mut self, found: &mut Recovered) -> Result<(), Error> {
         if self.queues_end > found.end {
             found.reports.push(format!(
-                "the consume queues reached {}, the log {}",
+                "the consume queues reached {}, but the log ends at {}; truncating them",
                 self.queues_end, found.end
             ));
             self.queues_from = self.queues.truncate(found.end).await?;
@@ -622,7 +621,8 @@ impl OpenedIndexes {
         Ok(())
     }
 
-    /// Restores the offsets of queues whose messages have all been deleted. Returns whether the file of floors is up to date.
+    /// Restores the offsets of queues whose messages have all been deleted. Returns whether the file of floors is up to
+    /// date.
     fn restore_floors(&self, floors: Option<&QueueFloors>, found: &mut Recovered) -> Result<bool, Error> {
         let index_is_incomplete = self.queues_from < found.min;
         let Some(floors) = floors else {

@@ -1,10 +1,11 @@
 //! Space set aside for the moment when the disk is full: the file `reserve` in a shard's directory.
 //!
-//! Checkpoints, index pages and manifests are new files each time, so a start, a clean stop and even the deletion of old segments
-//! need free space. The reserve is released when such a write has failed, and allocated again when there is plenty of room.
+//! Checkpoints, index pages and manifests are written to new files, so startup, shutdown and even the deletion of old
+//! segments need free space. The reserve is released when such a write has failed, and allocated again when there is
+//! plenty of room.
 //!
-//! Whatever filled the disk may take the released space too. So a running shard never releases the last part, and each start
-//! releases only half of what is left of it.
+//! Whatever filled the disk may take the released space too. A running shard therefore never releases the last part,
+//! and each startup releases only half of the remainder.
 
 use crate::inspect::PAGE_SIZE;
 use crate::recovery::QUEUE_FILE_PAGES;
@@ -15,9 +16,9 @@ use std::path::{Path, PathBuf};
 
 /// Bytes set aside for a shard: one more file of consume queue pages, and a checkpoint with its tables.
 const SIZE: u64 = QUEUE_FILE_PAGES as u64 * PAGE_SIZE as u64 + (8 << 20);
-/// Further bytes that only a start releases.
+/// Additional bytes that are released only at startup.
 const START_SIZE: u64 = 4 << 20;
-/// So much must be free before it is taken: it must not be what fills the disk.
+/// The free space required to allocate the reserve, so that the reserve itself does not fill the disk.
 const ROOM: u64 = 3 * SIZE;
 /// The same for inodes: a checkpoint creates several files.
 const INODES_ROOM: u64 = 16;
@@ -29,18 +30,18 @@ pub(crate) struct Reserve {
 }
 
 impl Reserve {
-    /// The reserve in a directory. Nothing is done yet.
+    /// Creates a handle of the reserve in a directory, without I/O.
     pub(crate) fn new(directory: &Path) -> Reserve {
         Reserve {
             path: directory.join("reserve"),
         }
     }
 
-    /// Takes the space if there is plenty.
-    pub(crate) async fn take_if_roomy(&self) {
-        let is_roomy =
+    /// Allocates the reserve if there is plenty of free space.
+    pub(crate) async fn allocate_if_space_allows(&self) {
+        let has_space =
             self.available().await.is_some_and(|available| available >= ROOM) && self.inodes() >= INODES_ROOM;
-        if !is_roomy || !self.len().await.is_ok_and(|len| len < SIZE + START_SIZE) {
+        if !has_space || !self.len().await.is_ok_and(|len| len < SIZE + START_SIZE) {
             return;
         }
         if let Err(error) = self.take().await {
@@ -48,15 +49,15 @@ impl Reserve {
         }
     }
 
-    /// Releases the space if the disk is full. For when a write has failed or many will come: space that is released too early is
-    /// taken by others.
-    pub(crate) async fn give_back_if_needed(&self) {
+    /// Releases the space if the disk is full. Call it after a failed write or just before many writes, since other
+    /// writers take space that is released too early.
+    pub(crate) async fn release_if_needed(&self) {
         self.shrink_below(SIZE, |len| len.min(START_SIZE)).await;
     }
 
-    /// Releases space for the files that a start writes, if the disk is full.
-    pub(crate) async fn give_back_for_start(&self) {
-        self.give_back_if_needed().await;
+    /// Releases space for the files that recovery writes, if the disk is full.
+    pub(crate) async fn release_for_startup(&self) {
+        self.release_if_needed().await;
         self.shrink_below(START_SIZE / 2, |len| len / 2).await;
     }
 
@@ -87,8 +88,8 @@ impl Reserve {
         }
     }
 
-    /// Whether a file of this size leaves the reserve alone: what was given back is not for messages.
-    pub(crate) async fn is_left_by(&self, size: u64) -> bool {
+    /// Whether allocating `size` bytes leaves room for the reserve. Released space must not be used for messages.
+    pub(crate) async fn has_room_for(&self, size: u64) -> bool {
         let is_held = self.len().await.is_ok_and(|len| len >= SIZE);
         is_held || self.available().await.is_none_or(|available| available >= size + SIZE)
     }

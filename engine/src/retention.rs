@@ -1,8 +1,8 @@
 //! Retention: which segments are deleted, and when.
 //!
-//! A segment expires by age ([`crate::checkpointer::ages`]) or, above the force ratio, because it is the oldest on its file system ([`shared_disk`]).
-//! Either way it is deleted ([`deletion`]) only once no holder of live records needs it ([`watermarks`]). Space that is allocated
-//! but holds no data does not count as used, beyond a small working space.
+//! A segment expires by age ([`crate::checkpointer::ages`]) or, above the force ratio, because it is the oldest on its
+//! file system ([`shared_disk`]). Either way it is deleted ([`deletion`]) only once no holder of live records needs it
+//! ([`watermarks`]). Space that is allocated but holds no data does not count as used, beyond a small working space.
 
 mod deletion;
 pub(crate) mod shared_disk;
@@ -38,9 +38,10 @@ const CARRY_MARGIN: f64 = 0.05;
 const BLOCKED_GRACE: Duration = Duration::from_secs(30);
 /// How long an explicit cleaning waits for holders to carry their records forward.
 const CARRY_WAIT: Duration = Duration::from_secs(2);
-/// Bytes that a shard needs ahead of its data however small its segments are: one index file and the least preallocation.
+/// Bytes that a shard needs ahead of its data however small its segments are: one index file and the minimum
+/// preallocation.
 const WORKING_SPACE: u64 = 40 << 20;
-/// Unreadable segments that are passed over in search of a timestamp.
+/// The maximum number of unreadable segments skipped in search of a timestamp.
 const UNREADABLE_SEGMENTS_MAX: usize = 2;
 
 /// Deletes old segments, and makes the writer refuse appends while the disk is full.
@@ -71,7 +72,7 @@ pub(crate) async fn run_retention(retention: Rc<LogRetention>) {
         let round = cleaner.round().await;
         retention.log.note_outcome(Activity::Retention, &round);
         if round.is_err() {
-            retention.reserve.give_back_if_needed().await;
+            retention.reserve.release_if_needed().await;
         }
         let interval = retention.rules().interval;
         let delay = if round.unwrap_or(true) {
@@ -105,10 +106,10 @@ impl Drop for Cleaner<'_> {
 }
 
 impl Cleaner<'_> {
-    /// Deletes what may be deleted. Returns whether the disk is under pressure.
+    /// Runs one retention round. Returns whether the disk is under pressure.
     async fn round(&mut self) -> Result<bool, Error> {
         let (retention, rules) = (self.retention, self.retention.rules());
-        retention.reserve.take_if_roomy().await;
+        retention.reserve.allocate_if_space_allows().await;
         let failed = || Error::io("inspect the file system of", retention.log.segments().directory());
         let device = Volume::of(retention.log.segments().directory())
             .map_err(failed())?
@@ -283,7 +284,7 @@ impl LogRetention {
         self.signal.wake();
     }
 
-    /// Deletes the segments that are old enough, whatever the hour. Returns how many.
+    /// Deletes the expired segments, regardless of the hour. Returns their number.
     pub(crate) async fn clean_expired(&self) -> Result<usize, Error> {
         let expired = self.expired_ends(usize::MAX, self.rules().reserved).await?;
         let Some(&end) = expired.last() else { return Ok(0) };
@@ -295,7 +296,8 @@ impl LogRetention {
         self.delete_below(end, true).await
     }
 
-    /// Only data below the last two checkpoints may be deleted, and a shard that accepts no messages takes none by itself.
+    /// Only data below the last two checkpoints may be deleted, and a shard that accepts no messages takes none by
+    /// itself.
     async fn catch_up_and_delete(&self, wanted: u64, recycle: bool) -> Result<usize, Error> {
         let needed_from = self.watermarks.lowest().map_or(u64::MAX, |(_, position)| position);
         let end = wanted.min(self.log.base_of(needed_from));
@@ -357,7 +359,8 @@ impl LogRetention {
         Ok(oldest)
     }
 
-    /// A time by which everything below `end` had been stored: that of any later batch with a readable, plausible timestamp.
+    /// A time by which everything below `end` had been stored: that of any later batch with a readable, plausible
+    /// timestamp.
     async fn completed_at(&self, end: u64) -> Result<Option<i64>, Error> {
         let (mut position, mut unreadable, mut failure) = (end, 0, None);
         while let Some(segment) = self.log.segments().first_from(position)
@@ -380,7 +383,8 @@ impl LogRetention {
 /// The shards' working space counts as used, so that the ratios agree with `df` wherever preallocation is small.
 fn without_preallocation(physical: DiskSpace, unused: u64, shards: u8) -> DiskSpace {
     let working_space = (WORKING_SPACE * u64::from(shards)).min(physical.total / 5);
-    // One file cannot grow into another's unused space, so the allowance shrinks to nothing as the disk really fills up.
+    // One file cannot grow into another's unused space, so the allowance shrinks to nothing as the disk really fills
+    // up.
     let allowance = unused
         .saturating_sub(working_space)
         .min(physical.available.saturating_mul(2));
@@ -416,7 +420,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_hour_is_that_of_the_people_who_run_the_broker() {
+    fn the_delete_hour_is_in_local_time() {
         let hour = |utc_offset_minutes| {
             local_hour(&Retention {
                 utc_offset_minutes,
@@ -442,7 +446,7 @@ mod tests {
     }
 
     #[test]
-    fn percents_stay_within_what_they_can_be() {
+    fn percentages_are_clamped() {
         assert_eq!(
             (percent(0.0), percent(0.756), percent(1.0), percent(7.0)),
             (0, 75, 100, 100)

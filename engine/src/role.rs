@@ -1,24 +1,24 @@
-//! What a log takes, and since when: the role of a shard, which may change while it is open, and the epochs of its log.
+//! The role of a shard, which may change while it is open, and the epochs of its log.
 //!
-//! Each seal names the epoch in which its batch was made. Epochs only grow along a log, so where two logs that went separate ways were
-//! the same up to is found by their epochs alone: see [`crate::Shard::epochs`].
+//! Each seal records the epoch in which its batch was written. Epochs only increase along a log, so they are enough to
+//! find the point at which two logs diverged: see [`crate::Shard::epochs`].
 
-/// The epoch of a log that no controller has ever given one.
+/// The epoch of a log to which no controller has assigned one.
 const FIRST_EPOCH: u32 = 1;
 
-/// What a log takes.
+/// Determines which writes a shard accepts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Role {
-    /// Appends of its own.
+    /// A master, which accepts local appends.
     Leader {
-        /// Its seals say so.
+        /// Recorded in new seals.
         epoch: u32,
     },
-    /// Copies of another log's batches, and nothing of its own.
+    /// A slave, which accepts only replicated batches.
     Follower,
-    /// Metadata of its own, but no messages: these come from a log of Apache's, see [`crate::Shard::append_imported`].
+    /// Accepts local metadata, but only messages imported from Apache RocketMQ; see [`crate::Shard::append_imported`].
     Importer {
-        /// Its seals say so.
+        /// Recorded in new seals.
         epoch: u32,
     },
 }
@@ -26,7 +26,6 @@ pub enum Role {
 /// Where an epoch begins in a log. It ends where the next one begins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct EpochStart {
-    /// The epoch.
     pub epoch: u32,
     /// Position of its first batch.
     pub position: u64,
@@ -41,20 +40,20 @@ impl Epochs {
         self.0.last().map_or(FIRST_EPOCH, |last| last.epoch)
     }
 
-    /// A batch of this epoch begins there. Whatever was said of places from there on does not count any more.
+    /// Records that a batch of `epoch` starts at `position`. Discards the epochs that start at or after it.
     pub(crate) fn note(&mut self, epoch: u32, position: u64) {
-        self.cut(position);
+        self.truncate(position);
         if self.0.last().is_none_or(|last| last.epoch < epoch) {
             self.0.push(EpochStart { epoch, position });
         }
     }
 
-    /// The log ends there.
-    pub(crate) fn cut(&mut self, end: u64) {
+    /// Discards the epochs that start at or after `end`.
+    pub(crate) fn truncate(&mut self, end: u64) {
         while self.0.pop_if(|last| last.position >= end).is_some() {}
     }
 
-    /// The log begins there.
+    /// Discards the epochs that end at or before `min`.
     pub(crate) fn drop_below(&mut self, min: u64) {
         let gone = self.0.iter().skip(1).take_while(|next| next.position <= min).count();
         self.0.drain(..gone);
@@ -87,7 +86,7 @@ mod tests {
         assert_eq!(
             cut,
             epochs(&[(1, 0), (4, 200), (5, 400)]),
-            "the log was cut and went another way"
+            "the log was truncated and diverged"
         );
         found.drop_below(199);
         assert_eq!(found.0.len(), 3);

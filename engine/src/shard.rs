@@ -1,4 +1,4 @@
-//! One shard of a store: a log of its own, its queues and their index, on one core.
+//! One shard of a store: a commitlog with its consume queues and key index, served by one core.
 
 mod import;
 mod replication;
@@ -8,6 +8,7 @@ mod watermarks;
 
 use crate::components::Components;
 use crate::error::{AppendError, Error, ReadError};
+use crate::idle::run_idle_release;
 use crate::indexes::run_merger;
 use crate::log::tail_size::run_tail_sizer;
 use crate::message::{Appended, Arrival, BatchId, Hooks, NewMessage, NewMetadata, is_brokers_kind};
@@ -16,12 +17,11 @@ use crate::read::{Boundary, KeyRequest, KeyResult, ReadRequest, ReadResult};
 use crate::reader::cold::size::run_cold_sizer;
 use crate::reader::scrub;
 use crate::recovery::{Damage, Recovered, open_shard};
-use crate::rest::run_rest;
 use crate::stats::ShardStats;
 use crate::store::StoreLayout;
 use crate::writer::append::Admission;
 use crate::writer::zeros_ahead::run_zeros_ahead;
-use crate::writer::{self, pace, preallocation, writeback};
+use crate::writer::{self, preallocation, throttle, writeback};
 use crate::{Entry, QueueSlot, checkpointer, retention};
 use bytes::Bytes;
 use protocol::model::{PhysicalOffset, QueueOffset, ShardId};
@@ -29,16 +29,16 @@ use runtime::{JoinHandle, spawn};
 use std::rc::Rc;
 use std::sync::Arc;
 
-/// A shard that is open. Clones are handles of the same shard; all stay on the core that opened it.
+/// An open shard. Clones are handles of the same shard, and all stay on the core that opened it.
 #[derive(Clone, Debug)]
 pub struct Shard(pub(crate) Rc<Components>);
 
 impl Shard {
-    /// Opens a shard, after a crash too, and starts its tasks on this core. The broker takes in [`Recovered::metadata`] before
-    /// it appends anything.
+    /// Opens and recovers a shard, and starts its tasks on this core. The broker must apply [`Recovered::metadata`]
+    /// before its first append.
     ///
     /// # Errors
-    /// The file system's; [`Error::NoSuchShard`]. Damage is no error: it is in [`Recovered`].
+    /// An I/O error or [`Error::NoSuchShard`]. Corruption is not an error: it is reported in [`Recovered`].
     pub async fn open(layout: &StoreLayout, shard: ShardId, hooks: Hooks) -> Result<(Shard, Recovered), Error> {
         Shard::open_with_holders(layout, shard, hooks, &[]).await
     }
@@ -64,25 +64,24 @@ impl Shard {
             components.writer.prepare_ahead().await
         };
         if let Err(error) = prepared {
-            tracing::error!(shard = shard.get(), %error, "no segment can be made");
+            tracing::error!(shard = shard.get(), %error, "failed to create a segment; refusing appends until a retry succeeds");
         }
         components.tasks.replace(spawn_tasks(&components));
         Ok((Shard(Rc::new(components)), found))
     }
 
-    /// Its number.
     #[must_use]
     pub fn id(&self) -> ShardId {
         self.0.log.id()
     }
 
-    /// The store that it is of.
+    /// The identity of the shard's store.
     #[must_use]
     pub fn store(&self) -> StoreIdentity {
         self.0.log.layout().identity()
     }
 
-    /// The handle of a queue, made if it is not there. One hash look-up.
+    /// Returns the handle of a queue, creating the queue if necessary. Costs one hash lookup.
     ///
     /// # Errors
     /// [`crate::IndexError::TopicTooLong`], [`crate::IndexError::UsedUp`].
@@ -90,19 +89,19 @@ impl Shard {
         Ok(self.0.indexes.queues().queue(topic, queue_id)?)
     }
 
-    /// The handle of a queue that is there.
+    /// Returns the handle of a queue if it exists.
     #[must_use]
     pub fn find_queue(&self, topic: &str, queue_id: u32) -> Option<QueueSlot> {
         self.0.indexes.queues().find(topic, queue_id)
     }
 
-    /// Topic and number of a queue.
+    /// The topic and id of a queue.
     #[must_use]
     pub fn queue_name(&self, queue: QueueSlot) -> (Arc<str>, u32) {
         self.0.indexes.queues().name(queue)
     }
 
-    /// Every queue that is there: handle, topic, number, oldest and next queue offset. `visit` must not use the shard.
+    /// Visits every queue with its handle, topic, id, and min and max offsets. `visit` must not use the shard.
     pub fn for_each_queue(&self, mut visit: impl FnMut(QueueSlot, &str, u32, (QueueOffset, QueueOffset))) {
         self.0.indexes.queues().for_each(|slot, topic, queue_id, bounds| {
             visit(
@@ -114,16 +113,16 @@ impl Shard {
         });
     }
 
-    /// Gives a message its place. No I/O: it is written by the shard's writer after the tasks that are ready now have run,
-    /// together with whatever they append.
+    /// Assigns offsets to a message and stages it, without I/O. The writer writes it after the currently ready tasks
+    /// have run, together with their appends.
     ///
     /// # Errors
-    /// [`AppendError`]; no offset is used up then.
+    /// [`AppendError`]; no offset is consumed.
     pub fn append(&self, message: &NewMessage<'_>) -> Result<Appended, AppendError> {
         self.0.writer.append(message)
     }
 
-    /// Gives several messages their places: all in one group commit, so a crash leaves all of them or none.
+    /// Appends several messages in one group commit, so a crash leaves all of them or none.
     ///
     /// # Errors
     /// As [`Shard::append`], for all of them together.
@@ -131,8 +130,9 @@ impl Shard {
         self.0.writer.append_all(messages)
     }
 
-    /// Messages and metadata records in one group commit, with one sync: a crash leaves all of them or none, here, in every snapshot
-    /// ([`Hooks::snapshot`]) and at every slave. Either may be empty. The messages come first, in order, then the metadata.
+    /// Appends messages and metadata records atomically, in one group commit with one sync. After a crash, the log,
+    /// every snapshot ([`Hooks::snapshot`]) and every slave have all of them or none. Either slice may be empty. The
+    /// messages are written first, in order, followed by the metadata.
     ///
     /// # Errors
     /// As [`Shard::append`], for all of them together.
@@ -148,8 +148,9 @@ impl Shard {
         self.0.writer.append_together(messages, metadata, Admission::Ordinary)
     }
 
-    /// As [`Shard::append_together`], for records that are carried forward after a [`Shard::carry_request`]. They are accepted
-    /// above [`Retention::stop_ratio`] too, as long as space can be allocated: carrying is what allows retention to free the disk.
+    /// As [`Shard::append_together`], for records that are carried forward after a [`Shard::carry_request`]. They are
+    /// accepted above [`Retention::stop_ratio`] too, as long as space can be allocated: carrying is what allows
+    /// retention to free the disk.
     ///
     /// # Errors
     /// As [`Shard::append_together`].
@@ -165,13 +166,13 @@ impl Shard {
         self.0.writer.append_together(messages, metadata, Admission::Carried)
     }
 
-    /// Appends a record of the broker's own.
+    /// Appends a broker's metadata record.
     ///
     /// # Errors
     /// As [`Shard::append`].
     ///
     /// # Panics
-    /// When `kind` is the engine's: see [`is_brokers_kind`].
+    /// If `kind` is reserved for the engine: see [`is_brokers_kind`].
     pub fn append_metadata(&self, kind: u16, payload: &[u8]) -> Result<BatchId, AppendError> {
         check_kind(kind);
         self.0.writer.append_meta(kind, payload)
@@ -191,16 +192,16 @@ impl Shard {
         self.0.writer.check_admission(Admission::Ordinary)
     }
 
-    /// Waits for the end of a group commit, for callers that do not follow [`Hooks::on_commit`].
+    /// Waits for a group commit to complete, for callers that do not use [`Hooks::on_commit`].
     ///
     /// # Errors
-    /// Why it failed.
+    /// The reason why the commit failed.
     pub async fn committed(&self, batch: BatchId) -> Result<(), AppendError> {
         self.0.writer.committed(batch).await
     }
 
-    /// Messages of a queue, if all that is needed is in memory; `None` when [`Shard::read`] must be asked. May give fewer than
-    /// fit, where the rest is not in memory.
+    /// Reads messages of a queue from memory. Returns `None` if [`Shard::read`] must be used, and fewer messages than
+    /// requested if the rest is not in memory.
     #[must_use]
     pub fn read_hot(&self, request: &ReadRequest) -> Option<ReadResult> {
         self.0.reader.read_hot(request)
@@ -212,29 +213,29 @@ impl Shard {
         self.0.reader.record_of(arrival)
     }
 
-    /// Messages of a queue.
+    /// Reads messages of a queue, from disk if necessary.
     ///
     /// # Errors
-    /// [`ReadError`] when the first wanted message cannot be read; [`ReadError::Damaged`] and [`ReadError::Lost`] say where a
-    /// reader that gives it up can go on.
+    /// [`ReadError`] if the first requested message cannot be read. [`ReadError::Damaged`] and [`ReadError::Lost`]
+    /// include the offset at which a reader that skips it can continue.
     pub async fn read(&self, request: &ReadRequest) -> Result<ReadResult, ReadError> {
         self.0.reader.read(request).await
     }
 
-    /// The oldest queue offset and the next one that readers will see; equal when the queue is empty.
+    /// The min and max offsets of a queue as consumers see them. They are equal if the queue is empty.
     #[must_use]
     pub fn bounds(&self, queue: QueueSlot) -> (QueueOffset, QueueOffset) {
         let bounds = self.0.indexes.readable_bounds(queue);
         (QueueOffset(bounds.start), QueueOffset(bounds.end))
     }
 
-    /// The next queue offset that will be given out: counts what is appended and not committed.
+    /// The next queue offset to be assigned, taking uncommitted appends into account.
     #[must_use]
     pub fn next_queue_offset(&self, queue: QueueSlot) -> QueueOffset {
         QueueOffset(self.0.writer.next_offset(queue))
     }
 
-    /// The physical offset of what lies at a position of the shard's log.
+    /// Converts a position in the shard's log to a physical offset.
     ///
     /// # Panics
     /// As [`protocol::model::OffsetForm::offset`].
@@ -243,13 +244,14 @@ impl Shard {
         self.0.log.physical(position)
     }
 
-    /// The position in the shard's log of a record that is there.
+    /// Converts a physical offset of this shard to a position in its log.
     #[must_use]
     pub fn position(&self, physical_offset: PhysicalOffset) -> u64 {
         self.0.log.position(physical_offset)
     }
 
-    /// The record at a physical offset; `None` where none starts, none that readers may see, or the shard is another.
+    /// The message at a physical offset; `None` if no committed message starts there or the offset belongs to another
+    /// shard.
     ///
     /// # Errors
     /// [`ReadError`]
@@ -277,7 +279,7 @@ impl Shard {
             .map(QueueOffset)
     }
 
-    /// When a message was stored, in milliseconds since 1970; `None` if it is not there or is corrupt.
+    /// When a message was stored, in milliseconds since 1970; `None` if it is missing or corrupt.
     ///
     /// # Errors
     /// [`ReadError`]
@@ -289,7 +291,8 @@ impl Shard {
         })
     }
 
-    /// Consume queue entries from a queue offset on; fewer than `count` at the end or before damage.
+    /// Consume queue entries from a queue offset on. Returns fewer than `count` at the end of the queue or before
+    /// corruption.
     ///
     /// # Errors
     /// [`ReadError`]
@@ -306,7 +309,7 @@ impl Shard {
         self.0.reader.query(request).await
     }
 
-    /// Deletes the queues of a topic; made again, they start at offset 0. Readers see it with the commit.
+    /// Deletes the queues of a topic, effective for readers with the commit. Recreated queues start at offset 0.
     ///
     /// # Errors
     /// As [`Shard::append`].
@@ -314,20 +317,20 @@ impl Shard {
         self.0.writer.delete_queues(topic)
     }
 
-    /// From now on, old segments go by these rules.
+    /// Replaces the retention rules.
     pub fn set_retention(&self, retention: Retention) {
         self.0.retention.set_rules(retention);
     }
 
-    /// Replaces the limits of reads: of records that count as in memory, and of others.
+    /// Replaces the read limits for records that count as in memory, and for all others.
     pub fn set_limits(&self, in_memory: TransferLimit, on_disk: TransferLimit) {
         self.0.reader.set_limits(in_memory, on_disk);
     }
 
-    /// Deletes segments that are old enough now, whatever the hour; returns how many.
+    /// Deletes the expired segments now, regardless of the hour. Returns their number.
     ///
     /// # Errors
-    /// The file system's.
+    /// On an I/O error.
     pub async fn clean_expired(&self) -> Result<usize, Error> {
         self.0.retention.clean_expired().await
     }
@@ -335,7 +338,7 @@ impl Shard {
     /// Takes a checkpoint now.
     ///
     /// # Errors
-    /// The file system's; [`Error::Fenced`].
+    /// An I/O error or [`Error::Fenced`].
     pub async fn checkpoint(&self) -> Result<(), Error> {
         self.0.checkpointer.take_checkpoint().await
     }
@@ -348,13 +351,13 @@ impl Shard {
         Ok(self.0.writer.sync_to(self.0.log.written()).await?)
     }
 
-    /// Reads all of the log that is durable, as fast as it comes, and quarantines what has rotted; returns how many damaged
-    /// ranges are new. The shard does the same by itself, slowly.
+    /// Verifies the whole durable log at full speed, and marks corrupt ranges. Returns the number of new ranges. The
+    /// background scrubber does the same at a limited rate.
     pub async fn scrub(&self) -> usize {
         self.0.reader.scrub(u64::MAX).await
     }
 
-    /// Parts of the log that are known to be damaged.
+    /// The known corrupt ranges of the log.
     #[must_use]
     pub fn damage(&self) -> Vec<Damage> {
         let log = &self.0.log;
@@ -372,26 +375,26 @@ impl Shard {
         self.0.reader.earliest_store_time().await
     }
 
-    /// Positions in the log of the first kept record and behind the last that readers may see.
+    /// The first retained position and the committed position of the log.
     #[must_use]
     pub fn log_bounds(&self) -> (u64, u64) {
         (self.0.log.min(), self.0.log.confirmed())
     }
 
-    /// Whether the log takes nothing because its disk has no room.
+    /// Whether appends are refused because the disk is full.
     #[must_use]
     pub fn is_disk_full(&self) -> bool {
         self.0.writer.is_disk_full()
     }
 
-    /// The system error that currently keeps the shard from reading or writing, if any. It clears without a restart when the
-    /// operation succeeds. A fenced shard is reported by [`crate::ShardStats::fenced`] instead.
+    /// The system error that currently keeps the shard from reading or writing, if any. It clears without a restart
+    /// when the operation succeeds. A fenced shard is reported by [`crate::ShardStats::fenced`] instead.
     #[must_use]
     pub fn unavailable(&self) -> Option<String> {
         self.0.log.unavailable()
     }
 
-    /// Figures. Asking resets [`ShardStats::commit_time_max_recent`].
+    /// The shard's metrics. Each call resets [`ShardStats::commit_time_max_recent`].
     #[must_use]
     pub fn stats(&self) -> ShardStats {
         let Components { log, indexes, .. } = &*self.0;
@@ -415,10 +418,10 @@ impl Shard {
         stats
     }
 
-    /// Takes no more messages, commits what was appended, makes all durable and ends the shard's tasks.
+    /// Stops accepting appends, commits and syncs the pending ones, and stops the shard's tasks.
     ///
     /// # Errors
-    /// The file system's; [`Error::Fenced`]. The tasks have ended all the same.
+    /// An I/O error or [`Error::Fenced`]. The tasks have exited in either case.
     pub async fn close(&self) -> Result<(), Error> {
         self.0.log.begin_closing();
         let tasks = self.0.tasks.take();
@@ -429,7 +432,7 @@ impl Shard {
             task.await;
         }
         self.0.log.check_fence()?;
-        // Who waited for the last commits notes them before the last snapshot.
+        // Let the tasks that waited for the last commits apply them before the final snapshot.
         runtime::yield_now().await;
         runtime::yield_now().await;
         self.0.checkpointer.take_final_checkpoint().await
@@ -437,7 +440,10 @@ impl Shard {
 }
 
 fn check_kind(kind: u16) {
-    assert!(is_brokers_kind(kind), "metadata kind {kind:#06x} is the engine's");
+    assert!(
+        is_brokers_kind(kind),
+        "metadata kind {kind:#06x} is reserved for the engine"
+    );
 }
 
 /// Spawns the background tasks of a shard.
@@ -450,7 +456,7 @@ fn spawn_tasks(components: &Components) -> Vec<JoinHandle<()>> {
     if options.flush == FlushMode::Async && !is_direct {
         tasks.push(spawn(writer::run_flusher(writer.clone())));
         tasks.push(spawn(writeback::run_writeback(writer.clone())));
-        tasks.push(spawn(pace::run_pacer(writer.clone())));
+        tasks.push(spawn(throttle::run_throttle(writer.clone())));
     }
     tasks.push(spawn(preallocation::run_preparer(writer.clone())));
     if is_direct {
@@ -460,12 +466,12 @@ fn spawn_tasks(components: &Components) -> Vec<JoinHandle<()>> {
         }
     }
     if options.tail_cache_grows {
-        tasks.push(spawn(run_rest(log.clone(), reader.clone(), writer.clone())));
+        tasks.push(spawn(run_idle_release(log.clone(), reader.clone(), writer.clone())));
     }
     if options.cold_cache_grows {
         tasks.push(spawn(run_cold_sizer(reader.clone())));
     }
-    tasks.push(spawn(checkpointer::run_upkeep(components.checkpointer.clone())));
+    tasks.push(spawn(checkpointer::run_checkpointer(components.checkpointer.clone())));
     tasks.push(spawn(run_merger(components.indexes.clone())));
     tasks.push(spawn(retention::run_retention(components.retention.clone())));
     tasks.push(spawn(scrub::run_scrubber(reader.clone())));

@@ -66,7 +66,7 @@ pub(crate) struct RetentionSignal {
     wake: Notify,
 }
 
-/// One pass of retention over the log, to notice that it only moves live records in circles.
+/// One pass of retention over the log, tracked to detect that it only carries the same live records forward repeatedly.
 #[derive(Clone, Copy, Debug, Default)]
 struct Pass {
     /// The pass is complete when the log begins here. It starts with the first record that is carried.
@@ -84,7 +84,7 @@ impl RetentionSignal {
         self.blocking.set(blocking);
     }
 
-    /// Notes bytes that were carried forward while the log's last segment began at `last_base`.
+    /// Records bytes that were carried forward while the log's last segment began at `last_base`.
     pub(crate) fn note_carried(&self, bytes: u64, last_base: u64) {
         let mut pass = self.pass.get();
         if pass.carried_bytes == 0 {
@@ -94,7 +94,7 @@ impl RetentionSignal {
         self.pass.set(pass);
     }
 
-    /// Notes that a range of the log was deleted. Returns whether it completes a pass that freed almost nothing.
+    /// Records that a range of the log was deleted. Returns whether it completes a pass that freed almost nothing.
     pub(crate) fn note_deletion(&self, deleted: Range<u64>) -> bool {
         let mut pass = self.pass.take();
         pass.deleted_bytes += deleted.end - deleted.start;

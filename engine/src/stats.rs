@@ -1,4 +1,4 @@
-//! Figures of a shard, for metrics and admin tools.
+//! The statistics of a shard, for metrics and admin tools.
 
 use crate::consume_queue::ConsumeQueueStats;
 use crate::error::FenceReason;
@@ -6,28 +6,27 @@ use crate::key_index::KeyIndexStats;
 use std::cell::Cell;
 use std::time::Duration;
 
-/// Figures of a shard as of now. Positions are bytes of its log; counters count from the start.
+/// A snapshot of a shard's statistics. Positions are byte offsets in its log. Counters start when the shard is opened.
 #[derive(Clone, Debug, Default)]
 pub struct ShardStats {
-    /// First kept position.
+    /// The first retained position.
     pub min: u64,
-    /// Position behind what has been appended.
+    /// The end of the appended data.
     pub end: u64,
-    /// Position behind what has been written.
+    /// The end of the written data.
     pub written: u64,
-    /// Position behind what is durable.
+    /// The end of the durable data.
     pub flushed: u64,
-    /// Position behind what readers may see.
+    /// The locally committed position.
     pub confirmed: u64,
-    /// Everything below needs not be read at a restart.
+    /// The position from which recovery would read the log.
     pub checkpoint: u64,
     /// Appended bytes that the indexes do not hold yet (RocketMQ's dispatchBehindBytes).
     pub dispatch_behind: u64,
-    /// Segments.
     pub segments: usize,
     /// Messages appended.
     pub puts: u64,
-    /// Bytes of their records.
+    /// The total size of their records in bytes.
     pub put_bytes: u64,
     /// Messages refused.
     pub put_refused: u64,
@@ -35,27 +34,26 @@ pub struct ShardStats {
     pub batches: u64,
     /// Syncs of the log.
     pub syncs: u64,
-    /// Longest time from an append to the end of its group commit since the start.
+    /// The longest time from an append to the end of its group commit, since the shard was opened.
     pub commit_time_max: Duration,
-    /// The same since stats were last asked for.
+    /// The same, since the statistics were last read.
     pub commit_time_max_recent: Duration,
-    /// Messages given to readers from memory.
+    /// Messages served from the tail cache.
     pub read_hot: u64,
-    /// Messages given to readers from the disk or the cache of what was read from it.
+    /// Messages served from the disk or the cold cache.
     pub read_cold: u64,
     /// Bytes of the newest records that are held in memory.
     pub tail_cache_bytes: usize,
     /// Bytes of older parts of the log that are held in memory.
     pub cold_cache_bytes: usize,
-    /// Appends are refused since the disk is full.
+    /// Appends are refused because the disk is full.
     pub disk_full: bool,
-    /// Appends are refused since a write or sync failed.
+    /// Appends are refused because a write or sync failed.
     pub fenced: Option<FenceReason>,
-    /// Ranges of the log that are known to be damaged.
+    /// The number of known corrupt ranges in the log.
     pub damaged_ranges: usize,
-    /// The consume queues.
     pub queues: ConsumeQueueStats,
-    /// The key index, if there is one.
+    /// `None` if the key index is disabled.
     pub keys: Option<KeyIndexStats>,
 }
 

@@ -1,13 +1,13 @@
 //! A store: a directory that one process has open.
 //!
 //! ```text
-//! lock                      held while the process lives
-//! store.json                what the store is: format, shards, segment size, id
+//! lock                      held while the store is open
+//! store.json                the store's format, shard count, segment size and id
 //! shard-NN/commitlog/       segments, named by the 20 digits of their first position
 //! shard-NN/consumequeue/    shard-NN/index/    shard-NN/checkpoint    shard-NN/queue-floors
 //! ```
-//! With a commitlog directory of its own, segments lie in `<commitlog directory>/shard-NN/`, beside a `lock` and a copy of
-//! `store.json`, so that directories of different stores cannot be mixed.
+//! With a separate commitlog directory, segments are in `<commitlog directory>/shard-NN/`. That directory also holds a
+//! `lock` and a copy of `store.json`, so that directories of different stores cannot be mixed up.
 
 use crate::checkpoint::Checkpoint;
 use crate::error::Error;
@@ -23,22 +23,21 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// What `store.json` says.
+/// The contents of `store.json`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct Description {
     /// Version of all formats in the store.
     format: u32,
-    /// How many shards it has.
     shards: u8,
-    /// Bytes of a segment.
+    /// The size of a segment in bytes.
     segment_size: u64,
-    /// Tells this store's data from any other's; 16 hex digits.
+    /// Distinguishes this store's data from that of other stores; 16 hex digits.
     store_id: String,
     /// Milliseconds since 1970.
     created_at: i64,
-    /// CRC-32 of the other fields, 8 hex digits; stores made before it was there have none. A store id with one wrong digit
-    /// would make the whole log look like another store's, to be cut.
+    /// CRC-32 of the other fields, in 8 hex digits; absent in older stores. Without it, one wrong digit in the store id
+    /// would make recovery treat the whole log as another store's, and truncate it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     checksum: Option<String>,
 }
@@ -62,7 +61,7 @@ impl Description {
 const SEGMENT_SIZE_MIN: u64 = 64 << 10;
 const SEGMENT_SIZE_MAX: u64 = 1 << 40;
 
-/// A store that this process has open; cheap to clone and to hand to every core. Its locks go with the last clone.
+/// A store that this process has open. It is cheap to clone for each core. Dropping the last clone releases its locks.
 #[derive(Clone, Debug)]
 pub struct StoreLayout(Arc<Layout>);
 
@@ -79,37 +78,36 @@ struct Layout {
 }
 
 impl StoreLayout {
-    /// How many shards the store has.
     #[must_use]
     pub fn shards(&self) -> ShardCount {
         self.0.shards
     }
 
-    /// Bytes of a segment.
+    /// The size of a segment in bytes.
     #[must_use]
     pub fn segment_size(&self) -> u64 {
         self.0.identity.segment_size
     }
 
-    /// Tells this store's data from any other's.
+    /// Distinguishes this store's data from that of other stores.
     #[must_use]
     pub fn store_id(&self) -> u64 {
         self.0.identity.store_id
     }
 
-    /// What its copies have in common with it.
+    /// The properties that the store shares with its replicas.
     #[must_use]
     pub fn identity(&self) -> StoreIdentity {
         self.0.identity
     }
 
-    /// How its physical offsets say where a record is.
+    /// How the store's physical offsets encode a shard and a position.
     #[must_use]
     pub fn offset_form(&self) -> OffsetForm {
         self.0.identity.offset_form()
     }
 
-    /// What the log of a shard says of itself.
+    /// The identity that a shard's log stores in its records and seals.
     pub(crate) fn log_identity(&self, shard: ShardId) -> LogIdentity {
         LogIdentity {
             shard,
@@ -118,7 +116,6 @@ impl StoreLayout {
         }
     }
 
-    /// How it is kept.
     #[must_use]
     pub fn options(&self) -> &StoreOptions {
         &self.0.options
@@ -140,17 +137,17 @@ impl StoreLayout {
         self.0.limits
     }
 
-    /// Whether the log is written past the page cache, and what is written is durable.
+    /// Whether the log uses direct I/O, so that writes are durable on completion.
     #[must_use]
     pub fn is_direct(&self) -> bool {
         self.0.direct
     }
 
-    /// Bytes of a shard's log behind what is durable that may have been written when everything stops.
+    /// The maximum number of bytes that may have been written after a shard's durable position at the time of a crash.
     pub(crate) fn unsynced_reach(&self) -> u64 {
         let options = self.options();
-        // What was staged before the limit was met, or is written at once; the batch that passed it; and what its segment had no
-        // room for.
+        // Covers the data staged below the limit (or in one direct write), the batch that exceeded the limit, and the
+        // unused end of its segment.
         let record = crate::log::staging::RECORD_SIZE_MAX as u64;
         let (written, at_once) = if self.is_direct() {
             (0, crate::log::log_writer::DIRECT_WRITE_SIZE)
@@ -184,11 +181,11 @@ fn shard_name(shard: ShardId) -> String {
     format!("shard-{:02}", shard.get())
 }
 
-/// Opens a store for this process, or makes it.
+/// Opens a store for this process, creating it if necessary.
 ///
 /// # Errors
-/// [`Error::InUse`], [`Error::ForeignStore`], [`Error::BadDescription`], [`Error::MixedStores`], [`Error::BadOption`], or the
-/// file system's.
+/// [`Error::InUse`], [`Error::ForeignStore`], [`Error::BadDescription`], [`Error::MixedStores`], [`Error::BadOption`],
+/// or an I/O error.
 pub async fn prepare_store(options: &StoreOptions) -> Result<StoreLayout, Error> {
     prepare_store_with_limits(options, ResourceLimits::default()).await
 }
@@ -204,8 +201,8 @@ pub async fn prepare_store_with_limits(options: &StoreOptions, limits: ResourceL
     check_import(options, description.is_some()).await?;
     let description = match description {
         Some(description) => {
-            // A process that was killed right after it made the store has not made the name durable. Lost after shards are
-            // there, it would leave a store that cannot be opened.
+            // A process that was killed right after creating the store may not have synced the directory. Losing
+            // `store.json` once shards exist would leave a store that cannot be opened.
             let synced = file::sync_directory(&options.root).await;
             synced.map_err(Error::io("sync the directory", &options.root))?;
             description
@@ -230,7 +227,7 @@ pub async fn prepare_store_with_limits(options: &StoreOptions, limits: ResourceL
         .into_iter()
         .flat_map(ShardCount::shards)
     {
-        check_log_is_there(options, store_id, shard).await?;
+        check_log_exists(options, store_id, shard).await?;
     }
     if let Some(commitlog) = &options.commitlog_dir {
         locks.push(lock_directory(commitlog).await?);
@@ -238,10 +235,10 @@ pub async fn prepare_store_with_limits(options: &StoreOptions, limits: ResourceL
     }
     let shards = ShardCount::new(description.shards).ok_or_else(|| Error::BadDescription {
         path: path.clone(),
-        reason: format!("{} shards, but there can be 1 to 128", description.shards),
+        reason: format!("invalid shard count {}; it must be 1 to 128", description.shards),
     })?;
     if !(SEGMENT_SIZE_MIN..=SEGMENT_SIZE_MAX).contains(&description.segment_size) {
-        let reason = format!("segments of {} bytes", description.segment_size);
+        let reason = format!("invalid segment size of {} bytes", description.segment_size);
         return Err(Error::BadDescription { path, reason });
     }
     if description.shards != options.shards || description.segment_size != options.segment_size {
@@ -249,7 +246,7 @@ pub async fn prepare_store_with_limits(options: &StoreOptions, limits: ResourceL
             store = %options.root.display(),
             shards = description.shards,
             segment_size = description.segment_size,
-            "the store keeps the number of shards and the segment size it was made with; the configured ones are not used"
+            "ignoring the configured shard count and segment size; the store keeps the values it was created with"
         );
     }
     let direct = is_direct(options, description.segment_size).await?;
@@ -279,14 +276,14 @@ pub async fn prepare_store_with_limits(options: &StoreOptions, limits: ResourceL
     })))
 }
 
-/// Stands in a store that is being filled with another broker's messages.
+/// The marker file of a store whose import is in progress.
 const UNFINISHED: &str = "import-unfinished";
 
-/// Nobody but the import itself opens a store that it has not finished, and it opens no other.
+/// Only an import may open a store with an unfinished import, and an import may open no other existing store.
 async fn check_import(options: &StoreOptions, exists: bool) -> Result<(), Error> {
     let unfinished = options.root.join(UNFINISHED);
     let directory = options.root.clone();
-    match (options.importing, is_there(&unfinished).await?) {
+    match (options.importing, path_exists(&unfinished).await?) {
         (false, true) => Err(Error::UnfinishedImport { directory }),
         (true, false) if exists => Err(Error::NotEmpty { directory }),
         (true, false) => {
@@ -297,10 +294,10 @@ async fn check_import(options: &StoreOptions, exists: bool) -> Result<(), Error>
     }
 }
 
-/// The import into a store has come to its end: from now on a broker may open it.
+/// Marks the import as finished, so that a broker may open the store.
 ///
 /// # Errors
-/// The file system's.
+/// On an I/O error.
 pub async fn finish_import(layout: &StoreLayout) -> Result<(), Error> {
     let root = &layout.options().root;
     let unfinished = root.join(UNFINISHED);
@@ -312,7 +309,7 @@ pub async fn finish_import(layout: &StoreLayout) -> Result<(), Error> {
         .map_err(Error::io("sync the directory", root))
 }
 
-/// Whether the log is written past the page cache: wanted, and possible here.
+/// Whether direct I/O is both configured and supported.
 async fn is_direct(options: &StoreOptions, segment_size: u64) -> Result<bool, Error> {
     if !options.write_path.is_direct(options.flush) {
         return Ok(false);
@@ -325,15 +322,17 @@ async fn is_direct(options: &StoreOptions, segment_size: u64) -> Result<bool, Er
             .map(|refusal| refusal.to_string())
     } else {
         Some(format!(
-            "segments of {segment_size} bytes are no multiple of {}; fix: make the store with such a size",
+            "the segment size {segment_size} is not a multiple of {}; fix: create the store with such a size",
             runtime::BLOCK_SIZE
         ))
     };
     match &refused {
         Some(reason) => {
-            tracing::warn!(store = %options.root.display(), %reason, "the log is written through the page cache");
+            tracing::warn!(store = %options.root.display(), %reason, "direct I/O is unavailable; writing the commitlog through the page cache");
         }
-        None => tracing::info!(store = %options.root.display(), "the log is written past the page cache"),
+        None => {
+            tracing::info!(store = %options.root.display(), "writing the commitlog with direct I/O, bypassing the page cache")
+        }
     }
     Ok(refused.is_none())
 }
@@ -344,12 +343,12 @@ fn check_options(options: &StoreOptions) -> Result<(), Error> {
         return bad("shards", options.shards.to_string(), "a store has 1 to 128 shards");
     }
     if !(SEGMENT_SIZE_MIN..=SEGMENT_SIZE_MAX).contains(&options.segment_size) {
-        let reason = "a segment has 64 KiB to 1 TiB";
+        let reason = "the segment size must be 64 KiB to 1 TiB";
         return bad("segment_size", options.segment_size.to_string(), reason);
     }
     let retention = &options.retention;
     if let Some(hour) = retention.delete_hours.iter().find(|hour| **hour > 23) {
-        return bad("delete_hours", hour.to_string(), "an hour is 0 to 23");
+        return bad("delete_hours", hour.to_string(), "an hour must be 0 to 23");
     }
     let ratios = [
         ("clean_ratio", Some(retention.clean_ratio)),
@@ -359,20 +358,20 @@ fn check_options(options: &StoreOptions) -> Result<(), Error> {
     for (option, ratio) in ratios {
         let Some(ratio) = ratio else { continue };
         if !(0.0..=1.0).contains(&ratio) {
-            return bad(option, ratio.to_string(), "a ratio is 0.0 to 1.0");
+            return bad(option, ratio.to_string(), "a ratio must be 0.0 to 1.0");
         }
     }
     Ok(())
 }
 
-async fn is_there(path: &Path) -> Result<bool, Error> {
+async fn path_exists(path: &Path) -> Result<bool, Error> {
     file::try_exists(path).await.map_err(Error::io("inspect", path))
 }
 
 async fn lock_directory(directory: &Path) -> Result<DirectoryLock, Error> {
     file::create_directory(directory)
         .await
-        .map_err(Error::io("make the directory", directory))?;
+        .map_err(Error::io("create the directory", directory))?;
     let path = directory.join("lock");
     file::lock(&path).await.map_err(|error| {
         if error.kind() == io::ErrorKind::WouldBlock {
@@ -400,7 +399,7 @@ fn parse(text: &[u8]) -> Result<Description, String> {
     let description: Description = serde_json::from_slice(text).map_err(|error| error.to_string())?;
     if !(1..=StoreIdentity::FORMAT).contains(&description.format) {
         return Err(format!(
-            "its format is {}, this program knows 1 to {}; use the version that wrote it",
+            "its format is {}, but this version supports 1 to {}; use the version that wrote it",
             description.format,
             StoreIdentity::FORMAT
         ));
@@ -409,24 +408,24 @@ fn parse(text: &[u8]) -> Result<Description, String> {
         && *found != description.checksum()
     {
         return Err(format!(
-            "it is damaged: its checksum is {found}, that of its fields {}; put back a copy",
+            "it is corrupt: the stored checksum is {found}, but the computed one is {}; restore it from a backup",
             description.checksum()
         ));
     }
     Ok(description)
 }
 
-/// The description for those that only read; see [`crate::inspect`].
+/// Decodes the description for read-only tools; see [`crate::inspect`].
 pub(crate) fn inspect(text: &[u8]) -> Result<crate::inspect::Description, String> {
     let found = parse(text)?;
     if !(SEGMENT_SIZE_MIN..=SEGMENT_SIZE_MAX).contains(&found.segment_size) {
-        return Err(format!("segments of {} bytes", found.segment_size));
+        return Err(format!("invalid segment size of {} bytes", found.segment_size));
     }
     let shards = ShardCount::new(found.shards);
     let store_id = u64::from_str_radix(&found.store_id, 16);
     Ok(crate::inspect::Description {
         store_id: store_id.map_err(|error| format!("storeId {:?}: {error}", found.store_id))?,
-        shards: shards.ok_or_else(|| format!("{} shards, but there can be 1 to 128", found.shards))?,
+        shards: shards.ok_or_else(|| format!("invalid shard count {}; it must be 1 to 128", found.shards))?,
         segment_size: found.segment_size,
         created_at: found.created_at,
         format: found.format,
@@ -442,12 +441,15 @@ fn parse_id(path: &Path, description: &Description) -> Result<u64, Error> {
 
 async fn create(options: &StoreOptions) -> Result<Description, Error> {
     refuse_foreign(&options.root).await?;
-    // A store whose description was lost must not be taken for a new one: its data would be written over.
+    // A store that has lost its description must not be treated as new, or its data would be overwritten.
     let first_shard = options.root.join(shard_name(ShardId::ZERO));
-    if is_there(&first_shard).await? {
+    if path_exists(&first_shard).await? {
         return Err(Error::BadDescription {
             path: options.root.join("store.json"),
-            reason: format!("it is not there, but {} is; put it back", first_shard.display()),
+            reason: format!(
+                "it is missing, but {} exists; restore it from a backup",
+                first_shard.display()
+            ),
         });
     }
     let identity = options.copy_of.unwrap_or_else(|| StoreIdentity {
@@ -478,10 +480,11 @@ async fn write_description(directory: &Path, description: &Description) -> Resul
     file::replace(&path, text).await.map_err(Error::io("write", &path))
 }
 
-/// Apache's files beside ours would be read as a store by Apache's tools, and ours would be deleted by its broker.
+/// Refuses a directory shared with Apache RocketMQ: its tools would read it as their store, and its broker would delete
+/// our files.
 async fn refuse_foreign(root: &Path) -> Result<(), Error> {
     for found in ["commitlog", "consumequeue", "abort", "timerwheel"] {
-        if is_there(&root.join(found)).await? {
+        if path_exists(&root.join(found)).await? {
             return Err(Error::ForeignStore {
                 directory: root.to_owned(),
                 found: found.to_owned(),
@@ -491,11 +494,11 @@ async fn refuse_foreign(root: &Path) -> Result<(), Error> {
     Ok(())
 }
 
-/// A log whose disk is not mounted, or that is looked for in another place, must not be taken for an empty one: its messages would be hidden, and
-/// new ones once it is back.
-async fn check_log_is_there(options: &StoreOptions, store_id: u64, shard: ShardId) -> Result<(), Error> {
+/// A log on an unmounted disk or at another path must not be treated as empty. That would hide its messages, and hide
+/// the new ones once the original log is back.
+async fn check_log_exists(options: &StoreOptions, store_id: u64, shard: ShardId) -> Result<(), Error> {
     let missing = commitlog_dir(options, shard);
-    if is_there(&missing).await? {
+    if path_exists(&missing).await? {
         return Ok(());
     }
     let reached = Checkpoint::reached(&options.root.join(shard_name(shard)), store_id, shard.get()).await?;
@@ -510,7 +513,7 @@ async fn check_log_is_there(options: &StoreOptions, store_id: u64, shard: ShardI
     })
 }
 
-/// The same where the store's own disk is the one that is not there.
+/// As `check_log_exists`, for the case in which the root directory is missing.
 async fn refuse_logs_of_another(options: &StoreOptions) -> Result<(), Error> {
     let Some(commitlog) = &options.commitlog_dir else {
         return Ok(());

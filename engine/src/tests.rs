@@ -1,4 +1,4 @@
-//! Whole shards on the real disk: what is acknowledged is there after any end, and nothing else is served.
+//! Tests of whole shards: acknowledged messages survive any shutdown or crash, and no other data is served.
 
 use crate::error::AppendError;
 use crate::log::segmented_log::faults;
@@ -16,6 +16,7 @@ use std::time::Duration;
 
 mod catching_up;
 mod copied_log;
+mod corruption;
 mod crash;
 mod crash_memory;
 mod direct;
@@ -27,13 +28,12 @@ mod reading;
 mod recycled;
 mod released;
 mod retention;
-mod rot;
 mod simulated;
 mod together;
 mod unavailable;
 mod writing;
 
-/// Runs a test on an event loop of its own; what is still running at the end is dropped, as by a crash.
+/// Runs a test on its own event loop. Tasks that are still running at the end are dropped, as in a crash.
 pub(crate) fn run<F: Future>(test: F) -> F::Output {
     runtime::core::run_here(&IoPath::Blocking(Refusal::Configured), test).unwrap()
 }
@@ -94,11 +94,10 @@ async fn send_large(shard: &Shard, topic: &str, count: usize) {
     }
 }
 
-/// A small store: segments of 64 KiB, so that tests roll often. How full the machine's disk is, is not the test's business.
+/// A small store with 64 KiB segments, so that tests roll often.
 fn options(root: &Path) -> StoreOptions {
     StoreOptions {
         segment_size: 64 << 10,
-        // How full this machine's disk is must not matter.
         retention: Retention {
             clean_ratio: 1.0,
             force_ratio: None,
@@ -138,7 +137,7 @@ fn message<'a>(shard: &Shard, topic: &'a str, queue_id: u32, body: &'a [u8]) -> 
     }
 }
 
-/// Appends, when there is room.
+/// Appends a message, retrying while the store is busy.
 async fn append(shard: &Shard, topic: &str, queue_id: u32, body: &[u8]) -> Appended {
     loop {
         match shard.append(&message(shard, topic, queue_id, body)) {
@@ -149,7 +148,7 @@ async fn append(shard: &Shard, topic: &str, queue_id: u32, body: &[u8]) -> Appen
     }
 }
 
-/// Waits until the write or sync that was told to hang does.
+/// Waits until a write or sync is blocked by `faults::SYNCS_HANG`.
 async fn until_a_sync_hangs() {
     while !faults::SYNC_HANGS.get() {
         runtime::sleep(Duration::from_millis(1)).await;
@@ -180,7 +179,7 @@ async fn read_all(shard: &Shard, topic: &str, queue_id: u32) -> Vec<(i64, Vec<u8
     let mut from = min.0;
     while from < max.0 {
         let result = shard.read(&request(shard, topic, queue_id, from)).await.unwrap();
-        assert!(result.next.0 > from, "a read gets nowhere: {result:?}");
+        assert!(result.next.0 > from, "a read makes no progress: {result:?}");
         all.extend(bodies(&result));
         from = result.next.0;
     }
@@ -205,7 +204,7 @@ fn numbered(count: i64) -> Vec<(i64, Vec<u8>)> {
         .collect()
 }
 
-/// Commits that a shard told of: batch, whether it went well, arrivals.
+/// The commits that a shard reported: batch, success and number of arrivals.
 #[derive(Clone, Debug, Default)]
 struct Commits(Rc<RefCell<Vec<(u64, bool, usize)>>>);
 

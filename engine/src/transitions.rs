@@ -1,7 +1,7 @@
 //! Changes that involve both the writer and a checkpoint: role changes, and jumps in a slave's log.
 
 use crate::IndexError;
-use crate::checkpoint::DamagedRange;
+use crate::checkpoint::CorruptRange;
 use crate::checkpointer::Checkpointer;
 use crate::error::Error;
 use crate::log::CommitLog;
@@ -73,17 +73,17 @@ impl Transitions {
             return Err(CopyError::NotNext {
                 found: to.position,
                 end,
-                reason: "a part that is lost there is here",
+                reason: "the range that the master has lost exists in this log",
             });
         }
         self.writer.sync_to(end).await?;
         {
             // A checkpoint in progress would overwrite the new range.
-            let _turn = self.log.lock_checkpoints().await;
-            self.log.damage_mut().push(DamagedRange {
+            let _lock = self.log.lock_checkpoints().await;
+            self.log.damage_mut().push(CorruptRange {
                 from: end,
                 to: to.position,
-                reason: "it was damaged where it was copied from".to_owned(),
+                reason: "it was corrupt on the master".to_owned(),
             });
             self.writer.pause_after_gap(to);
         }
@@ -94,7 +94,11 @@ impl Transitions {
             if self.log.stopping() || matches!(error, Error::Index(IndexError::Fenced { .. })) {
                 return Err(self
                     .log
-                    .fence_with("note damage of", self.log.segments().directory().to_owned(), &error)
+                    .fence_with(
+                        "record a corrupt range of",
+                        self.log.segments().directory().to_owned(),
+                        &error,
+                    )
                     .into());
             }
             runtime::sleep(backoff.next_pause()).await;

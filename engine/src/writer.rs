@@ -4,20 +4,20 @@
 //! event loop. Their appends form one batch, without a timer. The next batch fills while this one is written. Only one
 //! commit is in flight at a time, since two cost more than a single larger one.
 //!
-//! Async flush: write, commit; the flusher syncs in the background, once an interval or after [`SYNC_SIZE`], and only when there is
-//! something to sync. Sync flush: write, sync, commit. Where the log is written directly (see [`crate::log::log_writer`]) a write is a
-//! sync as well, in both modes.
+//! Async flush: write, commit; the flusher syncs in the background, once per interval or after [`SYNC_SIZE`], and only
+//! when there is something to sync. Sync flush: write, sync, commit. Where the log is written directly (see
+//! [`crate::log::log_writer`]) a write is a sync as well, in both modes.
 //!
-//! A failed write is repeated from memory until it succeeds, and appends are refused meanwhile. A failed sync is never repeated: it
-//! fences the shard, see [`FenceReason`]. A direct write that the device fails counts as a failed sync.
+//! A failed write is repeated from memory until it succeeds, and appends are refused meanwhile. A failed sync is never
+//! repeated: it fences the shard, see [`FenceReason`]. A direct write that the device fails counts as a failed sync.
 
 pub(crate) mod append;
 mod commit;
 pub(crate) mod copied_log;
 mod imported;
-pub(crate) mod pace;
 pub(crate) mod preallocation;
 mod role;
+pub(crate) mod throttle;
 pub(crate) mod writeback;
 pub(crate) mod zeros_ahead;
 
@@ -38,7 +38,6 @@ use crate::signals::{CheckpointSignal, RetentionSignal};
 use crate::stats::ShardStats;
 use crate::stats::add;
 use bytes::Bytes;
-use pace::Pace;
 use preallocation::Allocation;
 use runtime::sync::{Notify, Semaphore, race};
 use std::cell::{Cell, RefCell};
@@ -46,6 +45,7 @@ use std::collections::VecDeque;
 use std::io;
 use std::rc::Rc;
 use std::time::Duration;
+use throttle::Throttle;
 use writeback::Writeback;
 use zeros_ahead::ZerosAhead;
 
@@ -77,7 +77,7 @@ pub(crate) struct Writer {
     /// Why appends are refused while a write is being retried.
     write_refusal: RefCell<Option<AppendError>>,
     allocation: Allocation,
-    pace: Pace,
+    throttle: Throttle,
     writeback: Writeback,
     zeros_ahead: ZerosAhead,
     reserve: Reserve,
@@ -175,8 +175,8 @@ impl Writer {
             end,
             chain: log.confirmed_crc(),
         });
-        let (pace, writeback) = (Pace::default(), Writeback::default());
-        pace.move_to(end);
+        let (throttle, writeback) = (Throttle::default(), Writeback::default());
+        throttle.move_to(end);
         writeback.move_to(end);
         Writer {
             staging: RefCell::new(staging),
@@ -192,7 +192,7 @@ impl Writer {
             refusal: RefCell::default(),
             write_refusal: RefCell::default(),
             allocation: Allocation::default(),
-            pace,
+            throttle,
             writeback,
             zeros_ahead: ZerosAhead::default(),
             reserve: Reserve::new(&layout.shard_dir(log.id())),
@@ -305,13 +305,13 @@ impl Writer {
 
     /// Writes consecutive parts.
     async fn write(&self, parts: &[LogPart]) -> Result<(), FenceReason> {
-        let behind = self.log.written() - self.log.synced();
-        if behind > self.log.options().unsynced_bytes_max {
+        let unsynced = self.log.written() - self.log.synced();
+        if unsynced > self.log.options().unsynced_bytes_max {
             // Recovery relies on this bound.
             self.sync_to(self.log.written()).await?;
         }
         if self.log.options().flush == FlushMode::Async && !self.log_writer.is_direct() {
-            self.keep_pace().await;
+            self.throttle_write().await;
         }
         self.await_allocation().await;
         for (start, end, together) in self.by_segment(parts) {
@@ -339,7 +339,7 @@ impl Writer {
             let path = self.log.segments().directory().to_owned();
             return Err(self
                 .log
-                .fence_with("find the segment of a batch in", path, &"it is gone"));
+                .fence_with("find the segment of a batch in", path, &"the segment is missing"));
         };
         let mut backoff = Backoff::default();
         loop {
@@ -371,7 +371,7 @@ impl Writer {
             let may_retry = error.kind() != io::ErrorKind::NotFound;
             return Err((error, may_retry));
         }
-        let _turn = self.write_lock.acquire().await;
+        let _lock = self.write_lock.acquire().await;
         self.log_writer.write(segment, position, parts).await.map_err(|error| {
             let may_retry = is_out_of_space(&error)
                 || is_out_of_resources(&error)
@@ -383,7 +383,7 @@ impl Writer {
     /// Makes the written data durable up to `target`. One sync runs at a time, and the next one covers all waiting
     /// callers.
     pub(crate) async fn sync_to(&self, target: u64) -> Result<(), FenceReason> {
-        let _turn = self.sync_lock.acquire().await;
+        let _lock = self.sync_lock.acquire().await;
         if self.log.synced() >= target {
             return Ok(());
         }

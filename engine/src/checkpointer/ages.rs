@@ -1,13 +1,14 @@
 //! The age of stored data: the time since its own timestamp, less the periods that no monotonic clock has confirmed.
 //!
-//! A wall clock that jumps ahead cannot be told from a broker that was stopped. Both leave a gap, which does not count towards
-//! the age of anything stored before it. Data stored after a gap ages normally. Checkpoints keep the gaps, with one exception: a gap
-//! of plausible length before a start is accepted as downtime by the next start, if the shard has stored something in between.
+//! A wall clock that jumps ahead cannot be distinguished from a broker that was stopped. Both leave a gap, which does
+//! not count towards the age of anything stored before it. Data stored after a gap ages normally. Checkpoints keep the
+//! gaps, with one exception: a gap of plausible length before a start is accepted as downtime by the next start, if the
+//! shard has stored something in between.
 
 use runtime::Instant;
 use std::ops::Range;
 
-/// Differences between the wall clock and the monotonic clock up to this are believed.
+/// The tolerated difference between the wall clock and the monotonic clock.
 const TOLERANCE_MS: i64 = 3_600_000;
 /// A longer gap before a start is more likely a wrong clock than downtime.
 const DOWNTIME_MAX_MS: i64 = 31 * 24 * 3_600_000;
@@ -36,9 +37,10 @@ impl Ages {
         }
     }
 
-    /// As [`Ages::now_ms`], for the first reading after a start. `has_grown` is whether the log extends past the checkpoint.
+    /// As [`Ages::now_ms`], for the first reading after a start. `has_grown` is whether the log extends past the
+    /// checkpoint.
     pub(crate) fn start_ms(&mut self, has_grown: bool) -> i64 {
-        // The last process stored something, and was killed before its second checkpoint.
+        // The previous process stored data and was killed before its second checkpoint.
         if has_grown && self.downtime_until(self.anchor_ms).is_some() {
             self.gaps.pop();
         }

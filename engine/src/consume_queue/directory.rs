@@ -1,14 +1,15 @@
-//! What a start reads instead of pages: the manifest, and a directory for each full file.
+//! The manifest, and the directory of each full page file. Recovery reads these instead of the pages.
 //!
-//! Both are small files of magic u32 | CRC-32 of the rest u32 | contents, replaced as a whole; numbers are big-endian.
+//! Both are small files that are replaced atomically: magic u32 | CRC-32 of the rest u32 | contents. Numbers are
+//! big-endian.
 //!
-//! Manifest, `manifest`: version u16 | shard u8 | pages a file u32 | durable end (page number) u32 | rebuilt from u64 | number of
-//! files u32 | first page of each u32. Files that it does not name are void.
+//! Manifest, `manifest`: version u16 | shard u8 | pages per file u32 | durable end (page number) u32 | rebuilt from u64
+//! | number of files u32 | first page of each u32. Files that it does not list are void.
 //!
-//! Directory, `<first page, 20 digits>.dir`: version u16 | shard u8 | first page u32 | rebuilt from u64 | end position u64 | topics u32
-//! | each: length u16, bytes | runs u32 | each: kind u8, topic u32, queue id u32, page in file u32, at u16, entries u16, queue
-//! offset i64, first position u64, last position u64. "Rebuilt from" there: with this file and those before it, and nothing
-//! after, only records from this position on have to be fed again.
+//! Directory, `<first page, 20 digits>.dir`: version u16 | shard u8 | first page u32 | rebuilt from u64 | end position
+//! u64 | topics u32 | each: length u16, bytes | runs u32 | each: kind u8, topic u32, queue id u32, page in file u32, at
+//! u16, entries u16, queue offset i64, first position u64, last position u64. Here "rebuilt from" is the position from
+//! which records must be replayed if all later files are discarded.
 
 use super::page::{self, Content, Run};
 use crate::index_file::{Reader, count_u32, seal, unseal};
@@ -47,7 +48,7 @@ impl Manifest {
     pub(super) fn decode(bytes: &[u8]) -> Result<Manifest, &'static str> {
         let mut reader = unseal(MANIFEST_MAGIC, bytes)?;
         if reader.u16() != Some(VERSION) {
-            return Err("it is of another version");
+            return Err("unsupported version");
         }
         Manifest::decode_fields(&mut reader).ok_or("it is too short")
     }
@@ -66,7 +67,7 @@ impl Manifest {
     }
 }
 
-/// One run, wherever it was read.
+/// The contents of a run, read from either a page or a directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Listed {
     Entries {
@@ -84,7 +85,7 @@ pub(super) enum Listed {
     },
 }
 
-/// A run with whose it is. `topic` is an index into [`Directory::topics`].
+/// A run and the queue that it belongs to. `topic` is an index into [`Directory::topics`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct ListedRun {
     pub(super) topic: u32,
@@ -103,7 +104,7 @@ pub(super) struct Directory {
     pub(super) runs: Vec<ListedRun>,
 }
 
-/// Makes a [`Directory`] from pages.
+/// Builds a [`Directory`] from pages.
 #[derive(Debug)]
 pub(super) struct DirectoryBuilder {
     pub(super) directory: Directory,
@@ -118,7 +119,7 @@ impl DirectoryBuilder {
         }
     }
 
-    /// Takes the runs of a checked page.
+    /// Adds the runs of a verified page.
     pub(super) fn add_page(&mut self, page_in_file: u32, page: &[u8]) {
         for run in page::runs(page) {
             self.add_run(page_in_file, &run);
@@ -192,12 +193,12 @@ impl Directory {
     pub(super) fn decode(bytes: &[u8], shard: u8, first_page: u32) -> Result<Directory, &'static str> {
         let mut reader = unseal(DIRECTORY_MAGIC, bytes)?;
         if reader.u16() != Some(VERSION) {
-            return Err("it is of another version");
+            return Err("unsupported version");
         }
         if reader.u8() != Some(shard) || reader.u32() != Some(first_page) {
             return Err("it belongs to another file");
         }
-        Directory::decode_fields(&mut reader).ok_or("it does not parse")
+        Directory::decode_fields(&mut reader).ok_or("malformed contents")
     }
 
     fn decode_fields(reader: &mut Reader<'_>) -> Option<Directory> {

@@ -1,17 +1,18 @@
-//! An entry of a consume queue, as callers see it and as it is stored.
+//! The public and the stored form of a consume queue entry.
 
-/// Where one message lies.
+/// The location of one message in the commitlog.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Entry {
     /// Byte position in this shard's commitlog, below 2^56.
     pub position: u64,
-    /// Bytes of the record.
+    /// The size of the record in bytes.
     pub record_size: u32,
-    /// Hash of its tag; in the schedule topic the time of delivery.
+    /// The hash of the message's tag or, in the schedule topic, the delivery time.
     pub tag_hash: i64,
 }
 
-/// An [`Entry`] with the checksum of its whole record, so that the record can be verified without the rest of its batch.
+/// An [`Entry`] with the checksum of its whole record, so that the record can be verified without the rest of its
+/// batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct StoredEntry {
     pub(crate) position: u64,
@@ -26,7 +27,8 @@ const _: () = assert!(
 );
 
 impl StoredEntry {
-    /// In entries of earlier releases, and of the rare record whose checksum is this value.
+    /// Marks entries written by earlier releases. The rare record whose checksum has this value is treated the same
+    /// way.
     pub(super) const NO_CHECKSUM: u32 = 0;
 
     /// `record` must be bytes that were sealed in memory or verified against their seal.
@@ -41,7 +43,7 @@ impl StoredEntry {
         self.checksum != StoredEntry::NO_CHECKSUM
     }
 
-    /// Whether these bytes are the record that the entry was made for.
+    /// Whether `record` matches the entry's size and checksum.
     pub(crate) fn verifies(self, record: &[u8]) -> bool {
         self.has_checksum() && record.len() == self.record_size as usize && crc32fast::hash(record) == self.checksum
     }

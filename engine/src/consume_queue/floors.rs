@@ -11,7 +11,7 @@ impl ConsumeQueues {
         self.state.borrow().queues.len()
     }
 
-    /// Visits the queues in a range of slots that do not begin at offset 0. `visit` must not call back.
+    /// Visits the queues in a range of slots that do not start at offset 0. `visit` must not access the consume queues.
     pub(crate) fn for_each_floor(&self, slots: Range<usize>, mut visit: impl FnMut(Floor<'_>)) {
         let state = self.state.borrow();
         let queues = state.queues.iter().skip(slots.start).take(slots.len());
@@ -24,7 +24,7 @@ impl ConsumeQueues {
         }
     }
 
-    /// Visits the last deletion of each topic and queue, with its position. `visit` must not call back.
+    /// Visits the last deletion of each topic and queue, with its position. `visit` must not access the consume queues.
     pub(crate) fn for_each_deletion(&self, mut visit: impl FnMut(&str, Option<u32>, u64)) {
         let state = self.state.borrow();
         for topic in state.topics.iter().filter(|topic| topic.deleted_below > 0) {
@@ -35,10 +35,10 @@ impl ConsumeQueues {
         }
     }
 
-    /// Makes a queue continue at `end`, unless it is further already; the offsets in between are lost. Durable with the next
-    /// checkpoint. The log ends at `log_end`.
+    /// Makes a queue continue at `end`, unless it has already reached it; the offsets in between are lost. Durable with
+    /// the next checkpoint. The log ends at `log_end`.
     pub(crate) fn extend(&self, end: &Floor<'_>, log_end: u64) -> Result<(), IndexError> {
-        self.log.check_numbers()?;
+        self.log.check_page_numbers()?;
         let slot = self.queue(end.topic, end.queue_id)?;
         let mut state = self.state.borrow_mut();
         if end.queue_offset > state.queue(slot).max() {
@@ -52,10 +52,10 @@ impl ConsumeQueues {
         Ok(())
     }
 
-    /// Makes queues without entries continue at their floors, unless they were deleted at or after `as_of`. The log begins at
-    /// `log_min`. Returns how many queues were raised.
+    /// Makes queues without entries continue at their floors, unless they were deleted at or after `as_of`. The log
+    /// begins at `log_min`. Returns how many queues were raised.
     pub(crate) fn raise_floors(&self, floors: &[Floor<'_>], as_of: u64, log_min: u64) -> Result<usize, IndexError> {
-        self.log.check_numbers()?;
+        self.log.check_page_numbers()?;
         let mut raised = Vec::new();
         for floor in floors {
             let deleted_at = {

@@ -1,4 +1,4 @@
-//! Consume queue formats for tools that read; see [`crate::inspect`].
+//! Consume queue formats for read-only tools; see [`crate::inspect`].
 
 use super::Entry;
 use super::directory::{self, Directory};
@@ -6,33 +6,32 @@ use super::page::{self, Content};
 
 pub(crate) const PAGE_SIZE: usize = page::PAGE_SIZE;
 
-/// What a consume queue's manifest says.
+/// The contents of the consume queues' manifest.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Manifest {
-    /// The shard.
     pub shard: u8,
-    /// Pages of a file.
+    /// The number of pages per file.
     pub file_pages: u32,
     /// Pages from this number on are void.
     pub durable_end: u32,
     /// All records below this position of the log have their entries in durable pages.
     pub rebuilt_from: u64,
-    /// First page of each file that counts.
+    /// The first page of each valid file.
     pub files: Vec<u32>,
 }
 
 impl Manifest {
-    /// Its name in the directory of the consume queues.
+    /// The file name, within the directory of the consume queues.
     pub const NAME: &'static str = directory::MANIFEST_NAME;
 
-    /// From the file's bytes; else what is wrong with it.
+    /// Decodes the contents of the file.
     ///
     /// # Errors
-    /// Too short, of another kind or version, its checksum does not match, or a size in it cannot be.
+    /// If the file is too short, has the wrong magic, version or checksum, or holds an invalid size.
     pub fn decode(bytes: &[u8]) -> Result<Manifest, &'static str> {
         let found = directory::Manifest::decode(bytes)?;
         if !(1..=1 << 20).contains(&found.file_pages) {
-            return Err("its files have an impossible size");
+            return Err("invalid number of pages per file");
         }
         Ok(Manifest {
             shard: found.shard,
@@ -44,29 +43,29 @@ impl Manifest {
     }
 }
 
-/// Checks the directory of a file of pages, `NNN.dir`, and gives the number of its runs.
+/// Verifies the directory of a page file, `NNN.dir`, and returns the number of its runs.
 ///
 /// # Errors
-/// What is wrong with it.
+/// The reason why the directory is invalid.
 pub fn decode_directory(bytes: &[u8], shard: u8, first_page: u32) -> Result<usize, &'static str> {
     Directory::decode(bytes, shard, first_page).map(|directory| directory.runs.len())
 }
 
-/// A page that is as it was written.
+/// A verified page.
 #[derive(Clone, Copy, Debug)]
 pub struct Page<'a>(&'a [u8]);
 
 impl<'a> Page<'a> {
-    /// Checks page `number` of a shard.
+    /// Verifies page `number` of a shard.
     ///
     /// # Errors
-    /// What is wrong with it.
+    /// The reason why the page is invalid.
     pub fn check(page: &'a [u8], number: u32, shard: u8) -> Result<Page<'a>, &'static str> {
         page::check(page, number, shard)?;
         Ok(Page(page))
     }
 
-    /// What it holds.
+    /// Iterates over the runs in the page.
     pub fn runs(self) -> impl Iterator<Item = PageRun<'a>> {
         page::runs(self.0).map(|run| PageRun {
             topic: run.topic,
@@ -81,34 +80,32 @@ impl<'a> Page<'a> {
     }
 }
 
-/// What a page says of one queue.
+/// A page's data for one queue.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PageRun<'a> {
-    /// The topic.
     pub topic: &'a str,
-    /// The queue in it; 0 where the whole topic was deleted.
+    /// 0 if the whole topic was deleted.
     pub queue_id: u32,
-    /// Queue offset of the first entry, or the least next one.
+    /// The queue offset of the first entry or, for a floor, the lower bound of the next offset.
     pub queue_offset: i64,
-    /// The rest.
     pub content: RunContent,
 }
 
-/// What a run says.
+/// The contents of a run.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RunContent {
     /// Consecutive entries, at most as many as fit in a page.
     Entries(Vec<Entry>),
-    /// The queue's next offset is at least the run's.
+    /// The queue's next offset is at least [`PageRun::queue_offset`].
     Floor {
-        /// As of this position of the log.
+        /// The log position at which the floor was recorded.
         position: u64,
     },
-    /// The topic was deleted: what earlier pages say of it is void.
+    /// The topic or queue was deleted, which voids its runs in earlier pages.
     Deleted {
-        /// As of this position of the log.
+        /// The log position of the deletion.
         position: u64,
-        /// The run's queue was, and no other of the topic.
+        /// Only the run's queue was deleted, not the whole topic.
         queue_alone: bool,
     },
 }

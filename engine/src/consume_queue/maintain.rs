@@ -1,4 +1,4 @@
-//! Work on the files of the consume queues while the shard runs: writing, checkpoints, dropping what the log dropped.
+//! Maintenance of the consume queue files while the shard is open: page writes, checkpoints and retention.
 
 use super::directory::{Directory, DirectoryBuilder, MANIFEST_NAME, Manifest};
 use super::page::PageBuilder;
@@ -11,46 +11,47 @@ use runtime::file;
 use std::ops::Range;
 use std::sync::Arc;
 
-/// Queues looked at between two looks at other tasks.
-const QUEUES_A_TURN: usize = 1024;
+/// The number of queues processed before yielding to other tasks.
+const QUEUES_PER_YIELD: usize = 1024;
 
 impl ConsumeQueues {
-    pub(super) async fn take_turn(&self) -> impl Drop + '_ {
-        self.turn.acquire().await.expect("the semaphore is never closed")
+    pub(super) async fn lock_files(&self) -> impl Drop + '_ {
+        self.files_lock.acquire().await.expect("the semaphore is never closed")
     }
 
-    /// Writes the pages that wait, into the page cache. For a background task; others wait meanwhile.
+    /// Writes the staged pages to the page cache. Meant for a background task; other file operations wait meanwhile.
     ///
     /// # Errors
-    /// The file system refuses: the pages still wait, and can be written later.
+    /// On an I/O error. The pages stay staged, and the write can be retried.
     pub async fn write_pages(&self) -> Result<(), IndexError> {
-        let _turn = self.take_turn().await;
+        let _lock = self.lock_files().await;
         self.log.write().await
     }
 
-    /// Makes durable what is needed so that no record below `target` has to be fed again, with the rest of the queues
-    /// concerned. Every record below `indexed_to` must have been fed or appended. Returns the new `rebuilt_from`: at most
-    /// `indexed_to`, at least `target` if that is not higher.
+    /// Makes the queues durable so that no record below `target` needs a replay; affected tails are written in full.
+    /// Every record below `indexed_to` must have been replayed or appended. Returns the new `rebuilt_from`, which is
+    /// between `min(target, indexed_to)` and `indexed_to`.
     ///
     /// # Errors
-    /// The file system refuses: the old `rebuilt_from` still holds. [`IndexError::Fenced`] after a sync has failed.
+    /// On an I/O error, after which the old `rebuilt_from` stays valid. [`IndexError::Fenced`] after a failed sync.
     pub async fn checkpoint(&self, target: u64, indexed_to: u64) -> Result<u64, IndexError> {
-        let _turn = self.take_turn().await;
+        let _lock = self.lock_files().await;
         self.log.check_fence()?;
-        self.log.check_numbers()?;
+        self.log.check_page_numbers()?;
         let first_unwritten = self.stage_tails(target).await;
         let rebuilt_from = first_unwritten.min(indexed_to);
         self.commit(rebuilt_from).await?;
         Ok(rebuilt_from)
     }
 
-    /// Stages the tails that begin below `target`, and lets go of idle ones. Returns the first position that is in no page.
+    /// Stages the tails that start below `target`, and releases idle ones. Returns the first position that is in no
+    /// page.
     async fn stage_tails(&self, target: u64) -> u64 {
         let mut first_unwritten = u64::MAX;
-        // From the back: queues that are listed meanwhile come after these, and hold nothing that is asked for here.
+        // Iterate backwards: queues listed in the meantime are appended to the list and have no entries below `target`.
         let mut end = self.state.borrow().listed.len();
         while end > 0 {
-            let start = end.saturating_sub(QUEUES_A_TURN);
+            let start = end.saturating_sub(QUEUES_PER_YIELD);
             let first = self.state.borrow_mut().stage_some_tails(start..end, target, &self.log);
             first_unwritten = first_unwritten.min(first);
             end = start;
@@ -60,7 +61,7 @@ impl ConsumeQueues {
         first_unwritten
     }
 
-    /// Makes all that is staged durable, and then the manifest.
+    /// Makes all staged pages durable, then replaces the manifest.
     pub(super) async fn commit(&self, rebuilt_from: u64) -> Result<(), IndexError> {
         let durable_end = self.log.next_page();
         self.log.write().await?;
@@ -95,11 +96,15 @@ impl ConsumeQueues {
         for (first_page, rebuilt_from) in full {
             let (directory, damaged) = self.read_directory(first_page, u32::MAX).await?;
             if let Some((page, reason)) = damaged {
-                tracing::error!(page, reason, "a consume queue page was damaged as it was written");
+                tracing::error!(
+                    page,
+                    reason,
+                    "newly written consume queue page is corrupt; restart to rebuild the index"
+                );
                 return Err(IndexError::DamagedPage {
                     path: self.log.path(first_page),
                     page: u64::from(page - first_page),
-                    reason: "it does not read back as it was written; restart to make the index again",
+                    reason: "it failed verification after it was written; restart to rebuild the index",
                 });
             }
             let path = self.log.directory_path(first_page);
@@ -119,7 +124,7 @@ impl ConsumeQueues {
         Ok(())
     }
 
-    /// What the pages of a file say, and the first page that is damaged.
+    /// Builds the directory of a file from its pages. Also returns the first corrupt page, if any.
     pub(super) async fn read_directory(
         &self,
         first_page: u32,
@@ -141,18 +146,20 @@ impl ConsumeQueues {
         Ok((builder.directory, damaged))
     }
 
-    /// The commitlog begins at `log_min` now: moves min offsets to the first entry at or above it, and deletes files
-    /// whose entries all lie below. A queue whose entries are all gone keeps its max offset. Returns how many files went.
+    /// Applies a new start of the commitlog: raises each min offset to the first entry at or above `log_min`, and
+    /// deletes files whose entries are all below it. A queue that becomes empty keeps its max offset. Returns the
+    /// number of deleted files.
     ///
-    /// To be called before the log deletes its segments below `log_min`, and after a checkpoint has returned a `rebuilt_from` that
-    /// is not below it: until then the next offset of a queue may be known from the log alone. A start does this by itself.
+    /// Call it before the log deletes its segments below `log_min`, and after a checkpoint has returned a
+    /// `rebuilt_from` of at least `log_min`. Until then, the next offset of a queue may be recorded only in the log.
+    /// Recovery calls it automatically.
     ///
     /// # Errors
-    /// The file system refuses; it can be called again.
+    /// On an I/O error. The call can be retried.
     pub async fn drop_below(&self, log_min: u64) -> Result<usize, IndexError> {
-        let _turn = self.take_turn().await;
+        let _lock = self.lock_files().await;
         self.log.check_fence()?;
-        self.log.check_numbers()?;
+        self.log.check_page_numbers()?;
         self.log.remove_garbage().await?;
         self.raise_mins(log_min).await?;
         let droppable: Vec<u32> = {
@@ -173,7 +180,7 @@ impl ConsumeQueues {
         self.log.files.borrow_mut().retain(|file| file.first_page >= kept_from);
         let committed = self.commit(self.log.rebuilt_from.get()).await;
         if let Err(error) = committed {
-            // The manifest may still name them.
+            // The manifest may still list them.
             let mut files = self.log.files.borrow_mut();
             for file in names.into_iter().rev().filter(|file| file.first_page < kept_from) {
                 files.push_front(file);
@@ -187,20 +194,20 @@ impl ConsumeQueues {
 
     /// Moves min offsets to the first entry at or above `log_min`, in memory.
     pub(crate) async fn raise_bounds(&self, log_min: u64) -> Result<(), IndexError> {
-        let _turn = self.take_turn().await;
-        self.log.check_numbers()?;
+        let _lock = self.lock_files().await;
+        self.log.check_page_numbers()?;
         self.raise_mins(log_min).await
     }
 
-    /// Queues that have no entries left then get a floor at once, so that their next offset is in two places.
+    /// Queues that become empty get a floor immediately, so that their next offset is stored twice.
     pub(super) async fn raise_mins(&self, log_min: u64) -> Result<(), IndexError> {
         self.state.borrow_mut().log_min = log_min;
         let count = self.state.borrow().queues.len();
         let mut floors = self.floors();
-        for start in (0..count).step_by(QUEUES_A_TURN) {
+        for start in (0..count).step_by(QUEUES_PER_YIELD) {
             let slots: Vec<u32> = {
                 let state = self.state.borrow();
-                let some = (0_u32..).zip(&state.queues).skip(start).take(QUEUES_A_TURN);
+                let some = (0_u32..).zip(&state.queues).skip(start).take(QUEUES_PER_YIELD);
                 some.filter(|(_, queue)| queue.min_position < log_min)
                     .map(|(slot, _)| slot)
                     .collect()
@@ -237,7 +244,7 @@ impl ConsumeQueues {
         Ok(())
     }
 
-    /// The runs in files that reach to `log_min`; the others lie below it.
+    /// The runs in files that extend past `log_min`. All other runs are below it.
     fn runs_perhaps_above(&self, queue: &Queue, log_min: u64) -> Vec<RunRef> {
         let above = queue
             .runs
@@ -257,12 +264,13 @@ impl ConsumeQueues {
         let mut above = runs.len();
         while below < above {
             let middle = usize::midpoint(below, above);
-            let mut edge = self.look(slot, runs[middle], |entries| entries.last()).await?;
+            let mut edge = self.inspect_run(slot, runs[middle], |entries| entries.last()).await?;
             if let (None, Some(&next)) = (edge, runs.get(middle + 1)) {
-                edge = self.look(slot, next, |entries| entries.first()).await?;
+                edge = self.inspect_run(slot, next, |entries| entries.first()).await?;
                 edge = edge.filter(|first| first.position < log_min);
             }
-            // A damaged run may reach to there, unless the one after it does not: reading it says what is missing.
+            // Assume that a corrupt run reaches `log_min`, unless the next run starts below it. A read reports the
+            // hole.
             if edge.is_none_or(|edge| edge.position >= log_min) {
                 above = middle;
             } else {
@@ -271,7 +279,7 @@ impl ConsumeQueues {
         }
         let Some(&run) = runs.get(below) else { return Ok(None) };
         let found = self
-            .look(slot, run, |entries| {
+            .inspect_run(slot, run, |entries| {
                 let found = (run.first..)
                     .zip(entries.iter())
                     .find(|(_, entry)| entry.position >= log_min);
@@ -281,7 +289,7 @@ impl ConsumeQueues {
         Ok(Some(found.unwrap_or((run.first, log_min))))
     }
 
-    async fn look<T>(
+    async fn inspect_run<T>(
         &self,
         slot: QueueSlot,
         run: RunRef,
@@ -302,12 +310,12 @@ impl ConsumeQueues {
         )
     }
 
-    /// Notes the next offset of each queue that no page from `kept_from` on names.
+    /// Stages a floor for each queue that appears in no page from `kept_from` on.
     async fn stage_lost_floors(&self, kept_from: u32) {
         let count = self.state.borrow().queues.len();
         let mut floors = self.floors();
-        for start in (0..count).step_by(QUEUES_A_TURN) {
-            let end = (start + QUEUES_A_TURN).min(count);
+        for start in (0..count).step_by(QUEUES_PER_YIELD) {
+            let end = (start + QUEUES_PER_YIELD).min(count);
             let slots: Vec<u32> = (count_u32(start)..count_u32(end)).collect();
             self.stage_floors(&mut floors, &slots, |queue| {
                 queue.named_in.is_none_or(|page| page < kept_from)
@@ -348,7 +356,7 @@ impl State {
             let queue = self.queue_mut(slot);
             queue.tail_written = u16::try_from(queue.tail.len()).expect("a tail fits in a page");
         }
-        // The runs must be known before a tail goes.
+        // The runs must be recorded before a tail is released.
         self.finish(&mut packer, log);
         for index in listed.rev() {
             let queue = &mut self.queues[self.listed[index] as usize];
@@ -361,14 +369,14 @@ impl State {
     }
 }
 
-/// Collects floors into pages. Nothing else tells the next offset of a queue without entries, so each page is twice
-/// in its file.
+/// Packs floors into pages. A floor is the only record of an empty queue's next offset, so each page is written twice
+/// within one file.
 #[derive(Debug)]
 pub(super) struct Floors {
     builder: PageBuilder,
     slots: Vec<QueueSlot>,
     shard: u8,
-    /// Where the log was when they were written: they go when the log has gone that far.
+    /// The log position when the floors were written. They can be deleted once the log starts after it.
     position: u64,
 }
 
@@ -383,7 +391,7 @@ impl Floors {
     }
 
     pub(super) fn add(&mut self, state: &mut State, slot: QueueSlot, log: &PageLog) {
-        // Entries that are in no page yet are fed again after a start, if the log still has them then.
+        // Recovery replays entries that are in no page yet, if the log still has their records.
         let (next, _) = state.queue(slot).unwritten();
         if next == 0 {
             return;
@@ -406,7 +414,7 @@ impl Floors {
         log.stage(builder.clone());
         let mut page = log.stage(builder.clone());
         if log.next_file(page) == page {
-            // It begins a new file, and outlives the one before.
+            // The second copy starts a new file, which outlives the previous one, so add a third.
             page = log.stage(builder);
         }
         for slot in self.slots.drain(..) {

@@ -1,16 +1,17 @@
-//! Opening the consume queues: the manifest says which files count, each file's directory (or its pages) what they hold.
+//! Opens the consume queues. The manifest lists the valid files, and each file's directory (or its pages) lists the
+//! runs.
 //!
-//! Damage to what a start needs costs time, never a message:
-//! - a directory is damaged: the pages of its file are read instead;
-//! - a page of the last file is damaged: the last file is given up, and records are fed again from where the file before it
-//!   says;
-//! - anything else: all is fed again from the begin of the log.
+//! Corruption in these files slows down recovery but loses no message:
+//! - If a directory is corrupt, the pages of its file are read instead.
+//! - If a page of the last file is corrupt, that file is discarded, and records are replayed from the position recorded
+//!   for the previous file.
+//! - In all other cases, the whole log is replayed.
 //!
-//! What is given up is still searched for the next offsets of queues whose records the log no longer has.
+//! Discarded files are still scanned for the next offsets of queues whose records are no longer in the log.
 
 use super::directory::{Directory, Listed, ListedRun, MANIFEST_NAME, Manifest};
 use super::maintain::Floors;
-use super::page_log::{PageFile, remove_if_there};
+use super::page_log::{PageFile, remove_if_exists};
 use super::queue::RunRef;
 use super::{ConsumeQueueOptions, ConsumeQueues, IndexError, OpenedConsumeQueues, PageLog, QueueSlot, State};
 use runtime::file;
@@ -27,12 +28,12 @@ impl ConsumeQueues {
     /// Opens the directory of a shard's consume queues. `log_min` is the first kept position of the commitlog.
     ///
     /// # Errors
-    /// The file system refuses. Damage is no error: see [`OpenedConsumeQueues::reports`].
+    /// On an I/O error. Corruption is not an error: see [`OpenedConsumeQueues::reports`].
     pub async fn open(options: ConsumeQueueOptions, log_min: u64) -> Result<OpenedConsumeQueues, IndexError> {
         let directory = options.directory.clone();
         file::create_directory(&directory)
             .await
-            .map_err(IndexError::io("make", &directory))?;
+            .map_err(IndexError::io("create", &directory))?;
         let mut reports = Vec::new();
         let on_disk = page_files(&options).await?;
         let manifest = read_manifest(&options, &on_disk, &mut reports).await?;
@@ -43,8 +44,8 @@ impl ConsumeQueues {
         let mut opening = Opening::new(&options, log_min, reports);
         match manifest {
             Some(manifest) => opening.load(&manifest).await?,
-            // Also when the directory is new: from now on a missing manifest is damage.
-            None => opening.give_up_all(&on_disk).await?,
+            // This also writes the manifest of a new directory, so that a missing manifest later means corruption.
+            None => opening.discard_all_files(&on_disk).await?,
         }
         opening.finish(&on_disk).await
     }
@@ -73,25 +74,20 @@ async fn read_manifest(
         Ok(bytes) => bytes,
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
             if !on_disk.is_empty() {
-                reports.push(format!(
-                    "{} is missing; all consume queues are made again",
-                    path.display()
-                ));
+                reports.push(format!("{} is missing; rebuilding all consume queues", path.display()));
             }
             return Ok(None);
         }
         Err(error) => return Err(IndexError::io("read", &path)(error)),
     };
     let reason = match Manifest::decode(&bytes) {
-        Ok(manifest) if manifest.shard != options.shard => "it is of another shard",
-        Ok(manifest) if manifest.file_pages == 0 || manifest.file_pages > 1 << 20 => {
-            "its files have an impossible size"
-        }
+        Ok(manifest) if manifest.shard != options.shard => "it belongs to another shard",
+        Ok(manifest) if manifest.file_pages == 0 || manifest.file_pages > 1 << 20 => "invalid number of pages per file",
         Ok(manifest) => return Ok(Some(manifest)),
         Err(reason) => reason,
     };
     reports.push(format!(
-        "{} is damaged ({reason}); all consume queues are made again",
+        "{} is corrupt ({reason}); rebuilding all consume queues",
         path.display()
     ));
     Ok(None)
@@ -106,7 +102,7 @@ struct Opening {
     firsts: Vec<Option<(i64, u64)>>,
     floors: NextOffsets,
     rebuilt_from: u64,
-    /// Something was given up, so that the manifest must be written anew.
+    /// A file was discarded, so the manifest must be rewritten.
     changed: bool,
 }
 
@@ -115,7 +111,7 @@ impl Opening {
         let queues = ConsumeQueues {
             log: PageLog::new(options),
             state: RefCell::new(State::new()),
-            turn: Semaphore::new(1),
+            files_lock: Semaphore::new(1),
         };
         Opening {
             queues,
@@ -142,19 +138,17 @@ impl Opening {
                 Err(reason) if is_last => {
                     let path = self.queues.log.path(first_page);
                     self.reports.push(format!(
-                        "{}: {reason}; consume queues are made again from position {directories_rebuilt_from}",
+                        "{}: {reason}; rebuilding the consume queues from position {directories_rebuilt_from}",
                         path.display()
                     ));
                     self.rebuilt_from = directories_rebuilt_from;
-                    self.give_up(first_page, manifest.durable_end).await?;
+                    self.discard_file(first_page, manifest.durable_end).await?;
                 }
                 Err(reason) => {
                     let path = self.queues.log.path(first_page);
-                    self.reports.push(format!(
-                        "{}: {reason}; all consume queues are made again",
-                        path.display()
-                    ));
-                    return self.give_up_all(&manifest.files).await;
+                    self.reports
+                        .push(format!("{}: {reason}; rebuilding all consume queues", path.display()));
+                    return self.discard_all_files(&manifest.files).await;
                 }
             }
             runtime::yield_now().await;
@@ -162,7 +156,7 @@ impl Opening {
         Ok(())
     }
 
-    /// What a file holds, or why it cannot be told.
+    /// Returns the runs of a file, or the reason why it is unusable.
     async fn load_file(&mut self, first_page: u32, durable_end: u32) -> Result<Result<Directory, String>, IndexError> {
         let full = first_page.saturating_add(self.queues.log.file_pages) <= durable_end;
         let path = self.queues.log.directory_path(first_page);
@@ -171,8 +165,10 @@ impl Opening {
                 let decoded = Directory::decode(&bytes, self.queues.log.shard, first_page);
                 decoded
                     .inspect_err(|reason| {
-                        self.reports
-                            .push(format!("{} is damaged ({reason}); its pages are read", path.display()));
+                        self.reports.push(format!(
+                            "{} is corrupt ({reason}); reading the pages instead",
+                            path.display()
+                        ));
                     })
                     .ok()
             }
@@ -239,8 +235,8 @@ impl Opening {
         Ok(())
     }
 
-    /// Does without a file, but for the next offsets in it.
-    async fn give_up(&mut self, first_page: u32, end: u32) -> Result<(), IndexError> {
+    /// Discards a file, salvaging only the next offsets in it.
+    async fn discard_file(&mut self, first_page: u32, end: u32) -> Result<(), IndexError> {
         self.changed = true;
         let log = &self.queues.log;
         log.files.borrow_mut().retain(|file| file.first_page != first_page);
@@ -279,14 +275,14 @@ impl Opening {
         *floor = next.max(*floor);
     }
 
-    async fn give_up_all(&mut self, files: &[u32]) -> Result<(), IndexError> {
+    async fn discard_all_files(&mut self, files: &[u32]) -> Result<(), IndexError> {
         self.queues.log.files.borrow_mut().clear();
         *self.queues.state.borrow_mut() = State::new();
         self.firsts.clear();
         self.rebuilt_from = 0;
         self.changed = true;
         for &first_page in files {
-            self.give_up(first_page, u32::MAX).await?;
+            self.discard_file(first_page, u32::MAX).await?;
         }
         Ok(())
     }
@@ -304,7 +300,7 @@ impl Opening {
         for &first_page in on_disk.iter().filter(|first_page| !named.contains(first_page)) {
             queues.log.remove(first_page).await?;
         }
-        remove_if_there(&queues.log.directory.join(format!("{MANIFEST_NAME}.new"))).await?;
+        remove_if_exists(&queues.log.directory.join(format!("{MANIFEST_NAME}.new"))).await?;
         let end_position = queues.log.files.borrow().iter().map(|file| file.end_position).max();
         Ok(OpenedConsumeQueues {
             end_position: end_position.unwrap_or(0).max(self.rebuilt_from),

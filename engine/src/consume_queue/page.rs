@@ -1,16 +1,19 @@
 //! One page of the consume queue page log: 4096 bytes, big-endian.
 //!
-//! A head ([`HeadLayout`]), then runs, then zeros. Run: its head ([`RunLayout`]), the topic, and
-//! - kind 1, entries: consecutive entries of one queue from that queue offset on ([`EntryLayout`]);
-//! - kind 2, floor: position u64. The queue's next queue offset is at least this one, whatever entries are kept;
-//! - kind 3, deleted: position u64. All runs of this topic in earlier pages are void, and records below the position stay gone; where
-//!   "entries" is 1, only those of this queue.
+//! A page holds a header ([`HeadLayout`]), runs, and zero padding. A run holds a header ([`RunLayout`]), the topic, and
+//! one of:
+//! - kind 1, entries: consecutive entries of one queue, starting at the run's queue offset ([`EntryLayout`]).
+//! - kind 2, floor: position u64. The queue's next offset is at least the run's queue offset, regardless of retained
+//!   entries.
+//! - kind 3, deleted: position u64. All runs of this topic in earlier pages are void, and records below the position
+//!   are not replayed. If the run's `entries` field is 1, this applies only to its queue.
 //!
-//! If the head says so, the runs end by byte [`RUNS_END`], and a table of record checksums follows: the entry at byte `at` has
-//! number `at / 20`. Earlier releases neither write nor read that table, so the pages of all releases can be mixed.
+//! If the header's `has_checksums` is set, the runs end by byte [`RUNS_END`] and a table of record checksums follows,
+//! in which the entry at byte `at` has index `at / 20`. Earlier releases ignore that table, so pages of all releases
+//! can be mixed.
 //!
-//! A queue that is busy fills whole pages; the tails of queues that are not share pages. A page that was emptied has a head and no
-//! runs; one of zeros has been lost.
+//! Busy queues fill whole pages, and the tails of other queues share pages. An emptied page has a header and no runs,
+//! so a page of zeros is corrupt.
 
 use super::{Entry, StoredEntry};
 use crate::index_file::{Reader, count_u32};
@@ -24,14 +27,14 @@ pub(super) const ENTRY_SIZE: usize = size_of::<EntryLayout>();
 const _: () = assert!(ENTRY_SIZE == 20, "the consume queue entry is RocketMQ's");
 const _: () = assert!(
     HEAD_SIZE == 24 && RUN_HEAD_SIZE == 20,
-    "pages that are there have these sizes"
+    "these sizes are part of the on-disk format"
 );
 
 #[derive(FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned)]
 #[repr(C)]
 struct HeadLayout {
     magic: U32,
-    /// Of all that follows it in the page.
+    /// Covers the rest of the page.
     crc: U32,
     page: U64,
     shard: u8,
@@ -55,7 +58,7 @@ struct RunLayout {
 #[derive(FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned)]
 #[repr(C)]
 struct EntryLayout {
-    /// Position in the log, with the shard in bits 56 to 62 whatever form the store's physical offsets have.
+    /// The position in the log, with the shard in bits 56 to 62, regardless of the store's physical offset format.
     place: U64,
     record_size: U32,
     tag_hash: I64,
@@ -88,7 +91,7 @@ const KIND_ENTRIES: u8 = 1;
 const KIND_FLOOR: u8 = 2;
 const KIND_DELETED: u8 = 3;
 
-/// Entries of one queue that fill a page.
+/// The number of entries of one queue that fill a page.
 pub(super) fn capacity(topic: &str) -> usize {
     (RUNS_END - HEAD_SIZE - RUN_HEAD_SIZE).saturating_sub(topic.len()) / ENTRY_SIZE
 }
@@ -100,7 +103,7 @@ pub(super) struct PageBuilder {
     checksums: [u8; PAGE_SIZE - RUNS_END],
     runs: u16,
     shard: u8,
-    /// One more than the greatest position named in it.
+    /// One more than the highest log position in the page.
     end_position: u64,
 }
 
@@ -121,7 +124,7 @@ impl PageBuilder {
         self.runs == 0
     }
 
-    /// How many of `wanted` entries of a queue of `topic` should go into this page: 0 asks for a new page.
+    /// How many of `wanted` entries of a queue of `topic` belong in this page; 0 if a new page is needed.
     pub(super) fn room(&self, topic: &str, wanted: usize) -> usize {
         let free = RUNS_END - self.bytes.len();
         let fit = free.saturating_sub(RUN_HEAD_SIZE + topic.len()) / ENTRY_SIZE;
@@ -132,7 +135,7 @@ impl PageBuilder {
         }
     }
 
-    /// Returns where in the page the entries begin.
+    /// Returns the byte offset of the entries in the page.
     pub(super) fn push_entries(&mut self, topic: &str, queue_id: u32, first: i64, entries: &[StoredEntry]) -> u16 {
         self.run_head(KIND_ENTRIES, topic, queue_id, first, entries.len());
         let at = self.bytes.len();
@@ -151,13 +154,13 @@ impl PageBuilder {
         u16::try_from(at).expect("a page is shorter than 2^16")
     }
 
-    /// Whether it fits.
+    /// Returns false if the page is full.
     #[must_use]
     pub(super) fn push_floor(&mut self, topic: &str, queue_id: u32, next: i64, position: u64) -> bool {
         self.push_position((KIND_FLOOR, 0), topic, queue_id, next, position)
     }
 
-    /// Whether it fits.
+    /// Returns false if the page is full.
     #[must_use]
     pub(super) fn push_deleted(&mut self, topic: &str, queue_id: Option<u32>, position: u64) -> bool {
         let of_queue = usize::from(queue_id.is_some());
@@ -223,14 +226,14 @@ impl PageBuilder {
     }
 }
 
-/// What a run says.
+/// The contents of a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Content<'a> {
     /// Entries from `queue_offset` on.
     Entries(Entries<'a>),
     /// The queue's next offset is at least `queue_offset`.
     Floor { position: u64 },
-    /// The topic was deleted, or this queue of it alone.
+    /// The topic, or only this queue, was deleted.
     Deleted { position: u64, queue_alone: bool },
 }
 
@@ -243,13 +246,13 @@ pub(super) struct Run<'a> {
     pub(super) content: Content<'a>,
 }
 
-/// Entries as they lie in a page.
+/// Encoded entries in a page.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Entries<'a> {
-    /// Where in the page they begin.
+    /// The byte offset of the first entry in the page.
     pub(super) at: u16,
     bytes: &'a [u8],
-    /// The page's table; empty if it has none.
+    /// The page's checksum table; empty if it has none.
     checksums: &'a [u8],
 }
 
@@ -271,7 +274,7 @@ impl<'a> Entries<'a> {
         self.get(self.len().checked_sub(1)?)
     }
 
-    /// `count` of them from the one at byte `at` of the page on.
+    /// The `count` entries that start at byte `at` of the page.
     pub(super) fn part(self, at: u16, count: u16) -> Option<Entries<'a>> {
         let skip = usize::from(at.checked_sub(self.at)?);
         let size = usize::from(count) * ENTRY_SIZE;
@@ -304,13 +307,13 @@ fn decode(bytes: &[u8]) -> Option<Entry> {
     })
 }
 
-/// Checks a page that was read.
+/// Verifies a page read from disk.
 pub(super) fn check(page: &[u8], number: u32, shard: u8) -> Result<(), &'static str> {
     if page.len() != PAGE_SIZE {
-        return Err("it is cut off");
+        return Err("it is truncated");
     }
     let Ok((head, _)) = HeadLayout::ref_from_prefix(page) else {
-        return Err("it is cut off");
+        return Err("it is truncated");
     };
     if head.magic.get() != MAGIC {
         return Err("it is not a consume queue page");
@@ -319,7 +322,7 @@ pub(super) fn check(page: &[u8], number: u32, shard: u8) -> Result<(), &'static 
         return Err("its checksum does not match");
     }
     if head.page.get() != u64::from(number) {
-        return Err("it belongs elsewhere in the page log");
+        return Err("it has the wrong page number");
     }
     if head.shard != shard {
         return Err("it belongs to another shard");
@@ -327,7 +330,7 @@ pub(super) fn check(page: &[u8], number: u32, shard: u8) -> Result<(), &'static 
     Ok(())
 }
 
-/// The runs of a page that was checked. Ends early where a run does not parse, which the checksum rules out.
+/// Iterates over the runs of a verified page. Stops at a malformed run, which the checksum rules out.
 pub(super) fn runs(page: &[u8]) -> Runs<'_> {
     let head = HeadLayout::ref_from_prefix(page).ok().map(|(head, _rest)| head);
     let checksums = head.filter(|head| head.has_checksums == 1).and(page.get(RUNS_END..));
@@ -354,10 +357,10 @@ impl<'a> Iterator for Runs<'a> {
     fn next(&mut self) -> Option<Run<'a>> {
         self.left = self.left.checked_sub(1)?;
         let rest = self.page.get(self.at..)?;
-        let (head, behind) = RunLayout::ref_from_prefix(rest).ok()?;
+        let (head, after) = RunLayout::ref_from_prefix(rest).ok()?;
         let (queue_id, queue_offset) = (head.queue_id.get(), head.queue_offset.get());
         let count = usize::try_from(head.entries.get()).ok()?;
-        let mut reader = Reader(behind);
+        let mut reader = Reader(after);
         let topic = core::str::from_utf8(reader.take(usize::from(head.topic_length.get()))?).ok()?;
         let content = match head.kind {
             KIND_ENTRIES => {
@@ -500,7 +503,7 @@ mod tests {
     }
 
     #[test]
-    fn a_page_takes_as_many_entries_as_its_capacity_says() {
+    fn a_page_holds_exactly_its_capacity() {
         for topic in ["T", "a topic of usual length", &"t".repeat(TOPIC_LENGTH_MAX)] {
             let count = capacity(topic);
             let mut builder = PageBuilder::new(0);
@@ -513,7 +516,7 @@ mod tests {
     }
 
     #[test]
-    fn any_flipped_bit_and_any_cut_and_any_other_place_is_noticed() {
+    fn bit_flips_truncation_and_misplaced_pages_are_detected() {
         let mut builder = PageBuilder::new(3);
         builder.push_entries("TopicA", 7, 40, &entries(5));
         let page = builder.finish(12);

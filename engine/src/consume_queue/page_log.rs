@@ -1,10 +1,11 @@
 //! The files of the consume queue page log: staging, writing, syncing and reading of pages.
 //!
-//! A page gets its number when it is staged, in memory; [`PageLog::write`] writes staged pages in order. Page `n` lies in the file
-//! that begins with the greatest multiple of the pages a file that is not above `n`; a file is named by its first page, 20 digits.
-//! What a start trusts is said by the manifest alone: pages at or beyond its durable end are void and will be written again.
-//! Pages are never changed, except that [`PageLog::empty`] takes the runs out of those that a truncation empties. So every page
-//! below the durable end has its head and checksum: zeros there are damage, and not a page that says nothing.
+//! A page gets its number when it is staged in memory, and [`PageLog::write`] writes staged pages in order. Page `n` is
+//! in the file that starts at page `n - n % file_pages`. Each file is named after its first page, in 20 digits.
+//!
+//! Recovery trusts only the manifest: pages at or beyond its durable end are void and will be overwritten. Pages are
+//! immutable, except that [`PageLog::empty`] removes their runs during a truncation. Every page below the durable end
+//! therefore has a header and a checksum, and a page of zeros there is corrupt.
 
 use super::page::{self, PAGE_SIZE, PageBuilder};
 use super::{ConsumeQueueOptions, IndexError};
@@ -19,24 +20,24 @@ use std::collections::VecDeque;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
-/// Pages handed to one write: 1 MiB.
+/// The maximum number of pages per write: 1 MiB.
 const WRITE_PAGES_MAX: usize = 256;
 /// Pages read at once by a scan: 1 MiB.
 const SCAN_PAGES: u32 = 256;
 /// Page numbers stay below this, so that sums with pages of one file do not overflow.
 const PAGE_NUMBER_MAX: u32 = u32::MAX - (1 << 20);
 
-/// One file.
+/// One file of the page log.
 #[derive(Clone, Debug)]
 pub(super) struct PageFile {
     pub(super) first_page: u32,
-    /// No entry in it lies at or beyond this position.
+    /// No entry in the file refers to this position or a later one.
     pub(super) end_position: u64,
-    /// With this file and those before it, and nothing after, only records from here on have to be fed again.
+    /// The position from which records must be replayed if all later files are discarded.
     pub(super) rebuilt_from: u64,
     /// Its directory is on disk.
     pub(super) has_directory: bool,
-    /// It was made on disk.
+    /// The file exists on disk.
     pub(super) created: bool,
     /// Written since the last sync.
     pub(super) dirty: bool,
@@ -47,23 +48,23 @@ pub(super) struct PageLog {
     pub(super) directory: PathBuf,
     pub(super) shard: u8,
     pub(super) file_pages: u32,
-    /// Oldest first. Neighbours need not be adjacent: a file that was thrown away leaves a gap.
+    /// Oldest first. A discarded file leaves a gap in the page numbers.
     pub(super) files: RefCell<VecDeque<PageFile>>,
-    /// As the manifest on disk has it.
+    /// The value in the manifest on disk.
     pub(super) rebuilt_from: Cell<u64>,
     next_page: Cell<u32>,
     staged: RefCell<VecDeque<(u32, Bytes)>>,
     cache: RefCell<PageCache>,
     /// By first page.
     pub(super) open_files: OpenFiles<File>,
-    /// First pages of files that the manifest no longer names.
+    /// The first pages of files that the manifest no longer lists.
     pub(super) garbage: RefCell<Vec<u32>>,
-    /// A new name in the directory is not synced yet.
+    /// A file was created, and the directory has not been synced since.
     names_dirty: Cell<bool>,
     fenced: RefCell<Option<String>>,
 }
 
-/// A page that cannot be had.
+/// Why a page cannot be read.
 #[derive(Debug)]
 pub(super) enum PageError {
     Damaged { path: PathBuf, reason: String },
@@ -113,7 +114,7 @@ impl PageLog {
         page.div_ceil(self.file_pages) * self.file_pages
     }
 
-    /// Gives a page its number. It can be read at once, and is written later.
+    /// Assigns a number to a page. The page is readable immediately and is written later.
     pub(super) fn stage(&self, builder: PageBuilder) -> u32 {
         let number = self.next_page.get();
         let first_page = self.file_of(number);
@@ -124,7 +125,7 @@ impl PageLog {
             None => files.push_back(PageFile {
                 first_page,
                 end_position,
-                // What the manifest vouches for is in earlier pages.
+                // The entries that the manifest covers are in earlier pages.
                 rebuilt_from: self.rebuilt_from.get(),
                 has_directory: false,
                 created: false,
@@ -136,8 +137,8 @@ impl PageLog {
         number
     }
 
-    /// Whether there are numbers left for pages.
-    pub(super) fn check_numbers(&self) -> Result<(), IndexError> {
+    /// Fails if the page numbers are exhausted.
+    pub(super) fn check_page_numbers(&self) -> Result<(), IndexError> {
         if self.next_page.get() < PAGE_NUMBER_MAX {
             return Ok(());
         }
@@ -156,7 +157,7 @@ impl PageLog {
         self.cache.borrow().bytes()
     }
 
-    /// An upper bound of the positions in the file of a page; 0 when the file is gone.
+    /// An upper bound of the log positions in a page's file; 0 if the file was deleted.
     pub(super) fn end_position_of(&self, page: u32) -> u64 {
         let first_page = self.file_of(page);
         let files = self.files.borrow();
@@ -181,8 +182,8 @@ impl PageLog {
         }
     }
 
-    /// Writes all pages staged so far. The caller sees to it that only one such call runs at a time. After an error, which
-    /// no sync has covered up yet, the pages stay staged and may be written again.
+    /// Writes all staged pages. The caller must serialize calls. After a write error, the pages stay staged and the
+    /// write can be retried, since no sync has covered them yet.
     pub(super) async fn write(&self) -> Result<(), IndexError> {
         self.check_fence()?;
         let end = self.next_page.get();
@@ -203,7 +204,7 @@ impl PageLog {
         }
     }
 
-    /// The staged pages below `end` that go into one file in one write.
+    /// The staged pages below `end` that fit into one write to one file.
     fn staged_batch(&self, end: u32) -> Vec<(u32, Bytes)> {
         let staged = self.staged.borrow();
         let Some(&(first, _)) = staged.front() else {
@@ -273,7 +274,8 @@ impl PageLog {
         self.open_files.get(u64::from(first_page), pin, open).await
     }
 
-    /// Makes durable what was written. A failure fences the log: which pages are on disk is unknown from then on.
+    /// Makes the written pages durable. A failure fences the page log, because it is then unknown which pages are on
+    /// disk.
     pub(super) async fn sync(&self) -> Result<(), IndexError> {
         self.check_fence()?;
         let dirty: Vec<u32> = {
@@ -299,7 +301,8 @@ impl PageLog {
     }
 
     async fn sync_names(&self) -> Result<(), IndexError> {
-        // A failure does not fence: unlike pages, names are not dropped from memory, and most failures are those of the open.
+        // A failure does not fence: the kernel does not drop directory entries as it does pages, and most failures come
+        // from opening the directory.
         let synced = file::sync_directory(&self.directory).await;
         synced.map_err(IndexError::io("sync", &self.directory))
     }
@@ -311,11 +314,11 @@ impl PageLog {
         outcome
     }
 
-    /// A page, if reading it needs no disk.
+    /// Returns a page if it is staged or cached.
     pub(super) fn page_in_memory(&self, number: u32) -> Option<Bytes> {
         let staged = self.staged.borrow();
         if let Some((first, _)) = staged.front().filter(|(first, _)| *first <= number) {
-            // Staged numbers are consecutive, except where a file boundary was skipped: then look further on.
+            // Staged numbers are consecutive unless the log skipped to a new file, so fall back to a search.
             let guess = staged.get(index(number - first)).filter(|(found, _)| *found == number);
             let found = guess.or_else(|| staged.iter().find(|(found, _)| *found == number));
             if let Some((_, page)) = found {
@@ -325,7 +328,7 @@ impl PageLog {
         self.cache.borrow_mut().get(u64::from(number))
     }
 
-    /// A checked page.
+    /// Reads and verifies a page.
     pub(super) async fn page(&self, number: u32) -> Result<Bytes, PageError> {
         if let Some(page) = self.page_in_memory(number) {
             return Ok(page);
@@ -341,7 +344,7 @@ impl PageLog {
             Ok(()) => Ok(page),
             Err(reason) => Err(PageError::Damaged {
                 path: self.path(self.file_of(number)),
-                reason: format!("page {number} is damaged: {reason}"),
+                reason: format!("page {number} is corrupt: {reason}"),
             }),
         }
     }
@@ -351,7 +354,7 @@ impl PageLog {
         let path = self.path(first_page);
         let gone = |path| PageError::Damaged {
             path,
-            reason: "the file is gone".to_owned(),
+            reason: "the file is missing".to_owned(),
         };
         if !self.files.borrow().iter().any(|file| file.first_page == first_page) {
             return Err(gone(path));
@@ -367,7 +370,7 @@ impl PageLog {
         read.map_err(|error| PageError::Other(IndexError::io("read", &path)(error)))
     }
 
-    /// Visits the pages of one file below `end`, checked, in order.
+    /// Verifies and visits the pages of one file below `end`, in order.
     pub(super) async fn scan(
         &self,
         first_page: u32,
@@ -397,7 +400,7 @@ impl PageLog {
         Ok(())
     }
 
-    /// Replaces pages by such that hold nothing, and syncs them.
+    /// Overwrites pages with empty ones, and syncs them.
     pub(super) async fn empty(&self, pages: &[u32]) -> Result<(), IndexError> {
         for &number in pages {
             let first_page = self.file_of(number);
@@ -424,18 +427,18 @@ impl PageLog {
         Ok(())
     }
 
-    /// Deletes a file with its directory. Nothing may point into it any more.
+    /// Deletes a page file and its directory. No run may refer to it any more.
     pub(super) async fn remove(&self, first_page: u32) -> Result<(), IndexError> {
         self.files.borrow_mut().retain(|file| file.first_page != first_page);
         self.open_files.close(u64::from(first_page));
         let pages = u64::from(first_page)..u64::from(first_page) + u64::from(self.file_pages);
         self.cache.borrow_mut().remove_where(|key| pages.contains(&key));
-        remove_if_there(&self.path(first_page)).await?;
-        remove_if_there(&self.directory_path(first_page)).await
+        remove_if_exists(&self.path(first_page)).await?;
+        remove_if_exists(&self.directory_path(first_page)).await
     }
 }
 
-pub(super) async fn remove_if_there(path: &Path) -> Result<(), IndexError> {
+pub(super) async fn remove_if_exists(path: &Path) -> Result<(), IndexError> {
     match file::remove(path).await {
         Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(IndexError::io("delete", path)(error)),
         _ => Ok(()),

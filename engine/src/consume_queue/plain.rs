@@ -10,20 +10,21 @@ impl ConsumeQueues {
     /// [`IndexError::NotNext`]: nothing was added; [`IndexError::UsedUp`] at 2^32 pages.
     ///
     /// # Panics
-    /// When the slot is not of this shard.
+    /// If the slot belongs to another shard.
     pub fn append(&self, slot: QueueSlot, queue_offset: i64, entry: Entry) -> Result<(), IndexError> {
         self.append_stored(slot, queue_offset, entry.into())
     }
 
-    /// Adds the entry of a message whose predecessors are not there: they were in a part of the log that is gone.
+    /// Adds the entry of a message whose predecessors were in a deleted or lost part of the log.
     ///
     /// # Errors
-    /// [`IndexError::UsedUp`], and [`IndexError::NotNext`] when the queue has got so far already.
+    /// [`IndexError::UsedUp`]; [`IndexError::NotNext`] if the queue is already past this offset.
     pub fn append_after_gap(&self, slot: QueueSlot, queue_offset: i64, entry: Entry) -> Result<(), IndexError> {
         self.append_after_gap_stored(slot, queue_offset, entry.into())
     }
 
-    /// Adds the entry of a message of another log where this one had skipped offsets behind damage: the other log is right.
+    /// Adds the entry of a replicated message at an offset that this shard skipped after corruption. The master's log
+    /// is authoritative.
     ///
     /// # Errors
     /// [`IndexError::UsedUp`], and [`IndexError::NotNext`] when there are entries from this offset on.
@@ -31,21 +32,23 @@ impl ConsumeQueues {
         self.append_in_skipped_stored(slot, queue_offset, entry.into())
     }
 
-    /// Recovery: adds an entry of a record of the commitlog, which may be there already.
+    /// Replays the entry of a commitlog record during recovery. The entry may already exist.
     ///
     /// # Errors
-    /// As [`ConsumeQueues::queue`], and when a page must be read for comparison and the file system refuses.
+    /// As [`ConsumeQueues::queue`], or on an I/O error while reading a page for comparison.
     pub async fn feed(&self, topic: &str, queue_id: u32, queue_offset: i64, entry: Entry) -> Result<Fed, IndexError> {
-        self.feed_stored(topic, queue_id, queue_offset, entry.into()).await
+        self.replay_stored(topic, queue_id, queue_offset, entry.into()).await
     }
 
-    /// Puts entries of a hole in place: all that were found in the log, sorted by queue offset. Others are ignored. When the
-    /// hole is at the begin of the queue and its first entries were not found, they went with the log, and the min offset
-    /// moves up, also over entries behind the hole whose messages went with the log. Elsewhere, what was not found stays missing: readers
-    /// go on behind it.
+    /// Fills a hole with all of its entries that were found in the log, sorted by queue offset. Entries outside the
+    /// hole are ignored.
+    ///
+    /// If the hole is at the start of the queue and its first entries were not found, retention has deleted them. The
+    /// min offset then advances, also past entries after the hole whose messages were deleted. Elsewhere, entries that
+    /// were not found stay missing, and readers continue after them.
     ///
     /// # Errors
-    /// [`IndexError::UsedUp`] at 2^32 pages; or the file system refuses.
+    /// [`IndexError::UsedUp`] at 2^32 pages, or an I/O error.
     pub async fn fill(&self, hole: &Hole, entries: &[(i64, Entry)]) -> Result<(), IndexError> {
         let entries: Vec<_> = entries
             .iter()
@@ -54,8 +57,8 @@ impl ConsumeQueues {
         self.fill_stored(hole, &entries).await
     }
 
-    /// Pushes entries from queue offset `from` on to `out`, as far as they are in memory, at most `count_max`. Returns how
-    /// many; 0 when a page must be read for the first, or the queue has none there.
+    /// Appends up to `count_max` entries from queue offset `from` to `out`, using only memory. Returns their number,
+    /// which is 0 if the first entry needs a disk read or does not exist.
     pub fn entries_hot(&self, slot: QueueSlot, from: i64, count_max: usize, out: &mut Vec<Entry>) -> usize {
         let mut stored = Vec::new();
         let count = self.entries_hot_stored(slot, from, count_max, &mut stored);
@@ -63,11 +66,12 @@ impl ConsumeQueues {
         count
     }
 
-    /// Pushes entries from queue offset `from` on to `out`, at most `count_max`; reads pages where it must. Returns how many:
-    /// fewer where the queue ends or before a hole, 0 when `from` lies outside of the queue's bounds.
+    /// Appends up to `count_max` entries from queue offset `from` to `out`, reading pages if necessary. Stops at the
+    /// end of the queue or at a hole. Returns the number of entries, which is 0 if `from` is outside the queue's
+    /// bounds.
     ///
     /// # Errors
-    /// [`IndexError::Hole`] when the entry at `from` is missing or its page is damaged; or the file system refuses.
+    /// [`IndexError::Hole`] if the entry at `from` is missing or its page is corrupt, or an I/O error.
     pub async fn entries(
         &self,
         slot: QueueSlot,

@@ -1,8 +1,8 @@
-//! State of one queue in memory: its bounds, where its runs of entries lie in pages, and its tail.
+//! The in-memory state of one queue: its bounds, the locations of its runs of entries, and its tail.
 //!
-//! A million idle queues are usual, so this is small: about 100 bytes, and 16 for each run (a full page of about 165 entries).
-//! Runs are sorted by queue offset and never overlap; the tail follows them. Between runs there may be holes, where entries
-//! were damaged or never came. `min..max` may lie inside the first run.
+//! A million idle queues are common, so the state is small: about 100 bytes, plus 16 per run (a full page holds about
+//! 165 entries). Runs are sorted by queue offset and never overlap, and the tail follows them. Corrupt or missing
+//! entries leave holes between runs. `min..max` may lie inside the first run.
 
 use super::StoredEntry;
 use super::page::ENTRY_SIZE;
@@ -11,11 +11,11 @@ use std::ops::Range;
 /// Consecutive entries in a page.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct RunRef {
-    /// Queue offset of the first.
+    /// The queue offset of the first entry.
     pub(super) first: i64,
     /// Page number.
     pub(super) page: u32,
-    /// Where in the page they begin.
+    /// The byte offset of the first entry in the page.
     pub(super) at: u16,
     pub(super) count: u16,
 }
@@ -27,7 +27,7 @@ impl RunRef {
         self.first + i64::from(self.count)
     }
 
-    /// The part of it within `range`, which must overlap it.
+    /// The part of the run within `range`, which must overlap it.
     fn part(self, range: Range<i64>) -> RunRef {
         let first = self.first.max(range.start);
         let end = self.end().min(range.end);
@@ -37,19 +37,19 @@ impl RunRef {
             first,
             page: self.page,
             at: self.at + u16::try_from(skipped * ENTRY_SIZE).expect("a page is shorter than 2^16"),
-            count: u16::try_from(end - first).expect("no longer than before"),
+            count: u16::try_from(end - first).expect("a part is no longer than its run"),
         }
     }
 }
 
-/// Where entries are to be found.
+/// The location of an entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Place {
     /// In the tail from this index on.
     Tail(usize),
-    /// In this run, cut so that it begins with the entry asked for.
+    /// In this run, trimmed to start at the requested entry.
     Run(RunRef),
-    /// Nowhere: these are missing.
+    /// In a range of missing entries.
     Hole { first: i64, end: i64 },
     /// At or beyond the max offset, or below the min offset.
     Outside,
@@ -60,23 +60,24 @@ pub(super) struct Queue {
     pub(super) topic: u32,
     pub(super) queue_id: u32,
     pub(super) min: i64,
-    /// No entry from `min` on lies below this position; exact unless something was damaged. `u64::MAX` without entries.
+    /// A lower bound of the positions of the entries from `min` on, exact unless data was corrupt. `u64::MAX` if there
+    /// are none.
     pub(super) min_position: u64,
     /// Queue offset of the first entry of the tail, and the next one if the tail is empty.
     pub(super) tail_first: i64,
     pub(super) tail: Vec<StoredEntry>,
     pub(super) runs: Vec<RunRef>,
-    /// Last page that names this queue; its max offset outlives a restart only through such a page.
+    /// The last page that contains this queue. The max offset survives a restart only through such a page.
     pub(super) named_in: Option<u32>,
     /// How many entries of the tail are in runs already.
     pub(super) tail_written: u16,
-    /// Counts deletions, so that work that waited for the disk notices one.
+    /// Incremented by each deletion, so that a task can detect a deletion during disk I/O.
     pub(super) generation: u16,
-    /// False after its topic was deleted, until the queue is made again.
+    /// False from the queue's deletion until it is recreated.
     pub(super) exists: bool,
-    /// It is in the list of queues with a tail.
+    /// The queue is in the list of queues with a tail.
     pub(super) listed: bool,
-    /// Something was appended since the last checkpoint.
+    /// An entry was appended since the last checkpoint.
     pub(super) touched: bool,
 }
 
@@ -99,7 +100,7 @@ impl Queue {
         }
     }
 
-    /// Forgets all, as if it had never been; a later queue of this name begins at 0.
+    /// Resets the queue. If it is recreated, it starts at offset 0.
     pub(super) fn delete(&mut self) {
         *self = Queue {
             exists: false,
@@ -113,7 +114,6 @@ impl Queue {
         self.tail_first + i64::try_from(self.tail.len()).unwrap_or(0)
     }
 
-    /// Has no entries at all.
     pub(super) fn is_empty(&self) -> bool {
         self.runs.is_empty() && self.tail.is_empty()
     }
@@ -153,14 +153,14 @@ impl Queue {
         }
     }
 
-    /// The runs before and after `queue_offsets`, to bound where in the log they may be.
+    /// The runs before and after `queue_offsets`, which bound their positions in the log.
     pub(super) fn neighbours(&self, queue_offsets: &Range<i64>) -> (Option<RunRef>, Option<RunRef>) {
         let before = self.runs.iter().rev().find(|run| run.end() <= queue_offsets.start);
         let after = self.runs.iter().find(|run| run.first >= queue_offsets.end);
         (before.copied(), after.copied())
     }
 
-    /// Takes a run in. Where it overlaps others it is right and they are cut: the later page holds more, or better.
+    /// Inserts a run. Overlapped runs are trimmed, because a later page is more complete or repairs them.
     pub(super) fn insert_run(&mut self, run: RunRef) {
         assert!(run.count > 0, "an empty run");
         if self.runs.last().is_none_or(|last| last.end() <= run.first) {
@@ -183,7 +183,7 @@ impl Queue {
         self.runs.splice(start..end, pieces);
     }
 
-    /// Moves the min offset up; runs wholly below go.
+    /// Raises the min offset, and removes the runs that are entirely below it.
     pub(super) fn raise_min(&mut self, min: i64, min_position: u64) {
         if min < self.min {
             return;
@@ -202,7 +202,7 @@ impl Queue {
         }
     }
 
-    /// Gives the memory of a tail back whose entries are all in pages.
+    /// Frees a tail whose entries are all in pages.
     pub(super) fn release_tail(&mut self) {
         assert!(self.unwritten().1.is_empty(), "entries of the tail are in no page");
         self.tail_first = self.max();
@@ -210,7 +210,7 @@ impl Queue {
         self.tail_written = 0;
     }
 
-    /// All entries of the tail are in a page now that will not be written again.
+    /// Replaces a full tail with the run of its final page.
     pub(super) fn tail_is_full(&mut self, run: RunRef) {
         self.insert_run(run);
         self.tail_first = self.max();
@@ -218,20 +218,23 @@ impl Queue {
         self.tail_written = 0;
     }
 
-    /// Sets the next offset, for a queue whose older entries are gone.
+    /// Sets the next offset of a queue whose older entries were deleted.
     pub(super) fn raise_max(&mut self, next: i64) {
         if next <= self.max() {
             return;
         }
-        assert!(self.tail.is_empty(), "only before anything is fed");
+        assert!(
+            self.tail.is_empty(),
+            "the max offset can only be raised while the tail is empty"
+        );
         if self.runs.is_empty() {
             self.min = next;
         }
         self.tail_first = next;
     }
 
-    /// Makes the bounds agree with what a cut of the log has left.
-    pub(super) fn settle_after_cut(&mut self) {
+    /// Restores consistent bounds after a truncation.
+    pub(super) fn fix_bounds_after_truncation(&mut self) {
         self.min = self.min.min(self.max());
         if self.min == self.max() {
             self.min_position = u64::MAX;
@@ -239,7 +242,7 @@ impl Queue {
         }
     }
 
-    /// Bytes of memory, with its part of the vectors.
+    /// The memory used by the queue, including its vectors.
     pub(super) fn memory_bytes(&self) -> usize {
         size_of::<Queue>()
             + self.runs.capacity() * size_of::<RunRef>()
@@ -267,7 +270,7 @@ mod tests {
     }
 
     #[test]
-    fn what_lies_between_runs_is_a_hole() {
+    fn a_gap_between_runs_is_a_hole() {
         let mut queue = Queue::new(0, 0);
         queue.insert_run(run(0, 10, 0));
         queue.insert_run(run(15, 10, 1));

@@ -1,4 +1,4 @@
-//! The consume queues against a model: a list of what a log holds.
+//! Tests the consume queues against a model: the list of records in a log.
 
 use super::*;
 use proptest::prelude::*;
@@ -33,14 +33,15 @@ impl Record {
     }
 }
 
-/// The log, and what the queues must hold.
+/// The log and the expected contents of the queues.
 #[derive(Clone, Debug, Default)]
 struct Model {
     records: Vec<Record>,
     begin: u64,
     end: u64,
-    /// A cut took a deletion back, and no checkpoint has written all of the queues since. The queues that came back are known by their
-    /// records alone until then, so those without records may be as before the deletion or after it when the log is cut.
+    /// A truncation undid a deletion, and no full checkpoint has followed. Until one does, the restored queues exist
+    /// only through their records. After another truncation, a queue without records may therefore be in its state
+    /// before or after the deletion.
     undone: bool,
     /// Per queue: its entries, and the next offset.
     queues: BTreeMap<Name, (BTreeMap<i64, Entry>, i64)>,
@@ -87,7 +88,7 @@ impl Model {
         }
     }
 
-    /// After a cut: takes the next offsets of queues without records from the queues, when it cannot know them.
+    /// After a truncation, copies the next offsets of empty queues from `queues` if the model cannot predict them.
     fn take_next_offsets(&mut self, queues: &ConsumeQueues) {
         if !self.undone {
             return;
@@ -101,8 +102,8 @@ impl Model {
         });
     }
 
-    /// The log is cut: what it held before is what it holds now. Deletions that are cut did not happen.
-    fn cut(&self, end: u64) -> Model {
+    /// Returns the model of the log truncated at `end`. Truncated deletions are undone.
+    fn truncate(&self, end: u64) -> Model {
         let mut cut = Model {
             begin: self.begin,
             end,
@@ -152,7 +153,7 @@ fn deletion(topic: usize, queue_id: Option<u32>) -> Deletion {
     }
 }
 
-fn on_a_loop<T>(work: impl Future<Output = T>) -> T {
+fn block_on<T>(work: impl Future<Output = T>) -> T {
     runtime::core::run_here(&runtime::probe::probe(), work).unwrap()
 }
 
@@ -183,7 +184,7 @@ fn add(queues: &ConsumeQueues, record: &Record) {
     }
 }
 
-/// Starts on what is on disk, as a shard does after any end of the process before.
+/// Recovers the queues from disk, as a shard does after a shutdown or crash.
 async fn start(directory: &Path, model: &Model) -> (ConsumeQueues, Vec<String>) {
     let opened = ConsumeQueues::open(options(directory), model.begin).await.unwrap();
     let mut rebuilt_from = opened.rebuilt_from;
@@ -233,7 +234,7 @@ async fn read_all(queues: &ConsumeQueues, slot: QueueSlot, model: &Model, holes:
             }
             Err(IndexError::Hole(hole)) => {
                 *holes += 1;
-                assert!(*holes < 1000, "{hole} comes again");
+                assert!(*holes < 1000, "{hole} was not repaired");
                 let found: Vec<(i64, Entry)> = model
                     .records
                     .iter()
@@ -271,10 +272,10 @@ async fn check(queues: &ConsumeQueues, model: &Model, also_empty: bool) -> usize
         }
         let slot = queues
             .find(TOPICS[name.0], name.1)
-            .unwrap_or_else(|| panic!("queue {name:?} is gone"));
+            .unwrap_or_else(|| panic!("queue {name:?} is missing"));
         seen += 1;
         let min = entries.first_key_value().map_or(*next, |(first, _)| *first);
-        // Where a page was damaged, the min offset is known once the hole is filled.
+        // If a page was corrupt, the min offset is known only after the hole is filled.
         let read = read_all(queues, slot, model, &mut holes).await;
         assert_eq!(queues.bounds(slot), min..*next, "bounds of {name:?}");
         let expected: Vec<(i64, Entry)> = entries
@@ -290,7 +291,7 @@ async fn check(queues: &ConsumeQueues, model: &Model, also_empty: bool) -> usize
         there += 1;
         with_entries += usize::from(bounds.end > 0);
     });
-    assert_eq!(with_entries, seen, "queues that should not be there");
+    assert_eq!(with_entries, seen, "unexpected queues exist");
     assert_eq!(there, queues.stats().queues);
     holes
 }
@@ -304,7 +305,7 @@ enum Step {
     Drop { share: u64 },
     Delete { topic: usize, queue_id: Option<u32> },
     Restart,
-    CutAndRestart { by: u64 },
+    TruncateAndRestart { by: u64 },
 }
 
 fn step() -> impl Strategy<Value = Step> {
@@ -317,7 +318,7 @@ fn step() -> impl Strategy<Value = Step> {
         2 => (1..100_u64).prop_map(|share| Step::Drop { share }),
         1 => (0..3_usize, prop::option::of(0..3_u32)).prop_map(|(topic, queue_id)| Step::Delete { topic, queue_id }),
         2 => Just(Step::Restart),
-        1 => (0..30_000_u64).prop_map(|by| Step::CutAndRestart { by }),
+        1 => (0..30_000_u64).prop_map(|by| Step::TruncateAndRestart { by }),
     ]
 }
 
@@ -353,10 +354,10 @@ async fn run_step(queues: ConsumeQueues, model: &mut Model, directory: &Path, st
             assert!(reports.is_empty(), "{reports:?}");
             return queues;
         }
-        Step::CutAndRestart { by } => {
+        Step::TruncateAndRestart { by } => {
             drop(queues);
             let end = (model.end.saturating_sub(*by) / 100 * 100).max(model.begin);
-            *model = model.cut(end);
+            *model = model.truncate(end);
             let (queues, reports) = start(directory, model).await;
             assert!(reports.is_empty(), "{reports:?}");
             model.take_next_offsets(&queues);
@@ -385,7 +386,7 @@ async fn flip_a_bit(directory: &Path, file: usize, bit: usize) {
     file::replace(path, bytes).await.unwrap();
 }
 
-async fn cut_a_file(directory: &Path, file: usize, length: usize) {
+async fn truncate_a_file(directory: &Path, file: usize, length: usize) {
     let paths = file::list(&options(directory).directory).await.unwrap();
     let path = &paths[file % paths.len()];
     let mut bytes = file::read(path).await.unwrap();
@@ -401,21 +402,21 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 64, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn the_queues_hold_what_the_log_holds_whatever_happens(steps in prop::collection::vec(step(), 1..25)) {
+    fn the_queues_match_the_log_after_any_steps(steps in prop::collection::vec(step(), 1..25)) {
         let directory = tempfile::tempdir().unwrap();
-        on_a_loop(run_steps(&steps, directory.path()));
+        block_on(run_steps(&steps, directory.path()));
     }
 
     #[test]
-    fn a_flipped_bit_anywhere_costs_nothing(
+    fn a_flipped_bit_anywhere_loses_no_entry(
         steps in prop::collection::vec(step(), 1..20),
         flips in prop::collection::vec((any::<prop::sample::Index>(), any::<prop::sample::Index>()), 1..4),
     ) {
         let directory = tempfile::tempdir().unwrap();
-        on_a_loop(async {
+        block_on(async {
             let mut model = run_steps(&steps, directory.path()).await;
             for (flip, (file, bit)) in flips.into_iter().enumerate() {
-                // The next offset of a queue without records is kept twice. Damage that nobody has read yet may pile up.
+                // The next offset of an empty queue is stored only twice, and undetected corruption can accumulate.
                 let only_one = flip == 0;
                 flip_a_bit(directory.path(), file.index(1 << 20), bit.index(1 << 30)).await;
                 let (queues, _) = start(directory.path(), &model).await;
@@ -424,7 +425,7 @@ proptest! {
                 queues.checkpoint(model.end, model.end).await.unwrap();
                 check(&queues, &model, only_one).await;
                 drop(queues);
-                // Mended for good: holes were filled, the rest was made again.
+                // The repair is durable: holes were filled and the rest was rebuilt.
                 let (queues, _) = start(directory.path(), &model).await;
                 check(&queues, &model, only_one).await;
             }
@@ -432,15 +433,15 @@ proptest! {
     }
 
     #[test]
-    fn a_file_cut_anywhere_or_gone_costs_no_entry_that_the_log_has(
+    fn a_truncated_or_missing_file_loses_no_entry(
         steps in prop::collection::vec(step(), 1..20),
         file in any::<prop::sample::Index>(),
         length in any::<prop::sample::Index>(),
     ) {
         let directory = tempfile::tempdir().unwrap();
-        on_a_loop(async {
+        block_on(async {
             let model = run_steps(&steps, directory.path()).await;
-            cut_a_file(directory.path(), file.index(1 << 20), length.index(1 << 16)).await;
+            truncate_a_file(directory.path(), file.index(1 << 20), length.index(1 << 16)).await;
             let (queues, _) = start(directory.path(), &model).await;
             check(&queues, &model, false).await;
         });
@@ -458,7 +459,7 @@ fn entry(position: u64) -> Entry {
 #[test]
 fn an_entry_that_is_not_the_next_is_refused_and_changes_nothing() {
     let directory = tempfile::tempdir().unwrap();
-    on_a_loop(async {
+    block_on(async {
         let (queues, _) = start(directory.path(), &Model::default()).await;
         let slot = queues.queue("T", 0).unwrap();
         queues.append(slot, 0, entry(0)).unwrap();
@@ -471,9 +472,9 @@ fn an_entry_that_is_not_the_next_is_refused_and_changes_nothing() {
 }
 
 #[test]
-fn feeding_tells_gaps_and_entries_that_differ() {
+fn replay_reports_gaps_and_conflicting_entries() {
     let directory = tempfile::tempdir().unwrap();
-    on_a_loop(async {
+    block_on(async {
         let (queues, _) = start(directory.path(), &Model::default()).await;
         assert_eq!(queues.feed("T", 0, 5, entry(500)).await.unwrap(), Fed::Added);
         assert_eq!(queues.feed("T", 0, 5, entry(500)).await.unwrap(), Fed::AlreadyThere);
@@ -510,9 +511,9 @@ fn feeding_tells_gaps_and_entries_that_differ() {
 }
 
 #[test]
-fn a_deleted_topic_begins_at_zero_and_stays_deleted_after_a_start_from_before() {
+fn a_deleted_topic_restarts_at_zero_and_replay_does_not_restore_it() {
     let directory = tempfile::tempdir().unwrap();
-    on_a_loop(async {
+    block_on(async {
         let mut model = Model::default();
         let (queues, _) = start(directory.path(), &model).await;
         (0..500).for_each(|_| add(&queues, &model.message((0, 0), 1)));
@@ -523,7 +524,7 @@ fn a_deleted_topic_begins_at_zero_and_stays_deleted_after_a_start_from_before() 
         assert_eq!(
             queues.find(TOPICS[0], 0),
             Some(slot),
-            "a queue made again has its old slot"
+            "a recreated queue keeps its slot"
         );
         queues.checkpoint(model.end, model.end).await.unwrap();
         drop(queues);
@@ -534,9 +535,9 @@ fn a_deleted_topic_begins_at_zero_and_stays_deleted_after_a_start_from_before() 
     });
 }
 
-/// Retention leaves old entries behind in sound pages; they are no reason to fill the hole up to them.
+/// Retention leaves expired entries in intact pages. They must not keep the min offset from advancing past the hole.
 #[test]
-fn a_queue_whose_first_pages_are_gone_begins_where_the_log_has_it() {
+fn a_queue_without_its_first_pages_starts_at_its_first_record_in_the_log() {
     let steps = [
         Step::Spread { count: 30 },
         Step::Append {
@@ -554,9 +555,9 @@ fn a_queue_whose_first_pages_are_gone_begins_where_the_log_has_it() {
     ];
     for cut in 0..96 {
         let directory = tempfile::tempdir().unwrap();
-        on_a_loop(async {
+        block_on(async {
             let model = run_steps(&steps, directory.path()).await;
-            cut_a_file(directory.path(), cut % 8, cut / 8 * 337).await;
+            truncate_a_file(directory.path(), cut % 8, cut / 8 * 337).await;
             let (queues, _) = start(directory.path(), &model).await;
             check(&queues, &model, true).await;
         });
@@ -564,7 +565,7 @@ fn a_queue_whose_first_pages_are_gone_begins_where_the_log_has_it() {
 }
 
 #[test]
-fn what_a_cut_brings_back_goes_with_the_next_cut_if_no_checkpoint_comes_between() {
+fn a_queue_restored_by_truncation_survives_another_only_after_a_checkpoint() {
     let brought_back = [
         Step::Append {
             name: (0, 0),
@@ -576,9 +577,9 @@ fn what_a_cut_brings_back_goes_with_the_next_cut_if_no_checkpoint_comes_between(
             queue_id: None,
         },
         Step::Checkpoint { lag: 0 },
-        Step::CutAndRestart { by: 1 },
+        Step::TruncateAndRestart { by: 1 },
     ];
-    let cut_away = Step::CutAndRestart { by: 4301 };
+    let cut_away = Step::TruncateAndRestart { by: 4301 };
     for (between, end) in [(None, None), (Some(Step::Checkpoint { lag: 0 }), Some(1..1))] {
         let steps: Vec<Step> = brought_back
             .iter()
@@ -587,7 +588,7 @@ fn what_a_cut_brings_back_goes_with_the_next_cut_if_no_checkpoint_comes_between(
             .chain([cut_away.clone()])
             .collect();
         let directory = tempfile::tempdir().unwrap();
-        on_a_loop(async {
+        block_on(async {
             let model = run_steps(&steps, directory.path()).await;
             let (queues, _) = start(directory.path(), &model).await;
             let bounds = queues.find(TOPICS[0], 0).map(|slot| queues.bounds(slot));
@@ -596,12 +597,12 @@ fn what_a_cut_brings_back_goes_with_the_next_cut_if_no_checkpoint_comes_between(
     }
 }
 
-/// A misplaced write can leave zeros, and a page of zeros must not read as one that holds nothing: the messages of a
-/// deleted topic would come back.
+/// A misdirected write can leave zeros. A page of zeros must not count as an empty page, or the messages of a deleted
+/// topic would reappear.
 #[test]
-fn a_deletion_whose_page_turns_to_zeros_is_no_deletion_undone() {
+fn a_zeroed_page_does_not_undo_a_deletion() {
     let directory = tempfile::tempdir().unwrap();
-    on_a_loop(async {
+    block_on(async {
         let mut model = Model::default();
         let (queues, _) = start(directory.path(), &model).await;
         for _ in 0..20 {
@@ -611,7 +612,7 @@ fn a_deletion_whose_page_turns_to_zeros_is_no_deletion_undone() {
         add(&queues, &model.deletion(0, None));
         queues.checkpoint(model.end, model.end).await.unwrap();
         drop(queues);
-        // The deletion is all that the second page says.
+        // The second page holds only the deletion.
         let path = options(directory.path()).directory.join(format!("{:020}", 0));
         let mut bytes = std::fs::read(&path).unwrap();
         bytes[4096..8192].fill(0);
@@ -625,7 +626,7 @@ fn a_deletion_whose_page_turns_to_zeros_is_no_deletion_undone() {
 #[test]
 fn an_append_while_a_checkpoint_waits_for_the_disk_is_not_lost() {
     let directory = tempfile::tempdir().unwrap();
-    on_a_loop(async {
+    block_on(async {
         let mut model = Model::default();
         let (queues, _) = start(directory.path(), &model).await;
         for round in 0..20 {
@@ -659,9 +660,9 @@ fn an_append_while_a_checkpoint_waits_for_the_disk_is_not_lost() {
 }
 
 #[test]
-fn a_checkpoint_that_is_dropped_halfway_takes_nothing_with_it() {
+fn a_cancelled_checkpoint_loses_nothing() {
     let directory = tempfile::tempdir().unwrap();
-    on_a_loop(async {
+    block_on(async {
         let mut model = Model::default();
         let (queues, _) = start(directory.path(), &model).await;
         for polls in 1..40 {
@@ -687,9 +688,9 @@ fn a_checkpoint_that_is_dropped_halfway_takes_nothing_with_it() {
 }
 
 #[test]
-fn files_go_with_the_log_and_max_offsets_stay() {
+fn retention_deletes_page_files_and_keeps_max_offsets() {
     let directory = tempfile::tempdir().unwrap();
-    on_a_loop(async {
+    block_on(async {
         let mut model = Model::default();
         let (mut queues, _) = start(directory.path(), &model).await;
         add(&queues, &model.message((2, 9), 1));
@@ -709,10 +710,10 @@ fn files_go_with_the_log_and_max_offsets_stay() {
 }
 
 #[test]
-#[ignore = "prints figures; run with --release -- --ignored --nocapture"]
-fn figures() {
+#[ignore = "prints timings; run with --release -- --ignored --nocapture"]
+fn print_timings() {
     let directory = tempfile::tempdir().unwrap();
-    on_a_loop(async {
+    block_on(async {
         let options = ConsumeQueueOptions {
             file_pages: 4096,
             cache_bytes: 64 << 20,

@@ -1,39 +1,40 @@
-//! Cutting the consume queues where the commitlog was cut.
+//! Truncates the consume queues to match a truncated commitlog.
 //!
-//! Pages that hold an entry beyond the cut are emptied: what they hold below it moves to new pages first. Order: new pages,
-//! sync, manifest; then directories of emptied files away, pages emptied, sync. After a crash in between, the old pages are
-//! still named, `end_position` is still beyond the log's end, and the cut is done again.
+//! Pages with an entry beyond the truncation point are emptied, after their earlier entries are copied to new pages.
+//! The order is: write and sync the new pages, replace the manifest, delete the directories of the affected files,
+//! empty the pages, sync. After a crash in between, the manifest still lists the old pages and `end_position` is still
+//! beyond the end of the log, so the truncation is repeated.
 
 use super::page::{self, Content};
 use super::page_log::PageError;
 use super::{ConsumeQueues, Packer, QueueSlot, State, StoredEntry};
 use crate::IndexError;
 use crate::consume_queue::maintain::Floors;
-use crate::consume_queue::page_log::remove_if_there;
+use crate::consume_queue::page_log::remove_if_exists;
 use bytes::Bytes;
 use runtime::file;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Pages to empty, and what is to be kept of them.
+/// The pages to empty, with their contents.
 #[derive(Debug, Default)]
 struct Emptied {
     pages: Vec<(u32, Bytes)>,
-    /// What is there cannot be told, or tells of a deletion that did not happen.
+    /// Why the queues must be rebuilt instead: a page is unreadable, or records a deletion that was truncated.
     unusable: Option<String>,
 }
 
 impl ConsumeQueues {
-    /// The commitlog ends at `log_end` now: removes the entries at and beyond it, durably. No append, feeding or reading may be
-    /// under way. Returns the new `rebuilt_from`, from which records must be fed again.
+    /// Durably removes the entries at and beyond `log_end`, the new end of the commitlog. No append, replay or read may
+    /// be in progress. Returns the new `rebuilt_from`, from which records must be replayed.
     ///
     /// # Errors
-    /// The file system refuses; the queues are not to be used then, and a start does it again.
+    /// On an I/O error. The queues must not be used afterwards; recovery repeats the truncation.
     pub async fn truncate(&self, log_end: u64) -> Result<u64, IndexError> {
-        let _turn = self.take_turn().await;
+        let _lock = self.lock_files().await;
         self.log.write().await?;
         let files: Vec<u32> = {
             let files = self.log.files.borrow();
-            // With all that follow, since what their directories vouch for moves behind them.
+            // Include all later files, because entries that their directories rely on move to pages after them.
             let from_there = files
                 .iter()
                 .skip_while(|file| file.end_position <= log_end && file.rebuilt_from <= log_end);
@@ -44,10 +45,14 @@ impl ConsumeQueues {
             self.collect(first_page, log_end, &mut emptied).await?;
         }
         if let Some(reason) = &emptied.unusable {
-            tracing::warn!(reason, log_end, "all consume queues are made again");
+            tracing::warn!(
+                reason,
+                log_end,
+                "failed to truncate the consume queues; rebuilding them from the commitlog"
+            );
             return self.start_over(log_end).await;
         }
-        self.state.borrow_mut().cut(log_end, &emptied.pages, &self.log);
+        self.state.borrow_mut().truncate(log_end, &emptied.pages, &self.log);
         let rebuilt_from = self.log.rebuilt_from.get().min(log_end);
         for file in self.log.files.borrow_mut().iter_mut() {
             file.end_position = file.end_position.min(log_end);
@@ -57,7 +62,7 @@ impl ConsumeQueues {
         }
         self.commit(rebuilt_from).await?;
         for &first_page in &files {
-            remove_if_there(&self.log.directory_path(first_page)).await?;
+            remove_if_exists(&self.log.directory_path(first_page)).await?;
         }
         file::sync_directory(&self.log.directory)
             .await
@@ -77,7 +82,7 @@ impl ConsumeQueues {
             .scan(first_page, end, |number, page| match page {
                 Ok(page) if reaches_beyond(page, log_end) => {
                     if page::runs(page).any(|run| is_deletion_beyond(&run.content, log_end)) {
-                        emptied.unusable = Some(format!("page {number} tells of a deletion beyond the log's end"));
+                        emptied.unusable = Some(format!("page {number} records a deletion beyond the end of the log"));
                     }
                     emptied.pages.push((number, Bytes::copy_from_slice(page)));
                 }
@@ -88,8 +93,8 @@ impl ConsumeQueues {
             .await
     }
 
-    /// Throws everything away but the next offsets of queues without records. Queues of a topic whose deletion did not happen come back by
-    /// feeding; their records alone know them until a checkpoint has written them.
+    /// Discards everything except the next offsets of queues without records. The replay restores queues whose deletion
+    /// was truncated; until the next checkpoint, they exist only through their records.
     async fn start_over(&self, log_end: u64) -> Result<u64, IndexError> {
         let files: Vec<u32> = self.log.files.borrow().iter().map(|file| file.first_page).collect();
         self.log.set_next_page(self.log.next_file(self.log.next_page()));
@@ -117,8 +122,8 @@ fn reaches_beyond(page: &[u8], log_end: u64) -> bool {
 }
 
 impl State {
-    /// Cuts tails and runs, and stages again what the emptied pages had below the cut.
-    fn cut(&mut self, log_end: u64, emptied: &[(u32, Bytes)], log: &super::PageLog) {
+    /// Truncates tails and runs, and restages the entries below `log_end` from the emptied pages.
+    fn truncate(&mut self, log_end: u64, emptied: &[(u32, Bytes)], log: &super::PageLog) {
         let all = (0_u32..).zip(&self.queues);
         let filled: Vec<u32> = all
             .filter(|(_, queue)| queue.min < queue.max())
@@ -161,14 +166,14 @@ impl State {
             }
         }
         for queue in &mut self.queues {
-            queue.settle_after_cut();
+            queue.fix_bounds_after_truncation();
         }
-        self.name_again(emptied, &filled, log_end, log);
+        self.restage_floors(emptied, &filled, log_end, log);
     }
 
-    /// Sees to it that kept pages name each queue. Where there are entries left, that is the page of the last ones; where there
-    /// are none, or none since this cut, a floor. (Never a floor above entries: a start that has lost those would be misled.)
-    fn name_again(&mut self, emptied: &[(u32, Bytes)], filled: &[u32], log_end: u64, log: &super::PageLog) {
+    /// Ensures that each queue appears in a retained page: the page of its last entries or, if it is now empty, a
+    /// floor. A floor is never written above entries, since it would mislead a recovery that has lost them.
+    fn restage_floors(&mut self, emptied: &[(u32, Bytes)], filled: &[u32], log_end: u64, log: &super::PageLog) {
         let emptied: BTreeSet<u32> = emptied.iter().map(|(number, _)| *number).collect();
         let mut needs_floor: BTreeSet<u32> = filled.iter().copied().collect();
         for (slot, queue) in (0_u32..).zip(&mut self.queues) {
@@ -187,7 +192,8 @@ impl State {
         floors.finish(self, log);
     }
 
-    /// Takes a queue's runs in a page away: for each the first queue offset, the entries below the cut, and how many it had.
+    /// Removes a queue's runs in a page. Returns for each its first queue offset, its entries below `log_end`, and its
+    /// original length.
     fn take_runs(
         &mut self,
         slot: QueueSlot,
@@ -216,7 +222,7 @@ impl State {
         self.queues_deleted_below.clear();
         for slot in 0..crate::index_file::count_u32(self.queues.len()) {
             let queue = self.queue_mut(QueueSlot(slot));
-            // What lies below the cut is fed again; what went with the log before must not be forgotten.
+            // Entries below the truncation point are replayed, but the offsets of expired messages must be preserved.
             let (next, exists) = (queue.min, queue.exists);
             queue.delete();
             queue.exists = exists;

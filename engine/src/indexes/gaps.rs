@@ -1,7 +1,8 @@
-//! What the records in corrupt ranges of the log did to the queues.
+//! The effects that records in corrupt ranges of the log had on the queues.
 //!
-//! A slave cannot replicate such a range. Without its effects, the slave would reuse queue offsets once it is master, and would keep
-//! the queues of a deleted topic. The master's index still has the effects, so it sends them instead of the records.
+//! A slave cannot replicate such a range. Without its effects, the slave would reuse queue offsets once it is master,
+//! and would keep the queues of a deleted topic. The master's index still has the effects, so it sends them instead of
+//! the records.
 //!
 //! ```text
 //! end of a queue:  0 u8 | floor (see `queue_floors`), whose offset is the next one of the queue
@@ -30,7 +31,8 @@ fn encode(tag: u8, topic: &str, queue_id: u32, queue_offset: i64) -> Vec<u8> {
 }
 
 impl Indexes {
-    /// The effects of the corrupt ranges below `below`. If there are such ranges, this reads the last entry of every queue.
+    /// The effects of the corrupt ranges below `below`. If there are such ranges, this reads the last entry of every
+    /// queue.
     pub(crate) async fn gap_effects(&self, below: u64) -> Result<Vec<Vec<u8>>, ReadError> {
         let mut effects = Vec::new();
         if self.log.damage().iter().all(|range| range.from >= below) {
@@ -48,7 +50,7 @@ impl Indexes {
                 runtime::yield_now().await;
             }
             let bounds = self.queues.bounds(slot);
-            // If the last message is intact, its record gives the slave the end of the queue.
+            // If the last message is intact, the slave learns the end of the queue from its record.
             let ends_in_gap = match self.last_entry(slot, &bounds).await? {
                 _ if bounds.is_empty() => false,
                 Some((queue_offset, position)) if queue_offset + 1 == bounds.end => is_in_gap(position),
@@ -101,7 +103,7 @@ impl Indexes {
                 }
                 Ok(())
             }
-            _ => Err(InvalidFloors("they do not parse".to_owned())),
+            _ => Err(InvalidFloors("malformed encoding".to_owned())),
         }
     }
 }

@@ -164,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn a_topic_that_is_made_again_hides_its_first_messages_too() {
+    fn a_recreated_topic_hides_its_first_messages_too() {
         let mut hidden = Hidden::default();
         hidden.hide(QUEUE, 40);
         (0..2).for_each(|offset| hidden.hide(QUEUE, offset));

@@ -1,5 +1,5 @@
-//! Opening the key index. A run that is damaged is given up and its range is missing; a manifest that is damaged means that
-//! the whole index is made again.
+//! Opens the key index. A corrupt run is discarded and its range is marked as missing. If the manifest is corrupt, the
+//! whole index is rebuilt.
 
 use super::inspect::KeyManifest;
 use super::run::{self, Run, RunError};
@@ -20,7 +20,7 @@ struct Manifest {
     shard: u8,
     next_sequence: u64,
     rebuilt_from: u64,
-    /// Sequence and positions.
+    /// The sequence number and log range of each run.
     runs: Vec<(u64, Range<u64>)>,
     missing: Vec<Range<u64>>,
 }
@@ -47,7 +47,7 @@ fn decode(reader: &mut Reader<'_>) -> Option<Manifest> {
     })
 }
 
-/// What a manifest says, for those that only read.
+/// Decodes a manifest for read-only tools.
 pub(super) fn manifest_of(bytes: &[u8], shard: u8) -> Result<KeyManifest, &'static str> {
     let mut reader = unseal(MANIFEST_MAGIC, bytes)?;
     match decode(&mut reader) {
@@ -56,8 +56,8 @@ pub(super) fn manifest_of(bytes: &[u8], shard: u8) -> Result<KeyManifest, &'stat
             rebuilt_from: found.rebuilt_from,
             missing: found.missing,
         }),
-        Some(_) => Err("it is of another shard"),
-        None => Err("it does not parse"),
+        Some(_) => Err("it belongs to another shard"),
+        None => Err("malformed contents"),
     }
 }
 
@@ -72,12 +72,12 @@ async fn read_manifest(options: &KeyIndexOptions, reports: &mut Vec<String>) -> 
         Err(reason) => reason,
         Ok(mut reader) => match decode(&mut reader) {
             Some(manifest) if manifest.shard == options.shard => return Ok(Some(manifest)),
-            Some(_) => "it is of another shard",
-            None => "it does not parse",
+            Some(_) => "it belongs to another shard",
+            None => "malformed contents",
         },
     };
     reports.push(format!(
-        "{} is damaged ({reason}); the key index is made again",
+        "{} is corrupt ({reason}); rebuilding the key index",
         path.display()
     ));
     Ok(None)
@@ -87,12 +87,12 @@ impl KeyIndex {
     /// Opens the directory of a shard's key index.
     ///
     /// # Errors
-    /// The file system refuses. Damage is no error: see [`OpenedKeyIndex::reports`].
+    /// On an I/O error. Corruption is not an error: see [`OpenedKeyIndex::reports`].
     pub async fn open(options: KeyIndexOptions) -> Result<OpenedKeyIndex, IndexError> {
         let directory = &options.directory;
         file::create_directory(directory)
             .await
-            .map_err(IndexError::io("make", directory))?;
+            .map_err(IndexError::io("create", directory))?;
         let mut reports = Vec::new();
         let manifest = read_manifest(&options, &mut reports).await?;
         let on_disk = run_files(&options).await?;
@@ -129,14 +129,14 @@ impl KeyIndex {
                 state: RefCell::new(state),
                 cache: RefCell::new(PageCache::new(options.cache_bytes)),
                 files,
-                turn: Semaphore::new(1),
+                files_lock: Semaphore::new(1),
                 merging: Semaphore::new(1),
                 fenced: RefCell::default(),
                 garbage: RefCell::new(garbage.collect()),
                 next_sequence: Cell::new(next_sequence),
             },
         };
-        // Makes a damaged run known as missing, and deletes what no manifest names.
+        // Records the ranges of corrupt runs as missing, and deletes files that the manifest does not list.
         opened.index.write_manifest(opened.rebuilt_from).await?;
         Ok(opened)
     }
@@ -164,7 +164,7 @@ async fn open_runs(
             Err(RunError::Corrupt(damage)) => {
                 let path = run::path(&options.directory, sequence);
                 reports.push(format!(
-                    "page {} of {} is damaged ({}); keys of records {}..{} are indexed again",
+                    "page {} of {} is corrupt ({}); reindexing the keys of records {}..{}",
                     damage.page,
                     path.display(),
                     damage.reason,

@@ -1,14 +1,15 @@
 //! One run of the key index: an immutable file of entries sorted by hash. Pages of 4096 bytes, big-endian.
 //!
 //! Each page ends with a CRC-32 of the run's sequence number u64, the page number u64 and the page's first 4092 bytes.
-//! - page 0, head: see [`HeadLayout`];
-//! - filter pages: blocks of 64 bytes, 63 a page; a bloom filter in which all bits of a hash lie in one block;
-//! - fence pages: u32 each, 1022 a page; fence b is the number of entries in buckets before b, up to one past the last bucket;
-//! - data pages: entries, see [`EntryLayout`], 204 a page.
+//! - page 0, header: see [`HeadLayout`];
+//! - filter pages: 63 blocks of 64 bytes per page; a bloom filter in which all bits of a hash are in one block;
+//! - fence pages: 1022 u32 per page; fence b is the number of entries in buckets before b, up to one past the last
+//!   bucket;
+//! - data pages: 204 entries per page, see [`EntryLayout`].
 //!
-//! Hashes are spread evenly, so block and bucket of a hash are its share of their number: (hash * number) >> 64. A lookup reads
-//! one filter page, and if that says perhaps, one fence page and one data page (seldom two). As all three follow the order of
-//! hashes, a run is written in one pass, whatever its size.
+//! Hashes are uniformly distributed, so the block and bucket of a hash are `(hash * count) >> 64`. A lookup reads one
+//! filter page and, if the filter matches, one fence page and one data page (rarely two). All three sections are in
+//! hash order, so a run of any size is written in one pass.
 
 use crate::IndexError;
 use crate::index_file::{Reader, index};
@@ -28,23 +29,23 @@ const MAGIC: u32 = 0x524d_4b52; // RMKR
 const VERSION: u16 = 1;
 
 const BLOCK_SIZE: usize = 64;
-const BLOCKS_A_PAGE: u32 = 63;
-const BITS_AN_ENTRY: u64 = 10;
+const BLOCKS_PER_PAGE: u32 = 63;
+const BITS_PER_ENTRY: u64 = 10;
 const PROBES: u32 = 7;
-const FENCES_A_PAGE: u32 = 1022;
+const FENCES_PER_PAGE: u32 = 1022;
 pub(super) const ENTRY_SIZE: usize = size_of::<EntryLayout>();
-pub(super) const ENTRIES_A_PAGE: u32 = 204;
-const ENTRIES_A_BUCKET: u32 = 150;
-const _: () = assert!(ENTRY_SIZE == 20, "runs that are there have entries of this size");
+pub(super) const ENTRIES_PER_PAGE: u32 = 204;
+const ENTRIES_PER_BUCKET: u32 = 150;
+const _: () = assert!(ENTRY_SIZE == 20, "the entry size is part of the on-disk format");
 const _: () = assert!(
-    ENTRIES_A_PAGE as usize * ENTRY_SIZE <= CONTENT_SIZE,
+    ENTRIES_PER_PAGE as usize * ENTRY_SIZE <= CONTENT_SIZE,
     "entries fit in a page"
 );
 
 /// Pages collected before they are written: 256 KiB.
 const CHUNK_PAGES: u32 = 64;
 
-/// The begin of a run, in its first page.
+/// The header of a run, in its first page.
 #[derive(FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned)]
 #[repr(C)]
 struct HeadLayout {
@@ -75,7 +76,7 @@ struct EntryLayout {
 /// A key of one record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct KeyEntry {
-    /// Of topic and key.
+    /// The hash of topic and key.
     pub hash: u64,
     /// Where the record begins in the shard's log.
     pub position: u64,
@@ -83,7 +84,7 @@ pub struct KeyEntry {
     pub second: u32,
 }
 
-/// What the head says.
+/// The decoded header of a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Head {
     pub(super) shard: u8,
@@ -100,7 +101,7 @@ pub(super) struct Head {
 impl Head {
     /// For at most `entries_max` entries.
     fn new(shard: u8, sequence: u64, entries_max: u32) -> Head {
-        let blocks = (u64::from(entries_max) * BITS_AN_ENTRY)
+        let blocks = (u64::from(entries_max) * BITS_PER_ENTRY)
             .div_ceil(BLOCK_SIZE as u64 * 8)
             .max(1);
         Head {
@@ -108,7 +109,7 @@ impl Head {
             sequence,
             entries: 0,
             blocks: u32::try_from(blocks).expect("fewer blocks than entries"),
-            buckets: entries_max.div_ceil(ENTRIES_A_BUCKET).max(1),
+            buckets: entries_max.div_ceil(ENTRIES_PER_BUCKET).max(1),
             min_position: u64::MAX,
             max_position: 0,
             first_second: u32::MAX,
@@ -121,15 +122,15 @@ impl Head {
     }
 
     fn fence_page(&self) -> u32 {
-        self.filter_page() + self.blocks.div_ceil(BLOCKS_A_PAGE)
+        self.filter_page() + self.blocks.div_ceil(BLOCKS_PER_PAGE)
     }
 
     pub(super) fn data_page(&self) -> u32 {
-        self.fence_page() + (self.buckets + 1).div_ceil(FENCES_A_PAGE)
+        self.fence_page() + (self.buckets + 1).div_ceil(FENCES_PER_PAGE)
     }
 
     pub(super) fn pages(&self) -> u32 {
-        self.data_page() + self.entries.div_ceil(ENTRIES_A_PAGE)
+        self.data_page() + self.entries.div_ceil(ENTRIES_PER_PAGE)
     }
 
     fn encode(&self) -> Vec<u8> {
@@ -171,7 +172,7 @@ impl Head {
     }
 }
 
-/// The place of a hash among `number` places.
+/// Maps a hash to `0..number`, preserving order.
 fn share(hash: u64, number: u32) -> u32 {
     u32::try_from((u128::from(hash) * u128::from(number)) >> 64).expect("a share is less than the whole")
 }
@@ -190,27 +191,27 @@ fn page_crc(sequence: u64, page: u32, content: &[u8]) -> u32 {
     crc.finalize()
 }
 
-/// Whether page `page` of run `sequence` is as it was written, for those that only read.
-pub(super) fn page_is_sound(sequence: u64, page: u32, bytes: &[u8]) -> bool {
+/// Whether page `page` of run `sequence` matches its checksum, for read-only tools.
+pub(super) fn page_is_intact(sequence: u64, page: u32, bytes: &[u8]) -> bool {
     bytes.len() == PAGE_SIZE
         && bytes
             .split_at_checked(CONTENT_SIZE)
             .is_some_and(|(content, crc)| Reader(crc).u32() == Some(page_crc(sequence, page, content)))
 }
 
-/// How many pages the run has that begins with this page; `None` if it is not run `sequence` of the shard.
+/// The number of pages of the run whose first page is `head`; `None` if it is not run `sequence` of the shard.
 pub(super) fn pages_of(head: &[u8], shard: u8, sequence: u64) -> Option<u32> {
     let head = Head::decode(head).filter(|head| head.shard == shard && head.sequence == sequence)?;
-    // The head's numbers are bounded, but not their sum.
-    let entries = head.entries.div_ceil(ENTRIES_A_PAGE);
+    // The header's counts are bounded, but their sum is not.
+    let entries = head.entries.div_ceil(ENTRIES_PER_PAGE);
     head.data_page().checked_add(entries)
 }
 
-/// The entries of page `page` of the run that begins with `head`, for those that only read; none on pages that hold other things.
+/// The entries in page `page` of the run whose first page is `head`, for read-only tools. Only data pages have entries.
 pub(super) fn entries_of<'a>(head: &[u8], page: u32, bytes: &'a [u8]) -> impl Iterator<Item = KeyEntry> + use<'a> {
     let count = Head::decode(head).and_then(|head| {
-        let before = page.checked_sub(head.data_page())?.checked_mul(ENTRIES_A_PAGE)?;
-        Some(head.entries.saturating_sub(before).min(ENTRIES_A_PAGE))
+        let before = page.checked_sub(head.data_page())?.checked_mul(ENTRIES_PER_PAGE)?;
+        Some(head.entries.saturating_sub(before).min(ENTRIES_PER_PAGE))
     });
     decode_entries(bytes, 0, count.unwrap_or(0))
 }
@@ -232,7 +233,7 @@ impl Part {
         }
     }
 
-    /// Ends the page; a chunk that is full goes to `out` with its place in the file.
+    /// Finishes the page. A full chunk is moved to `out`, with its file offset.
     fn end_page(&mut self, sequence: u64, out: &mut Vec<(u64, Bytes)>) {
         self.content.resize(CONTENT_SIZE, 0);
         let crc = page_crc(sequence, self.next_page, &self.content);
@@ -253,7 +254,7 @@ impl Part {
     }
 }
 
-/// Makes the bytes of a run from entries that come sorted.
+/// Encodes a run from sorted entries.
 #[derive(Debug)]
 pub(super) struct RunEncoder {
     head: Head,
@@ -262,7 +263,7 @@ pub(super) struct RunEncoder {
     data: Part,
     bucket: u32,
     filter_end: u32,
-    /// What can be written: place in the file and bytes.
+    /// Chunks that are ready to be written: file offset and bytes.
     pub(super) out: Vec<(u64, Bytes)>,
 }
 
@@ -293,7 +294,7 @@ impl RunEncoder {
             second: U32::new(entry.second),
         };
         self.data.content.extend_from_slice(layout.as_bytes());
-        if self.data.content.len() == index(ENTRIES_A_PAGE) * ENTRY_SIZE {
+        if self.data.content.len() == index(ENTRIES_PER_PAGE) * ENTRY_SIZE {
             self.data.end_page(self.head.sequence, &mut self.out);
         }
         let head = &mut self.head;
@@ -306,11 +307,11 @@ impl RunEncoder {
 
     fn set_filter(&mut self, hash: u64) {
         let block = share(hash, self.head.blocks);
-        let page = self.head.filter_page() + block / BLOCKS_A_PAGE;
+        let page = self.head.filter_page() + block / BLOCKS_PER_PAGE;
         while self.filter.next_page < page {
             self.end_filter_page();
         }
-        let start = index(block % BLOCKS_A_PAGE) * BLOCK_SIZE;
+        let start = index(block % BLOCKS_PER_PAGE) * BLOCK_SIZE;
         for bit in filter_bits(hash) {
             self.filter.content[start + bit / 8] |= 1 << (bit % 8);
         }
@@ -321,18 +322,18 @@ impl RunEncoder {
         self.filter.content.resize(CONTENT_SIZE, 0);
     }
 
-    /// Notes that the entries so far are all that come before `bucket`.
+    /// Records that the entries so far are all the entries before `bucket`.
     fn fence_to(&mut self, bucket: u32) {
         while self.bucket < bucket {
             self.bucket += 1;
-            if self.fences.content.len() == index(FENCES_A_PAGE) * 4 {
+            if self.fences.content.len() == index(FENCES_PER_PAGE) * 4 {
                 self.fences.end_page(self.head.sequence, &mut self.out);
             }
             self.fences.content.extend_from_slice(&self.head.entries.to_be_bytes());
         }
     }
 
-    /// The rest of the bytes is in `out` then.
+    /// Moves the remaining bytes to `out`.
     pub(super) fn finish(&mut self) -> Head {
         self.fence_to(self.head.buckets);
         self.fences.end_page(self.head.sequence, &mut self.out);
@@ -381,7 +382,7 @@ fn corrupt<T>(page: u32, reason: &str) -> Result<T, RunError> {
 
 async fn open_file(path: &Path) -> Result<File, RunError> {
     match File::open(path, OpenOptions::read_only()).await {
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => corrupt(0, "the file is gone"),
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => corrupt(0, "the file is missing"),
         opened => opened.map_err(|error| RunError::Unavailable(IndexError::io("open", path)(error))),
     }
 }
@@ -405,14 +406,14 @@ impl Run {
         let path = path(directory, sequence);
         let file = open_file(&path).await?;
         let Some(head) = Head::decode(&read_pages(&file, sequence, 0, 1).await?) else {
-            return corrupt(0, "its head does not parse");
+            return corrupt(0, "malformed header");
         };
         if head.shard != shard || head.sequence != sequence {
-            return corrupt(0, "it is another run");
+            return corrupt(0, "its header belongs to another run");
         }
         let length = file.len().await.map_err(IndexError::io("inspect", &path));
         if length.map_err(RunError::Unavailable)? < u64::from(head.pages()) * PAGE_SIZE as u64 {
-            return corrupt(0, "it is cut off");
+            return corrupt(0, "it is truncated");
         }
         Ok(Run::new(path, head, files))
     }
@@ -441,10 +442,10 @@ impl Run {
         let mut found = Vec::new();
         let mut next = start;
         while next < end {
-            let page = self.head.data_page() + next / ENTRIES_A_PAGE;
+            let page = self.head.data_page() + next / ENTRIES_PER_PAGE;
             let content = self.page(page, cache).await?;
-            let page_end = (next - next % ENTRIES_A_PAGE + ENTRIES_A_PAGE).min(end);
-            let entries = decode_entries(&content, next % ENTRIES_A_PAGE, page_end - next);
+            let page_end = (next - next % ENTRIES_PER_PAGE + ENTRIES_PER_PAGE).min(end);
+            let entries = decode_entries(&content, next % ENTRIES_PER_PAGE, page_end - next);
             found.extend(entries.filter(|entry| entry.hash == hash));
             next = page_end;
         }
@@ -454,17 +455,17 @@ impl Run {
     pub(super) async fn may_hold(&self, hash: u64, cache: &RefCell<PageCache>) -> Result<bool, RunError> {
         let block = share(hash, self.head.blocks);
         let page = self
-            .page(self.head.filter_page() + block / BLOCKS_A_PAGE, cache)
+            .page(self.head.filter_page() + block / BLOCKS_PER_PAGE, cache)
             .await?;
-        let start = index(block % BLOCKS_A_PAGE) * BLOCK_SIZE;
+        let start = index(block % BLOCKS_PER_PAGE) * BLOCK_SIZE;
         let block = page.get(start..start + BLOCK_SIZE).unwrap_or_default();
         Ok(filter_bits(hash).all(|bit| block.get(bit / 8).is_some_and(|byte| byte & (1 << (bit % 8)) != 0)))
     }
 
     async fn fence(&self, bucket: u32, cache: &RefCell<PageCache>) -> Result<u32, RunError> {
-        let page = self.head.fence_page() + bucket / FENCES_A_PAGE;
+        let page = self.head.fence_page() + bucket / FENCES_PER_PAGE;
         let content = self.page(page, cache).await?;
-        let at = index(bucket % FENCES_A_PAGE) * 4;
+        let at = index(bucket % FENCES_PER_PAGE) * 4;
         let fence = content.get(at..).and_then(|bytes| Reader(bytes).u32());
         let fence = fence.filter(|&fence| fence <= self.head.entries);
         fence.map_or_else(|| corrupt(page, "a fence points beyond the entries"), Ok)
@@ -481,15 +482,15 @@ impl Run {
         Ok(read)
     }
 
-    /// The entries of some data pages, from the `from`th of them on, and how many pages that were.
+    /// Reads a chunk of data pages, starting at data page `from`. Returns their entries and the number of pages.
     pub(super) async fn read_entries(&self, from: u32) -> Result<(Vec<KeyEntry>, u32), RunError> {
-        let pages = self.head.entries.div_ceil(ENTRIES_A_PAGE);
+        let pages = self.head.entries.div_ceil(ENTRIES_PER_PAGE);
         let count = CHUNK_PAGES.min(pages.saturating_sub(from));
         let bytes = self.read_pages(self.head.data_page() + from, count).await?;
-        let mut left = self.head.entries - (from * ENTRIES_A_PAGE).min(self.head.entries);
-        let mut entries = Vec::with_capacity(index(count * ENTRIES_A_PAGE));
+        let mut left = self.head.entries - (from * ENTRIES_PER_PAGE).min(self.head.entries);
+        let mut entries = Vec::with_capacity(index(count * ENTRIES_PER_PAGE));
         for page in bytes.chunks(PAGE_SIZE) {
-            let here = left.min(ENTRIES_A_PAGE);
+            let here = left.min(ENTRIES_PER_PAGE);
             entries.extend(decode_entries(page, 0, here));
             left -= here;
         }
@@ -514,7 +515,7 @@ async fn read_pages(file: &File, sequence: u64, first: u32, count: u32) -> Resul
     let read = file.read_at(position, index(count) * PAGE_SIZE).await;
     let bytes = read.map_err(|error| RunError::Unavailable(IndexError::io("read", file.path())(error)))?;
     if bytes.len() != index(count) * PAGE_SIZE {
-        return corrupt(first, "it is cut off");
+        return corrupt(first, "it is truncated");
     }
     for (number, page) in (first..).zip(bytes.chunks_exact(PAGE_SIZE)) {
         let (content, crc) = page.split_at(CONTENT_SIZE);

@@ -1,4 +1,4 @@
-//! The key index against a model: all that the log holds, looked through.
+//! Tests the key index against a model: a linear search of the log.
 
 use super::*;
 use proptest::prelude::*;
@@ -19,8 +19,8 @@ struct Model {
     records: Vec<Record>,
     begin: u64,
     end: u64,
-    /// Runs may hold entries beyond a cut, so that the index knows its last entry only roughly.
-    was_cut: bool,
+    /// Runs may hold entries beyond a truncation point, so the index's last entry is only approximate.
+    was_truncated: bool,
 }
 
 impl Model {
@@ -49,7 +49,7 @@ impl Model {
             .collect()
     }
 
-    /// As the shard does: drops the candidates that the log does not confirm, and asks again below the last if too few are left.
+    /// Queries as the shard does: drops candidates that do not match the log, and fetches more if too few remain.
     async fn verified(&self, index: &KeyIndex, query: KeyQuery<'_>) -> Vec<u64> {
         let at = |position: u64| {
             let found = self
@@ -84,7 +84,7 @@ impl Model {
     }
 }
 
-fn on_a_loop<T>(work: impl Future<Output = T>) -> T {
+fn block_on<T>(work: impl Future<Output = T>) -> T {
     runtime::core::run_here(&runtime::probe::probe(), work).unwrap()
 }
 
@@ -118,7 +118,7 @@ async fn start(directory: &Path, model: &Model) -> (KeyIndex, Vec<String>) {
     (opened.index, opened.reports)
 }
 
-fn feed_missing(index: &KeyIndex, model: &Model) -> usize {
+fn reindex_missing(index: &KeyIndex, model: &Model) -> usize {
     let missing = index.missing();
     for range in &missing {
         model
@@ -155,14 +155,15 @@ async fn check(index: &KeyIndex, model: &Model, seed: u64) {
     }
     if let Some(last) = model.records.last() {
         let (time, position) = index.last().unwrap();
-        if !model.was_cut {
+        if !model.was_truncated {
             assert_eq!((time, position), (last.store_time_ms / 1000 * 1000, last.position));
         }
         assert!(position < model.end, "an entry beyond the log's end");
     }
 }
 
-/// What tools see: below `rebuilt_from`, and where nothing is missing, the runs hold the entries of the records and no others.
+/// Checks the files as tools read them: below `rebuilt_from` and outside missing ranges, the runs hold exactly the
+/// records' entries.
 fn check_files(directory: &Path, model: &Model) {
     use super::inspect::{KEY_PAGE_SIZE, key_manifest, key_page_entries, key_page_is_sound, key_run_pages};
     let directory = options(directory).directory;
@@ -197,7 +198,7 @@ enum Step {
     Merge,
     Drop { share: u64 },
     Restart,
-    CutAndRestart { by: u64 },
+    TruncateAndRestart { by: u64 },
 }
 
 fn step() -> impl Strategy<Value = Step> {
@@ -208,7 +209,7 @@ fn step() -> impl Strategy<Value = Step> {
         3 => Just(Step::Merge),
         1 => (1..100_u64).prop_map(|share| Step::Drop { share }),
         1 => Just(Step::Restart),
-        1 => (0..30_000_u64).prop_map(|by| Step::CutAndRestart { by }),
+        1 => (0..30_000_u64).prop_map(|by| Step::TruncateAndRestart { by }),
     ]
 }
 
@@ -248,11 +249,11 @@ async fn run_step(index: KeyIndex, model: &mut Model, directory: &Path, step: &S
             assert!(reports.is_empty(), "{reports:?}");
             return index;
         }
-        Step::CutAndRestart { by } => {
+        Step::TruncateAndRestart { by } => {
             drop(index);
             model.end = (model.end.saturating_sub(*by) / 100 * 100).max(model.begin);
             let end = model.end;
-            model.was_cut = true;
+            model.was_truncated = true;
             model.records.retain(|record| record.position < end);
             let (index, reports) = start(directory, model).await;
             assert!(reports.is_empty(), "{reports:?}");
@@ -278,27 +279,27 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 32, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn a_query_finds_what_the_log_holds_whatever_happens(steps in prop::collection::vec(step(), 1..25)) {
+    fn queries_match_the_log_after_any_steps(steps in prop::collection::vec(step(), 1..25)) {
         let directory = tempfile::tempdir().unwrap();
-        on_a_loop(async { drop(run_steps(&steps, directory.path()).await) });
+        block_on(async { drop(run_steps(&steps, directory.path()).await) });
     }
 
     #[test]
-    fn damage_anywhere_is_noticed_and_made_good(
+    fn corruption_anywhere_is_detected_and_repaired(
         steps in prop::collection::vec(step(), 1..20),
         file in any::<prop::sample::Index>(),
         at in any::<prop::sample::Index>(),
         kind in 0..3_u8,
     ) {
         let directory = tempfile::tempdir().unwrap();
-        on_a_loop(async {
+        block_on(async {
             let (index, model) = run_steps(&steps, directory.path()).await;
             drop(index);
             damage(directory.path(), file.index(1 << 20), at.index(1 << 30), kind).await;
             let (index, _) = start(directory.path(), &model).await;
-            feed_missing(&index, &model);
-            // Damage inside of a run is noticed by who comes across it; then the range is missing, and fed again. A page may hold
-            // entries of one topic alone.
+            reindex_missing(&index, &model);
+            // A query detects corruption inside a run, and the range is then marked as missing and reindexed. A page
+            // may hold entries of only one topic.
             let unique = (0..model.end / RECORD_SIZE).map(|number| (format!("unique-{number}"), 1));
             let shared = (0..5).map(|number| (format!("shared-{number}"), 1 << 20));
             for (key, max) in unique.chain(shared) {
@@ -307,7 +308,7 @@ proptest! {
                     index.query(query).await;
                 }
             }
-            feed_missing(&index, &model);
+            reindex_missing(&index, &model);
             check(&index, &model, 1).await;
             index.checkpoint(model.end, model.end).await.unwrap();
             drop(index);
@@ -334,9 +335,9 @@ async fn damage(directory: &Path, file: usize, at: usize, kind: u8) {
 }
 
 #[test]
-fn a_damaged_run_that_is_not_fed_again_before_a_restart_is_still_missing_after_it() {
+fn a_corrupt_run_stays_missing_across_restarts_until_it_is_reindexed() {
     let directory = tempfile::tempdir().unwrap();
-    on_a_loop(async {
+    block_on(async {
         let steps = [Step::Append { count: 1000 }, Step::Write, Step::Checkpoint { lag: 0 }];
         let (index, model) = run_steps(&steps, directory.path()).await;
         drop(index);
@@ -347,12 +348,12 @@ fn a_damaged_run_that_is_not_fed_again_before_a_restart_is_still_missing_after_i
             index.checkpoint(model.end, model.end).await.unwrap();
         }
         let (index, reports) = start(directory.path(), &model).await;
-        assert!(reports.is_empty(), "reported once, by the start that found it");
-        assert_eq!(feed_missing(&index, &model), 1);
+        assert!(reports.is_empty(), "only the first recovery reports it");
+        assert_eq!(reindex_missing(&index, &model), 1);
         drop(index);
         let (index, _) = start(directory.path(), &model).await;
-        assert_eq!(index.missing().len(), 1, "what was fed again was not durable yet");
-        feed_missing(&index, &model);
+        assert_eq!(index.missing().len(), 1, "the reindexed entries were not durable yet");
+        reindex_missing(&index, &model);
         index.checkpoint(model.end, model.end).await.unwrap();
         drop(index);
         let (index, _) = start(directory.path(), &model).await;
@@ -364,7 +365,7 @@ fn a_damaged_run_that_is_not_fed_again_before_a_restart_is_still_missing_after_i
 #[test]
 fn merging_keeps_the_number_of_runs_small() {
     let directory = tempfile::tempdir().unwrap();
-    on_a_loop(async {
+    block_on(async {
         let mut model = Model::default();
         let (mut index, _) = start(directory.path(), &model).await;
         for round in 0..100_u64 {
@@ -376,14 +377,18 @@ fn merging_keeps_the_number_of_runs_small() {
         }
         check(&index, &model, 1).await;
         let files = file::list(&options(directory.path()).directory).await.unwrap();
-        assert_eq!(files.len(), index.stats().runs + 1, "files that no manifest names");
+        assert_eq!(
+            files.len(),
+            index.stats().runs + 1,
+            "files that the manifest does not list"
+        );
     });
 }
 
 #[test]
 fn merging_keeps_to_its_budget() {
     let directory = tempfile::tempdir().unwrap();
-    on_a_loop(async {
+    block_on(async {
         let options = KeyIndexOptions {
             merge_bytes_per_second: 2_000_000,
             ..options(directory.path())
@@ -408,9 +413,9 @@ fn merging_keeps_to_its_budget() {
 }
 
 #[test]
-fn a_filter_lets_few_hashes_through_that_are_not_there() {
+fn the_bloom_filter_has_few_false_positives() {
     let directory = tempfile::tempdir().unwrap();
-    on_a_loop(async {
+    block_on(async {
         let index = KeyIndex::open(KeyIndexOptions {
             table_entries: 1 << 20,
             ..options(directory.path())
@@ -428,16 +433,16 @@ fn a_filter_lets_few_hashes_through_that_are_not_there() {
         }
         assert!(
             passed < 500,
-            "{passed} of 20000 passed; a filter of 10 bits a key lets about 1 in 70 through"
+            "{passed} of 20000 passed; 10 bits per key allow about 1 false positive in 70"
         );
     });
 }
 
 #[test]
-#[ignore = "prints figures; run with --release -- --ignored --nocapture"]
-fn figures() {
+#[ignore = "prints timings; run with --release -- --ignored --nocapture"]
+fn print_timings() {
     let directory = tempfile::tempdir().unwrap();
-    on_a_loop(async {
+    block_on(async {
         let options = KeyIndexOptions {
             table_entries: 1 << 19,
             cache_bytes: 16 << 20,

@@ -1,20 +1,20 @@
-//! What a log gives to those that copy it: whole batches, byte for byte as they lie there, and the seals by which two logs are compared.
+//! Parses whole batches, which are replicated byte for byte, and the seals by which two logs are compared.
 //!
-//! The seals are a chain, so two logs whose last seals are the same hold the same bytes up to there.
+//! Seals form a chain, so two logs with the same last seal are identical up to it.
 
 use crate::log::control_record::{Kind, SEAL_SIZE, Seal, kind_and_size};
 use protocol::message::record;
 
-/// Where a log stands: two logs that say the same here hold the same bytes before it.
+/// A position in a log with its chain checksum. Two logs with an equal value are identical before that position.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct LogPosition {
-    /// Byte position in the shard's log, the begin of a batch.
+    /// A byte position in the shard's log at which a batch starts.
     pub position: u64,
-    /// Checksum of the seal before it; 0 at the begin of a log.
+    /// The checksum of the preceding seal; 0 at the start of a log.
     pub chain: u32,
 }
 
-/// Committed batches as they lie in a segment file, not verified.
+/// A range of committed, unverified batches in a segment file.
 #[derive(Debug)]
 pub struct LogSpan {
     /// The segment file.
@@ -27,8 +27,8 @@ pub struct LogSpan {
     pub ends_segment: bool,
 }
 
-/// The size of the whole batches at the start of `bytes`, and whether the last of them ends its segment. Checksums of batches are
-/// not verified.
+/// The size of the whole batches at the start of `bytes`, and whether the last of them ends its segment. Checksums of
+/// batches are not verified.
 #[must_use]
 pub fn complete_batches(bytes: &[u8]) -> (usize, bool) {
     let whole = whole_batches(bytes);
@@ -38,7 +38,7 @@ pub fn complete_batches(bytes: &[u8]) -> (usize, bool) {
     (whole, last.is_some_and(|seal| seal.ends_segment))
 }
 
-/// The seal of the batch that `bytes` begin with.
+/// The seal of the first batch in `bytes`.
 pub(crate) fn first_seal(bytes: &[u8]) -> Option<Seal> {
     let mut at = 0;
     loop {
@@ -61,25 +61,25 @@ pub(crate) fn for_each_seal(mut batches: &[u8], mut visit: impl FnMut(&Seal)) {
     }
 }
 
-/// As [`whole_batches`], up to the first that is not what was sealed.
-pub(crate) fn sound_batches(bytes: &[u8]) -> usize {
+/// As [`whole_batches`], but stops at the first batch that fails its checksum.
+pub(crate) fn verified_batches(bytes: &[u8]) -> usize {
     let whole = bytes.get(..whole_batches(bytes)).unwrap_or_default();
-    let (mut rest, mut sound) = (whole, 0);
+    let (mut rest, mut verified) = (whole, 0);
     while let Some(seal) = first_seal(rest) {
         let records = rest.get(..seal.length as usize).unwrap_or_default();
         if crc32fast::hash(records) != seal.batch_crc {
-            return sound;
+            return verified;
         }
         if seal.ends_segment {
             return whole.len();
         }
-        sound += records.len() + SEAL_SIZE;
-        rest = whole.get(sound..).unwrap_or_default();
+        verified += records.len() + SEAL_SIZE;
+        rest = whole.get(verified..).unwrap_or_default();
     }
-    sound
+    verified
 }
 
-/// Bytes of the whole batches that `bytes` begin with, with the blank record where one ends the segment.
+/// The size of the whole batches at the start of `bytes`, including the blank record if the last one ends its segment.
 pub(crate) fn whole_batches(bytes: &[u8]) -> usize {
     let mut whole = 0;
     while let Some(seal) = bytes.get(whole..).and_then(first_seal) {

@@ -1,16 +1,18 @@
-//! Records of the log that are no messages. All begin as a message does, with size and magic, so that a walk over the log
-//! steps over them; no consume queue entry points at one. Numbers are big-endian.
+//! Log records other than messages. Like a message, each starts with a size and a magic, so that a scan can skip it. No
+//! consume queue entry points to one. Numbers are big-endian.
 //!
-//! Seal, the last record of each group commit (batch): see [`SealLayout`].
-//! Positions are byte positions in the shard's log. "Synced up to" is what the writer knew to be durable when it made the
-//! seal: damage below the highest such mark is rot, damage at its end is a torn write. The CRC of the seal before makes the
-//! seals a chain: bytes of an older end of the log, left behind where the log was cut and grew again, are no continuation.
-//! The CRC-32 of the batch is a second pass over bytes that are still in the cache: 0.06 us a KiB, less than combining the
-//! checksums that the records carry.
+//! A seal ([`SealLayout`]) is the last record of each group commit (batch). Its positions are byte offsets in the
+//! shard's log.
+//! - `synced_to` is the writer's durable position when it sealed the batch. Invalid data below the highest such
+//!   position is corruption; from there on, it is a torn write.
+//! - The CRC of the previous seal links the seals into a chain. Stale batches that remain after a log was truncated and
+//!   grew again therefore do not continue the log.
+//! - The CRC-32 of the batch takes a second pass over bytes that are still in the CPU cache: 0.06 us per KiB, which is
+//!   cheaper than combining the records' own checksums.
 //!
-//! Metadata record: a record of the broker's own (`is_brokers_kind`) or of the engine's; see [`MetadataLayout`].
+//! A metadata record ([`MetadataLayout`]) belongs to the broker (`is_brokers_kind`) or to the engine.
 //!
-//! After a seal that says so, RocketMQ's blank record fills the segment.
+//! After a seal that ends its segment, RocketMQ's blank record fills the rest.
 
 use bytes::{BufMut, BytesMut};
 use protocol::message::record;
@@ -19,7 +21,7 @@ use std::mem::offset_of;
 use zerocopy::byteorder::big_endian::{I32, I64, U16, U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
-/// A seal as it lies in the log.
+/// The on-disk layout of a seal.
 #[derive(FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned)]
 #[repr(C)]
 struct SealLayout {
@@ -32,22 +34,22 @@ struct SealLayout {
     epoch: U32,
     store_id: U64,
     start: U64,
-    /// Of the batch, without the seal.
+    /// The size of the batch, without the seal.
     length: U32,
     records: U32,
-    /// For people to look at; its lower half is any number in copies that were renumbered, see [`super::renumbering`].
+    /// Informational only. Its lower half is arbitrary in renumbered replicas; see [`super::renumbering`].
     confirm_offset: U64,
     synced_to: U64,
     wall_clock_ms: I64,
     /// CRC of the seal before this one.
     previous: U32,
     batch_crc: U32,
-    /// Of all fields before it.
+    /// Covers all preceding fields.
     crc: U32,
     zero: U32,
 }
 
-/// A metadata record as it lies in the log, before its payload.
+/// The on-disk header of a metadata record, which precedes its payload.
 #[derive(FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned)]
 #[repr(C)]
 struct MetadataLayout {
@@ -59,25 +61,21 @@ struct MetadataLayout {
     zero: [u8; 6],
 }
 
-/// Magic of a seal.
 pub(crate) const MAGIC_SEAL: i32 = i32::from_be_bytes(*b"RQsl");
-/// Magic of a metadata record.
 pub(crate) const MAGIC_META: i32 = i32::from_be_bytes(*b"RQmd");
-/// Bytes of a seal.
 pub(crate) const SEAL_SIZE: usize = size_of::<SealLayout>();
-/// Bytes of a metadata record before its payload.
 pub(crate) const META_HEADER_SIZE: usize = size_of::<MetadataLayout>();
-/// Bytes that must stay free behind every record of a segment: its batch's seal, then an empty batch's seal that ends the
-/// segment, then the smallest blank record.
+/// Bytes that must stay free after every record of a segment: for its batch's seal, the seal of an empty batch that
+/// ends the segment, and the smallest blank record.
 pub(crate) const RESERVED_SIZE: usize = 2 * SEAL_SIZE + record::BLANK_SIZE_MIN;
 
-/// Engine's metadata: the queues of a topic, its payload, are deleted as of this record.
+/// Engine metadata: deletes the queues of a topic as of this record. Payload: the topic.
 pub(crate) const KIND_DELETE_TOPIC: u16 = 0xff01;
-/// Engine's metadata: what lies below this position of another broker's log, u64, has been imported; see [`crate::imported`].
+/// Engine metadata: the source log has been imported up to a position; see [`crate::imported`]. Payload: position u64.
 pub(crate) const KIND_SOURCE_POSITION: u16 = 0xff02;
-/// Engine's metadata: a queue without messages goes on at an offset. Offset i64, queue id u32, topic.
+/// Engine metadata: an empty queue continues at an offset. Payload: offset i64, queue id u32, topic.
 pub(crate) const KIND_QUEUE_BEGIN: u16 = 0xff03;
-/// Engine's metadata: a queue is deleted as of this record, and begins again at 0. Queue id u32, topic.
+/// Engine metadata: deletes a queue as of this record, so that it restarts at 0. Payload: queue id u32, topic.
 pub(crate) const KIND_DELETE_QUEUE: u16 = 0xff04;
 
 const FORMAT: u8 = 1;
@@ -85,11 +83,11 @@ const FLAG_SEGMENT_END: u16 = 1;
 
 const _: () = assert!(
     SEAL_SIZE == 80 && META_HEADER_SIZE == 32,
-    "logs that are there have these sizes"
+    "these sizes are part of the on-disk format"
 );
 const _: () = assert!(
     MAGIC_SEAL != record::MAGIC_V1 && MAGIC_SEAL != record::MAGIC_V2 && MAGIC_SEAL != record::MAGIC_BLANK,
-    "a seal is no message"
+    "the magic of a seal must differ from those of messages"
 );
 
 impl SealLayout {
@@ -98,7 +96,7 @@ impl SealLayout {
     }
 }
 
-/// What a seal says of the batch before it.
+/// A decoded seal, which describes the batch before it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Seal {
     pub(crate) ends_segment: bool,
@@ -107,13 +105,13 @@ pub(crate) struct Seal {
     pub(crate) store_id: u64,
     /// Position of the batch's first byte.
     pub(crate) start: u64,
-    /// Bytes of the batch, without the seal.
+    /// The size of the batch in bytes, without the seal.
     pub(crate) length: u32,
     pub(crate) records: u32,
     pub(crate) confirm_offset: u64,
     pub(crate) synced_to: u64,
     pub(crate) wall_clock_ms: i64,
-    /// CRC of the seal before.
+    /// The CRC of the previous seal.
     pub(crate) previous: u32,
     pub(crate) batch_crc: u32,
     /// CRC of this seal: the next one's `previous`.
@@ -121,20 +119,19 @@ pub(crate) struct Seal {
 }
 
 impl Seal {
-    /// Where the seal itself starts.
+    /// The position of the seal itself.
     pub(crate) fn position(&self) -> u64 {
         self.start + u64::from(self.length)
     }
 
-    /// Where the seal ends, and with it the batch.
+    /// The position after the seal, where the batch ends.
     pub(crate) fn end(&self) -> u64 {
         self.position() + SEAL_SIZE as u64
     }
 
-    /// Appends the seal; `crc` is not looked at. Returns it.
+    /// Appends the seal and returns its CRC. The `crc` field is ignored.
     pub(crate) fn encode(&self, out: &mut BytesMut) -> u32 {
         let mut layout = SealLayout {
-            // It is 80.
             size: I32::new(i32::try_from(SEAL_SIZE).unwrap_or(0)),
             magic: I32::new(MAGIC_SEAL),
             flags: U16::new(if self.ends_segment { FLAG_SEGMENT_END } else { 0 }),
@@ -159,7 +156,7 @@ impl Seal {
         crc
     }
 
-    /// The seal that `bytes` begin with, if they are one and its own checksum matches. Nothing is said of the batch.
+    /// Decodes the seal at the start of `bytes` and verifies its own checksum. Does not verify the batch.
     pub(crate) fn decode(bytes: &[u8]) -> Option<Seal> {
         let (found, _) = SealLayout::ref_from_prefix(bytes).ok()?;
         let size = usize::try_from(found.size.get());
@@ -189,13 +186,13 @@ impl Seal {
             .start
             .checked_add(u64::from(seal.length))?
             .checked_add(SEAL_SIZE as u64)?;
-        // No log reaches further: whatever wrote it was no broker.
+        // No broker writes positions beyond this limit.
         let furthest = end.max(seal.confirm_offset).max(seal.synced_to);
         (furthest <= PhysicalOffset::POSITION_MAX).then_some(seal)
     }
 }
 
-/// What a metadata record says.
+/// A decoded metadata record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Metadata<'a> {
     pub(crate) physical_offset: PhysicalOffset,
@@ -205,7 +202,7 @@ pub(crate) struct Metadata<'a> {
 }
 
 impl<'a> Metadata<'a> {
-    /// Appends the record. A segment has room for it.
+    /// Appends the record, which must fit into a segment.
     pub(crate) fn encode(&self, out: &mut BytesMut) {
         let size = i32::try_from(META_HEADER_SIZE + self.payload.len());
         let header = MetadataLayout {
@@ -220,7 +217,7 @@ impl<'a> Metadata<'a> {
         out.put_slice(self.payload);
     }
 
-    /// The record that `bytes` are, and no more.
+    /// Decodes `bytes`, which must be exactly one record.
     pub(crate) fn decode(bytes: &'a [u8]) -> Option<Metadata<'a>> {
         let (header, payload) = MetadataLayout::ref_from_prefix(bytes).ok()?;
         Some(Metadata {
@@ -232,7 +229,7 @@ impl<'a> Metadata<'a> {
     }
 }
 
-/// Has a message or metadata record say that it lies elsewhere.
+/// Overwrites the physical offset stored in a message or metadata record.
 pub(crate) fn set_own_offset(kind: Kind, record: &mut [u8], offset: PhysicalOffset) {
     let at = match kind {
         Kind::Message => record::PHYSICAL_OFFSET_AT,
@@ -244,11 +241,11 @@ pub(crate) fn set_own_offset(kind: Kind, record: &mut [u8], offset: PhysicalOffs
     }
 }
 
-/// Gives a seal another CRC of its batch and leaves its own as it is, so that the chain of seals stays the same: the lower half of the
-/// confirm offset, which nobody goes by, makes up for it.
+/// Changes a seal's batch CRC without changing the seal's own CRC, which preserves the chain of seals. The lower half
+/// of the informational confirm offset is adjusted to compensate.
 pub(crate) fn set_batch_crc(seal: &mut [u8], batch_crc: u32) {
     const FREE: usize = offset_of!(SealLayout, confirm_offset) + size_of::<u32>();
-    const BEHIND: usize = FREE + size_of::<u32>();
+    const FREE_END: usize = FREE + size_of::<u32>();
     const CRC: usize = offset_of!(SealLayout, crc);
     let Ok((layout, _)) = SealLayout::mut_from_prefix(seal) else {
         return;
@@ -256,16 +253,16 @@ pub(crate) fn set_batch_crc(seal: &mut [u8], batch_crc: u32) {
     layout.batch_crc.set(batch_crc);
     let crc = layout.crc.get();
     let bytes = layout.as_mut_bytes();
-    // A CRC's register goes both ways: it is `before` in front of the free bytes, and has to be `after` behind them.
+    // A CRC is reversible: its register is `before` at the start of the free bytes, and must be `after` at their end.
     let before = !crc32fast::hash(bytes.get(..FREE).unwrap_or_default());
-    let after = crc_before(!crc, bytes.get(BEHIND..CRC).unwrap_or_default());
+    let after = crc_before(!crc, bytes.get(FREE_END..CRC).unwrap_or_default());
     let free = (before ^ crc_before(after, &[0; 4])).to_le_bytes();
-    if let Some(place) = bytes.get_mut(FREE..BEHIND) {
+    if let Some(place) = bytes.get_mut(FREE..FREE_END) {
         place.copy_from_slice(&free);
     }
 }
 
-/// The register of a CRC-32 before it took these bytes.
+/// Runs a CRC-32 backwards: returns the register's value before it processed `bytes`.
 fn crc_before(mut register: u32, bytes: &[u8]) -> u32 {
     const POLYNOMIAL: u32 = 0xedb8_8320;
     for byte in bytes.iter().rev() {
@@ -281,7 +278,7 @@ fn crc_before(mut register: u32, bytes: &[u8]) -> u32 {
     register
 }
 
-/// What lies at a position of the log, by the first bytes there.
+/// The kind of a log record, according to its header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
     Message,
@@ -289,7 +286,7 @@ pub(crate) enum Kind {
     Seal,
 }
 
-/// Kind and size of the record that begins with these 8 bytes, if its size can be.
+/// The kind and size of the record that starts with these 8 bytes; `None` if the header is invalid.
 pub(crate) fn kind_and_size(header: &[u8]) -> Option<(Kind, usize)> {
     let (size, magic) = record::decode_size_and_magic(header)?;
     let size = usize::try_from(size).ok()?;
@@ -301,7 +298,7 @@ pub(crate) fn kind_and_size(header: &[u8]) -> Option<(Kind, usize)> {
     }
 }
 
-/// The physical offset that a message or metadata record says it has.
+/// The physical offset stored in a message or metadata record.
 pub(crate) fn own_offset(kind: Kind, record: &[u8]) -> Option<PhysicalOffset> {
     let at = match kind {
         Kind::Message => record::PHYSICAL_OFFSET_AT,
@@ -334,32 +331,32 @@ mod tests {
         }
     }
 
-    /// A checksum that matches does not say that the numbers make sense.
+    /// A matching checksum does not prove that the positions are valid.
     #[test]
-    fn a_seal_of_places_that_no_log_has_is_none() {
+    fn a_seal_with_invalid_positions_is_rejected() {
         let far = PhysicalOffset::POSITION_MAX;
-        let is_one = |seal: Seal| {
+        let is_valid = |seal: Seal| {
             let mut out = BytesMut::new();
             seal.encode(&mut out);
             Seal::decode(&out).is_some()
         };
-        assert!(is_one(Seal {
+        assert!(is_valid(Seal {
             synced_to: far,
             ..seal()
         }));
-        assert!(!is_one(Seal {
+        assert!(!is_valid(Seal {
             synced_to: far + 1,
             ..seal()
         }));
-        assert!(!is_one(Seal {
+        assert!(!is_valid(Seal {
             start: far - 10,
             ..seal()
         }));
-        assert!(!is_one(Seal {
+        assert!(!is_valid(Seal {
             start: u64::MAX,
             ..seal()
         }));
-        assert!(!is_one(Seal {
+        assert!(!is_valid(Seal {
             confirm_offset: far + 1,
             ..seal()
         }));
@@ -379,7 +376,7 @@ mod tests {
     }
 
     #[test]
-    fn a_seal_with_another_crc_of_its_batch_has_its_own_as_before() {
+    fn changing_the_batch_crc_preserves_the_crc_of_the_seal() {
         let mut out = BytesMut::new();
         let crc = seal().encode(&mut out);
         for batch_crc in [0, 1, 0xdead_beef, u32::MAX, 10] {
@@ -387,11 +384,15 @@ mod tests {
             let changed = Seal::decode(&out).unwrap();
             assert_eq!((changed.batch_crc, changed.crc), (batch_crc, crc));
         }
-        assert_eq!(Seal::decode(&out), Some(Seal { crc, ..seal() }), "and back again");
+        assert_eq!(
+            Seal::decode(&out),
+            Some(Seal { crc, ..seal() }),
+            "the original seal is restored"
+        );
     }
 
     #[test]
-    fn a_metadata_record_reads_back_and_says_where_it_lies() {
+    fn a_metadata_record_reads_back_with_its_physical_offset() {
         let meta = Metadata {
             physical_offset: PhysicalOffset::from_wire(99).unwrap(),
             wall_clock_ms: 5,
@@ -407,7 +408,7 @@ mod tests {
     }
 
     #[test]
-    fn sizes_that_cannot_be_are_no_records() {
+    fn headers_with_invalid_sizes_are_rejected() {
         let header = |size: i32, magic: i32| [size.to_be_bytes(), magic.to_be_bytes()].concat();
         assert_eq!(kind_and_size(&header(-1, record::MAGIC_V1)), None);
         assert_eq!(kind_and_size(&header(36, record::MAGIC_V1)), None);

@@ -1,17 +1,17 @@
-//! What a killed broker of an earlier release had acknowledged and not written: copies of batches in shared memory.
+//! Recovers acknowledged but unwritten batches that a killed broker of an earlier release left in shared memory.
 //!
-//! Such a release acknowledged a batch in async flush mode once it was copied there. A start writes what it finds into the log before it
-//! looks at it, so that the log is as if all had been written when it was committed, and removes the memory.
+//! In async flush mode, those releases acknowledged a batch once it was copied to shared memory. Before it scans the
+//! log, recovery writes these batches to it and removes the memory.
 //!
 //! ```text
-//! 0     magic, shard, store id, number of this memory, size of a chunk, count of chunks     8 bytes each, big-endian
-//! 64    for each chunk: position of its first byte, bytes in it (0: it is free)             8 bytes each, the machine's own
+//! 0     magic, shard, store id, number of this memory, chunk size, chunk count     8 bytes each, big-endian
+//! 64    for each chunk: position of its first byte, used bytes (0: free)           8 bytes each, native byte order
 //! ...   the chunks, from the next page on
 //! ```
-//! A chunk holds bytes of the log that follow each other; a batch may lie in several. What is written twice after a crash is the same bytes
-//! in the same place.
+//! A chunk holds consecutive bytes of the log, and a batch may span several chunks. Repeating the writes after a crash
+//! is idempotent.
 //!
-//! A file `crash-memory` in the shard's directory says where the memory is.
+//! The file `crash-memory` in the shard's directory identifies the memory.
 
 use crate::error::Error;
 use crate::index_file::{Reader, unseal};
@@ -31,7 +31,7 @@ const TABLE_AT: usize = 64;
 const TABLE_ENTRY: usize = 16;
 const PAGE: usize = 4096;
 
-/// Which log's memory it is.
+/// The log to which the memory belongs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Owner {
     pub(crate) store_id: u64,
@@ -62,7 +62,7 @@ impl Shape {
         Self::entry_at(self.chunks).next_multiple_of(PAGE) + number * self.chunk_size
     }
 
-    /// Bytes of the memory as a whole.
+    /// The total size of the memory.
     fn memory_size(self) -> usize {
         self.chunk_at(self.chunks)
     }
@@ -81,18 +81,18 @@ fn header(owner: Owner, number: u64, shape: Shape) -> Vec<u8> {
     header
 }
 
-/// Where the memory of a shard is: what the file `crash-memory` says.
+/// The contents of the file `crash-memory`, which identify a shard's shared memory.
 #[derive(Debug, PartialEq, Eq)]
 struct Handle {
     id: i32,
-    /// Tells this memory from any other that has its id later.
+    /// Distinguishes this memory from a later one that reuses its id.
     number: u64,
-    /// Start of the machine that it belongs to.
+    /// The boot in which the memory was created.
     boot_id: Vec<u8>,
 }
 
 impl Handle {
-    /// `None` where a power cut has left half of one.
+    /// Returns `None` if a power failure left the file incomplete.
     fn decode(file: &[u8]) -> Option<Handle> {
         let mut reader = unseal(MAGIC, file).ok()?;
         Some(Handle {
@@ -103,15 +103,15 @@ impl Handle {
     }
 }
 
-/// What a process that was killed has left, in the order of the log.
+/// The data that a killed process left, in log order.
 #[derive(Debug)]
-struct Left {
+struct Leftover {
     memory: CrashMemory,
     parts: Vec<(u64, Bytes)>,
 }
 
-/// `None`: the memory is another's by now.
-fn read_left(memory: CrashMemory, owner: Owner, number: u64) -> Option<Left> {
+/// Returns `None` if the memory now belongs to another owner.
+fn read_leftover(memory: CrashMemory, owner: Owner, number: u64) -> Option<Leftover> {
     if memory.size() < TABLE_AT {
         return None;
     }
@@ -142,20 +142,20 @@ fn read_left(memory: CrashMemory, owner: Owner, number: u64) -> Option<Left> {
         }
     }
     parts.sort_by_key(|(start, _)| *start);
-    Some(Left { memory, parts })
+    Some(Leftover { memory, parts })
 }
 
-/// Bytes that a process which has ended committed and did not write, by the file `crash-memory` of the shard. 0 where there is no
-/// such memory, or a process that lives has it.
+/// The number of bytes that a terminated process committed but did not write. `handle` is the contents of the shard's
+/// `crash-memory` file. Returns 0 if the memory does not exist or a running process has it attached.
 pub(crate) fn left_in_memory(handle: &[u8], owner: Owner) -> u64 {
     let Some(handle) = Handle::decode(handle) else { return 0 };
     let memory = CrashMemory::attach(handle.id).ok().flatten();
-    let left = memory.and_then(|memory| read_left(memory, owner, handle.number));
+    let left = memory.and_then(|memory| read_leftover(memory, owner, handle.number));
     left.map_or(0, |left| left.parts.iter().map(|(_, bytes)| bytes.len() as u64).sum())
 }
 
-/// Writes what a killed process had committed and not written into its log, durably. For a log that nobody has open, before it is
-/// looked at.
+/// Durably writes the data that a killed process committed but did not write. Call it before the log is scanned, while
+/// no shard has it open.
 pub(crate) async fn settle(
     directory: &Path,
     owner: Owner,
@@ -170,16 +170,16 @@ pub(crate) async fn settle(
         Err(error) => return Err(Error::io("read", &path)(error)),
     };
     let Some(handle) = handle.filter(|handle| handle.boot_id == boot_id) else {
-        // A power cut has taken the memory.
+        // The memory did not survive the reboot.
         return file::remove(&path).await.map_err(Error::io("delete", &path));
     };
-    let attached = attach_patiently(handle.id).await.map_err(Error::io(
-        "attach the shared memory of another start (delete the file if this store is a copy), which is named in",
+    let attached = attach_with_retries(handle.id).await.map_err(Error::io(
+        "attach the previous process's shared memory (delete the file if this store is a copy), named in",
         &path,
     ))?;
-    match attached.and_then(|memory| read_left(memory, owner, handle.number)) {
+    match attached.and_then(|memory| read_leftover(memory, owner, handle.number)) {
         Some(left) => {
-            write_left(log, &left.parts, found).await?;
+            write_leftover(log, &left.parts, found).await?;
             file::remove(&path).await.map_err(Error::io("delete", &path))?;
             left.memory
                 .remove()
@@ -189,8 +189,8 @@ pub(crate) async fn settle(
             if !found.clean && !boot_id.is_empty() {
                 found.same_boot = false;
                 found.reports.push(format!(
-                    "shared memory {}, which held the last messages of a broker that was killed, is gone (ipcrm, or RemoveIPC= of \
-                     its unit): what it had acknowledged in its last moments may be lost",
+                    "shared memory {}, which held the last messages of a killed broker, is missing (ipcrm, or RemoveIPC= of \
+                     its systemd unit); the messages that it acknowledged last may be lost",
                     handle.id
                 ));
             }
@@ -199,8 +199,8 @@ pub(crate) async fn settle(
     }
 }
 
-/// A tool that looks at the store has it attached for a moment.
-async fn attach_patiently(id: i32) -> io::Result<Option<CrashMemory>> {
+/// Retries, because an inspection tool may have the memory attached briefly.
+async fn attach_with_retries(id: i32) -> io::Result<Option<CrashMemory>> {
     const TRIES: u32 = 100;
     const PAUSE: Duration = Duration::from_millis(10);
     for _ in 1..TRIES {
@@ -212,13 +212,13 @@ async fn attach_patiently(id: i32) -> io::Result<Option<CrashMemory>> {
     CrashMemory::attach(id)
 }
 
-async fn write_left(log: &SegmentedLog, parts: &[(u64, Bytes)], found: &mut Recovered) -> Result<(), Error> {
-    let failed = |error| Error::io("write what a killed broker had acknowledged into", log.directory())(error);
+async fn write_leftover(log: &SegmentedLog, parts: &[(u64, Bytes)], found: &mut Recovered) -> Result<(), Error> {
+    let failed = |error| Error::io("write the acknowledged messages from shared memory to", log.directory())(error);
     let mut parts = parts.iter().peekable();
     while let Some((start, bytes)) = parts.next() {
         let Some(segment) = log.get(*start) else {
             found.reports.push(format!(
-                "{} bytes for position {start} of the log were acknowledged, and their segment is gone",
+                "{} bytes for position {start} of the log were acknowledged, but their segment is missing",
                 bytes.len()
             ));
             continue;
@@ -244,7 +244,8 @@ pub(crate) mod tests {
     use super::*;
     use crate::index_file::seal;
 
-    /// Leaves what a killed broker of an earlier release would: `parts` of the log in memory, and the file that names it.
+    /// Simulates a killed broker of an earlier release: leaves `parts` of the log in shared memory, and the file that
+    /// identifies it.
     pub(crate) fn leave(directory: &Path, owner: Owner, parts: &[(u64, &[u8])]) -> i32 {
         const NUMBER: u64 = 77;
         let shape = Shape {
@@ -275,7 +276,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn memory_of_any_shape_that_its_header_may_say_is_not_believed() {
+    fn arbitrary_sizes_in_the_header_are_not_trusted() {
         const OWNER: Owner = Owner { store_id: 7, shard: 3 };
         let mut random = fastrand::Rng::with_seed(2);
         for _ in 0..500 {
@@ -286,7 +287,7 @@ pub(crate) mod tests {
             let mut bytes = header(OWNER, 5, shape);
             bytes.resize(random.usize(1..3) * PAGE, 0);
             let id = CrashMemory::leave(&bytes).unwrap();
-            let found = read_left(CrashMemory::attach(id).unwrap().unwrap(), OWNER, 5);
+            let found = read_leftover(CrashMemory::attach(id).unwrap().unwrap(), OWNER, 5);
             assert!(found.is_none_or(|left| left.parts.is_empty()));
             CrashMemory::attach(id).unwrap().unwrap().remove().unwrap();
         }

@@ -1,19 +1,23 @@
-//! Cutting the end of a log that has gone another way than the log that it copies.
+//! Truncates a slave's log that has diverged from its master's.
 //!
-//! A master that loses power loses what its disk did not have; its slave may have more. Once the master has gone on, the two logs differ from
-//! some batch on, and the slave's end must go before it can copy again. It is cut only where the master itself had never known it to be
-//! durable, and what is cut is kept in a file beside the log, for people to look at.
+//! A master that loses power loses its unsynced data, so its slave may have more. Once the master appends again, the
+//! two logs differ from some batch on, and the slave must truncate its log before replication can resume. Only data
+//! that the master never recorded as durable is truncated, and it is saved in a file beside the log for inspection.
 //!
-//! Order, each step durable before the next: the file of what is cut; the note that the metadata must come from the master anew (the last
-//! snapshot may say what the cut part said); the checkpoint, which must not call durable what goes; the log. A crash in between leaves
-//! a log that has its end still, and the cut is made again.
+//! Each step is durable before the next one:
+//! 1. Save the data that will be truncated.
+//! 2. Record that the metadata must be fetched from the master again, since the last snapshot may reflect that data.
+//! 3. Update the checkpoint, which must not mark that data as durable.
+//! 4. Truncate the log.
+//!
+//! After a crash in between, the log still has its diverged end, and the truncation is repeated.
 
 use crate::checkpoint::Checkpoint;
 use crate::error::{Error, ReadError};
 use crate::log::batches::LogPosition;
 use crate::log::crash_memory::{self, Owner};
 use crate::log::log_walk::{LogWalk, Unsound};
-use crate::log::segmented_log::{SegmentedLog, remove_if_there};
+use crate::log::segmented_log::{SegmentedLog, remove_if_exists};
 use crate::planted::{self, Bug};
 use crate::recovery::{Recovered, boot_id};
 use crate::store::StoreLayout;
@@ -22,21 +26,21 @@ use protocol::model::ShardId;
 use runtime::{File, OpenOptions, file};
 use std::path::{Path, PathBuf};
 
-/// Bytes that are copied at once into the file of what is cut.
+/// The chunk size for saving truncated data.
 const COPY_SIZE: usize = 4 << 20;
-/// Says that the metadata must come from the master anew.
+/// The marker file which records that the metadata must be fetched from the master again.
 const METADATA_WANTED: &str = "metadata-wanted";
 
-/// What was cut from a log.
+/// The result of [`cut_log`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CutLog {
-    /// So many bytes.
+    /// The number of truncated bytes.
     pub bytes: u64,
-    /// Where they are kept.
+    /// The file in which they are saved.
     pub kept_in: PathBuf,
 }
 
-/// Notes that all metadata must come from the master anew.
+/// Records that all metadata must be fetched from the master again.
 pub(crate) async fn want_metadata(directory: &Path) -> Result<(), Error> {
     let path = directory.join(METADATA_WANTED);
     file::replace(&path, Vec::new())
@@ -52,13 +56,13 @@ pub(crate) async fn is_metadata_wanted(directory: &Path) -> bool {
 /// Removes the marker that [`want_metadata`] wrote.
 pub(crate) async fn clear_metadata_wanted(directory: &Path) -> Result<(), Error> {
     let path = directory.join(METADATA_WANTED);
-    remove_if_there(&path).await.map_err(Error::io("delete", &path))
+    remove_if_exists(&path).await.map_err(Error::io("delete", &path))
 }
 
-/// Cuts everything from `at` on from the log of a shard that is not open; `at` is the begin of a batch there.
+/// Truncates the log of a shard that is not open at `at`, which must be the start of a batch.
 ///
 /// # Errors
-/// The file system's; the cut is to be made again then.
+/// On an I/O error, after which the truncation must be repeated.
 pub async fn cut_log(layout: &StoreLayout, id: ShardId, at: LogPosition) -> Result<CutLog, Error> {
     let directory = layout.shard_dir(id);
     let log = SegmentedLog::open(layout.commitlog_dir(id), layout.segment_size(), layout.is_direct()).await?;
@@ -68,10 +72,10 @@ pub async fn cut_log(layout: &StoreLayout, id: ShardId, at: LogPosition) -> Resu
         return Err(Error::BadOption {
             option: "the truncation point",
             value: at.position.to_string(),
-            reason: "it lies before the start of the log",
+            reason: "it is before the start of the log",
         });
     }
-    let end = sound_end(&log, layout, id, at).await?;
+    let end = valid_end(&log, layout, id, at).await?;
     let kept_in = directory.join(format!("cut-{:020}-{}", at.position, runtime::wall_clock_ms()));
     let bytes = keep(&log, at.position, end, &kept_in).await?;
     want_metadata(&directory).await?;
@@ -88,7 +92,7 @@ pub async fn cut_log(layout: &StoreLayout, id: ShardId, at: LogPosition) -> Resu
         checkpoint.snapshot_position = at.position;
         checkpoint.metadata.clear();
         checkpoint.damage.retain(|range| range.from < at.position);
-        // Twice: the one before must not be gone back to.
+        // Write twice, so that recovery cannot fall back to a checkpoint from before the truncation.
         checkpoint.write(&directory).await?;
         checkpoint.write(&directory).await?;
     }
@@ -99,8 +103,8 @@ pub async fn cut_log(layout: &StoreLayout, id: ShardId, at: LogPosition) -> Resu
     Ok(CutLog { bytes, kept_in })
 }
 
-/// Where the sound part of the log ends.
-async fn sound_end(log: &SegmentedLog, layout: &StoreLayout, id: ShardId, at: LogPosition) -> Result<u64, ReadError> {
+/// The end of the valid batches from `at` on.
+async fn valid_end(log: &SegmentedLog, layout: &StoreLayout, id: ShardId, at: LogPosition) -> Result<u64, ReadError> {
     let mut walk = LogWalk::new(log, layout.log_identity(id));
     let (mut position, mut previous) = (at.position, Some(at.chain));
     loop {
@@ -132,7 +136,5 @@ async fn keep(log: &SegmentedLog, from: u64, to: u64, path: &Path) -> Result<u64
         file::sync_directory(&directory).await?;
         Ok(written)
     };
-    copied
-        .await
-        .map_err(Error::io("keep what is cut from the log in", path))
+    copied.await.map_err(Error::io("save the truncated data in", path))
 }

@@ -1,8 +1,8 @@
-//! Walking over a log that nobody writes: batch by batch, each checked against its seal; and the search for the next sound
-//! seal behind damage.
+//! Scans a part of a log that is not being written, verifying each batch against its seal, and finds the next valid
+//! seal after corruption.
 //!
-//! A batch counts only if its records follow each other up to a seal, each record says that it lies where it lies, the seal
-//! says where the batch began, is of this store and shard, follows the seal before, and its CRC covers the bytes.
+//! A batch is valid only if its records are contiguous up to a seal, and each stores its own physical offset. The seal
+//! must hold the batch's start, this store and shard, the CRC of the previous seal, and the CRC of the batch's bytes.
 
 use crate::error::ReadError;
 use crate::log::LogIdentity;
@@ -25,7 +25,8 @@ pub(crate) struct LogWalk<'a> {
     window_size: usize,
     /// Bytes read so far.
     pub(crate) bytes_read: u64,
-    /// Where the last record ends that the last [`LogWalk::batch`] has found in its place; at least that batch's begin.
+    /// The end of the last correctly placed record that the latest [`LogWalk::batch`] found; at least that batch's
+    /// start.
     pub(crate) reached: u64,
 }
 
@@ -33,11 +34,11 @@ pub(crate) struct LogWalk<'a> {
 struct Window {
     position: u64,
     bytes: Bytes,
-    /// Why it ends where it does, when that is a sector that cannot be read.
+    /// The error, if the window ends at an unreadable sector.
     unreadable: Option<ReadError>,
 }
 
-/// Why there is no sound batch at a position.
+/// Why there is no valid batch at a position.
 #[derive(Clone, Debug)]
 pub(crate) enum Unsound {
     /// The bytes were read and do not verify.
@@ -50,9 +51,9 @@ fn unsound<T>(reason: String) -> Result<T, Unsound> {
     Err(Unsound::Corrupt(reason))
 }
 
-/// A batch that is as it was written.
+/// A verified batch.
 #[derive(Debug)]
-pub(crate) struct SoundBatch {
+pub(crate) struct VerifiedBatch {
     pub(crate) seal: Seal,
     /// Its records, without the seal.
     pub(crate) records: Bytes,
@@ -67,7 +68,7 @@ impl<'a> LogWalk<'a> {
         LogWalk::with_window(log, identity, WINDOW_SIZE)
     }
 
-    /// Reads `window_size` bytes at once, more where a batch is longer.
+    /// Reads `window_size` bytes at a time, or more if a batch is longer.
     pub(crate) fn with_window(log: &'a SegmentedLog, identity: LogIdentity, window_size: usize) -> LogWalk<'a> {
         LogWalk {
             log,
@@ -79,8 +80,8 @@ impl<'a> LogWalk<'a> {
         }
     }
 
-    /// The batch that begins at `start`; `previous` is the CRC of the seal before, if that is known. Else what is wrong.
-    pub(crate) async fn batch(&mut self, start: u64, previous: Option<u32>) -> Result<SoundBatch, Unsound> {
+    /// Reads and verifies the batch at `start`. `previous` is the CRC of the previous seal, if known.
+    pub(crate) async fn batch(&mut self, start: u64, previous: Option<u32>) -> Result<VerifiedBatch, Unsound> {
         let mut position = start;
         let mut records = 0_u32;
         loop {
@@ -93,34 +94,34 @@ impl<'a> LogWalk<'a> {
             if kind == Kind::Seal {
                 let seal = self
                     .seal_at(&record, position)
-                    .ok_or_else(|| Unsound::Corrupt(format!("the seal at {position} is damaged")))?;
+                    .ok_or_else(|| Unsound::Corrupt(format!("the seal at {position} is corrupt")))?;
                 return self.check(start, records, seal, previous);
             }
             if own_offset(kind, &record) != Some(self.identity.physical(position)) {
-                return unsound(format!("the record at {position} says that it lies elsewhere"));
+                return unsound(format!("the record at {position} has the wrong physical offset"));
             }
             position += size as u64;
             records += 1;
         }
     }
 
-    fn check(&self, start: u64, records: u32, seal: Seal, previous: Option<u32>) -> Result<SoundBatch, Unsound> {
+    fn check(&self, start: u64, records: u32, seal: Seal, previous: Option<u32>) -> Result<VerifiedBatch, Unsound> {
         if seal.start != start || seal.records != records {
-            return unsound(format!("the seal at {} is of another batch", seal.position()));
+            return unsound(format!("the seal at {} belongs to another batch", seal.position()));
         }
         if previous.is_some_and(|previous| previous != seal.previous) && !planted::is(Bug::NoChain) {
             return unsound(format!("the batch at {start} does not follow the one before it"));
         }
         let bytes = self
             .in_window(start, seal.length as usize)
-            .ok_or_else(|| Unsound::Corrupt("the batch was not read as a whole".to_owned()))?;
+            .ok_or_else(|| Unsound::Corrupt("the batch was not read completely".to_owned()))?;
         if crc32fast::hash(&bytes) != seal.batch_crc && !planted::is(Bug::UncheckedBatches) {
             return unsound(format!("the checksum of the batch at {start} does not match"));
         }
         let whole = self
             .in_window(start, seal.length as usize + SEAL_SIZE)
-            .ok_or_else(|| Unsound::Corrupt("the seal was not read as a whole".to_owned()))?;
-        Ok(SoundBatch {
+            .ok_or_else(|| Unsound::Corrupt("the seal was not read completely".to_owned()))?;
+        Ok(VerifiedBatch {
             records: bytes,
             whole,
             next: self.next_after(&seal),
@@ -136,7 +137,7 @@ impl<'a> LogWalk<'a> {
         }
     }
 
-    /// A seal of this log, at its place.
+    /// Decodes a seal, and checks that it belongs to this log and position.
     fn seal_at(&self, bytes: &[u8], position: u64) -> Option<Seal> {
         let seal = Seal::decode(bytes)?;
         let is_ours =
@@ -151,9 +152,9 @@ impl<'a> LogWalk<'a> {
         }
         let end = position + size as u64;
         if end > self.log.end_of(keep_from) {
-            return unsound(format!("the record at {position} leads out of its segment"));
+            return unsound(format!("the record at {position} extends past the end of its segment"));
         }
-        // The whole batch stays in one window, and most of what follows comes with it.
+        // Keep the whole batch in one window, and read ahead.
         let wanted = usize::try_from(end - keep_from).unwrap_or(usize::MAX);
         let read = self.read(keep_from, wanted.saturating_add(self.window_size)).await;
         read.map_err(Unsound::Unreadable)?;
@@ -167,9 +168,9 @@ impl<'a> LogWalk<'a> {
     }
 
     async fn read(&mut self, position: u64, size: usize) -> Result<(), ReadError> {
-        let (bytes, unreadable) = match self.log.read_again(position, size).await {
+        let (bytes, unreadable) = match self.log.read_with_retries(position, size).await {
             Ok(bytes) => (bytes, None),
-            // One bad sector fails the whole read; what is before it may be all that is wanted.
+            // One bad sector fails the whole read, but the data before it may be sufficient.
             Err(error) => {
                 let segment = self.log.get(position);
                 let reason = ReadError::Io {
@@ -196,7 +197,7 @@ impl<'a> LogWalk<'a> {
         Ok(())
     }
 
-    /// What can be read before the first sector that cannot.
+    /// Reads up to the first unreadable sector.
     async fn read_sectors(&self, position: u64, size: usize) -> Bytes {
         let end = position.saturating_add(size as u64).min(self.log.end_of(position));
         let mut all = Vec::new();
@@ -204,7 +205,7 @@ impl<'a> LogWalk<'a> {
         while at < end {
             let next = (at - at % SECTOR_SIZE + SECTOR_SIZE).min(end);
             let wanted = usize::try_from(next - at).unwrap_or(0);
-            match self.log.read_again(at, wanted).await {
+            match self.log.read_with_retries(at, wanted).await {
                 Ok(bytes) if bytes.len() == wanted => all.extend_from_slice(&bytes),
                 _ => break,
             }
@@ -219,8 +220,8 @@ impl<'a> LogWalk<'a> {
         (to <= self.window.bytes.len()).then(|| self.window.bytes.slice(from..to))
     }
 
-    /// Looks from `from` on, through all segments up to `to`, for seals of this log that are sound in themselves. `visit` gets
-    /// each, in order, and says whether to stop there. Returns the position behind the last byte that is not zero.
+    /// Scans `from..to`, across segments, for seals of this log that pass their own checksum. Calls `visit` for each,
+    /// in order, until it returns true. Returns the position after the last nonzero byte.
     pub(crate) async fn scan_seals(
         &mut self,
         from: u64,
@@ -235,9 +236,9 @@ impl<'a> LogWalk<'a> {
                 break;
             }
             let segment_end = self.log.end_of(position).min(to);
-            // Segments are made with all their space; what was never written need not be read, and that is hundreds of MiB.
+            // Segments are preallocated, so skipping unwritten space saves hundreds of MiB of reads.
             for data in segment.data_ranges(position..segment_end).await {
-                // A seal begins with zeros, which may be in front of the first data that the file system knows of.
+                // A seal starts with zeros, which may precede the first data that the file system reports.
                 let start = data.start.saturating_sub(SEAL_SIZE as u64 - 1).max(position);
                 let end = (data.end + SEAL_SIZE as u64).min(segment_end);
                 if self.scan_range(start, end, &mut last_used, &mut visit).await? {
@@ -249,7 +250,7 @@ impl<'a> LogWalk<'a> {
         Ok(last_used)
     }
 
-    /// Scans a part of one segment; says whether `visit` has seen enough.
+    /// Scans a range of one segment. Returns whether `visit` stopped the scan.
     async fn scan_range(
         &mut self,
         start: u64,
@@ -301,7 +302,7 @@ impl<'a> LogWalk<'a> {
         false
     }
 
-    /// The next seal at or behind `from`.
+    /// The first seal at or after `from`.
     pub(crate) async fn next_seal(&mut self, from: u64) -> Result<Option<Seal>, ReadError> {
         let mut found = None;
         self.scan_seals(from, u64::MAX, |seal| {
@@ -313,12 +314,12 @@ impl<'a> LogWalk<'a> {
     }
 }
 
-/// Where `pattern` is in `bytes` first.
+/// The first occurrence of `pattern` in `bytes`.
 fn find(bytes: &[u8], pattern: [u8; 4]) -> Option<usize> {
     bytes.windows(4).position(|window| window == pattern)
 }
 
-/// Most of what is scanned is space never written to: looked at in large steps.
+/// Most scanned space was never written, so zeros are skipped in large steps.
 fn last_not_zero(bytes: &[u8]) -> Option<usize> {
     const STEP: usize = 4096;
     let zeros = [0_u8; STEP];
@@ -332,8 +333,8 @@ fn last_not_zero(bytes: &[u8]) -> Option<usize> {
     bytes.get(..end)?.iter().rposition(|byte| *byte != 0)
 }
 
-/// The records of a sound batch: kind, position, bytes.
-pub(crate) fn records(batch: &SoundBatch) -> impl Iterator<Item = (Kind, u64, Bytes)> + use<> {
+/// The kind, position and bytes of each record in a verified batch.
+pub(crate) fn records(batch: &VerifiedBatch) -> impl Iterator<Item = (Kind, u64, Bytes)> + use<> {
     let mut position = batch.seal.start;
     let mut rest = batch.records.clone();
     std::iter::from_fn(move || {
@@ -348,18 +349,18 @@ pub(crate) fn records(batch: &SoundBatch) -> impl Iterator<Item = (Kind, u64, By
     })
 }
 
-/// Damage that a walk met, and how to go on behind it.
+/// Where a scan resumes after a corrupt range.
 #[derive(Debug)]
 pub(crate) struct Gap {
-    /// Where sound data begins again.
+    /// The position at which valid data resumes.
     pub(crate) to: u64,
-    /// CRC of the seal before, if that seal is sound.
+    /// The CRC of the previous seal, if that seal is intact.
     pub(crate) previous: Option<u32>,
 }
 
 impl LogWalk<'_> {
-    /// Where the walk goes on behind damage that begins at `from`, a batch's begin: at the next batch whose seal is sound.
-    pub(crate) async fn behind_damage(&mut self, from: u64) -> Result<Option<Gap>, ReadError> {
+    /// Finds the end of the corrupt range that starts with the batch at `from`, using the next intact seal.
+    pub(crate) async fn skip_corrupt_range(&mut self, from: u64) -> Result<Option<Gap>, ReadError> {
         let mut search = from;
         loop {
             let Some(seal) = self.next_seal(search).await? else {
@@ -377,7 +378,7 @@ impl LogWalk<'_> {
                     Err(Unsound::Corrupt(_)) => {}
                 }
             }
-            // Its own batch is the damaged one, or one of them.
+            // The seal's own batch is corrupt.
             if seal.start >= from {
                 return Ok(Some(Gap {
                     to: self.next_after(&seal),

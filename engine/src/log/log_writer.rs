@@ -1,16 +1,18 @@
-//! How batches reach the disk: one of two ways, the same for a store's whole life in a process.
+//! The two write paths of the log. A store uses the same one for as long as it is open.
 //!
-//! - Buffered: positioned writes into the page cache, off the core, since a file system that is frozen or whose journal is full
-//!   lets the writer wait. What is written outlives the process; a sync through the ring makes it durable. Segments are fresh:
-//!   a write into a part of a recycled one that is not cached would first read it.
-//! - Direct: past the page cache, by the core's flusher thread. What is written is durable. Segments are recycled, see
-//!   [`crate::log::spare_segments`], or written with zeros ahead of the log, see [`crate::writer::zeros_ahead`].
+//! - Buffered: positioned writes to the page cache. They run on another thread, because a frozen file system or a full
+//!   journal blocks the writer. Written data survives the process, and a sync through io_uring makes it durable.
+//!   Segments are never recycled, because a write to an uncached part of a recycled one would have to read it first.
+//! - Direct: writes that bypass the page cache, on the core's flusher thread. Written data is durable. Segments are
+//!   recycled ([`crate::log::spare_segments`]) or filled with zeros ahead of the log ([`crate::writer::zeros_ahead`]).
 //!
-//! Direct writes are made of whole blocks, the log is not: the file is padded with zeros behind the last batch, and the next
-//! write begins with the last block once more. The bytes that were in it before are written again unchanged, so a write that
-//! power ends halfway cannot harm them, whichever sectors it leaves; and one write is under way at a time, so no block is
-//! ever in two. Readers of such a log read past the page cache too: there is no cached page that could be older than the
-//! disk, and in a block that is being written the bytes below the confirm offset are the same before, while and after.
+//! Direct writes consist of whole blocks, but the log is not block-aligned. The last block is padded with zeros, and
+//! the next write starts with that block again. Its existing bytes are rewritten unchanged, so a write torn by a power
+//! failure cannot corrupt them, whichever sectors it reaches. Only one write is in flight at a time, so no two writes
+//! overlap.
+//!
+//! Readers of such a log bypass the page cache too, so they never see a stale page. In a block that is being written,
+//! the committed bytes are the same before, during and after the write.
 
 use crate::log::segmented_log::{Segment, SegmentedLog};
 use crate::log::staging::Batch;
@@ -20,38 +22,39 @@ use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::io;
 
-/// Bytes of batches that one direct write makes durable; what waits behind them is acknowledged later.
+/// The maximum size of the batches in one direct write. Later batches wait for the next write.
 pub(crate) const DIRECT_WRITE_SIZE: u64 = 4 << 20;
 
 const BLOCK: u64 = BLOCK_SIZE as u64;
 static ZEROS: [u8; BLOCK_SIZE] = [0; BLOCK_SIZE];
 
-/// See the head of this file.
+/// The write path of a log; see the module documentation.
 #[derive(Debug)]
 pub(crate) enum LogWriter {
     Buffered,
     Direct(LastBlock),
 }
 
-/// Bytes of the log's last block that are written: from the block's begin to where the log's next batch will begin.
+/// The written bytes of the log's last block, from the start of the block to the start of the next batch.
 #[derive(Debug, Default)]
 pub(crate) struct LastBlock(RefCell<Bytes>);
 
 impl LogWriter {
-    /// A writer that goes on at `end`, a position of the log.
+    /// Creates a writer that continues the log at position `end`.
     pub(crate) async fn open(log: &SegmentedLog, direct: bool, end: u64) -> io::Result<LogWriter> {
         if !direct {
             return Ok(LogWriter::Buffered);
         }
         let size = within_block(end);
-        let begun = log.read_again(end - size as u64, size).await?;
-        // Where the log goes on behind damage, its file may be shorter.
+        let begun = log.read_with_retries(end - size as u64, size).await?;
+        // If the log continues after a corrupt range, the file may be shorter.
         let mut block = BytesMut::from(begun);
         block.resize(size, 0);
         Ok(LogWriter::Direct(LastBlock(RefCell::new(block.freeze()))))
     }
 
-    /// Goes on at `to` instead of `from`: what is between stays as it is in the file, but for zeros in the block of `to`.
+    /// Moves the write position from `from` to `to`. The skipped range is left unchanged, except for zeros in the block
+    /// of `to`.
     pub(crate) fn skip_to(&self, from: u64, to: u64) {
         if let LogWriter::Direct(last) = self {
             let mut block = BytesMut::new();
@@ -63,7 +66,7 @@ impl LogWriter {
         }
     }
 
-    /// Whether what is written is durable.
+    /// Whether writes bypass the page cache, and are therefore durable on completion.
     pub(crate) fn is_direct(&self) -> bool {
         matches!(self, LogWriter::Direct(_))
     }
@@ -80,7 +83,7 @@ impl LogWriter {
         }
     }
 
-    /// Writes `parts`, which follow each other, to `position` of the log, within one segment.
+    /// Writes `parts` contiguously at `position` of the log, within one segment.
     pub(crate) async fn write(&self, segment: &Segment, position: u64, parts: Vec<Bytes>) -> io::Result<()> {
         match self {
             LogWriter::Buffered => segment.write(position, parts).await,
@@ -101,12 +104,13 @@ impl LogWriter {
     }
 }
 
-/// Bytes from the begin of its block to a position.
+/// The offset of a position within its block.
 fn within_block(position: u64) -> usize {
     usize::try_from(position % BLOCK).expect("a block is small")
 }
 
-/// What is written: `begun`, the parts, zeros up to the block's end. And the bytes of the last block without the zeros.
+/// Returns the buffers to write (`begun`, the parts, and zeros up to the end of the block), and the last block without
+/// padding.
 fn whole_blocks(begun: Bytes, mut parts: Vec<Bytes>) -> (Vec<Bytes>, Bytes) {
     parts.insert(0, begun);
     let size: usize = parts.iter().map(Bytes::len).sum();
@@ -121,7 +125,7 @@ fn whole_blocks(begun: Bytes, mut parts: Vec<Bytes>) -> (Vec<Bytes>, Bytes) {
         }
     }
     last.reverse();
-    // A copy: a slice would hold the batch's whole memory.
+    // Copy, because a slice would keep the whole batch in memory.
     let next = Bytes::from(last.concat());
     parts.push(Bytes::from_static(&ZEROS).slice(..size.next_multiple_of(BLOCK_SIZE) - size));
     (parts, next)

@@ -1,14 +1,15 @@
 //! Verifying ranges again that are marked as corrupt, at every start and in every scrubber round.
 //!
-//! Earlier releases also marked ranges that they merely failed to read, and an operator may have restored a segment since.
+//! Earlier releases also marked ranges that they merely failed to read, and an operator may have restored a segment
+//! since.
 
-use crate::checkpoint::DamagedRange;
+use crate::checkpoint::CorruptRange;
 use crate::log::log_walk::{LogWalk, Unsound};
 
 /// How earlier releases began the reason of a range that they failed to read.
 const UNREADABLE: &str = "the log cannot be read at";
 
-impl DamagedRange {
+impl CorruptRange {
     /// Whether the range was marked because of a system error, so that the mark proves nothing about its contents.
     pub(crate) fn is_unproven(&self) -> bool {
         self.reason.starts_with(UNREADABLE)
@@ -16,7 +17,7 @@ impl DamagedRange {
 }
 
 /// The parts of `marked` at or after `min` that must stay marked.
-pub(crate) async fn recheck(walk: &mut LogWalk<'_>, marked: &[DamagedRange], min: u64) -> Vec<DamagedRange> {
+pub(crate) async fn recheck(walk: &mut LogWalk<'_>, marked: &[CorruptRange], min: u64) -> Vec<CorruptRange> {
     let mut remaining = Vec::new();
     for range in marked.iter().filter(|range| range.to > min) {
         let from = range.from.max(min);
@@ -40,7 +41,8 @@ pub(crate) async fn recheck(walk: &mut LogWalk<'_>, marked: &[DamagedRange], min
     remaining
 }
 
-/// A stale batch that a lost write has left behind matches its own seal, so the range must also link to the batch after it.
+/// A stale batch that a lost write has left behind matches its own seal, so the range must also link to the batch after
+/// it.
 async fn verifies_as_a_whole(walk: &mut LogWalk<'_>, from: u64, to: u64) -> bool {
     let (mut position, mut previous) = (from, None);
     while position < to {
@@ -54,7 +56,7 @@ async fn verifies_as_a_whole(walk: &mut LogWalk<'_>, from: u64, to: u64) -> bool
 }
 
 /// The parts of an unproven range that are corrupt or still unreadable.
-async fn failing_parts(walk: &mut LogWalk<'_>, from: u64, range: &DamagedRange) -> Vec<DamagedRange> {
+async fn failing_parts(walk: &mut LogWalk<'_>, from: u64, range: &CorruptRange) -> Vec<CorruptRange> {
     let mut parts = Vec::new();
     let (mut position, mut previous) = (from, None);
     while position < range.to {
@@ -64,13 +66,13 @@ async fn failing_parts(walk: &mut LogWalk<'_>, from: u64, range: &DamagedRange) 
                 runtime::yield_now().await;
                 continue;
             }
-            Err(Unsound::Corrupt(reason)) => match walk.behind_damage(position).await {
+            Err(Unsound::Corrupt(reason)) => match walk.skip_corrupt_range(position).await {
                 Ok(gap) => (gap.map_or(range.to, |gap| gap.to.min(range.to)), reason),
                 Err(_) => (range.to, range.reason.clone()),
             },
             Err(Unsound::Unreadable(_)) => (range.to, range.reason.clone()),
         };
-        parts.push(DamagedRange {
+        parts.push(CorruptRange {
             from: position,
             to,
             reason,

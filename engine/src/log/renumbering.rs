@@ -1,6 +1,8 @@
-//! Batches for a store of another format. Formats differ in nothing but the number by which a record says where it lies, so that is
-//! written anew, and the CRC of the batch with it. The CRC of its seal stays as it is: both logs have the same chain of seals, each can tell how
-//! far the other one has the same, and a batch that is renumbered there and back is the one that it was.
+//! Converts batches for a store of another format.
+//!
+//! Formats differ only in how a record encodes its physical offset, so that field and the batch CRC are rewritten. The
+//! seal's own CRC is preserved. Both logs therefore have the same chain of seals and can be compared, and converting a
+//! batch back restores the original.
 
 use crate::log::control_record::{Kind, SEAL_SIZE, Seal, kind_and_size, own_offset, set_batch_crc, set_own_offset};
 use crate::options::StoreIdentity;
@@ -8,7 +10,7 @@ use bytes::{Bytes, BytesMut};
 use protocol::message::record;
 use protocol::model::OffsetForm;
 
-/// How the records of one store are numbered in another one.
+/// Converts physical offsets from one store's format to another's.
 #[derive(Clone, Copy, Debug)]
 pub struct Renumbering {
     from: OffsetForm,
@@ -16,7 +18,7 @@ pub struct Renumbering {
 }
 
 impl Renumbering {
-    /// From a store to its copy, which has another format; `None` where both have the same numbers.
+    /// The conversion from a store to its replica; `None` if both use the same physical offsets.
     #[must_use]
     pub fn between(store: StoreIdentity, format_of_copy: u32) -> Option<Renumbering> {
         let copy = StoreIdentity {
@@ -27,31 +29,32 @@ impl Renumbering {
         (from != to && store.shards > 1).then_some(Renumbering { from, to })
     }
 
-    /// The same batches as the other store has them. What is not as it was sealed stays as it is, for whoever checks it next.
+    /// Converts batches. Data from the first corrupt batch on is left unchanged, so that the receiver detects the
+    /// corruption.
     #[must_use]
     pub fn apply(&self, batches: &Bytes) -> Bytes {
         let mut out = BytesMut::from(&batches[..]);
         let mut rest = &mut out[..];
-        while let Some((seal, with_seal)) = sound_batch(rest) {
+        while let Some((seal, with_seal)) = verified_batch(rest) {
             let size = if seal.ends_segment {
                 with_seal + record::BLANK_SIZE_MIN
             } else {
                 with_seal
             };
-            let Some((batch, behind)) = rest.split_at_mut_checked(size) else {
+            let Some((batch, after)) = rest.split_at_mut_checked(size) else {
                 break;
             };
             let (records, seal) = batch.split_at_mut(with_seal - SEAL_SIZE);
             self.renumber(records);
             set_batch_crc(seal, crc32fast::hash(records));
-            rest = behind;
+            rest = after;
         }
         out.freeze()
     }
 
     fn renumber(&self, mut records: &mut [u8]) {
         while let Some((kind, size)) = kind_and_size(records) {
-            let Some((record, behind)) = records.split_at_mut_checked(size) else {
+            let Some((record, after)) = records.split_at_mut_checked(size) else {
                 return;
             };
             if let Some(old) = own_offset(kind, record) {
@@ -61,21 +64,21 @@ impl Renumbering {
                     self.to.offset(self.from.shard(old), self.from.position(old)),
                 );
             }
-            records = behind;
+            records = after;
         }
     }
 }
 
-/// The seal of the batch that `bytes` begin with and the size of both, if it is as it was sealed.
-fn sound_batch(bytes: &[u8]) -> Option<(Seal, usize)> {
+/// The seal of the first batch in `bytes` and the batch's size including the seal; `None` if it fails verification.
+fn verified_batch(bytes: &[u8]) -> Option<(Seal, usize)> {
     let mut at = 0;
     loop {
         let rest = bytes.get(at..)?;
         let (kind, size) = kind_and_size(rest)?;
         if kind == Kind::Seal {
             let seal = Seal::decode(rest.get(..size)?)?;
-            let is_sound = crc32fast::hash(bytes.get(..at)?) == seal.batch_crc;
-            return is_sound.then_some((seal, at + size));
+            let is_intact = crc32fast::hash(bytes.get(..at)?) == seal.batch_crc;
+            return is_intact.then_some((seal, at + size));
         }
         at += size;
     }

@@ -1,7 +1,7 @@
-//! The files of one shard's log: segments of one size, named by the 20 decimal digits of their first position.
+//! The files of one shard's log: segments of equal size, each named after its first position in 20 decimal digits.
 //!
-//! A segment's name is durable and its space allocated before anything is written into it, so a sync never needs the directory.
-//! Only segments that are being written and those read recently are open.
+//! A segment's name is durable and its space allocated before anything is written into it, so a sync never needs the
+//! directory. Only segments that are being written and those read recently are open.
 
 use crate::error::Error;
 use crate::limits::ResourceLimits;
@@ -27,7 +27,7 @@ pub(crate) struct Segment {
     files: Rc<SegmentFiles>,
     /// Length of its file; assumed to be the segment size until [`SegmentedLog::prepare`] has checked.
     allocated: Cell<u64>,
-    /// Store time of its first record, once somebody has looked.
+    /// The store time of its first record, cached on first use.
     pub(crate) first_store_time: Cell<Option<i64>>,
 }
 
@@ -35,7 +35,7 @@ pub(crate) struct Segment {
 #[derive(Debug)]
 struct SegmentFiles {
     buffered: OpenFiles<File>,
-    /// Where the log bypasses the page cache.
+    /// Present if the log bypasses the page cache.
     direct: Option<OpenFiles<DirectFile>>,
 }
 
@@ -65,7 +65,8 @@ impl Segment {
             .await
     }
 
-    /// Keeps the file open until [`SegmentedLog::unpin_below`], so that neither a write nor a sync needs a new descriptor.
+    /// Keeps the file open until [`SegmentedLog::unpin_below`], so that neither a write nor a sync needs a new
+    /// descriptor.
     pub(crate) async fn open_for_writing(&self) -> io::Result<()> {
         if self.files.direct.is_some() {
             self.direct_file(true).await.map(drop)
@@ -81,7 +82,7 @@ impl Segment {
         }
     }
 
-    /// Up to `size` bytes from `position`, one of the log; fewer where the file ends.
+    /// Reads up to `size` bytes at log position `position`; fewer at the end of the file.
     pub(crate) async fn read(&self, position: u64, size: usize) -> io::Result<Bytes> {
         let at = position - self.base;
         #[cfg(test)]
@@ -108,7 +109,7 @@ impl Segment {
         }
     }
 
-    /// Writes whole blocks past the page cache; durable when it returns.
+    /// Writes whole blocks with direct I/O. They are durable on return.
     pub(crate) async fn write_direct(&self, position: u64, blocks: Vec<Bytes>) -> io::Result<()> {
         #[cfg(test)]
         faults::on_write()?;
@@ -117,7 +118,7 @@ impl Segment {
         self.write_ahead(position, blocks).await
     }
 
-    /// As [`Segment::write_direct`], for what nobody waits for: space that the log has not come to.
+    /// As [`Segment::write_direct`], for background writes to space ahead of the log's end.
     pub(crate) async fn write_ahead(&self, position: u64, blocks: Vec<Bytes>) -> io::Result<()> {
         self.direct_file(true)
             .await?
@@ -125,7 +126,7 @@ impl Segment {
             .await
     }
 
-    /// Writes `parts` one behind the other, through the page cache; `position` is one of the log.
+    /// Writes `parts` contiguously at log position `position`, through the page cache.
     pub(crate) async fn write(&self, position: u64, parts: Vec<Bytes>) -> io::Result<()> {
         #[cfg(test)]
         faults::on_write()?;
@@ -135,7 +136,7 @@ impl Segment {
             .await
     }
 
-    /// The parts of a range of the log that may have been written, as far as the file system tells; all of it where it cannot.
+    /// The parts of a log range that may hold data, according to the file system; the whole range if that is unknown.
     pub(crate) async fn data_ranges(&self, within: Range<u64>) -> Vec<Range<u64>> {
         let Ok(file) = self.file().await else {
             return vec![within];
@@ -162,7 +163,7 @@ impl Segment {
 pub(crate) struct SegmentedLog {
     directory: PathBuf,
     segment_size: u64,
-    /// It is written and read past the page cache.
+    /// Reads and writes bypass the page cache.
     direct: bool,
     spares: SpareSegments,
     segments: RefCell<BTreeMap<u64, Rc<Segment>>>,
@@ -172,12 +173,13 @@ pub(crate) struct SegmentedLog {
 }
 
 impl SegmentedLog {
-    /// Finds the segments in `directory`, which is made if it is not there.
+    /// Finds the segments in `directory`, which is created if it does not exist.
     pub(crate) async fn open(directory: PathBuf, segment_size: u64, direct: bool) -> Result<SegmentedLog, Error> {
         file::create_directory(&directory)
             .await
-            .map_err(Error::io("make the directory", &directory))?;
-        // What is found now must be found again: names that the last process made or deleted may not be durable yet.
+            .map_err(Error::io("create the directory", &directory))?;
+        // The listing must be stable across a crash, but the previous process may not have synced its creations and
+        // deletions.
         let synced = file::sync_directory(&directory).await;
         synced.map_err(Error::io("sync the directory", &directory))?;
         let paths = file::list(&directory).await.map_err(Error::io("list", &directory))?;
@@ -201,7 +203,7 @@ impl SegmentedLog {
                     let adopted = log.spares.adopt(path.clone(), direct).await;
                     adopted.map_err(Error::io("delete the spare segment", &path))?;
                 }
-                _ => tracing::warn!(path = %path.display(), "no segment of this log; left alone"),
+                _ => tracing::warn!(path = %path.display(), "unexpected file in the commitlog directory; ignoring it"),
             }
         }
         Ok(log)
@@ -256,7 +258,7 @@ impl SegmentedLog {
         self.segments.borrow_mut().insert(base, Rc::new(segment));
     }
 
-    /// Whether it is written and read past the page cache.
+    /// Whether reads and writes bypass the page cache.
     pub(crate) fn is_direct(&self) -> bool {
         self.direct
     }
@@ -265,17 +267,17 @@ impl SegmentedLog {
         &self.directory
     }
 
-    /// Position of the first byte of the segment that a position lies in.
+    /// The start of the segment that contains `position`.
     pub(crate) fn base_of(&self, position: u64) -> u64 {
         position - position % self.segment_size
     }
 
-    /// Position behind the segment that a position lies in.
+    /// The end of the segment that contains `position`.
     pub(crate) fn end_of(&self, position: u64) -> u64 {
         self.base_of(position) + self.segment_size
     }
 
-    /// The segment that a position lies in.
+    /// The segment that contains `position`.
     pub(crate) fn get(&self, position: u64) -> Option<Rc<Segment>> {
         self.segments.borrow().get(&self.base_of(position)).cloned()
     }
@@ -315,11 +317,11 @@ impl SegmentedLog {
             match self.make(&path, size).await {
                 Ok(allocated) => self.insert(base, path.clone(), allocated),
                 Err(error) => {
-                    // A segment without its space must not be found at the next start.
-                    if let Err(left) = remove_if_there(&path).await {
+                    // Recovery must not find a segment whose space is not allocated.
+                    if let Err(left) = remove_if_exists(&path).await {
                         tracing::warn!(path = %path.display(), error = %left, "failed to delete an incomplete segment");
                     }
-                    return Err(Error::io("make the segment", &path)(error));
+                    return Err(Error::io("create the segment", &path)(error));
                 }
             }
         }
@@ -338,7 +340,7 @@ impl SegmentedLog {
             return Ok(self.segment_size);
         }
         let opened = File::open(path, OpenOptions::read_write()).await?;
-        // A file of this name can only be the rest of an attempt that a crash ended.
+        // An existing file can only be left over from an attempt that a crash interrupted.
         opened.set_len(0).await?;
         opened.allocate(size).await?;
         opened.sync_data().await?;
@@ -355,7 +357,8 @@ impl SegmentedLog {
         let length = segment.file().await?.len().await?;
         segment.allocated.set(length.min(self.segment_size));
         if length < size {
-            // Without fallocate(2) this syncs. A failed writeback is reported once per descriptor, and the log's must get it too.
+            // Without fallocate(2) this syncs. A failed writeback is reported once per descriptor, and the log's
+            // descriptor must receive it too.
             let own = File::open(&segment.path, OpenOptions::existing()).await?;
             own.allocate_from(length, size).await?;
             segment.allocated.set(size);
@@ -363,9 +366,9 @@ impl SegmentedLog {
         Ok(())
     }
 
-    /// Whether something was written further behind `position` than a write of the page cache's may reach: old records of a segment that
-    /// was used again, or zeros.
-    pub(crate) async fn is_used_behind(&self, position: u64) -> bool {
+    /// Whether there is data further after `position` than a page cache write can reach: stale records of a recycled
+    /// segment, or zero fill.
+    pub(crate) async fn has_data_after(&self, position: u64) -> bool {
         const REACH: u64 = 1 << 20;
         let from = position + REACH;
         for base in self.bases() {
@@ -379,34 +382,35 @@ impl SegmentedLog {
         false
     }
 
-    /// Cuts everything from `position` on: stale bytes of its segment become zeros, later segments go. Durable on return.
+    /// Durably truncates the log at `position`: the rest of its segment reads as zeros, and later segments are deleted.
     pub(crate) async fn cut(&self, position: u64) -> Result<(), Error> {
         let later: Vec<u64> = self
             .bases()
             .into_iter()
             .filter(|base| *base >= self.end_of(position))
             .collect();
-        // The last one first: a crash in between leaves no gap.
+        // Delete the last segment first, so that a crash leaves no gap.
         for base in later.into_iter().rev() {
             self.remove(base).await?;
         }
         if let Some(segment) = self.get(position) {
             let file = segment.file().await.map_err(Error::io("open", &segment.path))?;
             let cut = file.set_len(position - segment.base).await;
-            cut.map_err(Error::io("cut", &segment.path))?;
+            cut.map_err(Error::io("truncate", &segment.path))?;
             segment.allocated.set(position - segment.base);
             file.sync_data().await.map_err(Error::io("sync", &segment.path))?;
         }
         self.sync_names().await
     }
 
-    /// Makes durable which segments there are.
+    /// Makes the creation and deletion of segments durable.
     pub(crate) async fn sync_names(&self) -> Result<(), Error> {
         let synced = file::sync_directory(&self.directory).await;
         synced.map_err(Error::io("sync the directory", &self.directory))
     }
 
-    /// Takes the segments below `min` out of the log and returns how many. [`SegmentedLog::delete_first_expired`] deletes their files.
+    /// Takes the segments below `min` out of the log and returns how many. [`SegmentedLog::delete_first_expired`]
+    /// deletes their files.
     pub(crate) fn expire_below(&self, min: u64) -> usize {
         let mut segments = self.segments.borrow_mut();
         let kept = segments.split_off(&min);
@@ -420,7 +424,8 @@ impl SegmentedLog {
         !self.expired.borrow().is_empty()
     }
 
-    /// Deletes the oldest expired segment, or with `recycle` may keep it as a spare. Returns its base; `None` if there is none.
+    /// Deletes the oldest expired segment, or with `recycle` may keep it as a spare. Returns its base; `None` if there
+    /// is none.
     pub(crate) async fn delete_first_expired(&self, recycle: bool) -> Result<Option<u64>, Error> {
         let first = self.expired.borrow().front().cloned();
         let Some(segment) = first else { return Ok(None) };
@@ -428,7 +433,7 @@ impl SegmentedLog {
         // A file that cannot be renamed is deleted instead.
         let is_spare = recycle && self.direct && self.spares.keep(&segment.path).await.is_ok_and(|kept| kept);
         if !is_spare {
-            remove_if_there(&segment.path)
+            remove_if_exists(&segment.path)
                 .await
                 .map_err(Error::io("delete", &segment.path))?;
         }
@@ -454,7 +459,8 @@ impl SegmentedLog {
         Ok(())
     }
 
-    /// Up to `size` bytes from `position`, not beyond its segment; fewer where the file ends, none where there is no file.
+    /// Reads up to `size` bytes at `position`, within one segment. Returns fewer at the end of the file, and none if it
+    /// is missing.
     pub(crate) async fn read(&self, position: u64, size: usize) -> io::Result<Bytes> {
         let Some(segment) = self.get(position) else {
             return Ok(Bytes::new());
@@ -463,8 +469,8 @@ impl SegmentedLog {
         segment.read(position, size.min(rest)).await
     }
 
-    /// As [`SegmentedLog::read`], tried again a few times, so that a single error does not fail a start.
-    pub(crate) async fn read_again(&self, position: u64, size: usize) -> io::Result<Bytes> {
+    /// As [`SegmentedLog::read`], with a few retries, so that a single error does not fail recovery.
+    pub(crate) async fn read_with_retries(&self, position: u64, size: usize) -> io::Result<Bytes> {
         const TRIES: usize = 4;
         for _ in 1..TRIES {
             if let Ok(bytes) = self.read(position, size).await {
@@ -479,7 +485,7 @@ impl SegmentedLog {
     }
 }
 
-pub(crate) async fn remove_if_there(path: &Path) -> io::Result<()> {
+pub(crate) async fn remove_if_exists(path: &Path) -> io::Result<()> {
     match file::remove(path).await {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         removed => removed,
@@ -492,7 +498,7 @@ fn base_of_name(path: &Path) -> Option<u64> {
     digits.then(|| name.parse().ok())?
 }
 
-/// Faults that tests put in the way of this thread's logs.
+/// Faults that tests inject into the logs of this thread.
 #[cfg(test)]
 pub(crate) mod faults {
     use std::cell::Cell;
@@ -500,13 +506,13 @@ pub(crate) mod faults {
 
     thread_local! {
         pub(crate) static WRITES_FAIL: Cell<bool> = const { Cell::new(false) };
-        /// After so many more, writes fail.
+        /// Writes fail after this many more.
         pub(crate) static WRITES_LEFT: Cell<Option<u32>> = const { Cell::new(None) };
         pub(crate) static SYNCS_FAIL: Cell<bool> = const { Cell::new(false) };
         pub(crate) static DISK_FULL: Cell<bool> = const { Cell::new(false) };
         pub(crate) static SEGMENTS_ARE_SLOW: Cell<bool> = const { Cell::new(false) };
         pub(crate) static SYNCS_HANG: Cell<bool> = const { Cell::new(false) };
-        /// One does.
+        /// A sync is currently blocked by `SYNCS_HANG`.
         pub(crate) static SYNC_HANGS: Cell<bool> = const { Cell::new(false) };
         pub(crate) static BYTES_READ: Cell<u64> = const { Cell::new(0) };
         pub(crate) static SYNCS: Cell<u64> = const { Cell::new(0) };

@@ -1,23 +1,24 @@
-//! Segments in waiting, for logs that are written directly: blocks that have been written once are written again without a
-//! change of the file's extents, so a durable write needs no journal commit (measured: 125 against 193 us for a commit of
-//! 64 records). What a new one lacks of that, [`crate::writer::zeros_ahead`] makes up.
+//! Recycles segment files of logs that use direct I/O.
 //!
-//! A spare is a file of a segment's size whose name ends in `.spare`. It comes from a segment that retention has dropped; a
-//! rename makes it one again. Its old records cannot be taken for new ones: each says where it lies, and so does each seal,
-//! and a position is never given twice.
+//! Overwriting a block does not change the file's extents, so a durable write needs no journal commit (measured: 125 us
+//! instead of 193 us for a commit of 64 records). For new segments, [`crate::writer::zeros_ahead`] has the same effect.
+//!
+//! A spare is an expired segment whose name ends in `.spare`; a rename turns it into a segment again. Its stale records
+//! cannot be mistaken for new ones, because each record and seal stores its own position, and positions are never
+//! reused.
 
-use crate::log::segmented_log::remove_if_there;
+use crate::log::segmented_log::remove_if_exists;
 use runtime::{File, OpenOptions, file};
 use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// Spares that wait at most; each takes a segment's space on the disk.
+/// The maximum number of spares, each of which occupies the disk space of a segment.
 const SPARES_MAX: usize = 2;
 const SUFFIX: &str = ".spare";
 
-/// See the head of this file. No borrow outlives a call.
+/// The spare segment files of a log. No borrow outlives a call.
 #[derive(Debug, Default)]
 pub(crate) struct SpareSegments {
     waiting: RefCell<VecDeque<PathBuf>>,
@@ -33,7 +34,7 @@ impl SpareSegments {
         self.waiting.borrow().len()
     }
 
-    /// Takes in the spares of an earlier life; what is too many goes, or all of them, when `wanted` is false.
+    /// Adopts a spare left by an earlier process. Deletes it if there are enough spares or `wanted` is false.
     pub(crate) async fn adopt(&self, path: PathBuf, wanted: bool) -> io::Result<()> {
         if wanted && self.waiting.borrow().len() < SPARES_MAX {
             self.waiting.borrow_mut().push_back(path);
@@ -42,7 +43,7 @@ impl SpareSegments {
         file::remove(&path).await
     }
 
-    /// Makes a spare of a segment that the log has let go; false when there are enough.
+    /// Renames an expired segment to a spare. Returns false if there are enough spares.
     pub(crate) async fn keep(&self, segment: &Path) -> io::Result<bool> {
         if self.waiting.borrow().len() >= SPARES_MAX {
             return Ok(false);
@@ -53,17 +54,17 @@ impl SpareSegments {
         Ok(true)
     }
 
-    /// Deletes all spares: the disk needs their space.
+    /// Deletes all spares to free disk space.
     pub(crate) async fn clear(&self) -> io::Result<()> {
         while let Some(path) = self.take() {
-            let removed = remove_if_there(&path).await;
+            let removed = remove_if_exists(&path).await;
             removed.inspect_err(|_| self.put_back(path))?;
         }
         Ok(())
     }
 
-    /// Puts a spare of `size` bytes at `path`, where no file is; false when there is none. Its name becomes durable with the
-    /// directory.
+    /// Renames a spare of `size` bytes to `path`, which must not exist. Returns false if there is none. The caller must
+    /// sync the directory.
     pub(crate) async fn provide(&self, path: &Path, size: u64) -> io::Result<bool> {
         while let Some(spare) = self.take() {
             match reuse(&spare, path, size).await {
@@ -82,7 +83,7 @@ impl SpareSegments {
         self.waiting.borrow_mut().pop_front()
     }
 
-    /// A spare that is forgotten after an error would hold its space until the next start.
+    /// A spare that is forgotten after an error would occupy its space until the next restart.
     fn put_back(&self, path: PathBuf) {
         self.waiting.borrow_mut().push_back(path);
     }
@@ -95,7 +96,7 @@ async fn reuse(spare: &Path, path: &Path, size: u64) -> io::Result<bool> {
         drop(file);
         return file::remove(spare).await.map(|()| false);
     }
-    // Its making may have been cut short before its size was durable.
+    // Its creation may have been interrupted before its size was durable.
     file.sync_data().await?;
     file::rename(spare, path).await.map(|()| true)
 }

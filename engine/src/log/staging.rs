@@ -1,8 +1,9 @@
-//! Messages that have their places and are not written yet: the open batch, and batches that are closed and wait.
+//! Records that have been assigned offsets but are not written yet: the open batch, and the closed batches that wait
+//! for the writer.
 //!
-//! Records are encoded straight into the block that is written to the disk and held for readers. A batch is closed with its
-//! seal when the writer takes it, when the block is full, or when its segment is. A batch never spans two segments: behind
-//! each record [`RESERVED_SIZE`] bytes stay free, so that the segment can always be ended by a seal that says so.
+//! Records are encoded directly into the block that is written to disk and cached for readers. A batch is sealed when
+//! the writer takes it, or when its block or segment is full. A batch never spans two segments: [`RESERVED_SIZE`] bytes
+//! stay free after each record, so that there is always room for the seal that ends the segment.
 
 use crate::consume_queue::Deletion;
 use crate::imported::QueueBegin;
@@ -17,13 +18,13 @@ use protocol::model::{PhysicalOffset, QueueOffset};
 use runtime::Instant;
 use std::collections::VecDeque;
 
-/// Bytes of a block: many batches share one.
+/// The size of a block, which many batches share.
 pub(crate) const BLOCK_SIZE: usize = 2 << 20;
 
-/// Bytes that a block has beside its room: where its memory begins is the allocator's choice, where its room does is not.
+/// Extra bytes per block, so that its usable space can be aligned regardless of the address that the allocator returns.
 const BLOCK_PADDING: usize = runtime::BLOCK_SIZE - 1;
 
-/// Most bytes of a record in a segment of any size: four times a frame of the remoting protocol.
+/// The maximum size of a record for any segment size: four times the maximum frame of the remoting protocol.
 pub(crate) const RECORD_SIZE_MAX: usize = 64 << 20;
 
 /// A batch with its seal, ready to be written.
@@ -36,31 +37,32 @@ pub(crate) struct Batch {
     pub(crate) bytes: Bytes,
     /// Position of the next batch.
     pub(crate) end: u64,
-    /// As its seal says.
+    /// The epoch in its seal.
     pub(crate) epoch: u32,
-    /// CRC of the seal before it, and of its own.
+    /// The CRC of the previous seal. `crc` is that of its own.
     pub(crate) previous_crc: u32,
     pub(crate) crc: u32,
     /// Messages that consumers can see.
     pub(crate) arrivals: Vec<Arrival>,
-    /// Queues deleted: after how many of `arrivals`, at which position.
+    /// Queue deletions, each with the number of preceding `arrivals` and its log position.
     pub(crate) deletions: Vec<(usize, u64, Deletion)>,
-    /// Metadata of the broker's that came with a copied batch: it has not heard of it yet.
+    /// The broker's metadata records in a replicated batch, which the broker has not applied yet.
     pub(crate) metadata: Vec<MetaRecord>,
-    /// How far another broker's log has been imported with it.
+    /// The position up to which the source log is imported once this batch is committed.
     pub(crate) source_position: Option<u64>,
-    /// Queues without messages that go on elsewhere from this position on, before any of `arrivals`.
+    /// Empty queues that continue at another offset, each with the log position of its record. Applied before
+    /// `arrivals`.
     pub(crate) begins: Vec<(QueueBegin, u64)>,
-    /// When its first record came.
+    /// When its first record was appended.
     pub(crate) opened: Instant,
 }
 
-/// What of a batch goes to the disk.
+/// The bytes of a batch that are written to disk.
 #[derive(Clone, Debug)]
 pub(crate) struct LogPart {
     /// Position of its first byte.
     pub(crate) start: u64,
-    /// Position of what follows: further on than its bytes where they end a segment.
+    /// The position of the next batch, which is beyond these bytes if they end a segment.
     pub(crate) end: u64,
     pub(crate) bytes: Bytes,
 }
@@ -75,10 +77,9 @@ impl Batch {
     }
 }
 
-/// What a seal says besides the batch itself.
+/// The writer's state that a seal records.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Marks {
-    /// In which it is made.
     pub(crate) epoch: u32,
     pub(crate) confirmed: u64,
     pub(crate) synced: u64,
@@ -89,13 +90,13 @@ pub(crate) struct Marks {
 pub(crate) struct Staging {
     identity: LogIdentity,
     segment_size: u64,
-    /// The open batch's bytes, and behind them the rest of the block.
+    /// The bytes of the open batch; its spare capacity is the rest of the block.
     block: BytesMut,
     open: OpenBatch,
     closed: VecDeque<Batch>,
     /// CRC of the last seal.
     chain: u32,
-    /// Lists that were used and can be again.
+    /// Empty vectors for reuse.
     spare: Vec<Vec<Arrival>>,
 }
 
@@ -126,7 +127,7 @@ impl OpenBatch {
     }
 }
 
-/// Where a log goes on.
+/// The position at which staging continues a log.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct StagingStart {
     pub(crate) identity: LogIdentity,
@@ -150,7 +151,7 @@ impl Staging {
         }
     }
 
-    /// Most bytes that one record, or records that must stay together, may have.
+    /// The maximum size of one record, or of records that must share a batch.
     pub(crate) fn size_max(&self) -> usize {
         record_size_max(self.segment_size)
     }
@@ -160,13 +161,13 @@ impl Staging {
         self.open.start + self.block.len() as u64
     }
 
-    /// Position behind the segment that the next record goes to.
+    /// The end of the current segment.
     fn segment_end(&self) -> u64 {
         self.open.start - self.open.start % self.segment_size + self.segment_size
     }
 
-    /// Whether `size` bytes of records fit into the segment, besides what must stay free. If they go into another block, the
-    /// open batch's seal comes before them.
+    /// Whether `size` bytes of records fit into the segment, in addition to the reserved space. If they need a new
+    /// block, the open batch's seal precedes them.
     pub(crate) fn fits_segment(&self, size: usize) -> bool {
         let ends_batch = self.open.records > 0 && !self.fits_block(size);
         let seal = if ends_batch { SEAL_SIZE } else { 0 };
@@ -183,15 +184,15 @@ impl Staging {
         self.block.capacity() - self.block.len() >= size + RESERVED_SIZE
     }
 
-    /// Ends the open batch, if there is anything in it, and goes on in a new block with room for `size` bytes of records. `memory` gives
-    /// an empty one of at least so many bytes.
+    /// Closes the open batch unless it is empty, and continues in a new block with room for `size` bytes of records.
+    /// `memory` returns an empty buffer with at least the requested capacity.
     pub(crate) fn change_block(&mut self, size: usize, marks: Marks, memory: impl FnOnce(usize) -> BytesMut) {
         self.close_open(false, marks);
         let room = (size + RESERVED_SIZE).max(BLOCK_SIZE - BLOCK_PADDING);
         self.block = as_on_disk(memory(room + BLOCK_PADDING), room, self.open.start);
     }
 
-    /// Ends the segment and goes on in the next one.
+    /// Ends the segment and continues in the next one.
     pub(crate) fn roll(&mut self, marks: Marks) {
         if !self.fits_block(0) {
             // The empty batch that ends the segment needs room too.
@@ -200,7 +201,7 @@ impl Staging {
         self.close(true, marks);
     }
 
-    /// Encodes a message behind all others, which readers find if it has a tag hash. There must be room.
+    /// Appends a message, which is visible to consumers if it has a tag hash. The caller must have made room.
     pub(crate) fn push(
         &mut self,
         message: &NewMessage<'_>,
@@ -233,7 +234,7 @@ impl Staging {
         })
     }
 
-    /// Encodes a metadata record behind all others. There must be room.
+    /// Appends a metadata record. The caller must have made room.
     pub(crate) fn push_meta(&mut self, kind: u16, payload: &[u8], wall_clock_ms: i64) -> BatchId {
         let position = self.end();
         let meta = Metadata {
@@ -250,14 +251,14 @@ impl Staging {
             }
             MetadataAdds::BeginsQueue(begin) => self.open.begins.push((begin, position)),
             MetadataAdds::Imported(to) => self.open.source_position = Some(to),
-            // The broker knows what it has appended.
-            MetadataAdds::Tells | MetadataAdds::Nothing => {}
+            // The broker has already applied its own records.
+            MetadataAdds::ForBroker | MetadataAdds::Nothing => {}
         }
         self.open.id
     }
 
-    /// Puts a record of another log behind all others, with its new place; readers see it by `arrival`, which says how. There must
-    /// be room.
+    /// Appends an imported record and rewrites its physical offset. `arrival` returns its consume queue data, if it has
+    /// any. The caller must have made room.
     pub(crate) fn push_record(
         &mut self,
         record: &[u8],
@@ -269,13 +270,13 @@ impl Staging {
         self.block.extend_from_slice(record);
         let at = start + record::PHYSICAL_OFFSET_AT;
         let place = self.block.get_mut(at..).and_then(<[u8]>::first_chunk_mut::<8>);
-        *place.expect("a record that was read holds its place") = physical_offset.to_wire().to_be_bytes();
+        *place.expect("a decoded record contains a physical offset") = physical_offset.to_wire().to_be_bytes();
         self.note_record();
         self.open.arrivals.extend(arrival(physical_offset));
         position
     }
 
-    /// The group commit that the next record belongs to, if it fits in there.
+    /// The group commit of the next record, provided that it fits.
     pub(crate) fn open_batch(&self) -> BatchId {
         self.open.id
     }
@@ -287,18 +288,18 @@ impl Staging {
         self.open.records += 1;
     }
 
-    /// Takes all batches, the open one too, if there is anything in it.
+    /// Closes the open batch unless it is empty, and takes all closed batches.
     pub(crate) fn take(&mut self, marks: Marks) -> VecDeque<Batch> {
         self.close_open(false, marks);
         std::mem::take(&mut self.closed)
     }
 
-    /// What comes next belongs to another batch.
+    /// Closes the open batch, so that the next record starts a new one.
     pub(crate) fn end_batch(&mut self, marks: Marks) {
         self.close_open(false, marks);
     }
 
-    /// Hands a list back that a batch had.
+    /// Keeps the vector of a committed batch for reuse.
     pub(crate) fn recycle(&mut self, mut arrivals: Vec<Arrival>) {
         const SPARE_MAX: usize = 4;
         if self.spare.len() < SPARE_MAX {
@@ -363,7 +364,7 @@ impl Staging {
         });
     }
 
-    /// Where the log ends.
+    /// The end of the log, with the CRC of the last seal.
     pub(crate) fn log_end(&self) -> LogPosition {
         LogPosition {
             position: self.end(),
@@ -371,17 +372,17 @@ impl Staging {
         }
     }
 
-    /// Makes an empty log begin elsewhere than at 0.
+    /// Moves the end of the log to `begin`. The open batch must be empty.
     pub(crate) fn begin_at(&mut self, begin: LogPosition) {
         self.open.start = begin.position;
         self.chain = begin.chain;
     }
 
-    /// Takes a batch of another log, which begins where this one ends. A log that follows another has no records of its own.
+    /// Adds a replicated batch, which must start at the end of the log. A slave has no local records.
     pub(crate) fn push_copied(&mut self, mut batch: Batch) {
         assert!(
             self.open.records == 0 && batch.start == self.open.start,
-            "a copied batch at {} comes into a log that goes on at {} with {} records",
+            "a replicated batch at {} was appended to a log that continues at {} with {} local records",
             batch.start,
             self.open.start,
             self.open.records
@@ -394,8 +395,9 @@ impl Staging {
     }
 }
 
-/// An empty block of `room` bytes that begins as far within a page of memory as `position` lies within a block of the disk: written
-/// past the page cache, its batches need not be copied. Its room is the same wherever the memory lies, so that a run can be repeated.
+/// Returns an empty block of `room` bytes whose offset within a memory page equals the offset of `position` within a
+/// disk block, so that direct writes need no copy. The capacity does not depend on the address, which keeps simulations
+/// deterministic.
 fn as_on_disk(mut memory: BytesMut, room: usize, position: u64) -> BytesMut {
     const DISK_BLOCK: usize = runtime::BLOCK_SIZE;
     let within_block = usize::try_from(position % DISK_BLOCK as u64).unwrap_or(0);
@@ -428,7 +430,7 @@ mod tests {
     const FIRST: usize = 3000;
 
     #[test]
-    fn the_memory_of_a_block_lies_within_a_page_as_its_bytes_will_within_a_block_of_the_disk() {
+    fn a_block_has_the_same_alignment_in_memory_as_on_disk() {
         for position in [0, 1, 4095, 4096, 1_000_000_007] {
             for room in [1, 100_000] {
                 let block = as_on_disk(BytesMut::with_capacity(room + BLOCK_PADDING), room, position);
@@ -439,7 +441,7 @@ mod tests {
         }
     }
 
-    /// As an append does, see `Writer::make_room`.
+    /// Mirrors `Writer::make_room`.
     fn append(staging: &mut Staging, size: usize) {
         if !staging.fits_segment(size) {
             staging.roll(MARKS);
@@ -450,7 +452,7 @@ mod tests {
         staging.push_record(&vec![0; size], |_place| None);
     }
 
-    /// A record that goes into another block first ends the open batch, whose seal takes room of the segment too.
+    /// A record that needs a new block first closes the open batch, whose seal also takes space in the segment.
     #[test]
     fn a_batch_that_ends_with_its_block_leaves_room_for_the_end_of_the_segment() {
         // The second record needs another block and has from nothing to plenty of room left in the segment.

@@ -1,21 +1,22 @@
-//! The newest batches of a log, held in memory for readers: the very bytes that were written, shared and never copied.
+//! Caches the newest batches of a log for readers. It shares the buffers that were written, without copying.
 
 use bytes::{Bytes, BytesMut};
 use std::collections::VecDeque;
 
-/// Batches by position, the oldest first; between two there may be a gap where a segment ended.
+/// Batches by position, oldest first. There may be a gap between two batches at the end of a segment.
 #[derive(Debug)]
 pub(crate) struct TailCache {
     batches: VecDeque<(u64, Bytes)>,
     bytes: usize,
     bytes_max: usize,
     block_size: usize,
-    /// Memory of blocks whose batches have all gone, to be written into again: a fresh block costs a page fault for each
-    /// 4 KiB.
+    /// Blocks whose batches have all been evicted. They are reused, because a fresh block costs one page fault per 4
+    /// KiB.
     free: Vec<BytesMut>,
 }
 
-/// Blocks kept for reuse. Batches leave in order, so more than this many are free only after a lull.
+/// The maximum number of blocks kept for reuse. Batches are evicted in order, so more are free only after an idle
+/// period.
 const FREE_BLOCKS_MAX: usize = 2;
 
 impl TailCache {
@@ -30,7 +31,7 @@ impl TailCache {
         }
     }
 
-    /// Adds the batch that begins at `start`, behind all others; says whether there is little room for more.
+    /// Appends the batch that starts at `start`. Returns whether the cache is nearly full.
     pub(crate) fn push(&mut self, start: u64, batch: Bytes) -> bool {
         let last_end = self
             .batches
@@ -38,7 +39,7 @@ impl TailCache {
             .map_or(0, |(start, bytes)| start + bytes.len() as u64);
         assert!(
             start >= last_end,
-            "a batch at {start} came after one that ends at {last_end}"
+            "a batch at {start} was added after one that ends at {last_end}"
         );
         self.bytes += batch.len();
         self.batches.push_back((start, batch));
@@ -46,7 +47,7 @@ impl TailCache {
         self.is_full()
     }
 
-    /// Whether there is little room for more.
+    /// Whether the cache is nearly full.
     pub(crate) fn is_full(&self) -> bool {
         self.bytes > self.bytes_max / 4 * 3
     }
@@ -78,7 +79,7 @@ impl TailCache {
         self.bytes - self.batches.back().map_or(0, |(_start, batch)| batch.len())
     }
 
-    /// The whole block comes back with the last of its batches, if no reader holds one.
+    /// Reclaims a block when its last batch is evicted, unless a reader still holds part of it.
     fn reclaim(&mut self, batch: Bytes) {
         if self.free.len() >= FREE_BLOCKS_MAX {
             return;
@@ -99,7 +100,7 @@ impl TailCache {
         }
     }
 
-    /// `size` bytes from `position`, if they lie in one batch that is here.
+    /// Returns `size` bytes at `position`, if one cached batch contains them.
     pub(crate) fn get(&self, position: u64, size: usize) -> Option<Bytes> {
         self.find(position, size).map(|(batch, within)| batch.slice(within))
     }
@@ -109,9 +110,9 @@ impl TailCache {
         self.batches.front().map(|(start, _batch)| *start)
     }
 
-    /// As [`TailCache::get`]: the batch, and where in it the bytes lie.
+    /// As [`TailCache::get`], but returns the batch and the range within it.
     pub(crate) fn find(&self, position: u64, size: usize) -> Option<(&Bytes, std::ops::Range<usize>)> {
-        // Who catches up asks for much that is older.
+        // Fast path for lagging consumers, which mostly request older data.
         if self.batches.front().is_none_or(|(first, _)| position < *first) {
             return None;
         }
@@ -166,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn the_oldest_batches_go_when_the_bound_is_passed_and_the_newest_stays() {
+    fn the_oldest_batches_are_evicted_above_the_limit_and_the_newest_stays() {
         let mut cache = TailCache::new(100, 64);
         cache.push(0, batch(1, 60));
         cache.push(60, batch(2, 60));
@@ -177,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn a_block_comes_back_when_its_last_batch_has_gone_unless_a_reader_holds_one() {
+    fn a_block_is_reclaimed_with_its_last_batch_unless_a_reader_holds_one() {
         let mut cache = TailCache::new(100, 64);
         let mut block = BytesMut::with_capacity(64);
         for position in [0_u64, 20] {

@@ -1,7 +1,7 @@
 //! Sizes the tail cache of a log that bypasses the page cache.
 //!
 //! Every slightly lagging consumer would read such a log from the disk. The tail cache therefore grows into up to half
-//! of the free memory, and shrinks when other processes need it. An idle shard releases it all: see [`crate::rest`].
+//! of the free memory, and shrinks when other processes need it. An idle shard releases it all: see [`crate::idle`].
 
 use crate::log::CommitLog;
 use runtime::sync::race;
@@ -50,7 +50,7 @@ mod tests {
     const MIB: usize = 1 << 20;
 
     #[test]
-    fn it_grows_up_to_half_of_what_is_free_and_gives_back_what_others_take() {
+    fn the_cache_grows_to_half_of_free_memory_and_shrinks_under_pressure() {
         let mut used = 0;
         let mut free = 8_000 * MIB;
         for _ in 0..200 {
@@ -60,13 +60,17 @@ mod tests {
         }
         assert!((3_990 * MIB..=4_000 * MIB).contains(&used), "{used}");
         let left = size_max(32 * MIB, used, Some(0), 1);
-        assert_eq!(left, used / 2, "others have taken the rest");
+        assert_eq!(left, used / 2, "other processes use the rest");
         assert_eq!(size_max(32 * MIB, 10 * MIB, Some(0), 1), 32 * MIB);
-        assert_eq!(size_max(32 * MIB, 10 * MIB, None, 1), 32 * MIB, "nothing is known");
+        assert_eq!(
+            size_max(32 * MIB, 10 * MIB, None, 1),
+            32 * MIB,
+            "free memory is unknown"
+        );
     }
 
     #[test]
-    fn all_shards_together_leave_half_of_what_is_free() {
+    fn all_shards_together_leave_half_of_free_memory() {
         let (mut used, mut free) = ([0; 4], 8_000 * MIB);
         for turn in 0..2_000 {
             let own = &mut used[turn % 4];

@@ -1,11 +1,12 @@
-//! Recovering queue floors from index pages, for a store that has no usable file of floors and whose index is about to be discarded.
+//! Recovering queue floors from index pages, for a store that has no usable file of floors and whose index is about to
+//! be discarded.
 
 use super::{FILE_NAME, Floor, QueueFloors};
 use crate::consume_queue::inspect::{Page, RunContent};
 use protocol::model::ShardId;
 use std::collections::BTreeMap;
 
-/// Collects the offsets of expired messages from the sound pages of a shard's consume queues.
+/// Collects the offsets of expired messages from the intact pages of a shard's consume queues.
 #[derive(Debug)]
 pub struct FloorSalvage {
     store_id: u64,

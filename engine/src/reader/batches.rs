@@ -1,7 +1,7 @@
 //! Reads whole batches and their seals, for replication and for comparing two logs.
 
 use crate::error::ReadError;
-use crate::log::batches::{LogPosition, LogSpan, first_seal, for_each_seal, sound_batches, whole_batches};
+use crate::log::batches::{LogPosition, LogSpan, first_seal, for_each_seal, verified_batches, whole_batches};
 use crate::log::control_record::{SEAL_SIZE, Seal};
 use crate::log::health::Activity;
 use crate::read_failure::ReadFailure;
@@ -10,7 +10,7 @@ use bytes::Bytes;
 use std::io;
 
 /// Bytes that a scan reads at once.
-const LOOK_SIZE: usize = 1 << 20;
+const SCAN_SIZE: usize = 1 << 20;
 
 impl Reader {
     pub(crate) async fn span_from(&self, position: u64) -> Option<LogSpan> {
@@ -48,7 +48,7 @@ impl Reader {
             match self.batches_from(to, 1).await.map_err(ReadError::classify) {
                 Err(ReadFailure::Unavailable(_)) => return None,
                 Err(ReadFailure::Corrupt(_)) if unproven || self.log.quarantined(to).is_none() => {
-                    let (further, marked) = self.scrub_again(to).await.ok()?;
+                    let (further, marked) = self.verify_and_mark(to).await.ok()?;
                     if !marked {
                         break;
                     }
@@ -72,7 +72,7 @@ impl Reader {
         let mut parts = self.batches_in_memory(position, bytes_max);
         if parts.is_empty() && position < self.log.confirmed() {
             let batches = self.batches_on_disk(position, bytes_max).await?;
-            let next = self.behind(position, &batches);
+            let next = self.position_after(position, &batches);
             parts.push((batches, next));
         }
         Ok(parts)
@@ -84,14 +84,14 @@ impl Reader {
         while bytes < bytes_max && next < self.log.confirmed() {
             let Some(batch) = tail.batch(next) else { break };
             bytes += batch.len();
-            next = self.behind(next, &batch);
+            next = self.position_after(next, &batch);
             parts.push((batch, next));
         }
         parts
     }
 
     /// The position after these batches, which start at `position`.
-    fn behind(&self, position: u64, batch: &[u8]) -> u64 {
+    fn position_after(&self, position: u64, batch: &[u8]) -> u64 {
         let last = batch.len().checked_sub(SEAL_SIZE).and_then(|at| batch.get(at..));
         match last.and_then(Seal::decode) {
             Some(seal) => seal.end(),
@@ -121,14 +121,14 @@ impl Reader {
             let read = read.map_err(|error| self.unreadable(position, size, &error));
             self.log.note_outcome(Activity::Read, &read);
             let bytes = read?;
-            let whole = sound_batches(&bytes);
+            let whole = verified_batches(&bytes);
             if whole > 0 {
                 return Ok(bytes.slice(..whole));
             }
             if size < wanted || bytes.len() < size || whole_batches(&bytes) > 0 {
                 return Err(ReadError::Damaged {
                     physical_offset: self.log.physical(position),
-                    reason: "no batch begins there, or not as it was sealed".to_owned(),
+                    reason: "no batch begins there, or the batch is corrupt".to_owned(),
                     next: None,
                 });
             }
@@ -177,7 +177,7 @@ impl Reader {
             .map_or(base, |(start, _)| start.max(base));
         let mut found = None;
         while at < position && found.is_none() {
-            let parts = match self.batches_from(at, LOOK_SIZE).await {
+            let parts = match self.batches_from(at, SCAN_SIZE).await {
                 Err(ReadError::Damaged { .. }) => return Ok(None),
                 parts => parts?,
             };
@@ -226,7 +226,7 @@ impl Reader {
     async fn for_each_seal(&self, from: u64, to: u64, mut visit: impl FnMut(&Seal)) -> Result<(), ReadError> {
         let mut position = from;
         while position < to.min(self.log.confirmed()) {
-            for (batches, next) in self.batches_from(position, LOOK_SIZE).await? {
+            for (batches, next) in self.batches_from(position, SCAN_SIZE).await? {
                 for_each_seal(&batches, &mut visit);
                 position = next;
             }

@@ -1,9 +1,11 @@
 //! Reads the log in blocks, which are cached, and verifies records by the seal of their batch.
 //!
-//! This serves dense scans of a log that bypasses the page cache, and records that [`crate::reader`] cannot verify alone. The first
-//! record that is needed of a batch has the whole batch checked, and those that follow in the same block. The block remembers that.
+//! This serves dense scans of a log that bypasses the page cache, and records that [`crate::reader`] cannot verify
+//! alone. The first access to a batch verifies all of it, and the following batches in the same block. The block
+//! records the verified range.
 //!
-//! Concurrent readers of a block share one read. A sequential reader gets several blocks at once, or the kernel's read-ahead.
+//! Concurrent readers of a block share one read. A sequential reader gets several blocks at once, or the kernel's
+//! read-ahead.
 
 pub(crate) mod size;
 
@@ -104,19 +106,19 @@ fn joined(blocks: &[Block], from: u64, to: u64) -> Bytes {
 }
 
 /// Marks blocks as being read, so that other readers wait. Dropping it wakes them, even if the read is cancelled.
-struct UnderWay<'a> {
+struct InFlight<'a> {
     reader: &'a Reader,
     blocks: &'a [u64],
 }
 
-impl<'a> UnderWay<'a> {
+impl<'a> InFlight<'a> {
     fn begin(reader: &'a Reader, blocks: &'a [u64]) -> Self {
         reader.reading.borrow_mut().extend(blocks);
-        UnderWay { reader, blocks }
+        InFlight { reader, blocks }
     }
 }
 
-impl Drop for UnderWay<'_> {
+impl Drop for InFlight<'_> {
     fn drop(&mut self) {
         self.reader
             .reading
@@ -127,8 +129,8 @@ impl Drop for UnderWay<'_> {
 }
 
 impl Reader {
-    /// The `size` bytes of a record, from a batch whose checksum matches: a buffer, and where in it they lie. `None` where the log has
-    /// been deleted, or does not reach.
+    /// Reads the `size` bytes of a record and verifies its batch. Returns a buffer and the record's range in it; `None`
+    /// if the position was deleted or is beyond the end of the log.
     pub(crate) async fn checked_on_disk(
         &self,
         position: u64,
@@ -157,8 +159,8 @@ impl Reader {
         }))
     }
 
-    /// `size` bytes at `position` from the blocks of the disk, unchecked; `None` where the log has been deleted, or does not
-    /// reach.
+    /// Reads `size` bytes at `position` through the block cache, without verification. Returns `None` if the position
+    /// was deleted or is beyond the end of the log.
     pub(crate) async fn on_disk(&self, position: u64, size: usize) -> Result<Option<Bytes>, ReadError> {
         let end = position.saturating_add(size as u64);
         let blocks = self.readable_blocks(position, end).await?;
@@ -201,11 +203,14 @@ impl Reader {
         };
         let seal = Seal::decode(&joined(&blocks, at, at + SEAL_SIZE as u64));
         let Some(seal) = seal.filter(|seal| self.is_own(seal, at) && seal.start <= position) else {
-            return damaged(at, format!("the seal of its batch, at {at}, is damaged"));
+            return damaged(at, format!("the seal of its batch, at {at}, is corrupt"));
         };
         if end > at {
             let size = end - position;
-            return damaged(at, format!("{size} bytes lead out of its batch, which ends at {at}"));
+            return damaged(
+                at,
+                format!("its {size} bytes extend past its batch, which ends at {at}"),
+            );
         }
         let Some(blocks) = self.blocks(seal.start, at).await? else {
             return Ok(None);
@@ -225,13 +230,13 @@ impl Reader {
             block.note_checked(seal.start, seal.end());
         }
         if let Some(last) = blocks.last() {
-            self.check_on(last, seal.end());
+            self.verify_following_batches(last, seal.end());
         }
         Ok(Some(blocks))
     }
 
     /// Verifies the following whole batches in a block. Stops at a corrupt one, which is reported when it is read.
-    fn check_on(&self, block: &Block, from: u64) {
+    fn verify_following_batches(&self, block: &Block, from: u64) {
         let mut at = from;
         while let Some(seal) = first_seal(&block.part(at, u64::MAX)) {
             let is_next = seal.start == at && self.is_own(&seal, seal.position()) && self.check_damage(at).is_ok();
@@ -249,7 +254,7 @@ impl Reader {
 
     /// Reports a corrupt batch and evicts its blocks, so that a bad read does not stay cached.
     fn damaged(&self, position: u64, batch: Range<u64>, reason: String) -> ReadError {
-        tracing::error!(shard = self.log.id().get(), position, %reason, "a batch of the log is damaged");
+        tracing::error!(shard = self.log.id().get(), position, %reason, "a batch of the log is damaged; its corrupt messages are not served");
         self.cold
             .borrow_mut()
             .remove_where(|start| start <= batch.end && start + BLOCK_SIZE > batch.start);
@@ -260,7 +265,7 @@ impl Reader {
         }
     }
 
-    /// The blocks that hold a part of the log; `None` where it has been deleted, or its file is shorter.
+    /// The blocks that hold a range of the log; `None` if the range was deleted or the file is too short.
     async fn blocks(&self, from: u64, to: u64) -> Result<Option<Vec<Block>>, ReadError> {
         let mut blocks = Vec::with_capacity(1);
         let mut at = from;
@@ -311,12 +316,12 @@ impl Reader {
         let mut starts = vec![start];
         if start > 0 && self.cold.borrow().contains(self.block_start(start - 1)) {
             if self.log.segments().is_direct() {
-                starts.extend(self.blocks_behind(start));
+                starts.extend(self.following_blocks(start));
             } else if (start - segment.base).is_multiple_of(AHEAD) {
                 self.read_ahead(start..start + 2 * AHEAD);
             }
         }
-        let under_way = UnderWay::begin(self, &starts);
+        let in_flight = InFlight::begin(self, &starts);
         let reads = starts
             .iter()
             .map(|start| self.log.segments().read(*start, self.block_size(*start)));
@@ -351,13 +356,13 @@ impl Reader {
                 Err(_) => {}
             }
         }
-        drop(under_way);
+        drop(in_flight);
         self.log.note_success(Activity::Read);
         Ok(wanted)
     }
 
     /// The following blocks of the segment that are neither cached nor being read.
-    fn blocks_behind(&self, start: u64) -> impl Iterator<Item = u64> {
+    fn following_blocks(&self, start: u64) -> impl Iterator<Item = u64> {
         let end = self.log.end_of(start).min(self.log.confirmed());
         (1..BLOCKS_AT_ONCE)
             .map(move |number| start + number * BLOCK_SIZE)
@@ -408,7 +413,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_was_checked_is_given_for_checked() {
+    fn only_verified_ranges_are_reported_as_verified() {
         let block = Block::new(1_000, Bytes::from((0..100).collect::<Vec<u8>>()));
         assert!(!block.is_checked(1_000, 1_001));
         block.note_checked(900, 1_010);
@@ -418,18 +423,15 @@ mod tests {
         assert!(block.is_checked(0, 1_050) && !block.is_checked(0, 1_051));
         block.note_checked(1_060, 5_000);
         assert!(!block.is_checked(1_000, 1_001));
-        assert!(
-            block.is_checked(1_060, 9_000),
-            "what lies elsewhere is no matter of this block"
-        );
+        assert!(block.is_checked(1_060, 9_000), "only the part within this block counts");
     }
 
     #[test]
-    fn a_part_of_the_log_is_put_together_from_the_blocks_it_lies_in() {
+    fn a_log_range_is_assembled_from_its_blocks() {
         let blocks = [
             Block::new(10, vec![1; 10].into()),
             Block::new(20, vec![2; 10].into()),
-            // The block at the end of the log was read again when there was more of it.
+            // The last block was read again after the log had grown.
             Block::new(20, vec![2; 20].into()),
         ];
         assert_eq!(joined(&blocks, 12, 15), vec![1; 3]);

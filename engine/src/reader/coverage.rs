@@ -1,7 +1,8 @@
-//! Tells dense scans from sparse ones, by which pages of the log readers have requested recently.
+//! Distinguishes dense scans from sparse ones, by which pages of the log readers have requested recently.
 //!
-//! The queues of a shard share its log. A consumer that reads most of them scans the log densely although each single pull is
-//! sparse, and is served from the disk much faster by large reads. For a consumer of a few queues such reads would be wasted.
+//! The queues of a shard share its log. A consumer that reads most of them scans the log densely although each single
+//! pull is sparse, and is served from the disk much faster by large reads. For a consumer of a few queues such reads
+//! would be wasted.
 
 use std::ops::Range;
 
@@ -9,7 +10,7 @@ use std::ops::Range;
 pub(crate) const REGION_SIZE: u64 = 1 << 20;
 const PAGE_SIZE: u64 = 4096;
 const PAGES: u64 = REGION_SIZE / PAGE_SIZE;
-/// A region is dense if so many of its pages were requested.
+/// A region is dense if at least this many of its pages were requested.
 const DENSE_PAGES: u64 = PAGES * 3 / 4;
 const REGIONS: u64 = 256;
 /// The queues of one consumer drift apart, so the leading one finds completed regions only some way behind it.
@@ -30,7 +31,7 @@ struct Region {
 const _: () = assert!(PAGES == 4 * 64, "a region has one bit per page");
 
 impl Coverage {
-    /// Notes that a reader needs this part of the log.
+    /// Records that a reader requested this range of the log.
     pub(crate) fn note(&mut self, range: Range<u64>) {
         for page in range.start / PAGE_SIZE..range.end.div_ceil(PAGE_SIZE) {
             self.region(page / PAGES).requested[(page % PAGES / 64) as usize] |= 1 << (page % 64);

@@ -1,8 +1,8 @@
 //! Reads exactly the records that a reader needs, and verifies each against the checksum in its consume queue entry.
 //!
-//! This path only ever returns verified records. If an entry has no checksum, or a read or a check fails, the caller reads the
-//! record's batch instead ([`crate::reader::cold`]), which finds out what is wrong and reports it. Intact records of a
-//! corrupt batch are still served.
+//! This path only ever returns verified records. If an entry has no checksum, or a read or a check fails, the caller
+//! reads the record's batch instead ([`crate::reader::cold`]), which finds out what is wrong and reports it. Intact
+//! records of a corrupt batch are still served.
 
 use super::coverage::REGION_SIZE;
 use crate::consume_queue::StoredEntry;
@@ -16,15 +16,15 @@ use std::ops::Range;
 use std::pin::pin;
 use std::task::Poll;
 
-/// A dense scan that waits for the disk requests so many regions ahead.
+/// The number of regions to read ahead when a dense scan waits for the disk.
 const REGIONS_AHEAD: u64 = 8;
 
 /// Whether an exact read may leave its records to the block path.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Route {
-    /// Yes, where blocks are cheaper.
+    /// Use the block path if it is cheaper.
     Cheapest,
-    /// No: their batch is corrupt, but they may be intact.
+    /// Never use the block path: the batch is corrupt, but the records may be intact.
     Exact,
 }
 
@@ -43,7 +43,8 @@ impl Exact {
         &self.bytes
     }
 
-    /// Where in the buffer a record lies, if it was read and is intact. Records must be requested in the order of the log.
+    /// Where in the buffer a record lies, if it was read and is intact. Records must be requested in the order of the
+    /// log.
     pub(super) fn verified(&mut self, entry: &StoredEntry) -> Option<Range<usize>> {
         let (index, offset) = &mut self.cursor;
         let &(position, _size) = loop {
@@ -66,7 +67,8 @@ fn is_intact(entry: &StoredEntry, record: &[u8]) -> bool {
 impl Reader {
     /// Reads the records of these entries, which lie in one segment, in order.
     pub(super) async fn read_exactly(&self, entries: &[StoredEntry], route: Route) -> Exact {
-        // A direct read fetches whole blocks anyway. Otherwise only the seal between two batches is worth reading along.
+        // A direct read fetches whole blocks anyway. Otherwise only the seal between two batches is worth reading
+        // along.
         let gap_max = if self.log.segments().is_direct() {
             runtime::BLOCK_SIZE
         } else {
@@ -91,7 +93,8 @@ impl Reader {
         })
     }
 
-    /// The message at a position that a client or the key index has named. The record itself leads to its entry.
+    /// Reads the message at a position supplied by a client or the key index. The record's queue and offset locate the
+    /// entry that verifies it.
     pub(super) async fn exact_record_at(&self, position: u64, route: Route) -> Option<Bytes> {
         let header = self
             .read_ranges(&[(position, protocol::message::record::PHYSICAL_OFFSET_AT + 8)], route)

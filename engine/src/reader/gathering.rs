@@ -41,12 +41,12 @@ impl Gathering {
         }
     }
 
-    /// Whether the result takes no further record.
+    /// Whether adding `next` would exceed the limits.
     pub(super) fn is_full(&self, next: &StoredEntry) -> bool {
         self.would_be_full((0, 0), next)
     }
 
-    /// The same after so many more messages and bytes. The first message always fits.
+    /// As `is_full`, after `count` more messages and `size` more bytes. The first message always fits.
     pub(super) fn would_be_full(&self, (count, size): (usize, usize), next: &StoredEntry) -> bool {
         let (count, size) = (
             self.result.count + count,
@@ -59,7 +59,7 @@ impl Gathering {
         count > 0 && (count >= self.messages_max.min(limit.messages) || size > self.bytes_max.min(limit.bytes))
     }
 
-    /// How many entries to inspect next. Those that readers do not see yet are left out.
+    /// How many entries to inspect next, excluding those beyond the confirm offset.
     pub(super) fn entries_wanted(&self) -> usize {
         let shown = usize::try_from(self.result.max.0 - self.result.next.0).unwrap_or(0);
         self.messages_max
@@ -72,8 +72,8 @@ impl Gathering {
         self.result.next.0 += 1;
     }
 
-    /// Takes the record that lies `within` a buffer, or skips it if the filter rejects it. Adjacent records become one part, which
-    /// the socket takes faster.
+    /// Adds the record at `within` in a buffer, or skips it if the filter rejects it. Adjacent records are merged into
+    /// one part, which is faster to send.
     pub(super) fn offer(&mut self, request: &ReadRequest, entry: &StoredEntry, buffer: &Bytes, within: Range<usize>) {
         self.skip();
         if !request.wants_record(&buffer[within.clone()]) {

@@ -26,7 +26,7 @@ impl Reader {
         self.log.tail().get(position, usize::try_from(arrival.size).ok()?)
     }
 
-    /// The message that begins at `position`; `None` where none does.
+    /// The message that starts at `position`, if any.
     pub(crate) async fn record_at(&self, position: u64) -> Result<Option<Bytes>, ReadError> {
         if position < self.log.min() || position >= self.log.confirmed() {
             return Ok(None);
@@ -95,13 +95,14 @@ impl Reader {
     ) -> Result<i64, ReadError> {
         let bounds = self.indexes.readable_bounds(queue);
         let (mut low, mut high) = (bounds.start, bounds.end);
-        // `low` becomes the first message that is late enough: stored at `timestamp` or later, or, for `Upper`, after it.
+        // `low` becomes the first message that is late enough: stored at `timestamp` or later, or, for `Upper`, after
+        // it.
         while low < high {
             let middle = low + (high - low) / 2;
             let is_before = match self.store_time_of(queue, middle).await.map_err(ReadError::classify) {
                 Ok(Some(time)) if boundary == Boundary::Lower => time < timestamp,
                 Ok(Some(time)) => time <= timestamp,
-                // Deleted meanwhile: older than all that is kept.
+                // The message was deleted in the meantime, so it is older than all retained ones.
                 Ok(None) => true,
                 // An offset that is too low redelivers messages; one that is too high would skip them.
                 Err(ReadFailure::Corrupt(_)) => false,
@@ -142,7 +143,7 @@ impl Reader {
             if !keys.missing().is_empty() {
                 // A partial result would make an older message look like the newest of its key.
                 self.checkpoint_signal.wake();
-                self.indexes.feed_missing_keys(keys).await?;
+                self.indexes.reindex_missing_keys(keys).await?;
                 continue;
             }
             let Some(&last) = candidates.last() else { break };
@@ -158,7 +159,7 @@ impl Reader {
         Ok(result)
     }
 
-    /// The index compares hashes; the record says whether it has the key.
+    /// The index compares only hashes, so check that the record has the key.
     async fn matching(&self, position: u64, request: &KeyRequest<'_>) -> Result<Option<Bytes>, ReadError> {
         let record = match self.record_at(position).await.map_err(ReadError::classify) {
             Ok(record) => record,

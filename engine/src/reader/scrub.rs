@@ -1,9 +1,10 @@
-//! The scrubber: slowly reads the whole durable log, so that corruption is found and reported before a consumer meets it.
+//! The scrubber: slowly reads the whole durable log, so that corruption is found and reported before a consumer reads
+//! it.
 //!
-//! A range that fails verification twice is marked as corrupt, as recovery does it: readers get an error with the reason,
-//! checkpoints remember the range, and nothing is truncated. A range that cannot be read is never marked.
+//! A range that fails verification twice is marked as corrupt, as recovery does it: readers get an error with the
+//! reason, checkpoints remember the range, and nothing is truncated. A range that cannot be read is never marked.
 
-use crate::checkpoint::DamagedRange;
+use crate::checkpoint::CorruptRange;
 use crate::error::ReadError;
 use crate::log::health::Backoff;
 use crate::log::log_walk::{LogWalk, Unsound};
@@ -33,14 +34,14 @@ pub(crate) async fn run_scrubber(reader: Rc<Reader>) {
             tracing::error!(
                 shard = reader.log.id().get(),
                 found,
-                "the scrubber has found damage in the log"
+                "the scrubber found corrupt ranges in the commitlog"
             );
         }
     }
 }
 
 impl Reader {
-    /// One round over all that is durable, at the given rate; returns how many corrupt ranges are new.
+    /// Scans all durable data once, at the given rate. Returns the number of new corrupt ranges.
     pub(crate) async fn scrub(&self, bytes_per_second: u64) -> usize {
         if !self.log.stopping() {
             self.recheck_marks().await;
@@ -65,7 +66,7 @@ impl Reader {
                 continue;
             }
             walk = self.scrub_walk();
-            match self.scrub_again(position).await {
+            match self.verify_and_mark(position).await {
                 Ok((to, is_new)) => {
                     found += usize::from(is_new);
                     position = to;
@@ -94,7 +95,7 @@ impl Reader {
     }
 
     /// Verifies a batch again and marks it if it is corrupt. Returns where to continue, and whether a range was marked.
-    pub(crate) async fn scrub_again(&self, position: u64) -> Result<(u64, bool), ReadError> {
+    pub(crate) async fn verify_and_mark(&self, position: u64) -> Result<(u64, bool), ReadError> {
         let mut walk = self.scrub_walk();
         let reason = match walk.batch(position, None).await {
             Ok(batch) => return Ok((batch.next, false)),
@@ -103,11 +104,11 @@ impl Reader {
         };
         let synced = self.log.synced();
         let to = walk
-            .behind_damage(position)
+            .skip_corrupt_range(position)
             .await?
             .map_or(synced, |gap| gap.to.min(synced));
         // A checkpoint in progress would overwrite the mark.
-        let _turn = self.log.lock_checkpoints().await;
+        let _lock = self.log.lock_checkpoints().await;
         // Segments may have been deleted in the meantime.
         if position < self.log.min() {
             return Ok((self.log.min(), false));
@@ -116,8 +117,8 @@ impl Reader {
             // Only durable data is marked.
             return Ok((position, false));
         }
-        tracing::error!(shard = self.log.id().get(), from = position, to, %reason, "the log is damaged");
-        self.log.damage_mut().push(DamagedRange {
+        tracing::error!(shard = self.log.id().get(), from = position, to, %reason, "the log is damaged; marking the range as corrupt");
+        self.log.damage_mut().push(CorruptRange {
             from: position,
             to,
             reason,
@@ -134,7 +135,7 @@ impl Reader {
         if remaining == marked {
             return;
         }
-        let _turn = self.log.lock_checkpoints().await;
+        let _lock = self.log.lock_checkpoints().await;
         let mut damage = self.log.damage_mut();
         damage.retain(|range| !marked.contains(range));
         damage.extend(remaining);

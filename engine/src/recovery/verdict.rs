@@ -1,44 +1,44 @@
-//! What a start makes of a place in the log where no sound batch begins. Whoever asks does the reading; here is only what follows from it.
+//! Classifies a log position at which no valid batch starts. The caller performs all reads.
 
-/// What is known of the place.
+/// The evidence about such a position.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Place {
     pub(super) position: u64,
-    /// Everything below was durable once, by the checkpoint or by seals before the place.
+    /// Everything below was durable, according to the checkpoint or earlier seals.
     pub(super) synced: u64,
-    /// Its segment is not there, though there are sound seals in later ones.
+    /// The position's segment is missing, although later segments have valid seals.
     pub(super) segment_is_lost: bool,
-    /// The highest position that a sound seal behind the place calls durable; `None` while nobody has looked.
-    pub(super) called_synced_behind: Option<u64>,
+    /// The highest synced position in the valid seals after the position; `None` until they have been scanned.
+    pub(super) synced_in_later_seals: Option<u64>,
 }
 
-/// What it is.
+/// The classification of invalid data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Verdict {
-    /// A write that a crash ended: the log ends before it, and what it has left is cut.
+    /// A write interrupted by a crash. The log ends before it, and its remains are truncated.
     Torn,
-    /// Damage in what was durable: remembered, never cut, and the log goes on behind it.
-    Rot,
-    /// That depends on the seals behind the place.
-    LookBehind,
+    /// Corruption of durable data. The range is recorded and never truncated, and the log continues after it.
+    Corrupt,
+    /// Undecided until the later seals have been scanned.
+    ScanLaterSeals,
 }
 
 impl Place {
     pub(super) fn verdict(&self) -> Verdict {
-        // A segment's file is durable before anything is written into it: one that is not there was lost.
+        // A segment's file is durable before it is written to, so a missing file was lost.
         if self.position < self.synced || self.segment_is_lost {
-            return Verdict::Rot;
+            return Verdict::Corrupt;
         }
-        match self.called_synced_behind {
-            None => Verdict::LookBehind,
-            Some(synced) if synced > self.position => Verdict::Rot,
+        match self.synced_in_later_seals {
+            None => Verdict::ScanLaterSeals,
+            Some(synced) if synced > self.position => Verdict::Corrupt,
             Some(_) => Verdict::Torn,
         }
     }
 
-    /// Where the log goes on behind rot: at the next sound batch, if there is one; else after what was durable.
-    pub(super) fn goes_on_at(&self, next_sound: Option<u64>) -> u64 {
-        next_sound.unwrap_or(self.synced.max(self.called_synced_behind.unwrap_or(0)))
+    /// Where the log continues after corruption: at the next valid batch, or else at the end of the durable data.
+    pub(super) fn resume_position(&self, next_valid: Option<u64>) -> u64 {
+        next_valid.unwrap_or(self.synced.max(self.synced_in_later_seals.unwrap_or(0)))
     }
 }
 
@@ -50,49 +50,49 @@ mod tests {
         position: 100,
         synced: 100,
         segment_is_lost: false,
-        called_synced_behind: None,
+        synced_in_later_seals: None,
     };
 
     #[test]
-    fn what_was_durable_once_is_never_cut_and_what_was_not_is_no_damage() {
+    fn invalid_data_is_corrupt_if_it_was_durable_and_torn_otherwise() {
         let table = [
             (
-                "below what the checkpoint calls durable",
+                "below the checkpoint's synced position",
                 Place { synced: 101, ..PLACE },
-                Verdict::Rot,
+                Verdict::Corrupt,
             ),
             (
-                "a segment between others is gone",
+                "a segment between others is missing",
                 Place {
                     segment_is_lost: true,
                     ..PLACE
                 },
-                Verdict::Rot,
+                Verdict::Corrupt,
             ),
-            ("nothing known says that it was durable", PLACE, Verdict::LookBehind),
+            ("no evidence that it was durable", PLACE, Verdict::ScanLaterSeals),
             (
-                "no seal behind",
+                "no later seal",
                 Place {
-                    called_synced_behind: Some(0),
+                    synced_in_later_seals: Some(0),
                     ..PLACE
                 },
                 Verdict::Torn,
             ),
             (
-                "seals behind that were written in any order",
+                "later seals that were written out of order",
                 Place {
-                    called_synced_behind: Some(100),
+                    synced_in_later_seals: Some(100),
                     ..PLACE
                 },
                 Verdict::Torn,
             ),
             (
-                "a seal behind that knew it to be durable",
+                "a later seal records it as durable",
                 Place {
-                    called_synced_behind: Some(101),
+                    synced_in_later_seals: Some(101),
                     ..PLACE
                 },
-                Verdict::Rot,
+                Verdict::Corrupt,
             ),
         ];
         for (what, place, expected) in table {
@@ -101,19 +101,19 @@ mod tests {
     }
 
     #[test]
-    fn behind_rot_the_log_goes_on_where_no_offset_was_given_out() {
-        let rot = Place { synced: 300, ..PLACE };
-        let told_by_a_seal = Place {
-            called_synced_behind: Some(400),
+    fn the_log_resumes_after_corruption_without_reusing_offsets() {
+        let corrupt = Place { synced: 300, ..PLACE };
+        let known_from_a_seal = Place {
+            synced_in_later_seals: Some(400),
             ..PLACE
         };
         let table = [
-            ("a sound batch follows", rot, Some(200), 200),
-            ("nothing sound follows", rot, None, 300),
-            ("nothing follows, and a seal knew of more", told_by_a_seal, None, 400),
+            ("a valid batch follows", corrupt, Some(200), 200),
+            ("no valid batch follows", corrupt, None, 300),
+            ("nothing follows, but a seal records more", known_from_a_seal, None, 400),
         ];
-        for (what, place, next_sound, expected) in table {
-            assert_eq!(place.goes_on_at(next_sound), expected, "{what}");
+        for (what, place, next_valid, expected) in table {
+            assert_eq!(place.resume_position(next_valid), expected, "{what}");
         }
     }
 }

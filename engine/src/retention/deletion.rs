@@ -12,7 +12,7 @@ use crate::log::health::is_out_of_space;
 impl LogRetention {
     /// Deletes segments below `wanted` as far as checkpoints and low watermarks allow. Returns how many.
     pub(super) async fn delete_below(&self, wanted: u64, recycle: bool) -> Result<usize, Error> {
-        let _turn = self.log.lock_checkpoints().await;
+        let _lock = self.log.lock_checkpoints().await;
         let needed_from = self.watermarks.lowest().map_or(u64::MAX, |(_, position)| position);
         let limit = wanted
             .min(needed_from)
@@ -25,7 +25,8 @@ impl LogRetention {
         };
         self.indexes.queues().raise_bounds(min).await?;
         match self.checkpointer.write_floors(min).await {
-            // A full disk must be able to free itself. The index holds the same offsets until the next checkpoint writes the file.
+            // A full disk must be able to free itself. The index holds the same offsets until the next checkpoint
+            // writes the file.
             Err(Error::Io { source, .. }) if is_out_of_space(&source) => self.checkpointer.mark_dirty(),
             written => written?,
         }
@@ -39,7 +40,7 @@ impl LogRetention {
 
     /// Deletes the files that an earlier deletion, in this process or before a crash, has left below the log's start.
     pub(super) async fn finish_deletion(&self, recycle: bool) -> Result<(), Error> {
-        let _turn = self.log.lock_checkpoints().await;
+        let _lock = self.log.lock_checkpoints().await;
         if !self.log.segments().has_expired() && !self.deletion_unfinished.get() {
             return Ok(());
         }

@@ -1,4 +1,5 @@
-//! What the shards of a store know about each other's use of the disk, so that forced cleaning deletes the oldest data first.
+//! What the shards of a store know about each other's use of the disk, so that forced cleaning deletes the oldest data
+//! first.
 
 use protocol::model::ShardId;
 use runtime::sync::Notify;
@@ -9,7 +10,8 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 pub(crate) struct Usage {
     /// Identifies the file system of its commitlog.
     pub(crate) device: u64,
-    /// When its oldest deletable segment was completed, in milliseconds since 1970. `i64::MAX` if other shards need not wait for it.
+    /// When its oldest deletable segment was completed, in milliseconds since 1970. `i64::MAX` if other shards need not
+    /// wait for it.
     pub(crate) oldest_ms: i64,
     /// Bytes that it has allocated and that hold no data.
     pub(crate) unused_bytes: u64,

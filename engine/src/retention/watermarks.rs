@@ -1,7 +1,9 @@
-//! Low watermarks: the lowest log position that each holder of live records (timers, half messages and so on) still needs.
+//! Low watermarks: the lowest log position that each holder of live records (timers, half messages and so on) still
+//! needs.
 //!
-//! Retention deletes only below the minimum. When it wants to delete more, or the disk nears the force ratio, it asks the holders that are in the way
-//! to carry their records forward. A holder that has not published since the shard was opened needs the whole log.
+//! Retention deletes only below the minimum. When it needs to delete more, or the disk nears the force ratio, it
+//! requests the blocking holders to carry their records forward. A holder that has not published since the shard was
+//! opened needs the whole log.
 
 use super::LogRetention;
 use runtime::Instant;
@@ -51,7 +53,7 @@ impl Watermarks {
         self.lowest().is_none_or(|(_, needs_from)| needs_from >= position)
     }
 
-    /// Asks every holder that needs something below `position` to carry it forward.
+    /// Requests every holder that needs a record below `position` to carry it forward.
     pub(crate) fn request_carry(&self, position: u64) {
         if self.is_carrying_futile() {
             return;

@@ -22,7 +22,7 @@ impl Shard {
     /// # Panics
     /// Unless [`Shard::set_importing`] was called.
     pub fn begin_queue(&self, topic: &str, queue_id: u32, next: QueueOffset) -> Result<Option<BatchId>, ImportError> {
-        assert!(self.0.writer.imports(), "shard {} does not import", self.0.log.id());
+        assert!(self.0.writer.imports(), "shard {} is not importing", self.0.log.id());
         self.0.writer.begin_queue(topic, queue_id, next.0)
     }
 
@@ -36,7 +36,7 @@ impl Shard {
     /// # Panics
     /// Unless [`Shard::set_importing`] was called.
     pub fn append_imported(&self, records: &[&[u8]], part: Range<u64>) -> Result<Imported, ImportError> {
-        assert!(self.0.writer.imports(), "shard {} does not import", self.0.log.id());
+        assert!(self.0.writer.imports(), "shard {} is not importing", self.0.log.id());
         self.0.writer.append_imported(records, part)
     }
 }

@@ -9,9 +9,9 @@ use crate::writer::copied_log::CopyError;
 use bytes::Bytes;
 
 impl Shard {
-    /// The batches from `position` on that a replica can get straight from the page cache, if it verifies them itself. `None` if
-    /// [`Shard::batches_from`] must be used: for the tail in memory, known corruption, a log that bypasses the page cache, or a file
-    /// that cannot be opened.
+    /// The batches from `position` on that a replica can get straight from the page cache, if it verifies them itself.
+    /// `None` if [`Shard::batches_from`] must be used: for the tail in memory, known corruption, a log that bypasses
+    /// the page cache, or a file that cannot be opened.
     pub async fn span_from(&self, position: u64) -> Option<LogSpan> {
         self.0.reader.span_from(position).await
     }
@@ -103,7 +103,7 @@ impl Shard {
     /// Records that all metadata must be fetched from the master again.
     ///
     /// # Errors
-    /// The file system's.
+    /// On an I/O error.
     pub async fn want_metadata(&self) -> Result<(), Error> {
         cut::want_metadata(&self.0.log.layout().shard_dir(self.id())).await
     }
@@ -111,7 +111,7 @@ impl Shard {
     /// Saves the metadata that the broker has received and applied, and clears [`Shard::metadata_wanted`].
     ///
     /// # Errors
-    /// The file system's; [`Error::Fenced`].
+    /// An I/O error or [`Error::Fenced`].
     pub async fn metadata_came(&self) -> Result<(), Error> {
         // The last checkpoint is out of date, even if nothing was committed since the start.
         self.0.checkpointer.require_snapshot();
@@ -144,8 +144,8 @@ impl Shard {
         self.0.transitions.skip_to(to).await
     }
 
-    /// What the records in corrupt ranges below `position` did to the queues, for [`Shard::apply_gap_effect`] on a replica whose log
-    /// ends there.
+    /// The effects that records in corrupt ranges below `position` had on the queues, for [`Shard::apply_gap_effect`]
+    /// on a replica whose log ends there.
     ///
     /// # Errors
     /// [`ReadError`]
@@ -153,7 +153,8 @@ impl Shard {
         self.0.indexes.gap_effects(position).await
     }
 
-    /// Applies one of the master's [`Shard::gap_effects`], before any later batch. Durable with [`Shard::metadata_came`].
+    /// Applies one of the master's [`Shard::gap_effects`], before any later batch. Durable with
+    /// [`Shard::metadata_came`].
     ///
     /// # Errors
     /// If the effect is malformed or names a queue that cannot exist.
@@ -161,13 +162,13 @@ impl Shard {
         self.0.indexes.apply_gap_effect(effect)
     }
 
-    /// The offsets at which queues stand where this log begins, in chunks for [`Shard::raise_queue_floors`] on a replica.
+    /// The offset of each queue at the start of this log, in chunks for [`Shard::raise_queue_floors`] on a replica.
     pub async fn queue_floors(&self) -> Vec<Vec<u8>> {
         self.0.indexes.encode_floors().await
     }
 
-    /// Makes queues without messages continue at the offsets in a chunk of the master's [`Shard::queue_floors`]. Durable with the
-    /// next checkpoint.
+    /// Makes queues without messages continue at the offsets in a chunk of the master's [`Shard::queue_floors`].
+    /// Durable with the next checkpoint.
     ///
     /// # Errors
     /// If the chunk is malformed or names a queue that cannot exist.

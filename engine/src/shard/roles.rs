@@ -20,7 +20,7 @@ impl Shard {
     /// Makes the shard a master in this epoch. Waits until the replicated batches are committed and durable.
     ///
     /// # Errors
-    /// [`Error::OldEpoch`] if the log has a later epoch; the file system's; [`Error::Fenced`]. The role is then
+    /// [`Error::OldEpoch`] if the log has a later epoch; an I/O error; [`Error::Fenced`]. The role is then
     /// unchanged.
     pub async fn lead(&self, epoch: u32) -> Result<(), Error> {
         self.0.transitions.lead(epoch).await
@@ -30,7 +30,7 @@ impl Shard {
     /// and it accepts replicated batches.
     ///
     /// # Errors
-    /// The file system's; [`Error::Fenced`]. The shard still refuses local appends.
+    /// An I/O error or [`Error::Fenced`]. The shard still refuses local appends.
     pub async fn follow(&self) -> Result<(), Error> {
         self.0.transitions.follow().await
     }

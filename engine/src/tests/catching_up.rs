@@ -59,7 +59,7 @@ fn queues_that_are_read_side_by_side_read_the_log_once() {
 }
 
 #[test]
-fn queues_that_are_further_apart_than_the_cache_is_large_come_to_share_its_blocks() {
+fn the_cache_grows_until_distant_queues_share_its_blocks() {
     let directory = tempfile::tempdir().unwrap();
     let options = StoreOptions {
         flush: FlushMode::Sync,
@@ -86,12 +86,12 @@ fn queues_that_are_further_apart_than_the_cache_is_large_come_to_share_its_block
             }
             runtime::sleep(std::time::Duration::from_millis(10)).await;
         }
-        panic!("each queue goes on reading the log for itself");
+        panic!("each queue still reads the log separately");
     });
 }
 
 #[test]
-fn the_caches_are_emptied_at_rest_and_everything_is_read_again() {
+fn idle_caches_are_released_and_messages_stay_readable() {
     let directory = tempfile::tempdir().unwrap();
     let options = StoreOptions {
         segment_size: 8 << 20,
@@ -107,8 +107,8 @@ fn the_caches_are_emptied_at_rest_and_everything_is_read_again() {
         let cached = || shard.stats().tail_cache_bytes + shard.stats().cold_cache_bytes;
         assert!(cached() > 1 << 20);
         let (log, reader, writer) = (shard.0.log.clone(), shard.0.reader.clone(), shard.0.writer.clone());
-        runtime::spawn(crate::rest::rest_after(log, reader, writer, period));
-        // First the tail cache, then what the reader has left.
+        runtime::spawn(crate::idle::release_when_idle(log, reader, writer, period));
+        // The first period empties the tail cache, the second the blocks that the reader has cached.
         for _rest in 0..2 {
             let emptied = async {
                 while cached() > 20_000 {

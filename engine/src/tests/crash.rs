@@ -1,10 +1,10 @@
-//! Ends of all kinds, and what the next start makes of them.
+//! Recovery after crashes, torn writes and corruption.
 
 use super::*;
 use std::fs;
 use std::path::PathBuf;
 
-/// A store that was killed after `count` messages, each in a batch of its own; says where each lies.
+/// Creates a store that was killed after `count` messages, each in its own batch. Returns their offsets.
 fn killed_store(root: &Path, count: i64) -> Vec<Appended> {
     run(async {
         let (shard, _) = open(&options(root)).await;
@@ -47,7 +47,7 @@ fn zero(path: &Path, range: std::ops::Range<u64>) {
 }
 
 #[test]
-fn a_kill_loses_nothing_that_was_acknowledged_and_offsets_go_on() {
+fn a_kill_loses_no_acknowledged_message_and_offsets_continue() {
     let directory = tempfile::tempdir().unwrap();
     for start in 0..4 {
         run(async {
@@ -64,7 +64,7 @@ fn a_kill_loses_nothing_that_was_acknowledged_and_offsets_go_on() {
                 let appended = send(&shard, "t", 0, format!("body {number}").as_bytes()).await;
                 assert_eq!(appended.queue_offset.0, number);
             }
-            // Not waited for: it may be there or not, but whole.
+            // Not acknowledged, so it may be lost, but never in part.
             shard.append(&message(&shard, "other", 0, b"unknown")).unwrap();
         });
     }
@@ -81,7 +81,7 @@ fn a_kill_loses_nothing_that_was_acknowledged_and_offsets_go_on() {
 }
 
 #[test]
-fn wherever_an_unfinished_write_ends_the_log_ends_before_it_and_grows_again() {
+fn a_write_torn_at_any_byte_is_truncated_and_the_log_grows_again() {
     let original = tempfile::tempdir().unwrap();
     let appended = killed_store(original.path(), 6);
     let [.., before, last] = &appended[..] else {
@@ -99,7 +99,7 @@ fn wherever_an_unfinished_write_ends_the_log_ends_before_it_and_grows_again() {
             let (shard, recovered) = open(&options(root)).await;
             // The last bytes of a seal are zeros anyway.
             let is_whole = cut >= to - 4;
-            assert_eq!(recovered.end, if is_whole { to } else { from }, "cut at {cut}");
+            assert_eq!(recovered.end, if is_whole { to } else { from }, "torn at {cut}");
             assert!(recovered.damage.is_empty(), "{recovered:?}");
             let kept = if is_whole { 6 } else { 5 };
             assert_eq!(read_all(&shard, "t", 0).await, numbered(kept));
@@ -123,11 +123,11 @@ fn wherever_an_unfinished_write_ends_the_log_ends_before_it_and_grows_again() {
 }
 
 #[test]
-fn batches_behind_a_torn_one_are_gone_for_good() {
+fn batches_after_a_torn_one_never_reappear() {
     let directory = tempfile::tempdir().unwrap();
     let root = directory.path();
     let appended = killed_store(root, 10);
-    // Nothing was synced: the disk wrote batch 5 too late, and those behind it in time.
+    // Nothing was synced: batch 5 did not reach the disk, but the later ones did.
     let torn = appended[5].physical_offset.to_wire().cast_unsigned();
     flip(&segment(root, 0), torn + 20);
     fs::remove_file(root.join("shard-00/checkpoint")).ok();
@@ -148,8 +148,8 @@ fn batches_behind_a_torn_one_are_gone_for_good() {
 }
 
 #[test]
-fn rot_below_the_synced_mark_costs_its_batch_only_and_nothing_is_cut() {
-    // A bit in a record, in a record's size, in a seal; each in the middle of what a checkpoint calls synced.
+fn corruption_below_the_synced_position_loses_one_batch_and_truncates_nothing() {
+    // Flip a bit in a record's body, in its size, and in a seal, each within the synced part of the log.
     for (what, offset) in [("body", 88_i64), ("size", 3), ("seal", -40)] {
         let directory = tempfile::tempdir().unwrap();
         let root = directory.path();
@@ -287,7 +287,7 @@ fn a_segment_that_vanished_is_reported_and_the_others_are_served() {
 }
 
 #[test]
-fn a_log_that_is_gone_as_a_whole_goes_on_behind_where_it_was() {
+fn a_log_without_any_segment_continues_after_its_previous_end() {
     let directory = tempfile::tempdir().unwrap();
     let root = directory.path();
     run(async {
@@ -298,7 +298,7 @@ fn a_log_that_is_gone_as_a_whole_goes_on_behind_where_it_was() {
         shard.close().await.unwrap();
     });
     fs::remove_dir_all(root.join("shard-00/commitlog")).unwrap();
-    // Whoever makes the directory says that it is gone for good.
+    // By creating the directory, the operator confirms that the log is lost.
     fs::create_dir(root.join("shard-00/commitlog")).unwrap();
     run(async {
         let (shard, recovered) = open(&options(root)).await;
@@ -306,7 +306,7 @@ fn a_log_that_is_gone_as_a_whole_goes_on_behind_where_it_was() {
         let appended = send(&shard, "t", 0, b"next").await;
         assert!(
             appended.physical_offset.to_wire().cast_unsigned() >= 200_000,
-            "offsets are not given out twice"
+            "offsets are not reused"
         );
         assert_eq!(appended.queue_offset.0, 10);
         assert_eq!(read_all(&shard, "t", 0).await, [(10, b"next".to_vec())]);
@@ -314,7 +314,7 @@ fn a_log_that_is_gone_as_a_whole_goes_on_behind_where_it_was() {
 }
 
 #[test]
-fn lost_or_damaged_indexes_and_checkpoints_cost_no_message() {
+fn missing_or_corrupt_indexes_and_checkpoints_lose_no_message() {
     let original = tempfile::tempdir().unwrap();
     run(async {
         let (shard, _) = open(&options(original.path())).await;
@@ -355,9 +355,9 @@ fn lost_or_damaged_indexes_and_checkpoints_cost_no_message() {
     }
 }
 
-/// The checkpoint of a good end is kept as the one before by the start that follows it, and the log grows on.
+/// The next startup keeps a clean-shutdown checkpoint as the previous one, and the log then grows beyond its end.
 #[test]
-fn a_log_does_not_end_where_the_checkpoint_before_a_damaged_one_says() {
+fn the_previous_checkpoint_does_not_determine_the_end_of_the_log() {
     let original = tempfile::tempdir().unwrap();
     run(async {
         let (shard, _) = open(&options(original.path())).await;
@@ -420,9 +420,10 @@ fn a_restart_reads_what_came_after_the_checkpoint_not_the_whole_log() {
     });
 }
 
-/// Lives that are too short for a checkpoint of their own would each leave more log to the next start.
+/// Without a checkpoint after recovery, each short-lived process would leave more of the log for the next one to
+/// replay.
 #[test]
-fn starts_of_a_broker_that_is_killed_again_and_again_do_not_read_more_and_more() {
+fn recovery_work_stays_bounded_across_repeated_kills() {
     const LIFE: u64 = 40_000;
     let directory = tempfile::tempdir().unwrap();
     let options = StoreOptions {
@@ -431,7 +432,7 @@ fn starts_of_a_broker_that_is_killed_again_and_again_do_not_read_more_and_more()
     };
     let mut read = Vec::new();
     for life in 0..20 {
-        // No life is long enough for a checkpoint of its own.
+        // No process writes enough to trigger a checkpoint by itself.
         run(async {
             let (shard, recovered) = open(&options).await;
             read.push(recovered.bytes_read);
@@ -451,16 +452,16 @@ fn starts_of_a_broker_that_is_killed_again_and_again_do_not_read_more_and_more()
             let start = shard.stats().checkpoint;
             assert!(
                 start >= wanted,
-                "life {life}: a start would walk from {start}, and at most from {wanted}"
+                "run {life}: recovery would scan from {start} instead of at least {wanted}"
             );
         });
     }
-    // What lies behind the checkpoint is read more than once.
+    // The data after the checkpoint is read more than once.
     assert!(read.iter().all(|bytes| *bytes < 400_000), "{read:?}");
 }
 
 #[test]
-fn random_work_with_random_ends_keeps_every_acknowledged_message_once_and_in_order() {
+fn random_work_and_crashes_keep_every_acknowledged_message_once_and_in_order() {
     let mut seed = 0x2545_f491_4f6c_dd1d_u64;
     let mut random = move |bound: u64| {
         seed ^= seed << 13;
@@ -502,7 +503,7 @@ fn random_work_with_random_ends_keeps_every_acknowledged_message_once_and_in_ord
                 );
             }
             for (queue, expected) in (0_u32..).zip(&mut acknowledged) {
-                // What was not acknowledged and is there anyhow is there for good.
+                // An unacknowledged message that was recovered must not be lost later.
                 *expected = read_all(&shard, "t", queue).await;
             }
             for message in 0..random(60) {
@@ -525,7 +526,7 @@ fn random_work_with_random_ends_keeps_every_acknowledged_message_once_and_in_ord
 }
 
 #[test]
-fn rot_anywhere_in_a_record_is_not_served_by_a_cold_read_and_the_scrubber_reports_it() {
+fn a_corrupt_record_is_not_served_by_a_cold_read_and_the_scrubber_reports_it() {
     let directory = tempfile::tempdir().unwrap();
     let root = directory.path();
     let options = StoreOptions {
@@ -565,7 +566,7 @@ fn rot_anywhere_in_a_record_is_not_served_by_a_cold_read_and_the_scrubber_report
 }
 
 #[test]
-fn a_description_with_a_wrong_digit_is_refused_and_one_without_a_checksum_is_taken() {
+fn a_description_with_a_wrong_digit_is_refused_and_one_without_a_checksum_is_accepted() {
     let directory = tempfile::tempdir().unwrap();
     let root = directory.path();
     run(async { open(&options(root)).await.0.close().await.unwrap() });

@@ -1,11 +1,11 @@
-//! What a killed broker of an earlier release had acknowledged in shared memory alone: the next start takes it over.
+//! Recovery of messages that a killed broker of an earlier release had acknowledged only in shared memory.
 
 use super::*;
 use crate::log::crash_memory::{Owner, tests::leave};
 use std::fs;
 use std::os::unix::fs::FileExt;
 
-/// A store of ten messages that was killed; from the one at this place on, they are in shared memory alone.
+/// Creates a killed store with ten messages, of which those from index `from` on are only in shared memory.
 fn killed(root: &Path, from: usize) -> (i32, u64) {
     let (owner, start) = run(async {
         let layout = prepare_store(&options(root)).await.unwrap();
@@ -26,14 +26,14 @@ fn killed(root: &Path, from: usize) -> (i32, u64) {
     log.read_exact_at(&mut rest, start).unwrap();
     let end = rest.iter().rposition(|byte| *byte != 0).unwrap() + 1;
     log.write_all_at(&vec![0; end], start).unwrap();
-    // In two parts, the first of which ends anywhere.
+    // Split into two parts at an arbitrary byte.
     let (first, second) = rest[..end].split_at(end / 3);
     let parts = [(start, first), (start + first.len() as u64, second)];
     (leave(&root.join("shard-00"), owner, &parts), end as u64)
 }
 
 #[test]
-fn messages_that_a_killed_broker_had_in_memory_alone_are_in_the_log_whichever_way_it_is_written_now() {
+fn messages_left_in_shared_memory_are_recovered_with_either_write_path() {
     for flush in [FlushMode::Async, FlushMode::Sync] {
         let directory = tempfile::tempdir().unwrap();
         let (id, left) = killed(directory.path(), 6);
@@ -44,8 +44,8 @@ fn messages_that_a_killed_broker_had_in_memory_alone_are_in_the_log_whichever_wa
         let handle = directory.path().join("shard-00/crash-memory");
         let store = fs::read(directory.path().join("store.json")).unwrap();
         let store_id = inspect::Description::decode(&store).unwrap().store_id;
-        let told = inspect::left_in_memory(&fs::read(&handle).unwrap(), store_id, ShardId::ZERO);
-        assert_eq!(told, left, "what a tool is told");
+        let reported = inspect::left_in_memory(&fs::read(&handle).unwrap(), store_id, ShardId::ZERO);
+        assert_eq!(reported, left, "the size reported to tools");
         for _ in 0..2 {
             run(async {
                 let (shard, recovered) = open(&options).await;
@@ -61,14 +61,14 @@ fn messages_that_a_killed_broker_had_in_memory_alone_are_in_the_log_whichever_wa
 }
 
 #[test]
-fn memory_that_was_removed_is_told_and_the_machine_counts_as_restarted() {
+fn removed_shared_memory_is_reported_and_counts_as_a_reboot() {
     let directory = tempfile::tempdir().unwrap();
     let (id, _) = killed(directory.path(), 6);
     runtime::CrashMemory::attach(id).unwrap().unwrap().remove().unwrap();
     run(async {
         let (shard, recovered) = open(&options(directory.path())).await;
         assert!(!recovered.same_boot);
-        assert!(recovered.reports[0].contains("is gone"), "{:?}", recovered.reports);
+        assert!(recovered.reports[0].contains("is missing"), "{:?}", recovered.reports);
         assert_eq!(read_all(&shard, "t", 0).await, numbered(6));
     });
 }

@@ -1,9 +1,9 @@
-//! Logs that are written past the page cache: whole blocks on the disk, dense positions in the log, recycled segments.
+//! Logs that use direct I/O: whole blocks on disk, dense positions in the log, and recycled segments.
 
 use super::*;
 use std::fs;
 
-/// `None`, and a line that says so, where the temporary directory's file system has no direct writes.
+/// Returns `None` and prints a notice if the file system does not support direct I/O.
 async fn direct_store(root: &Path, flush: FlushMode) -> Option<StoreOptions> {
     let mut options = StoreOptions {
         flush,
@@ -33,7 +33,7 @@ fn files(root: &Path, suffix: &str) -> Vec<String> {
 }
 
 #[test]
-fn messages_of_any_size_come_back_from_the_disk_whichever_way_the_log_was_written_before() {
+fn messages_of_any_size_survive_changes_of_the_write_path() {
     let directory = tempfile::tempdir().unwrap();
     let mut sent = Vec::new();
     let mut number = 0_usize;
@@ -76,7 +76,7 @@ fn messages_of_any_size_come_back_from_the_disk_whichever_way_the_log_was_writte
 }
 
 #[test]
-fn what_comes_while_a_direct_write_is_under_way_is_the_next_one_and_nothing_is_told_before_its_end() {
+fn appends_during_a_direct_write_form_the_next_batch_and_nothing_commits_early() {
     for flush in [FlushMode::Async, FlushMode::Sync] {
         let directory = tempfile::tempdir().unwrap();
         run(async {
@@ -103,7 +103,7 @@ fn what_comes_while_a_direct_write_is_under_way_is_the_next_one_and_nothing_is_t
 }
 
 #[test]
-fn a_failed_direct_write_fences_the_shard_in_both_modes_and_tells_nobody_that_it_was_stored() {
+fn a_failed_direct_write_fences_the_shard_in_both_modes_and_is_not_acknowledged() {
     for flush in [FlushMode::Async, FlushMode::Sync] {
         let directory = tempfile::tempdir().unwrap();
         run(async {
@@ -128,7 +128,7 @@ fn a_failed_direct_write_fences_the_shard_in_both_modes_and_tells_nobody_that_it
     }
 }
 
-/// Waits until as many segments are ready as there should be: 8 behind that of the log's end.
+/// Waits until the 8 segments after the current one are allocated.
 async fn all_is_prepared(shard: &Shard) {
     let (log, writer) = (&shard.0.log, &shard.0.writer);
     let ready = async {
@@ -137,11 +137,11 @@ async fn all_is_prepared(shard: &Shard) {
         }
     };
     let in_time = runtime::timeout(Duration::from_secs(30), ready).await;
-    assert!(in_time.is_ok(), "the preparer makes no segments");
+    assert!(in_time.is_ok(), "the preparer creates no segments");
 }
 
 #[test]
-fn segments_that_retention_drops_are_used_again_and_what_they_held_never_comes_back() {
+fn expired_segments_are_recycled_and_their_contents_never_reappear() {
     let directory = tempfile::tempdir().unwrap();
     let root = directory.path();
     let mut number = 0_i64;
@@ -159,7 +159,7 @@ fn segments_that_retention_drops_are_used_again_and_what_they_held_never_comes_b
             assert_eq!(shard.bounds(queue).1.0, number);
             let spares = files(root, ".spare");
             for _ in 0..20 {
-                // All of one size: an old record lies wherever a new one is to come.
+                // All messages have the same size, so each new record overwrites a stale one exactly.
                 let body = format!("{number:05}").repeat(2_000);
                 send(&shard, "t", 0, body.as_bytes()).await;
                 number += 1;
@@ -208,7 +208,7 @@ fn a_buffered_log_takes_no_spares_and_leaves_none_behind() {
 }
 
 #[test]
-fn a_spare_that_was_cut_short_is_not_used() {
+fn a_truncated_spare_is_not_used() {
     let directory = tempfile::tempdir().unwrap();
     let root = directory.path();
     run(async {
@@ -230,7 +230,7 @@ fn a_spare_that_was_cut_short_is_not_used() {
         for _ in 0..12 {
             send(&shard, "t", 0, &[7; 60_000]).await;
         }
-        // No segment is half made any more.
+        // Closing waits for any segment that is being created.
         shard.close().await.unwrap();
         for name in files(root, "0") {
             assert_eq!(fs::metadata(logs.join(&name)).unwrap().len(), 64 << 10, "{name}");
@@ -240,7 +240,7 @@ fn a_spare_that_was_cut_short_is_not_used() {
 }
 
 #[test]
-fn where_direct_writes_cannot_be_had_the_log_is_buffered() {
+fn the_log_is_buffered_where_direct_io_is_unsupported() {
     let directory = tempfile::tempdir().unwrap();
     run(async {
         let odd = StoreOptions {
@@ -249,7 +249,10 @@ fn where_direct_writes_cannot_be_had_the_log_is_buffered() {
             ..options(directory.path())
         };
         let layout = prepare_store(&odd).await.unwrap();
-        assert!(!layout.is_direct(), "a segment is no whole number of blocks");
+        assert!(
+            !layout.is_direct(),
+            "the segment size is not a multiple of the block size"
+        );
     });
     let memory = Path::new("/dev/shm");
     if !memory.is_dir() {
@@ -273,7 +276,7 @@ fn where_direct_writes_cannot_be_had_the_log_is_buffered() {
 }
 
 #[test]
-fn wherever_power_tears_the_rewrite_of_a_block_what_was_acknowledged_is_there() {
+fn a_torn_rewrite_of_a_block_keeps_acknowledged_messages() {
     const SECTOR: usize = 512;
     let original = tempfile::tempdir().unwrap();
     let log = |root: &Path| root.join("shard-00/commitlog").join(format!("{:020}", 0));
@@ -302,7 +305,7 @@ fn wherever_power_tears_the_rewrite_of_a_block_what_was_acknowledged_is_there() 
         0,
         "acknowledged bytes are in the block as well"
     );
-    // Sectors up to one, from one on, and all but one.
+    // Persist the sectors before one sector, from that sector on, or all except that sector.
     let ways: [fn(usize, usize) -> bool; 3] = [|at, edge| at < edge, |at, edge| at >= edge, |at, edge| at != edge];
     for edge in &changed {
         for way in ways {
@@ -332,7 +335,7 @@ fn wherever_power_tears_the_rewrite_of_a_block_what_was_acknowledged_is_there() 
 }
 
 #[test]
-fn whole_batches_of_the_segment_that_a_file_was_before_are_no_batches_of_the_one_it_is() {
+fn stale_batches_in_a_recycled_segment_are_ignored() {
     let directory = tempfile::tempdir().unwrap();
     let root = directory.path();
     let segment = |base: u64| root.join("shard-00/commitlog").join(format!("{base:020}"));
@@ -344,12 +347,12 @@ fn whole_batches_of_the_segment_that_a_file_was_before_are_no_batches_of_the_one
         for number in 0..10_u8 {
             send(&shard, "t", 0, &[number; 20_000]).await;
         }
-        assert_eq!(shard.stats().end >> 16, 3, "three messages a segment");
+        assert_eq!(shard.stats().end >> 16, 3, "three messages per segment");
     });
     if !segment(0).exists() {
         return;
     }
-    // Power went before anything was written into a file that had been the first segment.
+    // Simulate a power failure before the first write to the recycled first segment.
     fs::copy(segment(0), segment(3 << 16)).unwrap();
     for kept in [9, 10] {
         run(async {
@@ -373,7 +376,7 @@ fn whole_batches_of_the_segment_that_a_file_was_before_are_no_batches_of_the_one
     }
 }
 
-/// The parts of the first segment that the file system has data of.
+/// The ranges of the first segment that the file system reports as written.
 async fn written(root: &Path) -> Vec<std::ops::Range<u64>> {
     let path = root.join("shard-00/commitlog").join(format!("{:020}", 0));
     let file = runtime::File::open(&path, runtime::OpenOptions::read_write()).await;
@@ -381,7 +384,7 @@ async fn written(root: &Path) -> Vec<std::ops::Range<u64>> {
 }
 
 #[test]
-fn space_ahead_of_the_log_is_written_once_before_the_log_comes_and_never_over_it() {
+fn zero_filling_stays_ahead_of_the_log_and_never_overwrites_it() {
     let directory = tempfile::tempdir().unwrap();
     let root = directory.path();
     for (round, flush) in (0..).zip([FlushMode::Sync, FlushMode::Async]) {
@@ -398,7 +401,7 @@ fn space_ahead_of_the_log_is_written_once_before_the_log_comes_and_never_over_it
                 recovered.damage.is_empty() && recovered.torn_bytes == 0,
                 "{recovered:?}"
             );
-            // At once, so that messages and zeros are under way together.
+            // Send immediately, so that messages and zeros are written concurrently.
             for number in round * 40..(round + 1) * 40 {
                 send(&shard, "t", 0, format!("body {number}").as_bytes()).await;
             }
@@ -410,7 +413,7 @@ fn space_ahead_of_the_log_is_written_once_before_the_log_comes_and_never_over_it
             let all = runtime::timeout(Duration::from_secs(30), whole).await;
             assert!(
                 all.is_ok(),
-                "what is ahead was never written: {:?}",
+                "the space ahead was never zero-filled: {:?}",
                 written(root).await
             );
             assert_eq!(read_all(&shard, "t", 0).await, numbered((round + 1) * 40));
@@ -422,7 +425,7 @@ fn space_ahead_of_the_log_is_written_once_before_the_log_comes_and_never_over_it
 }
 
 #[test]
-fn the_newest_messages_stay_in_memory_where_it_is_free_and_the_page_cache_has_none() {
+fn the_tail_cache_of_a_direct_log_grows_into_free_memory() {
     const MESSAGES: i64 = 60;
     let directory = tempfile::tempdir().unwrap();
     run(async {
@@ -438,14 +441,14 @@ fn the_newest_messages_stay_in_memory_where_it_is_free_and_the_page_cache_has_no
             let (shard, _) = open(&options).await;
             for _ in 0..MESSAGES {
                 send(&shard, "t", 0, &[7; 10_000]).await;
-                // It grows when it has been seen to be full.
+                // The cache grows only after the sizer has found it full.
                 while tail_cache_grows && shard.0.log.tail().is_full() {
                     runtime::sleep(Duration::from_millis(1)).await;
                 }
             }
             assert_eq!(read_all(&shard, "t", 0).await.len(), 60);
             let stats = shard.stats();
-            // The first one was there before there was room.
+            // The first message may be evicted before the cache has grown.
             let cold = if tail_cache_grows { 0..=1 } else { 59..=59 };
             assert!(cold.contains(&stats.read_cold), "grows: {tail_cache_grows}, {stats:?}");
             shard.close().await.unwrap();

@@ -1,4 +1,4 @@
-//! Directories, locks, and the end of old segments.
+//! Directories, locks, and the deletion of old segments.
 
 use super::*;
 use crate::log::segmented_log::SegmentedLog;
@@ -62,7 +62,7 @@ fn a_store_keeps_its_shards_and_segment_size_and_knows_its_own_directories() {
 }
 
 #[test]
-fn what_is_not_a_store_of_ours_is_left_alone() {
+fn foreign_and_invalid_stores_are_refused() {
     let directory = tempfile::tempdir().unwrap();
     let root = directory.path();
     run(async {
@@ -81,7 +81,7 @@ fn what_is_not_a_store_of_ours_is_left_alone() {
         let lost = prepare_store(&options(root)).await.unwrap_err();
         assert!(
             matches!(lost, Error::BadDescription { .. }),
-            "a lost description must not make a new store: {lost}"
+            "a lost description must not create a new store: {lost}"
         );
         let bad = StoreOptions {
             segment_size: 5,
@@ -92,7 +92,7 @@ fn what_is_not_a_store_of_ours_is_left_alone() {
 }
 
 #[test]
-fn old_segments_go_and_readers_see_the_new_minimum() {
+fn old_segments_are_deleted_and_readers_see_the_new_minimum() {
     let directory = tempfile::tempdir().unwrap();
     let mut options = options(directory.path());
     options.retention.reserved = Duration::ZERO;
@@ -103,7 +103,7 @@ fn old_segments_go_and_readers_see_the_new_minimum() {
         assert_eq!(
             shard.clean_expired().await.unwrap(),
             0,
-            "nothing goes that a restart still needs"
+            "segments that recovery needs are kept"
         );
         shard.checkpoint().await.unwrap();
         shard.checkpoint().await.unwrap();
@@ -134,7 +134,7 @@ fn old_segments_go_and_readers_see_the_new_minimum() {
 }
 
 #[test]
-fn no_reader_is_led_past_a_deleted_message_before_its_queue_says_that_it_is_gone() {
+fn no_reader_skips_a_deleted_message_before_the_min_offset_advances() {
     let directory = tempfile::tempdir().unwrap();
     let mut options = options(directory.path());
     options.retention.reserved = Duration::ZERO;
@@ -154,13 +154,13 @@ fn no_reader_is_led_past_a_deleted_message_before_its_queue_says_that_it_is_gone
         let from_begin = request(&shard, "t", 0, 0);
         let result = shard.read(&from_begin).await.unwrap();
         let (min, _max) = shard.bounds(from_begin.queue);
-        assert!(min.0 > 0, "led to {} in a queue that begins at 0", result.next);
+        assert!(min.0 > 0, "redirected to {} in a queue that begins at 0", result.next);
         assert_eq!((result.count, result.next, result.min), (0, min, min));
     });
 }
 
 #[test]
-fn a_deleted_segment_is_not_made_again_by_one_who_still_holds_it() {
+fn a_stale_handle_does_not_recreate_a_deleted_segment() {
     let directory = tempfile::tempdir().unwrap();
     run(async {
         let opened = SegmentedLog::open(directory.path().to_owned(), 1 << 16, false);
@@ -194,7 +194,7 @@ fn segments_that_are_not_old_enough_stay_whatever_the_hour() {
 }
 
 #[test]
-fn a_full_disk_by_ratio_deletes_the_oldest_and_refuses_messages_until_it_is_better() {
+fn a_disk_above_the_ratios_deletes_the_oldest_segments_and_refuses_messages() {
     let directory = tempfile::tempdir().unwrap();
     let mut options = options(directory.path());
     options.retention.interval = Duration::from_millis(5);
@@ -224,10 +224,10 @@ fn a_full_disk_by_ratio_deletes_the_oldest_and_refuses_messages_until_it_is_bett
 /// Manifest, page file and checkpoint need space of their own, and only what lies below two checkpoints may be deleted:
 /// without the reserve a full disk would stay full.
 #[test]
-fn a_full_disk_that_takes_no_messages_is_freed_all_the_same() {
+fn forced_cleaning_frees_a_disk_without_new_appends() {
     let directory = tempfile::tempdir().unwrap();
     let mut options = options(directory.path());
-    // No checkpoint comes by itself.
+    // Disable automatic checkpoints.
     options.checkpoint_interval = Duration::from_secs(3600);
     options.checkpoint_bytes = u64::MAX;
     run(async {
@@ -237,7 +237,7 @@ fn a_full_disk_that_takes_no_messages_is_freed_all_the_same() {
             force_ratio: Some(0.0),
             ..options.retention.clone()
         };
-        // Looked at at once, not after the interval.
+        // New rules apply immediately, without waiting for the interval.
         shard.set_retention(forced);
         let freed = async {
             while shard.stats().min == 0 {
@@ -250,7 +250,7 @@ fn a_full_disk_that_takes_no_messages_is_freed_all_the_same() {
 }
 
 #[test]
-fn a_disk_above_the_clean_ratio_loses_what_is_past_its_time_at_any_hour_and_nothing_else() {
+fn above_the_clean_ratio_only_expired_segments_are_deleted_at_any_hour() {
     for (reserved, may_go) in [(Duration::from_secs(3600), false), (Duration::ZERO, true)] {
         let directory = tempfile::tempdir().unwrap();
         let options = options(directory.path());
@@ -268,7 +268,7 @@ fn a_disk_above_the_clean_ratio_loses_what_is_past_its_time_at_any_hour_and_noth
                     runtime::sleep(Duration::from_millis(5)).await;
                 }
             };
-            // That nothing happens can only be seen by waiting a little.
+            // The absence of a deletion can only be checked by waiting.
             let limit = if may_go { 5000 } else { 200 };
             let freed = runtime::timeout(Duration::from_millis(limit), freed).await;
             assert_eq!(freed.is_ok(), may_go, "kept for {reserved:?}");
@@ -276,9 +276,9 @@ fn a_disk_above_the_clean_ratio_loses_what_is_past_its_time_at_any_hour_and_noth
     }
 }
 
-/// The log lies in a directory of its own, or in the store's; then it is looked for elsewhere.
+/// Covers a separate commitlog directory that is unmounted, and a log in the store whose path is reconfigured.
 #[test]
-fn a_log_that_is_not_where_it_should_be_stops_the_start_until_somebody_says_how_to_go_on() {
+fn a_missing_log_directory_fails_startup_until_it_is_restored_or_created() {
     for lies_apart in [true, false] {
         let (root, logs) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
         let kept = StoreOptions {
@@ -306,7 +306,7 @@ fn a_log_that_is_not_where_it_should_be_stops_the_start_until_somebody_says_how_
             for _ in 0..2 {
                 let refused = prepare_store(wrong).await.unwrap_err();
                 assert!(matches!(refused, Error::NoLog { .. }), "{refused}");
-                assert!(refused.to_string().contains("make that directory"), "{refused}");
+                assert!(refused.to_string().contains("create that directory"), "{refused}");
             }
         });
         if lies_apart {
@@ -317,7 +317,7 @@ fn a_log_that_is_not_where_it_should_be_stops_the_start_until_somebody_says_how_
             let (shard, _) = open(&kept).await;
             assert_eq!(read_all(&shard, "t", 0).await, numbered(5));
         });
-        // Whoever says that it is gone goes on without it.
+        // Once the operator creates the directory, the shard continues without the log.
         fs::create_dir_all(logs.path().join("disk/shard-00")).unwrap();
         if !lies_apart {
             run(async {
@@ -328,9 +328,9 @@ fn a_log_that_is_not_where_it_should_be_stops_the_start_until_somebody_says_how_
     }
 }
 
-/// ramfs has no fallocate, as NFS before 4.2. Only root can mount it.
+/// Like NFS before 4.2, ramfs has no fallocate. Only root can mount it.
 #[test]
-fn a_file_system_that_cannot_promise_space_holds_a_store_all_the_same() {
+fn a_store_works_on_a_file_system_without_fallocate() {
     let directory = tempfile::tempdir().unwrap();
     let command = |program: &str, arguments: &[&str]| {
         let done = std::process::Command::new(program)

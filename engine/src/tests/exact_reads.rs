@@ -26,7 +26,8 @@ async fn interleave(shard: &Shard, queues: u32) -> Vec<Appended> {
     first_queue
 }
 
-/// Retention reads the start of each segment once in the background, so a pass is repeated until it runs alone. No cache helps it.
+/// Retention reads the start of each segment once in the background, so a pass is repeated until it runs alone. No
+/// cache helps it.
 async fn assert_reads_little(shard: &Shard, messages: &[Appended], case: &str) {
     let size: u64 = messages.iter().map(|message| message.size as u64).sum();
     let mut read = (0, 0);

@@ -40,7 +40,8 @@ fn offsets_of_expired_queues_survive_the_loss_of_index_checkpoints_or_floors() {
     let mut options = options(directory.path());
     expire_at_once(&mut options);
     run(async { expire_quiet_queue(&open(&options).await.0).await });
-    // Without the floors it is a store of an earlier release: the start writes them, and the next rebuild relies on that.
+    // Without the floors it is a store of an earlier release: the start writes them, and the next rebuild relies on
+    // that.
     let losses: [&[&str]; 4] = [
         &["consumequeue"],
         &["queue-floors"],
@@ -80,7 +81,7 @@ fn floors_salvaged_from_index_pages_replace_a_missing_file() {
 }
 
 #[test]
-fn a_floor_does_not_bring_a_deleted_queue_back() {
+fn a_floor_does_not_restore_a_deleted_queue() {
     let directory = tempfile::tempdir().unwrap();
     let mut options = options(directory.path());
     expire_at_once(&mut options);
@@ -104,20 +105,20 @@ fn a_floor_does_not_bring_a_deleted_queue_back() {
 fn a_new_slave_continues_expired_queues_at_the_masters_offsets() {
     run(async {
         let pair = Pair::new(expire_at_once).await;
-        expire_quiet_queue(&pair.leader).await;
-        let (position, _) = pair.leader.log_bounds();
-        let chain = pair.leader.chain_at(position).await.unwrap().unwrap();
-        pair.follower.begin_at(LogPosition { position, chain }).unwrap();
-        for chunk in pair.leader.queue_floors().await {
-            pair.follower.raise_queue_floors(&chunk[..chunk.len() - 1]).unwrap_err();
-            pair.follower.raise_queue_floors(&chunk).unwrap();
+        expire_quiet_queue(&pair.master).await;
+        let (position, _) = pair.master.log_bounds();
+        let chain = pair.master.chain_at(position).await.unwrap().unwrap();
+        pair.slave.begin_at(LogPosition { position, chain }).unwrap();
+        for chunk in pair.master.queue_floors().await {
+            pair.slave.raise_queue_floors(&chunk[..chunk.len() - 1]).unwrap_err();
+            pair.slave.raise_queue_floors(&chunk).unwrap();
         }
-        pair.follower.metadata_came().await.unwrap();
+        pair.slave.metadata_came().await.unwrap();
         pair.copy(usize::MAX).await;
-        let pair = pair.reopen_follower(|root| lose(root, &["consumequeue"])).await;
-        assert_eq!(pair.follower.log_bounds(), pair.leader.log_bounds());
-        assert_eq!(pair.follower.damage(), []);
-        pair.follower.lead(2).await.unwrap();
-        assert_eq!(send(&pair.follower, "quiet", 0, b"new").await.queue_offset.0, 20);
+        let pair = pair.reopen_slave(|root| lose(root, &["consumequeue"])).await;
+        assert_eq!(pair.slave.log_bounds(), pair.master.log_bounds());
+        assert_eq!(pair.slave.damage(), []);
+        pair.slave.lead(2).await.unwrap();
+        assert_eq!(send(&pair.slave, "quiet", 0, b"new").await.queue_offset.0, 20);
     });
 }

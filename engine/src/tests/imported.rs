@@ -1,4 +1,4 @@
-//! Records of another broker's log: in their places, once each, and as far as the shard says, after any end.
+//! Imports: records keep their queue offsets and are stored exactly once, up to the source position, after any crash.
 
 use super::*;
 use crate::imported::ImportError;
@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 
 const STORED_MS: i64 = 1_600_000_000_000;
 
-/// A record as another broker has it: at `position` of its log, in a place of its own.
+/// A record as the source broker stores it at `position` of its log.
 fn record(position: u64, topic: &str, queue_id: u32, queue_offset: i64, body: &[u8]) -> Vec<u8> {
     let mut out = bytes::BytesMut::new();
     let fields = RecordFields {
@@ -104,7 +104,7 @@ fn imported_records_keep_all_but_their_physical_offset_and_own_messages_follow_t
 }
 
 #[test]
-fn holes_are_counted_taken_offsets_left_out_and_a_queue_made_again_begins_again_alone() {
+fn holes_are_counted_used_offsets_are_skipped_and_only_the_recreated_queue_restarts() {
     let directory = tempfile::tempdir().unwrap();
     let expected = vec![(0, b"new 0".to_vec()), (1, b"new 1".to_vec())];
     run(async {
@@ -121,7 +121,7 @@ fn holes_are_counted_taken_offsets_left_out_and_a_queue_made_again_begins_again_
         let again = import(&shard, &[at(0, b"new 0"), at(1, b"new 1")], 30).await;
         assert_eq!((again.taken, again.begun_again), (2, 1));
         assert_eq!(read_all(&shard, "t", 0).await, expected);
-        assert_eq!(bounds(&shard, 1), (0, 1), "another queue of the topic is not concerned");
+        assert_eq!(bounds(&shard, 1), (0, 1), "another queue of the topic is not affected");
     });
     run(async {
         let (shard, _) = open(&options(directory.path())).await;
@@ -150,7 +150,7 @@ fn holes_are_counted_taken_offsets_left_out_and_a_queue_made_again_begins_again_
 }
 
 #[test]
-fn what_cannot_be_taken_is_refused_whole_and_half_messages_are_in_no_queue() {
+fn an_invalid_part_is_refused_whole_and_half_messages_are_in_no_queue() {
     run(async {
         let directory = tempfile::tempdir().unwrap();
         let (shard, _) = open(&options(directory.path())).await;
@@ -186,7 +186,7 @@ fn what_cannot_be_taken_is_refused_whole_and_half_messages_are_in_no_queue() {
 }
 
 #[test]
-fn a_queue_without_messages_goes_on_where_it_was_after_any_end() {
+fn an_empty_queue_keeps_its_offset_across_crashes_and_restarts() {
     let directory = tempfile::tempdir().unwrap();
     let expected = ((1000, 1000), (5, 6), (7, 7));
     let all_bounds = |shard: &Shard| (bounds(shard, 0), bounds(shard, 1), bounds(shard, 2));
@@ -222,19 +222,19 @@ fn a_queue_without_messages_goes_on_where_it_was_after_any_end() {
     });
 }
 
-/// Records of the other broker's log.
+/// The number of records in the source log.
 const SOURCE_END: u64 = 2000;
 
-/// The other broker's log, the same at each look: record `n` begins at position `100 * n`.
+/// The deterministic source log, in which record `n` starts at position `100 * n`.
 fn source(number: u64) -> (u32, i64, Vec<u8>) {
     let queue_id = u32::try_from(number % 3).unwrap();
     let body = number.to_be_bytes().repeat(usize::try_from(number % 97).unwrap() + 1);
-    // Queue 2 begins further up.
+    // Queue 2 starts at a higher offset.
     let first = if queue_id == 2 { 500 } else { 0 };
     (queue_id, first + i64::try_from(number / 3).unwrap(), body)
 }
 
-/// Opens the store, checks that all below the position is there once, and goes on from there.
+/// Opens the store, checks that each record below the source position exists once, and resumes the import.
 async fn importer(store: StoreOptions, seed: u64, reached: Rc<Cell<u64>>) {
     let Ok(layout) = prepare_store(&store).await else {
         return;
@@ -279,7 +279,7 @@ async fn importer(store: StoreOptions, seed: u64, reached: Rc<Cell<u64>>) {
 }
 
 #[test]
-fn an_import_that_is_cut_short_anywhere_goes_on_without_loss_or_repetition() {
+fn an_interrupted_import_resumes_without_loss_or_duplicates() {
     let mut imported = 0;
     for seed in simulated::seeds() {
         let kinds = [
@@ -322,28 +322,28 @@ fn an_import_that_is_cut_short_anywhere_goes_on_without_loss_or_repetition() {
         simulation.run_for(Duration::from_secs(2));
         imported += reached.get();
     }
-    assert!(imported > 1000, "{imported} records are too few to say anything");
+    assert!(imported > 1000, "{imported} records are too few for a meaningful test");
 }
 
 #[test]
-fn a_copy_of_an_importing_log_knows_how_far_the_import_is_and_can_go_on_with_it() {
+fn a_slave_replicates_the_source_position_and_can_resume_the_import() {
     run(async {
         let pair = super::copied_log::Pair::new(|_| ()).await;
-        pair.leader.set_importing(true);
+        pair.master.set_importing(true);
         let theirs = [record(0, "t", 0, 0, b"0"), record(100, "t", 0, 1, b"1")];
-        import(&pair.leader, &theirs, 200).await;
+        import(&pair.master, &theirs, 200).await;
         pair.copy(1).await;
-        assert_eq!(pair.follower.source_position(), Some(200));
-        let pair = pair.reopen_follower(|_| ()).await;
-        assert_eq!(pair.follower.source_position(), Some(200));
-        pair.follower.lead(2).await.unwrap();
-        pair.follower.set_importing(true);
-        let again = pair.follower.append_imported(&[], 0..100);
+        assert_eq!(pair.slave.source_position(), Some(200));
+        let pair = pair.reopen_slave(|_| ()).await;
+        assert_eq!(pair.slave.source_position(), Some(200));
+        pair.slave.lead(2).await.unwrap();
+        pair.slave.set_importing(true);
+        let again = pair.slave.append_imported(&[], 0..100);
         assert!(
             matches!(again, Err(ImportError::NotNext { imported: 200, .. })),
             "{again:?}"
         );
-        import(&pair.follower, &[record(200, "t", 0, 2, b"2")], 300).await;
-        assert_eq!(read_all(&pair.follower, "t", 0).await.len(), 3);
+        import(&pair.slave, &[record(200, "t", 0, 2, b"2")], 300).await;
+        assert_eq!(read_all(&pair.slave, "t", 0).await.len(), 3);
     });
 }

@@ -5,7 +5,7 @@ use filter::{Filter, Tags};
 use std::sync::Arc;
 
 #[test]
-fn each_place_outside_of_a_queue_has_its_status() {
+fn each_offset_outside_a_queue_has_its_status() {
     let directory = tempfile::tempdir().unwrap();
     run(async {
         let (shard, _) = open(&options(directory.path())).await;
@@ -25,7 +25,7 @@ fn each_place_outside_of_a_queue_has_its_status() {
 }
 
 #[test]
-fn the_filter_skips_and_says_where_to_go_on() {
+fn the_filter_skips_messages_and_returns_the_next_offset() {
     let directory = tempfile::tempdir().unwrap();
     run(async {
         let (shard, _) = open(&options(directory.path())).await;
@@ -57,7 +57,7 @@ fn the_filter_skips_and_says_where_to_go_on() {
 }
 
 #[test]
-fn a_read_ends_at_its_limits_and_always_gives_the_first_message() {
+fn a_read_stops_at_its_limits_and_always_returns_the_first_message() {
     let directory = tempfile::tempdir().unwrap();
     run(async {
         let mut options = StoreOptions {
@@ -82,7 +82,7 @@ fn a_read_ends_at_its_limits_and_always_gives_the_first_message() {
         assert_eq!(count(from(0)).await, 1, "2 records are more than 1,900 bytes");
         assert_eq!(count(from(55)).await, 5);
         assert_eq!(count(from(57)).await, 3, "the large one does not fit");
-        assert_eq!(count(from(60)).await, 1, "but it comes alone");
+        assert_eq!(count(from(60)).await, 1, "but it is returned alone");
         assert_eq!(
             count(ReadRequest {
                 max_messages: 2,
@@ -121,7 +121,7 @@ fn a_read_ends_at_its_limits_and_always_gives_the_first_message() {
 }
 
 #[test]
-fn memory_and_disk_give_the_same_bytes() {
+fn memory_and_disk_return_the_same_bytes() {
     let directory = tempfile::tempdir().unwrap();
     run(async {
         let options = StoreOptions {
@@ -154,7 +154,7 @@ fn memory_and_disk_give_the_same_bytes() {
 }
 
 #[test]
-fn a_physical_offset_that_somebody_made_up_gives_nothing() {
+fn an_invalid_physical_offset_returns_nothing() {
     let directory = tempfile::tempdir().unwrap();
     for tail_cache_bytes in [1, 1 << 20] {
         run(async {
@@ -163,7 +163,7 @@ fn a_physical_offset_that_somebody_made_up_gives_nothing() {
                 ..options(directory.path())
             })
             .await;
-            // A record inside of a body: bytes that look like one, but lie elsewhere.
+            // A record embedded in a body looks valid, but stores another physical offset.
             let inner = send(&shard, "t", 0, b"inner").await;
             let bytes = shard.record_at(inner.physical_offset).await.unwrap().unwrap();
             let outer = send(&shard, "t", 0, &bytes).await;
@@ -182,7 +182,7 @@ fn a_physical_offset_that_somebody_made_up_gives_nothing() {
 }
 
 #[test]
-fn a_damaged_record_on_the_disk_is_never_served_and_the_rest_is() {
+fn a_corrupt_record_on_the_disk_is_never_served_and_the_rest_is() {
     let directory = tempfile::tempdir().unwrap();
     run(async {
         let options = StoreOptions {
@@ -202,7 +202,7 @@ fn a_damaged_record_on_the_disk_is_never_served_and_the_rest_is() {
         log[at + 90] ^= 1;
         std::fs::write(&path, log).unwrap();
         let result = shard.read(&request(&shard, "t", 0, 0)).await.unwrap();
-        assert_eq!(bodies(&result), numbered(4), "what lies before it");
+        assert_eq!(bodies(&result), numbered(4), "the messages before it");
         let error = shard.read(&request(&shard, "t", 0, 4)).await.unwrap_err();
         let ReadError::Damaged {
             physical_offset, next, ..
@@ -319,9 +319,9 @@ fn messages_are_found_by_each_of_their_keys_the_newest_first_also_after_a_restar
     }
 }
 
-/// What is indexed at once and what a start indexes follow one rule.
+/// Appends and recovery index by the same rule.
 #[test]
-fn the_key_index_has_nothing_of_what_was_rolled_back_neither_at_once_nor_after_a_restart() {
+fn rolled_back_messages_are_not_indexed_on_append_or_recovery() {
     let directory = tempfile::tempdir().unwrap();
     run(async {
         let (shard, _) = open(&options(directory.path())).await;
@@ -343,8 +343,8 @@ fn the_key_index_has_nothing_of_what_was_rolled_back_neither_at_once_nor_after_a
     });
 }
 
-/// A batch is checked and its record taken in one pass: two passes never agree where the cache cannot hold all blocks
-/// of the batch.
+/// A batch must be verified and its record extracted in one pass, because the cache may not hold all blocks of the
+/// batch for a second one.
 #[test]
 fn a_batch_that_is_larger_than_the_cache_is_read_cold() {
     let directory = tempfile::tempdir().unwrap();
@@ -360,7 +360,7 @@ fn a_batch_that_is_larger_than_the_cache_is_read_cold() {
         let batch: Vec<NewMessage<'_>> = (0..20).map(|_| message(&shard, "t", 0, &body)).collect();
         let appended = shard.append_all(&batch).unwrap();
         shard.committed(appended.last().unwrap().batch).await.unwrap();
-        // Enough behind it for the batch to leave memory.
+        // Append enough to evict the batch from the tail cache.
         for _ in 0..40 {
             send(&shard, "other", 0, &body).await;
         }
@@ -373,7 +373,7 @@ fn a_batch_that_is_larger_than_the_cache_is_read_cold() {
 }
 
 #[test]
-fn readers_see_a_queue_up_to_what_is_hidden_and_a_start_remembers_that() {
+fn reads_stop_at_the_confirm_offset_which_survives_a_restart() {
     let directory = tempfile::tempdir().unwrap();
     run(async {
         let options = options(directory.path());
@@ -390,12 +390,12 @@ fn readers_see_a_queue_up_to_what_is_hidden_and_a_start_remembers_that() {
         };
         assert_eq!(seen(&shard).await, (3, 4));
         shard.hide_end(places[2]).await;
-        assert_eq!(seen(&shard).await, (1, 2), "the read begins before what is hidden");
+        assert_eq!(seen(&shard).await, (1, 2), "the read starts below the confirm offset");
         let further = shard.read_hot(&request(&shard, "t", 0, 4)).unwrap();
         assert_eq!(
             (further.status, further.next.0),
             (ReadStatus::OffsetOverflowOne, 4),
-            "who has had it is not sent back"
+            "a consumer that has read it is not rewound"
         );
         shard.close().await.unwrap();
         drop(shard);

@@ -1,6 +1,5 @@
-//! Segments of a direct log that are used again, under power cuts and kills from seeds: what they held before never comes
-//! back, and what was acknowledged since is there. All messages have one size, so that old records lie wherever a new one is
-//! to come.
+//! Recycled segments under seeded power failures and kills: stale contents never reappear, and acknowledged messages
+//! survive. All messages have the same size, so each new record overwrites a stale one exactly.
 
 use super::simulated::seeds;
 use super::*;
@@ -14,7 +13,7 @@ struct Model {
     /// By queue offset: bodies that were sent.
     possible: BTreeMap<i64, Vec<Vec<u8>>>,
     acknowledged: BTreeMap<i64, Vec<u8>>,
-    /// Retention may have dropped what lies below.
+    /// Retention may have deleted the messages below this offset.
     droppable: i64,
     sent: u32,
     dropped: usize,
@@ -28,13 +27,16 @@ impl Model {
     fn check(&mut self, min: i64, found: &[(i64, Vec<u8>)], seed: u64) {
         assert!(
             min <= self.droppable,
-            "seed {seed}: {min} is the first, up to {} may go",
+            "seed {seed}: the min offset is {min}, but retention may delete only up to {}",
             self.droppable
         );
         for (expected, (offset, body)) in (min..).zip(found) {
             assert_eq!(*offset, expected, "seed {seed}: a gap");
             let possible = self.possible.get(offset).is_some_and(|bodies| bodies.contains(body));
-            assert!(possible, "seed {seed}: the message at {offset} was not sent as that");
+            assert!(
+                possible,
+                "seed {seed}: the message at {offset} differs from the one sent"
+            );
         }
         let found: BTreeMap<i64, Vec<u8>> = found.iter().cloned().collect();
         for (offset, body) in self.acknowledged.range(min..) {
@@ -45,7 +47,7 @@ impl Model {
             );
         }
         self.checked += found.len();
-        // What a start has found stays.
+        // Recovered messages must not be lost later.
         self.acknowledged = found;
     }
 }
@@ -59,7 +61,7 @@ async fn process(model: Shared, options: StoreOptions, seed: u64) {
     }
     let (shard, recovered) = Shard::open(&layout, ShardId::ZERO, Hooks::default()).await.unwrap();
     assert!(recovered.damage.is_empty(), "seed {seed}: {recovered:?}");
-    // Not the whole of a recycled segment: what was under way and no more.
+    // Only the writes in flight count as torn, not the whole recycled segment.
     let reach = options.staged_bytes_max + 2 * BODY_SIZE;
     assert!(
         recovered.torn_bytes <= reach as u64,
@@ -113,7 +115,7 @@ async fn work(shard: &Shard, model: &Shared) {
 }
 
 #[test]
-fn what_a_recycled_segment_held_before_never_comes_back() {
+fn stale_contents_of_a_recycled_segment_never_reappear() {
     let (mut dropped, mut checked, mut spares) = (0, 0, 0);
     for seed in seeds() {
         let simulation = Simulation::new(
@@ -158,6 +160,6 @@ fn what_a_recycled_segment_held_before_never_comes_back() {
     }
     assert!(
         dropped > 100 && checked > 1_000 && spares > 20,
-        "{dropped} segments dropped, {checked} messages checked, {spares} spares seen: too few to say anything"
+        "{dropped} segments dropped, {checked} messages checked, {spares} spares seen: too few for a meaningful test"
     );
 }

@@ -1,5 +1,5 @@
-//! Stores that released programs have written, see `tests/stores`: they open whole, take messages, and every id that was given out finds its
-//! message.
+//! Stores written by earlier releases (see `tests/stores`) open without loss, accept messages, and resolve every
+//! message id.
 
 use super::*;
 use protocol::message::id::OffsetMessageId;
@@ -8,7 +8,7 @@ use std::process::Command;
 
 const TOPIC: &str = "Museum";
 
-/// The folder of each commit that a store was kept of.
+/// The directories of the saved stores, one per commit.
 fn stores() -> Vec<PathBuf> {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/stores");
     let entries = std::fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path());
@@ -29,7 +29,7 @@ async fn open_all(root: &Path) -> (StoreLayout, Vec<Shard>) {
     (layout, shards)
 }
 
-/// What every queue of the topic holds: queue, queue offset, body.
+/// The queue id, queue offset and body of every message of the topic.
 async fn contents(shards: &[Shard]) -> Vec<(u32, i64, String)> {
     let mut found = Vec::new();
     for shard in shards {
@@ -49,7 +49,7 @@ async fn contents(shards: &[Shard]) -> Vec<(u32, i64, String)> {
 }
 
 #[test]
-fn stores_of_every_released_format_open_whole_and_go_on() {
+fn stores_of_every_released_format_open_intact_and_accept_messages() {
     let stores = stores();
     assert!(!stores.is_empty());
     for store in stores {
@@ -80,7 +80,11 @@ fn stores_of_every_released_format_open_whole_and_go_on() {
                     };
                     let place = OffsetMessageId::decode(id).unwrap().physical_offset;
                     let shard = &shards[layout.offset_form().shard(place).index()];
-                    let record = shard.record_at(place).await.unwrap().expect("an id that was given out");
+                    let record = shard
+                        .record_at(place)
+                        .await
+                        .unwrap()
+                        .expect("an issued message id resolves");
                     let view = RecordView::decode(&record).unwrap();
                     assert_eq!(view.physical_offset, place);
                     assert_eq!(
@@ -102,7 +106,7 @@ fn stores_of_every_released_format_open_whole_and_go_on() {
     }
 }
 
-/// Makes what a new folder of `tests/stores` holds, when there is a new format.
+/// Creates the contents of a new directory in `tests/stores`, for a new format.
 #[test]
 #[ignore = "RINGMQ_NEW_STORE names a new directory for the store; its messages are printed"]
 fn a_store_to_keep() {

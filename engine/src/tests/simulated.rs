@@ -1,5 +1,5 @@
-//! A shard under power cuts, kills and a failing disk, from seeds: what was acknowledged and made durable is there, whole and
-//! in its place; what was never sent is not.
+//! A shard under seeded power failures, kills and disk errors: acknowledged, durable messages survive intact at their
+//! offsets, and nothing appears that was never sent.
 
 use super::*;
 use runtime::sim::{FaultKind, Faults, Options, Simulation};
@@ -8,12 +8,12 @@ use std::collections::BTreeMap;
 
 const QUEUES: u32 = 3;
 
-/// What may be found at one queue offset.
+/// The allowed contents of one queue offset.
 #[derive(Debug, Default)]
 struct Place {
     possible: Vec<Vec<u8>>,
     acknowledged: Option<Vec<u8>>,
-    /// No power cut may take it away.
+    /// The message must survive a power failure.
     durable: bool,
 }
 
@@ -33,7 +33,7 @@ struct Model {
 type Shared = Rc<RefCell<Model>>;
 
 impl Model {
-    /// Everything acknowledged in a process is durable if the mode says so.
+    /// Records an acknowledgement, which implies durability in some modes.
     fn acknowledge(&mut self, queue: u32, offset: i64, body: &[u8], durable: bool) {
         let place = self.queues.entry((queue, offset)).or_default();
         place.acknowledged = Some(body.to_vec());
@@ -54,7 +54,7 @@ impl Model {
                     "seed {seed}: {offset} of queue {queue} is another message now"
                 );
             }
-            // What a start has found stays.
+            // Recovered messages must not be lost later.
             place.acknowledged = Some(body.clone());
             place.durable = true;
             self.messages_checked += 1;
@@ -66,7 +66,7 @@ impl Model {
             let kept = place.durable || (place.acknowledged.is_some() && !lost_power);
             assert!(
                 !kept,
-                "seed {seed}: {offset} of queue {queue} is gone, power cut: {lost_power}"
+                "seed {seed}: {offset} of queue {queue} is lost, power failure: {lost_power}"
             );
         }
         self.queues
@@ -78,7 +78,7 @@ impl Model {
             let kept = *durable || !self.lost_power;
             assert!(
                 found.contains(number) || !kept,
-                "seed {seed}: metadata {number} is gone"
+                "seed {seed}: metadata {number} is lost"
             );
         }
         self.metadata = found.iter().map(|number| (*number, true)).collect();
@@ -89,7 +89,7 @@ fn number_of(record: &MetaRecord) -> u32 {
     u32::from_be_bytes(record.payload[..].try_into().unwrap())
 }
 
-/// The process of the node: opens the store, checks it against the model, and works until something ends it.
+/// The node's process: opens the store, checks it against the model, and appends until it is killed or fenced.
 async fn process(model: Shared, options: StoreOptions, seed: u64) {
     let Ok(layout) = prepare_store(&options).await else {
         return;
@@ -130,7 +130,7 @@ async fn process(model: Shared, options: StoreOptions, seed: u64) {
     state.replace(numbers);
     model.borrow_mut().check_metadata(&state.borrow(), seed);
     for queue in 0..QUEUES {
-        let Some(found) = read_patiently(&shard, queue).await else {
+        let Some(found) = read_with_retries(&shard, queue).await else {
             return;
         };
         model.borrow_mut().check_queue(queue, &found, seed);
@@ -144,8 +144,8 @@ async fn process(model: Shared, options: StoreOptions, seed: u64) {
     }
 }
 
-/// As `read_all`, over a disk that fails at times.
-async fn read_patiently(shard: &Shard, queue: u32) -> Option<Vec<(i64, Vec<u8>)>> {
+/// As `read_all`, with retries for a failing disk.
+async fn read_with_retries(shard: &Shard, queue: u32) -> Option<Vec<(i64, Vec<u8>)>> {
     let mut all = Vec::new();
     let (min, max) = shard.bounds(shard.queue("t", queue).ok()?);
     let mut from = min.0;
@@ -203,7 +203,7 @@ async fn work(shard: &Shard, model: &Shared, state: &Rc<RefCell<Vec<u32>>>, dura
             }
         }
         if runtime::rng::random_below(50) == 0 {
-            // Failures end in a fence or are tried again.
+            // A failed checkpoint either fences the shard or is retried.
             let _taken = shard.checkpoint().await;
         }
         if runtime::rng::random_below(4) == 0 {
@@ -223,8 +223,8 @@ async fn retry<T>(append: impl Fn() -> Result<T, AppendError>) -> Result<T, Appe
     }
 }
 
-/// Several lives of one store, ended as the seed says. Returns what the model saw.
-fn lives(seed: u64, flush: FlushMode, faults: &Faults) -> Shared {
+/// Runs several processes on one store, each killed or crashed as the seed determines. Returns the model.
+fn run_processes(seed: u64, flush: FlushMode, faults: &Faults) -> Shared {
     let simulation = Simulation::new(
         seed,
         Options {
@@ -234,7 +234,7 @@ fn lives(seed: u64, flush: FlushMode, faults: &Faults) -> Shared {
     );
     let node = simulation.node("broker", "10.0.0.1".parse().unwrap());
     let model = Shared::default();
-    // Any two seeds that follow each other have both flush modes, any four both write paths.
+    // Any two consecutive seeds cover both flush modes, and any four cover both write paths.
     let write_path = if (seed / 2).is_multiple_of(2) {
         WritePath::Direct
     } else {
@@ -255,7 +255,7 @@ fn lives(seed: u64, flush: FlushMode, faults: &Faults) -> Shared {
     for _ in 0..6 {
         simulation.run_for(Duration::from_millis(20 + simulation.draw(400)));
         let cut = simulation.draw(2) == 0;
-        // After a failed sync the kernel forgets what it has not written, power or not.
+        // After a failed sync the kernel drops the unwritten data, even without a power failure.
         let async_buffered = flush == FlushMode::Async && write_path == WritePath::Buffered;
         let forgets = async_buffered && faults.get(FaultKind::SyncError) > 0;
         model.borrow_mut().lost_power |= cut || forgets;
@@ -266,7 +266,7 @@ fn lives(seed: u64, flush: FlushMode, faults: &Faults) -> Shared {
         }
         simulation.restart(node);
     }
-    // At the end the disk is well, and what is left must be there.
+    // Finally, check the remaining data on a healthy disk.
     simulation.set_all_faults(&Faults::none());
     simulation.kill(node);
     let async_buffered = flush == FlushMode::Async && write_path == WritePath::Buffered;
@@ -295,7 +295,7 @@ pub(super) fn seeds() -> std::ops::Range<u64> {
 }
 
 #[test]
-fn power_cuts_and_kills_take_nothing_that_was_durable_in_either_mode() {
+fn power_failures_and_kills_lose_no_durable_data_in_either_mode() {
     let mut checked = 0;
     for seed in seeds() {
         let flush = if seed % 2 == 0 {
@@ -303,7 +303,7 @@ fn power_cuts_and_kills_take_nothing_that_was_durable_in_either_mode() {
         } else {
             FlushMode::Async
         };
-        let model = lives(seed, flush, &Faults::power_cuts_only());
+        let model = run_processes(seed, flush, &Faults::power_cuts_only());
         checked += model.borrow().messages_checked;
         assert!(
             model.borrow().refused.is_empty(),
@@ -311,11 +311,11 @@ fn power_cuts_and_kills_take_nothing_that_was_durable_in_either_mode() {
             model.borrow().refused
         );
     }
-    assert!(checked > 1_000, "{checked} messages are too few to say anything");
+    assert!(checked > 1_000, "{checked} messages are too few for a meaningful test");
 }
 
 #[test]
-fn a_disk_that_fails_takes_nothing_that_was_durable_in_either_mode() {
+fn a_failing_disk_loses_no_durable_data_in_either_mode() {
     let kinds = [
         FaultKind::DroppedWrite,
         FaultKind::ReorderedWrite,
@@ -335,7 +335,7 @@ fn a_disk_that_fails_takes_nothing_that_was_durable_in_either_mode() {
         } else {
             FlushMode::Async
         };
-        let model = lives(seed, flush, &Faults::swarm(seed, &kinds));
+        let model = run_processes(seed, flush, &Faults::swarm(seed, &kinds));
         checked += model.borrow().messages_checked;
         fenced += model.borrow().fenced;
     }
@@ -343,13 +343,13 @@ fn a_disk_that_fails_takes_nothing_that_was_durable_in_either_mode() {
 }
 
 #[test]
-fn a_disk_that_lies_about_its_syncs_is_found_out_so_the_other_tests_can_fail() {
+fn the_model_detects_a_disk_that_ignores_syncs() {
     let faults = Faults::power_cuts_only().with(FaultKind::LyingSync, runtime::sim::MILLION / 2);
-    let found_out = |seed: &u64| std::panic::catch_unwind(|| lives(*seed, FlushMode::Sync, &faults)).is_err();
+    let is_detected = |seed: &u64| std::panic::catch_unwind(|| run_processes(*seed, FlushMode::Sync, &faults)).is_err();
     // Seeds 0, 1, 4, 5 and so on write directly.
     for first in [0, 2] {
         let seeds = (first..20).step_by(4).flat_map(|seed| [seed, seed + 1]);
-        let count = seeds.filter(found_out).count();
-        assert!(count >= 5, "found out in {count} of 10 seeds from {first}");
+        let count = seeds.filter(is_detected).count();
+        assert!(count >= 5, "detected in {count} of 10 seeds from {first}");
     }
 }

@@ -1,4 +1,4 @@
-//! Messages and metadata of one group commit: any end of a process or a machine leaves all of them or none.
+//! Messages and metadata of one group commit are atomic across kills and power failures.
 
 use super::*;
 use runtime::sim::{Faults, Options, Simulation};
@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 
 const KIND: u16 = 7;
 
-/// Which pairs a start has found, and how often.
+/// The number of recoveries, and of the pairs that they found.
 #[derive(Debug, Default)]
 struct Seen {
     opened: u32,
@@ -18,7 +18,7 @@ fn number(bytes: &[u8]) -> u32 {
     u32::from_be_bytes(bytes[..4].try_into().unwrap())
 }
 
-/// Stores pairs, and keeps its table as a broker does: what is appended is in it at once.
+/// Stores pairs of a message and a metadata record. Like a broker, it updates its table before the commit.
 async fn process(seen: Rc<RefCell<Seen>>, options: StoreOptions, seed: u64) {
     let Ok(layout) = prepare_store(&options).await else {
         return;
@@ -49,7 +49,7 @@ async fn process(seen: Rc<RefCell<Seen>>, options: StoreOptions, seed: u64) {
     assert_eq!(
         messages,
         *table.borrow(),
-        "seed {seed}: one half of a pair is there alone"
+        "seed {seed}: only one half of a pair was recovered"
     );
     {
         let mut seen = seen.borrow_mut();
@@ -86,7 +86,7 @@ async fn process(seen: Rc<RefCell<Seen>>, options: StoreOptions, seed: u64) {
 }
 
 #[test]
-fn a_message_and_its_record_are_there_both_or_neither() {
+fn a_message_and_its_metadata_record_are_atomic() {
     let mut pairs = 0;
     for seed in simulated::seeds() {
         let options = StoreOptions {
@@ -125,11 +125,11 @@ fn a_message_and_its_record_are_there_both_or_neither() {
         assert!(seen.borrow().opened > 2, "seed {seed}: {seen:?}");
         pairs += seen.borrow().pairs;
     }
-    assert!(pairs > 200, "{pairs} pairs are too few to say anything");
+    assert!(pairs > 200, "{pairs} pairs are too few for a meaningful test");
 }
 
 #[test]
-fn what_cannot_be_stored_together_is_not_stored_at_all() {
+fn an_oversized_atomic_append_stores_nothing() {
     let directory = tempfile::tempdir().unwrap();
     run(async {
         let (shard, _) = open(&options(directory.path())).await;

@@ -1,7 +1,7 @@
-//! System errors pass without a restart, and never make the engine skip, mark or truncate anything.
+//! The engine recovers from system errors without a restart, and never skips, marks or truncates data because of them.
 
 use super::*;
-use crate::checkpoint::DamagedRange;
+use crate::checkpoint::CorruptRange;
 
 const FAILING_READS: [Transient; 3] = [Transient::Descriptors, Transient::Memory, Transient::ReadError];
 
@@ -61,7 +61,7 @@ fn failed_reads_are_unavailable_for_consumers_scrubber_replication_and_key_queri
 }
 
 #[test]
-fn a_start_that_meets_system_errors_fails_or_finds_everything() {
+fn recovery_with_system_errors_fails_or_finds_everything() {
     let machine = Machine::new();
     machine.run(async |_| send_large(&open(&store()).await.0, "t", 30).await);
     let mut failed = 0;
@@ -142,7 +142,7 @@ fn ranges_that_are_marked_as_corrupt_are_served_again_if_they_verify() {
         let (shard, _) = open(&store()).await;
         send_large(&shard, "t", 30).await;
         // What the scrubber of release 3ae1e7b recorded when it ran out of descriptors.
-        shard.0.log.damage_mut().push(DamagedRange {
+        shard.0.log.damage_mut().push(CorruptRange {
             from: 0,
             to: shard.log_bounds().1,
             reason: "the log cannot be read at 0: Too many open files (os error 24)".to_owned(),

@@ -1,9 +1,9 @@
-//! Appending, committing, and what happens when the disk says no.
+//! Appends and commits, including disk failures.
 
 use super::*;
 
 #[test]
-fn what_is_appended_in_one_turn_is_one_group_commit_and_readable_when_it_is_told() {
+fn appends_in_one_iteration_form_one_group_commit_and_are_readable_after_it() {
     let directory = tempfile::tempdir().unwrap();
     run(async {
         let commits = Commits::default();
@@ -17,8 +17,8 @@ fn what_is_appended_in_one_turn_is_one_group_commit_and_readable_when_it_is_told
             (0, 1, 0)
         );
         assert_eq!((first.batch, other.batch), (second.batch, second.batch));
-        let behind_first = first.physical_offset.to_wire().cast_unsigned() + first.size as u64;
-        assert_eq!(second.physical_offset.to_wire().cast_unsigned(), behind_first);
+        let after_first = first.physical_offset.to_wire().cast_unsigned() + first.size as u64;
+        assert_eq!(second.physical_offset.to_wire().cast_unsigned(), after_first);
         let (_, max) = shard.bounds(shard.queue("t", 0).unwrap());
         assert_eq!(max.0, 0, "nothing is visible before its commit");
         shard.committed(first.batch).await.unwrap();
@@ -64,7 +64,7 @@ fn a_batch_of_messages_is_one_group_commit_even_where_a_segment_ends() {
 }
 
 #[test]
-fn a_refused_message_uses_no_offset_up() {
+fn a_refused_message_consumes_no_offset() {
     let directory = tempfile::tempdir().unwrap();
     run(async {
         let (shard, _) = open(&options(directory.path())).await;
@@ -123,7 +123,7 @@ fn the_log_rolls_over_segments_and_every_message_of_any_size_stays_whole() {
 }
 
 #[test]
-fn sync_flush_acknowledges_and_shows_nothing_before_the_sync_and_gathers_meanwhile() {
+fn sync_flush_commits_nothing_before_the_sync_and_batches_appends_meanwhile() {
     let directory = tempfile::tempdir().unwrap();
     run(async {
         let options = StoreOptions {
@@ -153,14 +153,14 @@ fn sync_flush_acknowledges_and_shows_nothing_before_the_sync_and_gathers_meanwhi
         faults::SYNCS_HANG.set(false);
         shard.committed(BatchId(first.batch.0 + 1)).await.unwrap();
         assert_eq!(*commits.0.borrow(), [(1, true, 1), (2, true, 9)]);
-        assert_eq!(faults::SYNCS.get() - syncs, 2, "one sync a commit");
+        assert_eq!(faults::SYNCS.get() - syncs, 2, "one sync per commit");
         assert_eq!(read_all(&shard, "t", 0).await, numbered(10));
         assert_eq!(shard.stats().flushed, shard.stats().end);
     });
 }
 
 #[test]
-fn a_failed_sync_fences_the_shard_for_good_and_reads_go_on() {
+fn a_failed_sync_fences_the_shard_permanently_and_reads_continue() {
     for mode in [FlushMode::Sync, FlushMode::Async] {
         let directory = tempfile::tempdir().unwrap();
         run(async {
@@ -186,7 +186,7 @@ fn a_failed_sync_fences_the_shard_for_good_and_reads_go_on() {
                 reason.action == "sync" && reason.answer.contains("injected"),
                 "{reason}"
             );
-            assert_eq!(faults::SYNCS.get() - syncs, 1, "a failed sync is never tried again");
+            assert_eq!(faults::SYNCS.get() - syncs, 1, "a failed sync is never retried");
             let refused = shard.append(&message(&shard, "t", 0, b"body 2")).unwrap_err();
             assert_eq!(refused, AppendError::Fenced(reason));
             let acknowledged = mode == FlushMode::Async;
@@ -203,7 +203,7 @@ fn a_failed_sync_fences_the_shard_for_good_and_reads_go_on() {
 }
 
 #[test]
-fn a_failed_write_fails_all_that_wait_in_order_and_those_behind_them() {
+fn a_failed_write_fails_its_batches_and_all_later_ones_in_order() {
     let directory = tempfile::tempdir().unwrap();
     run(async {
         let commits = Commits::default();
@@ -237,13 +237,13 @@ fn a_failed_write_fails_all_that_wait_in_order_and_those_behind_them() {
 }
 
 #[test]
-fn a_throttled_write_continues_when_the_disk_catches_up_before_the_pacer_runs() {
+fn a_throttled_write_continues_when_the_disk_catches_up_before_the_throttle_runs() {
     let directory = tempfile::tempdir().unwrap();
     run(async {
         let (shard, _) = open(&options(directory.path())).await;
         let caught_up = shard.0.log.written();
         shard.0.log.set_written(1 << 40);
-        let mut throttled = std::pin::pin!(shard.0.writer.keep_pace());
+        let mut throttled = std::pin::pin!(shard.0.writer.throttle_write());
         let first_poll = runtime::sync::race(throttled.as_mut(), std::future::ready(())).await;
         assert!(matches!(first_poll, runtime::sync::Either::Second(())));
         shard.0.log.set_written(caught_up);
@@ -253,7 +253,7 @@ fn a_throttled_write_continues_when_the_disk_catches_up_before_the_pacer_runs() 
 }
 
 #[test]
-fn appends_are_refused_as_busy_while_too_much_waits_for_the_disk() {
+fn appends_are_refused_as_busy_above_the_limit_of_uncommitted_bytes() {
     let directory = tempfile::tempdir().unwrap();
     run(async {
         let options = StoreOptions {
@@ -305,7 +305,7 @@ fn a_full_disk_refuses_messages_without_using_offsets_and_resumes_by_itself() {
         assert_eq!(
             i64::try_from(read_all(&shard, "t", 0).await.len()).unwrap(),
             sent,
-            "reads go on"
+            "reads still work"
         );
         faults::DISK_FULL.set(false);
         let resumed = loop {
@@ -344,7 +344,7 @@ fn half_messages_are_in_the_log_only() {
 }
 
 #[test]
-fn a_deleted_topic_starts_again_at_zero_and_never_comes_back() {
+fn a_deleted_topic_restarts_at_zero_and_its_messages_never_reappear() {
     let directory = tempfile::tempdir().unwrap();
     for ends_well in [true, false] {
         run(async {
@@ -353,7 +353,7 @@ fn a_deleted_topic_starts_again_at_zero_and_never_comes_back() {
             send(&shard, "t", 0, b"old 1").await;
             send(&shard, "other", 0, b"kept").await;
             shard.delete_queues("t").unwrap();
-            // Appended by the old handle, in the same batch as the deletion.
+            // Appended through the old handle, in the same batch as the deletion.
             let fresh = send(&shard, "t", 0, b"body 0").await;
             assert_eq!(fresh.queue_offset.0, 0);
             assert_eq!(read_all(&shard, "t", 0).await, numbered(1));
@@ -377,7 +377,7 @@ fn a_deleted_topic_starts_again_at_zero_and_never_comes_back() {
 }
 
 #[test]
-fn metadata_comes_back_as_the_snapshot_and_then_what_was_logged_after_it() {
+fn recovery_returns_the_snapshot_and_then_the_later_metadata_records() {
     let directory = tempfile::tempdir().unwrap();
     let snapshot = || MetaRecord {
         kind: 7,
@@ -408,11 +408,11 @@ fn metadata_comes_back_as_the_snapshot_and_then_what_was_logged_after_it() {
         shard.checkpoint().await.unwrap();
         shard.committed(shard.append_metadata(8, &[4]).unwrap()).await.unwrap();
     });
-    // A start that ends before the broker has done anything takes nothing away.
+    // A restart in which the broker appends nothing loses no metadata.
     for _ in 0..2 {
         run(async {
             let (shard, recovered) = open(&options(directory.path())).await;
-            // From a little before the snapshot on.
+            // The replay starts slightly before the snapshot.
             assert_eq!(recovered.metadata, [snapshot(), logged(3), logged(4)]);
             shard.close().await.unwrap();
         });
@@ -420,7 +420,7 @@ fn metadata_comes_back_as_the_snapshot_and_then_what_was_logged_after_it() {
 }
 
 #[test]
-fn closing_commits_what_was_appended_and_refuses_what_comes_later() {
+fn closing_commits_pending_appends_and_refuses_later_ones() {
     let directory = tempfile::tempdir().unwrap();
     let end = run(async {
         let commits = Commits::default();
@@ -435,7 +435,10 @@ fn closing_commits_what_was_appended_and_refuses_what_comes_later() {
     run(async {
         let (shard, recovered) = open(&options(directory.path())).await;
         assert!(recovered.clean && recovered.end == end, "{recovered:?}");
-        assert_eq!(recovered.bytes_read, 0, "a clean start reads nothing of the log");
+        assert_eq!(
+            recovered.bytes_read, 0,
+            "recovery after a clean shutdown reads no log data"
+        );
         assert_eq!(read_all(&shard, "t", 0).await, numbered(1));
         assert_eq!(send(&shard, "t", 0, b"body 1").await.queue_offset.0, 1);
     });
@@ -446,18 +449,19 @@ fn closing_commits_what_was_appended_and_refuses_what_comes_later() {
     });
 }
 
-/// Prints what an append, a commit and a read cost: `cargo test --release -p engine -- --ignored --nocapture figures`.
+/// Prints the cost of an append, a commit and a read:
+/// `cargo test --release -p engine -- --ignored --nocapture print_timings`.
 #[test]
-#[ignore = "prints figures; run with --release -- --ignored --nocapture"]
-fn figures() {
+#[ignore = "prints timings; run with --release -- --ignored --nocapture"]
+fn print_timings() {
     let directory = tempfile::tempdir().unwrap();
-    for (turn, flush) in [
+    for (batch_size, flush) in [
         (1, FlushMode::Async),
         (64, FlushMode::Async),
         (1024, FlushMode::Async),
         (64, FlushMode::Sync),
     ] {
-        let root = directory.path().join(format!("{turn}-{flush:?}"));
+        let root = directory.path().join(format!("{batch_size}-{flush:?}"));
         run(async {
             let options = StoreOptions {
                 flush,
@@ -480,7 +484,7 @@ fn figures() {
             while started.elapsed() < Duration::from_secs(3) {
                 let before = runtime::Instant::now();
                 let mut last = None;
-                for number in 0..turn {
+                for number in 0..batch_size {
                     last = shard.append(&keyed[number % 8]).ok().or(last);
                     count += 1;
                 }
@@ -498,7 +502,7 @@ fn figures() {
                 assert!(shard.read_hot(&request).is_some());
             }
             println!(
-                "{turn} a turn, {flush:?}: append {:?}, append and commit {:?} a message; {} refused; slowest commit {:?}; \
+                "{batch_size} per batch, {flush:?}: append {:?}, append and commit {:?} per message; {} refused; slowest commit {:?}; \
                  read of 32 from memory {:?}; segments {}",
                 appending / count,
                 took / count,
@@ -512,7 +516,7 @@ fn figures() {
 }
 
 #[test]
-fn a_producer_that_outruns_the_making_of_segments_is_slowed_and_not_refused() {
+fn a_producer_that_outruns_segment_allocation_is_slowed_and_not_refused() {
     let directory = tempfile::tempdir().unwrap();
     let options = StoreOptions {
         segment_size: 1 << 20,

@@ -90,12 +90,12 @@ impl Writer {
 
     pub(crate) fn delete_queues(&self, topic: &str) -> Result<BatchId, AppendError> {
         let batch = self.append_meta(KIND_DELETE_TOPIC, topic.as_bytes())?;
-        self.begin_offsets_again(topic);
+        self.reset_offsets(topic);
         Ok(batch)
     }
 
     /// Restarts the queues of a deleted topic at offset 0.
-    pub(crate) fn begin_offsets_again(&self, topic: &str) {
+    pub(crate) fn reset_offsets(&self, topic: &str) {
         let mut slots: Vec<QueueSlot> = Vec::new();
         self.indexes.queues().for_each(|slot, name, _queue_id, _bounds| {
             if **name == *topic {
@@ -154,7 +154,7 @@ impl Writer {
         if waiting > limit {
             runtime::mark!("append refused: too much is not committed");
             return Err(AppendError::Busy {
-                resource: "bytes appended and not committed",
+                resource: "uncommitted appended bytes",
                 used: waiting,
                 limit,
             });

@@ -18,7 +18,7 @@ use runtime::Instant;
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum CopyError {
     /// The batch does not continue this log.
-    #[error("the copied batch at {found} does not follow the log, which ends at {end}: {reason}")]
+    #[error("the replicated batch at {found} does not follow the log, which ends at {end}: {reason}")]
     NotNext {
         /// Where the batch begins.
         found: u64,
@@ -28,7 +28,7 @@ pub enum CopyError {
         reason: &'static str,
     },
     /// The bytes do not match their seal.
-    #[error("a copied batch for position {position} is damaged: {reason}")]
+    #[error("the replicated batch for position {position} is corrupt: {reason}")]
     Damaged {
         /// The expected start of the batch.
         position: u64,
@@ -54,20 +54,20 @@ impl Writer {
             return refuse("the log is not empty");
         }
         if self.log.base_of(begin.position) != begin.position {
-            return refuse("a log begins with a segment");
+            return refuse("a log must begin at a segment boundary");
         }
         self.log.set_min(begin.position);
         self.allocation.prepared.set(begin.position);
-        self.stand_at(begin);
+        self.move_end_to(begin);
         self.log.push_boundary(begin);
-        // The segments that were allocated for a log from position 0 would make a restart believe that it begins there.
+        // Segments allocated for a log from position 0 would make recovery assume that the log starts there.
         self.log.segments().expire_below(begin.position);
         Ok(())
     }
 
     /// Continues the log at `to`, and refuses appends until [`Writer::resume_after_gap`]. Nothing may be in flight.
     pub(crate) fn pause_after_gap(&self, to: LogPosition) {
-        self.stand_at(to);
+        self.move_end_to(to);
         self.write_refusal.replace(Some(self.retrying()));
     }
 
@@ -78,14 +78,14 @@ impl Writer {
     }
 
     /// Moves the end of the log to `place`. Nothing may be in flight.
-    fn stand_at(&self, place: LogPosition) {
+    fn move_end_to(&self, place: LogPosition) {
         self.log_writer.skip_to(self.end(), place.position);
         self.staging.borrow_mut().begin_at(place);
         self.log.set_written(place.position);
         self.log.set_synced(place.position);
         self.log.set_confirmed(place.position, place.chain);
         self.writeback.move_to(place.position);
-        self.pace.move_to(place.position);
+        self.throttle.move_to(place.position);
         self.log.check_positions(self.end());
         self.log.segments().unpin_below(place.position);
         self.allocation.requested.notify_one();
@@ -93,7 +93,7 @@ impl Writer {
 
     pub(crate) fn append_copied(&self, batches: &mut Bytes) -> Result<(), CopyError> {
         while !batches.is_empty() {
-            self.room_for_copies()?;
+            self.check_can_replicate()?;
             let end = self.staging.borrow().log_end();
             let seal = self.check_copied(batches, end)?;
             let size = seal.length as usize + SEAL_SIZE;
@@ -105,7 +105,7 @@ impl Writer {
             if with_blank > batches.len() {
                 return Err(CopyError::Damaged {
                     position: end.position,
-                    reason: "it ends before its segment does".to_owned(),
+                    reason: "the blank record that ends its segment is missing".to_owned(),
                 });
             }
             self.check_allocated((end.position + with_blank as u64).min(self.log.end_of(end.position)))?;
@@ -118,7 +118,7 @@ impl Writer {
         Ok(())
     }
 
-    fn room_for_copies(&self) -> Result<(), AppendError> {
+    fn check_can_replicate(&self) -> Result<(), AppendError> {
         if self.log.is_closing() {
             return Err(AppendError::Closing);
         }
@@ -138,7 +138,7 @@ impl Writer {
         let (waiting, limit) = (end - self.log.confirmed(), self.log.options().staged_bytes_max as u64);
         if waiting > limit {
             return Err(AppendError::Busy {
-                resource: "bytes copied and not committed",
+                resource: "uncommitted replicated bytes",
                 used: waiting,
                 limit,
             });
@@ -164,37 +164,37 @@ impl Writer {
                 kind_and_size(rest).ok_or_else(|| damaged(format!("no record begins {at} bytes into it")))?;
             let record = rest
                 .get(..size)
-                .ok_or_else(|| damaged(format!("its record {at} bytes into it is cut off")))?;
+                .ok_or_else(|| damaged(format!("its record {at} bytes into it is truncated")))?;
             if kind != Kind::Seal {
                 let position = end.position + at as u64;
                 if own_offset(kind, record) != Some(self.log.physical(position)) {
-                    return Err(not_next(end.position, "a record of it says that it lies elsewhere"));
+                    return Err(not_next(
+                        end.position,
+                        "one of its records has the wrong physical offset",
+                    ));
                 }
                 at += size;
                 records += 1;
                 continue;
             }
-            let seal = Seal::decode(record).ok_or_else(|| damaged("its seal is damaged".to_owned()))?;
+            let seal = Seal::decode(record).ok_or_else(|| damaged("its seal is corrupt".to_owned()))?;
             if seal.shard != self.log.id() || seal.store_id != self.log.layout().store_id() {
-                return Err(not_next(seal.start, "it is of another store"));
+                return Err(not_next(seal.start, "it belongs to another store"));
             }
             if seal.start != end.position || seal.length as usize != at || seal.records != records {
-                return Err(not_next(seal.start, "its seal is of another batch"));
+                return Err(not_next(seal.start, "its seal belongs to another batch"));
             }
             if seal.previous != end.chain {
-                return Err(not_next(seal.start, "it follows another seal than the last one here"));
+                return Err(not_next(seal.start, "its seal does not link to the last local seal"));
             }
             if seal.epoch < self.epoch().max(self.copied_epoch.get()) {
-                return Err(not_next(
-                    seal.start,
-                    "it was made in an older epoch than the last one here",
-                ));
+                return Err(not_next(seal.start, "its epoch is older than the last local epoch"));
             }
             if crc32fast::hash(bytes.get(..at).unwrap_or_default()) != seal.batch_crc {
                 return Err(damaged("its checksum does not match".to_owned()));
             }
             if !seal.ends_segment && seal.end() >= self.log.end_of(seal.start) {
-                return Err(damaged("it leads out of its segment".to_owned()));
+                return Err(damaged("it extends past the end of its segment".to_owned()));
             }
             return Ok(seal);
         }
@@ -248,7 +248,7 @@ impl Writer {
             let queue = self.indexes.queues().queue(record.topic, record.queue_id.get());
             let queue = queue.map_err(|error| {
                 AppendError::Fenced(self.log.fence_with(
-                    "index a copied batch in",
+                    "index a replicated batch in",
                     self.indexes.queues_directory(),
                     &error,
                 ))
@@ -275,7 +275,7 @@ fn note_copied_metadata(position: u64, bytes: &[u8], batch: &mut Batch) {
         MetadataAdds::Deletes(deletion) => batch.deletions.push((batch.arrivals.len(), position, deletion)),
         MetadataAdds::BeginsQueue(begin) => batch.begins.push((begin, position)),
         MetadataAdds::Imported(to) => batch.source_position = Some(to),
-        MetadataAdds::Tells => batch.metadata.push(MetaRecord {
+        MetadataAdds::ForBroker => batch.metadata.push(MetaRecord {
             kind: meta.kind,
             payload: meta.payload.to_vec(),
         }),

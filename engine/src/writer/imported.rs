@@ -35,7 +35,7 @@ impl Writer {
                 found: part.start,
             });
         }
-        let (incoming, size) = self.look_at(records)?;
+        let (incoming, size) = self.decode_records(records)?;
         self.make_room(size)?;
         let mut done = Imported {
             batch: BatchId(0),
@@ -83,7 +83,7 @@ impl Writer {
     }
 
     /// Decodes the records and finds their queues. Also returns an upper bound on the bytes to append.
-    fn look_at<'a>(&self, records: &[&'a [u8]]) -> Result<(Vec<Incoming<'a>>, usize), ImportError> {
+    fn decode_records<'a>(&self, records: &[&'a [u8]]) -> Result<(Vec<Incoming<'a>>, usize), ImportError> {
         let mut incoming = Vec::with_capacity(records.len());
         let mut size = META_HEADER_SIZE + size_of::<u64>();
         for (index, bytes) in records.iter().enumerate() {
@@ -121,7 +121,7 @@ impl Writer {
                 topic,
                 queue_id,
                 next,
-                "the queue begins at 0 again, as at the other broker: its messages here are dropped"
+                "the queue was recreated on the source broker; deleting its imported messages and restarting at offset 0"
             );
             let payload = [&queue_id.to_be_bytes()[..], topic.as_bytes()].concat();
             self.push_engine_meta(KIND_DELETE_QUEUE, &payload);

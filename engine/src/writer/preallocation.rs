@@ -1,7 +1,7 @@
 //! Allocating commitlog space ahead of the log's end, so that appends are refused before a write can meet a full disk.
 //!
-//! On a large volume whole segments are allocated: the current one and at least the next. Otherwise the last segment grows in
-//! steps, which bounds the space that idle shards hold.
+//! On a large volume whole segments are allocated: the current one and at least the next. Otherwise the last segment
+//! grows in steps, which bounds the space that idle shards hold.
 
 use crate::error::{AppendError, Error};
 use crate::log::health::{Activity, is_out_of_space};
@@ -90,8 +90,9 @@ impl Writer {
         }))
     }
 
-    /// Waits while the allocated space would not hold what may be appended before the next commit. On a busy disk, allocation can
-    /// take longer than filling the space: producers that wait for their responses are then slowed down instead of refused.
+    /// Waits while the allocated space would not hold what may be appended before the next commit. On a busy disk,
+    /// allocation can take longer than filling the space: producers that wait for their responses are then slowed down
+    /// instead of refused.
     pub(crate) async fn await_allocation(&self) {
         if self.allocation.prepared.get() < self.allocation_target() && self.allocation.failure.borrow().is_none() {
             self.allocation.requested.notify_one();
@@ -172,9 +173,10 @@ impl Writer {
         Ok(())
     }
 
-    /// Refuses space that would come out of the reserve for a full disk. A commitlog on its own disk takes nothing from it.
+    /// Refuses space that would come out of the reserve for a full disk. A commitlog on its own disk takes nothing from
+    /// it.
     async fn check_reserve(&self, bytes: u64) -> Result<(), Error> {
-        if self.log.options().commitlog_dir.is_some() || self.reserve.is_left_by(bytes).await {
+        if self.log.options().commitlog_dir.is_some() || self.reserve.has_room_for(bytes).await {
             return Ok(());
         }
         let full = io::Error::from(io::ErrorKind::StorageFull);

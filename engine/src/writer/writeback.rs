@@ -1,8 +1,8 @@
 //! Starts writeback early for a log that is written through the page cache.
 //!
 //! The kernel starts writeback late and then blocks writers, sometimes for tenths of a second. Submitting each part as
-//! soon as it is full keeps the disk busy and leaves little work for syncs. [`crate::writer::pace`] handles a disk that
-//! cannot keep up.
+//! soon as it is full keeps the disk busy and leaves little work for syncs. [`crate::writer::throttle`] handles a disk
+//! that cannot keep up.
 
 use crate::writer::Writer;
 use runtime::sync::{Notify, race};
@@ -49,7 +49,7 @@ pub(crate) async fn run_writeback(writer: Rc<Writer>) {
             Err(error) => Err(error),
         };
         if let Err(error) = begun {
-            tracing::debug!(%error, "early writeback refused");
+            tracing::debug!(%error, "failed to start early writeback; the next sync writes the data");
         }
     }
 }

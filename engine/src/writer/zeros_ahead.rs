@@ -111,7 +111,7 @@ impl Writer {
 
     /// Writes zeros once if the segment has unwritten space near the log's end. Returns whether it wrote any.
     async fn write_zeros(&self, segment: &Segment, space: &mut Space) -> io::Result<bool> {
-        let _turn = self.write_lock.acquire().await;
+        let _lock = self.write_lock.acquire().await;
         // Later appends cannot be written until the lock is released.
         let from = self.zeros_ahead.position.get().max(self.end());
         let limit = (self.end() + AHEAD)
@@ -168,7 +168,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn zeros_go_to_whole_unwritten_blocks_near_the_end_and_nowhere_else() {
+    fn only_whole_unwritten_blocks_near_the_end_are_zero_filled() {
         let mut unwritten: VecDeque<Range<u64>> = [100..9_000, 20_000..20_100, 40_960..10_000_000].into();
         let mut next = |from, to| next_blocks(&mut unwritten, from..to);
         assert_eq!(next(0, 4_000), None, "no whole block");

@@ -15,11 +15,11 @@ use std::rc::Rc;
 use std::time::Duration;
 
 /// A block that is reread within this time was worth keeping.
-const LATELY: Duration = Duration::from_secs(10);
+const REREAD_WINDOW: Duration = Duration::from_secs(10);
 /// The maximum growth. Readers that are further apart do not grow the cache: fresh memory costs several times as much
 /// as a copy from the page cache, so caching a whole backlog for a second consumer would slow both.
 const GROWTH_MAX: usize = 512 << 20;
-/// Between two changes of the size.
+/// The interval between two size changes.
 const PAUSE: Duration = Duration::from_millis(50);
 /// The cache shrinks in small steps, because freeing memory blocks the core.
 const STEP: usize = 4 << 20;
@@ -28,9 +28,9 @@ const STEP: usize = 4 << 20;
 #[derive(Debug, Default)]
 pub(crate) struct Rereads {
     starts: RefCell<BTreeSet<u64>>,
-    /// The same with their times, the oldest first.
+    /// The same blocks with their read times, oldest first.
     order: RefCell<VecDeque<(Instant, u64)>>,
-    /// Since the size was last set.
+    /// Bytes reread since the last size change.
     bytes: Cell<usize>,
     noticed: Notify,
 }
@@ -40,7 +40,9 @@ impl Rereads {
     pub(super) fn note(&self, start: u64, size: usize, now: Instant) {
         let (mut starts, mut order) = (self.starts.borrow_mut(), self.order.borrow_mut());
         let is_far = |blocks: usize| blocks as u64 * BLOCK_SIZE > GROWTH_MAX as u64;
-        while let Some((_at, old)) = order.pop_front_if(|(at, _start)| now - *at > LATELY || is_far(starts.len())) {
+        while let Some((_at, old)) =
+            order.pop_front_if(|(at, _start)| now - *at > REREAD_WINDOW || is_far(starts.len()))
+        {
             starts.remove(&old);
         }
         if starts.insert(start) {
@@ -66,7 +68,7 @@ pub(crate) async fn run_cold_sizer(reader: Rc<Reader>) {
         let again = reader.rereads.bytes.take();
         if again > 0 {
             (size, wanted_at) = ((size + again).min(least + GROWTH_MAX), Instant::now());
-        } else if wanted_at.elapsed() > LATELY {
+        } else if wanted_at.elapsed() > REREAD_WINDOW {
             size = size.saturating_sub(STEP);
         }
         let used = reader.cold.borrow().bytes();
@@ -81,17 +83,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_is_read_again_soon_asks_for_memory() {
+    fn only_recent_rereads_grow_the_cache() {
         let (rereads, begin) = (Rereads::default(), Instant::now());
         (0..100).for_each(|start| rereads.note(start, 10, begin));
         assert_eq!(rereads.bytes.take(), 0);
-        (90..110).for_each(|start| rereads.note(start, 10, begin + LATELY));
+        (90..110).for_each(|start| rereads.note(start, 10, begin + REREAD_WINDOW));
         assert_eq!(rereads.bytes.take(), 100);
-        rereads.note(5, 10, begin + 3 * LATELY);
+        rereads.note(5, 10, begin + 3 * REREAD_WINDOW);
         assert_eq!((rereads.bytes.take(), rereads.starts.borrow().len()), (0, 1));
         (10..9_000)
             .chain(10..9_000)
-            .for_each(|start| rereads.note(start, 10, begin + 3 * LATELY));
+            .for_each(|start| rereads.note(start, 10, begin + 3 * REREAD_WINDOW));
         assert_eq!(rereads.bytes.take(), 0, "a second pass over a long backlog");
     }
 }

@@ -1,18 +1,18 @@
-//! Feeding the indexes at a start: the log is walked once more and each index gets what it misses.
+//! Replays the log into the indexes during recovery: a second scan adds the entries that each index lacks.
 //!
-//! Damage in that part of the log may have held messages which nothing else knows of, and their queue offsets must not be given
-//! out again. How many there were is not known, but no record is shorter than `RECORD_SIZE_MIN`: a queue whose newest known
-//! message lies before the damage goes on behind as many offsets as fit in there. Readers are told that those are lost.
+//! A corrupt range in that part of the log may have held unindexed messages, whose queue offsets must not be reused.
+//! Their number is unknown, but no record is shorter than `RECORD_SIZE_MIN`. A queue whose newest known message
+//! precedes the corrupt range therefore skips as many offsets as could fit in it. Reads report those offsets as lost.
 
 use super::{OpenedIndexes, Recovered, note};
 use crate::QueueSlot;
-use crate::checkpoint::{Checkpoint, DamagedRange, known_damage};
+use crate::checkpoint::{Checkpoint, CorruptRange, corrupt_range_end};
 use crate::consume_queue::Fed;
 use crate::consume_queue::StoredEntry;
 use crate::error::Error;
 use crate::indexed::{MessageAdds, MetadataAdds};
 use crate::log::control_record::{Kind, Metadata};
-use crate::log::log_walk::{LogWalk, SoundBatch, Unsound, records};
+use crate::log::log_walk::{LogWalk, Unsound, VerifiedBatch, records};
 use crate::log::segmented_log::SegmentedLog;
 use crate::message::{Hooks, MetaRecord};
 use crate::planted::{self, Bug};
@@ -20,40 +20,40 @@ use protocol::message::record::{RECORD_SIZE_MIN, RecordView};
 use runtime::collections::{HashMap, hash_map};
 use std::collections::VecDeque;
 
-/// How many messages at most were in these positions of the log.
+/// The maximum number of messages that fit into this range of the log.
 fn messages_max(from: u64, to: u64) -> i64 {
     i64::try_from(to.saturating_sub(from).div_ceil(RECORD_SIZE_MIN as u64)).unwrap_or(i64::MAX)
 }
 
-/// How many messages at most were in all damage: a queue that nothing is known of may have had so many.
-pub(super) fn damaged_messages_max(damage: &[DamagedRange]) -> i64 {
+/// The maximum number of messages in all corrupt ranges, and therefore in any unknown queue.
+pub(super) fn lost_messages_max(damage: &[CorruptRange]) -> i64 {
     let each = damage.iter().map(|range| messages_max(range.from, range.to));
     each.fold(0, i64::saturating_add)
 }
 
-/// Walks over the log once more and gives each index what it misses.
-pub(super) struct Feed<'a> {
+/// Scans the log again and adds the missing entries to each index.
+pub(super) struct Replay<'a> {
     indexes: &'a OpenedIndexes,
     hooks: &'a Hooks,
     snapshot_position: u64,
     end: u64,
-    /// No message lay from here on, though the log may go on further behind.
+    /// No message was stored at or after this position, although the log may continue beyond it.
     messages_end: u64,
-    /// How many messages at most were in the damage met so far.
+    /// The maximum number of messages in the corrupt ranges scanned so far.
     passed: i64,
-    /// The same when the newest message of a queue came by; 0 of those that are not in here.
+    /// The value of `passed` when each queue's newest message was replayed; 0 for absent queues.
     passed_before: HashMap<QueueSlot, i64>,
 }
 
-impl<'a> Feed<'a> {
-    pub(super) fn new(indexes: &'a OpenedIndexes, hooks: &'a Hooks, checkpoint: &Checkpoint, end: u64) -> Feed<'a> {
+impl<'a> Replay<'a> {
+    pub(super) fn new(indexes: &'a OpenedIndexes, hooks: &'a Hooks, checkpoint: &Checkpoint, end: u64) -> Replay<'a> {
         let Checkpoint {
             snapshot_position,
             clean,
             end: closed_at,
             ..
         } = *checkpoint;
-        Feed {
+        Replay {
             indexes,
             hooks,
             snapshot_position,
@@ -69,7 +69,7 @@ impl<'a> Feed<'a> {
         walk: &mut LogWalk<'_>,
         log: &SegmentedLog,
         boundaries: &VecDeque<(u64, u32)>,
-        damage: &mut Vec<DamagedRange>,
+        damage: &mut Vec<CorruptRange>,
         found: &mut Recovered,
     ) -> Result<(), Error> {
         let from = self
@@ -90,8 +90,8 @@ impl<'a> Feed<'a> {
         let boundary = after.checked_sub(1).and_then(|at| boundaries.get(at));
         let mut position = boundary.map_or(log.base_of(from), |(start, _)| *start).max(found.min);
         while position < self.end {
-            if let Some(to) = known_damage(damage, position) {
-                self.pass_damage(position, to);
+            if let Some(to) = corrupt_range_end(damage, position) {
+                self.count_corrupt_range(position, to);
                 position = to;
                 continue;
             }
@@ -103,16 +103,16 @@ impl<'a> Feed<'a> {
                 Err(Unsound::Unreadable(error)) => return Err(error.into()),
                 Err(Unsound::Corrupt(reason)) => {
                     let to = walk
-                        .behind_damage(position)
+                        .skip_corrupt_range(position)
                         .await?
                         .map_or(self.end, |gap| gap.to.min(self.end));
-                    tracing::error!(from = position, to, %reason, "the log is damaged");
-                    damage.push(DamagedRange {
+                    tracing::error!(from = position, to, %reason, "the log is damaged; marking the range as corrupt");
+                    damage.push(CorruptRange {
                         from: position,
                         to,
                         reason,
                     });
-                    self.pass_damage(position, to);
+                    self.count_corrupt_range(position, to);
                     position = to;
                 }
             }
@@ -121,8 +121,8 @@ impl<'a> Feed<'a> {
         Ok(())
     }
 
-    /// What lies below is known to the consume queues from their own pages.
-    fn pass_damage(&mut self, from: u64, to: u64) {
+    /// Only the part from `queues_from` on counts, because the consume queues' pages cover the rest.
+    fn count_corrupt_range(&mut self, from: u64, to: u64) {
         let lost = messages_max(from.max(self.indexes.queues_from), to.min(self.messages_end));
         self.passed = self.passed.saturating_add(lost);
     }
@@ -138,13 +138,13 @@ impl<'a> Feed<'a> {
             runtime::mark!("queue offsets skipped behind damage");
             note(found, || {
                 format!(
-                    "{skipped} queues may have had messages in damage that nothing else knows of; their offsets are not used again"
+                    "{skipped} queues may have had unindexed messages in corrupt ranges; skipping their possible offsets"
                 )
             });
         }
     }
 
-    async fn batch(&mut self, batch: &SoundBatch, found: &mut Recovered) -> Result<(), Error> {
+    async fn batch(&mut self, batch: &VerifiedBatch, found: &mut Recovered) -> Result<(), Error> {
         for (kind, position, bytes) in records(batch) {
             match kind {
                 Kind::Metadata => self.meta(position, &bytes, found)?,
@@ -166,7 +166,7 @@ impl<'a> Feed<'a> {
             MetadataAdds::BeginsQueue(begin) if is_missed_by_queues => {
                 queues.begin_empty(&begin.topic, begin.queue_id, begin.queue_offset, position)?;
             }
-            MetadataAdds::Tells | MetadataAdds::Imported(_)
+            MetadataAdds::ForBroker | MetadataAdds::Imported(_)
                 if position >= self.snapshot_position && !planted::is(Bug::NoMetadataReplay) =>
             {
                 found.metadata.push(MetaRecord {
@@ -184,7 +184,7 @@ impl<'a> Feed<'a> {
             Ok(record) => record,
             Err(error) => {
                 note(found, || {
-                    format!("the record at {position} is in a sound batch, but unreadable: {error}")
+                    format!("the record at {position} is in a valid batch, but cannot be decoded: {error}")
                 });
                 return Ok(());
             }
@@ -214,18 +214,18 @@ impl<'a> Feed<'a> {
         match self
             .indexes
             .queues
-            .feed_stored(topic, queue_id, queue_offset, entry)
+            .replay_stored(topic, queue_id, queue_offset, entry)
             .await?
         {
             Fed::AddedAfterGap { missing } => note(found, || {
                 format!(
-                    "queue {queue_id} of topic {topic} misses the messages {}..{}, before position {position}",
+                    "queue {queue_id} of topic {topic} is missing messages {}..{}, before position {position}",
                     missing.start, missing.end
                 )
             }),
             Fed::Replaced { old } => note(found, || {
                 format!(
-                    "message {queue_offset} of queue {queue_id} of topic {topic} is at {position}, its queue said {}",
+                    "message {queue_offset} of queue {queue_id} of topic {topic} is at {position}, but its consume queue entry pointed to {}; replaced the entry",
                     old.position
                 )
             }),

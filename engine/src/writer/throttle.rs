@@ -20,10 +20,10 @@ const SAMPLES: u32 = 16;
 
 /// The measured speed of the disk.
 #[derive(Debug)]
-pub(super) struct Pace {
+pub(super) struct Throttle {
     /// The average wait for one part, which is almost zero while the disk keeps up.
     part_time: Cell<Duration>,
-    /// Bytes that the log may be ahead.
+    /// The number of bytes by which the log may be ahead of the disk.
     window: Cell<u64>,
     /// Writeback is known to have completed up to this position.
     written_back: Cell<u64>,
@@ -33,9 +33,9 @@ pub(super) struct Pace {
     taken: Notify,
 }
 
-impl Default for Pace {
-    fn default() -> Pace {
-        Pace {
+impl Default for Throttle {
+    fn default() -> Throttle {
+        Throttle {
             part_time: Cell::default(),
             window: Cell::new(u64::MAX),
             written_back: Cell::default(),
@@ -45,7 +45,7 @@ impl Default for Pace {
     }
 }
 
-impl Pace {
+impl Throttle {
     pub(super) fn move_to(&self, position: u64) {
         self.written_back.set(position);
     }
@@ -67,12 +67,13 @@ impl Pace {
 }
 
 /// Tracks the progress of a lagging disk, part by part.
-pub(crate) async fn run_pacer(writer: Rc<Writer>) {
+pub(crate) async fn run_throttle(writer: Rc<Writer>) {
     while !writer.log.stopping() {
         if !writer.is_disk_behind() {
-            // A sync may have caught up since the writer began to wait, and no part is left whose completion would wake it.
-            writer.pace.taken.notify_waiters();
-            race(writer.pace.behind.notified(), writer.log.stopped()).await;
+            // A sync may have caught up since the writer began to wait, and no part is left whose completion would wake
+            // it.
+            writer.throttle.taken.notify_waiters();
+            race(writer.throttle.behind.notified(), writer.log.stopped()).await;
             continue;
         }
         let (from, begin) = (writer.taken(), Instant::now());
@@ -94,22 +95,22 @@ pub(crate) async fn run_pacer(writer: Rc<Writer>) {
         }
         let ahead = writer.ahead();
         writer
-            .pace
+            .throttle
             .note(begin.elapsed(), ahead, writer.log.options().flush_interval);
-        writer.pace.written_back.set(to.min(writer.log.written()));
-        writer.pace.taken.notify_waiters();
+        writer.throttle.written_back.set(to.min(writer.log.written()));
+        writer.throttle.taken.notify_waiters();
     }
 }
 
 impl Writer {
     /// Waits while the log is too far ahead of the disk.
-    pub(crate) async fn keep_pace(&self) {
+    pub(crate) async fn throttle_write(&self) {
         if self.is_disk_behind() {
-            self.pace.behind.notify_one();
+            self.throttle.behind.notify_one();
         }
         while self.ahead() > self.window() && !self.log.stopping() {
             runtime::mark!("write waits: the disk is behind");
-            race(self.pace.taken.notified(), self.log.stopped()).await;
+            race(self.throttle.taken.notified(), self.log.stopped()).await;
         }
     }
 
@@ -118,7 +119,7 @@ impl Writer {
     }
 
     fn taken(&self) -> u64 {
-        self.pace.written_back.get().max(self.log.synced())
+        self.throttle.written_back.get().max(self.log.synced())
     }
 
     fn ahead(&self) -> u64 {
@@ -127,7 +128,10 @@ impl Writer {
 
     /// The log keeps growing during a sync, and the total must stay below the bound on unsynced bytes.
     fn window(&self) -> u64 {
-        self.pace.window.get().min(self.log.options().unsynced_bytes_max / 4)
+        self.throttle
+            .window
+            .get()
+            .min(self.log.options().unsynced_bytes_max / 4)
     }
 }
 
@@ -138,20 +142,20 @@ mod tests {
     const INTERVAL: Duration = Duration::from_millis(500);
 
     #[test]
-    fn a_burst_is_worked_off_evenly_down_to_what_the_disk_takes_in_an_interval() {
-        let (pace, mut ahead) = (Pace::default(), 100 * PART_SIZE);
+    fn a_burst_drains_evenly_to_one_interval_of_disk_throughput() {
+        let (throttle, mut ahead) = (Throttle::default(), 100 * PART_SIZE);
         for _part in 0..400 {
-            pace.note(INTERVAL / 20, ahead, INTERVAL);
-            let sent = (pace.window.get() + PART_SIZE - ahead).min(5 * PART_SIZE);
-            assert!(sent >= PART_SIZE / 2, "producers go on with each part");
+            throttle.note(INTERVAL / 20, ahead, INTERVAL);
+            let sent = (throttle.window.get() + PART_SIZE - ahead).min(5 * PART_SIZE);
+            assert!(sent >= PART_SIZE / 2, "producers make progress with each part");
             ahead = ahead + sent - PART_SIZE;
         }
         assert_eq!(ahead / PART_SIZE, 20);
         for _part in 0..100 {
-            pace.note(Duration::ZERO, WINDOW_MIN, INTERVAL);
+            throttle.note(Duration::ZERO, WINDOW_MIN, INTERVAL);
         }
         assert!(
-            pace.window.get() > 1 << 30,
+            throttle.window.get() > 1 << 30,
             "a disk that keeps up leaves memory to bursts"
         );
     }

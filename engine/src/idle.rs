@@ -13,16 +13,16 @@ const PERIOD: Duration = Duration::from_secs(30);
 const PERIOD_DIRECT: Duration = Duration::from_secs(300);
 
 /// Empties the caches after a whole period in which they were hardly used.
-pub(crate) async fn run_rest(log: Rc<CommitLog>, reader: Rc<Reader>, writer: Rc<Writer>) {
+pub(crate) async fn run_idle_release(log: Rc<CommitLog>, reader: Rc<Reader>, writer: Rc<Writer>) {
     let period = if log.segments().is_direct() {
         PERIOD_DIRECT
     } else {
         PERIOD
     };
-    rest_after(log, reader, writer, period).await;
+    release_when_idle(log, reader, writer, period).await;
 }
 
-pub(crate) async fn rest_after(log: Rc<CommitLog>, reader: Rc<Reader>, writer: Rc<Writer>, period: Duration) {
+pub(crate) async fn release_when_idle(log: Rc<CommitLog>, reader: Rc<Reader>, writer: Rc<Writer>, period: Duration) {
     while !log.stopping() {
         if log.tail().older_bytes() <= TRICKLE && reader.cached_bytes() == 0 {
             race(log.cached(), log.stopped()).await;

@@ -1,60 +1,60 @@
-//! Rot in a log: what it may have held is not given out again.
+//! Corruption in a log: the queue offsets that it may have held are not reused.
 
 use super::copied_log::Pair;
 use super::crash::{flip, segment};
 use super::*;
 
-/// Ten messages each to three queues in turn, each in a batch of its own; then a process ends without closing. The last of
-/// queue 0 and all of queue 9 rot, with all of the log known to be durable.
-fn rotten_store(root: &Path) -> Vec<Appended> {
+/// Sends ten messages to each of three queues, round-robin and one per batch, and exits without closing. Then corrupts
+/// the last message of queue 0 and the only one of queue 9, both known to be durable.
+fn corrupt_store(root: &Path) -> Vec<Appended> {
     let appended = run(async {
         let (shard, _) = open(&options(root)).await;
         let mut appended = vec![send(&shard, "t", 9, b"alone").await];
         for number in 0..30 {
             appended.push(send(&shard, "t", number % 3, b"body").await);
         }
-        // A later seal says that all before it is durable.
+        // The next seal records that all earlier data is durable.
         shard.flush().await.unwrap();
         send(&shard, "other", 0, b"last").await;
         appended
     });
-    for rotten in [&appended[0], &appended[28]] {
-        flip(&segment(root, 0), rotten.physical_offset.to_wire().cast_unsigned() + 20);
+    for victim in [&appended[0], &appended[28]] {
+        flip(&segment(root, 0), victim.physical_offset.to_wire().cast_unsigned() + 20);
     }
-    // What the indexes have from the last process would name them.
+    // The existing index would still have entries for them.
     std::fs::remove_dir_all(root.join("shard-00/consumequeue")).unwrap();
     appended
 }
 
-/// The newest messages of a queue may lie in a damaged part of the log that no page knows of. Their offsets were
-/// acknowledged all the same.
+/// The newest messages of a queue may be in a corrupt range and in no index page, although their offsets were
+/// acknowledged.
 #[test]
-fn queue_offsets_that_damage_may_have_held_are_not_given_out_again() {
+fn queue_offsets_that_a_corrupt_range_may_have_held_are_not_reused() {
     let directory = tempfile::tempdir().unwrap();
     let root = directory.path();
-    rotten_store(root);
+    corrupt_store(root);
     let mut next = Vec::new();
     for start in 0..3 {
         run(async {
             let (shard, recovered) = open(&options(root)).await;
             assert_eq!(recovered.damage.len(), 2, "{recovered:?}");
-            // Newest message known and behind all damage: nothing is skipped.
+            // The newest messages of these queues follow all corrupt ranges, so no offset is skipped.
             assert_eq!(shard.bounds(shard.queue("t", 2).unwrap()).1.0, 10);
             assert_eq!(shard.bounds(shard.queue("t", 1).unwrap()).1.0, 10);
             if start == 1 {
-                // The damage lies behind the checkpoint from now on.
+                // From now on, the corrupt ranges are below the checkpoint.
                 shard.close().await.unwrap();
                 return;
             }
             let skipped = send(&shard, "t", 0, b"new").await.queue_offset.0;
             assert!(skipped > 9, "offset 9 was acknowledged before: {skipped}");
             if start == 2 {
-                // Nothing at all is known of this queue.
+                // No record of this queue has survived.
                 let alone = send(&shard, "t", 9, b"new").await.queue_offset.0;
                 assert!(alone > 0, "offset 0 was acknowledged before");
             }
             next.push(skipped);
-            // A reader is told which are lost, goes on behind them and gets the new one.
+            // A reader learns which offsets are lost, continues after them, and receives the new message.
             let mut found = Vec::new();
             let mut from = 9;
             while from < shard.bounds(shard.queue("t", 0).unwrap()).1.0 {
@@ -74,28 +74,28 @@ fn queue_offsets_that_damage_may_have_held_are_not_given_out_again() {
 }
 
 #[test]
-fn a_follower_with_damage_takes_the_offsets_of_its_leader() {
+fn a_slave_with_corruption_adopts_the_offsets_of_its_master() {
     run(async {
         let pair = Pair::new(|_| {}).await;
         let mut appended = Vec::new();
         for number in 0..10 {
-            appended.push(send(&pair.leader, "t", 0, format!("body {number}").as_bytes()).await);
+            appended.push(send(&pair.master, "t", 0, format!("body {number}").as_bytes()).await);
         }
         pair.copy(usize::MAX).await;
-        let rot = |root: &Path| {
+        let corrupt = |root: &Path| {
             flip(
                 &segment(root, 0),
                 appended[9].physical_offset.to_wire().cast_unsigned() + 20,
             );
             std::fs::remove_dir_all(root.join("shard-00/consumequeue")).unwrap();
         };
-        let pair = pair.reopen_follower(rot).await;
+        let pair = pair.reopen_slave(corrupt).await;
         let end = |shard: &Shard| shard.bounds(shard.queue("t", 0).unwrap()).1.0;
-        assert!(end(&pair.follower) > 10, "on its own it would skip offsets");
-        send(&pair.leader, "t", 0, b"body 10").await;
+        assert!(end(&pair.slave) > 10, "on its own it would skip offsets");
+        send(&pair.master, "t", 0, b"body 10").await;
         pair.copy(usize::MAX).await;
-        assert_eq!(end(&pair.follower), 11);
-        let read = pair.follower.read(&request(&pair.follower, "t", 0, 10)).await.unwrap();
+        assert_eq!(end(&pair.slave), 11);
+        let read = pair.slave.read(&request(&pair.slave, "t", 0, 10)).await.unwrap();
         assert_eq!(bodies(&read), numbered(11)[10..]);
     });
 }
