@@ -1,11 +1,12 @@
-//! How much of what can rot in a message is noticed: flips one bit after another, by field, in a store, and asks `verify` each time;
-//! with Apache's jars it asks the one command of its mqadmin that reads files, `dumpCompactionLog`, about the same bits.
+//! Measures corruption detection: flips single bits in each field of stored messages and runs `verify` after each flip.
+//! Given Apache's jars, it also runs `dumpCompactionLog`, the only command of Apache's mqadmin that reads store files,
+//! on the same flips.
 //!
 //! ```text
-//! bit_flips make DIR BYTES                            a store of ours with messages of 1 KiB
-//! bit_flips flip DIR SAMPLES [--apache-lib LIB_DIR]   DIR may be of either kind, and is as before afterwards; nobody else may use it
+//! bit_flips make DIR BYTES                            create a RingMQ store with 1 KiB messages
+//! bit_flips flip DIR SAMPLES [--apache-lib LIB_DIR]   an unused RingMQ or Apache store; restored afterwards
 //! ```
-#![expect(clippy::print_stdout, reason = "what is found is printed")]
+#![expect(clippy::print_stdout, reason = "results are printed")]
 
 use engine::{Hooks, NewMessage, Shard, StoreOptions, prepare_store};
 use protocol::message::record::RecordView;
@@ -26,7 +27,7 @@ use tools::store::verify_apache::verify_apache;
 
 type Result<T> = std::result::Result<T, Box<dyn Error>>;
 
-/// Messages that Apache's command has to print behind the flipped one until it counts as passed by.
+/// A flip counts as undetected once Apache's command has printed this many messages after it.
 const PASSED_BY: usize = 200;
 
 fn main() -> ExitCode {
@@ -75,7 +76,7 @@ fn make(directory: &Path, bytes: u64) -> Result<()> {
                 let message = NewMessage {
                     queue: shard.queue("Orders", queue_id)?,
                     topic: "Orders",
-                    queue_id: QueueId::new(queue_id).ok_or("a queue")?,
+                    queue_id: QueueId::new(queue_id).ok_or("invalid queue ID")?,
                     flag: 0,
                     sys_flag: 0,
                     born_timestamp: 1,
@@ -102,7 +103,7 @@ fn make(directory: &Path, bytes: u64) -> Result<()> {
     })?
 }
 
-/// Where a field is in a record.
+/// Returns the name and byte range of each field of a record.
 fn fields(record: &RecordView<'_>) -> Vec<(&'static str, Range<usize>)> {
     let fixed = [
         ("size", 4),
@@ -135,11 +136,11 @@ fn fields(record: &RecordView<'_>) -> Vec<(&'static str, Range<usize>)> {
     places.filter(|(_, range)| !range.is_empty()).collect()
 }
 
-/// A message that is flipped about in.
+/// A message in which bits are flipped.
 struct Sample {
     position: u64,
     fields: Vec<(&'static str, Range<usize>)>,
-    /// Unique id of the message before it.
+    /// Unique ID of the preceding message.
     before: String,
 }
 
@@ -147,7 +148,7 @@ fn samples(store: &Store, count: usize) -> Result<Vec<Sample>> {
     let mut scan = store.scan(ShardId::ZERO)?;
     let mut all = Vec::new();
     let mut random = Random(7);
-    // A sample of all messages without knowing how many there are.
+    // Reservoir sampling, since the number of messages is unknown.
     let (mut seen, mut before) = (0_usize, String::new());
     while scan
         .next(&mut |position, item| {
@@ -175,7 +176,7 @@ fn samples(store: &Store, count: usize) -> Result<Vec<Sample>> {
     Ok(all)
 }
 
-/// A generator of splitmix64: the same bits at every run.
+/// A splitmix64 generator, so that every run flips the same bits.
 struct Random(u64);
 
 impl Random {
@@ -189,7 +190,7 @@ impl Random {
 fn flip(directory: &Path, count: usize, apache_lib: Option<&str>) -> Result<()> {
     let store = Store::find(directory, &[])?;
     if findings(&store)? > 0 {
-        return Err("the store is damaged already".into());
+        return Err("the store is already corrupt".into());
     }
     let samples = samples(&store, count)?;
     let names: Vec<&str> = samples
@@ -221,47 +222,47 @@ fn flip(directory: &Path, count: usize, apache_lib: Option<&str>) -> Result<()> 
         let theirs = if apache_lib.is_some() {
             format!("{apache} of {of}")
         } else {
-            "not asked".to_owned()
+            "not run".to_owned()
         };
         println!("{name:<22} {:>12} {theirs:>18}", format!("{ours} of {of}"));
     }
     Ok(())
 }
 
-/// The file that a position of the log is in, and where.
+/// Returns the segment file and file offset of a log position.
 fn place(store: &Store, position: u64) -> Result<(PathBuf, u64)> {
     let log = match store {
-        Store::Own(files) => files.log(ShardId::ZERO)?,
+        Store::RingMq(files) => files.log(ShardId::ZERO)?,
         Store::Apache(store) => store.log()?,
     };
-    let path = log.path_of(position).ok_or("no segment is there")?;
+    let path = log.path_of(position).ok_or("no segment at this position")?;
     Ok((path, position - log.base_of(position)))
 }
 
 struct Count(u64);
 
 impl Watcher for Count {
-    fn found(&mut self, _finding: &Finding) -> std::io::Result<()> {
+    fn on_finding(&mut self, _finding: &Finding) -> std::io::Result<()> {
         self.0 += 1;
         Ok(())
     }
 
-    fn at(&mut self, _shard: ShardId, _min: u64, _position: u64, _end: u64) {}
+    fn on_progress(&mut self, _shard: ShardId, _min: u64, _position: u64, _end: u64) {}
 }
 
 fn findings(store: &Store) -> Result<u64> {
     let mut count = Count(0);
     match store {
-        Store::Own(files) => _ = verify_shard(files, ShardId::ZERO, &mut count)?,
+        Store::RingMq(files) => _ = verify_shard(files, ShardId::ZERO, &mut count)?,
         Store::Apache(store) => _ = verify_apache(store, &mut count)?,
     }
     Ok(count.0)
 }
 
-/// Whether Apache's command says anything of a flipped message: an error, or nothing at all of what lies behind it. It reads the
-/// file from its begin and prints a line for each message.
+/// Whether Apache's command detects a flipped message: it prints an error, or stops before the following messages. The
+/// command reads the file from the start and prints one line per message.
 fn apache_notices(lib: &str, segment: &Path, before: &str) -> Result<bool> {
-    // It opens files for writing, so it is given a copy of the part that matters.
+    // The command opens files for writing, so it runs on a copy of the segment.
     let directory = tempfile::tempdir()?;
     let copy = directory.path().join(segment.file_name().ok_or("no name")?);
     std::fs::copy(segment, &copy)?;
@@ -277,19 +278,19 @@ fn apache_notices(lib: &str, segment: &Path, before: &str) -> Result<bool> {
         .stderr(Stdio::null());
     let mut child = command.spawn()?;
     let lines = BufReader::new(child.stdout.take().ok_or("no output")?).lines();
-    let (mut behind, mut error, mut met) = (0, false, false);
+    let (mut following, mut error, mut met) = (0, false, false);
     for line in lines {
         let line = line?;
         error |= line.contains("Exception") || line.contains("rror");
         if met && line.contains("queueOffset") {
-            behind += 1;
+            following += 1;
         }
         met |= line.contains(before);
-        if behind > PASSED_BY {
+        if following > PASSED_BY {
             break;
         }
     }
     let _gone = child.kill();
     child.wait()?;
-    Ok(error || behind <= PASSED_BY)
+    Ok(error || following <= PASSED_BY)
 }

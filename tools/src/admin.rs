@@ -1,11 +1,11 @@
-//! mqadmin: questions to a cluster and changes to it, under Apache's names and letters and in a modern spelling.
+//! mqadmin: queries and changes a cluster. Accepts Apache's command names and options, and a noun-verb form.
 //!
-//! `registry` has what a command is; `cli` makes the command line of all of them, `spelling` brings Apache's ways of writing it into
-//! that form; the other files hold one family of commands each. Every command takes a [`context::Context`] and writes to what it is
-//! given: a table with Apache's columns, or a document. Exit codes: 0 done, 1 failed (Apache's mqadmin exits with 0 then), 2 the
-//! command line is wrong.
+//! `registry` defines the commands, `cli` builds the command line from them, and `spelling` normalizes Apache's
+//! argument styles. Each other file has one family of commands. A command takes a [`context::Context`] and writes
+//! either a table with Apache's columns or a JSON or YAML document. Exit codes: 0 success, 1 failure (Apache's mqadmin
+//! exits with 0 on failure), 2 invalid command line.
 
-/// The line that names a table's columns, unless it is not wanted.
+/// Writes a table's header line, unless `--no-headers` is set.
 macro_rules! heading {
     ($context:expr, $out:expr, $($text:tt)*) => {
         if $context.headers { writeln!($out, $($text)*) } else { Ok(()) }
@@ -37,10 +37,10 @@ mod message;
 mod message_query;
 mod message_read;
 mod message_text;
+mod meta;
 mod missing;
 mod name_server;
 mod offset;
-mod own;
 mod probes;
 mod registry;
 mod spelling;

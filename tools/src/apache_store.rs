@@ -1,18 +1,17 @@
-//! A store that Apache RocketMQ wrote, read as it lies on the disk: never written to, never locked, whether its broker runs
-//! or not.
+//! Reads a store written by Apache RocketMQ. It is never written or locked, so its broker may be running.
 //!
 //! ```text
-//! commitlog/<20 digits>                       records, one behind the other; a blank record fills the end of a file
+//! commitlog/<20 digits>                       consecutive records; a blank record pads the end of a file
 //! consumequeue/TOPIC/QUEUE/<20 digits>        20 bytes for each message, at queue offset * 20
-//! consumequeue_ext/TOPIC/QUEUE/<20 digits>    filter bit maps, and the tag hash of entries that point here instead
+//! consumequeue_ext/TOPIC/QUEUE/<20 digits>    filter bit maps, and the tag hashes of entries that point here
 //! batchconsumequeue/TOPIC/QUEUE/<20 digits>   46 bytes for each batch
-//! index/<17 digits>                           a hash file each
-//! checkpoint                                  how far each kind of file was flushed, as times of storing
-//! abort                                       there while a broker runs, and after one that was not stopped in good order
+//! index/<17 digits>                           one hash table per file
+//! checkpoint                                  flush progress of each file type, as store timestamps
+//! abort                                       exists while a broker runs, and after an unclean shutdown
 //! config/*.json, config/*.json.bak            topics, groups, offsets; numeric keys without quotes
 //! ```
 //!
-//! Memory does not grow with the store: a window on the log, some pages of an index.
+//! Memory use does not depend on the store's size: one window of the log and a few index pages.
 
 pub mod consume_queue;
 pub mod key_index;
@@ -20,7 +19,7 @@ pub mod record_walk;
 #[cfg(test)]
 pub(crate) mod tests;
 
-use crate::store::files::{Error, LogFiles, exists, numbered_files, read_if_there};
+use crate::store::files::{Error, LogFiles, exists, numbered_files, read_if_exists};
 use consume_queue::{ConsumeQueue, QueueKind, QueueName};
 use key_index::IndexFile;
 use protocol::body::BodyError;
@@ -29,56 +28,50 @@ use serde::de::DeserializeOwned;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
-/// A store that Apache RocketMQ wrote.
+/// A store written by Apache RocketMQ.
 #[derive(Clone, Debug)]
 pub struct ApacheStore {
     root: PathBuf,
     commitlogs: Vec<PathBuf>,
 }
 
-/// How far each kind of file was flushed.
+/// Apache's `checkpoint` file: the flush progress of each file type.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Checkpoint {
-    /// Time of storing of the last message that the commitlog had on the disk, in milliseconds since 1970.
+    /// Store timestamp of the last flushed commitlog message, in Unix milliseconds.
     pub physic_msg_timestamp: i64,
-    /// The same of the consume queues.
+    /// Store timestamp of the last flushed consume queue entry.
     pub logics_msg_timestamp: i64,
-    /// The same of the key index.
+    /// Store timestamp of the last flushed key index entry.
     pub index_msg_timestamp: i64,
-    /// How far the master of a slave had flushed.
+    /// On a slave, the offset that its master had flushed.
     pub master_flushed_offset: i64,
-    /// What readers might see.
+    /// The confirm offset, up to which consumers could read.
     pub confirm_phy_offset: i64,
 }
 
-/// Whether a configuration file was used, or the copy that Apache keeps of the one before.
+/// A parsed configuration file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Config<T> {
-    /// What it says.
     pub value: T,
-    /// Which file said it.
+    /// The file that was read: the original or its `.bak` copy.
     pub path: PathBuf,
 }
 
-/// Why a configuration file is of no use; its copy is not either.
+/// Neither a configuration file nor its `.bak` copy is usable.
 #[derive(Debug, thiserror::Error)]
 pub enum ConfigError {
-    /// The file system said no.
     #[error(transparent)]
     Store(#[from] Error),
-    /// It does not say what it should.
-    #[error("{}: {source}; put a sound copy of it there", path.display())]
-    Content {
-        /// The file.
-        path: PathBuf,
-        /// What is wrong.
-        source: BodyError,
-    },
+    /// The file cannot be parsed.
+    #[error("{}: {source}; restore a valid copy", path.display())]
+    Content { path: PathBuf, source: BodyError },
 }
 
 impl ApacheStore {
-    /// Whether a directory looks like one: it has a commitlog of files with names of 20 digits, or what Apache keeps beside it.
+    /// Whether a directory looks like an Apache store: it has commitlog files with 20-digit names, or both
+    /// `consumequeue` and `checkpoint`.
     #[must_use]
     pub fn is_at(root: &Path) -> bool {
         let has_segments = numbered_files(&root.join("commitlog")).is_ok_and(|files| !files.is_empty());
@@ -86,7 +79,7 @@ impl ApacheStore {
         has_segments || beside.iter().all(|name| root.join(name).exists())
     }
 
-    /// The store in `root`. Its segments lie in `commitlogs`, if those are other directories (storePathCommitLog, which may name
+    /// Opens the store in `root`. `commitlogs` overrides the segment directory (storePathCommitLog, which may list
     /// several).
     ///
     /// # Errors
@@ -103,7 +96,7 @@ impl ApacheStore {
         if segments == 0 && !ApacheStore::is_at(root) {
             return Err(Error::NoStore {
                 directory: root.to_owned(),
-                reason: "there are no files with names of 20 digits in its commitlog".to_owned(),
+                reason: "its commitlog directory has no files with 20-digit names".to_owned(),
             });
         }
         if let [directory] = &commitlogs[..]
@@ -120,19 +113,18 @@ impl ApacheStore {
         })
     }
 
-    /// The directory that it is in.
     #[must_use]
     pub fn root(&self) -> &Path {
         &self.root
     }
 
-    /// Whether a broker has the store open, or had and was not stopped in good order.
+    /// Whether a broker has the store open or was shut down uncleanly.
     #[must_use]
     pub fn was_not_closed(&self) -> bool {
         self.root.join("abort").exists()
     }
 
-    /// The segments of the commitlog.
+    /// Lists the commitlog segments.
     ///
     /// # Errors
     /// [`Error::Io`]
@@ -140,7 +132,7 @@ impl ApacheStore {
         log_files(self.commitlogs.clone())
     }
 
-    /// A walk over the commitlog from its first record on.
+    /// Starts a walk at the first record of the commitlog.
     ///
     /// # Errors
     /// [`Error::Io`]
@@ -148,7 +140,7 @@ impl ApacheStore {
         Ok(RecordWalk::new(self.log()?, self.was_not_closed()))
     }
 
-    /// The queues that have files, in the order of their names.
+    /// Lists the queues that have files, sorted by name.
     ///
     /// # Errors
     /// [`Error::Io`]
@@ -168,14 +160,14 @@ impl ApacheStore {
         Ok(queues)
     }
 
-    /// Whether the consume queues are a database (`storeType=defaultRocksDB`), which is not read here.
+    /// Whether the consume queues are in RocksDB (`storeType=defaultRocksDB`), which this module cannot read.
     #[must_use]
     pub fn has_database_queues(&self) -> bool {
         let in_place = self.root.join(QueueKind::Single.directory()).join("CURRENT");
         in_place.exists() || self.root.join("consumequeue_r").join("CURRENT").exists()
     }
 
-    /// The files of a queue.
+    /// Opens a consume queue.
     ///
     /// # Errors
     /// [`Error::Io`]
@@ -183,7 +175,7 @@ impl ApacheStore {
         ConsumeQueue::open(&self.root, name)
     }
 
-    /// The files of the key index, the oldest first.
+    /// Opens the key index files, oldest first.
     ///
     /// # Errors
     /// [`Error::Io`]
@@ -198,12 +190,12 @@ impl ApacheStore {
         Ok(files)
     }
 
-    /// The checkpoint, if there is one that is long enough.
+    /// Reads the checkpoint. Returns `None` if the file is missing or too short.
     ///
     /// # Errors
     /// [`Error::Io`]
     pub fn checkpoint(&self) -> Result<Option<Checkpoint>, Error> {
-        let Some(bytes) = read_if_there(&self.root.join("checkpoint"))? else {
+        let Some(bytes) = read_if_exists(&self.root.join("checkpoint"))? else {
             return Ok(None);
         };
         let field = |number: usize| {
@@ -221,22 +213,23 @@ impl ApacheStore {
         })())
     }
 
-    /// The names of the topics that the broker knows, if its configuration says so.
+    /// Returns the topic names in the broker's configuration, if it is readable.
     #[must_use]
     pub fn topics(&self) -> Option<BTreeSet<String>> {
         let config = self.config::<TopicsFile>("topics.json").ok()??;
         Some(config.value.topic_config_table.into_keys().collect())
     }
 
-    /// What `config/NAME` says, or, where that is missing or broken, its copy `NAME.bak`, as a start of Apache's does.
+    /// Parses `config/NAME`. Falls back to `NAME.bak` if the file is missing or invalid, as Apache's broker does at
+    /// startup.
     ///
     /// # Errors
-    /// [`ConfigError`]: it is broken, and so is the copy, if there is one.
+    /// [`ConfigError`]: the file is invalid and has no valid backup.
     pub fn config<T: DeserializeOwned>(&self, name: &str) -> Result<Option<Config<T>>, ConfigError> {
         let mut first_error = None;
         for name in [name.to_owned(), format!("{name}.bak")] {
             let path = self.root.join("config").join(name);
-            let Some(bytes) = read_if_there(&path)? else { continue };
+            let Some(bytes) = read_if_exists(&path)? else { continue };
             match protocol::body::from_slice(&bytes) {
                 Ok(value) => return Ok(Some(Config { value, path })),
                 Err(source) => first_error = first_error.or(Some(ConfigError::Content { path, source })),
@@ -246,15 +239,15 @@ impl ApacheStore {
     }
 }
 
-/// `topics.json`, as far as it is of use here.
+/// The part of `topics.json` that is needed here.
 #[derive(Debug, Default, serde::Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 struct TopicsFile {
     topic_config_table: BTreeMap<String, serde::de::IgnoredAny>,
 }
 
-/// The files of a log. Its segments are as large as the largest file: of those that were cut off by a copy, or lost, nothing can
-/// be learned.
+/// Lists the files of a log. The segment size is taken from the largest file, since others may have been truncated by a
+/// copy.
 fn log_files(directories: Vec<PathBuf>) -> Result<LogFiles, Error> {
     let mut segment_size = 0;
     for directory in &directories {
@@ -262,16 +255,16 @@ fn log_files(directories: Vec<PathBuf>) -> Result<LogFiles, Error> {
             let path = directory.join(format!("{base:020}"));
             match std::fs::metadata(&path) {
                 Ok(found) => segment_size = found.len().max(segment_size),
-                // Retention has taken it meanwhile.
+                // Retention has just deleted the file.
                 Err(error) if error.kind() == std::io::ErrorKind::NotFound => {}
-                Err(error) => return Err(Error::io("look at", &path)(error)),
+                Err(error) => return Err(Error::io("inspect", &path)(error)),
             }
         }
     }
     LogFiles::find(directories, segment_size)
 }
 
-/// The names in a directory, in order; none without it.
+/// Returns the sorted entry names of a directory; empty if it does not exist.
 fn names(directory: &Path) -> Result<Vec<String>, Error> {
     let list = match std::fs::read_dir(directory) {
         Ok(list) => list,

@@ -1,4 +1,5 @@
-//! What the programs mqadmin (a cluster by its protocol) and mqstore (a store by its files) are made of.
+//! The implementation of mqadmin, which administers a cluster over the network, and mqstore, which works on store
+//! files.
 
 pub mod admin;
 pub mod apache_store;

@@ -1,24 +1,24 @@
-//! How results leave: as a table for people or as JSON for programs, and exit codes that say how it went.
+//! Output formats and exit codes.
 
 use std::io::{self, Write};
 use std::process::ExitCode;
 
-/// The form of a result.
+/// The output format.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
 pub enum Format {
-    /// Columns for people; in mqadmin those of Apache's.
+    /// A human-readable table.
     #[default]
     Table,
-    /// JSON: one document, or one a line where there may be many.
+    /// JSON: one document, or one per line for long results.
     Json,
 }
 
-/// It did not work, or something is damaged.
+/// Exit code for a failure or detected corruption.
 pub const FAILED: u8 = 1;
-/// The command line is wrong.
+/// Exit code for an invalid command line.
 pub const USAGE: u8 = 2;
 
-/// Prints what a command line that does not parse deserves: help and version are no error.
+/// Prints a command line error and returns its exit code. `--help` and `--version` succeed.
 #[must_use]
 pub fn usage(error: &clap::Error) -> ExitCode {
     let shown = error.print();
@@ -28,25 +28,25 @@ pub fn usage(error: &clap::Error) -> ExitCode {
     }
 }
 
-/// One line of JSON.
+/// Writes one line of JSON.
 ///
 /// # Errors
-/// It cannot be written.
+/// The write fails.
 pub fn json_line(out: &mut dyn Write, value: &impl serde::Serialize) -> io::Result<()> {
     serde_json::to_writer(&mut *out, value)?;
     out.write_all(b"\n")
 }
 
-/// A JSON document for people and programs.
+/// Writes a pretty-printed JSON document.
 ///
 /// # Errors
-/// It cannot be written.
+/// The write fails.
 pub fn json_document(out: &mut dyn Write, value: &impl serde::Serialize) -> io::Result<()> {
     serde_json::to_writer_pretty(&mut *out, value)?;
     out.write_all(b"\n")
 }
 
-/// The exit code for an error, which is told on standard error. A reader that has heard enough is none.
+/// Prints an error to standard error and returns its exit code. A broken pipe counts as success.
 #[must_use]
 pub fn failure(error: &(dyn std::error::Error + 'static)) -> ExitCode {
     let mut source = Some(error);
@@ -57,6 +57,6 @@ pub fn failure(error: &(dyn std::error::Error + 'static)) -> ExitCode {
         }
         source = found.source();
     }
-    let _nobody_listens = writeln!(crate::terminal::guarded(io::stderr().lock()), "error: {error}");
+    let _closed = writeln!(crate::terminal::guarded(io::stderr().lock()), "error: {error}");
     ExitCode::from(FAILED)
 }

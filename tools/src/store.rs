@@ -1,5 +1,5 @@
-//! mqstore: reads the files of a store, ours or Apache's, also beside a running broker. Only `repair --apply` writes to one;
-//! `import` and `export` make stores of their own.
+//! mqstore: reads the files of a RingMQ or Apache store, even while its broker is running. Only `repair --apply`
+//! modifies a store; `import` and `export` create new ones.
 
 pub mod cli;
 pub mod diff;
@@ -14,8 +14,9 @@ pub mod import;
 mod intervals;
 mod key_pages;
 mod key_sums;
-pub mod moving;
+pub mod migrate;
 pub mod open;
+pub mod pending;
 pub mod quarantine;
 mod read_ahead;
 pub mod record_file;
@@ -27,7 +28,6 @@ pub mod stats;
 mod tests;
 pub mod verify;
 pub mod verify_apache;
-pub mod waiting;
 pub mod walk;
 pub mod window;
 

@@ -1,4 +1,5 @@
-//! Keeps control sequences in users' text, such as message bodies and client ids, from acting on the operator's terminal.
+//! Prevents control sequences in user data, such as message bodies and client IDs, from affecting the operator's
+//! terminal.
 
 use std::io::{self, BufWriter, IsTerminal, Write};
 

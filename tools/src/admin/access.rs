@@ -1,6 +1,6 @@
-//! Users and their rights.
+//! User and ACL commands.
 
-use super::args::OfBrokers;
+use super::args::BrokerSelector;
 use super::context::Context;
 use super::error::Error;
 use super::registry::{Entry, Run};
@@ -11,7 +11,7 @@ use std::io::Write;
 pub(super) const COMMANDS: &[Entry] = &[
     Entry::new::<CreateUser>(
         ("createUser", "user create"),
-        "Make a user",
+        "Create a user",
         &[
             "-c DefaultCluster -u shop -p PASSWORD",
             "-c DefaultCluster -u root -p PASSWORD -t Super",
@@ -19,7 +19,7 @@ pub(super) const COMMANDS: &[Entry] = &[
     ),
     Entry::new::<UpdateUser>(
         ("updateUser", "user update"),
-        "Change the password, the type or the status of a user",
+        "Change a user's password, type or status",
         &[
             "-c DefaultCluster -u shop -p PASSWORD",
             "-c DefaultCluster -u shop -p PASSWORD --keep-old-password",
@@ -28,7 +28,7 @@ pub(super) const COMMANDS: &[Entry] = &[
     ),
     Entry::new::<DeleteUser>(
         ("deleteUser", "user delete"),
-        "Delete a user and its rights",
+        "Delete a user and its ACL rules",
         &["-c DefaultCluster -u shop", "-b 127.0.0.1:10911 -u shop"],
     ),
     Entry::new::<GetUser>(
@@ -38,12 +38,12 @@ pub(super) const COMMANDS: &[Entry] = &[
     ),
     Entry::new::<ListUser>(
         ("listUser", "user list"),
-        "Show all users",
+        "List users",
         &["-c DefaultCluster", "-c DefaultCluster -f sho"],
     ),
     Entry::new::<CopyUser>(
         ("copyUser", "user copy"),
-        "Copy users from a broker to another",
+        "Copy users from one broker to another",
         &[
             "-f 10.0.0.1:10911 -t 10.0.0.2:10911",
             "-f 10.0.0.1:10911 -t 10.0.0.2:10911 -u shop,billing",
@@ -51,7 +51,7 @@ pub(super) const COMMANDS: &[Entry] = &[
     ),
     Entry::new::<SetAcl>(
         ("createAcl", "acl set"),
-        "Give a user rules, in place of those for the same resources",
+        "Add ACL rules for a user, replacing those for the same resources",
         &[
             "-c DefaultCluster -s User:shop -r Topic:orders*,Group:shop -a Pub,Sub,Get -d Allow",
             "-c DefaultCluster -s User:shop -r 'Topic:*' -a Pub -i 10.0.0.0/8 -d Deny",
@@ -59,7 +59,7 @@ pub(super) const COMMANDS: &[Entry] = &[
     ),
     Entry::new::<SetAcl>(
         ("updateAcl", "acl update"),
-        "Change rules of a user",
+        "Update a user's ACL rules",
         &[
             "-c DefaultCluster -s User:shop -r Topic:orders* -a Sub -d Allow",
             "-b 127.0.0.1:10911 -s User:shop -r Group:shop* -a Sub -d Deny",
@@ -67,7 +67,7 @@ pub(super) const COMMANDS: &[Entry] = &[
     ),
     Entry::new::<DeleteAcl>(
         ("deleteAcl", "acl delete"),
-        "Take the rules for a resource from a user, or all",
+        "Delete a user's ACL rules for one resource or for all",
         &[
             "-c DefaultCluster -s User:shop -r Topic:orders*",
             "-c DefaultCluster -s User:shop",
@@ -75,17 +75,17 @@ pub(super) const COMMANDS: &[Entry] = &[
     ),
     Entry::new::<GetAcl>(
         ("getAcl", "acl show"),
-        "Show the rules of a user",
+        "Show a user's ACL rules",
         &["-c DefaultCluster -s User:shop", "-b 127.0.0.1:10911 -s User:shop"],
     ),
     Entry::new::<ListAcl>(
         ("listAcl", "acl list"),
-        "Show all rules",
+        "List ACL rules",
         &["-c DefaultCluster", "-c DefaultCluster -r Topic:orders"],
     ),
     Entry::new::<CopyAcl>(
         ("copyAcl", "acl copy"),
-        "Copy rules from a broker to another",
+        "Copy ACL rules from one broker to another",
         &[
             "-f 10.0.0.1:10911 -t 10.0.0.2:10911",
             "-f 10.0.0.1:10911 -t 10.0.0.2:10911 -s User:shop",
@@ -93,11 +93,11 @@ pub(super) const COMMANDS: &[Entry] = &[
     ),
 ];
 
-/// Sends something to every master and says so.
-async fn everywhere(
+/// Sends a request to every master and reports each success.
+async fn send_to_masters(
     context: &Context,
     out: &mut dyn Write,
-    of: &OfBrokers,
+    of: &BrokerSelector,
     done: &str,
     send: impl AsyncFn(String) -> Result<(), client::Error>,
 ) -> Result<(), Error> {
@@ -108,24 +108,24 @@ async fn everywhere(
     Ok(())
 }
 
-/// The first master of a target: all have the same users.
-async fn one_master(context: &Context, of: &OfBrokers) -> Result<String, Error> {
+/// Returns the target's first master. All masters have the same users.
+async fn one_master(context: &Context, of: &BrokerSelector) -> Result<String, Error> {
     let masters = context.masters(&of.target()?).await?;
     let first = masters.into_iter().next();
-    first.ok_or_else(|| Error::other("there is no master", "start one"))
+    first.ok_or_else(|| Error::other("no master found", "start a master"))
 }
 
 #[derive(Debug, Args)]
 pub(super) struct CreateUser {
     #[command(flatten)]
-    of: OfBrokers,
-    /// The user
+    of: BrokerSelector,
+    /// User name
     #[arg(short, long, value_name = "NAME")]
     username: String,
-    /// Its password
+    /// Password
     #[arg(short, long, value_name = "PASSWORD")]
     password: String,
-    /// Super, who may do everything, or Normal
+    /// Super (all permissions) or Normal
     #[arg(short = 't', long = "userType", value_name = "TYPE")]
     user_type: Option<String>,
 }
@@ -139,7 +139,7 @@ impl Run for CreateUser {
             user_status: None,
         };
         let send = async |broker: String| context.admin.create_user(&broker, &user).await;
-        everywhere(context, out, &self.of, "create user", send).await
+        send_to_masters(context, out, &self.of, "create user", send).await
     }
 }
 
@@ -147,23 +147,23 @@ impl Run for CreateUser {
 #[group(id = "change", required = true, multiple = true, args = ["password", "user_type", "user_status", "drop_old_password"])]
 pub(super) struct UpdateUser {
     #[command(flatten)]
-    of: OfBrokers,
-    /// The user
+    of: BrokerSelector,
+    /// User name
     #[arg(short, long, value_name = "NAME")]
     username: String,
-    /// Its new password
+    /// New password
     #[arg(short, long, value_name = "PASSWORD")]
     password: Option<String>,
-    /// Super, who may do everything, or Normal
+    /// Super (all permissions) or Normal
     #[arg(short = 't', long = "userType", value_name = "TYPE")]
     user_type: Option<String>,
     /// enable or disable
     #[arg(short = 's', long = "userStatus", value_name = "STATUS")]
     user_status: Option<String>,
-    /// The previous password stays valid too, until --drop-old-password
+    /// Keep the previous password valid until --drop-old-password
     #[arg(long, requires = "password")]
     keep_old_password: bool,
-    /// End a rotation: only the current password is valid
+    /// Finish a password rotation, so that only the current password is valid
     #[arg(long, conflicts_with = "keep_old_password")]
     drop_old_password: bool,
 }
@@ -180,15 +180,15 @@ impl Run for UpdateUser {
             (false, false) => context.admin.update_user(&broker, &user).await,
             (keep, _drop) => context.admin.rotate_password(&broker, &user, keep).await,
         };
-        everywhere(context, out, &self.of, "update user", send).await
+        send_to_masters(context, out, &self.of, "update user", send).await
     }
 }
 
 #[derive(Debug, Args)]
 pub(super) struct DeleteUser {
     #[command(flatten)]
-    of: OfBrokers,
-    /// The user
+    of: BrokerSelector,
+    /// User name
     #[arg(short, long, value_name = "NAME")]
     username: String,
 }
@@ -196,15 +196,15 @@ pub(super) struct DeleteUser {
 impl Run for DeleteUser {
     async fn run(&self, context: &Context, out: &mut dyn Write) -> Result<(), Error> {
         let send = async |broker: String| context.admin.delete_user(&broker, &self.username).await;
-        everywhere(context, out, &self.of, "delete user", send).await
+        send_to_masters(context, out, &self.of, "delete user", send).await
     }
 }
 
 #[derive(Debug, Args)]
 pub(super) struct GetUser {
     #[command(flatten)]
-    of: OfBrokers,
-    /// The user
+    of: BrokerSelector,
+    /// User name
     #[arg(short, long, value_name = "NAME")]
     username: String,
 }
@@ -215,8 +215,8 @@ impl Run for GetUser {
         let user = context.admin.user(&broker, &self.username).await?;
         let user = user.ok_or_else(|| {
             Error::other(
-                format!("there is no user {}", self.username),
-                "`mqadmin user list` shows who there is",
+                format!("user {} does not exist", self.username),
+                "`mqadmin user list` lists the users",
             )
         })?;
         print_users(context, out, &[user])
@@ -226,8 +226,8 @@ impl Run for GetUser {
 #[derive(Debug, Args)]
 pub(super) struct ListUser {
     #[command(flatten)]
-    of: OfBrokers,
-    /// Only users with this in their names
+    of: BrokerSelector,
+    /// Only users whose name contains this text
     #[arg(short, long, value_name = "TEXT")]
     filter: Option<String>,
 }
@@ -240,7 +240,7 @@ impl Run for ListUser {
     }
 }
 
-/// Without passwords: screens and their recordings are seen by many.
+/// Prints users without passwords, because terminals are often shared or recorded.
 fn print_users(context: &Context, out: &mut dyn Write, users: &[UserInfo]) -> Result<(), Error> {
     let hidden: Vec<UserInfo> = users
         .iter()
@@ -271,13 +271,13 @@ fn print_users(context: &Context, out: &mut dyn Write, users: &[UserInfo]) -> Re
 
 #[derive(Debug, Args)]
 pub(super) struct CopyUser {
-    /// The broker that has them
+    /// Source broker
     #[arg(short, long = "fromBroker", value_name = "HOST:PORT")]
     from_broker: String,
-    /// The broker that gets them
+    /// Destination broker
     #[arg(short, long = "toBroker", value_name = "HOST:PORT")]
     to_broker: String,
-    /// These users, separated by commas; all, if none is given
+    /// Comma-separated user names (default: all)
     #[arg(short, long, value_name = "NAMES", value_delimiter = ',')]
     username: Vec<String>,
 }
@@ -292,10 +292,10 @@ impl Run for CopyUser {
                 continue;
             }
             if user.password.is_none() {
-                let cause = format!("{from} does not tell the password of {name}");
+                let cause = format!("{from} did not return the password of {name}");
                 return Err(Error::other(
                     cause,
-                    "ask as a super user (accessKey and secretKey in conf/tools.yml)",
+                    "authenticate as a super user (accessKey and secretKey in conf/tools.yml)",
                 ));
             }
             if admin.user(to, &name).await?.is_some() {
@@ -312,17 +312,17 @@ impl Run for CopyUser {
 #[derive(Debug, Args)]
 pub(super) struct SetAcl {
     #[command(flatten)]
-    of: OfBrokers,
-    /// The user: User:NAME
+    of: BrokerSelector,
+    /// Subject, as User:NAME
     #[arg(short, long, value_name = "SUBJECT")]
     subject: String,
-    /// Topic:NAME, Group:NAME, Cluster:NAME, several separated by commas; a * at the end stands for all that begin so
+    /// Comma-separated resources: Topic:NAME, Group:NAME or Cluster:NAME; a trailing * matches a prefix
     #[arg(short, long, value_name = "RESOURCES", required = true, value_delimiter = ',')]
     resources: Vec<String>,
-    /// All, or some of Pub, Sub, Create, Update, Delete, Get, List, separated by commas
+    /// All, or a comma-separated list of Pub, Sub, Create, Update, Delete, Get, List
     #[arg(short, long, value_name = "ACTIONS", required = true, value_delimiter = ',')]
     actions: Vec<String>,
-    /// Only from these addresses or networks, separated by commas
+    /// Comma-separated source addresses or networks that the rules apply to
     #[arg(short = 'i', long = "sourceIp", value_name = "ADDRESSES", value_delimiter = ',')]
     source_ip: Vec<String>,
     /// Allow or Deny
@@ -346,15 +346,15 @@ impl Run for SetAcl {
             }],
         };
         let send = async |broker: String| context.admin.set_acl(&broker, &acl).await;
-        everywhere(context, out, &self.of, "create acl", send).await
+        send_to_masters(context, out, &self.of, "create acl", send).await
     }
 }
 
 #[derive(Debug, Args)]
 pub(super) struct DeleteAcl {
     #[command(flatten)]
-    of: OfBrokers,
-    /// The user: User:NAME
+    of: BrokerSelector,
+    /// Subject, as User:NAME
     #[arg(short, long, value_name = "SUBJECT")]
     subject: String,
     /// Only the rules for this resource
@@ -366,15 +366,15 @@ impl Run for DeleteAcl {
     async fn run(&self, context: &Context, out: &mut dyn Write) -> Result<(), Error> {
         let resource = self.resource.as_deref();
         let send = async |broker: String| context.admin.delete_acl(&broker, &self.subject, resource).await;
-        everywhere(context, out, &self.of, "delete acl", send).await
+        send_to_masters(context, out, &self.of, "delete acl", send).await
     }
 }
 
 #[derive(Debug, Args)]
 pub(super) struct GetAcl {
     #[command(flatten)]
-    of: OfBrokers,
-    /// The user: User:NAME
+    of: BrokerSelector,
+    /// Subject, as User:NAME
     #[arg(short, long, value_name = "SUBJECT")]
     subject: String,
 }
@@ -390,11 +390,11 @@ impl Run for GetAcl {
 #[derive(Debug, Args)]
 pub(super) struct ListAcl {
     #[command(flatten)]
-    of: OfBrokers,
-    /// Only subjects with this in their names
+    of: BrokerSelector,
+    /// Only subjects whose name contains this text
     #[arg(short, long, value_name = "TEXT")]
     subject: Option<String>,
-    /// Only resources with this in their names
+    /// Only resources whose name contains this text
     #[arg(short, long, value_name = "TEXT")]
     resource: Option<String>,
 }
@@ -448,13 +448,13 @@ fn print_acls(context: &Context, out: &mut dyn Write, acls: &[AclInfo]) -> Resul
 
 #[derive(Debug, Args)]
 pub(super) struct CopyAcl {
-    /// The broker that has them
+    /// Source broker
     #[arg(short, long = "fromBroker", value_name = "HOST:PORT")]
     from_broker: String,
-    /// The broker that gets them
+    /// Destination broker
     #[arg(short, long = "toBroker", value_name = "HOST:PORT")]
     to_broker: String,
-    /// These subjects (User:NAME), separated by commas; all, if none is given
+    /// Comma-separated subjects (User:NAME) (default: all)
     #[arg(short, long, value_name = "SUBJECTS", value_delimiter = ',')]
     subjects: Vec<String>,
 }

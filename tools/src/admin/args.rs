@@ -7,43 +7,43 @@ use clap::Args;
 /// One broker, or the brokers of a cluster.
 #[derive(Debug, Args)]
 #[group(required = true, multiple = false)]
-pub(super) struct OfBrokers {
-    /// The broker at this address
+pub(super) struct BrokerSelector {
+    /// Broker address
     #[arg(short, long = "brokerAddr", alias = "broker", value_name = "HOST:PORT")]
     broker_addr: Option<String>,
-    /// The masters of this cluster, and its slaves if the command covers them
+    /// Cluster name; selects its masters, and its slaves if the command applies to slaves
     #[arg(short, long = "clusterName", alias = "cluster", value_name = "NAME")]
     cluster_name: Option<String>,
 }
 
-impl OfBrokers {
+impl BrokerSelector {
     pub(super) fn target(&self) -> Result<Target, Error> {
         match (&self.broker_addr, &self.cluster_name) {
             (Some(address), _) => Ok(Target::Broker(address.trim().to_owned())),
             (None, Some(cluster)) => Ok(Target::Cluster(cluster.trim().to_owned())),
-            (None, None) => Err(Error::other("neither a broker nor a cluster is given", "give -b or -c")),
+            (None, None) => Err(Error::other("no broker or cluster specified", "pass -b or -c")),
         }
     }
 }
 
-/// One broker, the brokers of a cluster, or all brokers there are.
+/// One broker, the brokers of a cluster, or all brokers.
 #[derive(Debug, Args)]
 #[group(multiple = false)]
-pub(super) struct OfSomeBrokers {
-    /// The broker at this address
+pub(super) struct OptionalBrokerSelector {
+    /// Broker address
     #[arg(short, long = "brokerAddr", alias = "broker", value_name = "HOST:PORT")]
     broker_addr: Option<String>,
-    /// All brokers of this cluster; without -b and -c, of every cluster
+    /// Cluster name; without -b and -c, all clusters
     #[arg(short, long = "clusterName", alias = "cluster", value_name = "NAME")]
     cluster_name: Option<String>,
 }
 
-impl OfSomeBrokers {
+impl OptionalBrokerSelector {
     pub(super) fn target(&self) -> Target {
         match (&self.broker_addr, &self.cluster_name) {
             (Some(address), _) => Target::Broker(address.trim().to_owned()),
             (None, Some(cluster)) => Target::Cluster(cluster.trim().to_owned()),
-            (None, None) => Target::Everywhere,
+            (None, None) => Target::AllClusters,
         }
     }
 }
@@ -53,6 +53,6 @@ pub(super) fn attribute(text: &str) -> Result<(String, String), String> {
     match text.split_once('=') {
         Some((key, value)) if key.len() > 1 && key.starts_with('+') => Ok((key.to_owned(), value.to_owned())),
         None if text.len() > 1 && text.starts_with('-') => Ok((text.to_owned(), String::new())),
-        _ => Err("write +KEY=VALUE to set an attribute, -KEY to remove one".to_owned()),
+        _ => Err("use +KEY=VALUE to set an attribute or -KEY to remove one".to_owned()),
     }
 }

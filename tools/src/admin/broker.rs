@@ -1,7 +1,7 @@
-//! Brokers: figures, configuration, upkeep.
+//! Broker commands: runtime statistics, configuration and maintenance.
 
-use super::args::{OfBrokers, OfSomeBrokers};
-use super::context::{Context, Target, ask_all};
+use super::args::{BrokerSelector, OptionalBrokerSelector};
+use super::context::{Context, Target, request_all};
 use super::error::Error;
 use super::registry::{Entry, Run};
 use clap::{ArgAction, Args};
@@ -13,17 +13,17 @@ use std::io::Write;
 pub(super) const COMMANDS: &[Entry] = &[
     Entry::new::<BrokerStatus>(
         ("brokerStatus", "broker status"),
-        "Every figure that brokers tell of themselves",
+        "Show broker runtime statistics",
         &["-b 127.0.0.1:10911", "-c DefaultCluster -o json"],
     ),
     Entry::new::<BrokerConfig>(
         ("getBrokerConfig", "broker config"),
-        "Configuration of brokers",
+        "Show broker configuration",
         &["-b 127.0.0.1:10911", "-c DefaultCluster -o json"],
     ),
     Entry::new::<UpdateBrokerConfig>(
         ("updateBrokerConfig", "broker set-config"),
-        "Change a key of the configuration of running brokers",
+        "Change a configuration key on running brokers",
         &[
             "-b 127.0.0.1:10911 -k autoCreateTopicEnable -v false",
             "-c DefaultCluster -k fileReservedTime -v 48",
@@ -31,17 +31,17 @@ pub(super) const COMMANDS: &[Entry] = &[
     ),
     Entry::new::<CleanExpiredCq>(
         ("cleanExpiredCQ", "broker clean-queues"),
-        "Drop consume queue entries whose messages are gone, now",
+        "Delete the consume queue entries of expired messages now",
         &["-b 127.0.0.1:10911", "-c DefaultCluster"],
     ),
     Entry::new::<DeleteExpiredCommitLog>(
         ("deleteExpiredCommitLog", "broker clean-log"),
-        "Delete the part of the commitlog that is past its time, now",
+        "Delete expired commitlog segments now",
         &["-b 127.0.0.1:10911", "-c DefaultCluster"],
     ),
     Entry::new::<CleanUnusedTopic>(
         ("cleanUnusedTopic", "broker clean-topics"),
-        "Drop queues of topics that are not there any more",
+        "Delete the consume queues of deleted topics",
         &["-b 127.0.0.1:10911", "-c DefaultCluster"],
     ),
 ];
@@ -49,7 +49,7 @@ pub(super) const COMMANDS: &[Entry] = &[
 #[derive(Debug, Args)]
 pub(super) struct BrokerStatus {
     #[command(flatten)]
-    of: OfBrokers,
+    of: BrokerSelector,
 }
 
 impl Run for BrokerStatus {
@@ -61,7 +61,7 @@ impl Run for BrokerStatus {
 #[derive(Debug, Args)]
 pub(super) struct BrokerConfig {
     #[command(flatten)]
-    of: OfBrokers,
+    of: BrokerSelector,
 }
 
 impl Run for BrokerConfig {
@@ -73,14 +73,14 @@ impl Run for BrokerConfig {
 #[derive(Debug, Args)]
 pub(super) struct UpdateBrokerConfig {
     #[command(flatten)]
-    of: OfBrokers,
-    /// Slaves too, not masters alone: true or false
+    of: BrokerSelector,
+    /// Also update slaves: true or false
     #[arg(short = 'a', long = "updateAllBroker", value_name = "BOOL", action = ArgAction::Set, default_value_t = false)]
     all: bool,
-    /// The key
+    /// Configuration key
     #[arg(short, long)]
     key: String,
-    /// Its new value
+    /// New value
     #[arg(short, long)]
     value: String,
 }
@@ -89,7 +89,7 @@ impl Run for UpdateBrokerConfig {
     async fn run(&self, context: &Context, out: &mut dyn Write) -> Result<(), Error> {
         let target = self.of.target()?;
         let brokers = if self.all {
-            context.everyone(&target).await?
+            context.all_brokers(&target).await?
         } else {
             context.masters(&target).await?
         };
@@ -110,46 +110,46 @@ impl Run for UpdateBrokerConfig {
 #[derive(Debug, Args)]
 pub(super) struct CleanExpiredCq {
     #[command(flatten)]
-    of: OfSomeBrokers,
+    of: OptionalBrokerSelector,
 }
 
 impl Run for CleanExpiredCq {
     async fn run(&self, context: &Context, out: &mut dyn Write) -> Result<(), Error> {
         let clean = async |admin: Admin, broker: String| admin.clean_expired_consume_queues(&broker).await;
-        upkeep(context, &self.of, clean, out).await
+        run_maintenance(context, &self.of, clean, out).await
     }
 }
 
 #[derive(Debug, Args)]
 pub(super) struct DeleteExpiredCommitLog {
     #[command(flatten)]
-    of: OfSomeBrokers,
+    of: OptionalBrokerSelector,
 }
 
 impl Run for DeleteExpiredCommitLog {
     async fn run(&self, context: &Context, out: &mut dyn Write) -> Result<(), Error> {
         let clean = async |admin: Admin, broker: String| admin.delete_expired_commitlog(&broker).await;
-        upkeep(context, &self.of, clean, out).await
+        run_maintenance(context, &self.of, clean, out).await
     }
 }
 
 #[derive(Debug, Args)]
 pub(super) struct CleanUnusedTopic {
     #[command(flatten)]
-    of: OfSomeBrokers,
+    of: OptionalBrokerSelector,
 }
 
 impl Run for CleanUnusedTopic {
     async fn run(&self, context: &Context, out: &mut dyn Write) -> Result<(), Error> {
         let clean = async |admin: Admin, broker: String| admin.clean_unused_topics(&broker).await;
-        upkeep(context, &self.of, clean, out).await
+        run_maintenance(context, &self.of, clean, out).await
     }
 }
 
-/// Lets masters do a piece of upkeep, one after the other.
-async fn upkeep(
+/// Runs a maintenance operation on each master in turn.
+async fn run_maintenance(
     context: &Context,
-    of: &OfSomeBrokers,
+    of: &OptionalBrokerSelector,
     clean: impl AsyncFn(Admin, String) -> Result<(), client::Error>,
     out: &mut dyn Write,
 ) -> Result<(), Error> {
@@ -163,23 +163,22 @@ async fn upkeep(
     Ok(writeln!(out, "success")?)
 }
 
-/// `brokerStatus`.
 async fn status(context: &Context, target: &Target, out: &mut dyn Write) -> Result<(), Error> {
-    let brokers = context.everyone(target).await?;
-    let answers = ask_all(brokers.clone(), |address| {
+    let brokers = context.all_brokers(target).await?;
+    let responses = request_all(brokers.clone(), |address| {
         let admin = context.admin.clone();
         async move { Ok(admin.runtime_info(&address).await?) }
     })
     .await;
     let mut all = BTreeMap::new();
-    for (address, figures) in brokers.into_iter().zip(answers) {
-        all.insert(address, figures?);
+    for (address, statistics) in brokers.into_iter().zip(responses) {
+        all.insert(address, statistics?);
     }
     if context.wants_document() {
         return context.document(out, &all);
     }
-    for (address, figures) in all {
-        for (name, value) in figures {
+    for (address, statistics) in all {
+        for (name, value) in statistics {
             match target {
                 Target::Broker(_) => writeln!(out, "{name:<32}: {value}")?,
                 _ => writeln!(out, "{address:<24} {name:<32}: {value}")?,
@@ -189,7 +188,6 @@ async fn status(context: &Context, target: &Target, out: &mut dyn Write) -> Resu
     Ok(())
 }
 
-/// `getBrokerConfig`.
 async fn config(context: &Context, target: &Target, out: &mut dyn Write) -> Result<(), Error> {
     let mut all = Vec::new();
     match target {
@@ -207,7 +205,7 @@ async fn config(context: &Context, target: &Target, out: &mut dyn Write) -> Resu
             }
         }
         _ => {
-            let brokers = context.everyone(target).await?.into_iter();
+            let brokers = context.all_brokers(target).await?.into_iter();
             all.extend(brokers.map(|address| (address.clone(), format!("============{address}============"))));
         }
     }

@@ -1,4 +1,4 @@
-//! Every command of the table: names, words, examples; Apache's letters.
+//! Tests the names, descriptions and examples of all commands, and Apache's short options.
 
 use super::*;
 use std::collections::BTreeSet;
@@ -9,16 +9,16 @@ fn parses(line: &str) -> bool {
 }
 
 #[test]
-fn the_command_line_has_no_letter_twice() {
+fn no_short_option_is_defined_twice() {
     command_line().debug_assert();
 }
 
 #[test]
-fn every_command_has_an_own_name_words_for_it_and_examples_that_parse() {
+fn every_command_has_a_unique_name_a_description_and_valid_examples() {
     let mut names = BTreeSet::new();
     for entry in registry::entries() {
         for name in [entry.apache, entry.modern] {
-            assert!(name.is_empty() || names.insert(name), "{name} is there twice");
+            assert!(name.is_empty() || names.insert(name), "duplicate command name {name}");
         }
         let name = if entry.apache.is_empty() {
             entry.modern
@@ -26,7 +26,7 @@ fn every_command_has_an_own_name_words_for_it_and_examples_that_parse() {
             entry.apache
         };
         assert!(!entry.about.is_empty(), "{name}");
-        if let Does::Missing(_) = entry.does {
+        if let Implementation::Missing(_) = entry.implementation {
             continue;
         }
         assert!(!entry.modern.is_empty() && entry.examples.len() >= 2, "{name}");
@@ -34,13 +34,13 @@ fn every_command_has_an_own_name_words_for_it_and_examples_that_parse() {
             assert!(parses(&line), "{line}");
         }
     }
-    // RocketMQ 5.5.0 has so many.
+    // The number of subcommands in RocketMQ 5.5.0.
     let of_apache = registry::entries().filter(|entry| !entry.apache.is_empty());
     assert_eq!(of_apache.count(), 96);
 }
 
 #[test]
-fn each_argument_says_what_it_is() {
+fn every_argument_has_help() {
     fn check(command: &Command) {
         for argument in command.get_arguments().filter(|argument| !argument.is_hide_set()) {
             assert!(
@@ -56,7 +56,7 @@ fn each_argument_says_what_it_is() {
 }
 
 #[test]
-fn apaches_letters_parse_and_what_makes_no_sense_does_not() {
+fn apache_short_options_parse_and_invalid_combinations_fail() {
     for line in [
         "mqadmin updateTopic -n a:1 -c C -t T -r 4 -w 4 -p 6 -o true -u false -s false -a +message.type=FIFO",
         "mqadmin sendMessage -n a:1 -t T -p body -k key -c tag -b broker-a -i 2",

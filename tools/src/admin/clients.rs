@@ -1,6 +1,6 @@
-//! Connected clients: who they are, and what consumers say of themselves.
+//! Commands for connected clients: connections and consumer running info.
 
-use super::context::{Context, ask_all};
+use super::context::{Context, request_all};
 use super::error::Error;
 use super::registry::{Entry, Run};
 use super::time_text::local;
@@ -19,37 +19,37 @@ use std::io::Write;
 pub(super) const COMMANDS: &[Entry] = &[
     Entry::new::<ConsumerConnectionArgs>(
         ("consumerConnection", "group clients"),
-        "The clients of a consumer group and what it subscribes to",
+        "Show a consumer group's clients and subscriptions",
         &["-g Billing", "-g Billing -b 127.0.0.1:10911 -o json"],
     ),
     Entry::new::<ConsumerStatus>(
         ("consumerStatus", "group status"),
-        "What each consumer of a group says of itself, and whether they agree",
+        "Show each consumer's running info and check that subscriptions match",
         &["-g Billing", "-g Billing -i 10.0.0.7@4711 -s"],
     ),
     Entry::new::<ProducerConnectionArgs>(
         ("producerConnection", "producers clients"),
-        "The clients of a producer group",
+        "Show a producer group's clients",
         &["-g PaymentProducer -t Orders", "-g PaymentProducer -t Orders -o json"],
     ),
     Entry::new::<Producers>(
         ("producer", "producers list"),
-        "All producers that are connected to a broker",
+        "List the producers connected to a broker",
         &["-b 127.0.0.1:10911", "-b 127.0.0.1:10911 -o json"],
     ),
 ];
 
 #[derive(Debug, Args)]
 pub(super) struct ConsumerConnectionArgs {
-    /// The consumer group
+    /// Consumer group
     #[arg(short = 'g', long = "consumerGroup", alias = "group", value_name = "GROUP")]
     consumer_group: String,
-    /// Ask this broker instead of those that have the group's retry topic
+    /// Query this broker instead of those with the group's retry topic
     #[arg(short, long = "brokerAddr", alias = "broker", value_name = "HOST:PORT")]
     broker_addr: Option<String>,
 }
 
-/// The broker at which a group is online, and its clients there.
+/// Returns a broker on which the group is online, and the group's connections to it.
 pub(super) async fn online(
     context: &Context,
     group: &str,
@@ -59,8 +59,8 @@ pub(super) async fn online(
         Some(address) => vec![address.trim().to_owned()],
         None => masters_of(context, &retry_topic(group)).await.map_err(|error| {
             if error.code() == Some(ResponseCode::TOPIC_NOT_EXIST) {
-                let fix = "`mqadmin consumerProgress` lists the groups there are";
-                return Error::other(format!("no broker knows consumer group {group}"), fix);
+                let fix = "`mqadmin consumerProgress` lists the consumer groups";
+                return Error::other(format!("consumer group {group} not found on any broker"), fix);
             }
             error
         })?,
@@ -68,12 +68,12 @@ pub(super) async fn online(
     for master in masters {
         match context.admin.consumer_connection(&master, group).await {
             Ok(connection) if !connection.connection_set.is_empty() => return Ok((master, connection)),
-            Ok(_nobody) => {}
+            Ok(_empty) => {}
             Err(error) if error.code() == Some(ResponseCode::CONSUMER_NOT_ONLINE) => {}
             Err(error) => return Err(error.into()),
         }
     }
-    let fix = "start a consumer of it, or look at `mqadmin consumerProgress -g GROUP` for how far it was";
+    let fix = "start a consumer, or run `mqadmin consumerProgress -g GROUP` to see the group's offsets";
     Err(Error::other(
         format!("no client of consumer group {group} is connected"),
         fix,
@@ -122,16 +122,16 @@ impl Run for ConsumerConnectionArgs {
 
 #[derive(Debug, Args)]
 pub(super) struct ConsumerStatus {
-    /// The consumer group
+    /// Consumer group
     #[arg(short = 'g', long = "consumerGroup", alias = "group", value_name = "GROUP")]
     consumer_group: String,
-    /// Everything that this client says of itself
+    /// Show the full running info of this client
     #[arg(short = 'i', long = "clientId", value_name = "ID")]
     client_id: Option<String>,
-    /// Ask through this broker
+    /// Send the request through this broker
     #[arg(short, long = "brokerAddr", alias = "broker", value_name = "HOST:PORT")]
     broker_addr: Option<String>,
-    /// With what the client's threads do
+    /// Include the client's thread dump
     #[arg(short = 's', long)]
     jstack: bool,
 }
@@ -151,7 +151,7 @@ impl Run for ConsumerStatus {
             return details(&info, out);
         }
         let clients = connection.connection_set.iter().map(|client| client.client_id.clone());
-        let infos = ask_all(clients, |client_id| {
+        let infos = request_all(clients, |client_id| {
             let (admin, master, group, jstack) = (context.admin.clone(), master.clone(), group.to_owned(), self.jstack);
             async move { Ok(admin.running_info(&master, &group, &client_id, jstack).await?) }
         })
@@ -207,7 +207,7 @@ fn heading_of_clients(context: &Context, out: &mut dyn Write) -> Result<(), Erro
     )?)
 }
 
-/// Whether all consumers of a group subscribe to the same.
+/// Whether all consumers of a group have the same subscriptions.
 pub(super) fn agree(infos: &BTreeMap<String, ConsumerRunningInfo>) -> bool {
     let subscriptions: BTreeSet<BTreeSet<(&str, &str)>> = infos
         .values()
@@ -220,7 +220,7 @@ pub(super) fn agree(infos: &BTreeMap<String, ConsumerRunningInfo>) -> bool {
     subscriptions.len() <= 1
 }
 
-/// Queues that more than one consumer of a group holds.
+/// Returns the queues that are assigned to more than one consumer of a group.
 fn held_twice(infos: &BTreeMap<String, ConsumerRunningInfo>) -> BTreeSet<&WireQueue> {
     let (mut held, mut twice) = (BTreeSet::new(), BTreeSet::new());
     for (queue, state) in infos.values().flat_map(|info| &info.mq_table) {
@@ -325,10 +325,10 @@ fn details(info: &ConsumerRunningInfo, out: &mut dyn Write) -> Result<(), Error>
 
 #[derive(Debug, Args)]
 pub(super) struct ProducerConnectionArgs {
-    /// The producer group
+    /// Producer group
     #[arg(short = 'g', long = "producerGroup", alias = "group", value_name = "GROUP")]
     producer_group: String,
-    /// A topic that it sends to: its brokers are asked
+    /// A topic that the group sends to; its brokers are queried
     #[arg(short, long)]
     topic: String,
 }
@@ -370,7 +370,7 @@ impl Run for ProducerConnectionArgs {
 
 #[derive(Debug, Args)]
 pub(super) struct Producers {
-    /// The broker at this address
+    /// Broker address
     #[arg(short, long, value_name = "HOST:PORT")]
     broker: String,
 }

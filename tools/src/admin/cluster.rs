@@ -1,6 +1,6 @@
-//! Clusters: which brokers there are and how busy they are.
+//! The `clusterList` command: brokers and their load.
 
-use super::context::{Context, ask_all};
+use super::context::{Context, request_all};
 use super::error::Error;
 use super::registry::{Entry, Run};
 use clap::Args;
@@ -12,7 +12,7 @@ use std::time::Duration;
 
 pub(super) const COMMANDS: &[Entry] = &[Entry::new::<ClusterList>(
     ("clusterList", "cluster list"),
-    "Brokers of all clusters and how busy they are",
+    "List the brokers of all clusters and their load",
     &[
         "-n 127.0.0.1:9876",
         "-c DefaultCluster -o json",
@@ -24,10 +24,10 @@ pub(super) const COMMANDS: &[Entry] = &[Entry::new::<ClusterList>(
 
 #[derive(Debug, Args)]
 pub(super) struct ClusterList {
-    /// Totals of yesterday and today instead
+    /// Show yesterday's and today's message totals instead
     #[arg(short, long = "moreStats")]
     more_stats: bool,
-    /// Print again after so many seconds, until stopped
+    /// Repeat every S seconds until interrupted
     #[arg(short, long, value_name = "S", value_parser = clap::value_parser!(u64).range(1..=86_400))]
     interval: Option<u64>,
     /// Only this cluster
@@ -41,7 +41,7 @@ impl Run for ClusterList {
             let done = list(context, self.cluster_name.as_deref(), self.more_stats, out).await;
             let Some(interval) = self.interval else { return done };
             out.flush()?;
-            // A broker that is away for a while does not end the watch.
+            // Keep watching while a broker is temporarily unavailable.
             if let Err(error @ Error::Output(_)) = done {
                 return Err(error);
             }
@@ -50,17 +50,17 @@ impl Run for ClusterList {
     }
 }
 
-/// A broker and what it tells of itself.
+/// A broker and its runtime statistics.
 struct Row {
     cluster: String,
     broker_name: String,
     broker_id: i64,
     address: String,
-    /// Figures by name, or why there are none.
-    figures: Result<BTreeMap<String, String>, Error>,
+    statistics: Result<BTreeMap<String, String>, Error>,
 }
 
-/// `clusterList`. Brokers that do not answer have a row without figures, and make the command fail at its end.
+/// Prints one row per broker. An unreachable broker has a row without statistics, and makes the command fail after the
+/// output.
 async fn list(context: &Context, cluster: Option<&str>, more_stats: bool, out: &mut dyn Write) -> Result<(), Error> {
     let info = context.admin.cluster_info().await?;
     if let Some(cluster) = cluster {
@@ -74,13 +74,13 @@ async fn list(context: &Context, cluster: Option<&str>, more_stats: bool, out: &
     } else {
         table(context, &rows, out)?;
     }
-    match rows.into_iter().find_map(|row| row.figures.err()) {
+    match rows.into_iter().find_map(|row| row.statistics.err()) {
         Some(error) => Err(error),
         None => Ok(()),
     }
 }
 
-/// All brokers are asked at the same time: one that is dead costs one timeout, not one for each.
+/// Queries all brokers concurrently, so that unreachable brokers cost one timeout in total.
 async fn rows(context: &Context, info: &ClusterInfo, wanted: Option<&str>) -> Vec<Row> {
     let mut rows = Vec::new();
     let clusters = info.cluster_addr_table.iter();
@@ -92,40 +92,42 @@ async fn rows(context: &Context, info: &ClusterInfo, wanted: Option<&str>) -> Ve
         }
     }
     let addresses: Vec<String> = rows.iter().map(|row| row.3.clone()).collect();
-    let answers = ask_all(addresses, |address| {
+    let responses = request_all(addresses, |address| {
         let admin = context.admin.clone();
         async move { Ok(admin.runtime_info(&address).await?) }
     })
     .await;
-    let rows = rows.into_iter().zip(answers);
-    rows.map(|((cluster, broker_name, broker_id, address), figures)| Row {
+    let rows = rows.into_iter().zip(responses);
+    rows.map(|((cluster, broker_name, broker_id, address), statistics)| Row {
         cluster,
         broker_name,
         broker_id,
         address,
-        figures,
+        statistics,
     })
     .collect()
 }
 
 impl Row {
     fn text(&self, name: &str) -> &str {
-        let figures = self.figures.as_ref().ok();
-        figures.and_then(|figures| figures.get(name)).map_or("", String::as_str)
+        let statistics = self.statistics.as_ref().ok();
+        statistics
+            .and_then(|statistics| statistics.get(name))
+            .map_or("", String::as_str)
     }
 
-    /// A number that is not there counts as 0, as in Apache's.
+    /// A missing number counts as 0, as in Apache's mqadmin.
     fn number<T: std::str::FromStr + Default>(&self, name: &str) -> T {
         self.text(name).trim().parse().unwrap_or_default()
     }
 
-    /// The first of the numbers that a rate is told by: the newest one.
+    /// Returns the first value of a rate statistic, which covers the shortest window.
     fn rate(&self, name: &str) -> f64 {
         let first = self.text(name).split(' ').next();
         first.and_then(|first| first.parse().ok()).unwrap_or_default()
     }
 
-    /// Hours that the oldest message has.
+    /// Age of the oldest message, in hours.
     fn hours(&self) -> f64 {
         match self.text("earliestMessageTimeStamp").parse::<i64>() {
             Ok(earliest) => f64_of(runtime::wall_clock_ms().saturating_sub(earliest)) / 3_600_000.0,
@@ -152,7 +154,7 @@ impl Row {
             "outToday": self.total("msgGetTotalTodayNow", "msgGetTotalTodayMorning"),
             "masterEpoch": self.text("masterEpoch").parse::<i64>().ok(),
             "inSync": self.text("inSync").parse::<bool>().ok(),
-            "error": self.figures.as_ref().err().map(ToString::to_string),
+            "error": self.statistics.as_ref().err().map(ToString::to_string),
         })
     }
 
@@ -191,10 +193,7 @@ impl Row {
     }
 }
 
-#[expect(
-    clippy::cast_precision_loss,
-    reason = "figures for people are printed with two digits"
-)]
+#[expect(clippy::cast_precision_loss, reason = "displayed with two decimals")]
 fn f64_of(number: i64) -> f64 {
     number as f64
 }

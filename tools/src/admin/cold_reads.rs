@@ -1,6 +1,6 @@
-//! How much consumer groups read of messages that are not in memory any more, and how much they may.
+//! Cold read commands: usage and limits per consumer group.
 
-use super::args::OfBrokers;
+use super::args::BrokerSelector;
 use super::context::Context;
 use super::error::Error;
 use super::registry::{Entry, Run};
@@ -14,12 +14,12 @@ use std::io::Write;
 pub(super) const COMMANDS: &[Entry] = &[
     Entry::new::<Show>(
         ("getColdDataFlowCtrInfo", "broker cold-reads"),
-        "What groups read of messages that are not in memory any more, and how much they may",
+        "Show cold read usage and limits per consumer group",
         &["-b 127.0.0.1:10911", "-c DefaultCluster -o json"],
     ),
     Entry::new::<Limit>(
         ("updateColdDataFlowCtrGroupConfig", "broker limit-cold-reads"),
-        "Bound what a group reads of such messages, in bytes for five seconds",
+        "Limit a consumer group's cold reads, in bytes per five seconds",
         &[
             "-c DefaultCluster -g replay -v 10485760",
             "-b 127.0.0.1:10911 -g replay -v 10485760",
@@ -27,12 +27,12 @@ pub(super) const COMMANDS: &[Entry] = &[
     ),
     Entry::new::<Lift>(
         ("removeColdDataFlowCtrGroupConfig", "broker free-cold-reads"),
-        "Lift the bound of a group",
+        "Remove a consumer group's cold read limit",
         &["-c DefaultCluster -g replay", "-b 127.0.0.1:10911 -g replay"],
     ),
     Entry::new::<ReadAhead>(
         ("setCommitLogReadAheadMode", "broker read-ahead"),
-        "How the kernel reads ahead in Apache's commitlog; ours is not mapped into memory and says so",
+        "Set Apache's commitlog read-ahead mode; no effect on RingMQ, whose commitlog is not memory-mapped",
         &["-b 127.0.0.1:10911 -m 0", "-c DefaultCluster -m 1"],
     ),
 ];
@@ -40,13 +40,13 @@ pub(super) const COMMANDS: &[Entry] = &[
 #[derive(Debug, Args)]
 pub(super) struct Show {
     #[command(flatten)]
-    of: OfBrokers,
+    of: BrokerSelector,
 }
 
 impl Run for Show {
     async fn run(&self, context: &Context, out: &mut dyn Write) -> Result<(), Error> {
         let mut all = BTreeMap::new();
-        for broker in context.everyone(&self.of.target()?).await? {
+        for broker in context.all_brokers(&self.of.target()?).await? {
             let info = context.admin.cold_reads(&broker).await?;
             if !context.wants_document() {
                 writeln!(out, "============{broker}============")?;
@@ -63,11 +63,11 @@ impl Run for Show {
 
 fn print(info: &ColdReadInfo, out: &mut dyn Write) -> Result<(), Error> {
     let of_all = if info.cold_data_flow_control_enable {
-        format!("{} bytes in 5 s", info.cg_cold_read_threshold)
+        format!("{} bytes per 5 s", info.cg_cold_read_threshold)
     } else {
-        "no bound (coldDataFlowControlEnable=false)".to_owned()
+        "none (coldDataFlowControlEnable=false)".to_owned()
     };
-    writeln!(out, "groups without a bound of their own: {of_all}")?;
+    writeln!(out, "default limit per group: {of_all}")?;
     writeln!(
         out,
         "{:<48} {:>16} {:>16} {:<20}",
@@ -92,11 +92,11 @@ fn print(info: &ColdReadInfo, out: &mut dyn Write) -> Result<(), Error> {
 #[derive(Debug, Args)]
 pub(super) struct Limit {
     #[command(flatten)]
-    of: OfBrokers,
-    /// The consumer group
+    of: BrokerSelector,
+    /// Consumer group
     #[arg(short = 'g', long = "consumerGroup", alias = "group", value_name = "GROUP")]
     consumer_group: String,
-    /// Bytes that it may read in five seconds
+    /// Limit in bytes per five seconds
     #[arg(short = 'v', long, value_name = "BYTES")]
     threshold: u64,
 }
@@ -124,8 +124,8 @@ impl Run for Limit {
 #[derive(Debug, Args)]
 pub(super) struct Lift {
     #[command(flatten)]
-    of: OfBrokers,
-    /// The consumer group
+    of: BrokerSelector,
+    /// Consumer group
     #[arg(short = 'g', long = "consumerGroup", alias = "group", value_name = "GROUP")]
     consumer_group: String,
 }
@@ -150,8 +150,8 @@ impl Run for Lift {
 #[derive(Debug, Args)]
 pub(super) struct ReadAhead {
     #[command(flatten)]
-    of: OfBrokers,
-    /// 0: as the kernel does by itself; 1: not at all
+    of: BrokerSelector,
+    /// 0: kernel default; 1: no read-ahead
     #[arg(short = 'm', long = "commitLogReadAheadMode", value_name = "MODE")]
     mode: String,
 }
@@ -159,13 +159,13 @@ pub(super) struct ReadAhead {
 impl Run for ReadAhead {
     async fn run(&self, context: &Context, out: &mut dyn Write) -> Result<(), Error> {
         let mut all = BTreeMap::new();
-        for broker in context.everyone(&self.of.target()?).await? {
-            let said = context.admin.set_commitlog_read_mode(&broker, self.mode.trim()).await?;
+        for broker in context.all_brokers(&self.of.target()?).await? {
+            let response = context.admin.set_commitlog_read_mode(&broker, self.mode.trim()).await?;
             if !context.wants_document() {
                 writeln!(out, "============{broker}============")?;
-                writeln!(out, "commitLog set readAhead mode rstStr{said}")?;
+                writeln!(out, "commitLog set readAhead mode rstStr{response}")?;
             }
-            all.insert(broker, said);
+            all.insert(broker, response);
         }
         if context.wants_document() {
             context.document(out, &all)?;

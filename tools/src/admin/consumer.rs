@@ -1,6 +1,6 @@
-//! Consumer groups: how far they are.
+//! Consumer progress commands: offsets and lag.
 
-use super::context::{Context, Target, ask_all};
+use super::context::{Context, Target, request_all};
 use super::error::Error;
 use super::registry::{Entry, Run};
 use super::time_text::local;
@@ -20,19 +20,19 @@ use std::io::Write;
 pub(super) const COMMANDS: &[Entry] = &[
     Entry::new::<ConsumerProgress>(
         ("consumerProgress", "group progress"),
-        "How far consumer groups are behind",
+        "Show consumer group offsets and lag",
         &["", "-g Billing", "-g Billing -t Orders -s true", "-g Billing --watch"],
     ),
     Entry::new::<BrokerConsumeStats>(
         ("brokerConsumeStats", "group lag"),
-        "How far every group of a broker is, queue by queue, in one request",
+        "Show the lag of every group on a broker, per queue, in one request",
         &["-b 127.0.0.1:10911", "-b 127.0.0.1:10911 -l 1000 --output json"],
     ),
 ];
 
 #[derive(Debug, Args)]
 pub(super) struct ConsumerProgress {
-    /// The consumer group; without it, all of them
+    /// Consumer group (default: all)
     #[arg(short, long = "groupName", alias = "group", value_name = "GROUP")]
     group_name: Option<String>,
     /// Only this topic
@@ -44,10 +44,10 @@ pub(super) struct ConsumerProgress {
         requires = "group_name"
     )]
     topic_name: Option<String>,
-    /// With the address of the client that has each queue: true or false
+    /// Show the address of the client assigned to each queue: true or false
     #[arg(short, long = "showClientIP", value_name = "BOOL", action = ArgAction::Set, default_value_t = false)]
     show_client_ip: bool,
-    /// Ask the masters of this cluster instead of those that have the group's retry topic
+    /// Query the masters of this cluster instead of those with the group's retry topic
     #[arg(short, long, value_name = "NAME", requires = "group_name")]
     cluster: Option<String>,
 }
@@ -63,13 +63,13 @@ impl Run for ConsumerProgress {
 
 #[derive(Debug, Args)]
 pub(super) struct BrokerConsumeStats {
-    /// The broker at this address
+    /// Broker address
     #[arg(short, long = "brokerAddr", alias = "broker", value_name = "HOST:PORT")]
     broker_addr: String,
-    /// Milliseconds to wait for the answer, in place of --timeout
+    /// Request timeout in milliseconds; overrides --timeout
     #[arg(short, long = "timeoutMillis", value_name = "MS", default_value_t = 50_000)]
     timeout_millis: u64,
-    /// Only queues that are so many messages behind or more
+    /// Only queues with a lag of at least N messages
     #[arg(short, long, value_name = "N", default_value_t = 0)]
     level: i64,
     /// Only groups that consume in order: true or false
@@ -149,7 +149,7 @@ fn last_time(offset: &OffsetWrapper) -> String {
 }
 
 impl ConsumerProgress {
-    /// One group, queue by queue.
+    /// Prints one group's progress per queue.
     async fn progress(&self, context: &Context, group: &str, out: &mut dyn Write) -> Result<(), Error> {
         let masters = match &self.cluster {
             Some(cluster) => context.masters(&Target::Cluster(cluster.clone())).await?,
@@ -159,10 +159,10 @@ impl ConsumerProgress {
         };
         let stats = stats(&context.admin, &masters, group, self.topic_name.as_deref()).await?;
         if stats.offset_table.is_empty() {
-            let cause = format!("consumer group {group} has saved no offsets");
+            let cause = format!("consumer group {group} has no committed offsets");
             return Err(Error::other(
                 cause,
-                "offsets are saved a few seconds after its first consumer has started",
+                "start a consumer; it commits offsets within a few seconds",
             ));
         }
         let owners = if self.show_client_ip || context.is_wide() {
@@ -222,7 +222,7 @@ impl ConsumerProgress {
     }
 }
 
-/// The addresses of the clients that have the queues; clients that do not answer have none.
+/// Maps each queue to the IP address of its client. Clients that do not respond are omitted.
 async fn owners(context: &Context, masters: &[String], group: &str) -> BTreeMap<WireQueue, String> {
     let mut owners = BTreeMap::new();
     for master in masters {
@@ -230,7 +230,7 @@ async fn owners(context: &Context, masters: &[String], group: &str) -> BTreeMap<
             continue;
         };
         let clients = connection.connection_set.into_iter().map(|client| client.client_id);
-        let infos = ask_all(clients, |client_id| {
+        let infos = request_all(clients, |client_id| {
             let (admin, master, group) = (context.admin.clone(), master.clone(), group.to_owned());
             async move {
                 let info = admin.running_info(&master, &group, &client_id, false).await?;
@@ -250,10 +250,10 @@ fn no_group(group: &str, error: Error) -> Error {
     if error.code() != Some(ResponseCode::TOPIC_NOT_EXIST) {
         return error;
     }
-    let cause = format!("no broker knows consumer group {group}");
+    let cause = format!("consumer group {group} not found on any broker");
     Error::other(
         cause,
-        "`mqadmin consumerProgress` without -g lists the groups there are; -c CLUSTER asks that cluster",
+        "run `mqadmin consumerProgress` without -g to list the groups, or with -c CLUSTER to query that cluster",
     )
 }
 
@@ -275,13 +275,13 @@ async fn stats(admin: &Admin, masters: &[String], group: &str, topic: Option<&st
     Ok(all)
 }
 
-/// A line for each group that has a retry topic.
+/// Prints one line for each group that has a retry topic.
 async fn list(context: &Context, out: &mut dyn Write) -> Result<(), Error> {
     let topics = context.admin.topics().await?;
     let groups = topics
         .iter()
         .filter_map(|topic| topic.strip_prefix(RETRY_PREFIX).map(str::to_owned));
-    let rows = ask_all(groups, |group| {
+    let rows = request_all(groups, |group| {
         let admin = context.admin.clone();
         async move {
             let masters = masters_of_route(&admin, &retry_topic(&group)).await?;
@@ -339,7 +339,7 @@ async fn list(context: &Context, out: &mut dyn Write) -> Result<(), Error> {
     Ok(())
 }
 
-/// The oldest client's version.
+/// Returns the lowest client version.
 fn version(connection: &ConsumerConnection) -> String {
     let versions = connection.connection_set.iter().map(|client| client.version);
     match versions.min() {
@@ -348,7 +348,7 @@ fn version(connection: &ConsumerConnection) -> String {
     }
 }
 
-/// Apache calls what asks by itself a pull consumer.
+/// Returns Apache's label: `PULL` for `CONSUME_ACTIVELY`, otherwise `PUSH`.
 fn consume_type(connection: &ConsumerConnection) -> String {
     match serde_json::to_value(connection.consume_type) {
         _ if connection.connection_set.is_empty() => String::new(),
@@ -357,7 +357,7 @@ fn consume_type(connection: &ConsumerConnection) -> String {
     }
 }
 
-/// Only push consumers have one.
+/// Returns the message model, which is shown only for push consumers.
 fn model(connection: &ConsumerConnection) -> String {
     match serde_json::to_value(connection.message_model) {
         Ok(serde_json::Value::String(model)) if consume_type(connection) == "PUSH" => model,

@@ -1,4 +1,4 @@
-//! What every command has: the cluster, and how its result is to look.
+//! State shared by all commands: the cluster client and the output options.
 
 use super::error::Error;
 use super::format::{Format, yaml};
@@ -10,7 +10,7 @@ use std::future::Future;
 use std::io::Write;
 use std::time::Duration;
 
-/// Where `ringmq up` and a name server without configuration listen.
+/// Default address of `ringmq up` and of an unconfigured name server.
 pub(super) const NAMESRV_DEFAULT: &str = "127.0.0.1:9876";
 
 #[derive(Debug)]
@@ -18,13 +18,13 @@ pub(super) struct Context {
     pub(super) client: Client,
     pub(super) admin: Admin,
     pub(super) format: Format,
-    /// Whether tables begin with the names of their columns.
+    /// Whether tables have a header line.
     pub(super) headers: bool,
-    /// A compressed body is shown up to this many bytes.
+    /// Maximum size in bytes of a decompressed body.
     pub(super) body_max: u64,
 }
 
-/// The brokers that a command is for.
+/// The brokers that a command applies to.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Target {
     /// The broker at this address.
@@ -32,7 +32,7 @@ pub(super) enum Target {
     /// The brokers of this cluster.
     Cluster(String),
     /// The brokers of every cluster.
-    Everywhere,
+    AllClusters,
 }
 
 impl Context {
@@ -49,12 +49,12 @@ impl Context {
         })
     }
 
-    /// Whether the result is to be one document rather than a table.
+    /// Whether the output format is JSON or YAML rather than a table.
     pub(super) fn wants_document(&self) -> bool {
         matches!(self.format, Format::Json | Format::Yaml)
     }
 
-    /// Whether a table is to have all that is known.
+    /// Whether tables include the extra columns of `-o wide`.
     pub(super) fn is_wide(&self) -> bool {
         self.format == Format::Wide
     }
@@ -78,9 +78,9 @@ impl Context {
             let fix = if known.is_empty() {
                 "no broker is registered; start one with -n or namesrvAddr".to_owned()
             } else {
-                format!("the clusters there are: {}", known.join(", "))
+                format!("known clusters: {}", known.join(", "))
             };
-            return Err(Error::other(format!("there is no cluster {cluster}"), fix));
+            return Err(Error::other(format!("cluster {cluster} not found"), fix));
         };
         let brokers = names
             .iter()
@@ -99,7 +99,7 @@ impl Context {
         }
     }
 
-    /// Addresses of the masters that a command is for.
+    /// Returns the addresses of the target's masters.
     pub(super) async fn masters(&self, target: &Target) -> Result<Vec<String>, Error> {
         if let Target::Broker(address) = target {
             return Ok(vec![address.clone()]);
@@ -110,7 +110,7 @@ impl Context {
             .filter_map(|data| data.broker_addrs.get(&0).cloned())
             .collect();
         if masters.is_empty() {
-            let fix = "start the master (brokerId 0) of at least one of its broker groups";
+            let fix = "start the master (brokerId 0) of at least one replica group";
             let whose = match target {
                 Target::Cluster(cluster) => format!("cluster {cluster} has no master"),
                 _ => "no cluster has a master".to_owned(),
@@ -120,8 +120,8 @@ impl Context {
         Ok(masters)
     }
 
-    /// Addresses of all brokers that a command is for, slaves too.
-    pub(super) async fn everyone(&self, target: &Target) -> Result<Vec<String>, Error> {
+    /// Returns the addresses of the target's masters and slaves.
+    pub(super) async fn all_brokers(&self, target: &Target) -> Result<Vec<String>, Error> {
         if let Target::Broker(address) = target {
             return Ok(vec![address.clone()]);
         }
@@ -133,24 +133,20 @@ impl Context {
     }
 }
 
-/// Asks all at the same time, so that one that is dead costs one timeout and not one for each; answers come in the order of the
-/// questions.
-pub(super) async fn ask_all<T, A, F>(
-    questions: impl IntoIterator<Item = T>,
-    ask: impl Fn(T) -> F,
+/// Runs all requests concurrently, so that unreachable servers cost one timeout in total. Results are in request order.
+pub(super) async fn request_all<T, A, F>(
+    inputs: impl IntoIterator<Item = T>,
+    request: impl Fn(T) -> F,
 ) -> Vec<Result<A, Error>>
 where
     F: Future<Output = Result<A, Error>> + 'static,
     A: 'static,
 {
-    let asked: Vec<_> = questions
-        .into_iter()
-        .map(|question| runtime::spawn(ask(question)))
-        .collect();
-    let mut answers = Vec::with_capacity(asked.len());
-    for one in asked {
-        let given_up = || Err(Error::other("the question was given up", "ask again"));
-        answers.push(one.await.unwrap_or_else(given_up));
+    let tasks: Vec<_> = inputs.into_iter().map(|input| runtime::spawn(request(input))).collect();
+    let mut results = Vec::with_capacity(tasks.len());
+    for one in tasks {
+        let cancelled = || Err(Error::other("the request was cancelled", "retry"));
+        results.push(one.await.unwrap_or_else(cancelled));
     }
-    answers
+    results
 }

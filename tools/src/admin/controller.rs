@@ -1,4 +1,4 @@
-//! Controllers and the groups of brokers that they watch over.
+//! Controller commands: membership, SyncStateSets and elections.
 
 use super::context::Context;
 use super::error::Error;
@@ -12,17 +12,17 @@ use std::io::Write;
 pub(super) const COMMANDS: &[Entry] = &[
     Entry::new::<Metadata>(
         ("getControllerMetaData", "controller show"),
-        "Which controller leads",
+        "Show the controllers and their leader",
         &["-a 127.0.0.1:9878", "-a 192.168.0.1:9878"],
     ),
     Entry::new::<SyncStateSets>(
         ("getSyncStateSet", "controller replicas"),
-        "Masters, their epochs, and who has all that was acknowledged",
+        "Show each replica group's master, epochs and SyncStateSet",
         &["-a 127.0.0.1:9878 -b broker-a", "-a 127.0.0.1:9878 -c DefaultCluster"],
     ),
     Entry::new::<Elect>(
         ("electMaster", "controller elect"),
-        "Make a broker that is in sync the master",
+        "Elect a member of the SyncStateSet as master",
         &[
             "-a 127.0.0.1:9878 -c DefaultCluster --brokerName broker-a -b 2",
             "-a 127.0.0.1:9878 -c DefaultCluster --brokerName broker-a -b 3",
@@ -30,7 +30,7 @@ pub(super) const COMMANDS: &[Entry] = &[
     ),
     Entry::new::<Clean>(
         ("cleanBrokerMetadata", "controller forget"),
-        "Let controllers forget a broker",
+        "Remove a broker's metadata from the controllers",
         &[
             "-a 127.0.0.1:9878 -c DefaultCluster --brokerName broker-a -b 3",
             "-a 127.0.0.1:9878 -c DefaultCluster --brokerName broker-a -b 3 -l",
@@ -38,12 +38,12 @@ pub(super) const COMMANDS: &[Entry] = &[
     ),
     Entry::new::<Config>(
         ("getControllerConfig", "controller config"),
-        "Configuration of controllers",
+        "Show controller configuration",
         &["-a 127.0.0.1:9878", "-a 192.168.0.1:9878"],
     ),
     Entry::new::<UpdateConfig>(
         ("updateControllerConfig", "controller set-config"),
-        "Change a key of the configuration of controllers",
+        "Change a configuration key on controllers",
         &[
             "-a 127.0.0.1:9878 -k orderMessageEnable -v true",
             "-a 127.0.0.1:9878 -k orderMessageEnable -v false",
@@ -51,7 +51,7 @@ pub(super) const COMMANDS: &[Entry] = &[
     ),
     Entry::new::<SetPeers>(
         ("", "controller set-peers"),
-        "Add and remove controllers while they run",
+        "Add or remove controllers without downtime",
         &[
             "-a 10.0.0.1:9878 -p 'n0-10.0.0.1:9878;n1-10.0.0.2:9878;n2-10.0.0.3:9878'",
             "-a 10.0.0.1:9878 -p n0-10.0.0.1:9878",
@@ -61,7 +61,7 @@ pub(super) const COMMANDS: &[Entry] = &[
 
 #[derive(Debug, Args)]
 pub(super) struct Metadata {
-    /// Any controller
+    /// Address of any controller
     #[arg(short, long = "controllerAddress", value_name = "ADDRESS")]
     address: String,
 }
@@ -94,16 +94,16 @@ impl Run for Metadata {
 
 #[derive(Debug, Args)]
 pub(super) struct SyncStateSets {
-    /// Any controller
+    /// Address of any controller
     #[arg(short, long = "controllerAddress", value_name = "ADDRESS")]
     address: String,
-    /// Only the brokers of this name
+    /// Only this replica group
     #[arg(short, long = "brokerName", value_name = "NAME")]
     broker_name: Option<String>,
     /// Only this cluster
     #[arg(short, long = "clusterName", value_name = "NAME")]
     cluster_name: Option<String>,
-    /// Print again after so many seconds, until stopped
+    /// Repeat every S seconds until interrupted
     #[arg(short, long, value_name = "S", value_parser = clap::value_parser!(u64).range(1..=86_400))]
     interval: Option<u64>,
 }
@@ -171,16 +171,16 @@ fn print(name: &str, group: &ReplicasInfo, out: &mut dyn Write) -> Result<(), Er
 
 #[derive(Debug, Args)]
 pub(super) struct Elect {
-    /// Any controller
+    /// Address of any controller
     #[arg(short, long = "controllerAddress", value_name = "ADDRESS")]
     address: String,
-    /// Its id, as getSyncStateSet shows it
+    /// Broker ID, as shown by getSyncStateSet
     #[arg(short, long = "brokerId", value_name = "ID")]
     broker_id: i64,
-    /// The brokers' name
+    /// Broker name (replica group)
     #[arg(long = "brokerName", alias = "bn", value_name = "NAME")]
     broker_name: String,
-    /// The cluster
+    /// Cluster name
     #[arg(short, long = "clusterName", value_name = "NAME")]
     cluster_name: String,
 }
@@ -217,19 +217,19 @@ impl Run for Elect {
 
 #[derive(Debug, Args)]
 pub(super) struct Clean {
-    /// Any controller
+    /// Address of any controller
     #[arg(short, long = "controllerAddress", value_name = "ADDRESS")]
     address: String,
-    /// Ids of the brokers, separated by ; . Without any, the whole group is forgotten
+    /// Broker IDs separated by ';' (default: the whole replica group)
     #[arg(short, long = "brokerControllerIdsToClean", value_name = "IDS")]
     broker_ids: Option<String>,
-    /// The brokers' name
+    /// Broker name (replica group)
     #[arg(long = "brokerName", alias = "bn", value_name = "NAME")]
     broker_name: String,
-    /// The cluster
+    /// Cluster name
     #[arg(short, long = "clusterName", value_name = "NAME")]
     cluster_name: Option<String>,
-    /// Also brokers that live
+    /// Also remove live brokers
     #[arg(short = 'l', long = "cleanLivingBroker")]
     living: bool,
 }
@@ -247,13 +247,17 @@ impl Run for Clean {
             .clean_broker_metadata(self.address.trim(), &header)
             .await?;
         let which = self.broker_ids.as_deref().unwrap_or("all");
-        Ok(writeln!(out, "forgotten: {which} of {}", self.broker_name)?)
+        Ok(writeln!(
+            out,
+            "removed broker metadata: {which} of {}",
+            self.broker_name
+        )?)
     }
 }
 
 #[derive(Debug, Args)]
 pub(super) struct Config {
-    /// Controllers, separated by ;
+    /// Controller addresses separated by ';'
     #[arg(short, long = "controllerAddress", value_name = "ADDRESSES")]
     address: String,
 }
@@ -270,13 +274,13 @@ impl Run for Config {
 
 #[derive(Debug, Args)]
 pub(super) struct UpdateConfig {
-    /// Controllers, parted by ;
+    /// Controller addresses separated by ';'
     #[arg(short, long = "controllerAddress", value_name = "ADDRESSES")]
     address: String,
-    /// The key
+    /// Configuration key
     #[arg(short, long)]
     key: String,
-    /// Its new value
+    /// New value
     #[arg(short, long)]
     value: String,
 }
@@ -297,10 +301,11 @@ impl Run for UpdateConfig {
 
 #[derive(Debug, Args)]
 pub(super) struct SetPeers {
-    /// Any current controller
+    /// Address of any current controller
     #[arg(short, long = "controllerAddress", value_name = "ADDRESS")]
     address: String,
-    /// The complete new list, as in controllerDLegerPeers. All must be running; start new ones with this list and an empty store
+    /// The complete new list, as in controllerDLegerPeers. All must be running; start new ones with this list and an
+    /// empty store
     #[arg(short, long, value_name = "LIST")]
     peers: String,
 }

@@ -1,12 +1,12 @@
-//! Who asks: the access key and the secret key that requests are signed with, from where RocketMQ's mqadmin has them.
+//! Loads request credentials and TLS settings from the same places as Apache's mqadmin.
 
 use super::error::Error;
 use auth::Credentials;
 use client::{Client, environment};
 use std::path::PathBuf;
 
-/// RINGMQ_ACCESS_KEY and RINGMQ_SECRET_KEY, else `conf/tools.yml` of ROCKETMQ_HOME, else the one beside the folder of this program; nothing, if
-/// there is none of them.
+/// Returns the first credentials found: RINGMQ_ACCESS_KEY and RINGMQ_SECRET_KEY, then `conf/tools.yml` under
+/// ROCKETMQ_HOME or, if that is unset, under the parent of this program's directory.
 pub(super) async fn find() -> Result<Option<Credentials>, Error> {
     if let Some(given) = environment::credentials() {
         return Ok(Some(given));
@@ -25,22 +25,22 @@ pub(super) async fn find() -> Result<Option<Credentials>, Error> {
     let read = Credentials::from_yaml(&String::from_utf8_lossy(&text));
     read.map(Some).map_err(|problem| {
         Error::other(
-            format!("{} cannot be used: {problem}", path.display()),
-            "mend the file, or move it away",
+            format!("invalid credentials file {}: {problem}", path.display()),
+            "correct or remove the file",
         )
     })
 }
 
-/// With RINGMQ_TLS=true servers are spoken to by TLS, with the certificates of RocketMQ's tls.properties, if there are some.
-pub(super) async fn speak_tls() -> Result<(), Error> {
+/// Enables TLS if RINGMQ_TLS=true, with any certificates named in RocketMQ's tls.properties.
+pub(super) async fn enable_tls() -> Result<(), Error> {
     let applied = environment::speak_tls().await;
-    applied.map_err(|problem| Error::other(problem, "mend the file, or take RINGMQ_TLS away"))
+    applied.map_err(|problem| Error::other(problem, "correct the file, or unset RINGMQ_TLS"))
 }
 
 /// A client with the same TLS settings and credentials as mqadmin's, for other tools.
 pub(crate) async fn signed_client(name_servers: &str) -> Result<Client, String> {
     let client = Client::new(name_servers).map_err(|error| error.to_string())?;
-    speak_tls().await.map_err(|error| error.to_string())?;
+    enable_tls().await.map_err(|error| error.to_string())?;
     if let Some(credentials) = find().await.map_err(|error| error.to_string())? {
         client.sign_as(credentials);
     }

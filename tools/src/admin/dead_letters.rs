@@ -1,4 +1,4 @@
-//! Dead letters: messages that a consumer group has given up, given to it once more.
+//! The `redeliver` command: resends dead letters to their consumer group.
 
 use super::clients::online;
 use super::context::Context;
@@ -17,7 +17,7 @@ use std::io::Write;
 
 pub(super) const COMMANDS: &[Entry] = &[Entry::new::<Redeliver>(
     ("", "redeliver"),
-    "Give dead letters to their consumer group once more",
+    "Redeliver dead letters to their consumer group",
     &[
         "-g Billing -i 7F00000100002A9F0000000000000000",
         "-g Billing --all -o json",
@@ -27,10 +27,10 @@ pub(super) const COMMANDS: &[Entry] = &[Entry::new::<Redeliver>(
 
 #[derive(Debug, Args)]
 pub(super) struct Redeliver {
-    /// The consumer group that gave them up
+    /// Consumer group whose dead letters to redeliver
     #[arg(short, long)]
     group: String,
-    /// Offset message ids of the dead letters, parted by commas
+    /// Comma-separated offset message IDs of the dead letters
     #[arg(
         short = 'i',
         long = "msgId",
@@ -39,10 +39,10 @@ pub(super) struct Redeliver {
         required_unless_present = "all"
     )]
     ids: Vec<String>,
-    /// All that there are
+    /// Redeliver all dead letters
     #[arg(long, conflicts_with = "ids")]
     all: bool,
-    /// Into the topic that they came from, where every group of it gets them: for groups that consume in order or pop
+    /// Resend to the original topic, where all its groups receive them; needed for orderly and pop consumers
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true", default_value_t = false, action = ArgAction::Set)]
     to_topic: bool,
 }
@@ -67,19 +67,19 @@ impl Run for Redeliver {
         let mut sent = Vec::new();
         for letter in &letters {
             let topic = self.destination(group, letter)?;
-            // Consumers count tries by the message, not by these.
+            // Consumers count retries from the message itself, not from these properties.
             let left_out = [names::DELAY, names::DLQ_ORIGIN_TOPIC, names::DLQ_ORIGIN_MESSAGE_ID];
             let result = producer.send(&copy_without(letter, &topic, &left_out)).await?;
             let from = message_text::offset_id(letter);
             if !context.wants_document() {
-                writeln!(out, "{from} is now {} in {topic}", result.offset_message_id)?;
+                writeln!(out, "{from} resent as {} to {topic}", result.offset_message_id)?;
             }
             sent.push(json!({"offsetMessageId": from, "topic": topic, "sentAs": result.offset_message_id}));
         }
         if context.wants_document() {
             return context.document(out, &json!({"consumerGroup": group, "messages": sent}));
         }
-        Ok(writeln!(out, "{} dead letters of {group} sent again", sent.len())?)
+        Ok(writeln!(out, "redelivered {} dead letters of {group}", sent.len())?)
     }
 }
 
@@ -93,24 +93,28 @@ impl Redeliver {
             .or_else(|| letter.property(names::RETRY_TOPIC));
         origin.map(str::to_owned).ok_or_else(|| {
             let cause = format!(
-                "dead letter {} does not say which topic it came from",
+                "dead letter {} does not record its original topic",
                 message_text::offset_id(letter)
             );
-            Error::other(cause, "send it again by `mqadmin sendMessage`")
+            Error::other(cause, "resend it with `mqadmin sendMessage`")
         })
     }
 }
 
-/// Whether the group's consumers take what is in its retry topic. Those that consume in order would give it up at once, others never see it.
+/// Checks that the group's consumers accept messages from its retry topic. Orderly consumers would dead-letter them at
+/// once, and pop consumers never read that topic.
 async fn check(context: &Context, group: &str) -> Result<(), Error> {
-    let fix = "give --to-topic: then all groups of the topic get them";
+    let fix = "pass --to-topic; all groups of the topic then receive the messages";
     let (master, connection) = online(context, group, None).await?;
     if connection.consume_type == ConsumeType::Pop {
-        return Err(Error::other(format!("group {group} pops, and has no retry topic"), fix));
+        return Err(Error::other(
+            format!("group {group} uses pop and has no retry topic"),
+            fix,
+        ));
     }
     let clients = connection.connection_set.iter().map(|client| client.client_id.clone());
     for client_id in clients {
-        // One that does not answer is not asked for long, and says nothing against it.
+        // A client that does not respond is assumed not to be orderly.
         let Ok(info) = context.admin.running_info(&master, group, &client_id, false).await else {
             continue;
         };
@@ -120,7 +124,7 @@ async fn check(context: &Context, group: &str) -> Result<(), Error> {
             .is_some_and(|value| value == "true")
         {
             return Err(Error::other(
-                format!("group {group} consumes in order, and takes nothing from its retry topic"),
+                format!("group {group} consumes in order and does not process its retry topic"),
                 fix,
             ));
         }

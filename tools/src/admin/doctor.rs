@@ -1,10 +1,10 @@
-//! What is wrong with a cluster and with this machine, each finding with its fix.
+//! Health checks for a cluster and the local machine. Each finding includes a fix.
 //!
-//! [`look`] asks everybody once and at the same time, [`judge`] decides from what was answered, [`machine`] looks around here. A
-//! question that nobody answers is a finding, never the end.
+//! [`collect`] queries all servers once and concurrently, [`checks`] evaluates the responses, and [`machine`] inspects
+//! the local machine. A failed request becomes a finding and never aborts the run.
 
-mod judge;
-mod look;
+mod checks;
+mod collect;
 mod machine;
 
 use super::context::Context;
@@ -21,31 +21,30 @@ use std::time::Duration;
 pub(super) const COMMANDS: &[Entry] = &[
     Entry::new::<Doctor>(
         ("", "doctor"),
-        "What is wrong with this cluster and this machine, each finding with its fix",
+        "Check the cluster and this machine, and suggest a fix for each problem",
         &["-n 127.0.0.1:9876", "--lag 100000 -o json", "--config broker.conf"],
     ),
     Entry::new::<StartMonitoring>(
         ("startMonitoring", "monitor"),
-        "Look again and again, and tell when something begins or ends to be wrong",
+        "Repeat the cluster checks and report new and resolved problems",
         &["", "--every 10 --lag 100000"],
     ),
 ];
 
-/// How bad a finding is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "lowercase")]
 enum Severity {
-    /// Something does not work.
+    /// Something is failing now.
     Error,
-    /// Something will not work, or not well.
+    /// Something is degraded or likely to fail.
     Warning,
 }
 
-/// Something that is wrong.
+/// A detected problem.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 struct Finding {
     severity: Severity,
-    /// Whose trouble it is.
+    /// The affected server, group, topic or file.
     about: String,
     cause: String,
     fix: String,
@@ -67,19 +66,19 @@ fn warning(about: impl Into<String>, cause: impl Into<String>, fix: impl Into<St
     }
 }
 
-/// From where on something is wrong.
+/// Thresholds for findings.
 #[derive(Clone, Copy, Debug, Args)]
 struct Limits {
-    /// Messages that a consumer group may be behind
+    /// Maximum consumer group lag, in messages
     #[arg(long, value_name = "N", default_value_t = 10_000)]
     lag: i64,
-    /// Bytes that a slave may be behind
+    /// Maximum slave lag, in bytes
     #[arg(long, value_name = "BYTES", default_value_t = 16 << 20)]
     slave_lag: i64,
-    /// Percent of a disk that may be used
+    /// Maximum disk usage, in percent
     #[arg(long, value_name = "PERCENT", default_value_t = 80, value_parser = clap::value_parser!(u8).range(1..=100))]
     disk: u8,
-    /// Milliseconds that clocks may be apart
+    /// Maximum clock difference, in milliseconds
     #[arg(long, value_name = "MS", default_value_t = 2_000)]
     clock: i64,
 }
@@ -88,46 +87,50 @@ struct Limits {
 pub(super) struct Doctor {
     #[command(flatten)]
     limits: Limits,
-    /// Also check this configuration file of a broker; may be given more than once
+    /// Also check this broker configuration file; can be repeated
     #[arg(long, value_name = "FILE")]
     config: Vec<PathBuf>,
-    /// Look at the cluster alone, not at this machine
+    /// Skip the checks of this machine
     #[arg(long)]
     no_machine: bool,
 }
 
 impl Run for Doctor {
     async fn run(&self, context: &Context, out: &mut dyn Write) -> Result<(), Error> {
-        let seen = look::look(context).await;
-        let mut findings = judge::judge(&seen, &self.limits);
+        let snapshot = collect::snapshot(context).await;
+        let mut findings = checks::evaluate(&snapshot, &self.limits);
         if !self.no_machine {
             findings.extend(machine::findings());
         }
         for file in &self.config {
-            findings.extend(machine::of_config(file));
+            findings.extend(machine::check_config(file));
         }
         findings.sort();
         if context.wants_document() {
             context.document(out, &findings)?;
         } else {
             for finding in &findings {
-                tell(finding, out)?;
+                print_finding(finding, out)?;
             }
-            writeln!(out, "{}: looked at {}", count(findings.len()), seen.summary())?;
+            writeln!(out, "{}: checked {}", count(findings.len()), snapshot.summary())?;
         }
-        if findings.is_empty() { Ok(()) } else { Err(Error::Told) }
+        if findings.is_empty() {
+            Ok(())
+        } else {
+            Err(Error::Reported)
+        }
     }
 }
 
 fn count(findings: usize) -> String {
     match findings {
-        0 => "nothing is wrong".to_owned(),
+        0 => "no problems found".to_owned(),
         1 => "1 finding".to_owned(),
         more => format!("{more} findings"),
     }
 }
 
-fn tell(finding: &Finding, out: &mut dyn Write) -> Result<(), Error> {
+fn print_finding(finding: &Finding, out: &mut dyn Write) -> Result<(), Error> {
     let word = match finding.severity {
         Severity::Error => "ERROR",
         Severity::Warning => "WARNING",
@@ -140,36 +143,36 @@ fn tell(finding: &Finding, out: &mut dyn Write) -> Result<(), Error> {
 pub(super) struct StartMonitoring {
     #[command(flatten)]
     limits: Limits,
-    /// Seconds between looks
+    /// Seconds between checks
     #[arg(long, value_name = "S", default_value_t = 60, value_parser = clap::value_parser!(u64).range(1..=86_400))]
     every: u64,
-    /// Looks; without it, until stopped
+    /// Number of checks (default: until interrupted)
     #[arg(long, value_name = "N")]
     rounds: Option<u64>,
 }
 
 impl Run for StartMonitoring {
     async fn run(&self, context: &Context, out: &mut dyn Write) -> Result<(), Error> {
-        // What a finding is about stays, while its figures change from look to look.
+        // Identify a finding by subject and fix, since the numbers in its cause change between rounds.
         let name = |finding: &Finding| (finding.about.clone(), finding.fix.clone());
         let mut known = BTreeSet::new();
         let mut round = 0;
         loop {
-            let findings = judge::judge(&look::look(context).await, &self.limits);
+            let findings = checks::evaluate(&collect::snapshot(context).await, &self.limits);
             let now = local(runtime::wall_clock_ms());
             for finding in findings.iter().filter(|finding| !known.contains(&name(finding))) {
                 write!(out, "{now} ")?;
-                tell(finding, out)?;
+                print_finding(finding, out)?;
             }
             let present: BTreeSet<_> = findings.iter().map(name).collect();
             for (about, _fix) in known.difference(&present) {
-                writeln!(out, "{now} OK       {about}: no more")?;
+                writeln!(out, "{now} OK       {about}: resolved")?;
             }
             out.flush()?;
             known = present;
             round += 1;
             if self.rounds.is_some_and(|rounds| round >= rounds) {
-                return if known.is_empty() { Ok(()) } else { Err(Error::Told) };
+                return if known.is_empty() { Ok(()) } else { Err(Error::Reported) };
             }
             runtime::sleep(Duration::from_secs(self.every)).await;
         }

@@ -1,23 +1,24 @@
-//! Why a command failed: the cause, and what helps.
+//! Command errors, each with a cause and a fix.
 
 use client::Error as ClientError;
 use protocol::response_code::ResponseCode;
 use std::fmt;
 use std::io;
 
-/// Why a command failed.
 #[derive(Debug)]
 pub(super) enum Error {
-    /// A server did not answer, or said no.
+    /// A server did not respond, or rejected the request.
     Client(ClientError),
-    /// The result cannot be written.
+    /// Writing the output failed.
     Output(io::Error),
-    /// The command line says what cannot be.
+    /// The command line is invalid.
     Usage(Box<clap::Error>),
-    /// What is wrong is in the result already.
-    Told,
-    /// Anything else: cause and fix.
-    Other { cause: String, fix: String },
+    /// The output already reports the problem.
+    Reported,
+    Other {
+        cause: String,
+        fix: String,
+    },
 }
 
 impl Error {
@@ -54,7 +55,7 @@ impl std::error::Error for Error {
             Error::Client(error) => Some(error),
             Error::Output(error) => Some(error),
             Error::Usage(error) => Some(error),
-            Error::Told | Error::Other { .. } => None,
+            Error::Reported | Error::Other { .. } => None,
         }
     }
 }
@@ -63,9 +64,9 @@ impl fmt::Display for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Error::Client(error) => write!(f, "{error}\nfix: {}", fix(error)),
-            Error::Output(error) => write!(f, "cannot write the result: {error}"),
+            Error::Output(error) => write!(f, "failed to write the output: {error}"),
             Error::Usage(error) => write!(f, "{error}"),
-            Error::Told => f.write_str("see above"),
+            Error::Reported => f.write_str("see above"),
             Error::Other { cause, fix } => write!(f, "{cause}\nfix: {fix}"),
         }
     }
@@ -74,29 +75,29 @@ impl fmt::Display for Error {
 fn fix(error: &ClientError) -> String {
     match error {
         ClientError::NoAnswer { address, .. } => format!(
-            "see that a server listens on {address} and that this machine reaches it; name servers are given by -n HOST:PORT or NAMESRV_ADDR"
+            "check that a server is listening on {address} and is reachable; set name servers with -n HOST:PORT or NAMESRV_ADDR"
         ),
         ClientError::Refused { code, .. } if *code == ResponseCode::TOPIC_NOT_EXIST => {
-            "`mqadmin topicList` shows the topics there are, `mqadmin updateTopic -c CLUSTER -t TOPIC` makes one"
+            "`mqadmin topicList` lists the topics; `mqadmin updateTopic -c CLUSTER -t TOPIC` creates one"
                 .to_owned()
         }
         ClientError::Refused { code, .. } if *code == ResponseCode::NO_PERMISSION => {
-            "sign in as a user who may do this: accessKey and secretKey in conf/tools.yml, or RINGMQ_ACCESS_KEY and RINGMQ_SECRET_KEY"
+            "authenticate as a user with this permission: set accessKey and secretKey in conf/tools.yml, or RINGMQ_ACCESS_KEY and RINGMQ_SECRET_KEY"
                 .to_owned()
         }
         ClientError::Refused { address, code, .. } if *code == ResponseCode::REQUEST_CODE_NOT_SUPPORTED => format!(
-            "{address} knows no such request: if that is a broker, give -n the port of a name server (9876 if nothing else is set), \
-             and if it is a name server, give -b that of a broker (10911)"
+            "{address} does not support this request: check that -n is a name server address (default port 9876) \
+             and -b is a broker address (default port 10911)"
         ),
         ClientError::Refused { address, .. } => {
-            format!("what the server says above is the reason; the log of {address} has more")
+            format!("see the server's error above; the log of {address} has details")
         }
         ClientError::NoQueue { topic, .. } => {
             format!(
-                "`mqadmin topicRoute -t {topic}` shows its brokers and permissions; a broker group needs its master"
+                "`mqadmin topicRoute -t {topic}` shows its brokers and permissions; check that each replica group has a master"
             )
         }
-        ClientError::NoBroker { .. } => "`mqadmin clusterList` shows the brokers there are".to_owned(),
-        _ => "see that client and server are of versions that know each other".to_owned(),
+        ClientError::NoBroker { .. } => "`mqadmin clusterList` lists the brokers".to_owned(),
+        _ => "check that the client and server versions are compatible".to_owned(),
     }
 }

@@ -1,6 +1,6 @@
-//! Files with what a cluster has: topics and groups, configurations, figures.
+//! Export commands: write a cluster's metadata, configuration and metrics to files.
 
-use super::args::OfBrokers;
+use super::args::BrokerSelector;
 use super::context::{Context, Target};
 use super::error::Error;
 use super::files;
@@ -15,28 +15,28 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;
 use std::path::{Path, PathBuf};
 
-/// Where files go unless -f says so.
+/// Default output directory.
 const DIRECTORY: &str = "/tmp/rocketmq/export";
 
 pub(super) const COMMANDS: &[Entry] = &[
     Entry::new::<ExportMetadata>(
         ("exportMetadata", "export metadata"),
-        "Write topics and consumer groups into a file",
+        "Export topics and consumer groups to a file",
         &["-c DefaultCluster -f ./backup", "-b 127.0.0.1:10911 -t -f ./backup"],
     ),
     Entry::new::<ExportConfigs>(
         ("exportConfigs", "export configs"),
-        "Write the configuration that matters of each broker into a file",
+        "Export the main configuration keys of each broker to a file",
         &["-c DefaultCluster -f ./backup", "-c DefaultCluster"],
     ),
     Entry::new::<ExportMetrics>(
         ("exportMetrics", "export metrics"),
-        "Write rates, totals and sizes of each broker into a file",
+        "Export each broker's rates, totals and sizes to a file",
         &["-c DefaultCluster -f ./backup", "-c DefaultCluster"],
     ),
 ];
 
-/// Writes the file, or the document itself where one is asked for.
+/// Writes the file, or prints the document if JSON or YAML output is selected.
 fn save(context: &Context, directory: &Path, name: &str, value: &Value, out: &mut dyn Write) -> Result<(), Error> {
     if context.wants_document() {
         return context.document(out, value);
@@ -50,8 +50,8 @@ fn save(context: &Context, directory: &Path, name: &str, value: &Value, out: &mu
 #[derive(Debug, Args)]
 pub(super) struct ExportMetadata {
     #[command(flatten)]
-    of: OfBrokers,
-    /// The directory; with -o json or yaml nothing is written, but printed
+    of: BrokerSelector,
+    /// Output directory; with -o json or yaml, the result is printed instead
     #[arg(short = 'f', long = "filePath", value_name = "DIR", default_value = DIRECTORY)]
     directory: PathBuf,
     /// Only topics
@@ -60,7 +60,7 @@ pub(super) struct ExportMetadata {
     /// Only consumer groups
     #[arg(short = 'g', long = "subscriptionGroup", conflicts_with = "topic")]
     groups: bool,
-    /// With retry and dead letter topics
+    /// Include retry and dead letter topics
     #[arg(short, long = "specialTopic")]
     special_topic: bool,
 }
@@ -72,7 +72,7 @@ impl Run for ExportMetadata {
         for master in context.masters(&self.of.target()?).await? {
             if !self.groups {
                 for (name, config) in self.topics_of(context, &master).await? {
-                    // A topic of several brokers has the queues of all of them.
+                    // Sum the queue counts of a topic that is on several brokers.
                     let known = topics.entry(name).or_insert_with(|| TopicConfig {
                         read_queue_nums: 0,
                         write_queue_nums: 0,
@@ -121,15 +121,15 @@ async fn user_groups(context: &Context, master: &str) -> Result<BTreeMap<String,
 
 #[derive(Debug, Args)]
 pub(super) struct ExportConfigs {
-    /// The cluster
+    /// Cluster name
     #[arg(short, long = "clusterName", alias = "cluster", value_name = "NAME")]
     cluster_name: String,
-    /// The directory; with -o json or yaml nothing is written, but printed
+    /// Output directory; with -o json or yaml, the result is printed instead
     #[arg(short = 'f', long = "filePath", value_name = "DIR", default_value = DIRECTORY)]
     directory: PathBuf,
 }
 
-/// The keys that a twin of a broker would need.
+/// The keys needed to set up an equivalent broker.
 const KEYS: [&str; 16] = [
     "autoCreateSubscriptionGroup",
     "autoCreateTopicEnable",
@@ -171,10 +171,10 @@ impl Run for ExportConfigs {
 
 #[derive(Debug, Args)]
 pub(super) struct ExportMetrics {
-    /// The cluster
+    /// Cluster name
     #[arg(short, long = "clusterName", alias = "cluster", value_name = "NAME")]
     cluster_name: String,
-    /// The directory; with -o json or yaml nothing is written, but printed
+    /// Output directory; with -o json or yaml, the result is printed instead
     #[arg(short = 'f', long = "filePath", value_name = "DIR", default_value = DIRECTORY)]
     directory: PathBuf,
 }
@@ -184,23 +184,28 @@ impl Run for ExportMetrics {
         let target = Target::Cluster(self.cluster_name.trim().to_owned());
         let (mut report, mut total_in, mut total_out) = (BTreeMap::new(), 0.0, 0.0);
         for master in context.masters(&target).await? {
-            let figures = context.admin.runtime_info(&master).await?;
+            let statistics = context.admin.runtime_info(&master).await?;
             let config = context.admin.broker_config(&master).await?;
             let groups = user_groups(context, &master).await?;
             let topics = context.admin.all_topic_config(&master).await?.topic_config_table;
             let first = |name: &str| {
-                let text = figures.get(name).map_or("", String::as_str);
+                let text = statistics.get(name).map_or("", String::as_str);
                 text.split(' ')
                     .next()
                     .and_then(|rate| rate.parse::<f64>().ok())
                     .unwrap_or(0.0)
             };
-            let number = |name: &str| figures.get(name).and_then(|text| text.parse::<i64>().ok()).unwrap_or(0);
+            let number = |name: &str| {
+                statistics
+                    .get(name)
+                    .and_then(|text| text.parse::<i64>().ok())
+                    .unwrap_or(0)
+            };
             let (in_tps, out_tps) = (first("putTps"), first("getTransferredTps"));
             (total_in, total_out) = (total_in + in_tps, total_out + out_tps);
             let mut clients = BTreeSet::new();
             for group in groups.keys() {
-                // A group that is not online has no clients.
+                // An offline group has no clients.
                 if let Ok(connection) = context.admin.consumer_connection(&master, group).await {
                     let names = connection.connection_set.iter();
                     clients.extend(
@@ -210,17 +215,17 @@ impl Run for ExportMetrics {
             }
             let broker = json!({
                 "runtimeQuota": {
-                    "diskRatio": {"commitLogDiskRatio": figures.get("commitLogDiskRatio"), "consumeQueueDiskRatio": figures.get("consumeQueueDiskRatio")},
+                    "diskRatio": {"commitLogDiskRatio": statistics.get("commitLogDiskRatio"), "consumeQueueDiskRatio": statistics.get("consumeQueueDiskRatio")},
                     "tps": {"normalInTps": in_tps, "normalOutTps": out_tps},
                     "oneDayNum": {
                         "normalOneDayInNum": number("msgPutTotalTodayMorning") - number("msgPutTotalYesterdayMorning"),
                         "normalOneDayOutNum": number("msgGetTotalTodayMorning") - number("msgGetTotalYesterdayMorning"),
                     },
-                    "messageAverageSize": figures.get("putMessageAverageSize"),
+                    "messageAverageSize": statistics.get("putMessageAverageSize"),
                     "topicSize": topics.len(),
                     "groupSize": groups.len(),
                 },
-                "runtimeVersion": {"rocketmqVersion": figures.get("brokerVersionDesc"), "clientInfo": clients},
+                "runtimeVersion": {"rocketmqVersion": statistics.get("brokerVersionDesc"), "clientInfo": clients},
             });
             report.insert(config.get("brokerName").cloned().unwrap_or(master), broker);
         }

@@ -5,37 +5,37 @@ use serde::de::DeserializeOwned;
 use std::fs;
 use std::path::Path;
 
-/// A JSON array from a file; `what` says what it must be an array of.
+/// Reads a non-empty JSON array from a file. `what` describes the elements in error messages.
 pub(super) fn read_list<T: DeserializeOwned>(path: &Path, what: &str) -> Result<Vec<T>, Error> {
     let name = path.display();
     let bytes = fs::read(path).map_err(|error| {
         Error::other(
-            format!("cannot read {name}: {error}"),
-            "give a file that is there by -f",
+            format!("failed to read {name}: {error}"),
+            "pass a readable file with -f",
         )
     })?;
     let list: Vec<T> = serde_json::from_slice(&bytes).map_err(|error| {
         Error::other(
-            format!("{name} is no JSON array: {error}"),
+            format!("{name} is not a valid JSON array: {error}"),
             format!("write an array of {what}"),
         )
     })?;
     if list.is_empty() {
         return Err(Error::other(
-            format!("{name} lists nothing"),
+            format!("the array in {name} is empty"),
             format!("write an array of {what}"),
         ));
     }
     Ok(list)
 }
 
-/// Writes a file, with the directories that lead to it.
+/// Writes a file, creating its parent directories.
 pub(super) fn write(path: &Path, contents: &[u8]) -> Result<(), Error> {
     let made = path.parent().map_or(Ok(()), fs::create_dir_all);
     made.and_then(|()| fs::write(path, contents)).map_err(|error| {
         Error::other(
-            format!("cannot write {}: {error}", path.display()),
-            "give a place that may be written by -f",
+            format!("failed to write {}: {error}", path.display()),
+            "pass a writable directory with -f",
         )
     })
 }

@@ -1,15 +1,14 @@
-//! The form of a result.
+//! Output formats.
 
 use serde_json::Value;
 use std::io::{self, Write};
 
-/// How a result is printed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
 pub(super) enum Format {
     /// Apache's columns
     #[default]
     Table,
-    /// Apache's columns and, behind them, what else is known
+    /// Apache's columns, followed by additional ones
     Wide,
     /// One JSON document
     Json,
@@ -17,7 +16,7 @@ pub(super) enum Format {
     Yaml,
 }
 
-/// Writes a document in YAML: blocks of maps and lists, and every text that is not plainly one in JSON's quotes, which YAML shares.
+/// Writes a document as block-style YAML. Strings that could be misread use JSON quoting, which is valid YAML.
 pub(super) fn yaml(out: &mut dyn Write, value: &Value) -> io::Result<()> {
     block(out, value, 0, false)?;
     Ok(())
@@ -45,7 +44,7 @@ fn block(out: &mut dyn Write, value: &Value, depth: usize, begun: bool) -> io::R
     Ok(())
 }
 
-/// What stands behind a field's colon: on the same line if it is one word, on the lines below if it has parts.
+/// Writes a field's value: a scalar on the same line, a non-empty collection on the following lines.
 fn nested(out: &mut dyn Write, value: &Value, depth: usize) -> io::Result<()> {
     let has_parts = match value {
         Value::Object(fields) => !fields.is_empty(),

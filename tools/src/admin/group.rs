@@ -1,6 +1,6 @@
-//! Subscription groups: make, change, delete, show.
+//! Subscription group commands: create, update, delete and show.
 
-use super::args::{OfBrokers, attribute};
+use super::args::{BrokerSelector, attribute};
 use super::context::{Context, Target};
 use super::error::Error;
 use super::files::read_list;
@@ -17,7 +17,7 @@ use std::path::PathBuf;
 pub(super) const COMMANDS: &[Entry] = &[
     Entry::new::<UpdateSubGroup>(
         ("updateSubGroup", "group create"),
-        "Make a consumer group, or change it",
+        "Create or update a consumer group",
         &[
             "-c DefaultCluster -g Billing",
             "-b 127.0.0.1:10911 -g Billing -r 3 -q 2",
@@ -25,7 +25,7 @@ pub(super) const COMMANDS: &[Entry] = &[
     ),
     Entry::new::<UpdateSubGroupList>(
         ("updateSubGroupList", "group import"),
-        "Make or change the consumer groups that a JSON file lists",
+        "Create or update the consumer groups listed in a JSON file",
         &["-c DefaultCluster -f groups.json", "-b 127.0.0.1:10911 -f groups.json"],
     ),
     Entry::new::<DeleteSubGroup>(
@@ -35,12 +35,12 @@ pub(super) const COMMANDS: &[Entry] = &[
     ),
     Entry::new::<GetConsumerConfig>(
         ("getConsumerConfig", "group config"),
-        "Settings of a consumer group, broker by broker",
+        "Show a consumer group's configuration on each broker",
         &["-g Billing", "-g Billing -o json"],
     ),
     Entry::new::<SetConsumeMode>(
         ("setConsumeMode", "group mode"),
-        "Let a consumer group pull or pop a topic, if its consumers leave that to the broker",
+        "Set a group's consume mode (pull or pop) for a topic; applies to clients that use server-side assignment",
         &[
             "-c DefaultCluster -t Orders -g Billing -m POP",
             "-b 127.0.0.1:10911 -t Orders -g Billing -m PULL",
@@ -51,35 +51,35 @@ pub(super) const COMMANDS: &[Entry] = &[
 #[derive(Debug, Args)]
 pub(super) struct UpdateSubGroup {
     #[command(flatten)]
-    of: OfBrokers,
-    /// The consumer group
+    of: BrokerSelector,
+    /// Consumer group
     #[arg(short, long = "groupName", alias = "group", value_name = "GROUP")]
     group_name: String,
-    /// May consume: true or false
+    /// Allow consumption: true or false
     #[arg(short = 's', long = "consumeEnable", value_name = "BOOL", action = ArgAction::Set, default_value_t = true)]
     consume_enable: bool,
-    /// May begin at the oldest message: true or false
+    /// Allow starting from the oldest message: true or false
     #[arg(short = 'm', long = "consumeFromMinEnable", value_name = "BOOL", action = ArgAction::Set, default_value_t = false)]
     consume_from_min_enable: bool,
-    /// May consume by broadcast: true or false
+    /// Allow broadcast consumption: true or false
     #[arg(short = 'd', long = "consumeBroadcastEnable", value_name = "BOOL", action = ArgAction::Set, default_value_t = false)]
     consume_broadcast_enable: bool,
-    /// Is given its messages in order: true or false
+    /// Deliver messages in order: true or false
     #[arg(short = 'o', long = "consumeMessageOrderly", value_name = "BOOL", action = ArgAction::Set, default_value_t = false)]
     consume_message_orderly: bool,
-    /// Queues of its retry topic
+    /// Number of queues in the retry topic
     #[arg(short = 'q', long = "retryQueueNums", value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(i32).range(0..))]
     retry_queue_nums: i32,
-    /// Tries before a message goes to the dead letter queue
+    /// Maximum retries before a message is moved to the dead letter queue
     #[arg(short = 'r', long = "retryMaxTimes", value_name = "N", default_value_t = 16)]
     retry_max_times: i32,
-    /// How long a message waits that was given back, as JSON: {"type":"CUSTOMIZED","customizedRetryPolicy":{"next":[1000,5000]}}
+    /// Retry delays, as JSON: {"type":"CUSTOMIZED","customizedRetryPolicy":{"next":[1000,5000]}}
     #[arg(short = 'p', long = "groupRetryPolicy", value_name = "JSON", value_parser = retry_policy)]
     group_retry_policy: Option<GroupRetryPolicy>,
-    /// The broker id to read from; 0 is the master
+    /// Broker ID to read from; 0 is the master
     #[arg(short = 'i', long = "brokerId", value_name = "N", default_value_t = 0)]
     broker_id: i64,
-    /// The broker id to read from when it lags far behind
+    /// Broker ID to read from when the group lags far behind
     #[arg(
         short = 'w',
         long = "whichBrokerWhenConsumeSlowly",
@@ -87,16 +87,16 @@ pub(super) struct UpdateSubGroup {
         default_value_t = 1
     )]
     which_broker_when_consume_slowly: i64,
-    /// Members are told of each other: true or false
+    /// Notify consumers when the group's membership changes: true or false
     #[arg(short = 'a', long = "notifyConsumerIdsChanged", value_name = "BOOL", action = ArgAction::Set, default_value_t = true)]
     notify_consumer_ids_changed: bool,
-    /// Attributes to set, +KEY=VALUE, separated by commas
+    /// Comma-separated attributes to set, as +KEY=VALUE
     #[arg(long, value_delimiter = ',', value_parser = attribute)]
     attributes: Vec<(String, String)>,
 }
 
 fn retry_policy(text: &str) -> Result<GroupRetryPolicy, String> {
-    serde_json::from_str(text).map_err(|error| format!("{error}; write an object with the field type"))
+    serde_json::from_str(text).map_err(|error| format!("{error}; expected a JSON object with a `type` field"))
 }
 
 impl Run for UpdateSubGroup {
@@ -133,17 +133,17 @@ impl Run for UpdateSubGroup {
 #[derive(Debug, Args)]
 pub(super) struct SetConsumeMode {
     #[command(flatten)]
-    of: OfBrokers,
-    /// The topic
+    of: BrokerSelector,
+    /// Topic name
     #[arg(short, long = "topicName", alias = "topic", value_name = "TOPIC")]
     topic_name: String,
-    /// The consumer group
+    /// Consumer group
     #[arg(short, long = "groupName", alias = "group", value_name = "GROUP")]
     group_name: String,
-    /// How it gets messages from now on
+    /// Consume mode
     #[arg(short, long, value_parser = ["PULL", "POP"])]
     mode: String,
-    /// With POP: how many other members share the queues of each; 0 for all
+    /// With POP, the number of other consumers that share each consumer's queues; 0 for all
     #[arg(short = 'q', long = "popShareQueueNum", value_name = "N", default_value_t = 0)]
     pop_share_queue_num: i32,
 }
@@ -179,7 +179,7 @@ impl Run for SetConsumeMode {
     }
 }
 
-/// The settings as Apache's mqadmin prints them.
+/// Formats the configuration as Apache's mqadmin does.
 fn java_text(config: &SubscriptionGroupConfig) -> String {
     let value = serde_json::to_value(config).unwrap_or_default();
     let names = [
@@ -212,8 +212,8 @@ fn bare(value: &Value) -> String {
 #[derive(Debug, Args)]
 pub(super) struct UpdateSubGroupList {
     #[command(flatten)]
-    of: OfBrokers,
-    /// The file: a JSON array of objects with groupName, retryMaxTimes...
+    of: BrokerSelector,
+    /// File with a JSON array of objects (groupName, retryMaxTimes, ...)
     #[arg(short, long, value_name = "FILE")]
     filename: PathBuf,
 }
@@ -240,11 +240,11 @@ impl Run for UpdateSubGroupList {
 #[derive(Debug, Args)]
 pub(super) struct DeleteSubGroup {
     #[command(flatten)]
-    of: OfBrokers,
-    /// The consumer group
+    of: BrokerSelector,
+    /// Consumer group
     #[arg(short, long = "groupName", alias = "group", value_name = "GROUP")]
     group_name: String,
-    /// With what it has consumed: true or false
+    /// Also delete the group's consumer offsets: true or false
     #[arg(short, long = "removeOffset", value_name = "BOOL", action = ArgAction::Set, default_value_t = false)]
     remove_offset: bool,
 }
@@ -280,7 +280,7 @@ impl Run for DeleteSubGroup {
 
 #[derive(Debug, Args)]
 pub(super) struct GetConsumerConfig {
-    /// The consumer group
+    /// Consumer group
     #[arg(short, long = "groupName", alias = "group", value_name = "GROUP")]
     group_name: String,
 }
@@ -301,10 +301,10 @@ impl Run for GetConsumerConfig {
             }
         }
         if found.is_empty() {
-            let cause = format!("no broker has consumer group {group}");
+            let cause = format!("consumer group {group} not found on any broker");
             return Err(Error::other(
                 cause,
-                "`mqadmin updateSubGroup -c CLUSTER -g GROUP` makes one",
+                "`mqadmin updateSubGroup -c CLUSTER -g GROUP` creates it",
             ));
         }
         if context.wants_document() {

@@ -1,6 +1,6 @@
-//! Replication, as brokers tell of it.
+//! Replication commands: HA status and epochs.
 
-use super::args::OfBrokers;
+use super::args::BrokerSelector;
 use super::context::Context;
 use super::error::Error;
 use super::registry::{Entry, Run};
@@ -16,12 +16,12 @@ use std::time::Duration;
 pub(super) const COMMANDS: &[Entry] = &[
     Entry::new::<HaStatus>(
         ("haStatus", "broker replication"),
-        "How far slaves are behind their masters",
+        "Show replication status and slave lag",
         &["-c DefaultCluster", "-b 127.0.0.1:10911 -o json"],
     ),
     Entry::new::<BrokerEpochs>(
         ("getBrokerEpoch", "broker epochs"),
-        "Epochs of the brokers' logs: since when who was master",
+        "Show the master epochs in each broker's log",
         &["-c DefaultCluster", "-b broker-a -o json"],
     ),
 ];
@@ -29,8 +29,8 @@ pub(super) const COMMANDS: &[Entry] = &[
 #[derive(Debug, Args)]
 pub(super) struct HaStatus {
     #[command(flatten)]
-    of: OfBrokers,
-    /// Print again after so many seconds, until stopped
+    of: BrokerSelector,
+    /// Repeat every S seconds until interrupted
     #[arg(short, long, value_name = "S", value_parser = clap::value_parser!(u64).range(1..=86_400))]
     interval: Option<u64>,
 }
@@ -56,9 +56,9 @@ impl HaStatus {
                 .await
                 .map_err(|error| match error.code() {
                     Some(ResponseCode::REQUEST_CODE_NOT_SUPPORTED) => {
-                        let fix = "`mqadmin doctor` compares masters and slaves by their logs";
+                        let fix = "`mqadmin doctor` compares the commitlog offsets of masters and slaves";
                         Error::other(
-                            format!("the broker at {broker} does not tell of its replication yet"),
+                            format!("the broker at {broker} does not support replication status requests"),
                             fix,
                         )
                     }
@@ -78,7 +78,7 @@ impl HaStatus {
 
 #[derive(Debug, Args)]
 pub(super) struct BrokerEpochs {
-    /// The brokers of this name
+    /// Broker name (replica group)
     #[arg(
         short,
         long = "brokerName",
@@ -89,7 +89,7 @@ pub(super) struct BrokerEpochs {
     /// All brokers of this cluster
     #[arg(short, long = "clusterName", value_name = "NAME")]
     cluster_name: Option<String>,
-    /// Print again after so many seconds, until stopped
+    /// Repeat every S seconds until interrupted
     #[arg(short, long, value_name = "S", value_parser = clap::value_parser!(u64).range(1..=86_400))]
     interval: Option<u64>,
 }
@@ -145,10 +145,7 @@ fn print_epochs(address: &str, epochs: &EpochEntryCache, out: &mut dyn Write) ->
     Ok(())
 }
 
-#[expect(
-    clippy::cast_precision_loss,
-    reason = "figures for people are printed with two digits"
-)]
+#[expect(clippy::cast_precision_loss, reason = "displayed with two decimals")]
 fn kib(bytes: i64) -> f64 {
     bytes as f64 / 1024.0
 }

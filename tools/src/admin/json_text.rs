@@ -1,9 +1,9 @@
-//! JSON as Apache's mqadmin prints it: indented by tabs, no blank behind a colon, and the broker ids in `brokerAddrs` without
-//! quotes, as they are numbers in Java.
+//! Formats JSON as Apache's mqadmin does: tab indentation, no space after a colon, and unquoted broker IDs in
+//! `brokerAddrs`, which are numbers in Java.
 
 use serde_json::Value;
 
-/// The text, without an end of line.
+/// Returns the formatted text without a trailing newline.
 pub(super) fn pretty(value: &Value) -> String {
     let mut out = String::new();
     put(&mut out, value, 0, false);
@@ -58,7 +58,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn a_route_looks_as_apaches_mqadmin_prints_it() {
+    fn a_route_is_formatted_like_apaches_mqadmin() {
         let route = json!({"brokerDatas": [{"brokerAddrs": {"0": "a:1"}, "x\"": {}}], "n": []});
         let expected = "{\n\t\"brokerDatas\":[\n\t\t{\n\t\t\t\"brokerAddrs\":{\n\t\t\t\t0:\"a:1\"\n\t\t\t},\n\t\t\t\"x\\\"\":{}\n\t\t}\n\t],\n\t\"n\":[]\n}";
         assert_eq!(pretty(&route), expected);

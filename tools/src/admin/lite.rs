@@ -1,6 +1,6 @@
-//! Lite topics: what there is of them, who has subscribed, how far groups are.
+//! Lite topic commands: counts, subscriptions and lag.
 
-use super::args::OfBrokers;
+use super::args::BrokerSelector;
 use super::context::Context;
 use super::error::Error;
 use super::registry::{Entry, Run};
@@ -17,22 +17,22 @@ use std::time::{SystemTime, UNIX_EPOCH};
 pub(super) const COMMANDS: &[Entry] = &[
     Entry::new::<OfBroker>(
         ("getBrokerLiteInfo", "lite broker"),
-        "Lite topics of brokers, and how many subscriptions there are",
+        "Show lite topic and subscription counts per broker",
         &["-c DefaultCluster", "-b 127.0.0.1:10911 -d"],
     ),
     Entry::new::<Parent>(
         ("getParentTopicInfo", "lite parent"),
-        "How many lite topics a parent has, and which groups consume them",
+        "Show a parent topic's lite topic count and consumer groups",
         &["-p chats", "-p chats -o json"],
     ),
     Entry::new::<Topic>(
         ("getLiteTopicInfo", "lite topic"),
-        "Messages and subscribers of a lite topic",
+        "Show a lite topic's offsets and subscribers",
         &["-p chats -l room-7", "-p chats -l room-7 -s"],
     ),
     Entry::new::<Client>(
         ("getLiteClientInfo", "lite client"),
-        "What a client has subscribed to",
+        "Show a client's lite topic subscriptions",
         &[
             "-p chats -g readers -c 10.0.0.7@1@2@3",
             "-p chats -g readers -c 10.0.0.7@1@2@3 -s",
@@ -40,17 +40,17 @@ pub(super) const COMMANDS: &[Entry] = &[
     ),
     Entry::new::<Group>(
         ("getLiteGroupInfo", "lite group"),
-        "How far a group is behind, in one lite topic or where it is furthest behind",
+        "Show a group's lag in one lite topic, or in those with the most lag",
         &["-p chats -g readers", "-p chats -g readers -l room-7"],
     ),
     Entry::new::<Dispatch>(
         ("triggerLiteDispatch", "lite dispatch"),
-        "Have the clients of a group look into all of their lite topics again",
+        "Make a group's clients poll all their lite topics again",
         &["-p chats -g readers", "-p chats -g readers -c 10.0.0.7@1@2@3"],
     ),
 ];
 
-/// Name and address of each master that has a topic.
+/// Returns the name and address of each master that has the topic.
 async fn masters(context: &Context, topic: &str) -> Result<Vec<(String, String)>, Error> {
     let route = context.admin.topic_route(topic).await?;
     let masters = route.broker_datas.into_iter();
@@ -65,8 +65,8 @@ fn time(time_ms: i64, none: &str) -> String {
 #[derive(Debug, Args)]
 struct OfBroker {
     #[command(flatten)]
-    of: OfBrokers,
-    /// With the parents and their groups
+    of: BrokerSelector,
+    /// Include the parent topics and their groups
     #[arg(short = 'd', long = "showDetail")]
     show_detail: bool,
 }
@@ -119,7 +119,7 @@ impl Run for OfBroker {
 
 #[derive(Debug, Args)]
 struct Parent {
-    /// The parent topic
+    /// Parent topic
     #[arg(short, long = "parentTopic", alias = "topic", value_name = "TOPIC")]
     parent_topic: String,
 }
@@ -161,13 +161,13 @@ impl Run for Parent {
 
 #[derive(Debug, Args)]
 struct Topic {
-    /// The parent topic
+    /// Parent topic
     #[arg(short, long = "parentTopic", alias = "topic", value_name = "TOPIC")]
     parent_topic: String,
-    /// The lite topic
+    /// Lite topic
     #[arg(short, long = "liteTopic", value_name = "NAME")]
     lite_topic: String,
-    /// With the clients that have subscribed to it
+    /// List the subscribed clients
     #[arg(short, long = "showClientId")]
     show_client_id: bool,
 }
@@ -218,16 +218,16 @@ impl Run for Topic {
 
 #[derive(Debug, Args)]
 struct Client {
-    /// The parent topic
+    /// Parent topic
     #[arg(short, long = "parentTopic", alias = "topic", value_name = "TOPIC")]
     parent_topic: String,
-    /// The consumer group
+    /// Consumer group
     #[arg(short, long, value_name = "GROUP")]
     group: String,
-    /// The client
+    /// Client ID
     #[arg(short, long = "clientId", value_name = "ID")]
     client_id: String,
-    /// With the names of its lite topics
+    /// List the client's lite topics
     #[arg(short, long = "showDetail")]
     show_detail: bool,
 }
@@ -263,8 +263,8 @@ impl Run for Client {
                 ..=0 => "N/A".to_owned(),
                 count => count.to_string(),
             };
-            let (asked, got) = (time(info.last_access_time, "N/A"), time(info.last_consume_time, "N/A"));
-            writeln!(out, "{name:<30} {count:<20} {asked:<30} {got:<30}")?;
+            let (last_access, last_consume) = (time(info.last_access_time, "N/A"), time(info.last_consume_time, "N/A"));
+            writeln!(out, "{name:<30} {count:<20} {last_access:<30} {last_consume:<30}")?;
             if self.show_detail || context.is_wide() {
                 let names: Vec<&str> = info.lite_topic_set.iter().map(String::as_str).collect();
                 writeln!(out, "Lite Topics: [{}]\n", names.join(", "))?;
@@ -276,16 +276,16 @@ impl Run for Client {
 
 #[derive(Debug, Args)]
 struct Group {
-    /// The parent topic
+    /// Parent topic
     #[arg(short, long = "parentTopic", alias = "topic", value_name = "TOPIC")]
     parent_topic: String,
-    /// The consumer group
+    /// Consumer group
     #[arg(short, long, value_name = "GROUP")]
     group: String,
     /// Only this lite topic
     #[arg(short, long = "liteTopic", value_name = "NAME")]
     lite_topic: Option<String>,
-    /// Lite topics that each broker names
+    /// Maximum number of lite topics per broker
     #[arg(short = 'k', long = "topK", value_name = "N", default_value_t = 20)]
     top_k: i32,
 }
@@ -379,16 +379,16 @@ fn print(lags: &[&LiteLagInfo], out: &mut dyn Write) -> Result<(), Error> {
 
 #[derive(Debug, Args)]
 struct Dispatch {
-    /// The parent topic
+    /// Parent topic
     #[arg(short, long = "parentTopic", alias = "topic", value_name = "TOPIC")]
     parent_topic: String,
-    /// The consumer group
+    /// Consumer group
     #[arg(short, long, value_name = "GROUP")]
     group: String,
     /// Only this client
     #[arg(short, long = "clientId", value_name = "ID")]
     client_id: Option<String>,
-    /// Only the broker of this name
+    /// Only this broker name
     #[arg(short, long = "brokerName", value_name = "NAME")]
     broker_name: Option<String>,
 }
@@ -402,10 +402,10 @@ impl Run for Dispatch {
             .filter(|(name, _)| wanted.is_none_or(|wanted| wanted == name))
             .collect();
         if brokers.is_empty() {
-            let cause = format!("no such broker has topic {parent}");
+            let cause = format!("no matching broker has topic {parent}");
             return Err(Error::other(
                 cause,
-                format!("`mqadmin topicRoute -t {parent}` names them"),
+                format!("`mqadmin topicRoute -t {parent}` lists its brokers"),
             ));
         }
         for (_name, address) in &brokers {

@@ -1,4 +1,4 @@
-//! Messages: send one.
+//! The `sendMessage` command.
 
 use super::context::Context;
 use super::error::Error;
@@ -19,25 +19,25 @@ pub(super) const COMMANDS: &[Entry] = &[Entry::new::<SendMessage>(
 
 #[derive(Debug, Args)]
 pub(super) struct SendMessage {
-    /// The topic
+    /// Topic name
     #[arg(short, long)]
     topic: String,
-    /// The body, as UTF-8
+    /// Message body (UTF-8)
     #[arg(short = 'p', long)]
     body: String,
-    /// Keys to find it by, separated by blanks
+    /// Message keys, separated by spaces
     #[arg(short, long)]
     key: Option<String>,
-    /// Its tag
+    /// Message tag
     #[arg(short = 'c', long)]
     tags: Option<String>,
-    /// To the broker group with this name
+    /// Broker name to send to
     #[arg(short, long, value_name = "NAME")]
     broker: Option<String>,
-    /// To the queue with this number; needs --broker
+    /// Queue ID to send to; requires --broker
     #[arg(short = 'i', long, value_name = "N", requires = "broker", value_parser = clap::value_parser!(i32).range(0..))]
     qid: Option<i32>,
-    /// Apache's switch for a message trace, which is not sent from here: false
+    /// Apache's message trace option; only false is supported
     #[arg(short = 'm', long = "msgTraceEnable", value_name = "BOOL", action = ArgAction::Set, default_value_t = false)]
     trace: bool,
 }
@@ -45,8 +45,8 @@ pub(super) struct SendMessage {
 impl Run for SendMessage {
     async fn run(&self, context: &Context, out: &mut dyn Write) -> Result<(), Error> {
         if self.trace {
-            let fix = "leave -m away, or send from a client with message trace switched on";
-            return Err(Error::other("mqadmin sends no message traces", fix));
+            let fix = "omit -m, or send from a client with message tracing enabled";
+            return Err(Error::other("mqadmin does not send message traces", fix));
         }
         let mut message = Message::new(self.topic.trim(), self.body.trim().to_owned());
         if let Some(tags) = &self.tags {
@@ -63,7 +63,7 @@ impl Run for SendMessage {
     }
 }
 
-/// Where a message is to go, if its sender minds.
+/// An explicit destination for a message.
 #[derive(Clone, Debug)]
 struct Place {
     broker_name: String,
@@ -79,29 +79,29 @@ async fn send(context: &Context, message: &Message, place: Option<&Place>, out: 
             producer.send_to(&queue, message).await?
         }
     };
-    tell(context, &result, out)
+    print_result(context, &result, out)
 }
 
 async fn find_queue(producer: &Producer, topic: &str, place: &Place) -> Result<RouteQueue, Error> {
     let mut queues = producer.queues(topic).await?;
     queues.retain(|queue| *queue.broker_name == *place.broker_name);
-    let there = queues.len();
+    let queue_count = queues.len();
     let wanted = queues
         .into_iter()
         .find(|queue| place.queue_id.is_none_or(|queue_id| queue_id == queue.queue_id));
     wanted.ok_or_else(|| {
         let broker_name = &place.broker_name;
         let cause = match place.queue_id {
-            Some(queue_id) if there > 0 => format!(
-                "topic {topic} has no queue {queue_id} on {broker_name}, which has {there} that can be written, from 0 on"
+            Some(queue_id) if queue_count > 0 => format!(
+                "topic {topic} has no queue {queue_id} on {broker_name}, which has {queue_count} writable queues, numbered from 0"
             ),
-            _ => format!("topic {topic} has no queue that can be written on {broker_name}"),
+            _ => format!("topic {topic} has no writable queue on {broker_name}"),
         };
         Error::other(cause, format!("`mqadmin topicRoute -t {topic}` shows its brokers and queues"))
     })
 }
 
-fn tell(context: &Context, result: &SendResult, out: &mut dyn Write) -> Result<(), Error> {
+fn print_result(context: &Context, result: &SendResult, out: &mut dyn Write) -> Result<(), Error> {
     let status = result.status.name();
     let queue = &result.queue;
     if context.wants_document() {
@@ -127,7 +127,7 @@ fn tell(context: &Context, result: &SendResult, out: &mut dyn Write) -> Result<(
     Ok(writeln!(out, "{name:<32}  {queue_id:<4}  {status:<20}    {id}")?)
 }
 
-/// A result as Java prints it.
+/// Formats a send result as the Java client does.
 pub(super) fn send_result_text(result: &SendResult) -> String {
     format!(
         "SendResult [sendStatus={}, msgId={}, offsetMsgId={}, messageQueue={}, queueOffset={}]",
@@ -139,7 +139,7 @@ pub(super) fn send_result_text(result: &SendResult) -> String {
     )
 }
 
-/// A queue as Java prints it.
+/// Formats a queue as the Java client does.
 pub(super) fn queue_text(queue: &RouteQueue) -> String {
     let (topic, broker_name, queue_id) = (&queue.topic, &queue.broker_name, queue.queue_id);
     format!("MessageQueue [topic={topic}, brokerName={broker_name}, queueId={queue_id}]")

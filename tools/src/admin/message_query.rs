@@ -1,7 +1,7 @@
-//! Finding single messages, and what became of them at the groups of their topic.
+//! Message lookup commands, and each message's consumption status per group.
 
 use super::clients::online;
-use super::context::{Context, ask_all};
+use super::context::{Context, request_all};
 use super::error::Error;
 use super::message::send_result_text;
 use super::message_text;
@@ -20,7 +20,7 @@ use std::io::Write;
 pub(super) const COMMANDS: &[Entry] = &[
     Entry::new::<QueryMsgById>(
         ("queryMsgById", "message get"),
-        "A message by its offset message id, and who has consumed it",
+        "Show a message and its consumption status, by offset message ID",
         &[
             "-t Orders -i 7F00000100002A9F0000000000000000",
             "-t Orders -i 7F00000100002A9F0000000000000000 -o json",
@@ -28,12 +28,12 @@ pub(super) const COMMANDS: &[Entry] = &[
     ),
     Entry::new::<QueryMsgByKey>(
         ("queryMsgByKey", "message find"),
-        "Messages by one of their keys",
+        "Find messages by key",
         &["-t Orders -k order-17", "-t Orders -k order-17 -m 10 -o json"],
     ),
     Entry::new::<QueryMsgByUniqueKey>(
         ("queryMsgByUniqueKey", "message get-unique"),
-        "A message by the unique id that its producer gave it, and who has consumed it",
+        "Show a message and its consumption status, by unique ID",
         &[
             "-t Orders -i 7F0000010B4C6D06D69C1A2B3C4D0000",
             "-t Orders -i 7F0000010B4C6D06D69C1A2B3C4D0000 -a",
@@ -41,7 +41,7 @@ pub(super) const COMMANDS: &[Entry] = &[
     ),
     Entry::new::<QueryMsgByOffset>(
         ("queryMsgByOffset", "message at"),
-        "The message at a queue offset",
+        "Show the message at a queue offset",
         &[
             "-t Orders -b broker-a -i 0 -o 42",
             "-t Orders -b broker-a -i 0 -o 42 --output json",
@@ -49,20 +49,20 @@ pub(super) const COMMANDS: &[Entry] = &[
     ),
 ];
 
-/// The only text that bodies are printed as.
+/// Accepts only UTF-8, the one charset in which bodies are printed.
 fn only_utf8(text: &str) -> Result<String, String> {
     if text.eq_ignore_ascii_case("utf-8") || text.eq_ignore_ascii_case("utf8") {
         return Ok("UTF-8".to_owned());
     }
-    Err("bodies are printed as UTF-8; other text by -o json and a converter".to_owned())
+    Err("only UTF-8 is supported; for other charsets, use -o json and a converter".to_owned())
 }
 
 #[derive(Debug, Args)]
 pub(super) struct QueryMsgById {
-    /// The topic
+    /// Topic name
     #[arg(short, long)]
     topic: String,
-    /// Offset message ids, separated by commas
+    /// Comma-separated offset message IDs
     #[arg(
         short = 'i',
         long = "msgId",
@@ -71,22 +71,22 @@ pub(super) struct QueryMsgById {
         required = true
     )]
     ids: Vec<String>,
-    /// Let a consumer of this group handle the message now; needs -d
+    /// Deliver the message directly to a consumer of this group; requires -d
     #[arg(short = 'g', long = "consumerGroup", value_name = "GROUP", requires = "client_id")]
     consumer_group: Option<String>,
-    /// The consumer that is to handle it; needs -g
+    /// Client ID to deliver the message to; requires -g
     #[arg(short = 'd', long = "clientId", value_name = "ID", requires = "consumer_group")]
     client_id: Option<String>,
-    /// Send the message again: true or false
+    /// Resend the message: true or false
     #[arg(short = 's', long = "sendMessage", value_name = "BOOL", action = ArgAction::Set, default_value_t = false)]
     resend: bool,
-    /// Apache's name of a unit, which changes nothing here
+    /// Ignored; accepted for compatibility with Apache
     #[arg(short = 'u', long = "unitName", value_name = "NAME")]
     _unit_name: Option<String>,
-    /// How to print the body: UTF-8
+    /// Charset for the body; only UTF-8 is supported
     #[arg(short = 'f', long = "bodyFormat", value_name = "CHARSET", value_parser = only_utf8)]
     _body_format: Option<String>,
-    /// Apache's cluster, which changes nothing here: the id names the broker
+    /// Ignored, because the ID identifies the broker; accepted for compatibility with Apache
     #[arg(short = 'c', long = "cluster", value_name = "NAME")]
     _cluster: Option<String>,
 }
@@ -114,12 +114,12 @@ impl Run for QueryMsgById {
     }
 }
 
-/// The message to be sent again: what its producer gave it, but neither its id nor what brokers added.
+/// Copies a message for resending, without its unique ID and the properties that brokers add.
 fn copy_of(message: &ReceivedMessage) -> Message {
     copy_without(message, &message.topic, &[names::UNIQ_KEY])
 }
 
-/// The message as its producer made it, for a topic, without these properties and those that brokers add.
+/// Copies a message for `topic`, without the properties in `left_out` and those that brokers add.
 pub(super) fn copy_without(message: &ReceivedMessage, topic: &str, left_out: &[&str]) -> Message {
     let of_broker = ["WAIT", "CLUSTER", "INNER_NUM"];
     let mut copy = Message::new(topic, message.body.clone());
@@ -133,7 +133,7 @@ pub(super) fn copy_without(message: &ReceivedMessage, topic: &str, left_out: &[&
     copy
 }
 
-/// Lets one consumer handle a message, and shows what came of it.
+/// Delivers a message directly to one consumer and prints the result.
 async fn consume_now(
     context: &Context,
     (group, client_id): (&str, &str),
@@ -143,12 +143,8 @@ async fn consume_now(
     let (master, _connection) = online(context, group, None).await?;
     let info = context.admin.running_info(&master, group, client_id, false).await?;
     if !info.is_push() {
-        let fix =
-            "only a push consumer can be given a message; `mqadmin consumerConnection -g GROUP` shows who is there";
-        return Err(Error::other(
-            format!("client {client_id} asks for its messages itself"),
-            fix,
-        ));
+        let fix = "choose a push consumer; `mqadmin consumerConnection -g GROUP` lists the clients";
+        return Err(Error::other(format!("client {client_id} is not a push consumer"), fix));
     }
     let result = context
         .admin
@@ -170,22 +166,22 @@ async fn consume_now(
 
 #[derive(Debug, Args)]
 pub(super) struct QueryMsgByKey {
-    /// The topic
+    /// Topic name
     #[arg(short, long)]
     topic: String,
-    /// The key
+    /// Message key
     #[arg(short = 'k', long = "msgKey", alias = "key", value_name = "KEY")]
     key: String,
-    /// Stored at this time or later, milliseconds since 1970
+    /// Earliest store time, in Unix milliseconds
     #[arg(short = 'b', long = "beginTimestamp", value_name = "MS", default_value_t = 0)]
     begin: i64,
-    /// Stored at this time or earlier, milliseconds since 1970
+    /// Latest store time, in Unix milliseconds
     #[arg(short = 'e', long = "endTimestamp", value_name = "MS", default_value_t = i64::MAX, hide_default_value = true)]
     end: i64,
-    /// Messages at most
+    /// Maximum number of messages
     #[arg(short = 'm', long = "maxNum", value_name = "N", default_value_t = 64)]
     max: i32,
-    /// Apache's cluster, which changes nothing here: all brokers of the topic are asked
+    /// Ignored, because all brokers of the topic are queried; accepted for compatibility with Apache
     #[arg(short = 'c', long = "cluster", value_name = "NAME")]
     _cluster: Option<String>,
 }
@@ -241,10 +237,10 @@ impl Run for QueryMsgByKey {
     }
 }
 
-/// Asks every broker that has the topic.
+/// Queries every master that has the topic.
 pub(super) async fn find(context: &Context, query: &KeyQuery) -> Result<Vec<ReceivedMessage>, Error> {
     let masters = masters_of(context, &query.topic).await?;
-    let found = ask_all(masters, |master| {
+    let found = request_all(masters, |master| {
         let (admin, query) = (context.admin.clone(), query.clone());
         async move { Ok(admin.messages_by_key(&master, &query).await?) }
     })
@@ -258,22 +254,22 @@ pub(super) async fn find(context: &Context, query: &KeyQuery) -> Result<Vec<Rece
 
 #[derive(Debug, Args)]
 pub(super) struct QueryMsgByUniqueKey {
-    /// The topic
+    /// Topic name
     #[arg(short, long)]
     topic: String,
-    /// The unique id
+    /// Unique ID of the message
     #[arg(short = 'i', long = "msgId", value_name = "ID")]
     id: String,
-    /// Let a consumer of this group handle the message now; needs -d
+    /// Deliver the message directly to a consumer of this group; requires -d
     #[arg(short = 'g', long = "consumerGroup", value_name = "GROUP", requires = "client_id")]
     consumer_group: Option<String>,
-    /// The consumer that is to handle it; needs -g
+    /// Client ID to deliver the message to; requires -g
     #[arg(short = 'd', long = "clientId", value_name = "ID", requires = "consumer_group")]
     client_id: Option<String>,
-    /// All messages with this id, 32 at most, and not the first alone
+    /// Show all messages with this ID (at most 32), not only the first
     #[arg(short = 'a', long = "showAll")]
     all: bool,
-    /// Apache's cluster, which changes nothing here: all brokers of the topic are asked
+    /// Ignored, because all brokers of the topic are queried; accepted for compatibility with Apache
     #[arg(short = 'c', long = "cluster", value_name = "NAME")]
     _cluster: Option<String>,
 }
@@ -292,9 +288,9 @@ impl Run for QueryMsgByUniqueKey {
         let mut messages = find(context, &query).await?;
         messages.sort_by_key(|message| message.store_timestamp);
         let Some(first) = messages.first() else {
-            let fix = "look whether topic and id are right, and whether the message is past its time";
+            let fix = "check the topic and ID; the message may also have expired";
             return Err(Error::other(
-                format!("topic {topic} has no message with the unique id {id}"),
+                format!("topic {topic} has no message with unique ID {id}"),
                 fix,
             ));
         };
@@ -312,19 +308,19 @@ impl Run for QueryMsgByUniqueKey {
 
 #[derive(Debug, Args)]
 pub(super) struct QueryMsgByOffset {
-    /// The topic
+    /// Topic name
     #[arg(short, long)]
     topic: String,
-    /// The broker group with this name
+    /// Broker name
     #[arg(short = 'b', long = "brokerName", value_name = "NAME")]
     broker_name: String,
-    /// The queue
+    /// Queue ID
     #[arg(short = 'i', long = "queueId", value_name = "N")]
     queue_id: i32,
-    /// The queue offset
+    /// Queue offset
     #[arg(short = 'o', long)]
     offset: i64,
-    /// How to print the body: UTF-8
+    /// Charset for the body; only UTF-8 is supported
     #[arg(short = 'f', long = "bodyFormat", value_name = "CHARSET", value_parser = only_utf8)]
     _body_format: Option<String>,
 }
@@ -345,11 +341,8 @@ impl Run for QueryMsgByOffset {
         let messages = result.messages().map_err(client::Error::from)?;
         let Some(message) = messages.first().filter(|message| message.queue_offset == self.offset) else {
             let (min, max) = (result.min_offset, result.max_offset);
-            let fix = format!("the queue has the offsets from {min} to {}", max - 1);
-            return Err(Error::other(
-                format!("there is no message at offset {}", self.offset),
-                fix,
-            ));
+            let fix = format!("the queue has offsets {min} to {}", max - 1);
+            return Err(Error::other(format!("no message at offset {}", self.offset), fix));
         };
         let bounds = [
             ("MIN_OFFSET", result.min_offset.to_string()),
@@ -359,7 +352,7 @@ impl Run for QueryMsgByOffset {
     }
 }
 
-/// Shows a message, and what became of it at each group of its topic.
+/// Prints a message and its consumption status in each group of its topic.
 async fn show(
     context: &Context,
     message: &ReceivedMessage,
@@ -393,14 +386,14 @@ async fn show(
     Ok(())
 }
 
-/// What became of a message at each group that consumes its topic.
+/// Returns a message's consumption status in each group that consumes its topic.
 async fn tracks(context: &Context, message: &ReceivedMessage) -> Result<Vec<(String, &'static str)>, Error> {
     let masters = masters_of(context, &message.topic).await?;
     let mut groups = std::collections::BTreeSet::new();
     for master in &masters {
         groups.extend(context.admin.groups_of_topic(master, &message.topic).await?);
     }
-    // The broker that has the message has its consumer offsets; a slave's copy is asked for at its master.
+    // The broker that stores the message also has its consumer offsets. For a slave's copy, query a master.
     let host = message.store_host.to_string();
     let home = masters
         .iter()
@@ -408,7 +401,7 @@ async fn tracks(context: &Context, message: &ReceivedMessage) -> Result<Vec<(Str
         .or(masters.first())
         .cloned()
         .unwrap_or_default();
-    let tracks = ask_all(groups, |group| {
+    let tracks = request_all(groups, |group| {
         let (admin, home, message) = (context.admin.clone(), home.clone(), message.clone());
         async move {
             let track = track(&admin, &home, &group, &message).await?;

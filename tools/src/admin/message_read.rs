@@ -1,4 +1,4 @@
-//! Reading queues: everything of a topic, one queue, a few messages, and the entries of a consume queue as they are.
+//! Commands that read queues: a whole topic, one queue, a few messages, or raw consume queue entries.
 
 use super::context::Context;
 use super::error::Error;
@@ -14,7 +14,7 @@ use serde_json::json;
 use std::collections::BTreeMap;
 use std::io::Write;
 
-/// The group that tools read as.
+/// The consumer group used by tools.
 pub(super) const TOOLS_GROUP: &str = "TOOLS_CONSUMER";
 
 pub(super) const COMMANDS: &[Entry] = &[
@@ -38,12 +38,12 @@ pub(super) const COMMANDS: &[Entry] = &[
     ),
     Entry::new::<ConsumeMessage>(
         ("consumeMessage", "message consume"),
-        "Read messages as a consumer group would, without moving its offsets",
+        "Read messages as a consumer group without changing its offsets",
         &["-t Orders -c 10", "-t Orders -b broker-a -i 0 -o 42 -c 1"],
     ),
     Entry::new::<QueryCq>(
         ("queryCq", "queue entries"),
-        "Entries of a consume queue as they are",
+        "Show raw consume queue entries",
         &[
             "-t Orders -q 0 -i 0 -c 5",
             "-t Orders -q 0 -i 0 -b 127.0.0.1:10911 -o json",
@@ -51,42 +51,42 @@ pub(super) const COMMANDS: &[Entry] = &[
     ),
 ];
 
-/// Which messages are printed.
+/// Message selection options.
 #[derive(Debug, Args)]
 struct Wanted {
-    /// How to print bodies: UTF-8
+    /// Charset for bodies; only UTF-8 is supported
     #[arg(short = 'c', long = "charsetName", value_name = "CHARSET", default_value = "UTF-8", value_parser = ["UTF-8", "utf-8"])]
     _charset: String,
-    /// Only messages of these tags, as TagA || TagB
+    /// Tag expression, such as TagA || TagB
     #[arg(short = 's', long = "subExpression", value_name = "TAGS", default_value = "*")]
     expression: String,
-    /// From this time on: milliseconds since 1970 or yyyy-MM-dd#HH:mm:ss:SSS
+    /// Start time: Unix milliseconds or yyyy-MM-dd#HH:mm:ss:SSS
     #[arg(short, long = "beginTimestamp", value_name = "TIME", value_parser = parse)]
     begin: Option<i64>,
-    /// Before this time
+    /// End time (exclusive)
     #[arg(short, long = "endTimestamp", value_name = "TIME", value_parser = parse)]
     end: Option<i64>,
 }
 
 #[derive(Debug, Args)]
 pub(super) struct PrintMsg {
-    /// The topic
+    /// Topic name
     #[arg(short, long)]
     topic: String,
     #[command(flatten)]
     wanted: Wanted,
-    /// With the bodies: true or false
+    /// Print message bodies: true or false
     #[arg(short = 'd', long = "printBody", value_name = "BOOL", action = ArgAction::Set, default_value_t = true)]
     body: bool,
-    /// Topic by whose route light message queues are found
+    /// Parent topic whose route locates the LMQ
     #[arg(short = 'l', long = "lmqParentTopic", value_name = "TOPIC")]
     parent: Option<String>,
-    /// Only the newest N or a few more, as many of each queue
+    /// Only the newest N messages, rounded up to an equal number per queue
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     newest: Option<u32>,
 }
 
-/// Reads a queue from one offset to before another, 32 messages at a time.
+/// Reads the offsets `from..to` of a queue, 32 messages at a time.
 pub(super) async fn read(
     consumer: &PullConsumer,
     queue: &RouteQueue,
@@ -115,7 +115,7 @@ pub(super) async fn read(
     Ok(())
 }
 
-/// Begin and end of what is to be read of a queue.
+/// Converts an optional time range to a range of queue offsets.
 async fn range(
     consumer: &PullConsumer,
     queue: &RouteQueue,
@@ -162,7 +162,7 @@ fn print(
             if let (false, Some(fields)) = (with_body, document.as_object_mut()) {
                 fields.remove("body");
             }
-            // There may be many: a line each.
+            // One JSON line per message, since there may be many.
             crate::output::json_line(out, &document)?;
             continue;
         }
@@ -185,7 +185,7 @@ impl Run for PrintMsg {
         for queue in &mut queues {
             queue.topic = topic.into();
         }
-        let talks = !context.wants_document();
+        let prints_table = !context.wants_document();
         let of_each = self
             .newest
             .map(|newest| to_i64(to_usize(newest).div_ceil(queues.len().max(1))));
@@ -195,17 +195,17 @@ impl Run for PrintMsg {
                 bounds.0 = bounds.0.max(bounds.1.saturating_sub(of_each));
             }
             let text = queue_text(queue);
-            if talks {
+            if prints_table {
                 writeln!(out, "minOffset={}, maxOffset={}, {text}", bounds.0, bounds.1)?;
             }
             let each = |result: &client::PullResult, messages: &[ReceivedMessage]| {
                 print(context, queue, messages, self.body, out)?;
                 let (status, next) = (status_name(result.status), result.next_begin_offset);
                 match result.status {
-                    PullStatus::NoMatchedMessage if talks => {
+                    PullStatus::NoMatchedMessage if prints_table => {
                         writeln!(out, "{text} no matched msg. status={status}, offset={next}")?;
                     }
-                    PullStatus::NoNewMessage | PullStatus::OffsetIllegal if talks => {
+                    PullStatus::NoNewMessage | PullStatus::OffsetIllegal if prints_table => {
                         writeln!(out, "{text} print msg finished. status={status}, offset={next}")?;
                     }
                     _ => {}
@@ -213,7 +213,7 @@ impl Run for PrintMsg {
                 Ok(())
             };
             read(&consumer, queue, bounds, &self.wanted.expression, each).await?;
-            if talks {
+            if prints_table {
                 writeln!(out, "--------------------------------------------------------")?;
             }
         }
@@ -223,13 +223,13 @@ impl Run for PrintMsg {
 
 #[derive(Debug, Args)]
 pub(super) struct PrintMsgByQueue {
-    /// The topic
+    /// Topic name
     #[arg(short, long)]
     topic: String,
-    /// The broker group with this name
+    /// Broker name
     #[arg(short = 'a', long = "brokerName", value_name = "NAME")]
     broker_name: String,
-    /// The queue
+    /// Queue ID
     #[arg(short = 'i', long = "queueId", value_name = "N")]
     queue_id: i32,
     #[command(flatten)]
@@ -237,7 +237,7 @@ pub(super) struct PrintMsgByQueue {
     /// Print each message: true or false
     #[arg(short, long = "printMsg", value_name = "BOOL", action = ArgAction::Set, default_value_t = false)]
     print: bool,
-    /// With the bodies: true or false
+    /// Print message bodies: true or false
     #[arg(short = 'd', long = "printBody", value_name = "BOOL", action = ArgAction::Set, default_value_t = false)]
     body: bool,
     /// Count messages by tag: true or false
@@ -282,28 +282,28 @@ impl Run for PrintMsgByQueue {
 
 #[derive(Debug, Args)]
 pub(super) struct ConsumeMessage {
-    /// The topic
+    /// Topic name
     #[arg(short, long)]
     topic: String,
-    /// The broker group with this name
+    /// Broker name
     #[arg(short, long = "brokerName", value_name = "NAME")]
     broker_name: Option<String>,
-    /// Only this queue; needs -b
+    /// Only this queue; requires -b
     #[arg(short = 'i', long = "queueId", value_name = "N", requires = "broker_name")]
     queue_id: Option<i32>,
-    /// From this queue offset on; needs -i
+    /// Start at this queue offset; requires -i
     #[arg(short, long, value_name = "N", requires = "queue_id")]
     offset: Option<i64>,
-    /// The consumer group to read as
+    /// Consumer group to read as
     #[arg(short = 'g', long = "consumerGroup", value_name = "GROUP", default_value = TOOLS_GROUP)]
     group: String,
-    /// From this time on: milliseconds since 1970 or yyyy-MM-dd#HH:mm:ss:SSS
+    /// Start time: Unix milliseconds or yyyy-MM-dd#HH:mm:ss:SSS
     #[arg(short = 's', long = "beginTimestamp", value_name = "TIME", value_parser = parse)]
     begin: Option<i64>,
-    /// Before this time
+    /// End time (exclusive)
     #[arg(short, long = "endTimestamp", value_name = "TIME", value_parser = parse)]
     end: Option<i64>,
-    /// Messages at most
+    /// Maximum number of messages
     #[arg(short = 'c', long = "MessageNumber", value_name = "N", default_value_t = 128, value_parser = clap::value_parser!(i64).range(1..))]
     count: i64,
 }
@@ -324,14 +324,14 @@ impl Run for ConsumeMessage {
             return Err(Error::other(format!("topic {topic} has no such queue"), fix));
         }
         let mut left = self.count;
-        let talks = !context.wants_document();
+        let prints_table = !context.wants_document();
         for queue in &queues {
             let (from, to) = range(&consumer, queue, (self.begin, self.end)).await?;
             let from = self.offset.unwrap_or(from).max(from);
             let wanted = from.saturating_add(left).min(to);
             let mut got = 0;
             let each = |_result: &client::PullResult, messages: &[ReceivedMessage]| {
-                if !messages.is_empty() && talks {
+                if !messages.is_empty() && prints_table {
                     writeln!(out, "Consume ok")?;
                 }
                 got += i64::try_from(messages.len()).unwrap_or(i64::MAX);
@@ -342,7 +342,7 @@ impl Run for ConsumeMessage {
             if left <= 0 {
                 break;
             }
-            if talks {
+            if prints_table {
                 writeln!(
                     out,
                     "{} print msg finished. status=NO_NEW_MSG, offset={to}",
@@ -356,22 +356,22 @@ impl Run for ConsumeMessage {
 
 #[derive(Debug, Args)]
 pub(super) struct QueryCq {
-    /// The topic
+    /// Topic name
     #[arg(short, long)]
     topic: String,
-    /// The queue
+    /// Queue ID
     #[arg(short, long, value_name = "N")]
     queue: i32,
-    /// The queue offset to begin at
+    /// Queue offset to start at
     #[arg(short, long, value_name = "N")]
     index: i64,
-    /// Entries
+    /// Number of entries
     #[arg(short, long, value_name = "N", default_value_t = 10)]
     count: i32,
-    /// The broker at this address, not the topic's first
+    /// Broker address (default: the topic's first master)
     #[arg(short, long, value_name = "HOST:PORT")]
     broker: Option<String>,
-    /// Judge each entry by what this consumer group subscribes to
+    /// Evaluate each entry against this consumer group's subscription
     #[arg(short = 'g', long, value_name = "GROUP")]
     consumer: Option<String>,
 }

@@ -1,4 +1,4 @@
-//! A message, as people read it.
+//! Formats messages for output.
 
 use super::time_text::local_with_millis;
 use client::ReceivedMessage;
@@ -10,7 +10,7 @@ use protocol::model::PhysicalOffset;
 use serde_json::{Value, json};
 use std::io::{self, Read, Write};
 
-/// The id by which its broker finds it.
+/// Returns the offset message ID.
 pub(super) fn offset_id(message: &ReceivedMessage) -> String {
     let place = PhysicalOffset::from_wire(message.physical_offset);
     place.map_or_else(String::new, |physical_offset| {
@@ -23,12 +23,12 @@ pub(super) fn offset_id(message: &ReceivedMessage) -> String {
     })
 }
 
-/// The id that its producer gave it, else the one by which its broker finds it.
+/// Returns the unique ID, or the offset message ID if there is none.
 pub(super) fn id(message: &ReceivedMessage) -> String {
     message.unique_id().map_or_else(|| offset_id(message), str::to_owned)
 }
 
-/// The body as text: decompressed up to `max` bytes, and with marks where it is no UTF-8.
+/// Returns the body as text, decompressed up to `max` bytes. Invalid UTF-8 becomes replacement characters.
 pub(super) fn body(message: &ReceivedMessage, max: u64) -> String {
     if message.sys_flag & sys_flag::COMPRESSED == 0 {
         return String::from_utf8_lossy(&message.body).into_owned();
@@ -43,7 +43,7 @@ pub(super) fn body(message: &ReceivedMessage, max: u64) -> String {
             format!("{} (truncated after {max} bytes)", String::from_utf8_lossy(&unpacked))
         }
         Ok(_length) => String::from_utf8_lossy(&unpacked).into_owned(),
-        Err(_error) => format!("({} bytes, compressed otherwise than by zlib)", message.body.len()),
+        Err(_error) => format!("({} bytes, compressed but not with zlib)", message.body.len()),
     }
 }
 
@@ -51,7 +51,7 @@ fn property_list(message: &ReceivedMessage) -> Vec<(&str, &str)> {
     properties::iter(&message.properties).collect()
 }
 
-/// Everything but the body, as Java's `toString` has it.
+/// Formats everything except the body as Java's `toString` does.
 pub(super) fn java_text(message: &ReceivedMessage, broker_name: &str) -> String {
     let properties = property_list(message)
         .iter()
@@ -76,7 +76,7 @@ pub(super) fn java_text(message: &ReceivedMessage, broker_name: &str) -> String 
     )
 }
 
-/// All of it, for programs.
+/// Returns the message as JSON.
 pub(super) fn document(message: &ReceivedMessage, body_max: u64) -> Value {
     let properties: serde_json::Map<_, _> = property_list(message)
         .into_iter()
@@ -102,7 +102,7 @@ pub(super) fn document(message: &ReceivedMessage, body_max: u64) -> Value {
     })
 }
 
-/// All of it, a line a field; `more` are properties that it gets on its way.
+/// Prints one line per field. `more` has the properties that a client adds on delivery.
 pub(super) fn lines(
     out: &mut dyn Write,
     message: &ReceivedMessage,

@@ -1,4 +1,4 @@
-//! Name servers: their configuration, the KV config that they keep, the write permission of broker groups.
+//! Name server commands: configuration, KV config and broker write permission.
 
 use super::context::Context;
 use super::error::Error;
@@ -11,32 +11,32 @@ use std::io::Write;
 pub(super) const COMMANDS: &[Entry] = &[
     Entry::new::<GetNamesrvConfig>(
         ("getNamesrvConfig", "namesrv config"),
-        "Configuration of every name server",
+        "Show the configuration of every name server",
         &["-n 127.0.0.1:9876", "-o json"],
     ),
     Entry::new::<UpdateNamesrvConfig>(
         ("updateNamesrvConfig", "namesrv set-config"),
-        "Change a key of the configuration of every name server",
+        "Change a configuration key on every name server",
         &["-k orderMessageEnable -v true", "-k orderMessageEnable -v false"],
     ),
     Entry::new::<UpdateKvConfig>(
         ("updateKvConfig", "namesrv set-kv"),
-        "Set a text of the KV config at every name server",
+        "Set a KV config entry on every name server",
         &["-s MyNamespace -k key -v value", "-s MyNamespace -k key -v other"],
     ),
     Entry::new::<DeleteKvConfig>(
         ("deleteKvConfig", "namesrv delete-kv"),
-        "Remove a text of the KV config at every name server",
+        "Delete a KV config entry on every name server",
         &["-s MyNamespace -k key", "-s MyNamespace -k other"],
     ),
     Entry::new::<WipeWritePerm>(
         ("wipeWritePerm", "namesrv wipe-write"),
-        "Producers send no more to a broker group, until add-write: it can be drained and stopped",
+        "Stop producers from sending to a replica group until add-write, so that it can be drained",
         &["-b broker-a", "-b broker-a -n 10.0.0.1:9876"],
     ),
     Entry::new::<AddWritePerm>(
         ("addWritePerm", "namesrv add-write"),
-        "Producers may send to a broker group again",
+        "Allow producers to send to a replica group again",
         &["-b broker-a", "-b broker-a -n 10.0.0.1:9876"],
     ),
 ];
@@ -66,10 +66,10 @@ impl Run for GetNamesrvConfig {
 
 #[derive(Debug, Args)]
 pub(super) struct UpdateNamesrvConfig {
-    /// The key
+    /// Configuration key
     #[arg(short, long)]
     key: String,
-    /// Its new value
+    /// New value
     #[arg(short, long)]
     value: String,
 }
@@ -92,13 +92,13 @@ impl Run for UpdateNamesrvConfig {
 
 #[derive(Debug, Args)]
 pub(super) struct UpdateKvConfig {
-    /// The namespace
+    /// Namespace
     #[arg(short = 's', long)]
     namespace: String,
-    /// The key
+    /// Key
     #[arg(short, long)]
     key: String,
-    /// The text
+    /// Value
     #[arg(short, long)]
     value: String,
 }
@@ -116,10 +116,10 @@ impl Run for UpdateKvConfig {
 
 #[derive(Debug, Args)]
 pub(super) struct DeleteKvConfig {
-    /// The namespace
+    /// Namespace
     #[arg(short = 's', long)]
     namespace: String,
-    /// The key
+    /// Key
     #[arg(short, long)]
     key: String,
 }
@@ -137,43 +137,43 @@ impl Run for DeleteKvConfig {
 
 #[derive(Debug, Args)]
 pub(super) struct WipeWritePerm {
-    /// The broker group with this name
+    /// Broker name
     #[arg(short, long = "brokerName", alias = "broker", value_name = "NAME")]
     broker_name: String,
 }
 
 impl Run for WipeWritePerm {
     async fn run(&self, context: &Context, out: &mut dyn Write) -> Result<(), Error> {
-        let ask = async |server: &str, broker: &str| context.admin.wipe_write_perm(server, broker).await;
-        change_perm(context, "wipe", self.broker_name.trim(), ask, out).await
+        let request = async |server: &str, broker: &str| context.admin.wipe_write_perm(server, broker).await;
+        change_perm(context, "wipe", self.broker_name.trim(), request, out).await
     }
 }
 
 #[derive(Debug, Args)]
 pub(super) struct AddWritePerm {
-    /// The broker group with this name
+    /// Broker name
     #[arg(short, long = "brokerName", alias = "broker", value_name = "NAME")]
     broker_name: String,
 }
 
 impl Run for AddWritePerm {
     async fn run(&self, context: &Context, out: &mut dyn Write) -> Result<(), Error> {
-        let ask = async |server: &str, broker: &str| context.admin.add_write_perm(server, broker).await;
-        change_perm(context, "add", self.broker_name.trim(), ask, out).await
+        let request = async |server: &str, broker: &str| context.admin.add_write_perm(server, broker).await;
+        change_perm(context, "add", self.broker_name.trim(), request, out).await
     }
 }
 
-/// Changes the permission at every name server: one that fails does not keep the others from it, and fails the command.
+/// Changes the permission on every name server. Continues after a failure, and then fails the command.
 async fn change_perm(
     context: &Context,
     verb: &str,
     broker: &str,
-    ask: impl AsyncFn(&str, &str) -> Result<i32, client::Error>,
+    request: impl AsyncFn(&str, &str) -> Result<i32, client::Error>,
     out: &mut dyn Write,
 ) -> Result<(), Error> {
     let (mut done, mut failure) = (BTreeMap::new(), None);
     for server in context.client.name_servers() {
-        match ask(server, broker).await {
+        match request(server, broker).await {
             Ok(count) => {
                 if !context.wants_document() {
                     writeln!(

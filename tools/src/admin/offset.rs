@@ -1,4 +1,4 @@
-//! Consumer offsets: copy, move by time, skip what has piled up.
+//! Consumer offset commands: clone, reset and skip.
 
 use super::context::{Context, Target};
 use super::error::Error;
@@ -15,7 +15,7 @@ use std::io::Write;
 pub(super) const COMMANDS: &[Entry] = &[
     Entry::new::<CloneGroupOffset>(
         ("cloneGroupOffset", "group copy-offsets"),
-        "A consumer group begins where another one is",
+        "Copy one consumer group's offsets to another group",
         &[
             "-s Billing -d Audit -t Orders",
             "-s Billing -d Audit -t Orders --output json",
@@ -23,7 +23,7 @@ pub(super) const COMMANDS: &[Entry] = &[
     ),
     Entry::new::<ResetOffsetByTime>(
         ("resetOffsetByTime", "group reset"),
-        "Send a consumer group to the messages of a time, or one queue to an offset",
+        "Reset a consumer group to a point in time, or one queue to an offset",
         &[
             "-g Billing -t Orders -s 2026-01-31#08:00:00:000",
             "-g Billing -t Orders -s now",
@@ -32,23 +32,23 @@ pub(super) const COMMANDS: &[Entry] = &[
     ),
     Entry::new::<SkipAccumulatedMessage>(
         ("skipAccumulatedMessage", "group skip"),
-        "Send a consumer group to the end of a topic: what it has not consumed, it never will",
+        "Skip a consumer group to the end of a topic; skipped messages are never consumed",
         &["-g Billing -t Orders", "-g Billing -t Orders -o json"],
     ),
 ];
 
 #[derive(Debug, Args)]
 pub(super) struct CloneGroupOffset {
-    /// The group to copy from
+    /// Source consumer group
     #[arg(short = 's', long = "srcGroup", value_name = "GROUP")]
     from: String,
-    /// The group to copy to
+    /// Destination consumer group
     #[arg(short = 'd', long = "destGroup", value_name = "GROUP")]
     to: String,
-    /// The topic
+    /// Topic name
     #[arg(short, long)]
     topic: String,
-    /// Apache's word that nobody is online, which changes nothing: true or false
+    /// Ignored; accepted for compatibility with Apache: true or false
     #[arg(short = 'o', long = "offline", value_name = "BOOL", action = ArgAction::Set)]
     _offline: Option<bool>,
 }
@@ -68,7 +68,7 @@ impl Run for CloneGroupOffset {
             }
         }
         if copied.is_empty() {
-            let fix = format!("`mqadmin consumerProgress -g {from}` shows what it has consumed");
+            let fix = format!("`mqadmin consumerProgress -g {from}` shows its offsets");
             return Err(Error::other(
                 format!("consumer group {from} has no offsets in topic {topic}"),
                 fix,
@@ -110,7 +110,7 @@ fn table(context: &Context, offsets: &BTreeMap<WireQueue, i64>, out: &mut dyn Wr
     Ok(())
 }
 
-/// Resets at all brokers of a topic, or those of a cluster.
+/// Resets offsets on all masters of the topic, or on all masters of `cluster`.
 async fn reset(
     context: &Context,
     (group, topic): (&str, &str),
@@ -130,28 +130,28 @@ async fn reset(
 
 #[derive(Debug, Args)]
 pub(super) struct ResetOffsetByTime {
-    /// The consumer group
+    /// Consumer group
     #[arg(short, long)]
     group: String,
-    /// The topic
+    /// Topic name
     #[arg(short, long)]
     topic: String,
-    /// The time: now, milliseconds since 1970, or yyyy-MM-dd#HH:mm:ss:SSS
+    /// Target time: now, Unix milliseconds, or yyyy-MM-dd#HH:mm:ss:SSS
     #[arg(short = 's', long, value_name = "TIME", value_parser = parse)]
     timestamp: i64,
-    /// Apache's word to go back too, which is always done: true or false
+    /// Ignored, because the reset is always forced; accepted for compatibility with Apache: true or false
     #[arg(short = 'f', long = "force", value_name = "BOOL", action = ArgAction::Set)]
     _force: Option<bool>,
-    /// Only at the broker at this address; needs -q
+    /// Only the broker at this address; requires -q
     #[arg(short, long, value_name = "HOST:PORT", requires = "queue")]
     broker: Option<String>,
-    /// Only this queue; needs -b
+    /// Only this queue; requires -b
     #[arg(short, long, value_name = "N", requires = "broker", value_parser = clap::value_parser!(i32).range(0..))]
     queue: Option<i32>,
-    /// To this queue offset instead of a time; needs -b and -q
+    /// Reset to this queue offset instead of a time; requires -b and -q
     #[arg(short, long, value_name = "N", requires = "queue")]
     offset: Option<i64>,
-    /// The masters of this cluster instead of those that have the topic
+    /// Use the masters of this cluster instead of those that have the topic
     #[arg(short, long, value_name = "NAME")]
     cluster: Option<String>,
 }
@@ -193,16 +193,16 @@ impl Run for ResetOffsetByTime {
 
 #[derive(Debug, Args)]
 pub(super) struct SkipAccumulatedMessage {
-    /// The consumer group
+    /// Consumer group
     #[arg(short, long)]
     group: String,
-    /// The topic
+    /// Topic name
     #[arg(short, long)]
     topic: String,
-    /// Apache's word to force it, which changes nothing: true or false
+    /// Ignored; accepted for compatibility with Apache: true or false
     #[arg(short = 'f', long = "force", value_name = "BOOL", action = ArgAction::Set)]
     _force: Option<bool>,
-    /// The masters of this cluster instead of those that have the topic
+    /// Use the masters of this cluster instead of those that have the topic
     #[arg(short, long, value_name = "NAME")]
     cluster: Option<String>,
 }

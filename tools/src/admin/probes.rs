@@ -1,4 +1,4 @@
-//! Trial messages that say how long a broker takes: they are sent for good, into topics that the caller names.
+//! Send latency probes. The test messages are real and remain in the topics they are sent to.
 
 use super::context::Context;
 use super::error::Error;
@@ -14,27 +14,27 @@ use std::time::Duration;
 pub(super) const COMMANDS: &[Entry] = &[
     Entry::new::<ClusterRt>(
         ("clusterRT", "cluster ping"),
-        "How long sends take, broker by broker, again and again",
+        "Measure send latency per broker, repeatedly",
         &["-a 20 -i 5", "-c DefaultCluster --rounds 1"],
     ),
     Entry::new::<SendMsgStatus>(
         ("sendMsgStatus", "broker ping"),
-        "Send trial messages to one broker and show each answer",
+        "Send test messages to one broker and show each response",
         &["-b broker-a -c 5", "-b broker-a -s 1024"],
     ),
     Entry::new::<CheckMsgSendRt>(
         ("checkMsgSendRT", "topic ping"),
-        "How long sends to a topic take, queue by queue",
+        "Measure send latency per queue of a topic",
         &["-t Orders -a 20", "-t Orders -s 1024 -o json"],
     ),
 ];
 
 #[derive(Debug, Args)]
 pub(super) struct ClusterRt {
-    /// Messages a broker and round; the first is not counted
+    /// Messages per broker and round; the first is excluded from the average
     #[arg(short, long, value_name = "N", default_value_t = 100, value_parser = clap::value_parser!(u32).range(2..))]
     amount: u32,
-    /// Bytes of a body
+    /// Body size in bytes
     #[arg(short, long, value_name = "BYTES", default_value_t = 128)]
     size: usize,
     /// Only this cluster
@@ -43,7 +43,7 @@ pub(super) struct ClusterRt {
     /// Seconds between rounds
     #[arg(short, long, value_name = "S", default_value_t = 10)]
     interval: u64,
-    /// Rounds; without it, until stopped
+    /// Number of rounds (default: until interrupted)
     #[arg(long, value_name = "N")]
     rounds: Option<u64>,
 }
@@ -86,7 +86,7 @@ impl ClusterRt {
         for (cluster, brokers) in wanted.filter(|(name, _)| self.cluster.as_ref().is_none_or(|wanted| wanted == *name))
         {
             for broker in brokers {
-                // Every broker has a topic of its own name for this.
+                // Each broker has a topic named after itself for this purpose.
                 let message = Message::new(broker, vec![b'a'; self.size]);
                 let (mut sent, mut failed, mut total) = (0_u32, 0_u32, Duration::ZERO);
                 for number in 0..self.amount {
@@ -117,13 +117,13 @@ impl ClusterRt {
 
 #[derive(Debug, Args)]
 pub(super) struct SendMsgStatus {
-    /// The broker group with this name
+    /// Broker name
     #[arg(short, long = "brokerName", alias = "broker", value_name = "NAME")]
     broker_name: String,
-    /// Bytes of a body
+    /// Body size in bytes
     #[arg(short = 's', long = "messageSize", value_name = "BYTES", default_value_t = 128)]
     message_size: usize,
-    /// Messages
+    /// Number of messages
     #[arg(short, long, value_name = "N", default_value_t = 50)]
     count: u32,
 }
@@ -132,7 +132,7 @@ impl Run for SendMsgStatus {
     async fn run(&self, context: &Context, out: &mut dyn Write) -> Result<(), Error> {
         let producer = Producer::new(&context.client, "PID_SMSC");
         let topic = self.broker_name.trim();
-        // The first send also makes the connection, and is not shown.
+        // The first send also opens the connection, so it is not reported.
         producer.send(&Message::new(topic, vec![b'a'; 16])).await?;
         let message = Message::new(topic, vec![b'a'; self.message_size]);
         for _number in 0..self.count {
@@ -157,13 +157,13 @@ impl Run for SendMsgStatus {
 
 #[derive(Debug, Args)]
 pub(super) struct CheckMsgSendRt {
-    /// The topic
+    /// Topic name
     #[arg(short, long)]
     topic: String,
-    /// Messages; the first is not counted
+    /// Number of messages; the first is excluded from the average
     #[arg(short, long, value_name = "N", default_value_t = 100, value_parser = clap::value_parser!(u32).range(2..))]
     amount: u32,
-    /// Bytes of a body
+    /// Body size in bytes
     #[arg(short, long, value_name = "BYTES", default_value_t = 128)]
     size: usize,
 }

@@ -1,7 +1,8 @@
-//! Every command of mqadmin: its names, what it is for, what it takes and what it does.
+//! The registry of mqadmin commands: names, descriptions, arguments and implementations.
 //!
-//! A command is one [`Entry`], listed by the file that holds it. From the entries are made the command line in both spellings
-//! (Apache's `topicList`, ours `topic list`), their help, the completion, the man pages and the table in docs/reference/mqadmin.md.
+//! Each command is an [`Entry`], listed in the file that implements it. The entries generate the command line in both
+//! forms (Apache's `topicList` and RingMQ's `topic list`), the help, shell completion, man pages and the table in
+//! docs/reference/mqadmin.md.
 
 use super::context::Context;
 use super::error::Error;
@@ -10,44 +11,42 @@ use std::future::Future;
 use std::io::Write;
 use std::pin::Pin;
 
-/// Arguments of a command, and what it does with them.
+/// A command's arguments and implementation.
 pub(super) trait Run: Args {
-    /// Does it once; `--watch` calls it again.
+    /// Runs the command once; `--watch` calls it repeatedly.
     async fn run(&self, context: &Context, out: &mut dyn Write) -> Result<(), Error>;
 }
 
 pub(super) type Running<'a> = Pin<Box<dyn Future<Output = Result<(), Error>> + 'a>>;
 
-/// Does a command.
+/// Parses a command's arguments and runs it.
 pub(super) type RunCommand = for<'a> fn(&'a ArgMatches, &'a Context, &'a mut dyn Write) -> Running<'a>;
 
-/// What a command does.
+/// A command's implementation, if it has one.
 #[derive(Clone, Copy)]
-pub(super) enum Does {
-    /// It works.
+pub(super) enum Implementation {
     Run {
         arguments: fn(Command) -> Command,
         run: RunCommand,
     },
-    /// Apache's has it and ours does not; this is what is not there yet.
+    /// An Apache command that RingMQ does not support, with the reason.
     Missing(&'static str),
 }
 
-/// A command.
 #[derive(Clone, Copy)]
 pub(super) struct Entry {
-    /// Apache's name of it; empty if Apache has no such command.
+    /// Apache's name; empty if Apache has no such command.
     pub(super) apache: &'static str,
-    /// Ours: a noun and a verb, or one word; empty for what is not there.
+    /// RingMQ's name: a noun and a verb, or one word. Empty for an unsupported command.
     pub(super) modern: &'static str,
     pub(super) about: &'static str,
-    /// Arguments to show how it is used.
+    /// Example arguments.
     pub(super) examples: &'static [&'static str],
-    pub(super) does: Does,
+    pub(super) implementation: Implementation,
 }
 
 impl Entry {
-    /// A command that works.
+    /// Creates the entry of a supported command.
     pub(super) const fn new<T: Run>(
         (apache, modern): (&'static str, &'static str),
         about: &'static str,
@@ -58,25 +57,26 @@ impl Entry {
             modern,
             about,
             examples,
-            does: Does::Run {
+            implementation: Implementation::Run {
                 arguments: T::augment_args,
                 run: run::<T>,
             },
         }
     }
 
-    /// A command of Apache's that is not there yet.
+    /// Creates the entry of an unsupported Apache command.
     pub(super) const fn missing(apache: &'static str, about: &'static str, feature: &'static str) -> Entry {
         Entry {
             apache,
             modern: "",
             about,
             examples: &[],
-            does: Does::Missing(feature),
+            implementation: Implementation::Missing(feature),
         }
     }
 
-    /// Its examples as whole command lines: the first in Apache's spelling, if it has one, the others in ours.
+    /// Returns the examples as full command lines. The first uses Apache's name, if there is one, and the others
+    /// RingMQ's.
     pub(super) fn command_lines(&self) -> impl Iterator<Item = String> {
         let (apache, modern) = (self.apache, self.modern);
         self.examples.iter().enumerate().map(move |(number, arguments)| {
@@ -97,7 +97,7 @@ fn run<'a, T: Run>(matches: &'a ArgMatches, context: &'a Context, out: &'a mut d
     })
 }
 
-/// All of them, family by family.
+/// Returns all commands, grouped by family.
 pub(super) fn entries() -> impl Iterator<Item = &'static Entry> {
     let families: [&'static [Entry]; 27] = [
         super::cluster::COMMANDS,
@@ -125,25 +125,25 @@ pub(super) fn entries() -> impl Iterator<Item = &'static Entry> {
         super::doctor::COMMANDS,
         super::top::COMMANDS,
         super::access::COMMANDS,
-        super::own::COMMANDS,
+        super::meta::COMMANDS,
         super::missing::COMMANDS,
     ];
     families.into_iter().flatten()
 }
 
-/// What a noun of the modern spelling stands for.
+/// The nouns of the noun-verb form, with their descriptions.
 pub(super) const NOUNS: [(&str, &str); 13] = [
-    ("cluster", "Clusters: which brokers there are and how busy they are"),
+    ("cluster", "Clusters: brokers and their load"),
     ("topic", "Topics: list, routes, offsets, settings"),
     ("group", "Consumer groups: lag, settings, offsets, clients"),
     ("lite", "Lite topics: messages, subscribers, lag"),
     ("message", "Messages: send, find, read, trace"),
-    ("broker", "Brokers: figures, configuration, upkeep"),
+    ("broker", "Brokers: statistics, configuration, maintenance"),
     ("namesrv", "Name servers: configuration, KV config, write permission"),
-    ("producers", "Producers: who is connected"),
-    ("queue", "Consume queues, entry by entry"),
-    ("user", "Users: who may sign in"),
-    ("acl", "Rights: what users may do"),
-    ("controller", "Controllers: who leads, who is in sync, elections"),
-    ("export", "Write what there is into files"),
+    ("producers", "Producers: connected clients"),
+    ("queue", "Consume queues: raw entries"),
+    ("user", "Users: accounts and passwords"),
+    ("acl", "ACL: user permissions"),
+    ("controller", "Controllers: leader, SyncStateSets, elections"),
+    ("export", "Export metadata, configuration and metrics to files"),
 ];

@@ -1,6 +1,6 @@
-//! Apache's ways of writing a command line, brought into the form that the parser here knows: command names in any case, and
-//! long options with a single dash, as its commons-cli takes them. And ours: `-o json` means the output also where `-o` is a letter
-//! of Apache's, whose values are never called so.
+//! Normalizes Apache's argument styles for clap: command names in any case, and long options with a single dash, as
+//! commons-cli accepts them. Also treats `-o json` as the output format where Apache defines its own `-o`, since that
+//! option never takes a format name as its value.
 
 use clap::Command;
 use std::ffi::OsString;
@@ -8,7 +8,7 @@ use std::ffi::OsString;
 /// Values of `--output`.
 const FORMATS: [&str; 4] = ["table", "wide", "json", "yaml"];
 
-/// Arguments as `command` knows them; the first is the program's name.
+/// Returns the arguments in the form that `command` accepts. The first is the program name.
 pub(super) fn normalize(command: &Command, arguments: impl IntoIterator<Item = OsString>) -> Vec<OsString> {
     let mut arguments = arguments.into_iter().peekable();
     let mut known: Vec<OsString> = arguments.next().into_iter().collect();
@@ -44,7 +44,7 @@ fn find_command<'a>(command: &'a Command, name: &str) -> Option<&'a Command> {
         .find(|found| found.get_name().eq_ignore_ascii_case(name))
 }
 
-/// `--topic` for `-topic`, if that is an option of the command.
+/// Converts `-topic` to `--topic` if the command has that option.
 fn long_option(command: &Command, text: &str) -> Option<String> {
     let name = text
         .strip_prefix('-')
@@ -82,7 +82,7 @@ mod tests {
     }
 
     #[test]
-    fn the_letter_for_the_output_is_known_by_its_value() {
+    fn short_output_option_is_recognized_by_its_value() {
         let given = ["mqadmin", "updateTopic", "-o", "json", "-o", "true"];
         let expected = ["mqadmin", "updateTopic", "--output", "json", "-o", "true"];
         assert_eq!(normalized(&given), expected);

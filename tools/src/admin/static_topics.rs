@@ -1,7 +1,7 @@
-//! Static topics: made, given more queues, moved between brokers.
+//! Static topic commands: create, add queues, and move queues between brokers.
 //!
-//! What is there is read from all brokers, and the newest chain of parts of each queue counts; so a command that was cut short is finished by the next
-//! one. (RocketMQ's mqadmin refuses a topic whose brokers do not agree.)
+//! The current mapping is read from all brokers, and the newest chain of parts wins for each queue. Rerunning an
+//! interrupted command therefore completes it. (Apache's mqadmin rejects a topic whose brokers disagree.)
 
 use super::context::Context;
 use super::error::Error;
@@ -17,14 +17,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;
 use std::path::{Path, PathBuf};
 
-/// A broker that cannot say where a queue ends may take messages for a moment: the next part begins at a multiple of this, at least half of it
-/// further on, as with RocketMQ's mqadmin.
-const ROOM: i64 = 10_000;
+/// A broker that cannot report a queue's final offset may briefly accept more messages. The next part then starts at a
+/// multiple of this value, with a gap of at least half of it, as in Apache's mqadmin.
+const OFFSET_GAP: i64 = 10_000;
 
 pub(super) const COMMANDS: &[Entry] = &[
     Entry::new::<Update>(
         ("updateStaticTopic", "topic create-static"),
-        "Make a static topic, whose queues keep their numbers when they move; or give it more queues",
+        "Create a static topic, whose queues keep their IDs when they move, or add queues to it",
         &[
             "-t Orders --queues 8 -c DefaultCluster",
             "-t Orders --queues 16 -b broker-a,broker-b",
@@ -32,19 +32,19 @@ pub(super) const COMMANDS: &[Entry] = &[
     ),
     Entry::new::<Remap>(
         ("remappingStaticTopic", "topic move-queues"),
-        "Move queues of a static topic, so that these brokers have all of them",
+        "Move a static topic's queues onto the given brokers",
         &["-t Orders -b broker-b", "-t Orders -c DefaultCluster -o json"],
     ),
 ];
 
-/// Brokers by name.
+/// The target brokers.
 #[derive(Debug, Args)]
 #[group(required = true, multiple = false)]
 struct Targets {
-    /// The brokers of these clusters, separated by commas
+    /// Comma-separated cluster names
     #[arg(short, long, value_name = "NAMES", value_delimiter = ',')]
     clusters: Vec<String>,
-    /// These brokers, by name, separated by commas
+    /// Comma-separated broker names
     #[arg(short, long, value_name = "NAMES", value_delimiter = ',')]
     brokers: Vec<String>,
 }
@@ -53,13 +53,13 @@ struct Targets {
 struct Common {
     #[command(flatten)]
     of: Targets,
-    /// The topic
+    /// Topic name
     #[arg(short, long)]
     topic: String,
-    /// Make it as this file says, which Apache's mqadmin has written
+    /// Apply a mapping file written by Apache's mqadmin
     #[arg(long = "mapFile", alias = "mf", value_name = "FILE")]
     map_file: Option<PathBuf>,
-    /// Even if the brokers know of a newer mapping: true or false
+    /// Replace the mapping even if the brokers have a newer one: true or false
     #[arg(long = "forceReplace", alias = "fr", value_name = "BOOL", action = ArgAction::Set, default_value_t = false)]
     force_replace: bool,
 }
@@ -68,7 +68,7 @@ struct Common {
 pub(super) struct Update {
     #[command(flatten)]
     common: Common,
-    /// How many queues it is to have in all
+    /// Total number of queues
     #[arg(long = "totalQueueNum", alias = "qn", visible_alias = "queues", value_name = "N", value_parser = clap::value_parser!(i32).range(1..=65_536))]
     total_queue_num: i32,
 }
@@ -79,7 +79,7 @@ impl Run for Update {
         if self.common.map_file.is_none() {
             plan.grow(self.total_queue_num)?;
         }
-        plan.carry_out(context, out).await
+        plan.apply(context, out).await
     }
 }
 
@@ -93,32 +93,32 @@ impl Run for Remap {
     async fn run(&self, context: &Context, out: &mut dyn Write) -> Result<(), Error> {
         let mut plan = Plan::read(context, &self.common).await?;
         if plan.queues.is_empty() {
-            let cause = format!("there is no static topic {}", plan.topic);
-            return Err(Error::other(cause, "make it with updateStaticTopic"));
+            let cause = format!("static topic {} does not exist", plan.topic);
+            return Err(Error::other(cause, "create it with updateStaticTopic"));
         }
         if self.common.map_file.is_none() {
-            plan.level();
+            plan.balance();
         }
-        plan.carry_out(context, out).await
+        plan.apply(context, out).await
     }
 }
 
-/// What Apache's mqadmin writes before and after a change.
+/// The mapping file that Apache's mqadmin writes before and after a change.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 struct MapFile {
     broker_config_map: BTreeMap<String, TopicConfigAndQueueMapping>,
 }
 
-/// A static topic as it is to be.
+/// The desired state of a static topic.
 #[derive(Debug)]
 struct Plan {
     topic: String,
-    /// Addresses of the masters of all clusters that have a part in it, by name.
+    /// Master addresses by broker name, for all clusters involved.
     masters: BTreeMap<String, String>,
-    /// The brokers that are to lead its queues.
+    /// The brokers that will host the writable part of each queue.
     targets: BTreeSet<String>,
-    /// What each broker says of the topic.
+    /// The topic's configuration on each broker.
     settings: BTreeMap<String, TopicConfig>,
     /// The parts of each queue, oldest first.
     queues: BTreeMap<i32, Vec<LogicQueueItem>>,
@@ -141,34 +141,35 @@ impl Plan {
             force: common.force_replace,
         };
         for (broker, address) in &plan.masters.clone() {
-            let Some(there) = context.admin.static_topic(address, &plan.topic).await? else {
+            let Some(existing) = context.admin.static_topic(address, &plan.topic).await? else {
                 continue;
             };
-            if there.mapping_detail.is_none() && there.config.write_queue_nums > 0 {
-                let cause = format!("topic {} is there and is not static", plan.topic);
-                return Err(Error::other(cause, "take another name, and move the clients to it"));
+            if existing.mapping_detail.is_none() && existing.config.write_queue_nums > 0 {
+                let cause = format!("topic {} already exists and is not static", plan.topic);
+                return Err(Error::other(cause, "choose another name and move the clients to it"));
             }
-            plan.take(broker, there);
+            plan.merge(broker, existing);
         }
         if let Some(file) = &common.map_file {
             plan.queues.clear();
-            for (broker, there) in read_file(file)?.broker_config_map {
-                plan.take(&broker, there);
+            for (broker, existing) in read_file(file)?.broker_config_map {
+                plan.merge(&broker, existing);
             }
         }
         for (queue, parts) in &plan.queues {
             check_parts(parts).map_err(|problem| {
                 let cause = format!("queue {queue} of topic {}: {problem}", plan.topic);
-                Error::other(cause, "give a map file that is right, with -fr true")
+                Error::other(cause, "pass a valid mapping file with -fr true")
             })?;
         }
         Ok(plan)
     }
 
-    /// Of two chains of parts the one counts that goes on longer, and then the one whose last part is decided.
-    fn take(&mut self, broker: &str, there: TopicConfigAndQueueMapping) {
-        self.settings.insert(broker.to_owned(), there.config);
-        let Some(mapping) = there.mapping_detail else { return };
+    /// Merges one broker's mapping. The longer chain of parts wins; on a tie, the chain whose last part has a decided
+    /// offset.
+    fn merge(&mut self, broker: &str, existing: TopicConfigAndQueueMapping) {
+        self.settings.insert(broker.to_owned(), existing.config);
+        let Some(mapping) = existing.mapping_detail else { return };
         self.epoch = self.epoch.max(mapping.epoch);
         let age = |parts: &[LogicQueueItem]| parts.last().map(|last| (last.generation, last.logic_offset));
         for (queue, parts) in mapping.queues() {
@@ -179,44 +180,41 @@ impl Plan {
         }
     }
 
-    /// How many queues each target leads.
-    fn led(&self) -> BTreeMap<String, usize> {
-        let mut led: BTreeMap<String, usize> = self.targets.iter().map(|name| (name.clone(), 0)).collect();
+    /// Returns the number of writable queues on each target.
+    fn queue_counts(&self) -> BTreeMap<String, usize> {
+        let mut queue_counts: BTreeMap<String, usize> = self.targets.iter().map(|name| (name.clone(), 0)).collect();
         for last in self.queues.values().filter_map(|parts| parts.last()) {
-            if let Some(count) = led.get_mut(&last.bname) {
+            if let Some(count) = queue_counts.get_mut(&last.bname) {
                 *count += 1;
             }
         }
-        led
+        queue_counts
     }
 
-    /// The next queue of a broker that no part has taken.
+    /// Returns a broker's next unused physical queue ID.
     fn next_queue(&self, broker: &str) -> i32 {
         let parts = self.queues.values().flatten().filter(|part| part.bname == broker);
         let taken = parts.map(|part| part.queue_id.saturating_add(1)).max().unwrap_or(0);
-        let there = self
+        let existing = self
             .settings
             .get(broker)
             .map_or(0, |settings| settings.write_queue_nums);
-        taken.max(there)
+        taken.max(existing)
     }
 
-    /// Gives it more queues, to the brokers that lead fewest.
+    /// Adds queues, each on the broker that has the fewest.
     fn grow(&mut self, total: i32) -> Result<(), Error> {
         let count = i32::try_from(self.queues.len()).unwrap_or(i32::MAX);
         if total < count {
-            let cause = format!(
-                "topic {} has {count} queues, and a static topic cannot lose any",
-                self.topic
-            );
-            return Err(Error::other(cause, format!("give -qn {count} or more")));
+            let cause = format!("topic {} has {count} queues; a static topic cannot shrink", self.topic);
+            return Err(Error::other(cause, format!("pass -qn {count} or more")));
         }
         for queue in (0..total)
             .filter(|queue| !self.queues.contains_key(queue))
             .collect::<Vec<_>>()
         {
-            let led = self.led();
-            let Some((broker, _fewest)) = led.iter().min_by_key(|(_broker, count)| **count) else {
+            let queue_counts = self.queue_counts();
+            let Some((broker, _fewest)) = queue_counts.iter().min_by_key(|(_broker, count)| **count) else {
                 continue;
             };
             let part = LogicQueueItem::new(0, broker, self.next_queue(broker), 0);
@@ -225,12 +223,15 @@ impl Plan {
         Ok(())
     }
 
-    /// Moves as few queues as it takes for each target to lead as many as the others.
-    fn level(&mut self) {
-        let mut led = self.led();
-        let (each, more) = (self.queues.len() / led.len(), self.queues.len() % led.len());
-        // Who leads most keeps one more, where it does not come out even.
-        let mut by_count: Vec<(String, usize)> = led.clone().into_iter().collect();
+    /// Balances the queues across the targets with as few moves as possible.
+    fn balance(&mut self) {
+        let mut queue_counts = self.queue_counts();
+        let (each, more) = (
+            self.queues.len() / queue_counts.len(),
+            self.queues.len() % queue_counts.len(),
+        );
+        // The brokers with the most queues keep the remainder.
+        let mut by_count: Vec<(String, usize)> = queue_counts.clone().into_iter().collect();
         by_count.sort_by_key(|(_broker, count)| std::cmp::Reverse(*count));
         let wanted: BTreeMap<String, usize> = by_count
             .into_iter()
@@ -241,24 +242,26 @@ impl Plan {
             let Some(last) = self.queues.get(&queue).and_then(|parts| parts.last()).cloned() else {
                 continue;
             };
-            let stays = led.get(&last.bname).is_some_and(|count| *count <= wanted[&last.bname]);
+            let stays = queue_counts
+                .get(&last.bname)
+                .is_some_and(|count| *count <= wanted[&last.bname]);
             let Some(to) = wanted
                 .keys()
-                .find(|broker| led[*broker] < wanted[*broker])
+                .find(|broker| queue_counts[*broker] < wanted[*broker])
                 .filter(|_to| !stays)
             else {
                 continue;
             };
             let part = LogicQueueItem::new(last.generation + 1, to, self.next_queue(to), UNDECIDED);
-            *led.entry(to.clone()).or_default() += 1;
-            led.entry(last.bname).and_modify(|count| *count -= 1);
+            *queue_counts.entry(to.clone()).or_default() += 1;
+            queue_counts.entry(last.bname).and_modify(|count| *count -= 1);
             self.queues.entry(queue).or_default().push(part);
         }
     }
 
-    /// Tells the brokers, in an order in which no message is lost: who gets a queue takes messages before who had it refuses them, and where the new
-    /// part begins is decided last.
-    async fn carry_out(mut self, context: &Context, out: &mut dyn Write) -> Result<(), Error> {
+    /// Updates the brokers in an order that loses no messages: a queue's new broker accepts sends before the old one
+    /// rejects them, and the start offset of the new part is decided last.
+    async fn apply(mut self, context: &Context, out: &mut dyn Write) -> Result<(), Error> {
         let now_ms = runtime::wall_clock_ms();
         self.epoch = (self.epoch + 1000).max(now_ms);
         let moving: Vec<i32> = self
@@ -275,10 +278,10 @@ impl Plan {
         };
         let (new, old) = (broker_at(&self, 0), broker_at(&self, 1));
         for broker in &new {
-            self.tell(context, broker).await?;
+            self.update_broker(context, broker).await?;
         }
         for broker in old.difference(&new) {
-            self.tell(context, broker).await?;
+            self.update_broker(context, broker).await?;
         }
         for queue in moving {
             self.decide(context, queue).await?;
@@ -290,12 +293,12 @@ impl Plan {
             .cloned()
             .collect();
         for broker in new.iter().chain(&others) {
-            self.tell(context, broker).await?;
+            self.update_broker(context, broker).await?;
         }
         self.print(context, out)
     }
 
-    /// The new part of a queue begins behind all that its old broker has taken.
+    /// Starts a queue's new part after the last message that its old broker accepted.
     async fn decide(&mut self, context: &Context, queue: i32) -> Result<(), Error> {
         let Some([.., before, _last]) = self.queues.get(&queue).map(Vec::as_slice) else {
             return Ok(());
@@ -318,7 +321,7 @@ impl Plan {
                     .end_of_queue(&address, &self.topic, before.queue_id)
                     .await?;
                 let end = before.to_logical(end);
-                (end + ROOM / 2).div_euclid(ROOM) * ROOM + ROOM
+                (end + OFFSET_GAP / 2).div_euclid(OFFSET_GAP) * OFFSET_GAP + OFFSET_GAP
             }
         };
         if let Some([.., before, last]) = self.queues.get_mut(&queue).map(Vec::as_mut_slice) {
@@ -332,14 +335,14 @@ impl Plan {
         let known = self.masters.get(broker).cloned();
         known.ok_or_else(|| {
             let cause = format!(
-                "broker {broker} has a part of topic {}, and no name server knows its master",
+                "broker {broker} has a part of topic {}, but its master is not registered",
                 self.topic
             );
-            Error::other(cause, "start it, or wait until its slave has taken over")
+            Error::other(cause, "start the master, or wait for failover")
         })
     }
 
-    async fn tell(&self, context: &Context, broker: &str) -> Result<(), Error> {
+    async fn update_broker(&self, context: &Context, broker: &str) -> Result<(), Error> {
         let hosted = self.queues.iter();
         let hosted = hosted.filter(|(_queue, parts)| parts.iter().any(|part| part.bname == broker));
         let mapping = QueueMapping {
@@ -358,10 +361,10 @@ impl Plan {
             ..self.settings.get(broker).cloned().unwrap_or_default()
         };
         let address = self.address(broker)?;
-        let told = context
+        let request = context
             .admin
             .set_static_topic(&address, &settings, &mapping, self.force);
-        Ok(told.await?)
+        Ok(request.await?)
     }
 
     fn print(&self, context: &Context, out: &mut dyn Write) -> Result<(), Error> {
@@ -401,8 +404,8 @@ impl Plan {
 
 fn read_file(path: &Path) -> Result<MapFile, Error> {
     let wrong = |error: String| {
-        let cause = format!("{} is no map file: {error}", path.display());
-        Error::other(cause, "give one that updateStaticTopic of Apache's mqadmin has written")
+        let cause = format!("invalid mapping file {}: {error}", path.display());
+        Error::other(cause, "pass a file written by updateStaticTopic of Apache's mqadmin")
     };
     let bytes = std::fs::read(path).map_err(|error| wrong(error.to_string()))?;
     lenient::from_slice(&bytes).map_err(|error| wrong(error.to_string()))
@@ -416,13 +419,13 @@ fn targets(info: &ClusterInfo, of: &Targets) -> Result<BTreeSet<String>, Error> 
     }
     if let Some(unknown) = names.iter().find(|name| !info.broker_addr_table.contains_key(*name)) {
         let known: Vec<&str> = info.broker_addr_table.keys().map(String::as_str).collect();
-        let fix = format!("the brokers there are: {}", known.join(", "));
-        return Err(Error::other(format!("there is no broker {unknown}"), fix));
+        let fix = format!("known brokers: {}", known.join(", "));
+        return Err(Error::other(format!("broker {unknown} not found"), fix));
     }
     Ok(names)
 }
 
-/// The masters of the clusters that the targets are in: all of them are told of the topic.
+/// Returns the masters of the targets' clusters. All of them receive the topic's mapping.
 fn masters(info: &ClusterInfo, targets: &BTreeSet<String>) -> Result<BTreeMap<String, String>, Error> {
     let clusters = info
         .cluster_addr_table
@@ -437,8 +440,8 @@ fn masters(info: &ClusterInfo, targets: &BTreeSet<String>) -> Result<BTreeMap<St
             .and_then(|data| data.broker_addrs.get(&0));
         let address = address.ok_or_else(|| {
             Error::other(
-                format!("broker {name} has no master now"),
-                "start it, or wait until its slave has taken over",
+                format!("broker {name} has no master"),
+                "start the master, or wait for failover",
             )
         })?;
         masters.insert(name.clone(), address.clone());
@@ -468,25 +471,25 @@ mod tests {
     }
 
     #[test]
-    fn queues_are_dealt_out_evenly_and_few_are_moved() {
+    fn queues_are_balanced_with_few_moves() {
         let mut plan = plan(&["a", "b"]);
         plan.grow(4).unwrap();
         assert_eq!(leaders(&plan), [("a", 0), ("b", 0), ("a", 1), ("b", 1)]);
         plan.grow(5).unwrap();
-        assert!(plan.grow(4).is_err(), "a queue cannot go");
+        assert!(plan.grow(4).is_err(), "queues cannot be removed");
         let before = plan.queues.clone();
-        plan.level();
+        plan.balance();
         assert_eq!(plan.queues, before, "nothing to do");
         plan.targets = ["b", "c"].map(str::to_owned).into();
-        plan.level();
+        plan.balance();
         assert_eq!(leaders(&plan), [("b", 2), ("b", 0), ("c", 0), ("b", 1), ("c", 1)]);
-        assert_eq!(plan.queues[&0].len(), 2, "it keeps the messages that it has");
+        assert_eq!(plan.queues[&0].len(), 2, "a moved queue keeps its old part");
     }
 
     #[test]
-    fn of_two_brokers_that_do_not_agree_the_newer_counts() {
+    fn the_newer_mapping_wins_when_brokers_disagree() {
         let mut plan = plan(&["a"]);
-        let there = |parts: Vec<LogicQueueItem>| TopicConfigAndQueueMapping {
+        let existing = |parts: Vec<LogicQueueItem>| TopicConfigAndQueueMapping {
             mapping_detail: Some(QueueMapping {
                 hosted_queues: Some([(0, parts)].into()),
                 ..QueueMapping::default()
@@ -495,8 +498,8 @@ mod tests {
         };
         let first = LogicQueueItem::new(0, "a", 0, 0);
         let moved = vec![first.clone(), LogicQueueItem::new(1, "b", 0, UNDECIDED)];
-        plan.take("b", there(moved.clone()));
-        plan.take("a", there(vec![first]));
+        plan.merge("b", existing(moved.clone()));
+        plan.merge("a", existing(vec![first]));
         assert_eq!(plan.queues[&0], moved);
     }
 }

@@ -1,7 +1,7 @@
-//! Rates of topics and of the groups that consume them.
+//! The `statsAll` command: rates of topics and their consumer groups.
 
 use super::consumer::diff;
-use super::context::{Context, ask_all};
+use super::context::{Context, request_all};
 use super::error::Error;
 use super::registry::{Entry, Run};
 use super::topic::masters_of_route;
@@ -16,13 +16,13 @@ use std::io::Write;
 
 pub(super) const COMMANDS: &[Entry] = &[Entry::new::<StatsAll>(
     ("statsAll", "topic stats"),
-    "Rates and lag of all topics and the groups that consume them",
+    "Show the rates and lag of all topics and their consumer groups",
     &["", "-t Orders", "-a -o json"],
 )];
 
 #[derive(Debug, Args)]
 pub(super) struct StatsAll {
-    /// Only topics with messages of today
+    /// Only topics with traffic in the last 24 hours
     #[arg(short, long = "activeTopic")]
     active: bool,
     /// Only this topic
@@ -30,7 +30,7 @@ pub(super) struct StatsAll {
     topic: Option<String>,
 }
 
-/// A topic and one of its groups, or none.
+/// Statistics of a topic and one of its groups, if it has any.
 struct Row {
     topic: String,
     group: Option<String>,
@@ -48,11 +48,11 @@ impl Run for StatsAll {
         if let Some(wanted) = self.topic.as_deref().map(str::trim) {
             topics.retain(|topic| topic == wanted);
             if topics.is_empty() {
-                let cause = format!("no name server knows topic {wanted}");
-                return Err(Error::other(cause, "`mqadmin topicList` shows the topics there are"));
+                let cause = format!("topic {wanted} not found on the name servers");
+                return Err(Error::other(cause, "`mqadmin topicList` lists the topics"));
             }
         }
-        let found = ask_all(topics, |topic| {
+        let found = request_all(topics, |topic| {
             let admin = context.admin.clone();
             async move { rows_of(&admin, &topic).await }
         })
@@ -122,7 +122,7 @@ impl Row {
 async fn rows_of(admin: &Admin, topic: &str) -> Result<Vec<Row>, Error> {
     let masters = match masters_of_route(admin, topic).await {
         Ok(masters) => masters,
-        // A topic that is only a name to the name server, or that has no master now.
+        // The topic has no route, or currently no master.
         Err(Error::Other { .. }) => return Ok(Vec::new()),
         Err(error) if error.code() == Some(ResponseCode::TOPIC_NOT_EXIST) => return Ok(Vec::new()),
         Err(error) => return Err(error),
@@ -160,8 +160,8 @@ async fn rows_of(admin: &Admin, topic: &str) -> Result<Vec<Row>, Error> {
     Ok(rows)
 }
 
-/// A statistic's rate over the last minute, and its sum over the longest span it is known for, a day at most. What has counted nothing
-/// is 0.
+/// Returns a statistic's rate over the last minute and its sum over the longest available window, at most a day. A
+/// missing statistic is 0.
 async fn rate(admin: &Admin, broker: &str, name: &str, key: &str) -> Result<(f64, i64), Error> {
     match admin.stats(broker, name, key).await {
         Ok(data) => Ok((data.stats_minute.tps, day_sum(&data))),

@@ -1,20 +1,20 @@
-//! Times as people read them: local ones, as Apache's mqadmin prints them.
+//! Formats and parses local times as Apache's mqadmin does.
 
 use jiff::Timestamp;
 use jiff::civil::DateTime;
 use jiff::tz::TimeZone;
 
-/// `yyyy-MM-dd HH:mm:ss`; the number itself where no calendar has it.
+/// Formats as `yyyy-MM-dd HH:mm:ss`, or as the raw number if it is out of range.
 pub(super) fn local(millis: i64) -> String {
     format(millis, "%Y-%m-%d %H:%M:%S", &TimeZone::system())
 }
 
-/// `yyyy-MM-dd HH:mm:ss,SSS`.
+/// Formats as `yyyy-MM-dd HH:mm:ss,SSS`.
 pub(super) fn local_with_millis(millis: i64) -> String {
     format(millis, "%Y-%m-%d %H:%M:%S,%3f", &TimeZone::system())
 }
 
-/// A time in the ways that Apache's commands take it: `now`, milliseconds since 1970, `yyyy-MM-dd#HH:mm:ss:SSS`, and ISO 8601 too.
+/// Parses ISO 8601 and Apache's forms: `now`, Unix milliseconds and `yyyy-MM-dd#HH:mm:ss:SSS`.
 pub(super) fn parse(text: &str) -> Result<i64, String> {
     parse_in(text.trim(), &TimeZone::system())
 }
@@ -29,12 +29,12 @@ fn parse_in(text: &str, zone: &TimeZone) -> Result<i64, String> {
     if let Ok(time) = text.parse::<Timestamp>() {
         return Ok(time.as_millisecond());
     }
-    // Milliseconds stand behind a colon there.
+    // In Apache's form, the milliseconds follow a colon.
     let (until_seconds, millis) = match text.split_once('#').map(|(_day, time)| time.matches(':').count()) {
         Some(3) => text.rsplit_once(':').unwrap_or((text, "0")),
         _ => (text, "0"),
     };
-    let wrong = || "write now, milliseconds since 1970, or a local time as 2026-01-31#08:00:00:000".to_owned();
+    let wrong = || "expected now, Unix milliseconds, or a local time such as 2026-01-31#08:00:00:000".to_owned();
     let local = ["%Y-%m-%d#%H:%M:%S", "%Y-%m-%d %H:%M:%S", "%Y-%m-%dT%H:%M:%S"]
         .iter()
         .find_map(|form| DateTime::strptime(form, until_seconds).ok())
@@ -56,7 +56,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn times_are_understood_in_all_their_spellings() {
+    fn all_time_formats_parse() {
         let parse = |text| parse_in(text, &TimeZone::UTC);
         for text in ["1700000000007", "2023-11-14#22:13:20:007", "2023-11-14T22:13:20.007Z"] {
             assert_eq!(parse(text), Ok(1_700_000_000_007), "{text}");

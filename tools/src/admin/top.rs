@@ -1,7 +1,7 @@
 //! A live view of a cluster: brokers, topics, consumer groups, the queues of a group, the newest messages of a topic.
 //!
-//! [`model`] asks the cluster, [`state`] is what the user has chosen, [`screen`] draws both. It runs in any terminal, over ssh too; with
-//! --once one frame is printed as text.
+//! [`model`] polls the cluster, [`state`] holds the user's selection, and [`screen`] draws both. It runs in any
+//! terminal, including over SSH. With `--once`, it prints one frame as text.
 
 mod model;
 mod screen;
@@ -20,12 +20,12 @@ use state::{Reaction, State, View};
 use std::io::{self, IsTerminal, Write};
 use std::time::Duration;
 
-/// How often keys are looked for.
+/// Interval between keyboard polls.
 const KEY_PAUSE: Duration = Duration::from_millis(30);
 
 pub(super) const COMMANDS: &[Entry] = &[Entry::new::<Top>(
     ("", "top"),
-    "Live view of brokers, topics, groups, lag by queue, newest messages",
+    "Show a live view of brokers, topics, groups, lag per queue and recent messages",
     &[
         "-n 127.0.0.1:9876",
         "--view groups",
@@ -35,25 +35,25 @@ pub(super) const COMMANDS: &[Entry] = &[Entry::new::<Top>(
 
 #[derive(Debug, Args)]
 pub(super) struct Top {
-    /// The view to begin with
+    /// Initial view
     #[arg(long, value_enum, default_value_t = View::Brokers)]
     view: View,
-    /// The consumer group whose queues are shown first
+    /// Initial consumer group of the queues view
     #[arg(short, long)]
     group: Option<String>,
-    /// The topic whose messages are shown first
+    /// Initial topic of the tail view
     #[arg(short, long)]
     topic: Option<String>,
-    /// Only rows with this in their name
+    /// Only rows whose name contains this text
     #[arg(long, value_name = "TEXT", default_value = "")]
     filter: String,
-    /// Seconds between questions
+    /// Refresh interval in seconds
     #[arg(long, value_name = "S", default_value_t = 2, value_parser = clap::value_parser!(u64).range(1..=3_600))]
     every: u64,
-    /// Print one frame and end
+    /// Print one frame and exit
     #[arg(long)]
     once: bool,
-    /// Columns and lines of the frame of --once
+    /// Frame size for --once, in columns and lines
     #[arg(long, value_name = "WxH", default_value = "120x40", value_parser = size)]
     size: (u16, u16),
 }
@@ -64,7 +64,7 @@ fn size(text: &str) -> Result<(u16, u16), String> {
         .and_then(|(width, height)| Some((width.parse().ok()?, height.parse().ok()?)));
     parts
         .filter(|(width, height)| (40..=1_000).contains(width) && (10..=1_000).contains(height))
-        .ok_or_else(|| "write columns and lines as 120x40, 40x10 at least".to_owned())
+        .ok_or_else(|| "expected COLUMNSxLINES, such as 120x40, and at least 40x10".to_owned())
 }
 
 impl Run for Top {
@@ -74,14 +74,14 @@ impl Run for Top {
         state.topic.clone_from(&self.topic);
         let mut model = Model::default();
         if self.once {
-            model.ask(context, &state).await;
-            state.settle(&model);
-            model.ask_chosen(context, &state).await;
+            model.refresh(context, &state).await;
+            state.select_defaults(&model);
+            model.refresh_selection(context, &state).await;
             return print(&model, &mut state, self.size, out);
         }
         if !io::stdout().is_terminal() {
             let fix = "run it in a terminal, or with --once";
-            return Err(Error::other("top needs a terminal to draw on", fix));
+            return Err(Error::other("top requires a terminal", fix));
         }
         let mut terminal = ratatui::init();
         let done = live(context, &mut model, &mut state, &mut terminal).await;
@@ -96,24 +96,24 @@ async fn live(
     state: &mut State,
     terminal: &mut ratatui::DefaultTerminal,
 ) -> Result<(), Error> {
-    let mut asked: Option<Instant> = None;
+    let mut last_poll: Option<Instant> = None;
     loop {
-        let is_due = asked.is_none_or(|asked| asked.elapsed() >= Duration::from_secs(state.every));
-        if state.wants_now || is_due && !state.paused {
-            state.wants_now = false;
-            asked = Some(Instant::now());
+        let is_due = last_poll.is_none_or(|last_poll| last_poll.elapsed() >= Duration::from_secs(state.every));
+        if state.refresh_now || is_due && !state.paused {
+            state.refresh_now = false;
+            last_poll = Some(Instant::now());
             if model.is_empty() {
                 terminal.draw(|frame| screen::draw(frame, model, state))?;
             }
-            model.ask(context, state).await;
-            state.settle(model);
-            model.ask_chosen(context, state).await;
+            model.refresh(context, state).await;
+            state.select_defaults(model);
+            model.refresh_selection(context, state).await;
         }
         terminal.draw(|frame| screen::draw(frame, model, state))?;
-        // All keys that have come, or a short while without any.
-        let mut has_come = false;
+        // Handle all pending keys, or sleep briefly if there are none.
+        let mut had_input = false;
         while event::poll(Duration::ZERO)? {
-            has_come = true;
+            had_input = true;
             if let Event::Key(key) = event::read()?
                 && key.kind != KeyEventKind::Release
                 && state.on_key(key, model) == Reaction::Quit
@@ -121,13 +121,13 @@ async fn live(
                 return Ok(());
             }
         }
-        if !has_come {
+        if !had_input {
             runtime::sleep(KEY_PAUSE).await;
         }
     }
 }
 
-/// One frame as text.
+/// Prints one frame as text.
 fn print(model: &Model, state: &mut State, (width, height): (u16, u16), out: &mut dyn Write) -> Result<(), Error> {
     let mut terminal = match Terminal::new(TestBackend::new(width, height)) {
         Ok(terminal) => terminal,

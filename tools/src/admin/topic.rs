@@ -1,6 +1,6 @@
-//! Topics: list, route, state, make, delete.
+//! Topic queries: list, route, status, clusters and queue allocation.
 
-use super::context::{Context, Target, ask_all};
+use super::context::{Context, Target, request_all};
 use super::error::Error;
 use super::json_text;
 use super::registry::{Entry, Run};
@@ -16,36 +16,32 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;
 
 pub(super) const COMMANDS: &[Entry] = &[
-    Entry::new::<TopicList>(
-        ("topicList", "topic list"),
-        "Names of all topics",
-        &["", "-c", "-o json"],
-    ),
+    Entry::new::<TopicList>(("topicList", "topic list"), "List all topics", &["", "-c", "-o json"]),
     Entry::new::<TopicRoute>(
         ("topicRoute", "topic route"),
-        "Brokers and queues of a topic",
+        "Show a topic's brokers and queues",
         &["-t Orders", "-t Orders -l"],
     ),
     Entry::new::<TopicStatus>(
         ("topicStatus", "topic status"),
-        "Offsets of a topic's queues",
+        "Show the offsets of a topic's queues",
         &["-t Orders", "-t Orders -o wide", "-t Orders --watch"],
     ),
     Entry::new::<TopicClusterList>(
         ("topicClusterList", "topic clusters"),
-        "Clusters that have a topic",
+        "List the clusters that have a topic",
         &["-t Orders", "-t Orders -o json"],
     ),
     Entry::new::<AllocateMq>(
         ("allocateMQ", "topic allocate"),
-        "How the queues of a topic would be shared out among clients",
+        "Show how a topic's queues would be allocated among clients",
         &["-t Orders -i 10.0.0.1,10.0.0.2", "-t Orders -i one,two,three -o json"],
     ),
 ];
 
 #[derive(Debug, Args)]
 pub(super) struct TopicList {
-    /// With clusters and consumer groups
+    /// Include clusters and consumer groups
     #[arg(short, long = "clusterModel")]
     cluster_model: bool,
 }
@@ -62,10 +58,10 @@ impl Run for TopicList {
 
 #[derive(Debug, Args)]
 pub(super) struct TopicRoute {
-    /// The topic
+    /// Topic name
     #[arg(short, long)]
     topic: String,
-    /// As a list instead of JSON
+    /// Print a table instead of JSON
     #[arg(short, long)]
     list: bool,
 }
@@ -78,10 +74,10 @@ impl Run for TopicRoute {
 
 #[derive(Debug, Args)]
 pub(super) struct TopicStatus {
-    /// The topic
+    /// Topic name
     #[arg(short, long)]
     topic: String,
-    /// Ask the masters of this cluster instead of those of the topic's route
+    /// Query the masters of this cluster instead of those in the topic's route
     #[arg(short, long, value_name = "NAME")]
     cluster: Option<String>,
 }
@@ -94,7 +90,7 @@ impl Run for TopicStatus {
 
 #[derive(Debug, Args)]
 pub(super) struct TopicClusterList {
-    /// The topic
+    /// Topic name
     #[arg(short, long)]
     topic: String,
 }
@@ -121,10 +117,10 @@ impl Run for TopicClusterList {
 
 #[derive(Debug, Args)]
 pub(super) struct AllocateMq {
-    /// The topic
+    /// Topic name
     #[arg(short, long)]
     topic: String,
-    /// The clients, by addresses or names, separated by commas
+    /// Comma-separated client addresses or names
     #[arg(short, long = "ipList", value_name = "NAMES", value_delimiter = ',', required = true)]
     ip_list: Vec<String>,
 }
@@ -152,8 +148,8 @@ impl Run for AllocateMq {
     }
 }
 
-/// The part of the queues that the client with this number of so many gets: neighbours, the first clients one more than the others
-/// where it does not come out even. RocketMQ's clients do so unless they are told otherwise.
+/// Returns the contiguous range of queues allocated to client `number` of `clients`. The first clients each get one of
+/// the remaining queues. This is the default strategy of RocketMQ's clients.
 fn share<T>(queues: &[T], number: usize, clients: usize) -> &[T] {
     let (each, more) = (queues.len() / clients.max(1), queues.len() % clients.max(1));
     let begin = number * each + number.min(more);
@@ -161,7 +157,6 @@ fn share<T>(queues: &[T], number: usize, clients: usize) -> &[T] {
     queues.get(begin..end).unwrap_or_default()
 }
 
-/// `topicList`.
 async fn list(context: &Context, out: &mut dyn Write) -> Result<(), Error> {
     let topics = context.admin.topics().await?;
     if context.wants_document() {
@@ -173,12 +168,12 @@ async fn list(context: &Context, out: &mut dyn Write) -> Result<(), Error> {
     Ok(())
 }
 
-/// `topicList -c`: with clusters and consumer groups, without retry and dead letter topics.
+/// Lists topics with their clusters and consumer groups, excluding retry and dead letter topics.
 async fn list_with_groups(context: &Context, out: &mut dyn Write) -> Result<(), Error> {
     let info = context.admin.cluster_info().await?;
     let topics = context.admin.topics().await?.into_iter();
     let topics = topics.filter(|topic| !topic.starts_with(RETRY_PREFIX) && !topic.starts_with(DLQ_PREFIX));
-    let rows = ask_all(topics, |topic| {
+    let rows = request_all(topics, |topic| {
         let admin = context.admin.clone();
         async move {
             match admin.topic_route(&topic).await {
@@ -191,7 +186,7 @@ async fn list_with_groups(context: &Context, out: &mut dyn Write) -> Result<(), 
                     let broker_name = first.map(|broker| broker.broker_name.clone());
                     Ok((topic, broker_name.unwrap_or_default(), groups))
                 }
-                // A topic that is only a name to the name server, such as a cluster's.
+                // The name server lists some topics that have no route, such as cluster names.
                 Err(error) if error.code() == Some(ResponseCode::TOPIC_NOT_EXIST) => {
                     Ok((topic, String::new(), BTreeSet::new()))
                 }
@@ -235,7 +230,6 @@ async fn list_with_groups(context: &Context, out: &mut dyn Write) -> Result<(), 
     Ok(())
 }
 
-/// `topicRoute`.
 async fn route(context: &Context, topic: &str, as_list: bool, out: &mut dyn Write) -> Result<(), Error> {
     let route = context.admin.topic_route(topic).await?;
     let document = serde_json::to_value(&route).map_err(std::io::Error::from)?;
@@ -306,7 +300,6 @@ async fn route(context: &Context, topic: &str, as_list: bool, out: &mut dyn Writ
     Ok(line(["Total:".to_owned(), count, String::new(), read, write])?)
 }
 
-/// `topicStatus`.
 async fn status(context: &Context, topic: &str, cluster: Option<&str>, out: &mut dyn Write) -> Result<(), Error> {
     let masters = match cluster {
         Some(cluster) => context.masters(&Target::Cluster(cluster.to_owned())).await?,
@@ -368,12 +361,12 @@ async fn status(context: &Context, topic: &str, cluster: Option<&str>, out: &mut
     Ok(writeln!(out, "\nTopic Put TPS: {put_tps:?}")?)
 }
 
-/// The masters that have a topic.
+/// Returns the addresses of the masters that have the topic.
 pub(super) async fn masters_of(context: &Context, topic: &str) -> Result<Vec<String>, Error> {
     masters_of_route(&context.admin, topic).await
 }
 
-/// The same, for a task of its own.
+/// Like [`masters_of`], for spawned tasks, which cannot borrow the context.
 pub(super) async fn masters_of_route(admin: &Admin, topic: &str) -> Result<Vec<String>, Error> {
     let route = admin.topic_route(topic).await?;
     let masters: Vec<String> = route
@@ -382,7 +375,7 @@ pub(super) async fn masters_of_route(admin: &Admin, topic: &str) -> Result<Vec<S
         .filter_map(|data| data.broker_addrs.get(&0).cloned())
         .collect();
     if masters.is_empty() {
-        let fix = "start the master (brokerId 0) of one of its broker groups";
+        let fix = "start the master (brokerId 0) of one of its replica groups";
         return Err(Error::other(format!("no master has topic {topic}"), fix));
     }
     Ok(masters)
@@ -393,7 +386,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn queues_are_shared_out_as_clients_do_it() {
+    fn queue_allocation_matches_the_clients() {
         let queues = [0, 1, 2, 3, 4, 5, 6, 7];
         let shares = |clients| {
             (0..clients)

@@ -1,6 +1,6 @@
-//! Topics: make, change, delete.
+//! Topic commands: create, update and delete.
 
-use super::args::{OfBrokers, attribute};
+use super::args::{BrokerSelector, attribute};
 use super::context::{Context, Target};
 use super::error::Error;
 use super::files::read_list;
@@ -12,13 +12,13 @@ use serde_json::json;
 use std::io::Write;
 use std::path::PathBuf;
 
-/// Namespace of the KV config that holds how many queues an order topic has on each broker.
+/// KV config namespace that stores the queue count per broker of each ordered topic.
 const ORDER_NAMESPACE: &str = "ORDER_TOPIC_CONFIG";
 
 pub(super) const COMMANDS: &[Entry] = &[
     Entry::new::<UpdateTopic>(
         ("updateTopic", "topic create"),
-        "Make a topic, or change it",
+        "Create or update a topic",
         &[
             "-c DefaultCluster -t Orders -r 8 -w 8",
             "-b 127.0.0.1:10911 -t Orders -a +message.type=FIFO",
@@ -26,22 +26,22 @@ pub(super) const COMMANDS: &[Entry] = &[
     ),
     Entry::new::<UpdateTopicList>(
         ("updateTopicList", "topic import"),
-        "Make or change the topics that a JSON file lists",
+        "Create or update the topics listed in a JSON file",
         &["-c DefaultCluster -f topics.json", "-b 127.0.0.1:10911 -f topics.json"],
     ),
     Entry::new::<UpdateTopicPerm>(
         ("updateTopicPerm", "topic set-perm"),
-        "Change what is allowed on a topic",
+        "Change a topic's read and write permissions",
         &["-c DefaultCluster -t Orders -p 4", "-b 127.0.0.1:10911 -t Orders -p 6"],
     ),
     Entry::new::<DeleteTopic>(
         ("deleteTopic", "topic delete"),
-        "Delete a topic with its messages",
+        "Delete a topic and its messages",
         &["-c DefaultCluster -t Orders", "-c DefaultCluster -t Orders -o json"],
     ),
     Entry::new::<UpdateOrderConf>(
         ("updateOrderConf", "topic order-conf"),
-        "What the name servers tell of an order topic's queues",
+        "Get, set or delete an ordered topic's queue configuration on the name servers",
         &["-t Orders -m get", "-t Orders -m put -v 'broker-a:8;broker-b:8'"],
     ),
 ];
@@ -49,29 +49,29 @@ pub(super) const COMMANDS: &[Entry] = &[
 #[derive(Debug, Args)]
 pub(super) struct UpdateTopic {
     #[command(flatten)]
-    of: OfBrokers,
-    /// The topic
+    of: BrokerSelector,
+    /// Topic name
     #[arg(short, long)]
     topic: String,
-    /// Queues to read from
+    /// Number of read queues
     #[arg(short, long = "readQueueNums", value_name = "N", default_value_t = 8, value_parser = clap::value_parser!(i32).range(0..))]
     read_queue_nums: i32,
-    /// Queues to write to
+    /// Number of write queues
     #[arg(short, long = "writeQueueNums", value_name = "N", default_value_t = 8, value_parser = clap::value_parser!(i32).range(0..))]
     write_queue_nums: i32,
-    /// What is allowed: 2 to write, 4 to read, 6 both
+    /// Permissions: 2 write, 4 read, 6 both
     #[arg(short, long, default_value_t = 6, value_parser = clap::value_parser!(i32).range(0..=7))]
     perm: i32,
-    /// An order topic, whose queues the name servers know: true or false
+    /// Ordered topic, whose queue counts are stored on the name servers: true or false
     #[arg(short, long, value_name = "BOOL", action = ArgAction::Set, default_value_t = false)]
     order: bool,
-    /// A unit topic: true or false
+    /// Unit topic: true or false
     #[arg(short, long, value_name = "BOOL", action = ArgAction::Set, default_value_t = false)]
     unit: bool,
-    /// Has subscriptions of other units: true or false
+    /// Has subscriptions from other units: true or false
     #[arg(short = 's', long = "hasUnitSub", value_name = "BOOL", action = ArgAction::Set, default_value_t = false)]
     has_unit_sub: bool,
-    /// Attributes to set, +KEY=VALUE, separated by commas
+    /// Comma-separated attributes to set, as +KEY=VALUE
     #[arg(short, long, value_delimiter = ',', value_parser = attribute)]
     attributes: Vec<(String, String)>,
 }
@@ -95,8 +95,8 @@ impl Run for UpdateTopic {
 #[derive(Debug, Args)]
 pub(super) struct UpdateTopicList {
     #[command(flatten)]
-    of: OfBrokers,
-    /// The file: a JSON array of objects with topicName, readQueueNums, writeQueueNums, perm...
+    of: BrokerSelector,
+    /// File with a JSON array of objects (topicName, readQueueNums, writeQueueNums, perm, ...)
     #[arg(short, long, value_name = "FILE")]
     filename: PathBuf,
 }
@@ -124,11 +124,11 @@ impl Run for UpdateTopicList {
 #[derive(Debug, Args)]
 pub(super) struct UpdateTopicPerm {
     #[command(flatten)]
-    of: OfBrokers,
-    /// The topic
+    of: BrokerSelector,
+    /// Topic name
     #[arg(short, long)]
     topic: String,
-    /// What is allowed: 2 to write, 4 to read, 6 both
+    /// Permissions: 2 write, 4 read, 6 both
     #[arg(short, long, value_parser = clap::value_parser!(i32).range(0..=7))]
     perm: i32,
 }
@@ -138,7 +138,7 @@ impl Run for UpdateTopicPerm {
         let topic = self.topic.trim();
         let mut done = Vec::new();
         for master in context.masters(&self.of.target()?).await? {
-            // The broker is asked, since a route has no attributes and no order flag.
+            // Read the configuration from the broker, since a route has no attributes and no order flag.
             let mut config = context.admin.topic_config(&master, topic).await?;
             let before = std::mem::replace(&mut config.perm, self.perm);
             if before == self.perm {
@@ -146,7 +146,7 @@ impl Run for UpdateTopicPerm {
                     writeln!(out, "new perm equals to the old one!")?;
                 }
             } else {
-                // Attributes stay: a change that names none leaves them.
+                // An update without attributes keeps the existing ones.
                 config.attributes.clear();
                 context.admin.create_topic(&master, &config).await?;
                 if !context.wants_document() {
@@ -168,10 +168,10 @@ impl Run for UpdateTopicPerm {
 
 #[derive(Debug, Args)]
 pub(super) struct DeleteTopic {
-    /// The topic
+    /// Topic name
     #[arg(short, long)]
     topic: String,
-    /// From the masters of this cluster, and from the name servers
+    /// Cluster to delete the topic from; it is also deleted from the name servers
     #[arg(short, long = "clusterName", alias = "cluster", value_name = "NAME")]
     cluster_name: String,
 }
@@ -184,23 +184,23 @@ impl Run for DeleteTopic {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Method {
-    /// Show it
+    /// Show the configuration
     Get,
-    /// Set it
+    /// Set the configuration
     Put,
-    /// Remove it
+    /// Delete the configuration
     Delete,
 }
 
 #[derive(Debug, Args)]
 pub(super) struct UpdateOrderConf {
-    /// The topic
+    /// Topic name
     #[arg(short, long)]
     topic: String,
-    /// What to do
+    /// Operation
     #[arg(short, long, value_enum)]
     method: Method,
-    /// Queues by broker, as broker-a:4;broker-b:4
+    /// Queue count per broker, such as broker-a:4;broker-b:4
     #[arg(
         short = 'v',
         long = "orderConf",
@@ -218,9 +218,9 @@ impl Run for UpdateOrderConf {
             Method::Get => {
                 conf = context.admin.kv(ORDER_NAMESPACE, topic).await?;
                 if conf.is_none() {
-                    let fix = "`mqadmin topic order-conf -m put` sets one; it is for order topics alone";
+                    let fix = "`mqadmin topic order-conf -m put` sets one; only ordered topics need it";
                     return Err(Error::other(
-                        format!("the name servers have no orderConf of topic {topic}"),
+                        format!("the name servers have no orderConf for topic {topic}"),
                         fix,
                     ));
                 }
@@ -243,7 +243,6 @@ impl Run for UpdateOrderConf {
     }
 }
 
-/// `updateTopic`.
 async fn update(context: &Context, target: &Target, topic: &TopicConfig, out: &mut dyn Write) -> Result<(), Error> {
     let masters = context.masters(target).await?;
     let is_table = !context.wants_document();
@@ -277,12 +276,12 @@ async fn update(context: &Context, target: &Target, topic: &TopicConfig, out: &m
     Ok(writeln!(out, "{}", java_text(topic))?)
 }
 
-/// Tells the name servers how many queues an order topic has on the brokers; returns what was told.
+/// Stores an ordered topic's queue counts on the name servers, and returns the entries for the target.
 async fn put_order_conf(context: &Context, target: &Target, topic: &TopicConfig) -> Result<String, Error> {
     let info = context.admin.cluster_info().await?;
     let queues = topic.write_queue_nums;
     let (conf, whole) = match target {
-        Target::Everywhere => return Ok(String::new()),
+        Target::AllClusters => return Ok(String::new()),
         Target::Cluster(cluster) => {
             let brokers = Context::brokers_of(&info, cluster)?;
             let parts: Vec<String> = brokers.keys().map(|name| format!("{name}:{queues}")).collect();
@@ -293,13 +292,11 @@ async fn put_order_conf(context: &Context, target: &Target, topic: &TopicConfig)
             let broker = brokers.find(|data| data.broker_addrs.values().any(|found| found == address));
             let name = broker.map(|data| &data.broker_name).ok_or_else(|| {
                 Error::other(
-                    format!(
-                        "no name server knows a broker at {address}, so its part of the order topic cannot be told"
-                    ),
-                    "give the address that `mqadmin clusterList` shows",
+                    format!("failed to set orderConf: no broker is registered at {address}"),
+                    "use the address shown by `mqadmin clusterList`",
                 )
             })?;
-            // The parts of the other brokers stay.
+            // Keep the entries of the other brokers.
             let before = context
                 .admin
                 .kv(ORDER_NAMESPACE, &topic.topic_name)
@@ -318,7 +315,7 @@ async fn put_order_conf(context: &Context, target: &Target, topic: &TopicConfig)
     Ok(conf)
 }
 
-/// The settings as Apache's mqadmin prints them.
+/// Formats the configuration as Apache's mqadmin does.
 fn java_text(topic: &TopicConfig) -> String {
     let letter = |bit: i32, letter: char| if topic.perm & bit != 0 { letter } else { '-' };
     let attributes: Vec<String> = topic
@@ -341,22 +338,21 @@ fn java_text(topic: &TopicConfig) -> String {
     )
 }
 
-/// `deleteTopic`.
 async fn delete(context: &Context, cluster: &str, topic: &str, out: &mut dyn Write) -> Result<(), Error> {
     context.masters(&Target::Cluster(cluster.to_owned())).await?;
-    let was_there = context.admin.topics().await?.contains(topic);
-    // Asked for all the same: a broker may have a topic that it has not registered.
+    let existed = context.admin.topics().await?.contains(topic);
+    // Delete it regardless, since a broker may have a topic that it has not registered.
     context.admin.delete_topic(cluster, topic).await?;
     if context.wants_document() {
         return context.document(
             out,
-            &json!({"deleted": topic, "clusterName": cluster, "existed": was_there}),
+            &json!({"deleted": topic, "clusterName": cluster, "existed": existed}),
         );
     }
-    if !was_there {
+    if !existed {
         return Ok(writeln!(
             out,
-            "there was no topic [{topic}]; `mqadmin topicList` shows those there are"
+            "topic [{topic}] did not exist; `mqadmin topicList` lists the topics"
         )?);
     }
     writeln!(out, "delete topic [{topic}] from cluster [{cluster}] success.")?;

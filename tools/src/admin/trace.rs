@@ -1,7 +1,7 @@
-//! Traces that clients with message trace switched on have sent: who sent a message, and who consumed it how.
+//! The `queryMsgTraceById` command: reads the traces sent by clients that have message tracing enabled.
 //!
-//! A trace message's body is entries separated by character 2, their fields by character 1; its keys are the ids of the messages it
-//! tells of.
+//! The body of a trace message has entries separated by U+0002, with fields separated by U+0001. Its keys are the IDs
+//! of the traced messages.
 
 use super::context::Context;
 use super::error::Error;
@@ -19,7 +19,7 @@ use std::io::Write;
 
 pub(super) const COMMANDS: &[Entry] = &[Entry::new::<QueryMsgTraceById>(
     ("queryMsgTraceById", "message trace"),
-    "Who sent a message and who consumed it, by the traces that clients have sent",
+    "Show a message's send and consume traces",
     &[
         "-i 7F0000010B4C6D06D69C1A2B3C4D0000",
         "-i 7F0000010B4C6D06D69C1A2B3C4D0000 -t my_trace_topic -o json",
@@ -28,24 +28,24 @@ pub(super) const COMMANDS: &[Entry] = &[Entry::new::<QueryMsgTraceById>(
 
 #[derive(Debug, Args)]
 pub(super) struct QueryMsgTraceById {
-    /// The unique id of the message
+    /// Unique ID of the message
     #[arg(short = 'i', long = "msgId", value_name = "ID")]
     id: String,
-    /// The topic that traces are sent to
+    /// Trace topic
     #[arg(short = 't', long = "traceTopic", value_name = "TOPIC", default_value = TRACE_TOPIC)]
     topic: String,
-    /// Stored at this time or later, milliseconds since 1970
+    /// Earliest store time, in Unix milliseconds
     #[arg(short = 'b', long = "beginTimestamp", value_name = "MS", default_value_t = 0)]
     begin: i64,
-    /// Stored at this time or earlier, milliseconds since 1970
+    /// Latest store time, in Unix milliseconds
     #[arg(short = 'e', long = "endTimestamp", value_name = "MS", default_value_t = i64::MAX, hide_default_value = true)]
     end: i64,
-    /// Trace messages at most
+    /// Maximum number of trace messages
     #[arg(short = 'c', long = "maxNum", value_name = "N", default_value_t = 64)]
     max: i32,
 }
 
-/// One thing that a client says it has done with the message.
+/// One traced send or consume event.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 struct Step {
@@ -53,7 +53,7 @@ struct Step {
     kind: &'static str,
     group: String,
     client_host: String,
-    /// Milliseconds since 1970.
+    /// Unix milliseconds.
     timestamp: i64,
     cost_ms: i64,
     status: &'static str,
@@ -115,7 +115,7 @@ fn line(step: &Step, out: &mut dyn Write) -> Result<(), Error> {
     )?)
 }
 
-/// What a trace message says of the message with that id.
+/// Returns the events for message `id` in a trace message.
 fn steps_of(id: &str, message: &ReceivedMessage) -> Vec<Step> {
     let host = message.born_host.ip().to_string();
     // Clients send traces in batches of 128 KB.
@@ -131,7 +131,7 @@ fn step_of(id: &str, entry: &str, born_host: &str) -> Option<Step> {
     let status = |text: &str| if text == "true" { "success" } else { "failed" };
     match field(0) {
         "Pub" if field(5) == id => {
-            // Older clients say whether it went well where newer ones say where it is stored.
+            // Older clients put the success flag where newer ones put the offset message ID.
             let is_sent = if fields.len() == 13 { field(12) } else { field(13) };
             Some(Step {
                 kind: "Pub",
@@ -159,7 +159,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_javas_clients_write_is_read_and_other_messages_are_left_out() {
+    fn java_traces_parse_and_other_message_ids_are_skipped() {
         let sent = [
             "Pub", "17", "region", "PG", "T", "ID", "tag", "key", "h:1", "3", "5", "0", "OFF", "true", "1.2.3.4",
         ];

@@ -2,7 +2,7 @@
 
 use protocol::version::Version;
 
-/// The name of a version, such as `V5_5_0`.
+/// Returns the name of a version, such as `V5_5_0`.
 pub(super) fn version_name(ordinal: i32) -> String {
     Version(ordinal).name()
 }

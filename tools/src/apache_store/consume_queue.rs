@@ -1,13 +1,15 @@
-//! The files of one queue: entries of a fixed size, at queue offset times that size.
+//! Reads an Apache consume queue: fixed-size entries, located at queue offset times entry size.
 //!
 //! ```text
 //! consumequeue        physical offset i64 | record size i32 | tag hash i64
-//! batchconsumequeue   the same | time of storing i64 | queue offset of the first i64 | messages i16 | compact offset i32 | 4 unused
-//! consumequeue_ext    size i16 | tag hash i64 | time of storing i64 | bytes of the bit map i16 | bit map
+//! batchconsumequeue   the same | store timestamp i64 | base queue offset i64 | count i16 | compact offset i32 |
+//!                     4 unused bytes
+//! consumequeue_ext    size i16 | tag hash i64 | store timestamp i64 | bit map size i16 | bit map
 //! ```
 //!
-//! A tag hash below -2^31 - 1 is no hash but a place in `consumequeue_ext`, counted from -2^63 on; the hash stands there. A queue
-//! that begins further up begins with fillers: physical offset 0, size 2^31 - 1, tag hash 0. What was never written is zero.
+//! A tag hash of -2^31 - 1 or less is an address in `consumequeue_ext`, relative to -2^63, where the real hash is
+//! stored. A queue that starts at a higher offset begins with fillers: physical offset 0, size 2^31 - 1, tag hash 0.
+//! Unwritten space is zero.
 
 use super::log_files;
 use crate::store::files::{Error, LogFiles};
@@ -16,14 +18,15 @@ use std::path::{Path, PathBuf};
 use zerocopy::byteorder::big_endian::{I16, I32, I64};
 use zerocopy::{FromBytes, Immutable, KnownLayout, Unaligned};
 
-/// Bytes of an entry.
 const ENTRY_SIZE: usize = size_of::<EntryLayout>();
-/// Bytes of an entry of batches.
 const BATCH_ENTRY_SIZE: usize = size_of::<BatchEntryLayout>();
-const _: () = assert!(ENTRY_SIZE == 20 && BATCH_ENTRY_SIZE == 46, "these are Apache's");
-/// Tag hashes up to this are places in `consumequeue_ext`.
+const _: () = assert!(
+    ENTRY_SIZE == 20 && BATCH_ENTRY_SIZE == 46,
+    "entry sizes must match Apache's format"
+);
+/// Tag hashes up to this value are addresses in `consumequeue_ext`.
 const EXT_ADDRESS_MAX: i64 = i32::MIN as i64 - 1;
-/// Entries read at once.
+/// Entries per read.
 const ENTRIES_AT_ONCE: usize = 4096;
 
 #[derive(FromBytes, Immutable, KnownLayout, Unaligned)]
@@ -46,12 +49,11 @@ struct BatchEntryLayout {
     reserved: I32,
 }
 
-/// Which kind of queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum QueueKind {
-    /// An entry a message.
+    /// One entry per message.
     Single,
-    /// An entry a batch (`queue.type=BatchCQ`).
+    /// One entry per batch (`queue.type=BatchCQ`).
     Batch,
 }
 
@@ -71,41 +73,36 @@ impl QueueKind {
     }
 }
 
-/// A queue that has files.
+/// Identifies a queue on disk.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct QueueName {
-    /// The topic.
     pub topic: String,
-    /// The queue in it.
     pub queue_id: u32,
-    /// Which kind.
     pub kind: QueueKind,
 }
 
-/// What an entry says of a message.
+/// A consume queue entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Entry {
-    /// Where its record lies.
+    /// Physical offset of the record.
     pub position: u64,
-    /// Bytes of the record.
     pub record_size: u32,
-    /// Its tag hash, or where that stands.
+    /// The tag hash, or its address in `consumequeue_ext`.
     pub tag_hash: i64,
-    /// Messages in the record: more than 1 in a queue of batches.
+    /// Number of messages in the record; more than 1 only in a batch queue.
     pub messages: u16,
 }
 
-/// What lies where an entry can be.
+/// The content of one entry slot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Slot {
-    /// An entry.
     Entry(Entry),
-    /// Nothing: the queue begins further up.
+    /// Padding before the first entry of a queue that starts at a higher offset.
     Filler,
-    /// Nothing was written there.
+    /// Never written.
     Empty,
-    /// What cannot be.
-    Nonsense,
+    /// Has out-of-range fields.
+    Invalid,
 }
 
 /// The files of a queue.
@@ -134,23 +131,23 @@ impl ConsumeQueue {
         self.kind.entry_size() as u64
     }
 
-    /// Number of the first slot that there is a file for.
+    /// Returns the index of the first slot of the first file.
     #[must_use]
     pub fn first_slot(&self) -> u64 {
         self.files.min().unwrap_or(0) / self.entry_size()
     }
 
-    /// Number of the slot behind the last that there is a file for.
+    /// Returns the index after the last slot of the last file.
     #[must_use]
     pub fn slots_end(&self) -> u64 {
         self.files.max().unwrap_or(0) / self.entry_size()
     }
 
-    /// The slots from number `slot` on, some at once; none behind the last file. In a queue without batches their numbers are
-    /// queue offsets.
+    /// Reads a run of slots starting at index `slot`; empty after the last file. In a non-batch queue, a slot's index
+    /// is its queue offset.
     ///
     /// # Errors
-    /// The file system's; a missing file in the middle is full of empty slots.
+    /// An I/O error. A missing file in the middle is not an error and reads as empty slots.
     pub fn slots(&mut self, slot: u64) -> io::Result<Vec<Slot>> {
         if slot >= self.slots_end() {
             return Ok(Vec::new());
@@ -169,14 +166,14 @@ impl ConsumeQueue {
             .chunks_exact(entry_size)
             .map(|bytes| slot_of(self.kind, bytes))
             .collect();
-        // A file that is cut off ends within its first slot here.
+        // A truncated file can end within the first requested slot.
         Ok(if slots.is_empty() { vec![Slot::Empty] } else { slots })
     }
 
-    /// Number of the slot behind the last that holds something, found by halving: slots are filled in order.
+    /// Returns the index after the last used slot. Uses binary search, since slots are filled in order.
     ///
     /// # Errors
-    /// The file system's.
+    /// An I/O error.
     pub fn end(&mut self) -> io::Result<u64> {
         let Some(max) = self.files.max() else { return Ok(0) };
         let last_file = self.files.base_of(max - 1) / self.entry_size();
@@ -200,7 +197,8 @@ impl ConsumeQueue {
         Ok(bytes.map_or(Slot::Empty, |bytes| slot_of(self.kind, bytes)))
     }
 
-    /// The tag hash of an entry, fetched from `consumequeue_ext` if it stands there; `None` if there is nothing to fetch.
+    /// Returns an entry's tag hash, reading it from `consumequeue_ext` if necessary. Returns `None` if it is missing
+    /// there.
     ///
     /// # Errors
     /// [`Error::Io`]
@@ -241,7 +239,7 @@ fn slot_of(kind: QueueKind, bytes: &[u8]) -> Slot {
         Some((position, size, tag_hash, messages)) => {
             let numbers = (u64::try_from(position), u32::try_from(size), u16::try_from(messages));
             let (Ok(position), Ok(record_size @ 1..), Ok(messages)) = numbers else {
-                return Slot::Nonsense;
+                return Slot::Invalid;
             };
             Slot::Entry(Entry {
                 position,

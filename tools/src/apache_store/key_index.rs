@@ -1,10 +1,10 @@
-//! A file of the key index: a hash table on the disk, filled in the order of the log.
+//! Reads an Apache key index file: an on-disk hash table, filled in log order.
 //!
-//! A header ([`HeaderLayout`]), the slots, each the number of its newest entry i32, and the entries ([`EntryLayout`]), of which number 0 is
-//! not used.
+//! The file has a header ([`HeaderLayout`]), the slots, and the entries ([`EntryLayout`]). Each slot is the number
+//! (i32) of its newest entry. Entry 0 is unused.
 //!
-//! What is hashed is `TOPIC#KEY` for the unique id and each word of the keys; from 5.5 on, `TOPIC#T#TAG` too. Slot of a hash: the rest of its division by the
-//! number of slots.
+//! The hashed strings are `TOPIC#KEY` for the unique ID and for each key and, since 5.5, `TOPIC#T#TAG`. The slot is the
+//! hash modulo the number of slots.
 
 use crate::store::files::Error;
 use protocol::model::java_hash;
@@ -16,7 +16,7 @@ use zerocopy::{FromBytes, Immutable, KnownLayout, Unaligned};
 #[derive(FromBytes, Immutable, KnownLayout, Unaligned)]
 #[repr(C)]
 struct HeaderLayout {
-    /// Times of storing, in milliseconds since 1970.
+    /// Store timestamps, in Unix milliseconds.
     begin_timestamp: I64,
     end_timestamp: I64,
     begin_phy_offset: I64,
@@ -30,48 +30,52 @@ struct HeaderLayout {
 struct EntryLayout {
     key_hash: U32,
     position: U64,
-    /// Since the first message.
+    /// Seconds since the file's first message.
     seconds: I32,
-    /// The entry before in its slot.
+    /// The previous entry in the same slot.
     before: U32,
 }
 
 const HEADER_SIZE: usize = size_of::<HeaderLayout>();
 const SLOT_SIZE: u64 = 4;
 const ENTRY_SIZE: u64 = size_of::<EntryLayout>() as u64;
-const _: () = assert!(HEADER_SIZE == 40 && ENTRY_SIZE == 20, "these are Apache's");
-/// Entries a slot, by Apache's own settings (maxHashSlotNum, maxIndexNum); only the file's length tells how many there are.
-const ENTRIES_A_SLOT: u64 = 4;
+const _: () = assert!(
+    HEADER_SIZE == 40 && ENTRY_SIZE == 20,
+    "sizes must match Apache's format"
+);
+/// Apache's default ratio of maxIndexNum to maxHashSlotNum. The file does not record either, so both are derived from
+/// its length.
+const ENTRIES_PER_SLOT: u64 = 4;
 
-/// A file of the key index.
+/// A key index file.
 #[derive(Debug)]
 pub struct IndexFile {
     path: PathBuf,
     file: MappedFile,
-    /// What its first bytes say; `None` if it is too short.
+    /// `None` if the file is too short.
     pub header: Option<Header>,
-    /// Slots of the table.
+    /// Number of hash slots.
     pub slots: u64,
-    /// Entries that it has space for.
+    /// Capacity in entries.
     pub entries_max: u64,
 }
 
-/// What an index file says of itself.
+/// The header of an index file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Header {
-    /// Time of storing of the first message, in milliseconds since 1970.
+    /// Store timestamp of the first message, in Unix milliseconds.
     pub begin_timestamp: i64,
-    /// Of the last.
+    /// Store timestamp of the last message.
     pub end_timestamp: i64,
     /// Physical offset of the first message.
     pub begin_phy_offset: i64,
-    /// Of the last.
+    /// Physical offset of the last message.
     pub end_phy_offset: i64,
-    /// Number of the entry that comes next.
+    /// Number of the next entry to be written.
     pub next_entry: u64,
 }
 
-/// An entry.
+/// A key index entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct IndexEntry {
     /// See [`key_hash`].
@@ -80,18 +84,18 @@ pub struct IndexEntry {
     pub position: u64,
     /// Seconds from the file's first message to this one.
     pub seconds: i32,
-    /// The entry before it in its slot, 0 for none.
+    /// The previous entry in the same slot, or 0.
     pub before: u32,
 }
 
-/// The hash that the index has of a key: Java's hash of the text without its sign, 0 for the one that has no opposite.
+/// Returns a key's index hash: the absolute value of Java's string hash, or 0 for `i32::MIN`.
 #[must_use]
 pub fn key_hash(topic: &str, key: &str) -> u32 {
     let hash = java_hash(&format!("{topic}#{key}"));
     hash.checked_abs().unwrap_or(0).cast_unsigned()
 }
 
-/// The hash that the index has of a tag (from 5.5 on).
+/// Returns a tag's index hash (since 5.5).
 #[must_use]
 pub fn tag_key_hash(topic: &str, tag: &str) -> u32 {
     let hash = java_hash(&format!("{topic}#T#{tag}"));
@@ -103,30 +107,29 @@ impl IndexFile {
         let file = MappedFile::open(&path).map_err(Error::io("open", &path))?;
         let length = file.bytes().len() as u64;
         let header = Header::decode(file.bytes());
-        let slots = length.saturating_sub(HEADER_SIZE as u64) / (SLOT_SIZE + ENTRIES_A_SLOT * ENTRY_SIZE);
+        let slots = length.saturating_sub(HEADER_SIZE as u64) / (SLOT_SIZE + ENTRIES_PER_SLOT * ENTRY_SIZE);
         Ok(IndexFile {
             path,
             file,
             header,
             slots,
-            entries_max: slots * ENTRIES_A_SLOT,
+            entries_max: slots * ENTRIES_PER_SLOT,
         })
     }
 
-    /// Where it is.
     #[must_use]
     pub fn path(&self) -> &Path {
         &self.path
     }
 
-    /// The slots, each the number of its newest entry.
+    /// Returns the number of the newest entry of each slot.
     pub fn slot_table(&self) -> impl Iterator<Item = u32> {
         let size = usize::try_from(self.slots * SLOT_SIZE).unwrap_or(0);
         let slots = self.file.part(HEADER_SIZE as u64, size).as_chunks().0;
         slots.iter().map(|slot| u32::from_be_bytes(*slot))
     }
 
-    /// The entries from number `first` on.
+    /// Returns the entries starting at number `first`.
     pub fn entries(&self, first: u64) -> impl Iterator<Item = IndexEntry> {
         let end = self.header.map_or(0, |header| header.next_entry).min(self.entries_max);
         let at = HEADER_SIZE as u64 + self.slots * SLOT_SIZE + first * ENTRY_SIZE;

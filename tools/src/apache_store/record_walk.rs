@@ -1,64 +1,63 @@
-//! A walk over Apache's commitlog, record by record, with memory that does not grow with it.
+//! Iterates over Apache's commitlog record by record, in constant memory.
 //!
-//! 1. A record counts if its magic is a message's, its lengths add up to its size, and the physical offset that it says is
-//!    where it lies. Its body's CRC is not looked at here: a body can be damaged without a doubt about the records around it.
-//! 2. Where that fails, the next place is searched at which a record lies that says so; the bytes between are damaged. A
-//!    broker that is writing can make a record look like that for a moment, so it is looked at again first.
-//! 3. Where no record follows, the log ends. Bytes behind it that are not zero are a write that was cut short, or what a
-//!    recovery of Apache's has left there: it moves the end back without wiping what lies behind.
+//! 1. A record is valid if it has a message magic, its field lengths add up to its size, and its physical offset
+//!    matches its position. The body CRC is not checked here, since a corrupt body does not affect record boundaries.
+//! 2. After an invalid record, the walk searches for the next valid one and reports the bytes in between as corrupt.
+//!    A record that a running broker is writing can briefly look invalid, so it is reread first.
+//! 3. If no valid record follows, the log ends. Non-zero bytes after the end are a torn write or were left by
+//!    Apache's recovery, which moves the end back without erasing the bytes after it.
 
 use crate::store::files::{Error, LogFiles};
-use crate::store::walk::{DamagedRange, LogEnd};
+use crate::store::walk::{CorruptRange, LogEnd};
 use crate::store::window::{SECTOR_SIZE, WINDOW_SIZE, Window, last_not_zero};
 use protocol::message::record::{
     BLANK_SIZE_MIN, MAGIC_BLANK, MAGIC_V1, MAGIC_V2, RECORD_SIZE_MIN, RecordView, decode_size_and_magic,
 };
 use std::time::Duration;
 
-/// The first three bytes of both magics of a message.
+/// The first three bytes of both message magics.
 const MAGIC_BEGIN: [u8; 3] = [0xda, 0xa3, 0x20];
-/// Where the magic stands in a record.
+/// Offset of the magic in a record.
 const MAGIC_AT: usize = 4;
-/// Bytes in which size, magic and physical offset stand.
+/// Length of the record prefix that contains the size, magic and physical offset.
 const HEAD_SIZE: usize = 36;
-/// Most bytes of a record that are believed. Apache's broker takes 4 MiB unless it is told otherwise.
+/// Largest plausible record size. Apache's default message size limit is 4 MiB.
 const RECORD_SIZE_MAX: usize = 64 << 20;
-/// How long a write that is under way may take to settle, and how often a walk waits for that in all.
+/// How long to wait for an in-progress write, and the maximum number of such waits per walk.
 const SETTLE_TIME: Duration = Duration::from_millis(5);
 const SETTLE_WAITS_MAX: u32 = 20;
 
-/// What the walk met.
+/// The result of one step of the walk.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step {
-    /// A record; [`RecordWalk::record`] has it.
+    /// A valid record; [`RecordWalk::record`] returns its content.
     Record(RecordPlace),
-    /// Bytes that are no record.
-    Damage(DamagedRange),
-    /// The end.
+    /// A corrupt range.
+    Corrupt(CorruptRange),
     End(LogEnd),
 }
 
-/// Where a record lies.
+/// The location of a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RecordPlace {
-    /// Its physical offset.
+    /// Physical offset.
     pub position: u64,
-    /// Its bytes.
+    /// Size in bytes.
     pub size: usize,
 }
 
-/// A walk over a commitlog.
+/// A cursor over a commitlog.
 #[derive(Debug)]
 pub struct RecordWalk {
     window: Window,
     position: u64,
-    /// A broker may be writing.
+    /// Whether a broker may be writing.
     is_open: bool,
     waits: u32,
 }
 
 impl RecordWalk {
-    /// From the first record that is kept.
+    /// Starts at the first retained record.
     #[must_use]
     pub fn new(log: LogFiles, is_open: bool) -> RecordWalk {
         let position = log.min().unwrap_or(0);
@@ -70,41 +69,41 @@ impl RecordWalk {
         }
     }
 
-    /// Goes on at `position` next, which is the begin of a record or of a segment, else what is between counts as damage.
-    pub fn go_to(&mut self, position: u64) {
+    /// Moves to `position`. Unless that is the start of a record or segment, the bytes up to the next record are
+    /// reported as corrupt.
+    pub fn seek(&mut self, position: u64) {
         self.position = position.max(self.window.log.min().unwrap_or(0));
     }
 
-    /// Where the walk is.
     #[must_use]
     pub fn position(&self) -> u64 {
         self.position
     }
 
-    /// The segments.
     #[must_use]
     pub fn log(&self) -> &LogFiles {
         &self.window.log
     }
 
-    /// Whether a sound record has come behind the end that was met.
+    /// Whether a valid record has been appended since the walk reached the end.
     ///
     /// # Errors
     /// The directory cannot be listed.
     pub fn has_more(&mut self) -> Result<bool, Error> {
-        self.look_anew()?;
-        Ok(self.window.log.has(self.position) && self.look(self.position).is_ok())
+        self.reload()?;
+        Ok(self.window.log.has(self.position) && self.inspect(self.position).is_ok())
     }
 
-    /// The next record, damage or the end. After the end it looks again: a broker may have written more.
+    /// Returns the next record, corrupt range or the end. A call after the end checks again, since a broker may have
+    /// appended more.
     ///
     /// # Errors
-    /// The directory cannot be listed any more, or a segment cannot be read.
+    /// The directory cannot be listed, or a segment cannot be read.
     pub fn step(&mut self) -> Result<Step, Error> {
         let step = self.next_step()?;
         match step {
             Step::Record(_) => self.window.log.clear_failure(),
-            Step::Damage(_) => self.window.log.check_skippable()?,
+            Step::Corrupt(_) => self.window.log.check_skippable()?,
             Step::End(_) => self.check_available()?,
         }
         Ok(step)
@@ -123,16 +122,16 @@ impl RecordWalk {
             if let Some(step) = self.skip_missing_segment()? {
                 return Ok(step);
             }
-            match self.look(self.position) {
-                Ok(Look::Record(size)) => {
+            match self.inspect(self.position) {
+                Ok(RecordType::Record(size)) => {
                     let position = self.position;
                     self.position += size as u64;
                     return Ok(Step::Record(RecordPlace { position, size }));
                 }
-                Ok(Look::Blank) => self.position = self.window.log.end_of(self.position),
+                Ok(RecordType::Blank) => self.position = self.window.log.end_of(self.position),
                 Err(reason) => {
                     self.window.log.check_before_search()?;
-                    if let Some(step) = self.judge(reason)? {
+                    if let Some(step) = self.classify_failure(reason)? {
                         return Ok(step);
                     }
                 }
@@ -140,32 +139,32 @@ impl RecordWalk {
         }
     }
 
-    /// The bytes of a record that [`RecordWalk::step`] gave last, or any other.
+    /// Decodes the record at `place`, usually the one that [`RecordWalk::step`] just returned.
     ///
     /// # Errors
-    /// What is there instead, for people.
+    /// A description of why no valid record is there.
     pub fn record(&mut self, place: RecordPlace) -> Result<RecordView<'_>, String> {
         let bytes = self.window.bytes(place.position, place.size)?;
         RecordView::decode(bytes).map_err(|error| error.to_string())
     }
 
-    /// The record at a position, read for itself: for places far from each other.
+    /// Reads a single record without read-ahead, for random access.
     ///
     /// # Errors
-    /// What is there instead, for people.
+    /// A description of why no valid record is there.
     pub fn record_at(&mut self, position: u64, size: usize) -> Result<RecordView<'_>, String> {
         if !(RECORD_SIZE_MIN..=RECORD_SIZE_MAX).contains(&size) {
-            return Err(format!("no record has {size} bytes"));
+            return Err(format!("invalid record size {size}"));
         }
         self.window.fill(position, size)?;
-        match self.look(position)? {
-            Look::Record(found) if found == size => self.record(RecordPlace { position, size }),
-            Look::Record(found) => Err(format!("the record at {position} has {found} bytes")),
-            Look::Blank => Err(format!("the blank record at a file's end lies at {position}")),
+        match self.inspect(position)? {
+            RecordType::Record(found) if found == size => self.record(RecordPlace { position, size }),
+            RecordType::Record(found) => Err(format!("the record at {position} has {found} bytes")),
+            RecordType::Blank => Err(format!("{position} is the blank record at the end of a file")),
         }
     }
 
-    /// A segment that is not there is damage if one follows, unless retention has taken it while this walk was on its way.
+    /// A missing segment is corruption if a later one exists, unless retention deleted it during the walk.
     fn skip_missing_segment(&mut self) -> Result<Option<Step>, Error> {
         while !self.window.log.has(self.position) {
             self.window.log.refresh()?;
@@ -177,7 +176,7 @@ impl RecordWalk {
                 Some(next) if is_deleted => self.position = next,
                 Some(next) => {
                     let base = self.window.log.base_of(self.position);
-                    return Ok(Some(self.damage(next, format!("the segment {base:020} is missing"))));
+                    return Ok(Some(self.corruption(next, format!("segment {base:020} is missing"))));
                 }
                 None => return Ok(Some(self.end(0))),
             }
@@ -185,74 +184,75 @@ impl RecordWalk {
         Ok(None)
     }
 
-    fn look(&mut self, position: u64) -> Result<Look, String> {
+    fn inspect(&mut self, position: u64) -> Result<RecordType, String> {
         let rest = self.window.log.end_of(position) - position;
         let header = self.window.bytes(position, BLANK_SIZE_MIN)?;
         let (size, magic) = decode_size_and_magic(header).unwrap_or_default();
         let is_message = magic == MAGIC_V1 || magic == MAGIC_V2;
         if magic == MAGIC_BLANK && u64::try_from(size) == Ok(rest) {
-            return Ok(Look::Blank);
+            return Ok(RecordType::Blank);
         }
         if magic == MAGIC_BLANK {
             return Err(format!(
-                "the blank record at {position} says {size} bytes, its file has {rest} left"
+                "the blank record at {position} has size {size}, but its file has {rest} bytes left"
             ));
         }
         if !is_message {
             let hex: String = header.iter().map(|byte| format!("{byte:02x}")).collect();
-            return Err(format!("no record begins at {position}: size and magic are {hex}"));
+            return Err(format!("no valid record at {position}: size and magic are {hex}"));
         }
         let size = usize::try_from(size).unwrap_or(0);
         if !(RECORD_SIZE_MIN..=RECORD_SIZE_MAX).contains(&size) || size as u64 > rest {
             return Err(format!(
-                "the record at {position} says {size} bytes, its file has {rest} left"
+                "the record at {position} has invalid size {size}; its file has {rest} bytes left"
             ));
         }
         let record = RecordView::decode(self.window.bytes(position, size)?);
         let record = record.map_err(|error| format!("the record at {position}: {error}"))?;
         match u64::try_from(record.physical_offset.to_wire()) {
-            Ok(own) if own == position => Ok(Look::Record(size)),
+            Ok(own) if own == position => Ok(RecordType::Record(size)),
             _ => Err(format!(
-                "the record at {position} says that it lies at {}",
+                "the record at {position} has physical offset {}",
                 record.physical_offset.to_wire()
             )),
         }
     }
 
-    /// See 2. and 3. at the head of this file; `None` to look once more.
-    fn judge(&mut self, reason: String) -> Result<Option<Step>, Error> {
+    /// Applies rules 2 and 3 of the module documentation. Returns `None` if the position should be reread.
+    fn classify_failure(&mut self, reason: String) -> Result<Option<Step>, Error> {
         let from = self.position;
         if self.is_open && self.waits < SETTLE_WAITS_MAX && !self.is_blank(from) {
             self.waits += 1;
             std::thread::sleep(SETTLE_TIME);
-            self.look_anew()?;
+            self.reload()?;
             return Ok(None);
         }
         let (next, last_used) = self.find_record(from + 1);
-        // What follows was read after this was: a broker may have written both meanwhile, in this order.
-        self.look_anew()?;
-        if self.is_open && self.window.log.has(from) && self.look(from).is_ok() {
+        // The search read later bytes after this position was read. A broker may have written both in between, so
+        // reread it.
+        self.reload()?;
+        if self.is_open && self.window.log.has(from) && self.inspect(from).is_ok() {
             return Ok(None);
         }
         match next {
-            Some(next) => Ok(Some(self.damage(next, reason))),
+            Some(next) => Ok(Some(self.corruption(next, reason))),
             None => Ok(Some(self.end(last_used.saturating_sub(from)))),
         }
     }
 
-    fn look_anew(&mut self) -> Result<(), Error> {
+    fn reload(&mut self) -> Result<(), Error> {
         self.window.forget();
         self.window.log.refresh()
     }
 
-    /// Whether nothing was written there yet.
+    /// Whether nothing has been written at `position` yet.
     fn is_blank(&mut self, position: u64) -> bool {
         let header = self.window.bytes(position, BLANK_SIZE_MIN);
         header.is_ok_and(|header| header.iter().all(|byte| *byte == 0))
     }
 
-    /// The next place from `from` on at which a record lies that says so; and the position behind the last byte that is not
-    /// zero, as far as was looked.
+    /// Returns the position of the next valid record at or after `from`, and the position after the last non-zero byte
+    /// scanned.
     fn find_record(&mut self, from: u64) -> (Option<u64>, u64) {
         let (mut position, mut last_used) = (from, from - 1);
         loop {
@@ -274,7 +274,7 @@ impl RecordWalk {
                     return (Some(found), last_used);
                 }
             }
-            // Windows overlap by less than a head, so that none is missed between two.
+            // Windows overlap by one byte less than `HEAD_SIZE`, so that no record start is missed at a boundary.
             position = match read {
                 0..HEAD_SIZE => segment_end,
                 _ if position + read as u64 >= segment_end => segment_end,
@@ -286,17 +286,17 @@ impl RecordWalk {
     fn record_in_window(&mut self, position: u64, used: usize) -> Option<u64> {
         let candidates = heads_in(self.window.content().get(..used)?, position);
         for candidate in candidates {
-            if matches!(self.look(candidate), Ok(Look::Record(_))) {
+            if matches!(self.inspect(candidate), Ok(RecordType::Record(_))) {
                 return Some(candidate);
             }
         }
         None
     }
 
-    fn damage(&mut self, to: u64, reason: String) -> Step {
+    fn corruption(&mut self, to: u64, reason: String) -> Step {
         let from = self.position;
         self.position = to;
-        Step::Damage(DamagedRange { from, to, reason })
+        Step::Corrupt(CorruptRange { from, to, reason })
     }
 
     fn end(&self, torn_bytes: u64) -> Step {
@@ -307,14 +307,15 @@ impl RecordWalk {
     }
 }
 
-/// What lies at a position.
+/// The kind of record found at a position.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Look {
+enum RecordType {
     Record(usize),
     Blank,
 }
 
-/// Positions in these bytes, the first of which lies at `position`, at which a magic stands and the physical offset is its own.
+/// Returns the positions in `bytes` that have a message magic and a matching physical offset. `bytes` starts at
+/// `position`.
 fn heads_in(bytes: &[u8], position: u64) -> Vec<u64> {
     let mut heads = Vec::new();
     for at in 0..bytes.len().saturating_sub(HEAD_SIZE - 1) {

@@ -1,5 +1,5 @@
-//! Stores in Apache's layout, small enough to be written here, whole and damaged. That Apache itself writes them so is proven by
-//! `tests/system`.
+//! Tests on small synthetic stores in Apache's layout, both intact and corrupt. `tests/system` verifies that Apache
+//! writes the same layout.
 
 use super::consume_queue::{QueueKind, QueueName, Slot};
 use super::key_index::key_hash;
@@ -19,7 +19,7 @@ pub(crate) const SEGMENT_SIZE: usize = 4096;
 const QUEUE_FILE_SIZE: usize = 20 * 16;
 const INDEX_SLOTS: usize = 20;
 
-/// A message to be stored.
+/// A message to store.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Sent<'a> {
     pub(crate) topic: &'a str,
@@ -50,7 +50,7 @@ pub(crate) struct TestStore {
     log: BytesMut,
     queues: BTreeMap<(String, u32), Vec<u8>>,
     index: Vec<(u32, u64)>,
-    /// Where each message lies.
+    /// The byte range of each message.
     pub(crate) messages: Vec<Range<u64>>,
 }
 
@@ -65,7 +65,7 @@ impl TestStore {
         }
     }
 
-    /// Messages of two topics over three segments, then the files.
+    /// Writes a store with messages of two topics across three segments.
     pub(crate) fn filled() -> TestStore {
         let mut store = TestStore::new();
         for number in 0..60_u32 {
@@ -119,7 +119,7 @@ impl TestStore {
         self.index.push((key_hash(sent.topic, sent.key), start));
     }
 
-    /// As when a topic is deleted.
+    /// Simulates the deletion of a topic's queue.
     pub(crate) fn forget_queue(&mut self, topic: &str, queue_id: u32) {
         self.queues.remove(&(topic.to_owned(), queue_id));
     }
@@ -160,7 +160,7 @@ impl TestStore {
         file.extend(u32::try_from(used).unwrap().to_be_bytes());
         file.extend(u32::try_from(self.index.len() + 1).unwrap().to_be_bytes());
         slots.iter().for_each(|slot| file.extend(slot.to_be_bytes()));
-        // As many slots as Apache's file of this length would have.
+        // Pad to the file length that Apache uses for this number of slots.
         entries.resize(INDEX_SLOTS * 4 * 20, 0);
         file.extend(entries);
         fs::create_dir_all(self.path("index")).unwrap();
@@ -175,7 +175,7 @@ impl TestStore {
         ApacheStore::open(self.directory.path(), &[]).unwrap()
     }
 
-    /// Writes bytes over the log.
+    /// Overwrites bytes of the log.
     pub(crate) fn overwrite(&self, position: u64, bytes: &[u8]) {
         let base = position - position % SEGMENT_SIZE as u64;
         let path = self.path(&format!("commitlog/{base:020}"));
@@ -197,24 +197,24 @@ fn write_files(directory: &Path, content: &[u8], file_size: usize) {
     }
 }
 
-/// The positions of the records that a walk gives, what is damaged, and where it ends.
+/// Walks the log, and returns the record positions, the corrupt ranges and the number of torn bytes.
 fn walk(store: &ApacheStore) -> (Vec<u64>, Vec<Range<u64>>, u64) {
     let mut walk = store.walk().unwrap();
-    let (mut records, mut damage) = (Vec::new(), Vec::new());
+    let (mut records, mut corruption) = (Vec::new(), Vec::new());
     loop {
         match walk.step().unwrap() {
             Step::Record(place) => {
                 assert_eq!(walk.record(place).unwrap().size(), place.size);
                 records.push(place.position);
             }
-            Step::Damage(range) => damage.push(range.from..range.to),
-            Step::End(end) => return (records, damage, end.torn_bytes),
+            Step::Corrupt(range) => corruption.push(range.from..range.to),
+            Step::End(end) => return (records, corruption, end.torn_bytes),
         }
     }
 }
 
 #[test]
-fn a_walk_gives_every_record_over_the_files_ends() {
+fn a_walk_returns_every_record_across_files() {
     let store = TestStore::filled();
     let expected: Vec<u64> = store.messages.iter().map(|range| range.start).collect();
     assert!(store.messages.last().unwrap().end > 2 * SEGMENT_SIZE as u64);
@@ -222,22 +222,22 @@ fn a_walk_gives_every_record_over_the_files_ends() {
 }
 
 #[test]
-fn a_flipped_bit_in_what_frames_a_record_costs_that_record_alone() {
+fn a_flipped_bit_in_record_framing_loses_only_that_record() {
     let store = TestStore::filled();
     for (number, field) in [(0, 3), (0, 5), (5, 30), (20, 87), (20, 35), (59, 2)] {
         let position = store.messages[number].start + field;
         store.overwrite(position, &[store.byte_at(position) ^ 1]);
-        let (records, damage, torn) = walk(&store.open());
+        let (records, corruption, torn) = walk(&store.open());
         assert_eq!(records.len(), 59, "record {number}, byte {field}");
-        // Behind the last record nothing tells damage from a write that was cut short.
+        // Corruption of the last record is indistinguishable from a torn write.
         let expected = if number == 59 {
             vec![]
         } else {
             vec![store.messages[number].clone()]
         };
-        // A record at a file's end is damaged up to the next file.
+        // If the record is the last of its file, the corrupt range extends to the next file.
         assert_eq!(
-            damage.iter().map(|range| range.start).collect::<Vec<_>>(),
+            corruption.iter().map(|range| range.start).collect::<Vec<_>>(),
             expected.iter().map(|r| r.start).collect::<Vec<_>>()
         );
         assert_eq!(torn > 0, number == 59);
@@ -247,24 +247,24 @@ fn a_flipped_bit_in_what_frames_a_record_costs_that_record_alone() {
 }
 
 #[test]
-fn a_hole_and_a_missing_file_are_damage_and_a_missing_first_file_is_retention() {
+fn a_hole_or_missing_file_is_corruption_but_a_missing_first_file_is_retention() {
     let store = TestStore::filled();
     store.overwrite(1000, &[0; 1024]);
-    let (records, damage, _) = walk(&store.open());
+    let (records, corruption, _) = walk(&store.open());
     let lost = store
         .messages
         .iter()
         .filter(|range| range.start < 2024 && range.end > 1000);
     assert_eq!(records.len() + lost.count(), 60);
-    assert_eq!(damage.len(), 1);
+    assert_eq!(corruption.len(), 1);
 
     fs::remove_file(store.path(&format!("commitlog/{SEGMENT_SIZE:020}"))).unwrap();
-    let damage = walk(&store.open()).1;
-    assert_eq!(damage[1], SEGMENT_SIZE as u64..2 * SEGMENT_SIZE as u64);
+    let corruption = walk(&store.open()).1;
+    assert_eq!(corruption[1], SEGMENT_SIZE as u64..2 * SEGMENT_SIZE as u64);
 
     fs::remove_file(store.path(&format!("commitlog/{:020}", 0))).unwrap();
-    let (records, damage, _) = walk(&store.open());
-    assert_eq!((records[0], damage.len()), (2 * SEGMENT_SIZE as u64, 0));
+    let (records, corruption, _) = walk(&store.open());
+    assert_eq!((records[0], corruption.len()), (2 * SEGMENT_SIZE as u64, 0));
 }
 
 #[test]
@@ -336,7 +336,7 @@ fn queues_index_checkpoint_and_configuration_are_read_as_they_are() {
 }
 
 #[test]
-fn a_tag_hash_may_stand_beside_the_queue() {
+fn a_tag_hash_can_be_in_the_ext_file() {
     let store = TestStore::filled();
     let path = store.path("consumequeue/Orders/0/00000000000000000000");
     let file = fs::OpenOptions::new().write(true).open(path).unwrap();

@@ -1,90 +1,90 @@
-//! The command line of mqstore.
+//! The mqstore command line.
 //!
-//! Exit codes: 0 all is well, 1 damage or a difference was found, nothing was found, or the store cannot be read, 2 the command line
-//! is wrong.
+//! Exit codes: 0 success; 1 corruption or a difference was found, `find` had no match, or the store is unreadable; 2
+//! invalid command line.
 
 mod arguments;
+mod parallel;
 mod recovery;
 mod screen;
-mod side_by_side;
 mod tables;
 
 use super::diff;
 use super::dump::{Dump, Form};
 use super::extract::extract;
 use super::filter::Filter;
-use super::moving;
+use super::migrate;
 use super::open::Store;
 use super::repair;
 use super::stats::Stats;
-use super::verify::Stopped;
+use super::verify::RunError;
 use super::verify_apache::verify_apache;
 use crate::output::{self, FAILED, Format};
 use arguments::{
-    Command, CommandLine, DiffArgs, DumpArgs, ExtractArgs, FindArgs, RepairArgs, StatsArgs, VerifyArgs, Where,
+    Command, CommandLine, DiffArgs, DumpArgs, ExtractArgs, FindArgs, RepairArgs, StatsArgs, StoreLocation, VerifyArgs,
 };
 use clap::{CommandFactory as _, Parser};
+use parallel::verify_all;
 use protocol::model::ShardId;
 use screen::Screen;
 pub(super) use screen::progress_bar;
-use side_by_side::verify_all;
 use std::ffi::OsString;
 use std::fs::File;
 use std::io::{self, Write};
 use std::process::ExitCode;
 
-/// The command line, for its man page.
+/// Returns the command line definition, for the man page.
 #[must_use]
 pub fn command_line() -> clap::Command {
     CommandLine::command()
 }
 
-/// Runs mqstore with these arguments, the program's name first.
+/// Runs mqstore. The first argument is the program name.
 pub fn run(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
     let command_line = match CommandLine::try_parse_from(arguments) {
         Ok(command_line) => command_line,
         Err(error) => return output::usage(&error),
     };
     let mut out = crate::terminal::guarded(io::stdout().lock());
-    let sound = match &command_line.command {
+    let intact = match &command_line.command {
         Command::Dump(arguments) => dump(arguments, &mut out),
         Command::Verify(arguments) => verify(arguments, &mut out),
         Command::Stats(arguments) => stats(arguments, &mut out),
         Command::Find(arguments) => find(arguments, &mut out),
         Command::Extract(arguments) => extract_to(arguments, &mut out),
         Command::Diff(arguments) => compare(arguments, &mut out),
-        Command::Repair(arguments) => mend(arguments, &mut out),
+        Command::Repair(arguments) => run_repair(arguments, &mut out),
         Command::Cuts(arguments) => recovery::cuts(arguments, &mut out),
         Command::Read(arguments) => recovery::read(arguments, &mut out),
         Command::Resend(arguments) => recovery::resend(arguments, &mut out),
-        Command::Import(arguments) => moving::import(arguments, &mut out),
-        Command::Export(arguments) => moving::export(arguments, &mut out),
+        Command::Import(arguments) => migrate::import(arguments, &mut out),
+        Command::Export(arguments) => migrate::export(arguments, &mut out),
     };
-    let sound = sound.and_then(|sound| {
+    let intact = intact.and_then(|intact| {
         out.flush()?;
-        Ok(sound)
+        Ok(intact)
     });
-    match sound {
+    match intact {
         Ok(true) => ExitCode::SUCCESS,
         Ok(false) => ExitCode::from(FAILED),
         Err(error) => output::failure(&error),
     }
 }
 
-fn open(place: &Where) -> Result<(Store, Vec<ShardId>), Stopped> {
+fn open(place: &StoreLocation) -> Result<(Store, Vec<ShardId>), RunError> {
     let store = Store::find(&place.directory, &place.commitlog)?;
     let shards = store.shards(place.shard)?;
-    if let Store::Own(files) = &store
+    if let Store::RingMq(files) = &store
         && let Err(note) = files.check_memory()
     {
-        // What is in the files can be read all the same.
-        let _nobody_listens = writeln!(io::stderr().lock(), "note: {note}");
+        // Only a warning, since the data in the files is still readable.
+        let _closed = writeln!(io::stderr().lock(), "note: {note}");
     }
     Ok((store, shards))
 }
 
-/// Whether all was sound.
-fn dump(arguments: &DumpArgs, out: &mut dyn Write) -> Result<bool, Stopped> {
+/// Returns whether no corruption was found.
+fn dump(arguments: &DumpArgs, out: &mut dyn Write) -> Result<bool, RunError> {
     let (store, shards) = open(&arguments.place)?;
     let mut dump = Dump {
         out,
@@ -100,14 +100,14 @@ fn dump(arguments: &DumpArgs, out: &mut dyn Write) -> Result<bool, Stopped> {
     dump.run(&store, &shards, arguments.follow)
 }
 
-/// Whether all was sound.
-fn verify(arguments: &VerifyArgs, out: &mut dyn Write) -> Result<bool, Stopped> {
+/// Returns whether no corruption was found.
+fn verify(arguments: &VerifyArgs, out: &mut dyn Write) -> Result<bool, RunError> {
     let (store, shards) = open(&arguments.place)?;
     let is_apache = matches!(store, Store::Apache(_));
     let mut screen = Screen::new(out, arguments.output, arguments.quiet, is_apache);
     let mut findings = 0;
     let all = match &store {
-        Store::Own(files) => verify_all(files, &shards, &mut screen)?,
+        Store::RingMq(files) => verify_all(files, &shards, &mut screen)?,
         Store::Apache(store) => vec![verify_apache(store, &mut screen)?],
     };
     for counts in all {
@@ -118,7 +118,7 @@ fn verify(arguments: &VerifyArgs, out: &mut dyn Write) -> Result<bool, Stopped> 
     Ok(findings == 0)
 }
 
-fn stats(arguments: &StatsArgs, out: &mut dyn Write) -> Result<bool, Stopped> {
+fn stats(arguments: &StatsArgs, out: &mut dyn Write) -> Result<bool, RunError> {
     let (store, shards) = open(&arguments.place)?;
     let bar = progress_bar(arguments.quiet);
     let now = jiff::Timestamp::now().as_millisecond();
@@ -131,8 +131,8 @@ fn stats(arguments: &StatsArgs, out: &mut dyn Write) -> Result<bool, Stopped> {
     Ok(stats.garbage.damaged.bytes == 0)
 }
 
-/// Whether something was found.
-fn find(arguments: &FindArgs, out: &mut dyn Write) -> Result<bool, Stopped> {
+/// Returns whether any message matched.
+fn find(arguments: &FindArgs, out: &mut dyn Write) -> Result<bool, RunError> {
     let (store, shards) = open(&arguments.place)?;
     let limit = arguments.limit.unwrap_or(u64::MAX);
     let mut dump = Dump {
@@ -154,18 +154,18 @@ fn find(arguments: &FindArgs, out: &mut dyn Write) -> Result<bool, Stopped> {
     Ok(dump.limit < limit)
 }
 
-/// Whether all that was read was sound.
-fn extract_to(arguments: &ExtractArgs, out: &mut dyn Write) -> Result<bool, Stopped> {
+/// Returns whether no corruption was found.
+fn extract_to(arguments: &ExtractArgs, out: &mut dyn Write) -> Result<bool, RunError> {
     let (store, shards) = open(&arguments.place)?;
     let cannot = |source| super::files::Error::Io {
-        action: "make the file",
+        action: "create",
         path: arguments.to.clone(),
         source,
     };
     let file = File::create_new(&arguments.to).map_err(cannot)?;
     let mut file = io::BufWriter::with_capacity(1 << 20, file);
     let bar = progress_bar(arguments.quiet);
-    let (written, sound) = extract(
+    let (written, intact) = extract(
         &store,
         &shards,
         &arguments.filter.filter(),
@@ -179,22 +179,26 @@ fn extract_to(arguments: &ExtractArgs, out: &mut dyn Write) -> Result<bool, Stop
     file.get_ref().sync_all()?;
     bar.finish_and_clear();
     let path = arguments.to.display();
-    writeln!(out, "{} records of {} bytes to {path}", written.records, written.bytes)?;
-    if !sound {
+    writeln!(
+        out,
+        "wrote {} records ({} bytes) to {path}",
+        written.records, written.bytes
+    )?;
+    if !intact {
         writeln!(
             out,
-            "parts of the log are damaged: what could be read is there (mqstore verify names the parts)"
+            "parts of the log are corrupt; all readable records were extracted (mqstore verify lists the corrupt ranges)"
         )?;
     }
-    Ok(sound)
+    Ok(intact)
 }
 
-/// Whether there is no difference.
-fn compare(arguments: &DiffArgs, out: &mut dyn Write) -> Result<bool, Stopped> {
+/// Returns whether the replicas match.
+fn compare(arguments: &DiffArgs, out: &mut dyn Write) -> Result<bool, RunError> {
     let first = Store::find(&arguments.first, &arguments.commitlog)?;
     let second = Store::find(&arguments.second, &arguments.other_commitlog)?;
     let segment_size = match (&first, &second) {
-        (Store::Own(one), Store::Own(other)) => {
+        (Store::RingMq(one), Store::RingMq(other)) => {
             let (one, other) = (&one.description, &other.description);
             if one.store_id != other.store_id {
                 let found = (one.store_id, other.store_id);
@@ -220,19 +224,19 @@ fn compare(arguments: &DiffArgs, out: &mut dyn Write) -> Result<bool, Stopped> {
         same &= found.difference.is_none();
     }
     if arguments.output == Format::Table {
-        writeln!(out, "{}", if same { "the same" } else { "DIFFERENT" })?;
+        writeln!(out, "{}", if same { "identical" } else { "DIFFERENT" })?;
     }
     Ok(same)
 }
 
-/// Whether nothing is left to be done.
-fn mend(arguments: &RepairArgs, out: &mut dyn Write) -> Result<bool, Stopped> {
+/// Returns whether no problems remain.
+fn run_repair(arguments: &RepairArgs, out: &mut dyn Write) -> Result<bool, RunError> {
     let (store, shards) = open(&arguments.place)?;
-    let Store::Own(files) = &store else {
+    let Store::RingMq(files) = &store else {
         let directory = arguments.place.directory.clone();
-        return Err(super::files::Error::NotOurs { directory }.into());
+        return Err(super::files::Error::NotRingMq { directory }.into());
     };
-    // Before the plan is made: what a broker writes meanwhile would not be in it.
+    // Lock before planning, so that no broker can change the store after the plan is made.
     let lock = arguments.apply.then(|| repair::lock(files.root())).transpose()?;
     if lock.is_some() {
         files.check_memory()?;
@@ -245,7 +249,7 @@ fn mend(arguments: &RepairArgs, out: &mut dyn Write) -> Result<bool, Stopped> {
             writeln!(out, "{action}")?;
         }
         for finding in &plan.stays {
-            writeln!(out, "shard {}: stays as it is: {}", finding.shard, finding.reason)?;
+            writeln!(out, "shard {}: cannot be repaired: {}", finding.shard, finding.reason)?;
         }
         if plan.actions.is_empty() {
             writeln!(out, "nothing to repair")?;
@@ -261,7 +265,7 @@ fn mend(arguments: &RepairArgs, out: &mut dyn Write) -> Result<bool, Stopped> {
     if arguments.output == Format::Table {
         writeln!(
             out,
-            "done; what was moved or given up is in {kept_in}, with {saved} messages saved from damaged ranges"
+            "repair complete; moved and quarantined data is in {kept_in}, including {saved} messages recovered from corrupt ranges"
         )?;
     }
     Ok(plan.stays.is_empty())

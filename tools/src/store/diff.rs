@@ -1,26 +1,24 @@
-//! Diff: two replicas of a log beside each other. Of stores of ours the seals are compared, each of which covers its batch and, by the
-//! chain, all before it; where two differ, the records of their batches. Of Apache's, the records.
+//! `mqstore diff`: compares two replicas of a log, record by record. For RingMQ stores this includes the seals, each of
+//! which covers its batch and, through the chain, all earlier ones.
 //!
-//! Compared is what both have: a replica may have deleted old segments already, or not have copied the newest yet.
+//! Only the common range is compared, since a replica may have deleted old segments or not yet replicated the newest
+//! data.
 
 use super::open::Store;
 use super::scan::Item;
-use super::verify::Stopped;
+use super::verify::RunError;
 use engine::inspect::{RecordKind, Seal, clear_own_offset};
 use protocol::model::ShardId;
 use serde::Serialize;
 
-/// What a replica has at a place.
+/// The content of a replica at one position.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Piece {
-    /// A message's record.
     Message(Vec<u8>),
-    /// A metadata record.
     Metadata(Vec<u8>),
-    /// A seal.
     Seal(Seal),
-    /// Damage, up to there.
-    Damage(u64, String),
+    /// A corrupt range, with its end position and cause.
+    Corrupt(u64, String),
 }
 
 impl Piece {
@@ -28,45 +26,45 @@ impl Piece {
         match self {
             Piece::Message(bytes) => clear_own_offset(RecordKind::Message, bytes),
             Piece::Metadata(bytes) => clear_own_offset(RecordKind::Metadata, bytes),
-            // Its own CRC is the same in both.
+            // The seal's own CRC is the same in both formats.
             Piece::Seal(seal) => (seal.batch_crc, seal.confirm_offset) = (0, 0),
-            Piece::Damage(..) => {}
+            Piece::Corrupt(..) => {}
         }
     }
 }
 
-/// How two logs compare.
+/// The result of comparing two logs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Compared {
-    /// Where both begin.
+    /// Start of the common range.
     pub from: u64,
-    /// The same up to there.
+    /// The logs are identical up to this position.
     pub same_to: u64,
-    /// Records that are the same.
+    /// Number of identical records.
     pub records: u64,
-    /// By segment, the same records and bytes.
+    /// Identical records and bytes per segment.
     pub segments: Vec<SegmentCompared>,
-    /// Where each ends.
+    /// End position of each log.
     pub ends: [u64; 2],
-    /// The first place at which they are not the same, and what each has there; nothing where it has none.
+    /// The first position at which the logs differ, and each log's content there (`None` if no record starts there).
     pub difference: Option<(u64, [Option<Piece>; 2])>,
 }
 
-/// A segment that both have.
+/// Comparison totals for a segment that both logs have.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct SegmentCompared {
-    /// Its first position.
+    /// Start position of the segment.
     pub base: u64,
-    /// Records that are the same.
+    /// Number of identical records.
     pub records: u64,
-    /// Bytes of them.
+    /// Their total size.
     pub bytes: u64,
 }
 
-/// One of the two.
+/// One of the two logs being compared.
 struct Side<'a> {
-    /// The other one has another format: what differs by that alone is left out of both.
+    /// Whether the stores have different formats. If so, format-dependent fields are cleared in both.
     formats_differ: bool,
     scan: super::scan::LogScan,
     pieces: std::collections::VecDeque<(u64, Piece)>,
@@ -75,8 +73,8 @@ struct Side<'a> {
 }
 
 impl Side<'_> {
-    /// What comes next, without taking it.
-    fn peek(&mut self) -> Result<Option<&(u64, Piece)>, Stopped> {
+    /// Returns the next record without consuming it.
+    fn peek(&mut self) -> Result<Option<&(u64, Piece)>, RunError> {
         while self.pieces.is_empty() && self.end.is_none() {
             let (pieces, formats_differ) = (&mut self.pieces, self.formats_differ);
             let ended = self.scan.next(&mut |position, item| {
@@ -84,7 +82,7 @@ impl Side<'_> {
                     Item::Message(bytes) => Piece::Message(bytes.to_vec()),
                     Item::Metadata(bytes) => Piece::Metadata(bytes.to_vec()),
                     Item::Seal(batch) => Piece::Seal(batch.seal),
-                    Item::Damage(range) => Piece::Damage(range.to, range.reason.clone()),
+                    Item::Corrupt(range) => Piece::Corrupt(range.to, range.reason.clone()),
                 };
                 if formats_differ {
                     piece.forget_format();
@@ -92,7 +90,7 @@ impl Side<'_> {
                 pieces.push_back((position, piece));
                 Ok(())
             })?;
-            (self.progress)(self.scan.position(), self.scan.about_end());
+            (self.progress)(self.scan.position(), self.scan.estimated_end());
             self.end = ended.map(|end| end.position);
         }
         Ok(self.pieces.front())
@@ -102,30 +100,30 @@ impl Side<'_> {
         self.pieces.pop_front()
     }
 
-    fn end(&mut self) -> Result<u64, Stopped> {
+    fn end(&mut self) -> Result<u64, RunError> {
         loop {
             if let Some(end) = self.end {
                 return Ok(end);
             }
             self.end = self.scan.next(&mut |_, _| Ok(()))?.map(|end| end.position);
-            (self.progress)(self.scan.position(), self.scan.about_end());
+            (self.progress)(self.scan.position(), self.scan.estimated_end());
         }
     }
 }
 
-/// Compares a shard of two stores of one kind.
+/// Compares one shard of two stores of the same kind.
 ///
 /// # Errors
-/// [`Stopped`]
+/// [`RunError`]
 pub fn compare(
     stores: [&Store; 2],
     shard: ShardId,
     segment_size: u64,
     progress: &mut dyn FnMut(u64, u64),
-) -> Result<Compared, Stopped> {
+) -> Result<Compared, RunError> {
     let mut quiet = |_, _| {};
     let format = |store: &Store| match store {
-        Store::Own(files) => files.description.format,
+        Store::RingMq(files) => files.description.format,
         Store::Apache(_) => 0,
     };
     let formats_differ = format(stores[0]) != format(stores[1]);
@@ -159,15 +157,15 @@ pub fn compare(
     loop {
         let (a, b) = (one.peek()?, other.peek()?);
         let is_same = match (a, b) {
-            // One has not got there yet.
+            // One replica is lagging.
             (None, _) | (_, None) => break,
-            (Some(a), Some(b)) => a == b && !matches!(a.1, Piece::Damage(..)),
+            (Some(a), Some(b)) => a == b && !matches!(a.1, Piece::Corrupt(..)),
         };
         let position = a
             .map_or(0, |(position, _)| *position)
             .min(b.map_or(0, |(position, _)| *position));
         if !is_same {
-            // Who has something further on only has nothing here.
+            // A replica whose next record starts later has no record at this position.
             let here = |piece: Option<(u64, Piece)>| piece.filter(|(at, _)| *at == position).map(|(_, piece)| piece);
             compared.difference = Some((position, [here(one.take()), here(other.take())]));
             break;
@@ -186,7 +184,7 @@ impl Compared {
         let size = match piece {
             Piece::Message(bytes) | Piece::Metadata(bytes) => bytes.len(),
             Piece::Seal(_) => engine::inspect::SEAL_SIZE,
-            Piece::Damage(..) => 0,
+            Piece::Corrupt(..) => 0,
         };
         self.records += 1;
         self.same_to = position + size as u64;

@@ -1,5 +1,5 @@
-//! Dump: what lies in the log, in its order, as lines of a table or of JSON, or byte by byte. Only what is sound; damage is a line
-//! of its own.
+//! `mqstore dump`: prints the log's records in order, as a table, JSON lines or a hex dump. Only verified records are
+//! printed; each corrupt range gets a line of its own.
 
 mod entries;
 
@@ -7,8 +7,8 @@ use super::filter::Filter;
 use super::open::Store;
 use super::record_file::RecordFile;
 use super::scan::{Item, LogScan};
-use super::verify::Stopped;
-use super::walk::{Batch, DamagedRange};
+use super::verify::RunError;
+use super::walk::{Batch, CorruptRange};
 use crate::output::json_line;
 use engine::inspect::Metadata;
 use protocol::message::properties::{self, names};
@@ -18,52 +18,49 @@ use serde_json::{Map, Value, json};
 use std::io::{self, Write};
 use std::time::Duration;
 
-/// The kind of the broker's metadata records that hold passwords.
+/// The kind of the broker's metadata records that contain passwords.
 const ACCOUNT_KIND: u16 = engine::LATER_META_KINDS + 32;
 
-/// How often a log that is followed is looked at.
+/// Poll interval of `--follow`.
 const FOLLOW_INTERVAL: Duration = Duration::from_millis(100);
-/// Bytes in a line of hexadecimal digits.
+/// Bytes per line of the hex dump.
 const HEX_LINE: usize = 16;
 
-/// How lines look.
+/// The output format of `dump`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
 pub enum Form {
-    /// Columns for people.
+    /// A human-readable table.
     #[default]
     Table,
-    /// A JSON object a line.
+    /// One JSON object per line.
     Json,
-    /// As the table, and the bytes of each record below its line.
+    /// The table, with a hex dump below each record.
     Hex,
 }
 
-/// What a line is about.
+/// The kinds of record that can be printed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub enum Kind {
     /// A message.
     Message,
-    /// A metadata record (a store of ours).
+    /// A metadata record (RingMQ stores only).
     Metadata,
-    /// A seal (a store of ours).
+    /// A seal (RingMQ stores only).
     Seal,
-    /// An entry of a consume queue; only where it is asked for.
+    /// A consume queue entry; printed only on request.
     Entry,
 }
 
-/// Writes lines.
+/// Prints records.
 pub struct Dump<'a> {
-    /// Where to.
     pub out: &'a mut dyn Write,
-    /// How.
     pub form: Form,
-    /// Which messages.
     pub filter: Filter,
-    /// Only such records.
+    /// The kinds to print; empty for all kinds in the log.
     pub kinds: Vec<Kind>,
-    /// Bodies and payloads too.
+    /// Whether to print bodies and payloads.
     pub bodies: bool,
-    /// Lines of records at most.
+    /// Remaining number of records to print.
     pub limit: u64,
 }
 
@@ -76,7 +73,7 @@ impl std::fmt::Debug for Dump<'_> {
     }
 }
 
-/// What a line says before its details.
+/// The columns common to all kinds of record.
 #[derive(Clone, Copy, Debug)]
 struct Head {
     shard: ShardId,
@@ -87,10 +84,10 @@ struct Head {
 }
 
 impl Dump<'_> {
-    /// The table's first line.
+    /// Prints the table header.
     ///
     /// # Errors
-    /// It cannot be written.
+    /// The write fails.
     pub fn heading(&mut self) -> io::Result<()> {
         writeln!(
             self.out,
@@ -99,13 +96,13 @@ impl Dump<'_> {
         )
     }
 
-    /// Writes what the shards hold; whether all of it was sound. With `follow`, goes on with what is written meanwhile until the
-    /// limit is reached, or for ever.
+    /// Prints the shards' records and returns whether no corruption was found. With `follow`, keeps printing new
+    /// records until the limit is reached.
     ///
     /// # Errors
-    /// [`Stopped`]
-    pub fn run(&mut self, store: &Store, shards: &[ShardId], follow: bool) -> Result<bool, Stopped> {
-        let mut sound = true;
+    /// [`RunError`]
+    pub fn run(&mut self, store: &Store, shards: &[ShardId], follow: bool) -> Result<bool, RunError> {
+        let mut intact = true;
         let mut scans = Vec::new();
         let only_entries = !self.kinds.is_empty() && self.kinds.iter().all(|kind| *kind == Kind::Entry);
         for &shard in shards {
@@ -119,7 +116,7 @@ impl Dump<'_> {
             if let Some(positions) = &self.filter.positions {
                 scan.skip_to_segment_of(positions.start);
             }
-            sound &= self.scan(&mut scan, shard)?;
+            intact &= self.scan(&mut scan, shard)?;
             scans.push((shard, scan));
         }
         while follow && self.limit > 0 && !scans.is_empty() {
@@ -127,25 +124,25 @@ impl Dump<'_> {
             std::thread::sleep(FOLLOW_INTERVAL);
             for (shard, scan) in &mut scans {
                 if scan.has_more()? {
-                    sound &= self.scan(scan, *shard)?;
+                    intact &= self.scan(scan, *shard)?;
                 }
             }
         }
-        Ok(sound)
+        Ok(intact)
     }
 
-    /// Writes the messages of a file; positions are those in the file.
+    /// Prints the messages of a record file. Positions are relative to the file.
     ///
     /// # Errors
-    /// [`Stopped`]
-    pub fn file(&mut self, file: &RecordFile) -> Result<(), Stopped> {
+    /// [`RunError`]
+    pub fn file(&mut self, file: &RecordFile) -> Result<(), RunError> {
         file.messages()
             .try_for_each(|(position, record)| self.message(ShardId::ZERO, position, record.bytes))
     }
 
-    /// Up to the end of a log, the limit, or the last position that is wanted.
-    fn scan(&mut self, scan: &mut LogScan, shard: ShardId) -> Result<bool, Stopped> {
-        let mut sound = true;
+    /// Prints records until the end of the log, the limit, or the end of the selected positions.
+    fn scan(&mut self, scan: &mut LogScan, shard: ShardId) -> Result<bool, RunError> {
+        let mut intact = true;
         let end = self
             .filter
             .positions
@@ -156,9 +153,9 @@ impl Dump<'_> {
                 Item::Message(bytes) if self.wants_kind(Kind::Message) => self.message(shard, position, bytes),
                 Item::Metadata(bytes) if self.wants_kind(Kind::Metadata) => self.metadata(shard, position, bytes),
                 Item::Seal(batch) if self.wants_kind(Kind::Seal) => self.seal(shard, batch),
-                Item::Damage(range) => {
-                    sound = false;
-                    self.damage(shard, range)
+                Item::Corrupt(range) => {
+                    intact = false;
+                    self.corruption(shard, range)
                 }
                 _ => Ok(()),
             })?;
@@ -166,7 +163,7 @@ impl Dump<'_> {
                 break;
             }
         }
-        Ok(sound)
+        Ok(intact)
     }
 
     fn wants_kind(&self, kind: Kind) -> bool {
@@ -174,7 +171,7 @@ impl Dump<'_> {
         by_kind && (kind == Kind::Message || !self.filter.is_of_messages())
     }
 
-    fn damage(&mut self, shard: ShardId, range: &DamagedRange) -> Result<(), Stopped> {
+    fn corruption(&mut self, shard: ShardId, range: &CorruptRange) -> Result<(), RunError> {
         let (shard, from, to, reason) = (shard.get(), range.from, range.to, &range.reason);
         if self.form == Form::Json {
             let line = json!({"kind": "damage", "shard": shard, "from": from, "to": to, "reason": reason});
@@ -189,8 +186,8 @@ impl Dump<'_> {
         Ok(())
     }
 
-    fn message(&mut self, shard: ShardId, position: u64, bytes: &[u8]) -> Result<(), Stopped> {
-        // The batch is sound, so this is what was written; what it says may still be nonsense.
+    fn message(&mut self, shard: ShardId, position: u64, bytes: &[u8]) -> Result<(), RunError> {
+        // The batch is intact, so these are the bytes that were written, but they may still not decode.
         let record = match RecordView::decode(bytes) {
             Ok(record) => record,
             Err(error) => {
@@ -250,7 +247,7 @@ impl Dump<'_> {
         )
     }
 
-    fn metadata(&mut self, shard: ShardId, position: u64, bytes: &[u8]) -> Result<(), Stopped> {
+    fn metadata(&mut self, shard: ShardId, position: u64, bytes: &[u8]) -> Result<(), RunError> {
         let Some(metadata) = Metadata::decode(bytes) else {
             let head = Head {
                 shard,
@@ -259,7 +256,7 @@ impl Dump<'_> {
                 size: bytes.len(),
                 time: 0,
             };
-            return self.line(head, &[("error", json!("it does not parse"))], bytes);
+            return self.line(head, &[("error", json!("invalid metadata record"))], bytes);
         };
         if !self.filter.wants_place(position, metadata.wall_clock_ms) {
             return Ok(());
@@ -269,7 +266,7 @@ impl Dump<'_> {
             ("payloadSize", json!(metadata.payload.len())),
         ];
         if self.bodies && metadata.kind == ACCOUNT_KIND {
-            details.push(("payload", json!("(a user's account, with its password)")));
+            details.push(("payload", json!("(redacted: a user account with its password)")));
         } else if self.bodies {
             details.push(("payload", body(metadata.payload)));
         }
@@ -287,7 +284,7 @@ impl Dump<'_> {
         )
     }
 
-    fn seal(&mut self, shard: ShardId, batch: &Batch) -> Result<(), Stopped> {
+    fn seal(&mut self, shard: ShardId, batch: &Batch) -> Result<(), RunError> {
         let (seal, position) = (&batch.seal, batch.seal_position);
         if !self.filter.wants_place(position, seal.wall_clock_ms) {
             return Ok(());
@@ -318,7 +315,7 @@ impl Dump<'_> {
         )
     }
 
-    fn line(&mut self, head: Head, details: &[(&str, Value)], bytes: &[u8]) -> Result<(), Stopped> {
+    fn line(&mut self, head: Head, details: &[(&str, Value)], bytes: &[u8]) -> Result<(), RunError> {
         if self.limit == 0 {
             return Ok(());
         }
@@ -344,7 +341,8 @@ impl Dump<'_> {
         write!(self.out, "{shard:<5} {position:>20} {kind:<8} {size:>9} {time:<13}")?;
         for (name, value) in details.iter().filter(|(_, value)| *value != json!("")) {
             match value {
-                // Whatever somebody has put in a name must not be taken for the table, nor reach the terminal as commands.
+                // Escape user-supplied text, so that it cannot forge table rows or send control sequences to the
+                // terminal.
                 Value::String(text) => write!(self.out, " {name}={}", text.escape_debug())?,
                 value => write!(self.out, " {name}={value}")?,
             }
@@ -376,7 +374,7 @@ fn all_properties(text: &str) -> Value {
     Value::Object(pairs.collect())
 }
 
-/// Text as it is, other bytes as hexadecimal digits.
+/// Returns valid UTF-8 as text and other bytes as hexadecimal.
 fn body(bytes: &[u8]) -> Value {
     match std::str::from_utf8(bytes) {
         Ok(text) => json!(text),

@@ -1,20 +1,19 @@
-//! Whether the entries of a queue are those that its messages ask for, without looking each of them up: for each block of
-//! queue offsets a sum over what entries say, once taken from the log and once from the queue's files, in any order. Where the
-//! sums differ, and only there, entries have to be looked at one by one. A few bytes for a thousand messages.
+//! Compares a consume queue with the log without looking up each entry. For each block of queue offsets, an
+//! order-independent checksum is computed once from the log and once from the queue files. Only blocks whose sums
+//! differ need an entry-by-entry check. Memory use is a few bytes per thousand messages.
 
 use std::collections::BTreeMap;
 
-/// Queue offsets that share a sum.
+/// Number of queue offsets per sum.
 pub(super) const BLOCK: i64 = 1024;
 
-/// The sums of a queue.
+/// The block sums of one queue.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct EntrySums {
     blocks: BTreeMap<i64, u64>,
 }
 
 impl EntrySums {
-    /// Takes in an entry.
     pub(super) fn add(&mut self, queue_offset: i64, position: u64, record_size: u32, tag_hash: i64) {
         let place = mix(position ^ mix(queue_offset.cast_unsigned()));
         let rest = mix(tag_hash.cast_unsigned() ^ mix(u64::from(record_size)));
@@ -22,7 +21,7 @@ impl EntrySums {
         *sum = sum.wrapping_add(mix(place ^ rest.rotate_left(32)));
     }
 
-    /// The blocks in which the entries are not the same.
+    /// Returns the blocks whose sums differ.
     pub(super) fn differing(&self, other: &EntrySums) -> Vec<i64> {
         let blocks = self.blocks.keys().chain(other.blocks.keys());
         let mut differing: Vec<i64> = blocks
@@ -35,12 +34,11 @@ impl EntrySums {
     }
 }
 
-/// Which block a queue offset is in.
 pub(super) fn block_of(queue_offset: i64) -> i64 {
     queue_offset.div_euclid(BLOCK)
 }
 
-/// Every bit of the result depends on every bit of the number (the finish of splitmix64).
+/// The splitmix64 finalizer: every output bit depends on every input bit.
 pub(super) fn mix(number: u64) -> u64 {
     let number = number.wrapping_add(0x9e37_79b9_7f4a_7c15);
     let number = (number ^ (number >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -53,7 +51,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_order_does_not_count_and_every_field_does() {
+    fn sums_ignore_order_and_cover_every_field() {
         let entries = [(5, 100, 90, 7), (6, 190, 91, 7), (3000, 281, 90, 8)];
         let sums = |entries: &[(i64, u64, u32, i64)]| {
             let mut sums = EntrySums::default();
@@ -76,7 +74,7 @@ mod tests {
             assert_eq!(expected.differing(&sums(&other)), [block]);
         }
         assert_eq!(expected.differing(&sums(&[first, second])), [2]);
-        // Two entries that have swapped a field.
+        // Two entries with one field swapped.
         assert_eq!(
             expected.differing(&sums(&[(5, 190, 90, 7), (6, 100, 91, 7), third])),
             [0]

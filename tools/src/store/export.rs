@@ -1,12 +1,14 @@
-//! `mqstore export`: a store of ours, whose broker is stopped, as a store of Apache's: one commitlog, and tables as files.
+//! `mqstore export`: converts the store of a stopped RingMQ broker to an Apache store, with one commitlog and JSON
+//! metadata files.
 //!
-//! Queues are read as consumers read them and their records written in the order of their times of storing, each queue in its own order. Physical
-//! offsets become those of the new log, queue offsets close up where messages are missing ([`renumbering`]), and what waits goes where that broker looks for it
-//! ([`waiting`]); everything else stays. Consume queues and index are not written: without them, and without its
-//! file `abort`, Apache's broker makes them from the log at its first start.
+//! Queues are read as a consumer would read them, and merged by store timestamp while preserving each queue's order.
+//! Records get new physical offsets, gaps in queue offsets are closed ([`renumbering`]), and pending messages move to
+//! the queues that Apache's broker expects ([`pending`]). All other fields are unchanged. Consume queues and the index
+//! are not written: if they and the `abort` file are absent, Apache's broker builds them from the log at its first
+//! start.
 
+use self::pending::Pending;
 use self::renumbering::Renumbering;
-use self::waiting::Waiting;
 use super::import::source::table;
 use bytes::Bytes;
 use engine::{Hooks, QueueSlot, ReadError, ReadRequest, Retention, Shard, StoreOptions, TransferLimit};
@@ -20,15 +22,15 @@ use std::fs::File;
 use std::io::{self, BufWriter, Write as _};
 use std::path::{Path, PathBuf};
 
+mod pending;
 mod renumbering;
-mod waiting;
 
-/// Messages of a queue that are read at once.
+/// Messages per read of a queue.
 const MESSAGES_AT_ONCE: usize = 64;
 const BYTES_AT_ONCE: usize = 256 << 10;
-/// Bytes that Apache's broker keeps free behind each record of a file, for the blank record at its end.
+/// Bytes that Apache's broker reserves at the end of each file for the blank record.
 const FILE_END_SIZE: u64 = 8;
-/// The tables, as the broker keeps them beside its logs.
+/// The metadata files that the broker keeps in `config/`.
 const TABLES: [&str; 4] = [
     "topics.json",
     "subscriptionGroup.json",
@@ -36,53 +38,35 @@ const TABLES: [&str; 4] = [
     "delayOffset.json",
 ];
 
-/// Why an export has not come to its end.
+/// An export failure.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The store cannot be opened.
     #[error(transparent)]
     Store(#[from] engine::Error),
-    /// Something is there already.
-    #[error("{} is not empty; give the export a directory of its own", directory.display())]
-    NotEmpty {
-        /// The directory.
-        directory: PathBuf,
-    },
-    /// A queue cannot be read.
-    #[error("cannot read queue {queue_id} of topic {topic}: {cause}")]
+    #[error("{} is not empty; export to a new or empty directory", directory.display())]
+    NotEmpty { directory: PathBuf },
+    #[error("failed to read queue {queue_id} of topic {topic}: {cause}")]
     Unreadable {
-        /// Its topic.
         topic: String,
-        /// Its number.
         queue_id: u32,
-        /// What is wrong.
         cause: String,
     },
-    /// A record that no file can hold.
+    /// A record is larger than a commitlog file.
     #[error(
-        "a record of {size} bytes does not fit into a file of {file_size}; fix: a larger --file-size, and the same mappedFileSizeCommitLog"
+        "a record of {size} bytes does not fit in a file of {file_size} bytes; fix: increase --file-size, and set mappedFileSizeCommitLog to match"
     )]
-    TooLarge {
-        /// Its bytes.
-        size: usize,
-        /// Bytes of a file.
-        file_size: u64,
-    },
-    /// The file system said no.
-    #[error("cannot {action} {}: {source}", path.display())]
+    TooLarge { size: usize, file_size: u64 },
+    #[error("failed to {action} {}: {source}", path.display())]
     Io {
-        /// What was tried, as a verb.
+        /// The failed operation, as a verb.
         action: &'static str,
-        /// On what.
         path: PathBuf,
-        /// What it answered.
         source: io::Error,
     },
-    /// The tables cannot be read.
+    /// A metadata file cannot be read.
     #[error("{0}")]
     Tables(String),
-    /// An event loop cannot be made.
-    #[error("cannot make an event loop: {0}")]
+    #[error("failed to create an event loop: {0}")]
     Loop(io::Error),
 }
 
@@ -91,52 +75,52 @@ fn io_error(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Erro
     move |source| Error::Io { action, path, source }
 }
 
-/// What is to be exported, and whereto.
+/// The parameters of an export.
 #[derive(Clone, Debug)]
 pub struct Export {
-    /// The store.
+    /// The RingMQ store directory.
     pub from: PathBuf,
-    /// Its commitlogs, if they are elsewhere.
+    /// The commitlog directory, if outside the store.
     pub from_commitlog: Option<PathBuf>,
     /// The directory of the new store.
     pub to: PathBuf,
-    /// Bytes of a commitlog file.
+    /// Commitlog file size in bytes.
     pub file_size: u64,
-    /// messageDelayLevel of the broker.
+    /// The broker's messageDelayLevel.
     pub delay_levels: DelayLevels,
 }
 
-/// What an export did.
+/// The result of an export.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Summary {
-    /// Messages written.
+    /// Number of messages written.
     pub messages: u64,
-    /// Queues that had any.
+    /// Queues that had messages.
     pub queues: usize,
-    /// Queues without any that are further than 0.
+    /// Empty queues whose next offset is above 0.
     pub empty_queues: usize,
-    /// Timers among them, which wait for their time.
+    /// Pending timer messages written.
     pub timers: i64,
-    /// Half messages of open transactions among them.
+    /// Half messages of open transactions written.
     pub transactions: i64,
     /// Messages that could not be read.
     pub lost: u64,
-    /// Queues in which messages are missing, so that later ones have other queue offsets now, and consumer groups with them.
+    /// Queues with missing messages. Their later messages and consumer offsets were renumbered.
     pub renumbered_queues: usize,
-    /// Bytes of the commitlog.
+    /// Commitlog size in bytes.
     pub bytes: u64,
-    /// Files of the commitlog.
+    /// Number of commitlog files.
     pub files: u64,
-    /// Files with tables.
+    /// Names of the metadata files written.
     pub tables: Vec<String>,
 }
 
-/// Says how far it is: messages written, and all.
+/// Progress callback: messages written, and total messages.
 pub type Progress<'a> = &'a mut dyn FnMut(u64, u64);
 
 impl Export {
-    /// Runs it, on this thread.
+    /// Runs the export on the current thread.
     ///
     /// # Errors
     /// [`Error`]
@@ -165,11 +149,11 @@ impl Export {
         let empty = renumbering.queues();
         let offsets = table(&self.from.join("config"), "consumerOffset.json");
         let offsets = offsets.map_err(|error| Error::Tables(error.to_string()))?;
-        let mut waiting = Waiting::find(&shards, &metadata, offsets.as_deref(), &queues).await?;
-        let mut numbers = (&mut renumbering, &mut waiting);
+        let mut pending = Pending::find(&shards, &metadata, offsets.as_deref(), &queues).await?;
+        let mut numbers = (&mut renumbering, &mut pending);
         self.write(&shards, queues, &mut log, &mut summary, &mut numbers, progress)
             .await?;
-        (summary.timers, summary.transactions) = waiting.counts();
+        (summary.timers, summary.transactions) = pending.counts();
         summary.renumbered_queues = renumbering.queues() - empty;
         (summary.bytes, summary.files) = log.finish()?;
         summary.tables = self.copy_tables(&renumbering)?;
@@ -188,7 +172,7 @@ impl Export {
             commitlog_dir: self.from_commitlog.clone(),
             limit_in_memory: limit,
             limit_on_disk: limit,
-            // Nothing is deleted while it is read.
+            // Disable retention during the export.
             retention: Retention {
                 delete_hours: Vec::new(),
                 clean_ratio: 1.0,
@@ -206,12 +190,12 @@ impl Export {
         mut queues: Vec<Queue>,
         log: &mut CommitlogWriter,
         summary: &mut Summary,
-        (renumbering, waiting): &mut (&mut Renumbering, &mut Waiting),
+        (renumbering, pending): &mut (&mut Renumbering, &mut Pending),
         progress: Progress<'_>,
     ) -> Result<(), Error> {
         let all: i64 = queues.iter().map(|queue| queue.end - queue.next).sum();
         let all = all.unsigned_abs();
-        // The time of storing of each queue's next record.
+        // Queues ordered by the store timestamp of their next record.
         let mut heap: BinaryHeap<Reverse<(i64, usize)>> = BinaryHeap::new();
         for (index, queue) in queues.iter_mut().enumerate() {
             let time = queue.fill(shards, &mut summary.lost).await?;
@@ -223,8 +207,8 @@ impl Export {
         while let Some(Reverse((_time, index))) = heap.pop() {
             let Some(queue) = queues.get_mut(index) else { continue };
             if let Some(record) = queue.records.pop_front() {
-                let place = if waiting::is_moved(&queue.topic) {
-                    let queue_offset = waiting.new_offset(queue.shard, shards.len(), &record);
+                let place = if pending::is_moved(&queue.topic) {
+                    let queue_offset = pending.new_offset(queue.shard, shards.len(), &record);
                     queue_offset.map(|queue_offset| (0, queue_offset))
                 } else {
                     Some((queue.queue_id, queue.new_offset(&record, renumbering)?))
@@ -248,7 +232,7 @@ impl Export {
 
     fn copy_tables(&self, renumbering: &Renumbering) -> Result<Vec<String>, Error> {
         let (from, to) = (self.from.join("config"), self.to.join("config"));
-        std::fs::create_dir_all(&to).map_err(io_error("make the directory", &to))?;
+        std::fs::create_dir_all(&to).map_err(io_error("create directory", &to))?;
         let mut copied = Vec::new();
         for name in TABLES {
             let text = table(&from, name).map_err(|error| Error::Tables(error.to_string()))?;
@@ -287,23 +271,23 @@ fn queues_of(shards: &[Shard], summary: &mut Summary, renumbering: &mut Renumber
     queues
 }
 
-/// A queue that is read.
+/// The read state of one queue.
 struct Queue {
     shard: usize,
     slot: QueueSlot,
     topic: String,
     queue_id: u32,
-    /// The next queue offset to read, and where it ends.
+    /// The next queue offset to read.
     next: i64,
     end: i64,
-    /// What was read and not written yet.
+    /// Records read but not yet written.
     records: VecDeque<Bytes>,
-    /// The queue offset behind the last record that was written.
+    /// The queue offset after the last written record.
     written: Option<i64>,
 }
 
 impl Queue {
-    /// Reads more if nothing is left; the time of storing of the next record.
+    /// Refills the buffer if it is empty, and returns the store timestamp of the next record.
     async fn fill(&mut self, shards: &[Shard], lost: &mut u64) -> Result<Option<i64>, Error> {
         let Some(shard) = shards.get(self.shard) else {
             return Ok(None);
@@ -316,7 +300,7 @@ impl Queue {
                 max_bytes: None,
                 filter: None,
             };
-            let behind = match shard.read(&request).await {
+            let after = match shard.read(&request).await {
                 Ok(read) => {
                     for part in &read.records {
                         self.take(part)?;
@@ -327,12 +311,12 @@ impl Queue {
                 Err(ReadError::Damaged { next: Some(next), .. }) => next.0,
                 Err(error) => return Err(self.unreadable(&error)),
             };
-            if behind <= self.next {
-                return Err(self.unreadable(&format!("nothing can be read at offset {}", self.next)));
+            if after <= self.next {
+                return Err(self.unreadable(&format!("the read made no progress at offset {}", self.next)));
             }
             let read = i64::try_from(self.records.len()).unwrap_or(i64::MAX);
-            *lost += (behind.min(self.end) - self.next).saturating_sub(read).unsigned_abs();
-            self.next = behind;
+            *lost += (after.min(self.end) - self.next).saturating_sub(read).unsigned_abs();
+            self.next = after;
         }
         let first = self.records.front().map(|record| RecordView::decode(record));
         match first {
@@ -342,18 +326,18 @@ impl Queue {
         }
     }
 
-    /// The queue offset that a record gets, the next of this queue to be written.
+    /// Returns the new queue offset of this queue's next record.
     fn new_offset(&mut self, record: &[u8], renumbering: &mut Renumbering) -> Result<i64, Error> {
         let view = RecordView::decode(record).map_err(|error| self.unreadable(&error))?;
         let offset = view.queue_offset.0;
-        // Where a queue begins is kept: Apache's broker takes that from its first record.
+        // Keep the queue's first offset, which Apache's broker takes from its first record.
         let expected = self.written.replace(offset + 1).unwrap_or(offset);
         renumbering.add_hole(&self.topic, self.queue_id, expected..offset);
         Ok(renumbering.new_offset(&self.topic, self.queue_id, offset))
     }
 
-    /// The same queue, of which nothing is read yet.
-    fn again(&self) -> Queue {
+    /// Returns a separate reader of the same queue, with an empty buffer.
+    fn new_reader(&self) -> Queue {
         Queue {
             topic: self.topic.clone(),
             records: VecDeque::new(),
@@ -361,9 +345,9 @@ impl Queue {
         }
     }
 
-    /// Messages at the end may be missing, too.
+    /// Records a gap at the end of the queue, if its last messages are missing.
     fn note_end(&self, renumbering: &mut Renumbering) {
-        if waiting::is_moved(&self.topic) {
+        if pending::is_moved(&self.topic) {
             return;
         }
         renumbering.add_hole(&self.topic, self.queue_id, self.written.unwrap_or(0)..self.end);
@@ -386,7 +370,7 @@ impl Queue {
     }
 }
 
-/// Writes files of a commitlog, as Apache's broker would have.
+/// Writes commitlog files in Apache's format.
 struct CommitlogWriter {
     directory: PathBuf,
     file_size: u64,
@@ -398,7 +382,7 @@ struct CommitlogWriter {
 impl CommitlogWriter {
     fn new(root: &Path, file_size: u64) -> Result<CommitlogWriter, Error> {
         let is_empty = match std::fs::read_dir(root) {
-            // A fresh mount point is not quite empty.
+            // A fresh mount point contains lost+found.
             Ok(mut entries) => entries.all(|entry| entry.is_ok_and(|entry| entry.file_name() == "lost+found")),
             Err(error) if error.kind() == io::ErrorKind::NotFound => true,
             Err(error) => return Err(io_error("list", root)(error)),
@@ -409,7 +393,7 @@ impl CommitlogWriter {
             });
         }
         let directory = root.join("commitlog");
-        std::fs::create_dir_all(&directory).map_err(io_error("make the directory", &directory))?;
+        std::fs::create_dir_all(&directory).map_err(io_error("create directory", &directory))?;
         Ok(CommitlogWriter {
             directory,
             file_size,
@@ -432,37 +416,37 @@ impl CommitlogWriter {
         }
         let position = self.position;
         let (path, file) = self.file()?;
-        // The two offsets stand side by side.
+        // The queue offset and the physical offset are adjacent.
         const _: () = assert!(PHYSICAL_OFFSET_AT == QUEUE_OFFSET_AT + 8);
         let before = record.get(..QUEUE_ID_AT).unwrap_or_default();
         let between = record.get(QUEUE_ID_AT + 4..QUEUE_OFFSET_AT).unwrap_or_default();
-        let behind = record.get(PHYSICAL_OFFSET_AT..).unwrap_or_default();
+        let after = record.get(PHYSICAL_OFFSET_AT..).unwrap_or_default();
         let written = file
             .write_all(before)
             .and_then(|()| file.write_all(&queue_id.to_be_bytes()))
             .and_then(|()| file.write_all(between))
             .and_then(|()| file.write_all(&queue_offset.to_be_bytes()))
             .and_then(|()| file.write_all(&position.to_be_bytes()))
-            .and_then(|()| file.write_all(behind.get(8..).unwrap_or_default()));
+            .and_then(|()| file.write_all(after.get(8..).unwrap_or_default()));
         written.map_err(io_error("write", path))?;
         self.position += size;
         Ok(())
     }
 
-    /// The file that the next record goes into.
+    /// Returns the file for the next record, creating it if necessary.
     fn file(&mut self) -> Result<(&Path, &mut BufWriter<File>), Error> {
         if self.file.is_none() {
             let begin = self.position - self.position % self.file_size;
             let path = self.directory.join(format!("{begin:020}"));
-            let file = File::create_new(&path).map_err(io_error("make", &path))?;
-            file.set_len(self.file_size).map_err(io_error("make room for", &path))?;
+            let file = File::create_new(&path).map_err(io_error("create", &path))?;
+            file.set_len(self.file_size).map_err(io_error("resize", &path))?;
             self.file = Some((path, BufWriter::with_capacity(1 << 20, file)));
         }
-        let (path, file) = self.file.as_mut().expect("it was opened just now");
+        let (path, file) = self.file.as_mut().expect("the file was opened above");
         Ok((path, file))
     }
 
-    /// A blank record fills the file.
+    /// Pads the rest of the file with a blank record and closes it.
     fn end_file(&mut self, rest: u64) -> Result<(), Error> {
         let mut blank = bytes::BytesMut::new();
         record::put_blank(&mut blank, i32::try_from(rest).unwrap_or(i32::MAX));
@@ -483,7 +467,7 @@ impl CommitlogWriter {
         Ok(())
     }
 
-    /// Bytes and files.
+    /// Closes the log and returns its size in bytes and its number of files.
     fn finish(mut self) -> Result<(u64, u64), Error> {
         self.close()?;
         Ok((self.position, self.position.div_ceil(self.file_size)))

@@ -1,5 +1,5 @@
-//! The files of a store that this process does not own: found and opened for reading only, never locked, so a running broker
-//! is not in the way and not disturbed.
+//! Locates and reads the files of a store. Files are opened read-only and never locked, so a running broker is
+//! unaffected.
 
 use engine::inspect::Description;
 use protocol::model::ShardId;
@@ -11,96 +11,49 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// A segment that has not changed for so long is taken for one that nobody writes to.
-const STILL_WRITTEN: Duration = Duration::from_secs(10);
+/// A segment that has not been modified for this long is assumed to have no writer.
+const RECENT_WRITE_WINDOW: Duration = Duration::from_secs(10);
 
-/// Why a store cannot be looked at.
+/// A failure to open or read a store.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// No store is there.
-    #[error("{} is no store: {reason}; give the broker's storePathRootDir", directory.display())]
-    NoStore {
-        /// The directory.
-        directory: PathBuf,
-        /// What is missing.
-        reason: String,
-    },
-    /// `store.json` cannot be understood.
-    #[error("{} does not describe a store: {reason}; put a sound copy of it there", path.display())]
-    BadDescription {
-        /// The file.
-        path: PathBuf,
-        /// Why.
-        reason: String,
-    },
-    /// A store of ours has one directory of commitlogs.
-    #[error("--commitlog {} is one too many: only a store of Apache RocketMQ may have its segments in several directories", directory.display())]
-    TooManyDirectories {
-        /// The second.
-        directory: PathBuf,
-    },
-    /// A store of Apache's is to be changed.
-    #[error("{} is a store of Apache RocketMQ, which is never written to; repair works on stores of RingMQ alone", directory.display())]
-    NotOurs {
-        /// The directory.
-        directory: PathBuf,
-    },
-    /// A broker has the store open.
-    #[error("{} is in use: a broker has it open; stop it first", directory.display())]
-    InUse {
-        /// The directory.
-        directory: PathBuf,
-    },
-    /// A broker that was killed has left the end of the log in memory.
-    #[error("{bytes} bytes of {} that a broker had acknowledged before it was killed are in shared memory and in no file yet; start the broker once, and stop it", directory.display())]
-    LeftInMemory {
-        /// The directory.
-        directory: PathBuf,
-        /// So many bytes.
-        bytes: u64,
-    },
-    /// Two stores of ours that are no replicas of each other.
-    #[error("the stores are no replicas: their ids are {:016x} and {:016x}; name two copies of one store", found.0, found.1)]
+    #[error("{} is not a store: {reason}; pass the broker's storePathRootDir", directory.display())]
+    NoStore { directory: PathBuf, reason: String },
+    /// `store.json` or `quarantine.json` cannot be parsed.
+    #[error("{} is invalid: {reason}; restore a valid copy", path.display())]
+    BadDescription { path: PathBuf, reason: String },
+    /// A RingMQ store has only one commitlog directory.
+    #[error("unexpected second --commitlog {}: only Apache RocketMQ stores can have several commitlog directories", directory.display())]
+    TooManyDirectories { directory: PathBuf },
+    /// A repair was requested on an Apache store.
+    #[error("{} is an Apache RocketMQ store, which is never written to; repair supports only RingMQ stores", directory.display())]
+    NotRingMq { directory: PathBuf },
+    #[error("{} is in use by a broker; stop it first", directory.display())]
+    InUse { directory: PathBuf },
+    /// A killed broker left the tail of the log in shared memory.
+    #[error("a killed broker left {bytes} acknowledged bytes of {} in shared memory, not yet written to any file; start the broker once, then stop it", directory.display())]
+    LeftInMemory { directory: PathBuf, bytes: u64 },
+    /// Two RingMQ stores are not replicas of each other.
+    #[error("the stores are not replicas: their IDs are {:016x} and {:016x}; pass two copies of the same store", found.0, found.1)]
     NotReplicas {
-        /// Their ids.
+        /// The two store IDs.
         found: (u64, u64),
     },
-    /// Stores of two kinds.
-    #[error("the first store is one of {}, the other one of {}: they cannot be compared", found.0, found.1)]
-    KindsDiffer {
-        /// What they are.
-        found: (&'static str, &'static str),
-    },
-    /// The store has been written to, and its commitlog is not where it was looked for.
-    #[error("there is no commitlog at {}; if the broker sets storePathCommitLog, give that directory with --commitlog, and check that it is mounted", directory.display())]
-    NoCommitlog {
-        /// Where it was looked for.
-        directory: PathBuf,
-    },
-    /// A system error hides a part of the store, which may well be intact.
-    #[error("cannot read {}: {source}; this is a system error and says nothing about the data; fix: resolve it and run the command again, or copy the store from a failing disk first", path.display())]
-    Unavailable {
-        /// The file.
-        path: PathBuf,
-        /// The error.
-        source: io::Error,
-    },
-    /// A shard that the store does not have.
-    #[error("the store has no shard {shard}; it has {shards}, from 0 on")]
-    NoSuchShard {
-        /// What was asked for.
-        shard: u8,
-        /// How many there are.
-        shards: u8,
-    },
-    /// The file system said no.
-    #[error("cannot {action} {}: {source}; check that this user may read it", path.display())]
+    #[error("cannot compare stores of different kinds: the first is {}, the second is {}", found.0, found.1)]
+    KindsDiffer { found: (&'static str, &'static str) },
+    /// The store has data, but its commitlog is not at the expected path.
+    #[error("no commitlog at {}; if the broker sets storePathCommitLog, pass that directory with --commitlog, and check that it is mounted", directory.display())]
+    NoCommitlog { directory: PathBuf },
+    /// A system error prevents reading part of the store, which may be intact.
+    #[error("failed to read {}: {source}; this is a system error and does not imply corruption; fix: resolve it and run the command again, or first copy the store off a failing disk", path.display())]
+    Unavailable { path: PathBuf, source: io::Error },
+    #[error("the store has no shard {shard}; it has {shards}, numbered from 0")]
+    NoSuchShard { shard: u8, shards: u8 },
+    #[error("failed to {action} {}: {source}; check this user's permissions", path.display())]
     Io {
-        /// What was tried, as a verb.
+        /// The failed operation, as a verb.
         action: &'static str,
-        /// On what.
         path: PathBuf,
-        /// What it answered.
         source: io::Error,
     },
 }
@@ -117,25 +70,25 @@ impl Error {
     }
 }
 
-/// A store as its directory has it.
+/// The paths and description of a RingMQ store.
 #[derive(Clone, Debug)]
 pub struct StoreFiles {
     root: PathBuf,
     commitlog: Option<PathBuf>,
-    /// What `store.json` says.
+    /// The content of `store.json`.
     pub description: Description,
 }
 
 impl StoreFiles {
-    /// Finds the store in `root`; its segments lie in `commitlog`, if that is another directory.
+    /// Opens the store in `root`. `commitlog` overrides the segment directory.
     ///
     /// # Errors
     /// [`Error::NoStore`], [`Error::BadDescription`], [`Error::Io`].
     pub fn find(root: &Path, commitlog: Option<&Path>) -> Result<StoreFiles, Error> {
         let path = root.join("store.json");
-        let text = read_if_there(&path)?.ok_or_else(|| Error::NoStore {
+        let text = read_if_exists(&path)?.ok_or_else(|| Error::NoStore {
             directory: root.to_owned(),
-            reason: "there is no file store.json in it".to_owned(),
+            reason: "it has no store.json".to_owned(),
         })?;
         let description = Description::decode(&text).map_err(|reason| Error::BadDescription { path, reason })?;
         Ok(StoreFiles {
@@ -145,14 +98,14 @@ impl StoreFiles {
         })
     }
 
-    /// That nothing of the log is in memory of a broker that was killed.
+    /// Checks that no killed broker left part of the log in shared memory.
     ///
     /// # Errors
     /// [`Error::LeftInMemory`], [`Error::Io`].
     pub fn check_memory(&self) -> Result<(), Error> {
         let mut bytes = 0;
         for shard in self.description.shards.shards() {
-            let handle = read_if_there(&self.shard_dir(shard).join("crash-memory"))?;
+            let handle = read_if_exists(&self.shard_dir(shard).join("crash-memory"))?;
             let left = |handle: Vec<u8>| engine::inspect::left_in_memory(&handle, self.description.store_id, shard);
             bytes += handle.map_or(0, left);
         }
@@ -164,19 +117,17 @@ impl StoreFiles {
         }
     }
 
-    /// The directory that it is in.
     #[must_use]
     pub fn root(&self) -> &Path {
         &self.root
     }
 
-    /// The directory of a shard.
     #[must_use]
     pub fn shard_dir(&self, shard: ShardId) -> PathBuf {
         self.root.join(format!("shard-{:02}", shard.get()))
     }
 
-    /// The segments of a shard.
+    /// Lists the segments of a shard.
     ///
     /// # Errors
     /// [`Error::NoCommitlog`], [`Error::Io`].
@@ -185,7 +136,7 @@ impl StoreFiles {
             Some(commitlog) => commitlog.join(format!("shard-{:02}", shard.get())),
             None => self.shard_dir(shard).join("commitlog"),
         };
-        // A shard that was never opened has neither.
+        // A shard that was never opened has neither a commitlog nor a checkpoint.
         if !exists(&directory)? && exists(&self.shard_dir(shard).join("checkpoint"))? {
             return Err(Error::NoCommitlog { directory });
         }
@@ -204,11 +155,11 @@ pub fn exists(path: &Path) -> Result<bool, Error> {
     }
 }
 
-/// The content of a small file.
+/// Reads a small file. Returns `None` if it does not exist.
 ///
 /// # Errors
 /// [`Error::Io`]
-pub fn read_if_there(path: &Path) -> Result<Option<Vec<u8>>, Error> {
+pub fn read_if_exists(path: &Path) -> Result<Option<Vec<u8>>, Error> {
     match std::fs::read(path) {
         Ok(bytes) => Ok(Some(bytes)),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
@@ -216,10 +167,10 @@ pub fn read_if_there(path: &Path) -> Result<Option<Vec<u8>>, Error> {
     }
 }
 
-/// Reads up to `size` bytes from `position` of a file; fewer at its end.
+/// Reads up to `size` bytes at `position`; fewer at the end of the file.
 ///
 /// # Errors
-/// The file system's.
+/// An I/O error.
 pub fn read_at(file: &File, position: u64, size: usize, into: &mut Vec<u8>) -> io::Result<()> {
     into.clear();
     into.resize(size, 0);
@@ -236,12 +187,12 @@ pub fn read_at(file: &File, position: u64, size: usize, into: &mut Vec<u8>) -> i
     Ok(())
 }
 
-/// The segments of a log, named by the 20 digits of their first position. They may be spread over several directories.
+/// The segments of a log, each named by its 20-digit start position. They may be spread over several directories.
 #[derive(Debug)]
 pub struct LogFiles {
     directories: Vec<PathBuf>,
     segment_size: u64,
-    /// First position of each segment, and the directory that it is in.
+    /// Maps each segment's start position to the index of its directory.
     bases: BTreeMap<u64, usize>,
     open: Option<(u64, Arc<File>)>,
     /// The first failed read since [`LogFiles::check_available`] was last called.
@@ -267,7 +218,7 @@ impl LogFiles {
         Ok(log)
     }
 
-    /// Looks again which segments there are: a running broker makes and deletes some.
+    /// Lists the segments again, since a running broker creates and deletes them.
     ///
     /// # Errors
     /// [`Error::Io`]
@@ -281,54 +232,54 @@ impl LogFiles {
         Ok(())
     }
 
-    /// Bytes of a segment.
+    /// Returns the segment size in bytes.
     #[must_use]
     pub fn segment_size(&self) -> u64 {
         self.segment_size
     }
 
-    /// Position of the first byte that is kept.
+    /// Returns the position of the first retained byte.
     #[must_use]
     pub fn min(&self) -> Option<u64> {
         self.bases.keys().next().copied()
     }
 
-    /// Position behind the last segment.
+    /// Returns the position after the last segment.
     #[must_use]
     pub fn max(&self) -> Option<u64> {
         self.bases.keys().next_back().map(|&base| self.end_of(base))
     }
 
-    /// Whether the segment that a position lies in is there.
+    /// Whether the segment containing `position` exists.
     #[must_use]
     pub fn has(&self, position: u64) -> bool {
         self.bases.contains_key(&self.base_of(position))
     }
 
-    /// The first segment that begins at `position` or later.
+    /// Returns the start of the first segment at or after `position`.
     #[must_use]
     pub fn first_from(&self, position: u64) -> Option<u64> {
         self.bases.range(position..).next().map(|(&base, _)| base)
     }
 
-    /// The first position of each segment.
+    /// Returns the start position of each segment.
     pub fn bases(&self) -> impl Iterator<Item = u64> {
         self.bases.keys().copied()
     }
 
-    /// Position of the first byte of the segment that a position lies in.
+    /// Returns the start of the segment containing `position`.
     #[must_use]
     pub fn base_of(&self, position: u64) -> u64 {
         position - position % self.segment_size
     }
 
-    /// Position behind the segment that a position lies in.
+    /// Returns the end of the segment containing `position`.
     #[must_use]
     pub fn end_of(&self, position: u64) -> u64 {
         self.base_of(position).saturating_add(self.segment_size)
     }
 
-    /// The file of the segment that a position lies in.
+    /// Returns the path of the segment containing `position`.
     #[must_use]
     pub fn path_of(&self, position: u64) -> Option<PathBuf> {
         let base = self.base_of(position);
@@ -336,10 +287,11 @@ impl LogFiles {
         Some(directory.join(format!("{base:020}")))
     }
 
-    /// Reads up to `size` bytes from `position`, not beyond its segment; fewer where the file ends, none without a file.
+    /// Reads up to `size` bytes at `position`, within one segment. Reads fewer at the end of the file, and none if the
+    /// file is missing.
     ///
     /// # Errors
-    /// The file system's. It is also kept for [`LogFiles::check_available`].
+    /// An I/O error, which is also recorded for [`LogFiles::check_available`].
     pub fn read(&mut self, position: u64, size: usize, into: &mut Vec<u8>) -> io::Result<()> {
         self.read_segment(position, size, into).map_err(|error| {
             let copy = io::Error::new(error.kind(), error.to_string());
@@ -349,13 +301,14 @@ impl LogFiles {
         })
     }
 
-    /// Lets walks continue past unreadable sectors, for commands that save what is left and change nothing.
+    /// Lets walks continue past unreadable sectors, for read-only commands that salvage data.
     #[must_use]
     pub fn salvaging(self) -> LogFiles {
         LogFiles { salvages: true, ..self }
     }
 
-    /// Fails if a read has failed since the last call. Bytes that could not be read look like missing ones, so this comes before any verdict.
+    /// Fails if a read has failed since the last call. Unreadable bytes look like missing ones, so call this before
+    /// reporting corruption.
     ///
     /// # Errors
     /// [`Error::Unavailable`]
@@ -365,7 +318,7 @@ impl LogFiles {
             .map_or(Ok(()), |(path, source)| Err(Error::Unavailable { path, source }))
     }
 
-    /// The same before a range is skipped as damaged, which a salvaging walk may do after an I/O error.
+    /// Like [`LogFiles::check_available`], before a range is skipped as corrupt. A salvaging walk may skip after EIO.
     ///
     /// # Errors
     /// [`Error::Unavailable`]
@@ -375,7 +328,8 @@ impl LogFiles {
         Ok(())
     }
 
-    /// The same, but an I/O error stays on record: if no damage is found, the log must not appear to end there.
+    /// Like [`LogFiles::check_skippable`], but keeps the error recorded: if no corruption is found, the log must not
+    /// appear to end there.
     ///
     /// # Errors
     /// [`Error::Unavailable`]
@@ -402,8 +356,8 @@ impl LogFiles {
         read_at(&file, position - base, size.min(rest), into)
     }
 
-    /// The first position from there on, in the same segment, that something was written to; its end if there is none. A segment has all
-    /// its space from the start, and file systems tell what of it was never used.
+    /// Returns the first written position at or after `position` in the same segment, or the segment's end. Segments
+    /// are preallocated, and `SEEK_DATA` skips their unwritten space.
     pub fn data_from(&mut self, position: u64) -> u64 {
         let (base, end) = (self.base_of(position), self.end_of(position));
         let Ok(Some(file)) = self.segment(position) else {
@@ -412,12 +366,12 @@ impl LogFiles {
         match rustix::fs::seek(&*file, rustix::fs::SeekFrom::Data(position - base)) {
             Ok(at) => (base + at).clamp(position, end),
             Err(rustix::io::Errno::NXIO) => end,
-            // A file system that cannot tell.
+            // The file system does not support `SEEK_DATA`.
             Err(_) => position,
         }
     }
 
-    /// The open file of the segment that a position lies in, if it is there. The last one opened stays open.
+    /// Returns the file of the segment containing `position`, if it exists. The last opened file is cached.
     fn segment(&mut self, position: u64) -> io::Result<Option<Arc<File>>> {
         let base = self.base_of(position);
         if let Some((_, file)) = self.open.as_ref().filter(|(open, _)| *open == base) {
@@ -428,13 +382,13 @@ impl LogFiles {
         Ok(file)
     }
 
-    /// The file of the segment that a position lies in, opened for reading past the page cache: a scan of a log that is larger than the
-    /// memory leaves to others what they have in there. Not where a broker may be writing through the page cache: the last two segments, if
-    /// they have changed a moment ago; nor where the file system does not know such reads.
+    /// Opens the segment containing `position` with `O_DIRECT`, so that scanning a large log does not evict other data
+    /// from the page cache. Returns `None` if the file system does not support it, or if a broker may be writing the
+    /// segment through the page cache: that is, if it is one of the last two and was modified recently.
     #[must_use]
     pub fn open_direct(&self, position: u64) -> Option<File> {
         let base = self.base_of(position);
-        if self.bases.range(base..).nth(2).is_none() && self.changed_just_now(base) {
+        if self.bases.range(base..).nth(2).is_none() && self.modified_recently(base) {
             return None;
         }
         let flags = rustix::fs::OFlags::DIRECT.bits().cast_signed();
@@ -442,13 +396,13 @@ impl LogFiles {
         options.read(true).custom_flags(flags).open(self.path_of(base)?).ok()
     }
 
-    /// Whether a segment was written to within some seconds, as far as its time says; a broker makes durable what it writes at once or twice
-    /// a second.
-    fn changed_just_now(&self, base: u64) -> bool {
+    /// Whether a segment was modified in the last few seconds. A broker syncs its writes immediately or twice per
+    /// second.
+    fn modified_recently(&self, base: u64) -> bool {
         let modified = self
             .path_of(base)
             .and_then(|path| path.metadata().ok()?.modified().ok());
-        modified.is_none_or(|at| at.elapsed().is_ok_and(|age| age < STILL_WRITTEN))
+        modified.is_none_or(|at| at.elapsed().is_ok_and(|age| age < RECENT_WRITE_WINDOW))
     }
 
     fn open_segment(&self, position: u64) -> io::Result<Option<File>> {
@@ -463,7 +417,7 @@ impl LogFiles {
     }
 }
 
-/// The numbers that files of a directory have for names; none without the directory.
+/// Returns the sorted numbers of the files with 20-digit names; empty if the directory does not exist.
 ///
 /// # Errors
 /// [`Error::Io`]
@@ -482,7 +436,7 @@ pub fn numbered_files(directory: &Path) -> Result<Vec<u64>, Error> {
     Ok(numbers)
 }
 
-/// The number that a name of 20 decimal digits is.
+/// Parses a name of exactly 20 decimal digits.
 #[must_use]
 pub fn twenty_digits(name: &str) -> Option<u64> {
     let digits = name.len() == 20 && name.bytes().all(|byte| byte.is_ascii_digit());

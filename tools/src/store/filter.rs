@@ -1,4 +1,4 @@
-//! Which messages are wanted.
+//! Record filters, and the parsing of their ranges and times.
 
 use engine::inspect::keys;
 use jiff::civil::DateTime;
@@ -9,40 +9,36 @@ use protocol::message::properties::names;
 use protocol::message::record::RecordView;
 use std::ops::Range;
 
-/// What is asked of a message. What is not asked for is `None`.
+/// Conditions that a message must meet. `None` matches everything.
 #[derive(Clone, Debug, Default)]
 pub struct Filter {
-    /// Its topic.
     pub topic: Option<String>,
-    /// Its queue.
     pub queue_id: Option<u32>,
-    /// One of its keys, or its unique id.
+    /// A message key or the unique ID.
     pub key: Option<String>,
-    /// Its tag.
     pub tag: Option<String>,
-    /// Its unique id or its offset message id.
+    /// The unique ID or the offset message ID.
     pub id: Option<String>,
-    /// A key or an id of either kind.
+    /// A key or either kind of ID.
     pub key_or_id: Option<String>,
-    /// Times of storing, in milliseconds since 1970.
+    /// Earliest store timestamp, in Unix milliseconds.
     pub since: Option<i64>,
-    /// Without this one.
+    /// Store timestamp limit (exclusive).
     pub until: Option<i64>,
-    /// Queue offsets.
     pub queue_offsets: Option<Range<u64>>,
-    /// Positions in its log.
+    /// Positions in the shard's log.
     pub positions: Option<Range<u64>>,
 }
 
 impl Filter {
-    /// Whether anything is asked that only a message has.
+    /// Whether the filter has a condition that only messages can meet.
     #[must_use]
     pub fn is_of_messages(&self) -> bool {
         let texts = [&self.topic, &self.key, &self.tag, &self.id, &self.key_or_id];
         texts.into_iter().any(Option::is_some) || self.queue_id.is_some() || self.queue_offsets.is_some()
     }
 
-    /// Whether something that lies there and then may be wanted.
+    /// Whether a record's position and time match.
     #[must_use]
     pub fn wants_place(&self, position: u64, time: i64) -> bool {
         self.positions.as_ref().is_none_or(|range| range.contains(&position)) && self.wants_time(time)
@@ -52,7 +48,7 @@ impl Filter {
         self.since.is_none_or(|since| time >= since) && self.until.is_none_or(|until| time < until)
     }
 
-    /// Whether a message at `position` is wanted.
+    /// Whether the message at `position` matches.
     #[must_use]
     pub fn wants(&self, record: &RecordView<'_>, position: u64) -> bool {
         let is_text = |wanted: &Option<String>, found: Option<&str>| {
@@ -78,7 +74,7 @@ impl Filter {
     }
 }
 
-/// Whether an id is a message's: the unique one that its client gave it, or the one that says where it is stored.
+/// Whether `id` is the message's unique ID or offset message ID.
 #[must_use]
 pub fn has_id(record: &RecordView<'_>, id: &str) -> bool {
     let of_offset = || OffsetMessageId::decode(id).is_ok_and(|id| id.physical_offset == record.physical_offset);
@@ -88,12 +84,12 @@ pub fn has_id(record: &RecordView<'_>, id: &str) -> bool {
         || of_offset()
 }
 
-/// A range as people write it: `100..200` without its end, `100..`, `..200`, or one number.
+/// Parses a range: `100..200` (end exclusive), `100..`, `..200`, or a single number.
 ///
 /// # Errors
-/// For people: it is none of those.
+/// A message that lists the accepted forms.
 pub fn range(text: &str) -> Result<Range<u64>, String> {
-    let wrong = || format!("{text} is no range; write 100..200 (200 is not in it), 100.., ..200 or 100");
+    let wrong = || format!("invalid range {text}; expected 100..200 (excludes 200), 100.., ..200 or 100");
     let number = |text: &str, or: u64| match text.trim() {
         "" => Ok(or),
         digits => digits.parse().map_err(|_| wrong()),
@@ -106,10 +102,11 @@ pub fn range(text: &str) -> Result<Range<u64>, String> {
     if range.is_empty() { Err(wrong()) } else { Ok(range) }
 }
 
-/// A time as people write it, in milliseconds since 1970: that number, a time with a zone, a local one, or how long ago (`10m`).
+/// Parses a time to Unix milliseconds. Accepts that number, a time with a zone, a local date or time, or an age
+/// (`10m`).
 ///
 /// # Errors
-/// For people: it is none of those.
+/// A message that lists the accepted forms.
 pub fn time(text: &str) -> Result<i64, String> {
     time_at(text, Timestamp::now(), &TimeZone::system())
 }
@@ -133,7 +130,7 @@ fn time_at(text: &str, now: Timestamp, zone: &TimeZone) -> Result<i64, String> {
         return Ok(time.as_millisecond());
     }
     Err(format!(
-        "{text} is no time; write 2026-11-27, 2026-11-27T08:30:00 (local), 2026-11-27T08:30:00Z, milliseconds since 1970, or 10m for ten minutes ago"
+        "invalid time {text}; expected 2026-11-27, 2026-11-27T08:30:00 (local), 2026-11-27T08:30:00Z, Unix milliseconds, or an age such as 10m"
     ))
 }
 
@@ -142,7 +139,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ranges_and_times_are_taken_as_people_write_them() {
+    fn range_and_time_formats_parse() {
         assert_eq!(range("5..9"), Ok(5..9));
         assert_eq!(range("5.."), Ok(5..u64::MAX));
         assert_eq!(range("..9"), Ok(0..9));

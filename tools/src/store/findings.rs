@@ -1,14 +1,14 @@
-//! What a look through a store finds wrong.
+//! The findings and counters of `verify`.
 
 use serde::Serialize;
 
-/// Which part of a store.
+/// The part of a store that a finding concerns.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub enum Part {
     /// The log: batches and their seals.
     Log,
-    /// A record in a batch whose seal is sound.
+    /// A record in a batch whose seal is valid.
     Record,
     /// The order of queue offsets in the log.
     QueueOffset,
@@ -16,16 +16,15 @@ pub enum Part {
     ConsumeQueue,
     /// Manifest and runs of the key index.
     KeyIndex,
-    /// A checkpoint.
     Checkpoint,
-    /// Messages in another shard than their queue's home shard.
+    /// Messages stored outside their queue's home shard.
     HomeShard,
     /// A range that the store has marked corrupt although it verifies.
     CorruptMark,
 }
 
 impl Part {
-    /// For people.
+    /// Returns the display name.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -40,103 +39,100 @@ impl Part {
         }
     }
 
-    /// What helps a store of Apache's.
+    /// Returns the suggested fix for an Apache store.
     #[must_use]
-    pub fn fix_of_apache(self) -> &'static str {
+    pub fn apache_fix(self) -> &'static str {
         match self {
             Part::Log => {
-                "keep a copy of the store: after a crash Apache's broker cuts the log at the first record that it cannot read; \
-                 mqstore extract saves the records behind it"
+                "keep a copy of the store: after a crash, Apache's broker truncates the log at the first unreadable record; \
+                 mqstore extract saves the records after it"
             }
             Part::Record | Part::QueueOffset => {
-                "compare with a replica (mqstore diff); the other records stay readable"
+                "compare with a replica (mqstore diff); the other records remain readable"
             }
             Part::ConsumeQueue => {
-                "no message is lost: stop the broker and move consumequeue away, the next start makes it again from the log"
+                "no messages are lost: stop the broker and move consumequeue/ aside; the next start rebuilds it from the log"
             }
             Part::KeyIndex => {
-                "no message is lost, but queries by key may miss some: stop the broker and move index away"
+                "no messages are lost, but key queries may miss some: stop the broker and move index/ aside"
             }
-            Part::Checkpoint => "no message is lost: the next start makes it again, and reads more of the log",
+            Part::Checkpoint => {
+                "no messages are lost: the next start replays more of the log and recreates the checkpoint"
+            }
             Part::HomeShard | Part::CorruptMark => self.fix(),
         }
     }
 
-    /// What helps.
+    /// Returns the suggested fix for a RingMQ store.
     #[must_use]
     pub fn fix(self) -> &'static str {
         match self {
             Part::Log | Part::Record | Part::QueueOffset => {
-                "keep a copy of the store; the other records stay readable, and readers get an error for these"
+                "keep a copy of the store; reads of these records fail, but the others remain readable"
             }
             Part::ConsumeQueue | Part::KeyIndex => {
-                "no message is lost: stop the broker and remove this index's directory, the next start makes it again from the log"
+                "no messages are lost: stop the broker and remove this index's directory; the next start rebuilds it from the log"
             }
             Part::Checkpoint => {
-                "no message is lost: the next start uses the checkpoint before it, or reads the whole log"
+                "no messages are lost: the next start uses the previous checkpoint, or replays the whole log"
             }
             Part::HomeShard => {
                 "consumers cannot read these messages: save them with mqstore extract --shard N -t TOPIC -q QUEUE, then send them with mqstore resend"
             }
             Part::CorruptMark => {
-                "no message is lost: start the broker with this version, which verifies marked ranges again and serves them"
+                "no messages are lost: start the broker with this version, which verifies marked ranges again and serves them"
             }
         }
     }
 }
 
-/// One thing that is wrong.
+/// A detected problem.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Finding {
-    /// The shard.
     pub shard: u8,
-    /// Where in it.
     pub part: Part,
-    /// Where it begins in the shard's log, in bytes, if it lies there.
+    /// Start position in the shard's log, if the problem is in the log.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub from: Option<u64>,
-    /// Where it ends.
+    /// End position (exclusive).
     #[serde(skip_serializing_if = "Option::is_none")]
     pub to: Option<u64>,
-    /// What is wrong.
     pub reason: String,
 }
 
-/// What was looked at in a shard.
+/// The totals of verifying one shard.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Counts {
-    /// The shard.
     pub shard: u8,
-    /// First kept position.
+    /// First retained position.
     pub min: u64,
-    /// Where the log ends.
+    /// End position of the log.
     pub end: u64,
-    /// Everything below was durable.
+    /// The log was durable up to this position.
     pub synced: u64,
-    /// Sound batches.
+    /// Intact batches.
     pub batches: u64,
-    /// Messages in them.
+    /// Messages in intact batches.
     pub messages: u64,
-    /// Metadata records in them.
+    /// Metadata records in intact batches.
     pub metadata: u64,
-    /// Bytes of them.
+    /// Total size of intact batches.
     pub bytes: u64,
-    /// Bytes behind the end that a write was cut short of or is under way with: no damage.
+    /// Bytes of a torn or in-progress write after the end. These are not corruption.
     pub torn_bytes: u64,
-    /// Consume queue pages that hold something.
+    /// Consume queue pages in use.
     pub pages: u64,
-    /// Entries in them that were compared with the log.
+    /// Consume queue entries compared with the log.
     pub entries: u64,
-    /// Pages of the key index.
     pub key_pages: u64,
-    /// Entries of the key index that were compared with the log.
+    /// Key index entries compared with the log.
     pub index_entries: u64,
-    /// Messages that were not in their consume queue yet (Apache's store): no damage, the broker's next start puts them there.
+    /// Messages not yet in their consume queue (Apache stores only). These are not corruption: the broker dispatches
+    /// them at its next start.
     pub undispatched: u64,
-    /// Damaged ranges that a repair has given up: they are no findings any more.
+    /// Corrupt ranges that a repair has quarantined. They no longer count as findings.
     pub quarantined: u64,
-    /// Things that are wrong.
     pub findings: u64,
 }

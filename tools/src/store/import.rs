@@ -1,21 +1,21 @@
-//! `mqstore import`: the store of an Apache broker that is stopped, into a new store of ours.
+//! `mqstore import`: copies the store of a stopped Apache broker into a new RingMQ store.
 //!
 //! 0. A store with state that would be lost is refused ([`losses`]).
-//! 1. The commitlog is read from its first file to its end. Records keep topic, queue, queue offset and every other byte, and go to the home shard
-//!    of their queue. Each shard notes with them up to where it has the log, so a run that was ended anywhere goes on there when it is run again.
-//! 2. Queues whose messages are all deleted go on where their consume queue says that they ended.
-//! 3. What went in is compared with what is there, queue by queue: count, first offset, next offset, CRC-32 over the records ([`proof`]).
-//! 4. Topics, groups, offsets and the progress of delay levels are copied as files, which the broker takes in at its first start.
+//! 1. The whole commitlog is copied. Records keep their topic, queue, queue offset and other fields, and go to their
+//!    queue's home shard. Each shard stores its source position with them, so an interrupted import can resume.
+//! 2. Queues whose messages have all expired continue from the end offset of their consume queue.
+//! 3. Each queue is compared with the source by count, first offset, next offset and CRC-32 ([`digest`]).
+//! 4. Topics, groups, offsets and delay level progress are copied as files, which the broker loads at its first start.
 //!
-//! Until all of that is done no broker opens the store.
+//! A broker refuses to open the store until all steps are complete.
 
+mod digest;
 mod losses;
-mod proof;
 pub mod source;
 
 use bytes::Bytes;
+use digest::{Digest, QueueDigests};
 use engine::{AppendError, FlushMode, Hooks, ImportError, Shard, StoreLayout, StoreOptions, TransferLimit};
-use proof::{Proof, QueueProofs};
 use protocol::message::commitlog::without_property_crc;
 use protocol::message::delay_levels::DelayLevels;
 use protocol::message::light_copies::light_copies;
@@ -31,11 +31,11 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// Bytes of the log that are taken at once, in one group commit a shard.
+/// Bytes of the source log per chunk. Each chunk is one group commit per shard.
 const CHUNK_SIZE: usize = 1 << 20;
-/// Pause while the disk has no room for what came.
+/// Retry delay while a shard rejects appends as busy.
 const BUSY_PAUSE: Duration = Duration::from_millis(1);
-/// What the broker takes in at its first start.
+/// The metadata files that the broker loads at its first start.
 const TABLES: [&str; 5] = [
     "topics.json",
     "topicQueueMapping.json",
@@ -43,18 +43,18 @@ const TABLES: [&str; 5] = [
     "consumerOffset.json",
     "delayOffset.json",
 ];
-/// With enableLmq an Apache broker keeps the offsets of all groups in this file, and reads the other one no more.
-const OFFSETS_WITH_LIGHT_QUEUES: &str = "lmqConsumerOffset.json";
+/// With enableLmq, an Apache broker stores the offsets of all groups in this file and ignores `consumerOffset.json`.
+const LMQ_OFFSETS: &str = "lmqConsumerOffset.json";
 const OFFSETS: &str = "consumerOffset.json";
-/// How far timers were delivered; the broker reads it where it finds messages that the Apache broker has left.
+/// Timer delivery progress. The broker reads it when it finds timer messages written by the Apache broker.
 const TIMER_CHECKPOINT: &str = "timercheck";
-/// Tells the broker that it has not taken them yet: the store is not empty, which else says so.
+/// Marks the metadata files as not yet loaded. The broker would otherwise infer from a non-empty store that they were.
 const TABLES_UNFINISHED: &str = "import-unfinished";
 
-/// Why an import has not come to its end.
+/// An import failure.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// What is to be imported.
+    /// The source store cannot be read.
     #[error(transparent)]
     Source(#[from] SourceError),
     /// State of the source would be lost.
@@ -65,111 +65,91 @@ pub enum Error {
         "the consumer offsets in config/ of the Apache store are corrupt: {0}; fix: replace the file with its .bak copy"
     )]
     Offsets(String),
-    /// Where it is to go.
+    /// The destination store cannot be opened or written.
     #[error(transparent)]
     Store(#[from] engine::Error),
-    /// It does not take what comes.
-    #[error("shard {shard} takes no records: {cause}; run the same import again when that is mended")]
-    Refused {
-        /// Which one.
-        shard: ShardId,
-        /// What it says.
-        cause: String,
-    },
-    /// A record that cannot be read, or not be written again.
-    #[error("the record at {position} of the commitlog: {cause}")]
-    Record {
-        /// Where.
-        position: u64,
-        /// What is wrong.
-        cause: String,
-    },
-    /// What is there is not what went in.
-    #[error("{differing} of {queues} queues are not what was imported; the first is queue {queue_id} of topic {topic}: {cause}. Delete {} and import again", directory.display())]
+    #[error("shard {shard} rejected the records: {cause}; fix that, then run the same import again")]
+    Refused { shard: ShardId, cause: String },
+    /// A record cannot be decoded or re-encoded.
+    #[error("invalid record at commitlog position {position}: {cause}")]
+    Record { position: u64, cause: String },
+    /// The imported queues do not match the source.
+    #[error("{differing} of {queues} queues do not match the source; the first is queue {queue_id} of topic {topic}: {cause}. Delete {} and import again", directory.display())]
     Differs {
-        /// How many.
         differing: usize,
-        /// Of how many.
         queues: usize,
-        /// The first one's topic.
+        /// Topic of the first differing queue.
         topic: String,
-        /// The first one's number.
         queue_id: u32,
-        /// What is different.
         cause: String,
-        /// The store.
+        /// The new store.
         directory: PathBuf,
     },
-    /// What was imported cannot be read back.
-    #[error("cannot read back what was imported: {0}")]
+    #[error("failed to read back the imported data: {0}")]
     ReadBack(String),
-    /// The file system said no.
-    #[error("cannot {action} {}: {source}", path.display())]
+    #[error("failed to {action} {}: {source}", path.display())]
     Io {
-        /// What was tried, as a verb.
+        /// The failed operation, as a verb.
         action: &'static str,
-        /// On what.
         path: PathBuf,
-        /// What it answered.
         source: io::Error,
     },
-    /// An event loop cannot be made.
-    #[error("cannot make an event loop: {0}")]
+    #[error("failed to create an event loop: {0}")]
     Loop(io::Error),
 }
 
-/// What is to be imported, and whereto.
+/// The parameters of an import.
 #[derive(Clone, Debug)]
 pub struct Import {
     /// storePathRootDir of the Apache broker.
     pub from: PathBuf,
-    /// Its storePathCommitLog, if that is elsewhere.
+    /// The Apache broker's storePathCommitLog, if outside its store.
     pub from_commitlog: Option<PathBuf>,
     /// The directory of the new store.
     pub to: PathBuf,
-    /// Shards of the new store.
+    /// Number of shards of the new store.
     pub shards: u8,
-    /// Bytes of a segment of the new store.
+    /// Segment size of the new store, in bytes.
     pub segment_size: u64,
     /// messageDelayLevel of the Apache broker.
     pub delay_levels: DelayLevels,
-    /// The Apache broker was killed: what it has not finished writing is left out.
+    /// Whether the Apache broker was killed. If so, a torn write at the end is skipped.
     pub after_crash: bool,
-    /// State that may be lost.
+    /// Kinds of state whose loss the operator has accepted.
     pub accepted_losses: Vec<Loss>,
 }
 
-/// What an import did.
+/// The result of an import.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Summary {
-    /// Where the copy began: more than the log's begin when an earlier run was ended.
+    /// Source position at which this run started. Above the log's start if it resumed an earlier run.
     pub from: u64,
-    /// Where the log ends.
+    /// End position of the source log.
     pub to: u64,
     /// Messages in queues.
     pub messages: u64,
     /// Queues with messages.
     pub queues: usize,
-    /// Queues without messages that go on above 0.
+    /// Empty queues whose next offset is above 0.
     pub empty_queues: usize,
-    /// Records that no queue has: half messages and rolled back ones of old versions.
+    /// Records that are in no queue: half and rolled back messages of old versions.
     pub outside_of_queues: u64,
-    /// Inner batches, and messages of several queues: left out.
+    /// Inner batch records, which are skipped.
     pub not_supported: u64,
-    /// Records at queue offsets that were taken already: left out, as Apache's consume queue does.
+    /// Records skipped because their queue offset was already used, as Apache's consume queue also does.
     pub passed: u64,
-    /// Queue offsets that are missing inside of queues.
+    /// Queue offsets missing within queues.
     pub missing: u64,
-    /// Files with tables that the broker will take in.
+    /// Names of the metadata files that the broker will load.
     pub tables: Vec<String>,
 }
 
-/// Says how far it is: position, and where the log ends.
+/// Progress callback: the phase, the position, and the end of the log.
 pub type Progress<'a> = &'a mut dyn FnMut(&'static str, u64, u64);
 
 impl Import {
-    /// Runs it, on this thread.
+    /// Runs the import on the current thread.
     ///
     /// # Errors
     /// [`Error`]
@@ -196,8 +176,8 @@ impl Import {
         for shard in &shards {
             settle(shard).await?;
         }
-        let proofs = self.expected(&mut log, &mut summary, progress)?;
-        self.compare(&shards, &proofs).await?;
+        let digests = self.expected(&mut log, &mut summary, progress)?;
+        self.compare(&shards, &digests).await?;
         for shard in &shards {
             shard.close().await?;
         }
@@ -216,7 +196,7 @@ impl Import {
             segment_size: self.segment_size,
             importing: true,
             flush: FlushMode::Async,
-            // An import that is killed goes on from what is written.
+            // Flushing can be asynchronous, because a killed import resumes from the data on disk.
             limit_in_memory: all_at_once,
             limit_on_disk: all_at_once,
             ..StoreOptions::new(&self.to, self.shards)
@@ -300,14 +280,14 @@ impl Import {
         Ok(begun)
     }
 
-    /// What must be in the store, by the log alone.
+    /// Computes the expected digest of each queue from the source log alone.
     fn expected(
         &self,
         log: &mut ApacheLog,
         summary: &mut Summary,
         progress: Progress<'_>,
-    ) -> Result<QueueProofs, Error> {
-        let mut proofs = QueueProofs::default();
+    ) -> Result<QueueDigests, Error> {
+        let mut digests = QueueDigests::default();
         let mut reader = log.from(log.min())?;
         while let Some((position, record)) = reader.next()? {
             let records = supported(position, record, 1)?;
@@ -315,34 +295,34 @@ impl Import {
             for (_home, record) in records {
                 let view = view_of(position, &record)?;
                 if engine::in_consume_queue(&view) {
-                    proofs.add_in_order(&view);
+                    digests.add_in_order(&view);
                 } else {
                     summary.outside_of_queues += 1;
                 }
             }
             progress("verifying", reader.position(), log.end());
         }
-        summary.messages = proofs.messages();
-        summary.queues = proofs.queues().count();
-        Ok(proofs)
+        summary.messages = digests.messages();
+        summary.queues = digests.queues().count();
+        Ok(digests)
     }
 
-    async fn compare(&self, shards: &[Shard], expected: &QueueProofs) -> Result<(), Error> {
-        let mut found = QueueProofs::default();
+    async fn compare(&self, shards: &[Shard], expected: &QueueDigests) -> Result<(), Error> {
+        let mut found = QueueDigests::default();
         for shard in shards {
-            proof::read_back(shard, &mut found).await.map_err(Error::ReadBack)?;
+            digest::read_back(shard, &mut found).await.map_err(Error::ReadBack)?;
         }
         let mut differing: BTreeMap<(String, u32), String> = BTreeMap::new();
-        let none = Proof::default();
+        let none = Digest::default();
         for (queue, wanted) in expected.queues() {
             let there = found.get(queue).unwrap_or(&none);
             if there != wanted {
-                differing.insert(queue.clone(), format!("{wanted} went in, {there} is there"));
+                differing.insert(queue.clone(), format!("expected {wanted}, found {there}"));
             }
         }
         for (queue, there) in found.queues() {
             if expected.get(queue).is_none() {
-                differing.insert(queue.clone(), format!("none went in, {there} is there"));
+                differing.insert(queue.clone(), format!("expected no messages, found {there}"));
             }
         }
         let count = differing.len();
@@ -359,15 +339,15 @@ impl Import {
         }
     }
 
-    /// The consumer offsets, from whichever of the two files was written last.
+    /// Reads the consumer offsets from the more recently written of the two files.
     fn offsets(&self) -> Result<Option<Vec<u8>>, Error> {
         let from = self.from.join("config");
         let written = |name: &str| match std::fs::metadata(from.join(name)).and_then(|file| file.modified()) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
             time => time.map(Some).map_err(io_error("inspect", &from.join(name))),
         };
-        if written(OFFSETS_WITH_LIGHT_QUEUES)? >= written(OFFSETS)?
-            && let Some(text) = source::table(&from, OFFSETS_WITH_LIGHT_QUEUES)?
+        if written(LMQ_OFFSETS)? >= written(OFFSETS)?
+            && let Some(text) = source::table(&from, LMQ_OFFSETS)?
         {
             return Ok(Some(text));
         }
@@ -377,7 +357,7 @@ impl Import {
     async fn copy_tables(&self) -> Result<Vec<String>, Error> {
         let (from, to) = (self.from.join("config"), self.to.join("config"));
         let made = runtime::file::create_directory(&to).await;
-        made.map_err(io_error("make the directory", &to))?;
+        made.map_err(io_error("create directory", &to))?;
         let mut copied = Vec::new();
         let unfinished = to.join(TABLES_UNFINISHED);
         let marked = runtime::file::replace(&unfinished, Vec::new()).await;
@@ -412,8 +392,8 @@ fn view_of(position: u64, record: &[u8]) -> Result<RecordView<'_>, Error> {
     })
 }
 
-/// What a record becomes, each with its home shard: itself, and a record for each light queue that it is in. None if this store has no such
-/// queues.
+/// Converts a source record to the records to append, each with its home shard: the record itself and a copy for each
+/// of its LMQs. Returns none for inner batches, which are unsupported.
 fn supported(position: u64, record: Bytes, shards: usize) -> Result<Vec<(usize, Bytes)>, Error> {
     let view = view_of(position, &record)?;
     if view.sys_flag & (sys_flag::INNER_BATCH | sys_flag::NEED_UNWRAP) != 0 {
@@ -450,7 +430,7 @@ async fn append(shard: &Shard, records: &[Bytes], part: Range<u64>) -> Result<en
     }
 }
 
-/// Waits until all that was appended can be read and is durable.
+/// Waits until all appended records are readable and durable.
 async fn settle(shard: &Shard) -> Result<(), Error> {
     let end = shard.log_end().position;
     while shard.committed_position() < end && !shard.is_stopping() {

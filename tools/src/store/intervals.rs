@@ -1,4 +1,5 @@
-//! Queue offsets, or positions of a log, as merged ranges: a queue without gaps takes one, whatever its length.
+//! A set of queue offsets or log positions, stored as merged ranges. A queue without gaps needs one range, whatever its
+//! length.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +8,7 @@ use std::collections::BTreeMap;
 pub(super) struct Intervals(BTreeMap<i64, i64>);
 
 impl Intervals {
-    /// Takes in the offsets from `start` on and before `end`.
+    /// Adds the offsets `start..end`.
     pub(super) fn add(&mut self, start: i64, end: i64) {
         let (mut start, mut end) = (start, end);
         if start >= end {
@@ -24,14 +25,13 @@ impl Intervals {
         self.0.insert(start, end);
     }
 
-    /// Whether an offset is in it.
     #[must_use]
     pub(super) fn contains(&self, offset: i64) -> bool {
         let before = self.0.range(..=offset).next_back();
         before.is_some_and(|(_, &end)| offset < end)
     }
 
-    /// What is in this set and not in `other`, as ranges without their ends.
+    /// Returns the offsets in this set but not in `other`, as half-open ranges.
     #[must_use]
     pub(super) fn without(&self, other: &Intervals) -> Vec<(i64, i64)> {
         let mut missing = Vec::new();

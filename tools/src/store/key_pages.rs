@@ -1,7 +1,7 @@
-//! The key index of a shard: its manifest, and every page of the runs that it names. Whether their entries agree with the log is
-//! looked at by `verify/keys.rs`.
+//! Reads and checks a shard's key index: its manifest and every page of the runs listed there. `verify/keys.rs`
+//! compares the entries with the log.
 
-use super::files::{Error, read_at, read_if_there};
+use super::files::{Error, read_at, read_if_exists};
 use engine::inspect::{
     KEY_MANIFEST_NAME, KEY_PAGE_SIZE, KeyEntry, KeyManifest, key_manifest, key_page_entries, key_page_is_sound,
     key_run_pages,
@@ -11,39 +11,40 @@ use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// Pages read at once.
+/// Pages per read.
 const PAGES_AT_ONCE: usize = 256;
 
-/// What the manifest says, or what is wrong with it; nothing without one.
+/// Returns the parsed manifest or the reason it is invalid, or `None` if there is no manifest.
 ///
 /// # Errors
-/// It cannot be read.
+/// The file cannot be read.
 pub(super) fn manifest(directory: &Path, shard: ShardId) -> Result<Option<Result<KeyManifest, &'static str>>, Error> {
-    let bytes = read_if_there(&directory.join(KEY_MANIFEST_NAME))?;
+    let bytes = read_if_exists(&directory.join(KEY_MANIFEST_NAME))?;
     Ok(bytes.map(|bytes| key_manifest(&bytes, shard.get())))
 }
 
-/// The runs that count, open: those that a broker merges and deletes meanwhile can still be read.
+/// The runs listed in the manifest. They are held open, so they remain readable if a broker merges and deletes them.
 #[derive(Debug)]
 pub(super) struct KeyRuns {
     directory: PathBuf,
     shard: ShardId,
-    /// What named them.
+    /// The manifest that listed these runs.
     pub(super) manifest: KeyManifest,
     runs: Vec<(u64, io::Result<File>)>,
 }
 
-/// What was looked at.
+/// The result of checking the runs.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Checked {
-    /// Pages of sound runs.
+    /// Number of pages in intact runs.
     pub(super) pages: u64,
-    /// All entries were visited.
+    /// Whether all entries were visited.
     pub(super) is_whole: bool,
 }
 
 impl KeyRuns {
-    /// Opens them; what is wrong with the manifest goes to `findings`. Without an index there are none: a broker makes it again.
+    /// Opens the runs, and adds manifest problems to `findings`. Returns `None` if there is no usable index; a broker
+    /// then rebuilds it.
     ///
     /// # Errors
     /// The manifest cannot be read.
@@ -74,13 +75,13 @@ impl KeyRuns {
         }
     }
 
-    /// A broker that is running merges runs and names the result instead.
+    /// Whether the manifest has changed, as it does when a running broker merges runs.
     fn is_outdated(&self) -> Result<bool, Error> {
         let now = manifest(&self.directory, self.shard)?;
         Ok(now.is_some_and(|now| now.is_ok_and(|now| now != self.manifest)))
     }
 
-    /// Checks all pages, and visits the entries on them with the path of their run; what is wrong goes to `findings`.
+    /// Checks all pages and visits each entry with the path of its run. Problems are added to `findings`.
     ///
     /// # Errors
     /// The manifest cannot be read.
@@ -119,7 +120,8 @@ impl KeyRuns {
         Ok(checked)
     }
 
-    /// Not if a broker that is running has met the damage too: it does without the run, and makes its entries again.
+    /// Whether the manifest still lists the run. A running broker that finds the corruption drops the run and reindexes
+    /// its entries.
     fn still_named(&self, sequence: u64) -> Result<bool, Error> {
         let now = manifest(&self.directory, self.shard)?.and_then(Result::ok);
         Ok(now.is_none_or(|now| now.runs.contains(&sequence)))
@@ -130,7 +132,7 @@ fn run_path(directory: &Path, sequence: u64) -> PathBuf {
     directory.join(format!("{sequence:020}.run"))
 }
 
-/// The number of pages, or the first thing that is wrong.
+/// Returns the number of pages, or the first problem found.
 fn check_run(
     file: &File,
     shard: ShardId,
@@ -143,23 +145,23 @@ fn check_run(
         let at = u64::from(number) * KEY_PAGE_SIZE as u64;
         read_at(file, at, PAGES_AT_ONCE * KEY_PAGE_SIZE, &mut chunk)?;
         if chunk.len() < KEY_PAGE_SIZE {
-            return Ok(Err(format!("it is cut off at page {number} of {pages}")));
+            return Ok(Err(format!("the run is truncated at page {number} of {pages}")));
         }
         for page in chunk.chunks_exact(KEY_PAGE_SIZE) {
             if !key_page_is_sound(sequence, number, page) {
-                return Ok(Err(format!("page {number} is damaged: its checksum does not match")));
+                return Ok(Err(format!("page {number} is corrupt: checksum mismatch")));
             }
             if number == 0 {
                 let Some(count) = key_run_pages(page, shard.get(), sequence) else {
-                    return Ok(Err("its head is of another run".to_owned()));
+                    return Ok(Err("the header belongs to another run".to_owned()));
                 };
                 pages = count;
                 head = page.to_vec();
             }
             for entry in key_page_entries(&head, number, page) {
-                // Queries find entries by their order.
+                // Queries rely on the entries being sorted.
                 if previous.is_some_and(|previous| previous > entry) {
-                    return Ok(Err(format!("page {number} is damaged: its entries are not in order")));
+                    return Ok(Err(format!("page {number} is corrupt: its entries are not in order")));
                 }
                 previous = Some(entry);
                 visit(entry);

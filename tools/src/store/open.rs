@@ -1,4 +1,4 @@
-//! What kind of store a directory holds, and its logs as one reader sees them.
+//! Detects the type of a store and provides a common interface to its logs.
 
 use super::files::{Error, StoreFiles, exists, numbered_files};
 use super::scan::LogScan;
@@ -9,20 +9,20 @@ use crate::apache_store::record_walk::RecordWalk;
 use protocol::model::{ShardCount, ShardId};
 use std::path::{Path, PathBuf};
 
-/// A store.
+/// A store of either type.
 #[derive(Clone, Debug)]
 pub enum Store {
-    /// One of ours.
-    Own(StoreFiles),
-    /// One that Apache RocketMQ wrote: a single log.
+    /// A RingMQ store.
+    RingMq(StoreFiles),
+    /// An Apache RocketMQ store, which has a single log.
     Apache(ApacheStore),
 }
 
 impl Store {
-    /// Finds out what `root` holds. Segments lie in `commitlogs`, if those are other directories.
+    /// Detects and opens the store in `root`. `commitlogs` overrides the segment directories.
     ///
     /// # Errors
-    /// [`Error::NoStore`] says what is missing for either kind.
+    /// [`Error::NoStore`] if the directory is neither type of store.
     pub fn find(root: &Path, commitlogs: &[PathBuf]) -> Result<Store, Error> {
         if exists(&root.join("store.json"))? {
             let commitlog = match commitlogs {
@@ -34,33 +34,33 @@ impl Store {
                     });
                 }
             };
-            return Ok(Store::Own(StoreFiles::find(root, commitlog)?));
+            return Ok(Store::RingMq(StoreFiles::find(root, commitlog)?));
         }
         if ApacheStore::is_at(root) || !commitlogs.is_empty() {
             return Ok(Store::Apache(ApacheStore::open(root, commitlogs)?));
         }
         match &stores_below(root)[..] {
-            // The directory of `ringmq up`, with the one broker's in it.
+            // A `ringmq up` directory with a single broker's store.
             [only] if commitlogs.is_empty() => Store::find(only, commitlogs),
             [] | [_] => Err(Error::NoStore {
                 directory: root.to_owned(),
-                reason: why_none(root),
+                reason: why_not_a_store(root),
             }),
             several => Err(Error::NoStore {
                 directory: root.to_owned(),
-                reason: format!("it holds several, give one of them: {}", names(several)),
+                reason: format!("it contains several stores, choose one of {}", names(several)),
             }),
         }
     }
 
-    /// Its shards, or the one that is wanted. A store of Apache's is one.
+    /// Returns all shards, or only `wanted`. An Apache store has one shard.
     ///
     /// # Errors
     /// [`Error::NoSuchShard`]
     pub fn shards(&self, wanted: Option<u8>) -> Result<Vec<ShardId>, Error> {
         let count = match self {
-            Store::Own(files) => files.description.shards,
-            Store::Apache(_) => ShardCount::new(1).expect("one shard can be"),
+            Store::RingMq(files) => files.description.shards,
+            Store::Apache(_) => ShardCount::new(1).expect("1 is a valid shard count"),
         };
         let all = count
             .shards()
@@ -75,13 +75,13 @@ impl Store {
         }
     }
 
-    /// A scan of a shard's log, from the first record that is kept.
+    /// Starts a scan at the first retained record of a shard's log.
     ///
     /// # Errors
     /// [`Error::Io`]
     pub fn scan(&self, shard: ShardId) -> Result<LogScan, Error> {
         match self {
-            Store::Own(files) => {
+            Store::RingMq(files) => {
                 let checkpoint = checkpoint_of(files, shard)?;
                 let walk = LogWalk::new(
                     files.log(shard)?.salvaging(),
@@ -89,7 +89,7 @@ impl Store {
                     &files.description,
                     checkpoint.as_ref(),
                 );
-                Ok(LogScan::Own(walk))
+                Ok(LogScan::RingMq(walk))
             }
             Store::Apache(store) => Ok(LogScan::Apache(RecordWalk::new(
                 store.log()?.salvaging(),
@@ -98,17 +98,17 @@ impl Store {
         }
     }
 
-    /// For people.
+    /// Returns the display name of the store's type.
     #[must_use]
     pub fn kind(&self) -> &'static str {
         match self {
-            Store::Own(_) => "RingMQ",
+            Store::RingMq(_) => "RingMQ",
             Store::Apache(_) => "Apache RocketMQ",
         }
     }
 }
 
-/// Stores of ours in a directory of several brokers, as `ringmq up` makes them: one or two folders down.
+/// Finds RingMQ stores one or two levels below `root`, as `ringmq up` lays them out.
 fn stores_below(root: &Path) -> Vec<PathBuf> {
     let folders = |directory: &Path| {
         let entries = std::fs::read_dir(directory).into_iter().flatten().flatten();
@@ -130,16 +130,16 @@ fn names(stores: &[PathBuf]) -> String {
     names.join(", ")
 }
 
-/// Why a directory is no store of either kind.
-fn why_none(root: &Path) -> String {
+/// Explains why a directory is neither type of store.
+fn why_not_a_store(root: &Path) -> String {
     if !root.exists() {
         return "it does not exist".to_owned();
     }
     if !root.is_dir() {
-        return "it is no directory".to_owned();
+        return "it is not a directory".to_owned();
     }
     if numbered_files(root).is_ok_and(|files| !files.is_empty()) {
-        return "it holds segments alone: give the directory above it, or that of the store with --commitlog for this one".to_owned();
+        return "it contains only segments: pass its parent directory, or pass the store directory and use --commitlog for this one".to_owned();
     }
-    "there is neither a file store.json (RingMQ) nor a directory commitlog with files of 20 digits (Apache RocketMQ) in it".to_owned()
+    "it has neither store.json (RingMQ) nor a commitlog directory with 20-digit file names (Apache RocketMQ)".to_owned()
 }

@@ -1,47 +1,44 @@
-//! Ranges of the logs that are known to be lost: `quarantine.json` in the store. `repair --apply` writes it; verify takes a range that
-//! stands in it for settled, as long as the bytes in it are still the same. No broker reads it.
+//! `quarantine.json`: the log ranges known to be lost. `repair --apply` writes it, and `verify` accepts a listed range
+//! as long as its bytes are unchanged. Brokers do not read it.
 
-use super::files::{Error, read_if_there};
+use super::files::{Error, read_if_exists};
 use super::window::{WINDOW_SIZE, Window};
 use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
 
-/// The file's name.
 pub const NAME: &str = "quarantine.json";
 
-/// What is known to be lost.
+/// The content of `quarantine.json`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Quarantine {
-    /// The ranges, in the order in which they were found.
+    /// In order of discovery.
     pub ranges: Vec<LostRange>,
 }
 
-/// A range that is damaged.
+/// A corrupt range of a log.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct LostRange {
-    /// The shard.
     pub shard: u8,
-    /// Where it begins in the shard's log.
+    /// Start position in the shard's log.
     pub from: u64,
-    /// Where it ends.
+    /// End position (exclusive).
     pub to: u64,
-    /// CRC-32 of what can be read of it: later damage in the range is noticed.
+    /// CRC-32 of the readable bytes, to detect later changes in the range.
     pub crc32: u32,
-    /// What is wrong with it.
     pub reason: String,
-    /// Where its bytes are kept, in the store.
+    /// The directory with a copy of the bytes, relative to the store.
     pub kept_in: String,
 }
 
 impl Quarantine {
-    /// Of a store; empty without the file.
+    /// Reads a store's quarantine; empty if the file does not exist.
     ///
     /// # Errors
     /// [`Error::BadDescription`], [`Error::Io`].
     pub fn read(root: &Path) -> Result<Quarantine, Error> {
         let path = path(root);
-        let Some(bytes) = read_if_there(&path)? else {
+        let Some(bytes) = read_if_exists(&path)? else {
             return Ok(Quarantine::default());
         };
         serde_json::from_slice(&bytes).map_err(|error| Error::BadDescription {
@@ -50,7 +47,7 @@ impl Quarantine {
         })
     }
 
-    /// Whether a range stands in it, with these bytes.
+    /// Whether the range is listed with the same CRC.
     #[must_use]
     pub fn holds(&self, shard: u8, (from, to): (u64, u64), crc32: impl FnOnce() -> u32) -> bool {
         let found = self
@@ -61,16 +58,15 @@ impl Quarantine {
     }
 }
 
-/// Where it is.
 #[must_use]
 pub fn path(root: &Path) -> PathBuf {
     root.join(NAME)
 }
 
-/// Visits the bytes of a range, piece by piece, as far as they can be read; what cannot be, or is not there, is left out.
+/// Visits the bytes of a range in chunks, skipping unreadable and missing parts.
 ///
 /// # Errors
-/// What `visit` says.
+/// The first error from `visit`.
 pub fn visit_range<E>(
     window: &mut Window,
     from: u64,
@@ -96,7 +92,7 @@ pub fn visit_range<E>(
             visit(position, window.content())?;
         }
         position = match read {
-            // A sector that cannot be read, or the file's end.
+            // An unreadable sector, or the end of the file.
             0 => (position + super::window::SECTOR_SIZE).min(window.log.end_of(position)),
             read => position + read as u64,
         };
@@ -104,7 +100,7 @@ pub fn visit_range<E>(
     Ok(())
 }
 
-/// CRC-32 of a range, as far as it can be read.
+/// Returns the CRC-32 of the readable bytes of a range.
 pub fn crc_of_range(window: &mut Window, from: u64, to: u64) -> u32 {
     let mut crc = crc32fast::Hasher::new();
     let visited: Result<(), std::convert::Infallible> = visit_range(window, from, to, |_, bytes| {

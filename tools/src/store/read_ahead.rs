@@ -1,4 +1,5 @@
-//! Reads the next piece of a log while the one before is looked at, on a thread of its own, past the page cache where that is possible.
+//! Reads the next chunk of a log on a background thread while the current one is processed, bypassing the page cache
+//! where possible.
 
 use std::fs::File;
 use std::io;
@@ -6,13 +7,13 @@ use std::os::unix::fs::FileExt;
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender, channel};
 
-/// What direct reads have to be aligned to, in memory and in the file.
+/// Required alignment of direct reads, in memory and in the file.
 pub(super) const ALIGNMENT: usize = 4096;
-/// Space before a piece for the end of the one before: for the batch that lies across both, which is 4 MiB at most unless one
-/// record is larger.
+/// Space before a chunk for the tail of the previous one, so that a batch spanning both is contiguous. A batch is at
+/// most 4 MiB unless a single record is larger.
 pub(super) const HEADROOM: usize = 4 << 20;
 
-/// Bytes of a log, somewhere in an allocation.
+/// A chunk of a log, stored at some offset within a buffer.
 #[derive(Debug, Default)]
 pub(super) struct Piece {
     bytes: Vec<u8>,
@@ -29,19 +30,19 @@ impl Piece {
         self.end = self.start;
     }
 
-    /// Takes these bytes instead of its own.
+    /// Replaces the content with `bytes`.
     pub(super) fn replace(&mut self, bytes: Vec<u8>) {
         (self.start, self.end) = (0, bytes.len());
         self.bytes = bytes;
     }
 
-    /// The allocation, to be read into; empty.
+    /// Takes the buffer for reuse, leaving the chunk empty.
     pub(super) fn take(&mut self) -> Vec<u8> {
         (self.start, self.end) = (0, 0);
         std::mem::take(&mut self.bytes)
     }
 
-    /// Puts bytes in front; nothing is changed if there is no space.
+    /// Prepends bytes. Returns false, changing nothing, if there is not enough headroom.
     pub(super) fn prepend(&mut self, before: &[u8]) -> bool {
         let Some(start) = self.start.checked_sub(before.len()) else {
             return false;
@@ -73,22 +74,22 @@ impl Piece {
     }
 }
 
-/// What is to be read.
+/// A read request for the background thread.
 struct Wanted {
     file: Arc<File>,
     position: u64,
     size: usize,
-    /// To be read into.
+    /// The buffer to read into.
     piece: Piece,
 }
 
-/// The thread; it ends when this goes.
+/// A handle to the background thread, which exits when the handle is dropped.
 #[derive(Debug)]
 pub(super) struct ReadAhead {
     wanted: Sender<Wanted>,
     read: Receiver<(Piece, io::Result<()>)>,
     spare: Option<Piece>,
-    /// Position in the log of what is under way.
+    /// Log position of the in-flight read.
     pending: Option<u64>,
 }
 
@@ -114,7 +115,7 @@ impl ReadAhead {
         })
     }
 
-    /// Begins to read what lies at `log_position`, which is `position` in its file.
+    /// Starts reading at `log_position`, which is `position` in `file`.
     pub(super) fn request(&mut self, file: Arc<File>, log_position: u64, position: u64, size: usize) {
         self.forget();
         let piece = self.spare.take().unwrap_or_default();
@@ -132,7 +133,7 @@ impl ReadAhead {
         }
     }
 
-    /// What was read of that place, if that was asked for and could be read.
+    /// Waits for the chunk at `log_position`. Returns `None` if it was not requested or the read failed.
     pub(super) fn take(&mut self, log_position: u64) -> Option<Piece> {
         if self.pending != Some(log_position) {
             return None;
@@ -147,12 +148,12 @@ impl ReadAhead {
         }
     }
 
-    /// Gives memory back to be used again.
-    pub(super) fn give_back(&mut self, piece: Piece) {
+    /// Returns a buffer for reuse.
+    pub(super) fn recycle(&mut self, piece: Piece) {
         self.spare = Some(piece);
     }
 
-    /// What is under way is not wanted.
+    /// Discards the in-flight read.
     pub(super) fn forget(&mut self) {
         if self.pending.take().is_some()
             && let Ok((piece, _)) = self.read.recv()

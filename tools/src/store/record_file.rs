@@ -1,6 +1,8 @@
-//! Files of records outside the log: `shard-NN/cut-POSITION-TIME`, which holds what a replica truncated, and the output of `extract` and `repair`.
+//! Reads record files outside the log: `shard-NN/cut-POSITION-TIME`, which holds the data that a replica truncated, and
+//! the output of `extract` and `repair`.
 //!
-//! A cut file is a copy of the log, so it has seals, and after the last seal of a segment whatever that segment held before.
+//! A cut file is a copy of the log, so it has seals. After the last seal of a recycled segment, it has that segment's
+//! old content.
 
 use super::files::{Error, StoreFiles};
 use engine::inspect::{RecordKind, Seal, kind_and_size, own_offset};
@@ -18,7 +20,7 @@ use std::path::{Path, PathBuf};
 pub struct RecordFile {
     file: MappedFile,
     messages: Vec<Range<usize>>,
-    /// Byte ranges that do not verify. Their messages are left out.
+    /// Byte ranges that fail verification. Their messages are skipped.
     pub corrupt: Vec<Range<usize>>,
 }
 
@@ -37,7 +39,7 @@ impl RecordFile {
         })
     }
 
-    /// The messages in order, each with its position in the file.
+    /// Returns the messages in order, each with its position in the file.
     pub fn messages(&self) -> impl Iterator<Item = (u64, RecordView<'_>)> {
         self.messages.iter().map(|range| {
             let record = RecordView::decode(&self.file.bytes()[range.clone()]);
@@ -49,7 +51,7 @@ impl RecordFile {
     }
 }
 
-/// The record at `at`, if it is complete and, as far as it can tell alone, intact.
+/// Returns the record at `at` if it is complete and passes its own checksum.
 fn record_at(bytes: &[u8], at: usize) -> Option<(RecordKind, &[u8])> {
     let rest = bytes.get(at..)?;
     let (kind, size) = kind_and_size(rest.get(..8)?)?;
@@ -62,10 +64,11 @@ fn record_at(bytes: &[u8], at: usize) -> Option<(RecordKind, &[u8])> {
     is_intact.then_some((kind, record))
 }
 
-/// The ranges of the messages, and the corrupt ranges.
+/// Returns the byte ranges of the messages, and the corrupt ranges.
 fn index(bytes: &[u8]) -> (Vec<Range<usize>>, Vec<Range<usize>>) {
     let (mut messages, mut corrupt) = (Vec::new(), Vec::new());
-    // The physical offset of the file's first byte. Only a record that agrees with it is trusted after a gap: a body may contain anything.
+    // The physical offset of the file's first byte. After a gap, only a record that agrees with it is trusted, since a
+    // body may contain anything.
     let origin_by = |at: usize| {
         let (kind, record) = record_at(bytes, at)?;
         own_offset(kind, record)?.to_wire().checked_sub(i64::try_from(at).ok()?)
@@ -87,7 +90,7 @@ fn index(bytes: &[u8]) -> (Vec<Range<usize>>, Vec<Range<usize>>) {
             messages.extend((kind == RecordKind::Message).then_some(range));
             continue;
         };
-        // After a gap only a part of the batch was seen, and the body checksums have to do.
+        // After a gap, only part of the batch was read, so only the body checksums can be verified.
         let is_whole =
             seal.position().map(|position| position - seal.start) == Some((range.start - batch_start) as u64);
         if std::mem::take(&mut crc).finalize() != seal.batch_crc && is_whole {
@@ -106,21 +109,18 @@ fn index(bytes: &[u8]) -> (Vec<Range<usize>>, Vec<Range<usize>>) {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Cut {
-    /// The file.
     pub path: PathBuf,
-    /// The shard.
     pub shard: u8,
-    /// Where the log was truncated.
+    /// Log position of the truncation.
     pub position: u64,
-    /// When, in milliseconds since 1970.
+    /// Time of the truncation, in Unix milliseconds.
     pub truncated_at: i64,
-    /// Messages by topic.
+    /// Message count per topic.
     pub messages: BTreeMap<String, u64>,
-    /// Bytes that do not verify.
     pub corrupt_bytes: usize,
 }
 
-/// The cut files of a shard, oldest first.
+/// Lists the cut files of a shard, oldest first.
 ///
 /// # Errors
 /// [`Error::Io`]

@@ -1,20 +1,21 @@
-//! Repair: makes a plan of what verify finds, and carries it out. Only a store of ours, and only while no broker has it: the store's lock
-//! is taken. Nothing is thrown away: what is moved, cut or given up is kept in `repair-TIME/` in the store.
+//! `mqstore repair`: builds a plan from the findings of `verify` and applies it. Works only on RingMQ stores, and holds
+//! the store lock so that no broker can run. Nothing is discarded: all moved, erased or quarantined data is kept in the
+//! store's `repair-TIME/` directory.
 //!
-//! 1. An index (consume queues, key index) that is damaged is moved away: the broker's next start makes it again from the log, which
-//!    is what it does without one anyway.
-//! 2. A checkpoint that is damaged is moved away: the next start takes the one before it, or reads the whole log.
-//! 3. A torn tail is wiped, as the next start would do.
-//! 4. Rot is copied away, its readable messages once more as records, and its range noted in `quarantine.json`: the engine serves
-//!    nothing of it, verify no longer counts it. Bytes of the log before its end are never changed: the chain of seals, and every
-//!    replica's agreement with it, stay as they are.
+//! 1. A corrupt index (consume queues or key index) is moved aside. The broker rebuilds it from the log at its next
+//!    start, as it does for any missing index.
+//! 2. A corrupt checkpoint is moved aside. The next start uses the previous one, or replays the whole log.
+//! 3. A torn write is erased, as the next start would do.
+//! 4. A corrupt log range is copied, its readable messages are saved as records, and it is listed in
+//!    `quarantine.json`. The engine serves none of it, and `verify` no longer reports it. Bytes before the end of the
+//!    log are never changed, which preserves the seal chain and keeps replicas consistent.
 
 mod floors;
 
-use super::files::{Error, StoreFiles, read_if_there};
+use super::files::{Error, StoreFiles, read_if_exists};
 use super::findings::{Finding, Part};
 use super::quarantine::{self, LostRange, Quarantine, crc_of_range, visit_range};
-use super::verify::{Stopped, Watcher, verify_shard};
+use super::verify::{RunError, Watcher, verify_shard};
 use super::window::Window;
 use engine::inspect::Checkpoint;
 use protocol::message::record::RecordView;
@@ -26,63 +27,51 @@ use std::io::{self, Write};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
-/// Most bytes of a damaged range that are searched for messages at once.
+/// Maximum number of bytes of a corrupt range that are searched for messages.
 const SEARCH_MAX: usize = 64 << 20;
 
 /// One step of a repair.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase", tag = "action")]
 pub enum Action {
-    /// Moves a file or directory away that the next start makes again.
+    /// Moves aside a file or directory that the next start rebuilds.
     #[serde(rename_all = "camelCase")]
-    MoveAway {
-        /// The shard.
-        shard: u8,
-        /// What it is.
-        part: Part,
-        /// Where it is.
-        path: PathBuf,
-    },
-    /// Wipes what lies behind the log's end.
+    MoveAway { shard: u8, part: Part, path: PathBuf },
+    /// Erases the bytes after the end of the log.
     #[serde(rename_all = "camelCase")]
     CutTail {
-        /// The shard.
         shard: u8,
-        /// The log's end.
+        /// End position of the log.
         from: u64,
-        /// Bytes to wipe.
+        /// Number of bytes to erase.
         bytes: u64,
     },
-    /// Gives a damaged range of the log up.
+    /// Quarantines a corrupt range of the log.
     #[serde(rename_all = "camelCase")]
     Quarantine {
-        /// The shard.
         shard: u8,
-        /// Where it begins.
         from: u64,
-        /// Where it ends.
         to: u64,
-        /// What is wrong with it.
         reason: String,
     },
 }
 
-/// What is to be done.
+/// A repair plan.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Plan {
-    /// In this order.
+    /// The steps, in order.
     pub actions: Vec<Action>,
-    /// What is wrong and stays so.
+    /// Findings that cannot be repaired.
     pub stays: Vec<Finding>,
 }
 
-/// What a repair has done.
+/// The result of a repair.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Done {
-    /// Where everything is kept.
+pub struct Outcome {
+    /// The directory with the moved and copied data.
     pub kept_in: PathBuf,
-    /// Messages that could still be read in ranges that were given up.
+    /// Number of messages recovered from quarantined ranges.
     pub saved_messages: u64,
 }
 
@@ -91,14 +80,14 @@ impl std::fmt::Display for Action {
         match self {
             Action::MoveAway { shard, part, path } => write!(
                 f,
-                "shard {shard}: move the damaged {} away ({}); the broker's next start goes without it and makes it again",
+                "shard {shard}: move the corrupt {} aside ({}); the broker rebuilds it at its next start",
                 part.name(),
                 path.display()
             ),
             Action::CutTail { shard, from, bytes } => {
                 write!(
                     f,
-                    "shard {shard}: wipe {bytes} bytes of an unfinished write behind the log's end at {from}"
+                    "shard {shard}: erase {bytes} bytes of a torn write after the end of the log at {from}"
                 )
             }
             Action::Quarantine {
@@ -108,7 +97,7 @@ impl std::fmt::Display for Action {
                 reason,
             } => write!(
                 f,
-                "shard {shard}: give the log's {from}..{to} up, saving the messages in it that can be read ({reason})"
+                "shard {shard}: quarantine log range {from}..{to} and save its readable messages ({reason})"
             ),
         }
     }
@@ -118,19 +107,19 @@ impl std::fmt::Display for Action {
 struct Findings(Vec<Finding>);
 
 impl Watcher for Findings {
-    fn found(&mut self, finding: &Finding) -> io::Result<()> {
+    fn on_finding(&mut self, finding: &Finding) -> io::Result<()> {
         self.0.push(finding.clone());
         Ok(())
     }
 
-    fn at(&mut self, _shard: ShardId, _min: u64, _position: u64, _end: u64) {}
+    fn on_progress(&mut self, _shard: ShardId, _min: u64, _position: u64, _end: u64) {}
 }
 
-/// Makes a plan for these shards; reads only.
+/// Builds a repair plan for the shards without changing anything.
 ///
 /// # Errors
-/// [`Stopped`]
-pub fn plan(files: &StoreFiles, shards: &[ShardId]) -> Result<Plan, Stopped> {
+/// [`RunError`]
+pub fn plan(files: &StoreFiles, shards: &[ShardId]) -> Result<Plan, RunError> {
     let mut plan = Plan::default();
     for &shard in shards {
         let mut findings = Findings::default();
@@ -185,7 +174,7 @@ impl Plan {
     fn checkpoints(&mut self, files: &StoreFiles, shard: ShardId) -> Result<(), Error> {
         for name in ["checkpoint", "checkpoint.previous"] {
             let path = files.shard_dir(shard).join(name);
-            let Some(bytes) = read_if_there(&path)? else { continue };
+            let Some(bytes) = read_if_exists(&path)? else { continue };
             let is_ours =
                 |found: &Checkpoint| found.store_id == files.description.store_id && found.shard == shard.get();
             if !Checkpoint::decode(&bytes).is_ok_and(|found| is_ours(&found)) {
@@ -224,15 +213,15 @@ pub fn lock(root: &Path) -> Result<Lock, Error> {
     }
 }
 
-/// Carries a plan out.
+/// Applies a plan.
 ///
 /// # Errors
-/// [`Stopped`]: what was done until then is kept, and a new plan goes on from there.
-pub fn apply(files: &StoreFiles, plan: &Plan, _held: &Lock, name: &str) -> Result<Done, Stopped> {
+/// [`RunError`]. Completed steps are kept, and a new plan continues from there.
+pub fn apply(files: &StoreFiles, plan: &Plan, _held: &Lock, name: &str) -> Result<Outcome, RunError> {
     let root = files.root();
     let kept_in = root.join(name);
-    fs::create_dir_all(&kept_in).map_err(Error::io("make the directory", &kept_in))?;
-    let mut done = Done {
+    fs::create_dir_all(&kept_in).map_err(Error::io("create directory", &kept_in))?;
+    let mut done = Outcome {
         kept_in: kept_in.clone(),
         saved_messages: 0,
     };
@@ -294,18 +283,18 @@ fn shard_id(files: &StoreFiles, shard: u8) -> Result<ShardId, Error> {
 
 fn shard_directory(kept_in: &Path, shard: u8) -> Result<PathBuf, Error> {
     let directory = kept_in.join(format!("shard-{shard:02}"));
-    fs::create_dir_all(&directory).map_err(Error::io("make the directory", &directory))?;
+    fs::create_dir_all(&directory).map_err(Error::io("create directory", &directory))?;
     Ok(directory)
 }
 
 fn sync_directory(directory: &Path) -> Result<(), Error> {
     let synced = File::open(directory).and_then(|directory| directory.sync_all());
-    synced.map_err(Error::io("sync the directory", directory))
+    synced.map_err(Error::io("sync directory", directory))
 }
 
-/// Copies a range; what is missing from the log stays zero in the copy.
+/// Copies a range to a file. Parts missing from the log are zero in the copy.
 fn copy_range(window: &mut Window, from: u64, to: u64, path: &Path) -> Result<(), Error> {
-    let file = File::create_new(path).map_err(Error::io("make the file", path))?;
+    let file = File::create_new(path).map_err(Error::io("create", path))?;
     let copied: io::Result<()> = visit_range(window, from, to, |position, bytes| {
         file.write_all_at(bytes, position - from)
     });
@@ -329,14 +318,15 @@ fn wipe(window: &Window, from: u64, to: u64) -> Result<(), Error> {
             let wiped = file
                 .write_all_at(&zeros, position - base)
                 .and_then(|()| file.sync_all());
-            wiped.map_err(Error::io("wipe the tail of", &path))?;
+            wiped.map_err(Error::io("erase the tail of", &path))?;
         }
         position = end;
     }
     Ok(())
 }
 
-/// Writes the messages of a damaged range whose own position and body are sound to a file, as `extract` does. Returns how many.
+/// Saves the messages in a corrupt range that have a valid position and body CRC, in the format of `extract`. Returns
+/// their number.
 fn save_messages(
     window: &mut Window,
     (files, shard): (&StoreFiles, ShardId),
@@ -366,7 +356,7 @@ fn save_messages(
         };
         let file = match &mut file {
             Some(file) => file,
-            none => none.insert(File::create_new(path).map_err(Error::io("make the file", path))?),
+            none => none.insert(File::create_new(path).map_err(Error::io("create", path))?),
         };
         file.write_all(record.bytes).map_err(Error::io("write", path))?;
         saved += 1;

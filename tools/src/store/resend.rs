@@ -1,4 +1,4 @@
-//! Sends the messages of a [`RecordFile`] to a cluster again, in order and with their original unique ids.
+//! Resends the messages of a [`RecordFile`] to a cluster, in order and with their original unique IDs.
 
 use super::filter::Filter;
 use super::record_file::RecordFile;
@@ -12,7 +12,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 const PRODUCER_GROUP: &str = "TOOLS_PRODUCER";
 
-/// Properties that a broker adds, or that would make a delivered message pending again. Those that start with `TIMER_` are dropped too.
+/// Properties that a broker adds, or that would make a delivered message pending again. Those that start with `TIMER_`
+/// are dropped too.
 const DROPPED: [&str; 12] = [
     "WAIT",
     "CLUSTER",
@@ -28,11 +29,11 @@ const DROPPED: [&str; 12] = [
     "__STARTDELIVERTIME",
 ];
 
-/// What was done, or would be.
+/// The result of a resend or a dry run.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Summary {
-    /// Messages by the topic that they were sent to.
+    /// Message count per destination topic.
     pub sent: BTreeMap<String, u64>,
     /// Records that were not sent, by reason.
     pub skipped: BTreeMap<&'static str, u64>,
@@ -52,9 +53,8 @@ pub struct Error {
 /// Where messages are sent.
 #[derive(Debug)]
 pub struct Destination<'a> {
-    /// The cluster.
     pub client: &'a Client,
-    /// Only queues of this broker group.
+    /// Use only the queues of this replica group.
     pub broker_name: Option<&'a str>,
 }
 
@@ -106,7 +106,7 @@ async fn send(producer: &Producer, broker_name: Option<&str>, message: &Message,
         .and_then(|id| queues.get(id.checked_rem(queues.len())?));
     let queue = queues.iter().find(|queue| queue.queue_id == queue_id).or(fallback);
     let result = producer
-        .send_to(queue.ok_or("the topic has no writable queue there")?, message)
+        .send_to(queue.ok_or("no writable queue at the destination")?, message)
         .await;
     match result.map_err(|error| error.to_string())?.status {
         SendStatus::Ok => Ok(()),
@@ -130,7 +130,8 @@ impl<'a> Settled<'a> {
     }
 }
 
-/// The message as its producer sent it, with its queue; or why the record is not sent.
+/// Reconstructs the message as its producer sent it, with its queue ID. Otherwise returns the reason for skipping the
+/// record.
 fn restore(record: &RecordView<'_>, settled: &Settled<'_>) -> Result<(Message, i32), &'static str> {
     let delay = match record.topic {
         topics::TIMER_TOPIC if record.property(names::TIMER_DEL_UNIQKEY).is_some() => {

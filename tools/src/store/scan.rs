@@ -1,54 +1,53 @@
-//! A log from its begin to its end, whoever wrote it: messages, and what else lies between them.
+//! Scans a RingMQ or Apache log from start to end, yielding messages, other records and corrupt ranges.
 
 use super::files::Error;
-use super::verify::Stopped;
-use super::walk::{Batch, DamagedRange, LogEnd, LogWalk, Step};
+use super::verify::RunError;
+use super::walk::{Batch, CorruptRange, LogEnd, LogWalk, Step};
 use crate::apache_store::record_walk::{self, RecordWalk};
 use engine::inspect::RecordKind;
 
-/// What was met.
+/// An item found by a scan.
 #[derive(Clone, Copy, Debug)]
 pub enum Item<'a> {
-    /// A message's record.
     Message(&'a [u8]),
-    /// A metadata record (ours).
+    /// A metadata record (RingMQ only).
     Metadata(&'a [u8]),
-    /// The end of a batch (ours).
+    /// The end of a batch (RingMQ only).
     Seal(&'a Batch),
-    /// Bytes that are not what was written there.
-    Damage(&'a DamagedRange),
+    /// A corrupt range.
+    Corrupt(&'a CorruptRange),
 }
 
 /// A scan of one log.
 #[derive(Debug)]
 pub enum LogScan {
-    /// Batch by batch.
-    Own(LogWalk),
-    /// Record by record.
+    /// A RingMQ log, read batch by batch.
+    RingMq(LogWalk),
+    /// An Apache log, read record by record.
     Apache(RecordWalk),
 }
 
 impl LogScan {
-    /// Visits what comes next, with the positions: a batch, a record or damage. At the end, the end; asked again, it goes on if
-    /// more was written since, after [`LogScan::has_more`].
+    /// Visits the next batch, record or corrupt range, with positions. Returns `Some` at the end of the log. Once
+    /// [`LogScan::has_more`] returns true, further calls continue with the newly written data.
     ///
     /// # Errors
-    /// What `visit` says, or that the log cannot be read any more.
+    /// An error from `visit`, or the log cannot be read.
     pub fn next(
         &mut self,
-        visit: &mut dyn FnMut(u64, Item<'_>) -> Result<(), Stopped>,
-    ) -> Result<Option<LogEnd>, Stopped> {
+        visit: &mut dyn FnMut(u64, Item<'_>) -> Result<(), RunError>,
+    ) -> Result<Option<LogEnd>, RunError> {
         match self {
-            LogScan::Own(walk) => match walk.step()? {
+            LogScan::RingMq(walk) => match walk.step()? {
                 Step::Batch(batch) => {
-                    walk.records::<Stopped>(&batch, |kind, position, bytes| match kind {
+                    walk.records::<RunError>(&batch, |kind, position, bytes| match kind {
                         RecordKind::Message => visit(position, Item::Message(bytes)),
                         RecordKind::Metadata => visit(position, Item::Metadata(bytes)),
                         RecordKind::Seal => Ok(()),
                     })?;
                     visit(batch.seal_position, Item::Seal(&batch))?;
                 }
-                Step::Damage(range) => visit(range.from, Item::Damage(&range))?,
+                Step::Corrupt(range) => visit(range.from, Item::Corrupt(&range))?,
                 Step::End(end) => return Ok(Some(end)),
             },
             LogScan::Apache(walk) => match walk.step()? {
@@ -56,49 +55,48 @@ impl LogScan {
                     Ok(record) => visit(place.position, Item::Message(record.bytes))?,
                     Err(_unparsed) => walk.check_available()?,
                 },
-                record_walk::Step::Damage(range) => visit(range.from, Item::Damage(&range))?,
+                record_walk::Step::Corrupt(range) => visit(range.from, Item::Corrupt(&range))?,
                 record_walk::Step::End(end) => return Ok(Some(end)),
             },
         }
         Ok(None)
     }
 
-    /// Whether something sound has come behind the end that was met.
+    /// Whether valid data has been appended since the scan reached the end.
     ///
     /// # Errors
     /// The directory cannot be listed.
     pub fn has_more(&mut self) -> Result<bool, Error> {
         match self {
-            LogScan::Own(walk) => walk.has_more(),
+            LogScan::RingMq(walk) => walk.has_more(),
             LogScan::Apache(walk) => walk.has_more(),
         }
     }
 
-    /// Leaves out the segments before the one that `position` lies in.
+    /// Skips the segments before the one containing `position`.
     pub fn skip_to_segment_of(&mut self, position: u64) {
         match self {
-            LogScan::Own(walk) => walk.skip_to_segment_of(position),
+            LogScan::RingMq(walk) => walk.skip_to_segment_of(position),
             LogScan::Apache(walk) => {
                 let base = walk.log().base_of(position);
-                walk.go_to(base);
+                walk.seek(base);
             }
         }
     }
 
-    /// Where it is.
     #[must_use]
     pub fn position(&self) -> u64 {
         match self {
-            LogScan::Own(walk) => walk.position(),
+            LogScan::RingMq(walk) => walk.position(),
             LogScan::Apache(walk) => walk.position(),
         }
     }
 
-    /// Position behind the last segment: about where it will end.
+    /// Returns the end of the last segment, an estimate of the log's end.
     #[must_use]
-    pub fn about_end(&self) -> u64 {
+    pub fn estimated_end(&self) -> u64 {
         match self {
-            LogScan::Own(walk) => walk.about_end(),
+            LogScan::RingMq(walk) => walk.estimated_end(),
             LogScan::Apache(walk) => walk.log().max().unwrap_or(0),
         }
     }

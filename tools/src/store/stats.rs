@@ -1,10 +1,10 @@
-//! Stats: how a store's bytes divide among topics and queues, how large and how old its messages are, and what of it no consumer
-//! will ever see. Memory: some bytes for each queue.
+//! `mqstore stats`: disk usage by topic and queue, message sizes and ages, and data that is never delivered to
+//! consumers. Memory use is a few bytes per queue.
 
 use super::open::Store;
+use super::pending::{Pending, TopicPending};
 use super::scan::Item;
-use super::verify::Stopped;
-use super::waiting::{TopicWaiting, Waiting};
+use super::verify::RunError;
 use engine::in_consume_queue;
 use engine::inspect::{Metadata, SEAL_SIZE, deletion_of};
 use protocol::message::record::RecordView;
@@ -13,16 +13,14 @@ use protocol::model::names::SCHEDULE_TOPIC;
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Sizes are counted by powers of two, ages by powers of two of a second.
+/// Histogram buckets are powers of two, in bytes for sizes and in seconds for ages.
 const BUCKETS: usize = 64;
 
-/// What there is of something.
+/// A record count and its total size.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Share {
-    /// Messages or other records.
     pub records: u64,
-    /// Bytes of them.
     pub bytes: u64,
 }
 
@@ -33,55 +31,54 @@ impl Share {
     }
 }
 
-/// A queue.
+/// The statistics of one queue.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct QueueStats {
-    /// Its messages.
     #[serde(flatten)]
     pub share: Share,
-    /// Bytes of their bodies.
+    /// Total size of the message bodies.
     pub body_bytes: u64,
-    /// Queue offset of the first.
+    /// Queue offset of the first message.
     pub min_offset: i64,
-    /// Queue offset of the last.
+    /// Queue offset of the last message.
     pub max_offset: i64,
-    /// When the oldest was stored, in milliseconds since 1970.
+    /// Store timestamp of the oldest message, in Unix milliseconds.
     pub first_timestamp: i64,
-    /// When the newest was.
+    /// Store timestamp of the newest message.
     pub last_timestamp: i64,
 }
 
-/// Bytes that are no message a consumer can get.
+/// Log space that holds no consumable messages.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Garbage {
-    /// Seals of batches (ours).
+    /// Batch seals (RingMQ only).
     pub seals: Share,
-    /// Topics, groups, offsets and so on in the log (ours).
+    /// Metadata records, such as topics, groups and offsets (RingMQ only).
     pub metadata: Share,
-    /// Half messages and rolled back ones.
+    /// Half and rolled back messages.
     pub half: Share,
-    /// Messages that waited for their time; each was stored again when it came.
+    /// Delay level messages. Each is stored again in its real topic when it is due.
     pub delayed: Share,
-    /// Messages of topics that were deleted.
+    /// Messages of deleted topics.
     pub deleted_topics: Share,
-    /// Ranges that are damaged.
+    /// Corrupt ranges.
     pub damaged: Share,
-    /// Ends of segments that are not used.
+    /// Unused bytes at the ends of segments.
     pub unused: u64,
 }
 
-/// A store.
+/// The statistics of a store.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Stats {
-    /// Topic, queue.
+    /// By topic and queue ID.
     pub queues: BTreeMap<(String, u32), QueueStats>,
-    /// What is none of theirs.
+    /// Data that belongs to no queue.
     pub garbage: Garbage,
-    /// What waits, by the topic that it is for.
-    pub waiting: BTreeMap<String, TopicWaiting>,
-    /// Bytes from the first position that is kept to the end, of all shards.
+    /// Pending messages by destination topic.
+    pub pending: BTreeMap<String, TopicPending>,
+    /// Retained log size, summed over all shards.
     pub log_bytes: u64,
     sizes: Histogram,
     ages: Histogram,
@@ -105,7 +102,7 @@ impl Histogram {
         }
     }
 
-    /// Upper bounds, not in the range, and how many lie below each and not below the one before.
+    /// Returns the exclusive upper bound and the count of each non-empty bucket.
     fn counts(&self) -> Vec<(u64, u64)> {
         let numbered = self.0.iter().enumerate().filter(|(_, count)| **count > 0);
         numbered
@@ -121,33 +118,33 @@ impl Histogram {
     }
 }
 
-/// Something that tells how far it is: shard, position, about where it ends.
+/// Progress callback: the shard, the position, and the estimated end.
 pub type Progress<'a> = &'a mut dyn FnMut(ShardId, u64, u64);
 
 impl Stats {
-    /// Reads the shards. Ages are counted to `now`, in milliseconds since 1970.
+    /// Scans the shards. Ages are relative to `now`, in Unix milliseconds.
     ///
     /// # Errors
-    /// [`Stopped`]
-    pub fn collect(store: &Store, shards: &[ShardId], now: i64, progress: Progress<'_>) -> Result<Stats, Stopped> {
-        // Of our own, the log says when one was deleted.
+    /// [`RunError`]
+    pub fn collect(store: &Store, shards: &[ShardId], now: i64, progress: Progress<'_>) -> Result<Stats, RunError> {
+        // A RingMQ store records topic deletions in its log, so it needs no topic list.
         let known = match store {
             Store::Apache(store) => store.topics(),
-            Store::Own(_) => None,
+            Store::RingMq(_) => None,
         };
         let mut stats = Stats::default();
-        let mut waiting = Waiting::new(store);
+        let mut pending = Pending::new(store);
         for &shard in shards {
-            waiting.begin(store, shard)?;
+            pending.begin(store, shard)?;
             let mut scan = store.scan(shard)?;
-            let (first, about_end) = (scan.position(), scan.about_end());
+            let (first, estimated_end) = (scan.position(), scan.estimated_end());
             let mut used = 0;
             let end = loop {
                 let ended = scan.next(&mut |_, item| {
-                    used += stats.take(&item, now, known.as_ref(), &mut waiting);
+                    used += stats.take(&item, now, known.as_ref(), &mut pending);
                     Ok(())
                 })?;
-                progress(shard, scan.position(), about_end);
+                progress(shard, scan.position(), estimated_end);
                 if let Some(end) = ended {
                     break end.position;
                 }
@@ -155,18 +152,18 @@ impl Stats {
             stats.log_bytes += end - first.min(end);
             stats.garbage.unused += (end - first.min(end)).saturating_sub(used);
         }
-        stats.waiting = waiting.end();
+        stats.pending = pending.end();
         Ok(stats)
     }
 
-    /// Returns the bytes that it took.
-    fn take(&mut self, item: &Item<'_>, now: i64, known: Option<&BTreeSet<String>>, waiting: &mut Waiting) -> u64 {
+    /// Counts an item and returns its size in bytes.
+    fn take(&mut self, item: &Item<'_>, now: i64, known: Option<&BTreeSet<String>>, pending: &mut Pending) -> u64 {
         match item {
             Item::Message(bytes) => {
                 let size = bytes.len() as u64;
                 match RecordView::decode(bytes) {
                     Ok(record) => {
-                        waiting.take(&record);
+                        pending.take(&record);
                         self.message(&record, size, now, known);
                     }
                     Err(_) => self.garbage.damaged.add(size),
@@ -182,7 +179,7 @@ impl Stats {
                 self.garbage.seals.add(SEAL_SIZE as u64);
                 SEAL_SIZE as u64
             }
-            Item::Damage(range) => {
+            Item::Corrupt(range) => {
                 self.garbage.damaged.add(range.to - range.from);
                 range.to - range.from
             }
@@ -225,16 +222,16 @@ impl Stats {
         };
         let deleted = &mut self.garbage.deleted_topics;
         self.queues.retain(|(topic, queue_id), queue| {
-            let is_it = *topic == deletion.topic && deletion.queue_id.is_none_or(|deleted| deleted == *queue_id);
-            if is_it {
+            let is_deleted = *topic == deletion.topic && deletion.queue_id.is_none_or(|deleted| deleted == *queue_id);
+            if is_deleted {
                 deleted.records += queue.share.records;
                 deleted.bytes += queue.share.bytes;
             }
-            !is_it
+            !is_deleted
         });
     }
 
-    /// Topics with the sums over their queues, the largest first.
+    /// Returns each topic's queue count and totals, largest first.
     #[must_use]
     pub fn topics(&self) -> Vec<(&str, usize, Share)> {
         let mut topics: BTreeMap<&str, (usize, Share)> = BTreeMap::new();
@@ -252,13 +249,13 @@ impl Stats {
         topics
     }
 
-    /// Sizes of records in bytes: below which power of two how many lie.
+    /// Returns the histogram of record sizes, as (upper bound in bytes, count).
     #[must_use]
     pub fn sizes(&self) -> Vec<(u64, u64)> {
         self.sizes.counts()
     }
 
-    /// Ages in seconds: below which power of two how many lie.
+    /// Returns the histogram of message ages, as (upper bound in seconds, count).
     #[must_use]
     pub fn ages(&self) -> Vec<(u64, u64)> {
         self.ages.counts()

@@ -1,17 +1,17 @@
-//! Stores that the engine itself wrote, whole and damaged.
+//! Tests on stores written by the engine, both intact and corrupt.
 
 mod cuts;
 mod diagnosis;
 mod import;
 mod keys;
 mod losses;
-mod waiting;
+mod pending;
 
 use super::diff::{self, Compared, Piece};
 use super::files::StoreFiles;
 use super::findings::{Counts, Finding, Part};
 use super::open::Store;
-use super::repair::{self, Action, Done, Plan};
+use super::repair::{self, Action, Outcome, Plan};
 use super::verify::{Watcher, verify_shard};
 use engine::inspect::{PAGE_SIZE, SEAL_SIZE};
 use engine::{Appended, Hooks, NewMessage, Shard, StoreOptions, prepare_store};
@@ -38,7 +38,7 @@ async fn open(root: &Path) -> Shard {
     Shard::open(&layout, ShardId::ZERO, Hooks::default()).await.unwrap().0
 }
 
-/// Appends a message that has this key.
+/// Appends a message with the given key.
 fn append(shard: &Shard, (topic, queue_id): (&str, u32), body: &[u8], key: &str) -> Appended {
     let message = NewMessage {
         queue: shard.queue(topic, queue_id).unwrap(),
@@ -60,14 +60,14 @@ fn append(shard: &Shard, (topic, queue_id): (&str, u32), body: &[u8], key: &str)
     shard.append(&message).unwrap()
 }
 
-/// Waits for the commit of a message; returns where its record lies.
+/// Waits for a message to be committed, and returns its byte range.
 async fn committed(shard: &Shard, appended: &Appended) -> Range<u64> {
     shard.committed(appended.batch).await.unwrap();
     let position = shard.position(appended.physical_offset);
     position..position + appended.size as u64
 }
 
-/// Appends a message and waits for its commit; returns where its record lies.
+/// Appends a message, waits for its commit, and returns its byte range.
 async fn send(shard: &Shard, topic: &str, queue_id: u32, body: &[u8]) -> Range<u64> {
     let appended = append(shard, (topic, queue_id), body, "k");
     committed(shard, &appended).await
@@ -75,12 +75,13 @@ async fn send(shard: &Shard, topic: &str, queue_id: u32, body: &[u8]) -> Range<u
 
 struct TestStore {
     directory: tempfile::TempDir,
-    /// Where each message lies, one a batch.
+    /// The byte range of each message. Each is in a batch of its own.
     messages: Vec<Range<u64>>,
 }
 
 impl TestStore {
-    /// Messages over three segments, two topics of two queues, a metadata record and a deleted topic; closed in good order.
+    /// Creates a cleanly closed store with three segments, two topics of two queues each, a metadata record and a
+    /// deleted topic.
     fn new() -> TestStore {
         let directory = tempfile::tempdir().unwrap();
         let messages = run(async {
@@ -129,12 +130,12 @@ impl TestStore {
 struct Found(Vec<Finding>);
 
 impl Watcher for Found {
-    fn found(&mut self, finding: &Finding) -> io::Result<()> {
+    fn on_finding(&mut self, finding: &Finding) -> io::Result<()> {
         self.0.push(finding.clone());
         Ok(())
     }
 
-    fn at(&mut self, _shard: ShardId, _min: u64, _position: u64, _end: u64) {}
+    fn on_progress(&mut self, _shard: ShardId, _min: u64, _position: u64, _end: u64) {}
 }
 
 fn verify(root: &Path) -> (Counts, Vec<Finding>) {
@@ -145,14 +146,14 @@ fn verify(root: &Path) -> (Counts, Vec<Finding>) {
 }
 
 #[test]
-fn what_the_engine_wrote_is_clean_and_all_of_it_is_looked_at() {
+fn an_intact_store_is_clean_and_fully_checked() {
     let store = TestStore::new();
     let (counts, findings) = store.verify();
     assert_eq!(findings, []);
     assert_eq!((counts.messages, counts.metadata), (162, 2));
     assert!(counts.end > 2 * SEGMENT_SIZE, "{counts:?}");
     assert_eq!((counts.torn_bytes, counts.synced), (0, counts.end));
-    // All but the deleted topic's entry, which its pages may or may not tell of.
+    // The pages may or may not still have the deleted topic's entry.
     assert!((161..=162).contains(&counts.entries), "{counts:?}");
     assert!(counts.pages > 0 && counts.key_pages > 0, "{counts:?}");
 }
@@ -171,11 +172,11 @@ fn a_store_that_is_open_is_clean_too() {
 }
 
 #[test]
-fn a_flipped_bit_in_any_field_of_a_message_or_a_seal_is_found_and_costs_that_batch_alone() {
+fn a_flipped_bit_in_a_message_or_seal_is_found_and_loses_only_that_batch() {
     let store = TestStore::new();
     let clean = store.verify().0;
     let record = store.messages[20].clone();
-    // Each byte of the head, some of body, topic and properties, then the seal but for its unused end.
+    // Every byte of the header, a sample of the body, topic and properties, and the seal except its padding.
     let head = record.start..record.start + 96;
     let rest = (record.start + 96..record.end).step_by(37);
     let seal = record.end..record.end + SEAL_SIZE as u64 - 4;
@@ -217,7 +218,7 @@ fn a_flipped_bit_in_a_metadata_record_is_found() {
 }
 
 #[test]
-fn a_flipped_bit_in_each_file_beside_the_log_is_found() {
+fn a_flipped_bit_in_a_checkpoint_or_index_file_is_found() {
     let store = TestStore::new();
     let files = [
         ("checkpoint", Part::Checkpoint),
@@ -242,8 +243,8 @@ fn a_flipped_bit_in_each_file_beside_the_log_is_found() {
     assert_eq!(store.verify().1, []);
 }
 
-/// Where the first entry of a page begins: behind the page's 24 bytes come runs (their number at 18) of 20 bytes, the topic,
-/// and entries of 20 bytes (kind 1) or a position.
+/// Returns the offset of a page's first entry. The 24-byte page header has the run count at offset 18. Each run has a
+/// 20-byte header, the topic, and either 20-byte entries (kind 1) or a position.
 fn first_entry(page: &[u8]) -> Option<usize> {
     let mut at = 24;
     for _ in 0..u16::from_be_bytes([page[18], page[19]]) {
@@ -256,8 +257,8 @@ fn first_entry(page: &[u8]) -> Option<usize> {
     None
 }
 
-/// Flips a bit in the first entry of a file of pages, and makes the page's checksum match: bytes 0 to 7 are magic and CRC-32
-/// of the rest.
+/// Flips a bit in the first entry of a page file and updates the page's checksum. Bytes 0 to 7 are the magic and the
+/// CRC-32 of the rest.
 fn flip_in_first_entry(path: &Path, field: usize) {
     let mut bytes = fs::read(path).unwrap();
     let mut pages = bytes.chunks_exact_mut(PAGE_SIZE);
@@ -269,7 +270,7 @@ fn flip_in_first_entry(path: &Path, field: usize) {
 }
 
 #[test]
-fn entries_that_do_not_agree_with_the_log_are_found_though_their_page_is_sound() {
+fn entries_that_differ_from_the_log_are_found_despite_a_valid_page_crc() {
     for (name, field) in [("position", 7), ("size", 11), ("tag hash", 19)] {
         let store = TestStore::new();
         flip_in_first_entry(&store.path("consumequeue/00000000000000000000"), field);
@@ -280,24 +281,24 @@ fn entries_that_do_not_agree_with_the_log_are_found_though_their_page_is_sound()
 }
 
 #[test]
-fn messages_that_no_page_tells_of_are_found() {
+fn messages_without_consume_queue_entries_are_found() {
     let store = TestStore::new();
     let path = store.path("consumequeue/00000000000000000000");
     let size = usize::try_from(fs::metadata(&path).unwrap().len()).unwrap();
     fs::write(&path, vec![0; size]).unwrap();
     let findings = store.verify().1;
-    let lacks = |finding: &&Finding| finding.reason.contains("lacks the entries");
-    // Two topics of two queues, and one that was deleted and begun again.
+    let lacks = |finding: &&Finding| finding.reason.contains("is missing entries");
+    // Two topics of two queues each, and one topic that was deleted and recreated.
     assert_eq!(findings.iter().filter(lacks).count(), 5, "{findings:?}");
 }
 
 #[test]
-fn a_torn_tail_is_no_damage_but_a_tail_lost_below_what_was_durable_is() {
+fn a_torn_tail_is_not_corruption_but_a_lost_durable_tail_is() {
     let store = TestStore::new();
     let end = store.verify().0.end;
     let base = end - end % SEGMENT_SIZE;
     let segment = store.path(&format!("commitlog/{base:020}"));
-    // As after a kill: no checkpoint, and half a record behind the last seal.
+    // Simulate a kill: no checkpoint, and half a record after the last seal.
     fs::remove_file(store.path("checkpoint")).unwrap();
     fs::remove_file(store.path("checkpoint.previous")).unwrap();
     let file = fs::OpenOptions::new().write(true).open(&segment).unwrap();
@@ -308,7 +309,7 @@ fn a_torn_tail_is_no_damage_but_a_tail_lost_below_what_was_durable_is() {
     let (counts, findings) = store.verify();
     assert_eq!((findings, counts.end, counts.torn_bytes), (Vec::new(), end, 300));
 
-    // As above in a segment that was another one before: what that one held is no unfinished write.
+    // The same in a recycled segment, whose old content is not a torn write.
     let before = fs::read(store.path(&format!("commitlog/{:020}", 0))).unwrap();
     let block = (end - base).next_multiple_of(4096);
     file.write_all_at(&before[usize::try_from(block).unwrap()..], block)
@@ -328,7 +329,7 @@ fn a_torn_tail_is_no_damage_but_a_tail_lost_below_what_was_durable_is() {
 }
 
 #[test]
-fn a_missing_segment_in_the_middle_is_damage_and_a_first_one_is_retention() {
+fn a_missing_middle_segment_is_corruption_but_a_missing_first_one_is_retention() {
     let store = TestStore::new();
     fs::remove_file(store.path(&format!("commitlog/{SEGMENT_SIZE:020}"))).unwrap();
     let findings = store.verify().1;
@@ -342,10 +343,10 @@ fn a_missing_segment_in_the_middle_is_damage_and_a_first_one_is_retention() {
 }
 
 #[test]
-fn bytes_of_any_kind_do_not_make_it_panic() {
+fn arbitrary_bytes_do_not_cause_a_panic() {
     let store = TestStore::new();
     let mut random = 0x9e37_79b9_7f4a_7c15_u64;
-    // Few rounds, since without its checkpoint a store may have a writer, which verify gives a second to finish.
+    // Few rounds, because without a checkpoint `verify` waits up to a second for a possible writer.
     for _ in 0..6 {
         for file in [
             "commitlog/00000000000000000000",
@@ -365,8 +366,8 @@ fn bytes_of_any_kind_do_not_make_it_panic() {
     }
 }
 
-/// What a repair plans and does; the lock is the broker's.
-fn repair(root: &Path, name: &str) -> (Plan, Done) {
+/// Plans and applies a repair under the store lock.
+fn repair(root: &Path, name: &str) -> (Plan, Outcome) {
     let files = StoreFiles::find(root, None).unwrap();
     let lock = repair::lock(root).unwrap();
     let plan = repair::plan(&files, &[ShardId::ZERO]).unwrap();
@@ -374,7 +375,7 @@ fn repair(root: &Path, name: &str) -> (Plan, Done) {
     (plan, done)
 }
 
-/// Starts the engine on the store, and reads a queue from its begin.
+/// Starts the engine on the store, reads a whole queue, and returns the number of entries.
 fn bodies_after_a_start(root: &Path, topic: &str, queue_id: u32) -> usize {
     run(async {
         let shard = open(root).await;
@@ -388,11 +389,11 @@ fn bodies_after_a_start(root: &Path, topic: &str, queue_id: u32) -> usize {
 }
 
 #[test]
-fn damaged_indexes_and_checkpoints_are_made_again_by_the_start_after_a_repair() {
+fn corrupt_indexes_and_checkpoints_are_rebuilt_after_a_repair() {
     let store = TestStore::new();
     let root = store.directory.path();
     assert_eq!(repair(root, "nothing").0, Plan::default());
-    let sound = bodies_after_a_start(root, "Bills", 1);
+    let intact = bodies_after_a_start(root, "Bills", 1);
     for name in [
         "checkpoint",
         "consumequeue/00000000000000000000",
@@ -406,17 +407,20 @@ fn damaged_indexes_and_checkpoints_are_made_again_by_the_start_after_a_repair() 
     for name in ["checkpoint", "consumequeue/manifest", "index/manifest"] {
         assert!(done.kept_in.join("shard-00").join(name).exists(), "{name}");
     }
-    assert_eq!(bodies_after_a_start(root, "Bills", 1), sound);
+    assert_eq!(bodies_after_a_start(root, "Bills", 1), intact);
     let (counts, findings) = store.verify();
     assert_eq!(findings, []);
-    assert!(counts.pages > 0 && counts.key_pages > 0, "made again: {counts:?}");
+    assert!(
+        counts.pages > 0 && counts.key_pages > 0,
+        "the indexes were rebuilt: {counts:?}"
+    );
 }
 
 #[test]
-fn rot_is_given_up_once_and_what_can_be_read_of_it_is_saved() {
+fn corruption_is_quarantined_once_and_readable_messages_are_saved() {
     let store = TestStore::new();
     let root = store.directory.path();
-    // In the seal behind it, so that the message itself can still be read; and in another one's body.
+    // Corrupt the seal of one message, which leaves that message readable, and the body of another.
     store.flip_in_log(store.messages[20].end + 20);
     store.flip_in_log(store.messages[30].start + 200);
     let before = fs::read(store.path("commitlog/00000000000000000000")).unwrap();
@@ -440,10 +444,10 @@ fn rot_is_given_up_once_and_what_can_be_read_of_it_is_saved() {
         "{names:?}"
     );
     assert_eq!(repair(root, "repair-2").0, Plan::default());
-    // The engine starts, and what it serves is what is left.
+    // The engine starts and serves the remaining messages.
     bodies_after_a_start(root, "Bills", 0);
     assert_eq!(store.verify().1, []);
-    // More damage in the same range is news.
+    // New corruption in a quarantined range is reported.
     store.flip_in_log(store.messages[30].start + 300);
     assert_eq!(store.verify().1.len(), 1);
 }
@@ -515,7 +519,7 @@ fn replicas_are_the_same_up_to_the_first_record_that_differs() {
     assert_eq!((same.difference, same.same_to), (None, same.ends[0]));
     assert!(same.segments.len() > 2, "{:?}", same.segments);
 
-    // A replica that has fewer old segments and is behind: no difference.
+    // A replica that lacks old segments and is lagging does not differ.
     run(async {
         let shard = open(store.directory.path()).await;
         send(&shard, "Orders", 0, b"not copied yet").await;
@@ -526,7 +530,7 @@ fn replicas_are_the_same_up_to_the_first_record_that_differs() {
     assert_eq!((behind.difference, behind.from), (None, SEGMENT_SIZE));
     assert!(behind.ends[0] > behind.ends[1]);
 
-    // Other messages from some place on: each is sound for itself.
+    // Both replicas are intact, but diverge from some position on.
     let other = copy_of(&store);
     for (root, body) in [(store.directory.path(), b"one"), (other.path(), b"two")] {
         run(async {
@@ -543,25 +547,25 @@ fn replicas_are_the_same_up_to_the_first_record_that_differs() {
         "{pieces:?}"
     );
 
-    // One byte in one replica.
+    // One corrupt byte in one replica.
     store.flip_in_log(store.messages[100].start + 150);
-    let rot = compare(store.directory.path(), other.path());
-    let (position, pieces) = rot.difference.unwrap();
+    let corrupt = compare(store.directory.path(), other.path());
+    let (position, pieces) = corrupt.difference.unwrap();
     assert_eq!(position, store.messages[100].start);
     assert!(
-        matches!(pieces, [Some(Piece::Damage(..)), Some(Piece::Message(_))]),
+        matches!(pieces, [Some(Piece::Corrupt(..)), Some(Piece::Message(_))]),
         "{pieces:?}"
     );
 }
 
 #[test]
-fn a_store_whose_end_is_in_memory_of_a_broker_that_was_killed_is_told_and_not_repaired() {
+fn a_log_tail_left_in_shared_memory_is_reported() {
     let directory = tempfile::tempdir().unwrap();
     let root = directory.path();
     run(async { send(&open(root).await, "Orders", 0, b"body").await });
     let files = StoreFiles::find(root, None).unwrap();
     files.check_memory().unwrap();
-    // As an earlier release left it: one chunk with ten bytes of the log.
+    // The state left by an earlier release: one chunk with ten bytes of the log.
     let words = |words: &[u64]| words.iter().flat_map(|word| word.to_be_bytes()).collect::<Vec<u8>>();
     let mut memory = words(&[
         u64::from(u32::from_be_bytes(*b"RQcm")),

@@ -1,25 +1,25 @@
-//! Verify: everything in a shard that has a checksum or a rule, against it.
+//! `mqstore verify`: checks all checksums and invariants of a shard.
 //!
-//! 1. Checkpoints, then the consume queues' manifest: what the broker relied on when this began.
-//! 2. The log, batch by batch; in sound batches each record's fields, its body's CRC, and that queue offsets of a queue
-//!    follow each other. It goes on behind damage.
-//! 3. The pages that the manifest vouches for: their CRC; every entry against the record that it points to; that every
-//!    message which the manifest says is in pages is there. Then the key index in the same way.
+//! 1. The checkpoints and the consume queue manifest, which define the broker's state at the start of the run.
+//! 2. The log, batch by batch; in intact batches, each record's fields and body CRC, and that the offsets of each queue
+//!    are consecutive. The scan continues past corrupt ranges.
+//! 3. The pages that the manifest covers: their CRCs, each entry against its record, and that every covered message
+//!    has an entry. Then the key index in the same way.
 //!
-//! A broker may be running: it only adds to what was there at 1., and what retention deletes meanwhile is left out.
-//! Memory: one window of the log, some bytes for each queue, and sums of the key index that do not grow with the log.
+//! A broker may be running: it only adds to the state read in step 1, and data that retention deletes in the meantime
+//! is skipped. Memory use is one window of the log, a few bytes per queue, and the bounded key index sums.
 
 mod keys;
 mod queues;
 
 use super::entry_sums::EntrySums;
-use super::files::{Error, StoreFiles, numbered_files, read_if_there};
+use super::files::{Error, StoreFiles, numbered_files, read_if_exists};
 use super::findings::{Counts, Finding, Part};
 use super::intervals::Intervals;
 use super::key_pages;
 use super::key_sums::{Covered, KeySums};
 use super::quarantine::Quarantine;
-use super::walk::{Batch, DamagedRange, LogWalk, Step};
+use super::walk::{Batch, CorruptRange, LogWalk, Step};
 use engine::inspect::{Checkpoint, Manifest, Metadata, RecordKind, deletion_of, key_entries_of};
 use engine::{in_consume_queue, tag_hash_of};
 use protocol::message::record::RecordView;
@@ -28,65 +28,61 @@ use protocol::model::{ShardId, home_shard};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-/// What is told while it goes on.
+/// Receives findings and progress during verification.
 pub trait Watcher {
-    /// Something is wrong.
+    /// Reports a finding.
     ///
     /// # Errors
-    /// Nobody listens any more.
-    fn found(&mut self, finding: &Finding) -> std::io::Result<()>;
+    /// The output cannot be written.
+    fn on_finding(&mut self, finding: &Finding) -> std::io::Result<()>;
 
-    /// A shard's log is at `position` of about `end`, counted from `min`.
-    fn at(&mut self, shard: ShardId, min: u64, position: u64, end: u64);
+    /// Reports that a shard's scan, which started at `min`, has reached `position` of approximately `end`.
+    fn on_progress(&mut self, shard: ShardId, min: u64, position: u64, end: u64);
 }
 
-/// Why a look through a store ended early.
+/// An error that aborts an mqstore command.
 #[derive(Debug, thiserror::Error)]
-pub enum Stopped {
+pub enum RunError {
     /// The store cannot be read.
     #[error(transparent)]
     Store(#[from] Error),
-    /// An import.
     #[error(transparent)]
     Import(#[from] super::import::Error),
-    /// An export.
     #[error(transparent)]
     Export(#[from] super::export::Error),
-    /// A resend.
     #[error(transparent)]
     Resend(#[from] super::resend::Error),
-    /// A client for the cluster cannot be set up.
+    /// The cluster client cannot be set up.
     #[error("{0}")]
     Cluster(String),
-    /// The result cannot be told.
-    #[error("cannot write the result: {0}")]
+    #[error("failed to write the output: {0}")]
     Output(#[from] std::io::Error),
 }
 
-/// What the log says of a queue.
+/// The state of a queue as derived from the log.
 #[derive(Debug, Default)]
 struct QueueSeen {
-    /// The next queue offset; `None` behind damage, where some may be missing.
+    /// The next queue offset; `None` after a corrupt range, which may have contained messages.
     next: Option<i64>,
     /// Queue offsets of messages that must be in pages.
     in_pages: Intervals,
-    /// The entries that its messages ask for.
+    /// Checksums of the expected entries.
     sums: EntrySums,
-    /// Its home shard has been checked.
+    /// Whether the queue's home shard has been checked.
     is_placed: bool,
 }
 
-/// The newest checkpoint of a shard that can be read.
+/// Returns the newest valid checkpoint of a shard.
 ///
 /// # Errors
-/// A file is there and cannot be read.
+/// A checkpoint file exists but cannot be read.
 pub fn checkpoint_of(files: &StoreFiles, shard: ShardId) -> Result<Option<Checkpoint>, Error> {
     for name in ["checkpoint", "checkpoint.previous"] {
-        let bytes = read_if_there(&files.shard_dir(shard).join(name))?;
+        let bytes = read_if_exists(&files.shard_dir(shard).join(name))?;
         let found = bytes.and_then(|bytes| Checkpoint::decode(&bytes).ok());
         let is_ours = |found: &Checkpoint| found.store_id == files.description.store_id && found.shard == shard.get();
         if let Some(mut found) = found.filter(is_ours) {
-            // The log may have grown since a start followed the one before.
+            // The broker may have restarted and appended to the log after the previous checkpoint.
             found.clean &= name == "checkpoint";
             return Ok(Some(found));
         }
@@ -94,14 +90,14 @@ pub fn checkpoint_of(files: &StoreFiles, shard: ShardId) -> Result<Option<Checkp
     Ok(None)
 }
 
-/// Something for each queue, by topic and number.
+/// A map keyed by topic and queue ID.
 pub(super) type Queues<T> = BTreeMap<String, BTreeMap<u32, T>>;
 
-/// Looks through one shard.
+/// Verifies one shard.
 ///
 /// # Errors
-/// [`Stopped`]; damage is none, it goes to `watcher`.
-pub fn verify_shard(files: &StoreFiles, shard: ShardId, watcher: &mut dyn Watcher) -> Result<Counts, Stopped> {
+/// [`RunError`]. Corruption is not an error; it is reported to `watcher`.
+pub fn verify_shard(files: &StoreFiles, shard: ShardId, watcher: &mut dyn Watcher) -> Result<Counts, RunError> {
     let mut verify = Verify {
         files,
         shard,
@@ -111,7 +107,7 @@ pub fn verify_shard(files: &StoreFiles, shard: ShardId, watcher: &mut dyn Watche
             ..Counts::default()
         },
         seen: BTreeMap::new(),
-        damage: Vec::new(),
+        corruption: Vec::new(),
         rebuilt_from: 0,
         covered: Covered::default(),
         key_sums: KeySums::default(),
@@ -138,18 +134,18 @@ struct Verify<'a> {
     watcher: &'a mut dyn Watcher,
     counts: Counts,
     seen: Queues<QueueSeen>,
-    damage: Vec<DamagedRange>,
-    /// Messages below must have their entries in pages.
+    corruption: Vec<CorruptRange>,
+    /// Messages below this position must have entries in pages.
     rebuilt_from: u64,
-    /// Messages whose keys must be in the key index, and sums over those keys.
+    /// The positions whose messages must be in the key index.
     covered: Covered,
     key_sums: KeySums,
-    /// Damage that a repair has given up already.
+    /// Corrupt ranges that a repair has already quarantined.
     quarantine: Quarantine,
 }
 
 impl Verify<'_> {
-    fn found(&mut self, part: Part, range: Option<(u64, u64)>, reason: String) -> Result<(), Stopped> {
+    fn found(&mut self, part: Part, range: Option<(u64, u64)>, reason: String) -> Result<(), RunError> {
         self.counts.findings += 1;
         let finding = Finding {
             shard: self.shard.get(),
@@ -158,21 +154,21 @@ impl Verify<'_> {
             to: range.map(|(_, to)| to),
             reason,
         };
-        Ok(self.watcher.found(&finding)?)
+        Ok(self.watcher.on_finding(&finding)?)
     }
 
-    fn found_in_file(&mut self, part: Part, path: &Path, reason: &str) -> Result<(), Stopped> {
+    fn found_in_file(&mut self, part: Part, path: &Path, reason: &str) -> Result<(), RunError> {
         self.found(part, None, format!("{}: {reason}", path.display()))
     }
 
-    fn checkpoints(&mut self) -> Result<Option<Checkpoint>, Stopped> {
+    fn checkpoints(&mut self) -> Result<Option<Checkpoint>, RunError> {
         let mut newest = None;
         for name in ["checkpoint", "checkpoint.previous"] {
             let path = self.files.shard_dir(self.shard).join(name);
-            let Some(bytes) = read_if_there(&path)? else { continue };
+            let Some(bytes) = read_if_exists(&path)? else { continue };
             match Checkpoint::decode(&bytes) {
                 Ok(found) if found.store_id != self.files.description.store_id || found.shard != self.shard.get() => {
-                    self.found_in_file(Part::Checkpoint, &path, "it is of another store or shard")?;
+                    self.found_in_file(Part::Checkpoint, &path, "the file belongs to another store or shard")?;
                 }
                 Ok(found) => newest = newest.or(Some(found)),
                 Err(reason) => self.found_in_file(Part::Checkpoint, &path, reason)?,
@@ -185,16 +181,20 @@ impl Verify<'_> {
         self.files.shard_dir(self.shard).join("consumequeue")
     }
 
-    fn manifest(&mut self) -> Result<Option<Manifest>, Stopped> {
+    fn manifest(&mut self) -> Result<Option<Manifest>, RunError> {
         let path = self.queue_dir().join(Manifest::NAME);
-        let Some(bytes) = read_if_there(&path)? else {
+        let Some(bytes) = read_if_exists(&path)? else {
             if !numbered_files(&self.queue_dir())?.is_empty() {
-                self.found_in_file(Part::ConsumeQueue, &path, "it is missing, so that no page counts")?;
+                self.found_in_file(
+                    Part::ConsumeQueue,
+                    &path,
+                    "the manifest is missing, so no page is valid",
+                )?;
             }
             return Ok(None);
         };
         let reason = match Manifest::decode(&bytes) {
-            Ok(manifest) if manifest.shard != self.shard.get() => "it is of another shard",
+            Ok(manifest) if manifest.shard != self.shard.get() => "the file belongs to another shard",
             Ok(manifest) => return Ok(Some(manifest)),
             Err(reason) => reason,
         };
@@ -203,9 +203,9 @@ impl Verify<'_> {
     }
 }
 
-/// The log.
+/// Verification of the log.
 impl Verify<'_> {
-    fn log(&mut self, walk: &mut LogWalk, checkpoint: Option<&Checkpoint>) -> Result<(), Stopped> {
+    fn log(&mut self, walk: &mut LogWalk, checkpoint: Option<&Checkpoint>) -> Result<(), RunError> {
         self.counts.min = walk.position();
         let end = checkpoint.map_or(0, |checkpoint| checkpoint.end);
         loop {
@@ -218,7 +218,7 @@ impl Verify<'_> {
                     }
                     self.batch(walk, &batch)?;
                 }
-                Step::Damage(range) => {
+                Step::Corrupt(range) => {
                     let (from, to) = (range.from, range.to);
                     let is_known = self
                         .quarantine
@@ -229,8 +229,8 @@ impl Verify<'_> {
                     } else {
                         self.found(Part::Log, Some((from, to)), range.reason.clone())?;
                     }
-                    self.covered.leave_out(&(from..to));
-                    self.damage.push(range);
+                    self.covered.exclude(&(from..to));
+                    self.corruption.push(range);
                     self.forget_next_offsets();
                 }
                 Step::End(end) => {
@@ -240,15 +240,16 @@ impl Verify<'_> {
                 }
             }
             self.watcher
-                .at(self.shard, self.counts.min, walk.position(), end.max(walk.position()));
+                .on_progress(self.shard, self.counts.min, walk.position(), end.max(walk.position()));
         }
     }
 
-    /// The broker serves nothing of a marked range. One that overlaps corruption has been reported with that.
-    fn corrupt_marks(&mut self, checkpoint: Option<&Checkpoint>) -> Result<(), Stopped> {
+    /// Reports marked ranges that verify, since the broker does not serve them. A mark that overlaps real corruption is
+    /// already reported.
+    fn corrupt_marks(&mut self, checkpoint: Option<&Checkpoint>) -> Result<(), RunError> {
         for mark in checkpoint.iter().flat_map(|checkpoint| &checkpoint.damage) {
             let is_corrupt = self
-                .damage
+                .corruption
                 .iter()
                 .any(|range| range.from < mark.end && mark.start < range.to);
             if !is_corrupt && mark.end > self.counts.min && mark.start < self.counts.end {
@@ -260,13 +261,13 @@ impl Verify<'_> {
         Ok(())
     }
 
-    /// Which messages were passed over nobody knows.
+    /// Resets the expected queue offsets after a skipped range, whose messages are unknown.
     fn forget_next_offsets(&mut self) {
         let queues = self.seen.values_mut().flat_map(BTreeMap::values_mut);
         queues.for_each(|queue| queue.next = None);
     }
 
-    fn batch(&mut self, walk: &mut LogWalk, batch: &Batch) -> Result<(), Stopped> {
+    fn batch(&mut self, walk: &mut LogWalk, batch: &Batch) -> Result<(), RunError> {
         self.counts.batches += 1;
         self.counts.bytes += u64::from(batch.seal.length);
         walk.records(batch, |kind, position, bytes| match kind {
@@ -276,7 +277,7 @@ impl Verify<'_> {
         })
     }
 
-    fn message(&mut self, position: u64, bytes: &[u8]) -> Result<(), Stopped> {
+    fn message(&mut self, position: u64, bytes: &[u8]) -> Result<(), RunError> {
         self.counts.messages += 1;
         let range = (position, position + bytes.len() as u64);
         let decoded = RecordView::decode(bytes);
@@ -313,7 +314,7 @@ impl Verify<'_> {
         match expected {
             Some(expected) if expected != offset => {
                 let reason = format!(
-                    "queue {} of topic {}: queue offset {offset} came where {expected} was next",
+                    "queue {} of topic {}: found queue offset {offset}, expected {expected}",
                     record.queue_id, record.topic
                 );
                 self.found(Part::QueueOffset, Some(range), reason)
@@ -322,15 +323,11 @@ impl Verify<'_> {
         }
     }
 
-    fn metadata(&mut self, position: u64, bytes: &[u8]) -> Result<(), Stopped> {
+    fn metadata(&mut self, position: u64, bytes: &[u8]) -> Result<(), RunError> {
         self.counts.metadata += 1;
         let Some(metadata) = Metadata::decode(bytes) else {
             let range = (position, position + bytes.len() as u64);
-            return self.found(
-                Part::Record,
-                Some(range),
-                "a metadata record that does not parse".to_owned(),
-            );
+            return self.found(Part::Record, Some(range), "invalid metadata record".to_owned());
         };
         if let Some(deletion) = deletion_of(&metadata) {
             forget(&mut self.seen, &deletion.topic, deletion.queue_id);
@@ -339,7 +336,8 @@ impl Verify<'_> {
     }
 }
 
-/// Entries of messages that wait hold another number instead, which not every broker makes in the same way.
+/// Returns the tag hash to checksum. Entries of pending messages store another number instead, which differs between
+/// brokers, so they use 0.
 pub(super) fn tag_hash_for_sum(record: &RecordView<'_>) -> i64 {
     if waiting::has_numbers(record.topic) {
         0
@@ -348,7 +346,7 @@ pub(super) fn tag_hash_for_sum(record: &RecordView<'_>) -> i64 {
     }
 }
 
-/// Forgets a queue that was deleted, or all of its topic.
+/// Removes a deleted queue, or all queues of a deleted topic.
 pub(super) fn forget<T>(queues: &mut Queues<T>, topic: &str, queue_id: Option<u32>) {
     match (queue_id, queues.get_mut(topic)) {
         (Some(queue_id), Some(of_topic)) => drop(of_topic.remove(&queue_id)),
@@ -360,6 +358,6 @@ pub(super) fn queue_mut<'a, T: Default>(queues: &'a mut Queues<T>, topic: &str, 
     if !queues.contains_key(topic) {
         queues.insert(topic.to_owned(), BTreeMap::new());
     }
-    let of_topic = queues.get_mut(topic).expect("it was put in above");
+    let of_topic = queues.get_mut(topic).expect("the topic was inserted above");
     of_topic.entry(queue_id).or_default()
 }

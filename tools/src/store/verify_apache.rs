@@ -1,12 +1,12 @@
-//! Verify, for a store that Apache wrote. Its records have a checksum over the body alone, so that the rest is checked against
-//! what says the same elsewhere: lengths, places, the order of queue offsets, consume queues and key index.
+//! `mqstore verify` for Apache stores. The record checksum covers only the body, so other fields are checked against
+//! redundant data: lengths, positions, the sequence of queue offsets, the consume queues and the key index.
 //!
-//! 1. How far the consume queues go: what is behind was not dispatched yet, and the broker's next start does it.
-//! 2. The log, record by record; beside it the entries of the key index, which lie in the same order.
-//! 3. The consume queues: each entry against the record that it points to, by sums as in [`super::entry_sums`], and one by one
-//!    where those differ; that each message has its entry.
+//! 1. Find the end of the consume queues. Later messages are not yet dispatched; the broker's next start does that.
+//! 2. Scan the log record by record, together with the key index entries, which are in the same order.
+//! 3. Compare the consume queues with the log by checksum ([`super::entry_sums`]), and entry by entry where the sums
+//!    differ. Check that each message has an entry.
 //!
-//! Memory: a window of the log, some bytes for a thousand messages, the slots of one index file (20 MB).
+//! Memory use is one window of the log, a few bytes per thousand messages, and the slots of one index file (20 MB).
 
 mod index;
 mod queues;
@@ -16,8 +16,8 @@ mod tests;
 use super::entry_sums::EntrySums;
 use super::findings::{Counts, Finding, Part};
 use super::intervals::Intervals;
-use super::verify::{Queues, Stopped, Watcher, queue_mut, tag_hash_for_sum};
-use super::walk::{DamagedRange, LogEnd};
+use super::verify::{Queues, RunError, Watcher, queue_mut, tag_hash_for_sum};
+use super::walk::{CorruptRange, LogEnd};
 use crate::apache_store::ApacheStore;
 use crate::apache_store::record_walk::{RecordPlace, RecordWalk, Step};
 use engine::in_consume_queue;
@@ -27,36 +27,37 @@ use protocol::message::sys_flag::INNER_BATCH;
 use protocol::model::ShardId;
 use std::collections::BTreeMap;
 
-/// What a record that has a checksum over all of it ends with (`enabledAppendPropCRC`): the name, then ten digits, the last first.
+/// With `enabledAppendPropCRC`, a record ends with a CRC of the whole record: this name, then ten digits, least
+/// significant first.
 const CRC_PROPERTY: &[u8] = b"__CRC32#\x01";
 const CRC_PROPERTY_SIZE: usize = 20;
 
-/// What the log says of a queue.
+/// The state of a queue as derived from the log.
 #[derive(Debug, Default)]
 struct QueueSeen {
-    /// The next queue offset; `None` behind damage, where some may be missing.
+    /// The next queue offset; `None` after a corrupt range, which may have contained messages.
     next: Option<i64>,
     /// Queue offsets of messages that have been dispatched.
     offsets: Intervals,
-    /// The entries that they ask for.
+    /// Checksums of the expected entries.
     sums: EntrySums,
 }
 
-/// Looks through a store of Apache's.
+/// Verifies an Apache store.
 ///
 /// # Errors
-/// [`Stopped`]; damage is none, it goes to `watcher`.
-pub fn verify_apache(store: &ApacheStore, watcher: &mut dyn Watcher) -> Result<Counts, Stopped> {
+/// [`RunError`]. Corruption is not an error; it is reported to `watcher`.
+pub fn verify_apache(store: &ApacheStore, watcher: &mut dyn Watcher) -> Result<Counts, RunError> {
     let mut verify = Verify {
         store,
         watcher,
         counts: Counts::default(),
         seen: BTreeMap::new(),
-        damage: Vec::new(),
+        corruption: Vec::new(),
         dispatched_to: 0,
     };
     if store.checkpoint()?.is_none() {
-        let reason = "the file checkpoint is missing or too short".to_owned();
+        let reason = "the checkpoint file is missing or too short".to_owned();
         verify.found(Part::Checkpoint, None, reason)?;
     }
     verify.dispatched_to = verify.dispatched_to()?;
@@ -71,13 +72,13 @@ struct Verify<'a> {
     watcher: &'a mut dyn Watcher,
     counts: Counts,
     seen: Queues<QueueSeen>,
-    damage: Vec<DamagedRange>,
-    /// Messages below must have their entries in the consume queues.
+    corruption: Vec<CorruptRange>,
+    /// Messages below this position must have consume queue entries.
     dispatched_to: u64,
 }
 
 impl Verify<'_> {
-    fn found(&mut self, part: Part, range: Option<(u64, u64)>, reason: String) -> Result<(), Stopped> {
+    fn found(&mut self, part: Part, range: Option<(u64, u64)>, reason: String) -> Result<(), RunError> {
         self.counts.findings += 1;
         let finding = Finding {
             shard: 0,
@@ -86,21 +87,21 @@ impl Verify<'_> {
             to: range.map(|(_, to)| to),
             reason,
         };
-        Ok(self.watcher.found(&finding)?)
+        Ok(self.watcher.on_finding(&finding)?)
     }
 
-    fn log(&mut self, walk: &mut RecordWalk) -> Result<(), Stopped> {
+    fn log(&mut self, walk: &mut RecordWalk) -> Result<(), RunError> {
         self.counts.min = walk.position();
-        let about_end = walk.log().max().unwrap_or(0);
+        let estimated_end = walk.log().max().unwrap_or(0);
         let mut index = IndexCursor::open(self.store)?;
         loop {
             match walk.step()? {
                 Step::Record(place) => self.record(walk, place, &mut index)?,
-                Step::Damage(range) => {
+                Step::Corrupt(range) => {
                     self.found(Part::Log, Some((range.from, range.to)), range.reason.clone())?;
                     index.skip_to(range.to);
-                    self.damage.push(range);
-                    // Which messages were in it nobody knows.
+                    self.corruption.push(range);
+                    // The messages in the corrupt range are unknown.
                     let queues = self.seen.values_mut().flat_map(BTreeMap::values_mut);
                     queues.for_each(|queue| queue.next = None);
                 }
@@ -110,21 +111,21 @@ impl Verify<'_> {
                 }
             }
             self.watcher
-                .at(ShardId::ZERO, self.counts.min, walk.position(), about_end);
+                .on_progress(ShardId::ZERO, self.counts.min, walk.position(), estimated_end);
         }
     }
 
-    fn end(&mut self, end: LogEnd) -> Result<(), Stopped> {
+    fn end(&mut self, end: LogEnd) -> Result<(), RunError> {
         (self.counts.end, self.counts.torn_bytes) = (end.position, end.torn_bytes);
         if end.torn_bytes > 0 && !self.store.was_not_closed() {
             let range = (end.position, end.position + end.torn_bytes);
-            let reason = "no record begins there, and none follows, though the store was closed in good order";
+            let reason = "the log ends with invalid bytes, although the store was closed cleanly";
             self.found(Part::Log, Some(range), reason.to_owned())?;
         }
         Ok(())
     }
 
-    fn record(&mut self, walk: &mut RecordWalk, place: RecordPlace, index: &mut IndexCursor) -> Result<(), Stopped> {
+    fn record(&mut self, walk: &mut RecordWalk, place: RecordPlace, index: &mut IndexCursor) -> Result<(), RunError> {
         let position = place.position;
         let range = (position, position + place.size as u64);
         self.counts.messages += 1;
@@ -157,14 +158,14 @@ impl Verify<'_> {
         }
     }
 
-    /// Takes a message into what is seen of its queue; what is wrong with its queue offset, if something is.
+    /// Adds a message to its queue's state. Returns a description if its queue offset is out of sequence.
     fn take(&mut self, record: &RecordView<'_>, position: u64) -> Option<String> {
         let dispatched = position < self.dispatched_to;
         let queue = queue_mut(&mut self.seen, record.topic, record.queue_id.get());
         let offset = record.queue_offset.0;
         let expected = queue.next;
         if offset == 0 && expected.is_some_and(|expected| expected > 0) {
-            // The topic was deleted and has begun again; its files were deleted too.
+            // The topic was deleted, along with its queue files, and then recreated.
             *queue = QueueSeen::default();
         }
         queue.next = offset.checked_add(1);
@@ -175,13 +176,13 @@ impl Verify<'_> {
         }
         let expected = expected.filter(|expected| *expected != offset && offset != 0)?;
         Some(format!(
-            "queue {} of topic {}: queue offset {offset} came where {expected} was next",
+            "queue {} of topic {}: found queue offset {offset}, expected {expected}",
             record.queue_id, record.topic
         ))
     }
 }
 
-/// Checks the checksum over all of a record, if it has one.
+/// Verifies the whole-record CRC, if the record has one.
 fn check_crc_property(bytes: &[u8]) -> Result<(), String> {
     let Some((record, property)) = bytes
         .len()
@@ -201,7 +202,7 @@ fn check_crc_property(bytes: &[u8]) -> Result<(), String> {
         return Ok(());
     }
     Err(format!(
-        "the record's CRC32 is {found:#010x}, its property __CRC32# says {}",
-        stored.map_or("no number".to_owned(), |stored| format!("{stored:#010x}"))
+        "the record's CRC32 is {found:#010x}, but its __CRC32# property is {}",
+        stored.map_or("not a number".to_owned(), |stored| format!("{stored:#010x}"))
     ))
 }

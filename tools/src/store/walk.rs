@@ -1,12 +1,12 @@
-//! A walk over the log of one shard, batch by batch, as a start of the broker does it, but with nothing changed and with
-//! memory that does not grow with the log or with a batch.
+//! Iterates over one shard's log batch by batch, as broker recovery does, but read-only. Memory use does not grow with
+//! the log or with a batch.
 //!
-//! 1. A batch counts if its records follow each other up to a seal that says where the batch began, how many records it
-//!    has, what their CRC is and which seal came before. The records are given out only after all of that was checked.
-//! 2. Where that fails and a sound seal of this log lies further on, the bytes between are damaged, and the walk goes on
-//!    there. A broker that is writing can make a batch look like that for a moment, so it is looked at again first.
-//! 3. Where no seal follows, the log ends. What lies behind is a torn write or one under way: no damage, unless the
-//!    checkpoint or a seal says that the log was durable further than that.
+//! 1. A batch is valid if its records are contiguous up to a seal with the matching start position, record count, CRC
+//!    and previous seal. Its records are returned only after all of these checks pass.
+//! 2. If a batch is invalid and a valid seal of this log follows, the bytes in between are corrupt and the walk
+//!    continues there. A batch that a running broker is writing can briefly look invalid, so it is reread first.
+//! 3. If no seal follows, the log ends. Any later bytes are a torn or in-progress write. They are not corruption,
+//!    unless the checkpoint or a seal shows that the log was durable beyond that point.
 
 use super::files::{Error, LogFiles};
 use super::quarantine::crc_of_range;
@@ -16,51 +16,48 @@ use protocol::model::{OffsetForm, ShardId};
 use std::io;
 use std::time::Duration;
 
-/// How long a write that is under way may take to settle, and how often a walk waits for that.
+/// How long to wait for an in-progress write, and the maximum number of such waits per walk.
 const SETTLE_TIME: Duration = Duration::from_millis(20);
 const SETTLE_WAITS_MAX: u32 = 50;
 
-/// What the walk met.
+/// The result of one step of the walk.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step {
-    /// A batch that is as it was written.
+    /// An intact batch.
     Batch(Batch),
-    /// Bytes that are not what was written there.
-    Damage(DamagedRange),
-    /// The end.
+    /// A corrupt range.
+    Corrupt(CorruptRange),
     End(LogEnd),
 }
 
-/// A sound batch.
+/// An intact batch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Batch {
-    /// Its seal.
     pub seal: Seal,
-    /// Position of the seal.
     pub seal_position: u64,
 }
 
-/// A part of the log that is damaged.
+/// A corrupt range of the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct DamagedRange {
-    /// Where the batch begins that is damaged.
+pub struct CorruptRange {
+    /// Start of the first corrupt batch.
     pub from: u64,
-    /// Where the walk goes on.
+    /// The position at which the walk resumes.
     pub to: u64,
-    /// What is wrong, at the first place.
+    /// The first problem found in the range.
     pub reason: String,
 }
 
-/// Where a log ends.
+/// The end of a log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LogEnd {
-    /// Behind the last sound batch.
+    /// The position after the last intact batch.
     pub position: u64,
-    /// Bytes behind it that a write was cut short of, or is under way with.
+    /// Bytes of a torn or in-progress write after that position.
     pub torn_bytes: u64,
 }
 
-/// A walk over one shard's log.
+/// A cursor over one shard's log.
 #[derive(Debug)]
 pub struct LogWalk {
     window: Window,
@@ -69,17 +66,17 @@ pub struct LogWalk {
     offsets: OffsetForm,
     position: u64,
     previous: Option<u32>,
-    /// Where the checkpoint says that the log ends, if it was closed in good order.
+    /// The log's end according to the checkpoint, if the store was closed cleanly.
     clean_end: Option<u64>,
-    /// How far behind what is durable a write can have been.
+    /// Maximum distance by which writes can extend beyond the durable position.
     reach: u64,
-    /// Everything below is known to have been durable.
+    /// The log is known to have been durable up to this position.
     pub synced: u64,
     waits: u32,
 }
 
 impl LogWalk {
-    /// From the first byte that is kept.
+    /// Starts at the first retained byte.
     #[must_use]
     pub fn new(log: LogFiles, shard: ShardId, store: &Description, checkpoint: Option<&Checkpoint>) -> LogWalk {
         let position = log.min().unwrap_or(0);
@@ -97,19 +94,18 @@ impl LogWalk {
         }
     }
 
-    /// Where the walk is.
     #[must_use]
     pub fn position(&self) -> u64 {
         self.position
     }
 
-    /// Position behind the last segment.
+    /// Returns the position after the last segment.
     #[must_use]
-    pub fn about_end(&self) -> u64 {
+    pub fn estimated_end(&self) -> u64 {
         self.window.log.max().unwrap_or(0)
     }
 
-    /// Leaves out the segments before the one that `position` lies in. Segments begin with a batch.
+    /// Skips the segments before the one containing `position`. Every segment starts with a batch.
     pub fn skip_to_segment_of(&mut self, position: u64) {
         let base = self.window.log.base_of(position);
         if base > self.position {
@@ -117,7 +113,7 @@ impl LogWalk {
         }
     }
 
-    /// Whether a sound batch has come behind the end that was met.
+    /// Whether an intact batch has been appended since the walk reached the end.
     ///
     /// # Errors
     /// The directory cannot be listed.
@@ -127,20 +123,20 @@ impl LogWalk {
         if !self.window.log.has(self.position) {
             return Ok(false);
         }
-        // A shard that is closed while it is followed has written a last batch, not this checkpoint.
+        // If the shard has been written since, the checkpoint's clean end no longer applies.
         self.clean_end = None;
         Ok(self.check_batch(self.position, self.previous).is_ok())
     }
 
-    /// The next batch, damage or the end; after the end, the end.
+    /// Returns the next batch, corrupt range or the end. Calls after the end return the end again.
     ///
     /// # Errors
-    /// The directory cannot be listed any more, or a segment cannot be read.
+    /// The directory cannot be listed, or a segment cannot be read.
     pub fn step(&mut self) -> Result<Step, Error> {
         let step = self.next_step()?;
         match step {
             Step::Batch(_) => self.window.log.clear_failure(),
-            Step::Damage(_) => self.window.log.check_skippable()?,
+            Step::Corrupt(_) => self.window.log.check_skippable()?,
             Step::End(_) => self.check_available()?,
         }
         Ok(step)
@@ -159,18 +155,18 @@ impl LogWalk {
             return Ok(step);
         }
         match self.check_batch(self.position, self.previous) {
-            Ok(batch) => Ok(self.go_on(batch)),
+            Ok(batch) => Ok(self.advance(batch)),
             Err(_) if self.clean_end == Some(self.position) => Ok(self.end(0)),
             Err(reason) => {
-                // Before the search for the next seal, which would try every sector of an unreadable log.
+                // Check first, since the search for the next seal would try every sector of an unreadable log.
                 self.window.log.check_before_search()?;
-                self.judge(reason)
+                self.classify_failure(reason)
             }
         }
     }
 
-    fn go_on(&mut self, batch: Batch) -> Step {
-        self.position = self.behind(&batch.seal, batch.seal_position);
+    fn advance(&mut self, batch: Batch) -> Step {
+        self.position = self.position_after(&batch.seal, batch.seal_position);
         self.previous = Some(batch.seal.crc);
         self.synced = self.synced.max(batch.seal.synced_to);
         Step::Batch(batch)
@@ -183,13 +179,13 @@ impl LogWalk {
         })
     }
 
-    fn damage(&mut self, to: u64, previous: Option<u32>, reason: String) -> Step {
+    fn corruption(&mut self, to: u64, previous: Option<u32>, reason: String) -> Step {
         let from = self.position;
         (self.position, self.previous) = (to, previous);
-        Step::Damage(DamagedRange { from, to, reason })
+        Step::Corrupt(CorruptRange { from, to, reason })
     }
 
-    /// A segment that is not there is damage if one follows, unless retention has taken it while this walk was on its way.
+    /// A missing segment is corruption if a later one exists, unless retention deleted it during the walk.
     fn skip_missing_segment(&mut self) -> Result<Option<Step>, Error> {
         while !self.window.log.has(self.position) {
             let was_first = self.window.log.min().is_none_or(|min| min >= self.position);
@@ -203,12 +199,13 @@ impl LogWalk {
                     (self.position, self.previous) = (next, None);
                 }
                 Some(next) => {
-                    let reason = format!("the segment {:020} is missing", self.window.log.base_of(self.position));
-                    return Ok(Some(self.damage(next, None, reason)));
+                    let reason = format!("segment {:020} is missing", self.window.log.base_of(self.position));
+                    return Ok(Some(self.corruption(next, None, reason)));
                 }
                 None if self.position < self.synced => {
-                    let reason = "the log was durable up to there, but its last segments are missing".to_owned();
-                    return Ok(Some(self.damage(self.synced, None, reason)));
+                    let reason =
+                        "the log was durable up to the end of this range, but its last segments are missing".to_owned();
+                    return Ok(Some(self.corruption(self.synced, None, reason)));
                 }
                 None => return Ok(Some(self.end(0))),
             }
@@ -216,10 +213,10 @@ impl LogWalk {
         Ok(None)
     }
 
-    /// See 2. and 3. at the head of this file.
-    fn judge(&mut self, reason: String) -> Result<Step, Error> {
+    /// Applies rules 2 and 3 of the module documentation.
+    fn classify_failure(&mut self, reason: String) -> Result<Step, Error> {
         let from = self.position;
-        if self.is_gone(from)? {
+        if self.is_segment_deleted(from)? {
             return self.next_step();
         }
         let to = if from < self.synced {
@@ -231,29 +228,29 @@ impl LogWalk {
         if seal.is_none() && from >= self.synced {
             return Ok(self.end(last_used.saturating_sub(from)));
         }
-        if let Some(batch) = self.look_again(from) {
-            return Ok(self.go_on(batch));
+        if let Some(batch) = self.reread_batch(from) {
+            return Ok(self.advance(batch));
         }
-        // That took a while.
-        if self.is_gone(from)? {
+        // Retention may have deleted the segment during the waits above.
+        if self.is_segment_deleted(from)? {
             return self.next_step();
         }
         let reason = self.explain(from, reason);
-        let Some((to, previous)) = self.behind_damage(from) else {
+        let Some((to, previous)) = self.resume_position(from) else {
             let to = self.synced.max(from);
-            let reason = format!("{reason}; nothing sound follows, though the log was durable up to {to}");
-            return Ok(self.damage(to, None, reason));
+            let reason = format!("{reason}; no valid batch follows, although the log was durable up to {to}");
+            return Ok(self.corruption(to, None, reason));
         };
-        Ok(self.damage(to, previous, reason))
+        Ok(self.corruption(to, previous, reason))
     }
 
-    /// Retention may have taken the segment that a position lies in.
-    fn is_gone(&mut self, position: u64) -> Result<bool, Error> {
+    /// Whether retention has deleted the segment containing `position`.
+    fn is_segment_deleted(&mut self, position: u64) -> Result<bool, Error> {
         self.window.log.refresh()?;
         Ok(!self.window.log.has(position))
     }
 
-    fn look_again(&mut self, from: u64) -> Option<Batch> {
+    fn reread_batch(&mut self, from: u64) -> Option<Batch> {
         loop {
             self.window.forget();
             if let Ok(batch) = self.check_batch(from, self.previous) {
@@ -267,23 +264,24 @@ impl LogWalk {
         }
     }
 
-    /// Where the walk goes on behind damage that begins at `from`, and the CRC of the seal before if that is known.
-    fn behind_damage(&mut self, from: u64) -> Option<(u64, Option<u32>)> {
+    /// Returns the position at which to resume after corruption at `from`, and the CRC of the preceding seal if it is
+    /// known.
+    fn resume_position(&mut self, from: u64) -> Option<(u64, Option<u32>)> {
         let mut search = from;
         loop {
             let (seal, position) = self.find_seal(search, u64::MAX).0?;
             if seal.start > from && self.check_batch(seal.start, None).is_ok() {
                 return Some((seal.start, None));
             }
-            // Its own batch is the damaged one, or one of them.
+            // This seal's own batch is corrupt.
             if seal.start >= from {
-                return Some((self.behind(&seal, position), Some(seal.crc)));
+                return Some((self.position_after(&seal, position), Some(seal.crc)));
             }
             search = position + 1;
         }
     }
 
-    fn behind(&self, seal: &Seal, position: u64) -> u64 {
+    fn position_after(&self, seal: &Seal, position: u64) -> u64 {
         if seal.ends_segment {
             self.window.log.end_of(position)
         } else {
@@ -291,11 +289,11 @@ impl LogWalk {
         }
     }
 
-    /// The batch that begins at `start`, if it is sound; else what is wrong.
+    /// Verifies the batch at `start`, and returns it or a description of the problem.
     fn check_batch(&mut self, start: u64, previous: Option<u32>) -> Result<Batch, String> {
         let mut crc = crc32fast::Hasher::new();
         let (mut position, mut records) = (start, 0_u32);
-        // Its records are visited afterwards.
+        // Keep the batch in the window, since its records are visited next.
         self.window.keep_from(start);
         loop {
             let (kind, size) = self.record_size(position)?;
@@ -303,7 +301,7 @@ impl LogWalk {
             let record = self.window.bytes(position, size)?;
             if kind == RecordKind::Seal {
                 let seal = seal_at(record, position, shard, store_id)
-                    .ok_or_else(|| format!("the seal at {position} is damaged"))?;
+                    .ok_or_else(|| format!("the seal at {position} is corrupt"))?;
                 check_seal(&seal, (start, records), crc.finalize(), previous)?;
                 return Ok(Batch {
                     seal,
@@ -313,10 +311,12 @@ impl LogWalk {
             match own_offset(kind, record) {
                 Some(own) if own == offsets.offset(shard, position) => {}
                 own => {
-                    let says = own.map_or("nowhere".to_owned(), |own| {
-                        format!("at {} of shard {}", offsets.position(own), offsets.shard(own))
+                    let claimed = own.map_or("missing".to_owned(), |own| {
+                        format!("{} of shard {}", offsets.position(own), offsets.shard(own))
                     });
-                    return Err(format!("the record at {position} says that it lies {says}"));
+                    return Err(format!(
+                        "the record at {position} has the wrong physical offset: {claimed}"
+                    ));
                 }
             }
             crc.update(record);
@@ -330,20 +330,20 @@ impl LogWalk {
         let header = self.window.bytes(position, 8)?;
         let (kind, size) = kind_and_size(header).ok_or_else(|| {
             let hex: String = header.iter().map(|byte| format!("{byte:02x}")).collect();
-            format!("no record begins at {position}: size and magic are {hex}")
+            format!("no valid record at {position}: size and magic are {hex}")
         })?;
         if position + size as u64 > segment_end {
             return Err(format!(
-                "the record at {position} of {size} bytes leads out of its segment"
+                "the record at {position} of {size} bytes extends beyond its segment"
             ));
         }
         Ok((kind, size))
     }
 
-    /// Visits the records of a sound batch, without its seal.
+    /// Visits the records of an intact batch, excluding its seal.
     ///
     /// # Errors
-    /// What `visit` says, or that the log has gone in the meantime.
+    /// An error from `visit`, or the segment has been deleted in the meantime.
     pub fn records<E: From<Error>>(
         &mut self,
         batch: &Batch,
@@ -351,17 +351,17 @@ impl LogWalk {
     ) -> Result<(), E> {
         let mut position = batch.seal.start;
         while position < batch.seal_position {
-            let (kind, size) = self.record_size(position).map_err(gone)?;
-            visit(kind, position, self.window.bytes(position, size).map_err(gone)?)?;
+            let (kind, size) = self.record_size(position).map_err(reread_error)?;
+            visit(kind, position, self.window.bytes(position, size).map_err(reread_error)?)?;
             position += size as u64;
         }
         Ok(())
     }
 
-    /// A record of the log, if one of that size is at `position`.
+    /// Reads the record at `position`, which must have the given size.
     ///
     /// # Errors
-    /// What is there instead.
+    /// A description of why no such record is there.
     pub fn record_at(&mut self, position: u64, size: usize) -> Result<(RecordKind, &[u8]), String> {
         self.window.fill(position, size.max(8))?;
         let (kind, found) = self.record_size(position)?;
@@ -371,17 +371,17 @@ impl LogWalk {
         Ok((kind, self.window.bytes(position, size)?))
     }
 
-    /// CRC-32 of a range, as far as it can be read.
+    /// Returns the CRC-32 of the readable bytes of a range.
     pub fn crc_of_range(&mut self, from: u64, to: u64) -> u32 {
         crc_of_range(&mut self.window, from, to)
     }
 
-    /// Whether a position lies below the first segment, as it is now.
+    /// Whether `position` is below the current first segment.
     ///
     /// # Errors
     /// The directory cannot be listed.
     pub fn is_deleted(&mut self, position: u64) -> Result<bool, Error> {
-        // What was listed before may have been deleted since.
+        // A previously listed segment may have been deleted since.
         let path = self.window.log.path_of(position);
         if path.is_none_or(|path| !path.exists()) {
             self.window.log.refresh()?;
@@ -389,7 +389,7 @@ impl LogWalk {
         Ok(self.window.log.min().is_none_or(|min| position < min))
     }
 
-    /// Which record of a damaged batch it is, if one can be told.
+    /// Extends `reason` with the first corrupt message of the batch, if one can be identified.
     fn explain(&mut self, start: u64, reason: String) -> String {
         let mut position = start;
         while let Ok((kind, size)) = self.record_size(position) {
@@ -410,8 +410,8 @@ impl LogWalk {
         reason
     }
 
-    /// The first seal of this log from `from` on and before `to` that is sound in itself, with its position; and the position
-    /// behind the last byte that is not zero, as far as was looked.
+    /// Returns the first valid seal of this log in `from..to` with its position, and the position after the last
+    /// non-zero byte scanned.
     fn find_seal(&mut self, from: u64, to: u64) -> (Option<(Seal, u64)>, u64) {
         let (mut position, mut last_used) = (from, from);
         loop {
@@ -427,7 +427,7 @@ impl LogWalk {
             }
             let written = self.window.log.data_from(position);
             if written > position {
-                // Nothing was ever written before that place, so no seal begins there.
+                // Skip unwritten space, which cannot contain a seal.
                 position = written;
                 continue;
             }
@@ -442,13 +442,13 @@ impl LogWalk {
                 if let Some(found) = seal_in(used, position, |seal, at| is_ours(seal) && seal.position() == Some(at)) {
                     return (Some(found), last_used);
                 }
-                // A segment that is used again is full of what it held before; that is no write that was cut short.
+                // A recycled segment is full of its old content, which is not a torn write.
                 if seal_in(used, position, |seal, at| is_ours(seal) && seal.position() < Some(at)).is_none() {
                     last_used = position + last as u64 + 1;
                 }
             }
             let read = self.window.content().len();
-            // Windows overlap by less than a seal, so that none is missed between two.
+            // Windows overlap by one byte less than a seal, so that none is missed at a boundary.
             position = match read {
                 0..SEAL_SIZE => segment_end,
                 _ if position + read as u64 >= segment_end => segment_end,
@@ -458,10 +458,10 @@ impl LogWalk {
     }
 }
 
-fn gone<E: From<Error>>(reason: String) -> E {
+fn reread_error<E: From<Error>>(reason: String) -> E {
     let source = io::Error::other(reason);
     E::from(Error::Io {
-        action: "read once more",
+        action: "reread",
         path: "the log".into(),
         source,
     })
@@ -470,27 +470,27 @@ fn gone<E: From<Error>>(reason: String) -> E {
 fn check_seal(seal: &Seal, (start, records): (u64, u32), batch_crc: u32, previous: Option<u32>) -> Result<(), String> {
     if seal.start != start || seal.records != records {
         return Err(format!(
-            "a batch of {records} records begins at {start}, but its seal is of {} records from {} on",
+            "a batch of {records} records starts at {start}, but its seal covers {} records starting at {}",
             seal.records, seal.start
         ));
     }
     if previous.is_some_and(|previous| previous != seal.previous) {
-        return Err(format!("the batch at {start} does not follow the one before it"));
+        return Err(format!("the batch at {start} does not link to the previous seal"));
     }
     if seal.batch_crc != batch_crc {
-        return Err(format!("the checksum of the batch at {start} does not match"));
+        return Err(format!("checksum mismatch in the batch at {start}"));
     }
     Ok(())
 }
 
-/// A seal of this log, at its place.
+/// Decodes a seal, if it belongs to this log and this position.
 fn seal_at(bytes: &[u8], position: u64, shard: ShardId, store_id: u64) -> Option<Seal> {
     let seal = Seal::decode(bytes)?;
     let is_ours = seal.shard == shard && seal.store_id == store_id && seal.position() == Some(position);
     is_ours.then_some(seal)
 }
 
-/// The first seal that is sound in itself and wanted, by what it says and where it lies.
+/// Returns the first seal in `window` that has a valid checksum and that `wanted` accepts, with its position.
 fn seal_in(window: &[u8], position: u64, wanted: impl Fn(&Seal, u64) -> bool) -> Option<(Seal, u64)> {
     const SIZE_FIELD: [u8; 4] = 80_u32.to_be_bytes();
     const _: () = assert!(SEAL_SIZE == 80, "a seal begins with its size");

@@ -1,31 +1,30 @@
-//! A window on a log: what was read of it at once, in large pieces, so that memory does not grow with the log.
+//! A sliding window over a log. It reads in large chunks, so memory use does not grow with the log.
 
 use super::files::LogFiles;
 use super::read_ahead::{ALIGNMENT, Piece, ReadAhead};
 use std::fs::File;
 use std::sync::Arc;
 
-/// Bytes read at once.
+/// Bytes per read.
 pub const WINDOW_SIZE: usize = 4 << 20;
-/// The unit in which a disk loses data.
+/// The granularity at which a disk loses data.
 pub const SECTOR_SIZE: u64 = 4096;
 
-/// Some bytes of a log.
+/// A buffered range of a log.
 #[derive(Debug)]
 pub struct Window {
-    /// The log.
     pub log: LogFiles,
     content: Piece,
     position: u64,
-    /// From here on what was read is wanted again.
+    /// Data from this position on will be read again, so it is retained.
     kept: u64,
     ahead: Option<ReadAhead>,
-    /// The segment that is read ahead, opened for that.
+    /// The segment being read ahead, opened for direct I/O.
     direct: Option<(u64, Arc<File>)>,
 }
 
 impl Window {
-    /// On nothing yet.
+    /// Creates an empty window.
     #[must_use]
     pub fn new(log: LogFiles) -> Window {
         Window {
@@ -38,13 +37,13 @@ impl Window {
         }
     }
 
-    /// What was read last.
+    /// Returns the buffered bytes.
     #[must_use]
     pub fn content(&self) -> &[u8] {
         self.content.content()
     }
 
-    /// What was read is read again when it is wanted again.
+    /// Discards the buffered bytes, so that the next access rereads them.
     pub fn forget(&mut self) {
         self.content.clear();
         if let Some(ahead) = &mut self.ahead {
@@ -52,21 +51,21 @@ impl Window {
         }
     }
 
-    /// Keeps what is there from `position` on while the window goes on, if there is space: a batch is looked at twice, and most
-    /// windows end within one.
+    /// Retains the data from `position` on as the window advances, if there is headroom. Each batch is processed twice,
+    /// and most windows end within a batch.
     pub fn keep_from(&mut self, position: u64) {
         self.kept = position;
     }
 
-    /// `size` bytes at `position`.
+    /// Returns `size` bytes at `position`.
     ///
     /// # Errors
-    /// Why they cannot be had, for people.
+    /// A description of why they cannot be read.
     pub fn bytes(&mut self, position: u64, size: usize) -> Result<&[u8], String> {
         if !self.holds(position, size) {
             self.fill(position, size.max(WINDOW_SIZE))?;
             if !self.holds(position, size) {
-                return Err(format!("the log's file ends within the record at {position}"));
+                return Err(format!("the segment file ends within the record at {position}"));
             }
         }
         let from = usize::try_from(position - self.position).unwrap_or(usize::MAX);
@@ -78,16 +77,16 @@ impl Window {
         position >= self.position && position.saturating_add(size as u64) <= end
     }
 
-    /// Reads up to `size` bytes from `position`, as far as the segment goes and the disk gives them.
+    /// Reads up to `size` bytes at `position`, stopping at the end of the segment or at an unreadable sector.
     ///
     /// # Errors
     /// Not even the first byte can be read.
     pub fn fill(&mut self, position: u64, size: usize) -> Result<(), String> {
-        if size == WINDOW_SIZE && self.go_on(position) {
+        if size == WINDOW_SIZE && self.advance(position) {
             return Ok(());
         }
         self.position = position;
-        // Up to an aligned place, so that what is read ahead can follow.
+        // Extend the read to an aligned position, so that read-ahead can continue from there.
         let unaligned = position % ALIGNMENT as u64;
         let wanted = size + usize::try_from((ALIGNMENT as u64 - unaligned) % ALIGNMENT as u64).unwrap_or(0);
         let wanted = if size == WINDOW_SIZE { wanted } else { size };
@@ -101,9 +100,9 @@ impl Window {
                 }
                 Ok(())
             }
-            // One bad sector fails the whole read; what is before it may be all that is wanted.
+            // One bad sector fails the whole read, but the bytes before it may be enough.
             Err(error) => match self.read_sectors(position, size) {
-                0 => Err(format!("the log cannot be read at {position}: {error}")),
+                0 => Err(format!("failed to read the log at {position}: {error}")),
                 _ => Ok(()),
             },
         }
@@ -126,8 +125,9 @@ impl Window {
         self.content().len()
     }
 
-    /// Takes what was read ahead, if it follows what is there and `position` lies in that or at its end.
-    fn go_on(&mut self, position: u64) -> bool {
+    /// Advances to the read-ahead chunk, if it follows the current content and `position` is within or at the end of
+    /// that content.
+    fn advance(&mut self, position: u64) -> bool {
         let end = self.position + self.content().len() as u64;
         let (Some(ahead), true) = (&mut self.ahead, (self.position..=end).contains(&position)) else {
             return false;
@@ -140,17 +140,17 @@ impl Window {
         };
         let kept = self.kept.clamp(self.position, position);
         let Some(from) = add(kept).or_else(|| add(position)) else {
-            ahead.give_back(next);
+            ahead.recycle(next);
             return false;
         };
         let before = std::mem::replace(&mut self.content, next);
-        ahead.give_back(before);
+        ahead.recycle(before);
         self.position = from;
         self.read_ahead();
         true
     }
 
-    /// Has what follows read by another thread.
+    /// Starts reading the next chunk on the background thread.
     fn read_ahead(&mut self) {
         let next = self.position + self.content().len() as u64;
         let base = self.log.base_of(next);
@@ -172,7 +172,8 @@ impl Window {
     }
 }
 
-/// The last byte that is not zero. Most of what is searched is space never written to: looked at in large steps.
+/// Returns the index of the last non-zero byte. Compares whole blocks first, since most of the input is unwritten
+/// space.
 #[must_use]
 pub fn last_not_zero(bytes: &[u8]) -> Option<usize> {
     const STEP: usize = 4096;
@@ -191,7 +192,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_read_ahead_joins_what_was_read_before() {
+    fn read_ahead_is_contiguous_with_the_current_content() {
         const SEGMENT_SIZE: u64 = 12 << 20;
         let directory = tempfile::tempdir().unwrap();
         let words = (0..SEGMENT_SIZE).step_by(8).flat_map(u64::to_be_bytes);
@@ -203,7 +204,7 @@ mod tests {
         let log = LogFiles::find(vec![directory.path().to_owned()], SEGMENT_SIZE).unwrap();
         let can_be_direct = log.open_direct(0).is_some();
         let mut window = Window::new(log);
-        // Of no size that divides a piece.
+        // Sizes that do not divide the chunk size.
         for size in [3000_usize, 1_000_000] {
             for position in (0..SEGMENT_SIZE - size as u64).step_by(size) {
                 let bytes = window.bytes(position, size).unwrap();
@@ -214,7 +215,7 @@ mod tests {
             }
         }
         assert_eq!(window.ahead.is_some(), can_be_direct);
-        // What is kept stays, as far as there is headroom.
+        // Retained data stays in the window, up to the headroom.
         for kept in [0, 5 << 20] {
             window.forget();
             window.keep_from(kept);
@@ -228,8 +229,8 @@ mod tests {
         for position in (0..SEGMENT_SIZE - 3000).step_by(3000) {
             assert_eq!(window.bytes(position, 3000).unwrap()[..8], position.to_be_bytes());
         }
-        assert!(window.position > 0, "not all of it");
-        // A place far away, and back.
+        assert!(window.position > 0, "retention is limited by the headroom");
+        // Seek far ahead, then back.
         for position in [8_u64 << 20, 80, 11 << 20] {
             assert_eq!(window.bytes(position, 8).unwrap(), position.to_be_bytes());
         }

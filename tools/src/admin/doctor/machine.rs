@@ -1,4 +1,4 @@
-//! What is wrong with the machine that this runs on, for a broker that were to run here, and with configuration files.
+//! Checks configuration files, and whether the local machine is fit to run a broker.
 
 use super::{Finding, error, warning};
 use runtime::probe::{IoPath, Refusal, probe};
@@ -6,7 +6,7 @@ use rustix::process::{Resource, getrlimit};
 use std::path::Path;
 use std::process::Command;
 
-/// A broker with a thousand clients, and files beside them.
+/// Enough file descriptors for a thousand clients plus the store's files.
 const FILES_MIN: u64 = 10_000;
 
 pub(super) fn findings() -> Vec<Finding> {
@@ -15,29 +15,30 @@ pub(super) fn findings() -> Vec<Finding> {
         && refusal != Refusal::Configured
     {
         let text = refusal.to_string();
-        let (cause, fix) = text
-            .split_once("; fix: ")
-            .unwrap_or((&text, "look at dmesg; brokers run on blocking threads meanwhile"));
+        let (cause, fix) = text.split_once("; fix: ").unwrap_or((
+            &text,
+            "check dmesg; until this is fixed, brokers use blocking I/O threads",
+        ));
         findings.push(warning(
             "this machine",
-            format!("io_uring cannot be used: {cause}"),
+            format!("io_uring is unavailable: {cause}"),
             fix,
         ));
     }
     let files = getrlimit(Resource::Nofile).current;
     if let Some(limit) = files.filter(|limit| *limit < FILES_MIN) {
-        let fix = "LimitNOFILE=655350 in the unit, or ulimit -n 655350";
+        let fix = "set LimitNOFILE=655350 in the systemd unit, or run ulimit -n 655350";
         findings.push(warning(
             "this machine",
-            format!("a process may open {limit} files and connections only"),
+            format!("the open file limit is only {limit}"),
             fix,
         ));
     }
     findings
 }
 
-/// What `mqbroker --check` says of a configuration file: keys that are wrong, that change nothing, that do not go together.
-pub(super) fn of_config(file: &Path) -> Vec<Finding> {
+/// Runs `mqbroker --check` on a configuration file, which reports invalid, ineffective and conflicting keys.
+pub(super) fn check_config(file: &Path) -> Vec<Finding> {
     let about = format!("configuration {}", file.display());
     let beside = std::env::current_exe()
         .ok()
@@ -48,8 +49,8 @@ pub(super) fn of_config(file: &Path) -> Vec<Finding> {
     let checked = match Command::new(&program).arg("--check").arg("-c").arg(file).output() {
         Ok(checked) => checked,
         Err(failure) => {
-            let cause = format!("it cannot be checked: {}: {failure}", program.display());
-            return vec![warning(about, cause, "put mqbroker beside mqadmin, or into PATH")];
+            let cause = format!("failed to run {}: {failure}", program.display());
+            return vec![warning(about, cause, "install mqbroker next to mqadmin or on PATH")];
         }
     };
     let text = [checked.stdout, checked.stderr].concat();
@@ -63,12 +64,12 @@ pub(super) fn of_config(file: &Path) -> Vec<Finding> {
     findings
 }
 
-/// A line of `mqbroker --check`: how bad it is, and behind a colon what and perhaps how to mend it.
+/// Parses a line of `mqbroker --check`: `SEVERITY: CAUSE`, optionally followed by `; fix: FIX`.
 fn finding_of(about: &str, line: &str) -> Option<Finding> {
     let (word, text) = line.split_once(": ")?;
     let (cause, fix) = text
         .split_once("; fix: ")
-        .unwrap_or((text, "take the line out; docs/reference/broker-config.md has all keys"));
+        .unwrap_or((text, "remove the line; docs/reference/broker-config.md lists all keys"));
     match word {
         "stop" => Some(error(about, cause, fix)),
         "warning" | "notice" => Some(warning(about, cause, fix)),
@@ -82,7 +83,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_mqbroker_says_of_a_file_becomes_findings() {
+    fn mqbroker_check_output_becomes_findings() {
         let of = |line| finding_of("f", line).map(|finding| (finding.severity, finding.cause, finding.fix));
         let expected = (
             Severity::Error,

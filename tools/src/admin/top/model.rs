@@ -1,8 +1,8 @@
-//! What the cluster says, look by look. Rates come from the difference between two looks, so they are of now.
+//! Cluster data for `top`. Rates are computed from the difference between two polls, so they are current.
 
 use super::state::{State, View};
 use crate::admin::consumer::diff;
-use crate::admin::context::{Context, ask_all};
+use crate::admin::context::{Context, request_all};
 use crate::admin::error::Error;
 use client::{PullConsumer, PullOptions, ReceivedMessage, RouteQueue};
 use protocol::body::offset::OffsetWrapper;
@@ -10,7 +10,7 @@ use protocol::body::queue::WireQueue;
 use runtime::Instant;
 use std::collections::BTreeMap;
 
-/// Newest messages of a topic that are shown.
+/// Number of messages in the tail view.
 const TAIL: usize = 200;
 
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -19,8 +19,8 @@ pub(super) struct Broker {
     pub(super) name: String,
     pub(super) id: i64,
     pub(super) address: String,
-    /// Figures by name; none if it does not answer.
-    pub(super) figures: BTreeMap<String, String>,
+    /// Runtime statistics; empty if the broker did not respond.
+    pub(super) statistics: BTreeMap<String, String>,
     pub(super) failure: Option<String>,
     pub(super) in_rate: f64,
     pub(super) out_rate: f64,
@@ -34,8 +34,8 @@ pub(super) struct Topic {
     pub(super) end: i64,
     pub(super) in_rate: f64,
     pub(super) updated_ms: i64,
-    /// Messages that wait for their time.
-    pub(super) waiting: u64,
+    /// Pending timer messages.
+    pub(super) pending: u64,
 }
 
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -48,27 +48,27 @@ pub(super) struct Group {
     pub(super) queues: Vec<(WireQueue, OffsetWrapper)>,
 }
 
-/// The last look, and what is needed of the one before.
+/// The results of the latest poll, and the counters needed to compute rates.
 #[derive(Debug, Default)]
 pub(super) struct Model {
     pub(super) brokers: Vec<Broker>,
     pub(super) topics: Vec<Topic>,
     pub(super) groups: Vec<Group>,
     pub(super) tail: Vec<(RouteQueue, ReceivedMessage)>,
-    /// Why the cluster could not be asked.
+    /// The error of the latest poll, if it failed.
     pub(super) failure: Option<String>,
-    pub(super) asked_ms: i64,
+    pub(super) polled_ms: i64,
     /// Counters by kind and name, and when they were read.
     counters: BTreeMap<(char, String), (Instant, i64)>,
 }
 
 impl Model {
     pub(super) fn is_empty(&self) -> bool {
-        self.asked_ms == 0
+        self.polled_ms == 0
     }
 
-    /// Messages a second since the last look; what is known otherwise for the first.
-    #[expect(clippy::cast_precision_loss, reason = "a rate for people")]
+    /// Returns messages per second since the previous poll, or `otherwise` on the first poll.
+    #[expect(clippy::cast_precision_loss, reason = "the rate is only displayed")]
     fn rate(&mut self, kind: char, name: &str, count: i64, otherwise: f64) -> f64 {
         let now = Instant::now();
         let before = self.counters.insert((kind, name.to_owned()), (now, count));
@@ -80,16 +80,16 @@ impl Model {
         }
     }
 
-    /// Asks what the view needs.
-    pub(super) async fn ask(&mut self, context: &Context, state: &State) {
+    /// Fetches the data that the current view needs.
+    pub(super) async fn refresh(&mut self, context: &Context, state: &State) {
         self.failure = None;
-        if let Err(error) = self.look(context, state).await {
+        if let Err(error) = self.fetch(context, state).await {
             self.failure = error.to_string().lines().next().map(str::to_owned);
         }
-        self.asked_ms = runtime::wall_clock_ms();
+        self.polled_ms = runtime::wall_clock_ms();
     }
 
-    async fn look(&mut self, context: &Context, state: &State) -> Result<(), Error> {
+    async fn fetch(&mut self, context: &Context, state: &State) -> Result<(), Error> {
         let info = context.admin.cluster_info().await?;
         let mut places = Vec::new();
         for data in info.broker_addr_table.values() {
@@ -98,26 +98,31 @@ impl Model {
             }
         }
         let addresses: Vec<String> = places.iter().map(|place| place.3.clone()).collect();
-        let said = ask_all(addresses, |address| {
+        let response = request_all(addresses, |address| {
             let admin = context.admin.clone();
             async move { Ok(admin.runtime_info(&address).await?) }
         })
         .await;
         let mut brokers = Vec::new();
-        for ((cluster, name, id, address), said) in places.into_iter().zip(said) {
-            let failure = said
+        for ((cluster, name, id, address), response) in places.into_iter().zip(response) {
+            let failure = response
                 .as_ref()
                 .err()
                 .and_then(|error| error.to_string().lines().next().map(str::to_owned));
-            let figures = said.unwrap_or_default();
-            let number = |key: &str| figures.get(key).and_then(|text| text.parse::<i64>().ok()).unwrap_or(0);
-            let told = |key: &str| {
-                let text = figures.get(key).map_or("", String::as_str);
+            let statistics = response.unwrap_or_default();
+            let number = |key: &str| {
+                statistics
+                    .get(key)
+                    .and_then(|text| text.parse::<i64>().ok())
+                    .unwrap_or(0)
+            };
+            let reported = |key: &str| {
+                let text = statistics.get(key).map_or("", String::as_str);
                 text.split(' ').next().and_then(|text| text.parse().ok()).unwrap_or(0.0)
             };
             let (puts, gets) = (number("msgPutTotalTodayNow"), number("msgGetTotalTodayNow"));
-            let in_rate = self.rate('p', &address, puts, told("putTps"));
-            let out_rate = self.rate('g', &address, gets, told("getTransferredTps"));
+            let in_rate = self.rate('p', &address, puts, reported("putTps"));
+            let out_rate = self.rate('g', &address, gets, reported("getTransferredTps"));
             brokers.push(Broker {
                 cluster,
                 name,
@@ -126,13 +131,13 @@ impl Model {
                 failure,
                 in_rate,
                 out_rate,
-                figures,
+                statistics,
             });
         }
         self.brokers = brokers;
         match state.view {
-            View::Groups | View::Queues => self.look_at_groups(context).await,
-            View::Topics | View::Tail => self.look_at_topics(context).await,
+            View::Groups | View::Queues => self.fetch_groups(context).await,
+            View::Topics | View::Tail => self.fetch_topics(context).await,
             View::Brokers => Ok(()),
         }
     }
@@ -145,20 +150,20 @@ impl Model {
         masters.map(|broker| broker.address.clone()).collect()
     }
 
-    async fn look_at_groups(&mut self, context: &Context) -> Result<(), Error> {
-        let lists = ask_all(self.masters(), |master| {
+    async fn fetch_groups(&mut self, context: &Context) -> Result<(), Error> {
+        let lists = request_all(self.masters(), |master| {
             let admin = context.admin.clone();
             async move { Ok(admin.broker_consume_stats(&master, false).await?) }
         })
         .await;
         let mut groups: BTreeMap<String, Group> = BTreeMap::new();
-        let mut told: BTreeMap<String, f64> = BTreeMap::new();
+        let mut reported: BTreeMap<String, f64> = BTreeMap::new();
         for list in lists {
             for (name, topics) in list?.consume_stats_list.into_iter().flatten() {
                 let group = groups.entry(name.clone()).or_default();
                 group.topics = group.topics.max(topics.len());
                 for stats in topics {
-                    *told.entry(name.clone()).or_default() += stats.consume_tps;
+                    *reported.entry(name.clone()).or_default() += stats.consume_tps;
                     for (queue, offset) in stats.offset_table {
                         group.lag = group.lag.saturating_add(diff(&offset));
                         group.consumed = group.consumed.saturating_add(offset.consumer_offset);
@@ -169,7 +174,7 @@ impl Model {
         }
         self.groups = Vec::new();
         for (name, mut group) in groups {
-            group.rate = self.rate('c', &name, group.consumed, told.get(&name).copied().unwrap_or(0.0));
+            group.rate = self.rate('c', &name, group.consumed, reported.get(&name).copied().unwrap_or(0.0));
             group.queues.sort_by(|one, other| one.0.cmp(&other.0));
             group.name = name;
             self.groups.push(group);
@@ -177,8 +182,8 @@ impl Model {
         Ok(())
     }
 
-    async fn look_at_topics(&mut self, context: &Context) -> Result<(), Error> {
-        let configs = ask_all(self.masters(), |master| {
+    async fn fetch_topics(&mut self, context: &Context) -> Result<(), Error> {
+        let configs = request_all(self.masters(), |master| {
             let admin = context.admin.clone();
             async move {
                 let topics = admin.all_topic_config(&master).await?.topic_config_table;
@@ -186,12 +191,12 @@ impl Model {
             }
         })
         .await;
-        let mut asked = Vec::new();
-        for answer in configs {
-            let (master, topics) = answer?;
-            asked.extend(topics.into_keys().map(|topic| (master.clone(), topic)));
+        let mut requests = Vec::new();
+        for response in configs {
+            let (master, topics) = response?;
+            requests.extend(topics.into_keys().map(|topic| (master.clone(), topic)));
         }
-        let stats = ask_all(asked, |(master, topic)| {
+        let stats = request_all(requests, |(master, topic)| {
             let admin = context.admin.clone();
             async move {
                 let stats = admin.topic_stats(&master, &topic).await?;
@@ -210,18 +215,18 @@ impl Model {
                 topic.updated_ms = topic.updated_ms.max(offset.last_update_timestamp);
             }
         }
-        let waiting = ask_all(self.masters(), |master| {
+        let pending = request_all(self.masters(), |master| {
             let admin = context.admin.clone();
             async move { Ok(admin.timer_metrics(&master).await?) }
         });
-        // A broker without timers does not know the question.
-        for (name, timers) in waiting
+        // A broker without timer support rejects this request.
+        for (name, timers) in pending
             .await
             .into_iter()
             .flatten()
             .flat_map(|metrics| metrics.timing_count)
         {
-            topics.entry(name).or_default().waiting += timers.count;
+            topics.entry(name).or_default().pending += timers.count;
         }
         self.topics = Vec::new();
         for (name, mut topic) in topics {
@@ -232,8 +237,8 @@ impl Model {
         Ok(())
     }
 
-    /// Asks what depends on the user's choice: the newest messages of a topic.
-    pub(super) async fn ask_chosen(&mut self, context: &Context, state: &State) {
+    /// Fetches the newest messages of the selected topic, if the tail view is open.
+    pub(super) async fn refresh_selection(&mut self, context: &Context, state: &State) {
         let (View::Tail, Some(topic)) = (state.view, &state.topic) else {
             return;
         };
@@ -248,13 +253,13 @@ impl Model {
     }
 }
 
-/// The newest messages of a topic, the newest first.
+/// Returns the newest messages of a topic, newest first.
 async fn newest(context: &Context, topic: &str) -> Result<Vec<(RouteQueue, ReceivedMessage)>, Error> {
     let consumer = PullConsumer::new(&context.client, "TOOLS_CONSUMER");
     let queues = consumer.queues(topic).await?;
     let each = (TAIL / queues.len().max(1)).clamp(1, 32);
     let each = i32::try_from(each).unwrap_or(1);
-    let found = ask_all(queues, |queue| {
+    let found = request_all(queues, |queue| {
         let consumer = consumer.clone();
         async move {
             let (min, max) = (consumer.min_offset(&queue).await?, consumer.max_offset(&queue).await?);

@@ -1,4 +1,4 @@
-//! The frame: tabs, a table, a line of state.
+//! Draws a frame of `top`: tabs, a table and a status line.
 
 use super::model::{Broker, Group, Model, Topic};
 use super::state::{State, View};
@@ -13,15 +13,15 @@ use ratatui::widgets::{Block, Clear, Paragraph, Row, Table, TableState, Tabs};
 
 const HELP: &str = "
   1-5, Tab, arrows   views: brokers, topics, groups, queues, tail
-  up down j k        choose a row; PageUp, PageDown, Home, End
-  Enter              a group's queues, a topic's newest messages
+  up down j k        select a row; PageUp, PageDown, Home, End
+  Enter              open a group's queues or a topic's newest messages
   Esc                back
-  s                  order by size or by name
-  /                  show only rows with a text in their name; Esc ends it
+  s                  sort by size or by name
+  /                  filter rows by name; Esc clears the filter
   p, space           pause
-  r                  ask now
-  + -                ask less or more often
-  q, Ctrl-C          end
+  r                  refresh now
+  + -                increase or decrease the refresh interval
+  q, Ctrl-C          quit
 ";
 
 pub(super) fn draw(frame: &mut Frame<'_>, model: &Model, state: &mut State) {
@@ -57,7 +57,7 @@ fn status<'a>(model: &Model, state: &State) -> Line<'a> {
         return Line::styled(failure.clone(), Style::new().fg(Color::Red));
     }
     if model.is_empty() {
-        return Line::from("asking the cluster...");
+        return Line::from("loading...");
     }
     let order = if state.by_size { "size" } else { "name" };
     let filter = if state.filter.is_empty() {
@@ -65,18 +65,18 @@ fn status<'a>(model: &Model, state: &State) -> Line<'a> {
     } else {
         format!("  filter {}", state.filter)
     };
-    let pace = if state.paused {
+    let interval = if state.paused {
         "paused".to_owned()
     } else {
         format!("every {} s", state.every)
     };
     Line::from(format!(
-        "{}  {pace}  by {order}{filter}  ? keys  q end",
-        local(model.asked_ms)
+        "{}  {interval}  by {order}{filter}  ? keys  q quit",
+        local(model.polled_ms)
     ))
 }
 
-/// A table whose chosen row is marked and stays in sight.
+/// Draws a table, with the selected row highlighted and scrolled into view.
 fn table<'a>(
     frame: &mut Frame<'_>,
     area: Rect,
@@ -86,7 +86,7 @@ fn table<'a>(
 ) {
     state.row = state.row.min(rows.len().saturating_sub(1));
     let chosen = if rows.is_empty() { None } else { Some(state.row) };
-    // Numbers stand at the right, and so does what is above them.
+    // Numeric columns and their headers are right-aligned.
     let heading = columns.iter().map(|column| match column.strip_prefix('>') {
         Some(column) => right(column.to_owned()),
         None => Line::from(*column),
@@ -99,7 +99,7 @@ fn table<'a>(
     frame.render_stateful_widget(table, area, &mut TableState::default().with_selected(chosen));
 }
 
-/// A number with marks between thousands.
+/// Formats a number with thousands separators.
 fn grouped(number: i64) -> String {
     let digits = number.unsigned_abs().to_string();
     let mut text = String::new();
@@ -120,11 +120,11 @@ fn right(text: String) -> Line<'static> {
     Line::from(text).right_aligned()
 }
 
-/// When the next message is due that waits for its time, and how many transactions are open; nothing where there is none.
-fn what_waits(brokers: &[&Broker]) -> String {
+/// Summarizes the next timer's due time and the number of open transactions. Empty if there are neither.
+fn pending_summary(brokers: &[&Broker]) -> String {
     let numbers = |name: &'static str| {
-        let figures = brokers.iter().filter(|broker| broker.id == 0);
-        figures.filter_map(move |broker| broker.figures.get(name)?.parse::<i64>().ok())
+        let statistics = brokers.iter().filter(|broker| broker.id == 0);
+        statistics.filter_map(move |broker| broker.statistics.get(name)?.parse::<i64>().ok())
     };
     let due = numbers("timersNextDueTime").min();
     let open: i64 = numbers("transactionsOpen").sum();
@@ -145,8 +145,8 @@ fn brokers_view(frame: &mut Frame<'_>, area: Rect, model: &Model, state: &mut St
         brokers.sort_by(|one, other| other.in_rate.total_cmp(&one.in_rate));
     }
     let rows = brokers.iter().map(|broker| {
-        let figure = |name: &str| broker.figures.get(name).cloned().unwrap_or_default();
-        let disk = figure("commitLogDiskRatio")
+        let statistic = |name: &str| broker.statistics.get(name).cloned().unwrap_or_default();
+        let disk = statistic("commitLogDiskRatio")
             .parse::<f64>()
             .map_or(String::new(), |ratio| format!("{:.0}%", ratio * 100.0));
         let role = if broker.id == 0 {
@@ -154,7 +154,7 @@ fn brokers_view(frame: &mut Frame<'_>, area: Rect, model: &Model, state: &mut St
         } else {
             format!("slave {}", broker.id)
         };
-        let state = broker.failure.clone().unwrap_or_else(|| figure("brokerVersionDesc"));
+        let state = broker.failure.clone().unwrap_or_else(|| statistic("brokerVersionDesc"));
         let style = if broker.failure.is_some() {
             Style::new().fg(Color::Red)
         } else {
@@ -167,11 +167,11 @@ fn brokers_view(frame: &mut Frame<'_>, area: Rect, model: &Model, state: &mut St
             Line::from(broker.address.clone()),
             right(rate(broker.in_rate)),
             right(rate(broker.out_rate)),
-            right(figure("putLatency99")),
+            right(statistic("putLatency99")),
             Line::from(longest_wait(broker)),
             right(disk),
-            right(figure("connections")),
-            right(figure("timersWaiting")),
+            right(statistic("connections")),
+            right(statistic("timersWaiting")),
             Line::from(state),
         ])
         .style(style)
@@ -181,21 +181,21 @@ fn brokers_view(frame: &mut Frame<'_>, area: Rect, model: &Model, state: &mut St
         "Version",
     ];
     let widths = [14, 14, 7, 21, 10, 10, 7, 6, 4, 5, 8, 7].map(Constraint::Length);
-    let title = format!(" Brokers {}{} ", brokers.len(), what_waits(&brokers));
+    let title = format!(" Brokers {}{} ", brokers.len(), pending_summary(&brokers));
     let rows = rows.collect();
     table(frame, area, state, (title, &columns, &widths), rows);
 }
 
-/// What slow sends wait for most: `core`, `disk` or `slaves`.
+/// Returns the stage in which slow sends wait longest: `core`, `disk` or `slaves`.
 fn longest_wait(broker: &Broker) -> String {
-    let waits = broker.figures.get("putWaits99").map_or("", String::as_str);
+    let waits = broker.statistics.get("putWaits99").map_or("", String::as_str);
     let waits = waits.split(' ').filter_map(|wait| wait.split_once(':'));
     let waits = waits.filter_map(|(stage, ms)| Some((stage, ms.parse::<f64>().ok().filter(|ms| *ms > 0.0)?)));
     let longest = waits.max_by(|one, other| one.1.total_cmp(&other.1));
     longest.map_or_else(String::new, |(stage, _ms)| stage.to_owned())
 }
 
-/// Topics as they are shown.
+/// Returns the filtered and sorted topics.
 pub(super) fn topics<'a>(model: &'a Model, state: &State) -> Vec<&'a Topic> {
     let mut topics: Vec<&Topic> = model.topics.iter().filter(|topic| state.accepts(&topic.name)).collect();
     if state.by_size {
@@ -222,8 +222,8 @@ fn topics_view(frame: &mut Frame<'_>, area: Rect, model: &Model, state: &mut Sta
             right(rate(topic.in_rate)),
             right(grouped(topic.messages)),
             right(topic.queues.to_string()),
-            right(if topic.waiting > 0 {
-                topic.waiting.to_string()
+            right(if topic.pending > 0 {
+                topic.pending.to_string()
             } else {
                 String::new()
             }),
@@ -244,7 +244,7 @@ fn topics_view(frame: &mut Frame<'_>, area: Rect, model: &Model, state: &mut Sta
     table(frame, area, state, (title, &columns, &widths), rows);
 }
 
-/// Groups as they are shown.
+/// Returns the filtered and sorted groups.
 pub(super) fn groups<'a>(model: &'a Model, state: &State) -> Vec<&'a Group> {
     let mut groups: Vec<&Group> = model.groups.iter().filter(|group| state.accepts(&group.name)).collect();
     if state.by_size {
@@ -291,7 +291,7 @@ fn groups_view(frame: &mut Frame<'_>, area: Rect, model: &Model, state: &mut Sta
     table(frame, area, state, (title, &columns, &widths), rows);
 }
 
-#[expect(clippy::cast_precision_loss, reason = "a guess for people")]
+#[expect(clippy::cast_precision_loss, reason = "the estimate is only displayed")]
 fn time_left(group: &Group) -> String {
     let seconds = group.lag as f64 / group.rate;
     if seconds < 120.0 {
@@ -317,7 +317,7 @@ fn queues_view(frame: &mut Frame<'_>, area: Rect, model: &Model, state: &mut Sta
         .unwrap_or(0)
         .max(1);
     let rows = queues.iter().map(|(queue, offset)| {
-        // A bar as long as the lag, beside the queue that is furthest behind.
+        // The bar shows the lag relative to the largest lag.
         let length = usize::try_from(diff(offset).max(0).saturating_mul(10) / most).unwrap_or(0);
         let last = if offset.last_timestamp > 0 {
             local(offset.last_timestamp)
@@ -362,7 +362,7 @@ fn queues_view(frame: &mut Frame<'_>, area: Rect, model: &Model, state: &mut Sta
 
 fn tail_view(frame: &mut Frame<'_>, area: Rect, model: &Model, state: &mut State) {
     let rows = model.tail.iter().map(|(queue, message)| {
-        // Letters that would move a terminal's cursor are shown as blanks.
+        // Replace control characters, which could move the terminal's cursor, with spaces.
         let body: String = message_text::body(message, 4096)
             .chars()
             .take(200)
@@ -396,7 +396,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn thousands_are_parted() {
+    fn thousands_are_separated() {
         assert_eq!(
             [0, 999, 1_000, -1_234_567].map(grouped),
             ["0", "999", "1,000", "-1,234,567"]

@@ -1,4 +1,4 @@
-//! What the user has chosen: view, row, order, filter; and what keys do.
+//! The UI state of `top` (view, row, sort order and filter) and its key bindings.
 
 use super::model::Model;
 use clap::ValueEnum;
@@ -36,12 +36,10 @@ impl View {
     }
 }
 
-/// What comes of a key.
+/// The result of a key press.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Reaction {
-    /// It goes on.
     Stay,
-    /// It ends.
     Quit,
 }
 
@@ -51,18 +49,18 @@ pub(super) struct State {
     pub(super) every: u64,
     pub(super) paused: bool,
     pub(super) help: bool,
-    /// Whether the order is by size (rate, lag) and not by name.
+    /// Whether rows are sorted by size (rate or lag) rather than by name.
     pub(super) by_size: bool,
     pub(super) filter: String,
-    /// Whether the filter is being written.
+    /// Whether the user is typing the filter.
     pub(super) filtering: bool,
     pub(super) row: usize,
     /// The group whose queues are shown.
     pub(super) group: Option<String>,
     /// The topic whose messages are shown.
     pub(super) topic: Option<String>,
-    /// Whether something was chosen that has not been asked for.
-    pub(super) wants_now: bool,
+    /// Whether to refresh immediately, for example because the view changed.
+    pub(super) refresh_now: bool,
 }
 
 impl State {
@@ -78,12 +76,13 @@ impl State {
             row: 0,
             group: None,
             topic: None,
-            wants_now: false,
+            refresh_now: false,
         }
     }
 
-    /// Chooses a group or topic where the view needs one and there is none yet: the first of the list.
-    pub(super) fn settle(&mut self, model: &Model) {
+    /// Selects the group with the most lag or the most recently written topic, if the view needs one and none is
+    /// selected.
+    pub(super) fn select_defaults(&mut self, model: &Model) {
         if self.view == View::Queues && self.group.is_none() {
             let worst = model.groups.iter().max_by_key(|group| group.lag);
             self.group = worst.map(|group| group.name.clone());
@@ -98,9 +97,9 @@ impl State {
         self.filter.is_empty() || name.to_lowercase().contains(&self.filter.to_lowercase())
     }
 
-    fn go(&mut self, view: View) {
+    fn switch_to(&mut self, view: View) {
         if self.view != view {
-            (self.view, self.row, self.wants_now) = (view, 0, true);
+            (self.view, self.row, self.refresh_now) = (view, 0, true);
         }
     }
 
@@ -125,17 +124,17 @@ impl State {
             KeyCode::Char('q') => return Reaction::Quit,
             KeyCode::Esc if self.help => self.help = false,
             KeyCode::Esc => match self.view {
-                View::Queues => self.go(View::Groups),
-                View::Tail => self.go(View::Topics),
+                View::Queues => self.switch_to(View::Groups),
+                View::Tail => self.switch_to(View::Topics),
                 _ => self.filter.clear(),
             },
             KeyCode::Char('?' | 'h') => self.help = !self.help,
             KeyCode::Char(digit @ '1'..='5') => {
                 let number = usize::from(u8::try_from(digit).unwrap_or(b'1') - b'1');
-                self.go(View::ALL[number]);
+                self.switch_to(View::ALL[number]);
             }
-            KeyCode::Tab | KeyCode::Right => self.go(View::ALL[(place + 1) % views]),
-            KeyCode::BackTab | KeyCode::Left => self.go(View::ALL[(place + views - 1) % views]),
+            KeyCode::Tab | KeyCode::Right => self.switch_to(View::ALL[(place + 1) % views]),
+            KeyCode::BackTab | KeyCode::Left => self.switch_to(View::ALL[(place + views - 1) % views]),
             KeyCode::Down | KeyCode::Char('j') => self.row = self.row.saturating_add(1),
             KeyCode::Up | KeyCode::Char('k') => self.row = self.row.saturating_sub(1),
             KeyCode::PageDown => self.row = self.row.saturating_add(20),
@@ -145,7 +144,7 @@ impl State {
             KeyCode::Char('s') => (self.by_size, self.row) = (!self.by_size, 0),
             KeyCode::Char('/') => self.filtering = true,
             KeyCode::Char('p' | ' ') => self.paused = !self.paused,
-            KeyCode::Char('r') => self.wants_now = true,
+            KeyCode::Char('r') => self.refresh_now = true,
             KeyCode::Char('+') => self.every = (self.every + 1).min(3_600),
             KeyCode::Char('-') => self.every = self.every.saturating_sub(1).max(1),
             KeyCode::Enter => self.open(model),
@@ -154,19 +153,19 @@ impl State {
         Reaction::Stay
     }
 
-    /// Opens what the row stands for.
+    /// Opens the selected group or topic.
     fn open(&mut self, model: &Model) {
         match self.view {
             View::Groups => {
                 if let Some(group) = super::screen::groups(model, self).get(self.row) {
                     self.group = Some(group.name.clone());
-                    self.go(View::Queues);
+                    self.switch_to(View::Queues);
                 }
             }
             View::Topics => {
                 if let Some(topic) = super::screen::topics(model, self).get(self.row) {
                     self.topic = Some(topic.name.clone());
-                    self.go(View::Tail);
+                    self.switch_to(View::Tail);
                 }
             }
             _ => {}
@@ -188,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_lead_from_a_group_to_its_queues_and_back() {
+    fn keys_navigate_from_a_group_to_its_queues_and_back() {
         let group = |name: &str, lag| Group {
             name: name.to_owned(),
             lag,
@@ -198,16 +197,16 @@ mod tests {
         model.groups = vec![group("a", 1), group("b", 9)];
         let mut state = State::new(View::Brokers, 2, "");
         press(&mut state, &model, &[KeyCode::Char('3'), KeyCode::Enter]);
-        // The one that is furthest behind comes first.
+        // The group with the most lag is first.
         assert_eq!((state.view, state.group.as_deref()), (View::Queues, Some("b")));
         press(&mut state, &model, &[KeyCode::Esc, KeyCode::Char('s'), KeyCode::Enter]);
         assert_eq!(state.group.as_deref(), Some("a"));
-        assert!(state.wants_now);
+        assert!(state.refresh_now);
         assert_eq!(press(&mut state, &model, &[KeyCode::Char('q')]), Reaction::Quit);
     }
 
     #[test]
-    fn a_filter_is_written_until_enter_and_letters_in_it_are_no_commands() {
+    fn typing_a_filter_does_not_trigger_commands() {
         let topic = |name: &str| Topic {
             name: name.to_owned(),
             ..Topic::default()

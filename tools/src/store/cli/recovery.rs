@@ -1,4 +1,4 @@
-//! `mqstore cuts`, `read` and `resend`: getting back the messages that a replica truncated.
+//! `mqstore cuts`, `read` and `resend`: recover the messages that a replica truncated.
 
 use super::arguments::{CutsArgs, ReadArgs, ResendArgs};
 use crate::admin;
@@ -8,13 +8,13 @@ use crate::store::files::Error;
 use crate::store::open::Store;
 use crate::store::record_file::{self, RecordFile};
 use crate::store::resend::{self, Destination};
-use crate::store::verify::Stopped;
+use crate::store::verify::RunError;
 use runtime::probe::{IoPath, Refusal};
 use std::io::{self, Write};
 
-pub(super) fn cuts(arguments: &CutsArgs, out: &mut dyn Write) -> Result<bool, Stopped> {
+pub(super) fn cuts(arguments: &CutsArgs, out: &mut dyn Write) -> Result<bool, RunError> {
     let store = Store::find(&arguments.directory, &[])?;
-    let Store::Own(files) = &store else {
+    let Store::RingMq(files) = &store else {
         let reason = "Apache RocketMQ keeps no cut files".to_owned();
         return Err(Error::NoStore {
             directory: arguments.directory.clone(),
@@ -52,7 +52,7 @@ pub(super) fn cuts(arguments: &CutsArgs, out: &mut dyn Write) -> Result<bool, St
     Ok(cuts.iter().all(|cut| cut.corrupt_bytes == 0))
 }
 
-pub(super) fn read(arguments: &ReadArgs, out: &mut dyn Write) -> Result<bool, Stopped> {
+pub(super) fn read(arguments: &ReadArgs, out: &mut dyn Write) -> Result<bool, RunError> {
     let file = RecordFile::open(&arguments.file)?;
     let mut dump = Dump {
         out,
@@ -69,7 +69,7 @@ pub(super) fn read(arguments: &ReadArgs, out: &mut dyn Write) -> Result<bool, St
     Ok(report_corruption(&file))
 }
 
-pub(super) fn resend(arguments: &ResendArgs, out: &mut dyn Write) -> Result<bool, Stopped> {
+pub(super) fn resend(arguments: &ResendArgs, out: &mut dyn Write) -> Result<bool, RunError> {
     let (file, filter) = (RecordFile::open(&arguments.file)?, arguments.filter.filter());
     let work = async {
         let name_servers = arguments
@@ -77,15 +77,15 @@ pub(super) fn resend(arguments: &ResendArgs, out: &mut dyn Write) -> Result<bool
             .as_deref()
             .filter(|_addresses| !arguments.dry_run);
         let client = match name_servers {
-            Some(addresses) => Some(admin::signed_client(addresses).await.map_err(Stopped::Cluster)?),
+            Some(addresses) => Some(admin::signed_client(addresses).await.map_err(RunError::Cluster)?),
             None => None,
         };
         let broker_name = arguments.broker_name.as_deref();
         let destination = client.as_ref().map(|client| Destination { client, broker_name });
-        Ok::<_, Stopped>(resend::resend(&file, &filter, destination.as_ref()).await?)
+        Ok::<_, RunError>(resend::resend(&file, &filter, destination.as_ref()).await?)
     };
     let summary = runtime::core::run_here(&IoPath::Blocking(Refusal::Configured), work);
-    let summary = summary.map_err(|error| Stopped::Cluster(format!("failed to create an event loop: {error}")))??;
+    let summary = summary.map_err(|error| RunError::Cluster(format!("failed to create an event loop: {error}")))??;
     if arguments.output == Format::Json {
         json_line(out, &summary)?;
     } else {

@@ -1,4 +1,4 @@
-//! What verify tells while it looks, and progress.
+//! The output of `verify`, and the progress bar.
 
 use crate::output::{Format, json_line};
 use crate::store::findings::{Counts, Finding};
@@ -8,7 +8,7 @@ use protocol::model::ShardId;
 use serde_json::json;
 use std::io::{self, IsTerminal, Write};
 
-/// Tells what verify finds while it looks.
+/// Prints findings as `verify` reports them.
 pub(super) struct Screen<'a> {
     out: &'a mut dyn Write,
     format: Format,
@@ -16,7 +16,7 @@ pub(super) struct Screen<'a> {
     is_apache: bool,
 }
 
-/// A bar on standard error, if that is a terminal.
+/// Creates a progress bar on standard error; hidden unless that is a terminal.
 pub(in crate::store) fn progress_bar(quiet: bool) -> ProgressBar {
     if quiet || !io::stderr().is_terminal() {
         return ProgressBar::hidden();
@@ -48,7 +48,7 @@ impl<'a> Screen<'a> {
             }
             return json_line(self.out, &line);
         }
-        let result = if counts.findings == 0 { "clean" } else { "DAMAGED" };
+        let result = if counts.findings == 0 { "clean" } else { "CORRUPT" };
         if self.is_apache {
             return self.apache_log(result, counts);
         }
@@ -71,14 +71,14 @@ impl<'a> Screen<'a> {
         if counts.quarantined > 0 {
             writeln!(
                 self.out,
-                "shard {}: {} damaged ranges were given up by a repair; quarantine.json names them",
+                "shard {}: {} corrupt ranges were quarantined by a repair; see quarantine.json",
                 counts.shard, counts.quarantined
             )?;
         }
         if counts.torn_bytes > 0 {
             writeln!(
                 self.out,
-                "shard {}: {} bytes behind the last seal are an unfinished write; the next start cuts them",
+                "shard {}: {} bytes after the last seal are a torn write; the broker truncates them at its next start",
                 counts.shard, counts.torn_bytes
             )?;
         }
@@ -94,14 +94,14 @@ impl<'a> Screen<'a> {
         if counts.undispatched > 0 {
             writeln!(
                 self.out,
-                "{} messages are not in their consume queues yet; the broker puts them there, at its next start at the latest",
+                "{} messages are not yet in their consume queues; the broker dispatches them by its next start at the latest",
                 counts.undispatched
             )?;
         }
         if counts.torn_bytes > 0 {
             writeln!(
                 self.out,
-                "{} bytes behind the last record are an unfinished write, or were cut off by a recovery",
+                "{} bytes after the last record are a torn write, or were truncated by recovery",
                 counts.torn_bytes
             )?;
         }
@@ -115,13 +115,13 @@ impl<'a> Screen<'a> {
                 &json!({"type": "summary", "clean": findings == 0, "findings": findings}),
             ),
             Format::Table if findings == 0 => writeln!(self.out, "clean"),
-            Format::Table => writeln!(self.out, "DAMAGED: {findings} findings"),
+            Format::Table => writeln!(self.out, "CORRUPT: {findings} findings"),
         }
     }
 }
 
 impl Watcher for Screen<'_> {
-    fn found(&mut self, finding: &Finding) -> io::Result<()> {
+    fn on_finding(&mut self, finding: &Finding) -> io::Result<()> {
         if self.format == Format::Json {
             let mut line = json!(finding);
             if let Some(object) = line.as_object_mut() {
@@ -137,10 +137,10 @@ impl Watcher for Screen<'_> {
         bar.suspend(|| {
             let (shard, part) = (finding.shard, finding.part.name());
             let fix = if self.is_apache {
-                writeln!(self.out, "damaged {part}{place}: {}", finding.reason)?;
-                finding.part.fix_of_apache()
+                writeln!(self.out, "corrupt {part}{place}: {}", finding.reason)?;
+                finding.part.apache_fix()
             } else {
-                writeln!(self.out, "shard {shard}: damaged {part}{place}: {}", finding.reason)?;
+                writeln!(self.out, "shard {shard}: corrupt {part}{place}: {}", finding.reason)?;
                 finding.part.fix()
             };
             writeln!(self.out, "         fix: {fix}")?;
@@ -148,7 +148,7 @@ impl Watcher for Screen<'_> {
         })
     }
 
-    fn at(&mut self, shard: ShardId, min: u64, position: u64, end: u64) {
+    fn on_progress(&mut self, shard: ShardId, min: u64, position: u64, end: u64) {
         if self.bar.is_hidden() {
             return;
         }

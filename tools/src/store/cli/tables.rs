@@ -1,4 +1,4 @@
-//! Statistics and comparisons, for people and for programs.
+//! Formats the results of `stats` and `diff` as tables or JSON.
 
 use crate::output::{Format, json_document};
 use crate::store::diff::{Compared, Piece};
@@ -44,7 +44,7 @@ pub(super) fn stats(out: &mut dyn Write, format: Format, stats: &Stats, by_queue
             )?;
         }
     }
-    waiting(out, stats)?;
+    pending(out, stats)?;
     writeln!(
         out,
         "\n{:<48} {:>7} {:>12} {:>16} {:>6}",
@@ -75,12 +75,12 @@ pub(super) fn stats(out: &mut dyn Write, format: Format, stats: &Stats, by_queue
         let text = format!("{size:<20} {records:>12}    {age:<20} {of_age:>12}");
         writeln!(out, "{}", text.trim_end())?;
     }
-    writeln!(out, "\n{} bytes of log in all", stats.log_bytes)
+    writeln!(out, "\n{} bytes of log in total", stats.log_bytes)
 }
 
-/// What waits, if anything does.
-fn waiting(out: &mut dyn Write, stats: &Stats) -> io::Result<()> {
-    if stats.waiting.is_empty() {
+/// Prints the pending messages per topic, if there are any.
+fn pending(out: &mut dyn Write, stats: &Stats) -> io::Result<()> {
+    if stats.pending.is_empty() {
         return Ok(());
     }
     writeln!(
@@ -88,13 +88,13 @@ fn waiting(out: &mut dyn Write, stats: &Stats) -> io::Result<()> {
         "\n{:<48} {:>12} {:>12} {:>12} {:<20} LAST DUE",
         "WAITS FOR TOPIC", "TIMERS", "DELAYED", "HALF", "FIRST DUE"
     )?;
-    for (topic, waiting) in &stats.waiting {
+    for (topic, pending) in &stats.pending {
         let topic = topic.escape_debug().to_string();
-        let (first, last) = (time(waiting.first_due), time(waiting.last_due));
+        let (first, last) = (time(pending.first_due), time(pending.last_due));
         writeln!(
             out,
             "{topic:<48} {:>12} {:>12} {:>12} {first:<20} {last}",
-            waiting.timers, waiting.delayed, waiting.transactions
+            pending.timers, pending.delayed, pending.transactions
         )?;
     }
     Ok(())
@@ -118,9 +118,9 @@ fn garbage(stats: &Stats) -> [(&'static str, Share); 7] {
         ("seals", garbage.seals.clone()),
         ("metadata records", garbage.metadata.clone()),
         ("half and rolled back messages", garbage.half.clone()),
-        ("messages that waited for their time", garbage.delayed.clone()),
+        ("delayed messages", garbage.delayed.clone()),
         ("messages of deleted topics", garbage.deleted_topics.clone()),
-        ("damaged", garbage.damaged.clone()),
+        ("corrupt", garbage.damaged.clone()),
         ("unused ends of segments", unused),
     ]
 }
@@ -148,7 +148,7 @@ fn stats_json(out: &mut dyn Write, stats: &Stats) -> io::Result<()> {
         "logBytes": stats.log_bytes,
         "queues": queues,
         "notForConsumers": stats.garbage,
-        "waiting": stats.waiting,
+        "waiting": stats.pending,
         "sizes": counts(stats.sizes()),
         "agesInSeconds": counts(stats.ages()),
     });
@@ -169,7 +169,7 @@ fn duration(seconds: u64) -> String {
     }
 }
 
-/// Prints how a shard of two stores compares.
+/// Prints the comparison result of one shard.
 pub(super) fn compared(out: &mut dyn Write, format: Format, shard: ShardId, found: &Compared) -> io::Result<()> {
     let shard = shard.get();
     if format == Format::Json {
@@ -187,18 +187,20 @@ pub(super) fn compared(out: &mut dyn Write, format: Format, shard: ShardId, foun
     for segment in &found.segments {
         writeln!(
             out,
-            "shard {shard}: segment {:020}: {} records of {} bytes are the same",
+            "shard {shard}: segment {:020}: {} records ({} bytes) are identical",
             segment.base, segment.records, segment.bytes
         )?;
     }
     if let Some((position, pieces)) = &found.difference {
-        writeln!(out, "shard {shard}: DIFFERENT from {position} on")?;
+        writeln!(out, "shard {shard}: DIFFERENT from position {position}")?;
         for (number, piece) in pieces.iter().enumerate() {
             let name = if number == 0 { "first " } else { "second" };
             writeln!(
                 out,
                 "  {name}: {}",
-                piece.as_ref().map_or("nothing begins there".to_owned(), describe)
+                piece
+                    .as_ref()
+                    .map_or("no record starts at this position".to_owned(), describe)
             )?;
         }
         if let [Some(Piece::Message(one)), Some(Piece::Message(other))] = pieces {
@@ -207,20 +209,22 @@ pub(super) fn compared(out: &mut dyn Write, format: Format, shard: ShardId, foun
                 .zip(other)
                 .position(|(one, other)| one != other)
                 .unwrap_or(one.len().min(other.len()));
-            writeln!(out, "  they differ from byte {byte} of the record on")?;
+            writeln!(out, "  the records first differ at byte {byte}")?;
         }
         return Ok(());
     }
     let [one, other] = found.ends;
     writeln!(
         out,
-        "shard {shard}: the same from {} to {}, {} records",
+        "shard {shard}: identical from {} to {}, {} records",
         found.from, found.same_to, found.records
     )?;
     match one.cmp(&other) {
         std::cmp::Ordering::Equal => Ok(()),
-        std::cmp::Ordering::Less => writeln!(out, "shard {shard}: the first is {} bytes behind", other - one),
-        std::cmp::Ordering::Greater => writeln!(out, "shard {shard}: the second is {} bytes behind", one - other),
+        std::cmp::Ordering::Less => writeln!(out, "shard {shard}: the first replica is {} bytes behind", other - one),
+        std::cmp::Ordering::Greater => {
+            writeln!(out, "shard {shard}: the second replica is {} bytes behind", one - other)
+        }
     }
 }
 
@@ -228,7 +232,7 @@ fn describe(piece: &Piece) -> String {
     match piece {
         Piece::Message(bytes) => match RecordView::decode(bytes) {
             Ok(record) => format!(
-                "message of {} bytes, number {} of queue {} of topic {}, stored at {}, body CRC {:08x}{}",
+                "message of {} bytes, offset {} of queue {} of topic {}, stored at {}, body CRC {:08x}{}",
                 bytes.len(),
                 record.queue_offset.0,
                 record.queue_id,
@@ -238,19 +242,19 @@ fn describe(piece: &Piece) -> String {
                 if record.check_body().is_ok() {
                     ""
                 } else {
-                    " (which its body does not have)"
+                    " (does not match the body)"
                 }
             ),
             Err(error) => format!("message of {} bytes: {error}", bytes.len()),
         },
         Piece::Metadata(bytes) => match Metadata::decode(bytes) {
             Some(metadata) => format!("metadata record of kind {} and {} bytes", metadata.kind, bytes.len()),
-            None => format!("metadata record of {} bytes that does not parse", bytes.len()),
+            None => format!("invalid metadata record of {} bytes", bytes.len()),
         },
         Piece::Seal(seal) => format!(
-            "seal {:08x} of {} records from {} on, epoch {}, made at {}",
+            "seal {:08x} of {} records starting at {}, epoch {}, written at {}",
             seal.crc, seal.records, seal.start, seal.epoch, seal.wall_clock_ms
         ),
-        Piece::Damage(to, reason) => format!("damage up to {to}: {reason}"),
+        Piece::Corrupt(to, reason) => format!("corrupt up to {to}: {reason}"),
     }
 }

@@ -1,16 +1,16 @@
-//! The entries of consume queues, as the queues' files have them.
+//! Prints consume queue entries as they are stored in the queue files.
 
-use super::{Dump, Head, Stopped};
+use super::{Dump, Head, RunError};
 use crate::apache_store::ApacheStore;
 use crate::apache_store::consume_queue::Slot;
-use crate::store::files::{Error, StoreFiles, read_if_there};
+use crate::store::files::{Error, StoreFiles, read_if_exists};
 use crate::store::open::Store;
 use engine::inspect::{Manifest, PAGE_SIZE, Page, RunContent};
 use protocol::model::ShardId;
 use runtime::MappedFile;
 use serde_json::json;
 
-/// An entry, whoever wrote it.
+/// An entry of either store type.
 struct Found<'a> {
     topic: &'a str,
     queue_id: u32,
@@ -21,16 +21,16 @@ struct Found<'a> {
 }
 
 impl Dump<'_> {
-    pub(super) fn entries(&mut self, store: &Store, shard: ShardId) -> Result<(), Stopped> {
+    pub(super) fn entries(&mut self, store: &Store, shard: ShardId) -> Result<(), RunError> {
         match store {
-            Store::Own(files) => self.own_entries(files, shard),
+            Store::RingMq(files) => self.ringmq_entries(files, shard),
             Store::Apache(store) => self.apache_entries(store),
         }
     }
 
-    fn own_entries(&mut self, files: &StoreFiles, shard: ShardId) -> Result<(), Stopped> {
+    fn ringmq_entries(&mut self, files: &StoreFiles, shard: ShardId) -> Result<(), RunError> {
         let directory = files.shard_dir(shard).join("consumequeue");
-        let manifest = read_if_there(&directory.join(Manifest::NAME))?;
+        let manifest = read_if_exists(&directory.join(Manifest::NAME))?;
         let Some(manifest) = manifest.and_then(|bytes| Manifest::decode(&bytes).ok()) else {
             return Ok(());
         };
@@ -69,7 +69,7 @@ impl Dump<'_> {
         Ok(())
     }
 
-    fn apache_entries(&mut self, store: &ApacheStore) -> Result<(), Stopped> {
+    fn apache_entries(&mut self, store: &ApacheStore) -> Result<(), RunError> {
         for name in store.queues()? {
             let is_wanted = self.filter.topic.as_ref().is_none_or(|topic| *topic == name.topic)
                 && self.filter.queue_id.is_none_or(|queue_id| queue_id == name.queue_id);
@@ -107,7 +107,7 @@ impl Dump<'_> {
         Ok(())
     }
 
-    fn entry(&mut self, shard: ShardId, found: &Found<'_>) -> Result<(), Stopped> {
+    fn entry(&mut self, shard: ShardId, found: &Found<'_>) -> Result<(), RunError> {
         let filter = &self.filter;
         let is_wanted = filter.topic.as_deref().is_none_or(|topic| topic == found.topic)
             && filter.queue_id.is_none_or(|queue_id| queue_id == found.queue_id)

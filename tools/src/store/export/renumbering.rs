@@ -1,7 +1,7 @@
-//! Queues with holes, as Apache's broker numbers them: it makes consume queues from the log and counts the messages that are there, so
-//! behind a hole every message moves down. Records and the offsets of consumer groups move with them.
+//! Renumbers queues that have gaps. Apache's broker rebuilds consume queues by counting the messages in the log, so
+//! every message after a gap gets a lower offset. Records and consumer offsets are adjusted to match.
 
-use super::waiting::is_moved;
+use super::pending::is_moved;
 use protocol::body::lenient;
 use protocol::body::offset::ConsumerOffsetSerializeWrapper;
 use protocol::body::to_java_json;
@@ -11,11 +11,11 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-/// The holes of each queue, in order: queue offsets for which there is no message.
+/// The gaps of each queue, in order: queue offsets that have no message.
 #[derive(Debug, Default)]
 pub(super) struct Renumbering(BTreeMap<(String, u32), Vec<Range<i64>>>);
 
-/// `delayOffset.json`: how far each delay level is in its queue.
+/// `delayOffset.json`: the delivery offset of each delay level.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 struct DelayOffsets {
@@ -30,21 +30,22 @@ impl Renumbering {
         }
     }
 
-    /// Queues with holes.
+    /// Returns the number of queues with gaps.
     pub(super) fn queues(&self) -> usize {
         self.0.len()
     }
 
-    /// The offset by which Apache's broker will know this one. What lies in a hole is the first message behind it.
+    /// Maps a queue offset to its offset in the exported store. An offset in a gap maps to the first message after the
+    /// gap.
     pub(super) fn new_offset(&self, topic: &str, queue_id: u32, queue_offset: i64) -> i64 {
         let holes = self.0.get(&(topic.to_owned(), queue_id));
         let before = |hole: &Range<i64>| (queue_offset.min(hole.end) - hole.start).max(0);
         queue_offset - holes.into_iter().flatten().map(before).sum::<i64>()
     }
 
-    /// A table of the broker's with the offsets that hold now; as it is where none has changed.
+    /// Rewrites the offsets in a metadata file. Returns the original text if none changed.
     pub(super) fn table(&self, name: &str, text: Vec<u8>) -> Result<Vec<u8>, String> {
-        let unreadable = |error| format!("{name} cannot be read: {error}");
+        let unreadable = |error| format!("failed to parse {name}: {error}");
         let mut changed = false;
         let mut renumber = |topic: &str, queue_id: i32, offset: &mut i64| {
             let new = self.new_offset(topic, u32::try_from(queue_id).unwrap_or(u32::MAX), *offset);
@@ -54,7 +55,7 @@ impl Renumbering {
             "consumerOffset.json" => {
                 let mut file: ConsumerOffsetSerializeWrapper = lenient::from_slice(&text).map_err(unreadable)?;
                 let before = file.offset_table.len();
-                // What waits lies elsewhere now, and is read from its begin.
+                // Pending messages have moved to new queues, which must be read from the start.
                 let topic_of = |key: &str| key.split('@').next().unwrap_or_default().to_owned();
                 file.offset_table.retain(|key, _queues| !is_moved(&topic_of(key)));
                 let forgotten = file.offset_table.len() < before;
@@ -85,7 +86,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn offsets_behind_a_hole_move_down_and_those_within_it_to_its_end() {
+    fn offsets_after_a_gap_shift_down_and_those_in_it_map_to_its_end() {
         let mut renumbering = Renumbering::default();
         renumbering.add_hole("t", 0, 2..5);
         renumbering.add_hole("t", 0, 7..9);

@@ -10,7 +10,8 @@ use serde::Deserialize;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-/// Directories of RocksDB databases, relative to the store. `rocksdbstore` is not among them: a default broker creates it too.
+/// Directories of RocksDB databases, relative to the store. `rocksdbstore` is not among them: a default broker creates
+/// it too.
 const DATABASES: [(&str, Loss); 9] = [
     ("config/rdb", Loss::RocksDbMetadata),
     ("config/metadata", Loss::RocksDbMetadata),
@@ -32,7 +33,7 @@ struct OffsetsFile {
     offset_table: BTreeMap<String, BTreeMap<i32, i64>>,
 }
 
-/// What would be lost. `offsets` is the consumer offset file that will be imported.
+/// Returns the state that would be lost. `offsets` is the consumer offset file that will be imported.
 pub(super) fn find(
     root: &Path,
     log: &ApacheLog,

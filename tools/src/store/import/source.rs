@@ -1,7 +1,7 @@
-//! The store of an Apache broker, as far as an import needs it: the records of its commitlog, where its queues end, its tables. Opened for reading
-//! only.
+//! Read-only access to the parts of an Apache store that an import needs: commitlog records, queue end offsets and
+//! metadata files.
 
-use crate::store::files::{read_if_there, twenty_digits};
+use crate::store::files::{read_if_exists, twenty_digits};
 use bytes::Bytes;
 use protocol::message::commitlog::{CommitlogError, CommitlogStream};
 use protocol::message::record::{MAGIC_V1, MAGIC_V2, QUEUE_OFFSET_AT, decode_size_and_magic};
@@ -13,47 +13,32 @@ use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 
 const READ_SIZE: usize = 256 << 10;
-/// Bytes of a consume queue entry.
+/// Size of a consume queue entry.
 const ENTRY_SIZE: u64 = 20;
 
-/// Why an Apache store cannot be imported.
+/// A reason why an Apache store cannot be imported.
 #[derive(Debug, thiserror::Error)]
 pub enum SourceError {
-    /// No such store.
-    #[error("{} holds no commitlog of Apache RocketMQ: {reason}; give the storePathRootDir of its broker, and --commitlog if storePathCommitLog is elsewhere", directory.display())]
-    NoStore {
-        /// The directory.
-        directory: PathBuf,
-        /// What is missing.
-        reason: String,
-    },
-    /// A broker runs on it, or was killed.
-    #[error("{} is there: the Apache broker runs, or was killed; stop it in good order first, or import with --after-crash what it has written", path.display())]
+    #[error("{} has no Apache RocketMQ commitlog: {reason}; pass the broker's storePathRootDir, and --commitlog if it sets storePathCommitLog", directory.display())]
+    NoStore { directory: PathBuf, reason: String },
+    /// The broker is running or was killed.
+    #[error("{} exists, so the Apache broker is running or was killed; shut it down cleanly first, or pass --after-crash to import the data on disk", path.display())]
     NotStopped {
-        /// Its file `abort`.
+        /// The `abort` file.
         path: PathBuf,
     },
-    /// A file of the log is missing.
-    #[error("the commitlog has no file that begins at {position}, though there are later ones; put it back into {}", directory.display())]
-    Hole {
-        /// Where.
-        position: u64,
-        /// Where the files are.
-        directory: PathBuf,
-    },
-    /// A part of the log that is no commitlog.
+    /// A commitlog file is missing.
+    #[error("the commitlog file that starts at {position} is missing, although later files exist; restore it to {}", directory.display())]
+    Hole { position: u64, directory: PathBuf },
     #[error(
-        "the commitlog is damaged: {0}; nothing behind it was imported. Repair the store with Apache's broker, or import a copy of it from a slave"
+        "the commitlog is corrupt: {0}; nothing after that point was imported. Repair the store with Apache's broker, or import a slave's copy"
     )]
-    Damaged(#[from] CommitlogError),
-    /// The file system said no.
-    #[error("cannot {action} {}: {source}", path.display())]
+    Corrupt(#[from] CommitlogError),
+    #[error("failed to {action} {}: {source}", path.display())]
     Io {
-        /// What was tried, as a verb.
+        /// The failed operation, as a verb.
         action: &'static str,
-        /// On what.
         path: PathBuf,
-        /// What it answered.
         source: io::Error,
     },
 }
@@ -67,10 +52,10 @@ fn io_error(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Sour
 #[derive(Debug)]
 pub struct ApacheLog {
     directory: PathBuf,
-    /// First position to size.
+    /// Maps each file's start position to its size.
     files: BTreeMap<u64, u64>,
     after_crash: bool,
-    /// From here on nothing was written, as far as that was looked at: a file of 1 GiB is not read twice for it.
+    /// A position from which the log is known to be all zeros. Cached to avoid reading a 1 GiB file twice.
     unused_from: Cell<Option<u64>>,
 }
 
@@ -107,25 +92,25 @@ impl ApacheLog {
         })
     }
 
-    /// Where the log begins.
+    /// Returns the start position of the log.
     #[must_use]
     pub fn min(&self) -> u64 {
         self.files.first_key_value().map_or(0, |(begin, _size)| *begin)
     }
 
-    /// Where its last file ends; the log may end before.
+    /// Returns the end of the last file. The log itself may end earlier.
     #[must_use]
     pub fn end(&self) -> u64 {
         self.files.last_key_value().map_or(0, |(begin, size)| begin + size)
     }
 
-    /// Where the file ends that a position lies in.
+    /// Returns the end of the file containing `position`.
     fn file_end(&self, position: u64) -> u64 {
         let file = self.files.range(..=position).next_back();
         file.map_or(position, |(begin, size)| begin + size)
     }
 
-    /// Whether nothing was written from a position on.
+    /// Whether the log is all zeros from `position` on.
     fn is_unused_from(&self, position: u64) -> Result<bool, SourceError> {
         if self.unused_from.get().is_some_and(|known| known <= position) {
             return Ok(true);
@@ -150,7 +135,7 @@ impl ApacheLog {
         Ok(true)
     }
 
-    /// Its records from a position on, the begin of one.
+    /// Returns a reader that starts at `position`, which must be the start of a record.
     ///
     /// # Errors
     /// [`SourceError::Io`]
@@ -167,7 +152,7 @@ impl ApacheLog {
     }
 }
 
-/// Records of a log, one after the other.
+/// A sequential reader of commitlog records.
 #[derive(Debug)]
 pub struct Reader<'a> {
     log: &'a ApacheLog,
@@ -178,16 +163,16 @@ pub struct Reader<'a> {
 }
 
 impl Reader<'_> {
-    /// Where the next record begins.
+    /// Returns the position of the next record.
     #[must_use]
     pub fn position(&self) -> u64 {
         self.stream.position()
     }
 
-    /// The next record with its position; `None` at the log's end.
+    /// Returns the next record and its position, or `None` at the end of the log.
     ///
     /// # Errors
-    /// [`SourceError::Damaged`], [`SourceError::Io`].
+    /// [`SourceError::Corrupt`], [`SourceError::Io`].
     #[expect(
         clippy::should_implement_trait,
         reason = "an iterator would have to end after an error"
@@ -197,7 +182,7 @@ impl Reader<'_> {
             match self.stream.next_record() {
                 Ok(Some(record)) => return Ok(Some(record)),
                 Ok(None) => self.ended = !self.fill()?,
-                // Space that Apache's broker has made ready and not used, in this file and maybe the next.
+                // Space that Apache's broker preallocated but did not use, in this file and possibly the next.
                 Err(error @ CommitlogError::NoRecord { size: 0, magic: 0, .. }) => {
                     if !self.log.after_crash && !self.log.is_unused_from(self.position())? {
                         return Err(error.into());
@@ -216,7 +201,7 @@ impl Reader<'_> {
         Ok(None)
     }
 
-    /// Reads more into the stream; false at the end of the last file.
+    /// Reads more data into the stream. Returns false at the end of the last file.
     fn fill(&mut self) -> Result<bool, SourceError> {
         loop {
             let Some((path, file)) = &mut self.file else {
@@ -231,7 +216,7 @@ impl Reader<'_> {
         }
     }
 
-    /// Opens the file that holds a position, if there is one.
+    /// Opens the file containing `position`, if there is one.
     fn open(&mut self, position: u64) -> Result<(), SourceError> {
         self.file = None;
         let Some((begin, size)) = self.log.files.range(..=position).next_back() else {
@@ -249,18 +234,16 @@ impl Reader<'_> {
     }
 }
 
-/// Where a queue ends.
+/// The end offset of a queue.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct QueueEnd {
-    /// The topic.
     pub topic: String,
-    /// Its number.
     pub queue_id: u32,
     /// The next queue offset.
     pub queue_offset: i64,
 }
 
-/// Where the queues of the store end that have a consume queue file.
+/// Returns the end offset of each queue that has a consume queue file.
 ///
 /// # Errors
 /// [`SourceError::Io`]
@@ -282,7 +265,7 @@ pub fn queue_ends(root: &Path) -> Result<Vec<QueueEnd>, SourceError> {
     Ok(ends)
 }
 
-/// Entries fill a file from its begin; what is not written yet is zero.
+/// Finds a queue's end by binary search: entries fill a file from the start, and unwritten space is zero.
 fn queue_end(directory: &Path) -> Result<i64, SourceError> {
     for (begin, size) in numbered_files(directory)?.into_iter().rev() {
         let path = directory.join(format!("{begin:020}"));
@@ -308,7 +291,7 @@ fn queue_end(directory: &Path) -> Result<i64, SourceError> {
     Ok(0)
 }
 
-/// The first queue offset in each compaction log, by topic and queue.
+/// Returns the first queue offset in each compaction log, by topic and queue.
 ///
 /// # Errors
 /// [`SourceError::Io`]
@@ -332,7 +315,7 @@ pub fn compacted_queues(root: &Path) -> Result<BTreeMap<String, BTreeMap<u32, i6
                     .get(QUEUE_OFFSET_AT..)
                     .and_then(<[u8]>::first_chunk)
                     .filter(|_offset| is_record);
-                // What cannot be parsed cannot be shown to be in the commitlog.
+                // An unparsable record cannot be proven to be in the commitlog.
                 let first = first.map_or(i64::MIN, |offset| i64::from_be_bytes(*offset));
                 queues.entry(topic.clone()).or_default().insert(queue_id, first);
             }
@@ -349,14 +332,14 @@ pub(super) fn exists(path: &Path) -> Result<bool, SourceError> {
     }
 }
 
-/// A table of the store, or the copy that Apache's broker keeps of the one before, where that is missing or empty.
+/// Reads a metadata file. Falls back to its `.bak` copy if the file is missing or empty.
 ///
 /// # Errors
 /// [`SourceError::Io`]
 pub fn table(config: &Path, name: &str) -> Result<Option<Vec<u8>>, SourceError> {
     for name in [name.to_owned(), format!("{name}.bak")] {
         let path = config.join(name);
-        let text = read_if_there(&path).map_err(|error| SourceError::Io {
+        let text = read_if_exists(&path).map_err(|error| SourceError::Io {
             action: "read",
             path,
             source: io::Error::other(error),
@@ -368,7 +351,7 @@ pub fn table(config: &Path, name: &str) -> Result<Option<Vec<u8>>, SourceError> 
     Ok(None)
 }
 
-/// Files named by 20 digits, and their sizes; none where there is no directory.
+/// Returns the number and size of each file with a 20-digit name; empty if the directory does not exist.
 fn numbered_files(directory: &Path) -> Result<BTreeMap<u64, u64>, SourceError> {
     let mut files = BTreeMap::new();
     for entry in entries(directory)? {
@@ -376,7 +359,7 @@ fn numbered_files(directory: &Path) -> Result<BTreeMap<u64, u64>, SourceError> {
             continue;
         };
         let size = std::fs::metadata(entry.path())
-            .map_err(io_error("look at", &entry.path()))?
+            .map_err(io_error("inspect", &entry.path()))?
             .len();
         files.insert(begin, size);
     }
@@ -387,7 +370,7 @@ fn directories(directory: &Path) -> Result<Vec<(String, PathBuf)>, SourceError> 
     let mut found = Vec::new();
     for entry in entries(directory)? {
         let is_directory = std::fs::metadata(entry.path())
-            .map_err(io_error("look at", &entry.path()))?
+            .map_err(io_error("inspect", &entry.path()))?
             .is_dir();
         if let Some(name) = entry.file_name().to_str().filter(|_name| is_directory) {
             found.push((name.to_owned(), entry.path()));

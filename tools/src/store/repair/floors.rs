@@ -1,8 +1,8 @@
-//! Saving the offsets of expired queues before the consume queues are moved away.
+//! Saves the offsets of expired queues before the consume queues are moved aside.
 //!
 //! Earlier releases kept those offsets in the index alone, so a rebuilt index would restart such queues at 0.
 
-use crate::store::files::{Error, StoreFiles, numbered_files, read_if_there};
+use crate::store::files::{Error, StoreFiles, numbered_files, read_if_exists};
 use engine::inspect::{FloorSalvage, PAGE_SIZE, Page};
 use protocol::model::ShardId;
 use std::fs::{self, File};
@@ -15,11 +15,11 @@ pub(super) fn save(files: &StoreFiles, shard: ShardId, index: &Path) -> Result<(
     let mut salvage = FloorSalvage::new(files.description.store_id, shard, log_start);
     let directory = files.shard_dir(shard);
     let path = directory.join(FloorSalvage::FILE_NAME);
-    if log_start == 0 || read_if_there(&path)?.is_some_and(|file| salvage.is_current(&file)) {
+    if log_start == 0 || read_if_exists(&path)?.is_some_and(|file| salvage.is_current(&file)) {
         return Ok(());
     }
     for first_page in numbered_files(index)? {
-        let pages = read_if_there(&index.join(format!("{first_page:020}")))?.unwrap_or_default();
+        let pages = read_if_exists(&index.join(format!("{first_page:020}")))?.unwrap_or_default();
         let numbers = (first_page..).map_while(|number| u32::try_from(number).ok());
         for (number, page) in numbers.zip(pages.chunks_exact(PAGE_SIZE)) {
             if let Ok(page) = Page::check(page, number, shard.get()) {

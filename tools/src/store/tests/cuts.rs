@@ -5,7 +5,7 @@ use crate::store::filter::Filter;
 use crate::store::record_file::{RecordFile, cuts};
 use crate::store::resend::resend;
 
-/// A store whose last 200 messages, over three segments, were truncated; and the cut file.
+/// Returns a store whose last 200 messages, spanning three segments, were truncated, and the path of the cut file.
 fn truncated() -> (TestStore, PathBuf) {
     let store = TestStore::new();
     let path = run(async {

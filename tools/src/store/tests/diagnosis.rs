@@ -1,10 +1,10 @@
-//! Problems that are not corruption are reported as what they are.
+//! Problems other than corruption are not misreported as corruption.
 
 use super::*;
 use crate::store::files::Error;
-use crate::store::verify::Stopped;
+use crate::store::verify::RunError;
 
-fn plan(store: &TestStore) -> Result<Plan, Stopped> {
+fn plan(store: &TestStore) -> Result<Plan, RunError> {
     repair::plan(
         &StoreFiles::find(store.directory.path(), None).unwrap(),
         &[ShardId::ZERO],
@@ -29,7 +29,7 @@ fn a_system_error_on_any_file_is_neither_a_finding_nor_a_repair() {
             fs::rename(&aside, &path).unwrap();
             for result in [unopenable, unreadable] {
                 match result {
-                    Err(Stopped::Store(Error::Unavailable { .. } | Error::Io { .. })) => tried += 1,
+                    Err(RunError::Store(Error::Unavailable { .. } | Error::Io { .. })) => tried += 1,
                     // A preallocated file that nothing refers to.
                     other => assert_eq!(other.unwrap(), Plan::default(), "{}", path.display()),
                 }

@@ -1,4 +1,4 @@
-//! An Apache store whose messages are in light queues, too.
+//! Tests the import of an Apache store with LMQ messages.
 
 use super::*;
 use crate::store::import::Import;
@@ -11,7 +11,7 @@ use std::path::Path;
 
 const SEGMENT: usize = 1 << 20;
 
-/// A commitlog of one file, with a message for each of these properties.
+/// Writes a single-file commitlog with one message per properties string.
 fn write_log(directory: &Path, messages: &[&str]) {
     let host = "10.0.0.1:10911".parse().unwrap();
     let mut log = BytesMut::new();
@@ -41,7 +41,7 @@ fn write_log(directory: &Path, messages: &[&str]) {
 }
 
 #[test]
-fn light_queues_come_along_with_their_messages_and_offsets() {
+fn lmqs_are_imported_with_their_messages_and_offsets() {
     let folder = tempfile::tempdir().unwrap();
     let (from, to) = (folder.path().join("apache"), folder.path().join("ours"));
     let in_both = "INNER_MULTI_DISPATCH\u{1}%LMQ%a,%LMQ%b\u{2}INNER_MULTI_QUEUE_OFFSET\u{1}4,0\u{2}";

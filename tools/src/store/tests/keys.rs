@@ -1,15 +1,15 @@
-//! The entries of the key index against the log.
+//! Tests the verification of key index entries against the log.
 
 use super::super::key_pages::{KeyRuns, manifest};
 use super::*;
 use engine::inspect::{KEY_PAGE_SIZE, key_page_entries, key_run_pages};
 
 const ENTRY_SIZE: usize = 20;
-/// Where the head of a run has the number of its entries.
+/// Offset of the entry count in a run's header.
 const ENTRIES_AT: usize = 16;
 
 impl TestStore {
-    /// What is wrong, all of it in the key index.
+    /// Returns the reasons of all findings, and asserts that they concern the key index.
     fn key_findings(&self) -> Vec<String> {
         let findings = self.verify().1;
         assert!(
@@ -19,7 +19,7 @@ impl TestStore {
         findings.into_iter().map(|finding| finding.reason).collect()
     }
 
-    /// One thing is wrong, in the key index, and its reason says so.
+    /// Asserts that there is exactly one key index finding, and that its reason contains the text.
     fn assert_only_finding(&self, part_of_reason: &str) {
         let reasons = self.key_findings();
         assert!(
@@ -28,7 +28,7 @@ impl TestStore {
         );
     }
 
-    /// Moves the key index away and has a start make it again.
+    /// Repairs the key index and starts the engine to rebuild it.
     fn repair_keys(&self) {
         let root = self.directory.path();
         let plan = repair(root, "repair-keys").0;
@@ -44,7 +44,7 @@ impl TestStore {
     }
 }
 
-/// A run whose pages can be changed, with checksums that match.
+/// An editable run, written back with valid checksums.
 struct ChangedRun {
     path: PathBuf,
     bytes: Vec<u8>,
@@ -79,13 +79,13 @@ impl ChangedRun {
         self.page(number)
     }
 
-    /// How many there are. A slow machine spreads those of a store over some runs.
+    /// Returns the entry count. On a slow machine, a store's entries are spread over several runs.
     fn count(&mut self) -> u32 {
         let count = &self.page(0)[ENTRIES_AT..ENTRIES_AT + 4];
         u32::from_be_bytes(count.try_into().unwrap())
     }
 
-    /// Where the last one of a run with a single page of them is: all are still in order if it grows.
+    /// Returns the offset of the last entry in a single-page run. Increasing that entry keeps the run sorted.
     fn last(&mut self) -> usize {
         usize::try_from(self.count() - 1).unwrap() * ENTRY_SIZE
     }
@@ -104,23 +104,23 @@ impl ChangedRun {
 }
 
 #[test]
-fn every_key_of_every_message_is_looked_for() {
+fn every_key_of_every_message_is_checked() {
     let store = TestStore::new();
     let (counts, findings) = store.verify();
     assert_eq!((findings, counts.index_entries), (Vec::new(), 162));
 }
 
-/// What is done to an entry.
+/// A mutation of an entry.
 type Change = fn(&mut [u8]);
 
-/// Adds one to the number of 8 bytes at `at`.
+/// Increments the 8-byte number at `at`.
 fn add_one(entry: &mut [u8], at: usize) {
     let number = u64::from_be_bytes(entry[at..at + 8].try_into().unwrap());
     entry[at..at + 8].copy_from_slice(&(number + 1).to_be_bytes());
 }
 
 #[test]
-fn an_entry_that_was_changed_is_found_though_its_page_is_sound_and_a_repair_mends_it() {
+fn a_changed_entry_is_found_despite_a_valid_page_crc_and_is_repaired() {
     let changes: [(&str, Change); 3] = [
         ("hash", |entry| add_one(entry, 0)),
         ("position", |entry| add_one(entry, 8)),
@@ -136,8 +136,8 @@ fn an_entry_that_was_changed_is_found_though_its_page_is_sound_and_a_repair_mend
         let [lacking, stray] = &reasons[..] else {
             panic!("{name}: {reasons:?}");
         };
-        assert!(lacking.contains("no run has 1 of the entries"), "{name}: {lacking}");
-        assert!(stray.contains("1 entries are of no key"), "{name}: {stray}");
+        assert!(lacking.contains("1 entries are missing"), "{name}: {lacking}");
+        assert!(stray.contains("1 entries match no key"), "{name}: {stray}");
         store.repair_keys();
     }
 }
@@ -152,20 +152,21 @@ fn entries_out_of_order_are_found() {
 }
 
 #[test]
-fn an_entry_that_was_removed_is_found_and_a_repair_mends_it() {
+fn a_removed_entry_is_found_and_repaired() {
     let store = TestStore::new();
     let mut run = ChangedRun::new(&store, 0);
     let count = run.count();
     run.entries().copy_within(ENTRY_SIZE..KEY_PAGE_SIZE - 4, 0);
     run.page(0)[ENTRIES_AT..ENTRIES_AT + 4].copy_from_slice(&(count - 1).to_be_bytes());
     run.write();
-    store.assert_only_finding("no run has 1 of the entries");
+    store.assert_only_finding("1 entries are missing");
     store.repair_keys();
 }
 
-/// Appends a message of topic `Orders` that is in a run of the key index before it is committed: no manifest vouches for its entry.
+/// Appends a message to `Orders` whose key reaches a run before the message is committed, so no manifest covers its
+/// entry.
 async fn send_and_index_early(shard: &Shard) -> Range<u64> {
-    // A table becomes a run when it holds something from before the last checkpoint.
+    // An in-memory table is written as a run once it has an entry from before the last checkpoint.
     send(shard, "Orders", 0, b"before").await;
     shard.checkpoint().await.unwrap();
     let appended = append(shard, ("Orders", 0), b"early", "early");
@@ -173,7 +174,7 @@ async fn send_and_index_early(shard: &Shard) -> Range<u64> {
     committed(shard, &appended).await
 }
 
-/// A store that was killed behind such a message, and where that lies.
+/// Returns a store that was killed after such a message, and the message's byte range.
 fn killed() -> (TestStore, Range<u64>) {
     // On a busy machine the message may be committed before the checkpoint begins.
     for _ in 0..100 {
@@ -186,42 +187,42 @@ fn killed() -> (TestStore, Range<u64>) {
             return (store, early);
         }
     }
-    panic!("no checkpoint was faster than a commit");
+    panic!("every commit completed before its checkpoint");
 }
 
 #[test]
-fn a_killed_store_is_clean_before_and_after_a_start_that_adds_entries_again() {
+fn a_killed_store_is_clean_before_and_after_recovery_duplicates_entries() {
     let (store, _early) = killed();
     let (counts, findings) = store.verify();
     assert_eq!((findings, counts.messages, counts.index_entries), (Vec::new(), 2, 1));
     bodies_after_a_start(store.directory.path(), "Orders", 0);
     let (counts, findings) = store.verify();
-    // One of them twice.
+    // One entry is duplicated.
     assert_eq!((findings, counts.messages, counts.index_entries), (Vec::new(), 2, 3));
 
-    // One of the two is another one's: nothing is missing, but it leads nowhere.
+    // Change one of the duplicates: no entry is missing, but the changed one matches no key.
     let mut run = ChangedRun::new(&store, 1);
     run.entries()[7] ^= 1;
     run.write();
-    store.assert_only_finding("1 entries are of no key");
+    store.assert_only_finding("1 entries match no key");
     store.repair_keys();
 }
 
 #[test]
-fn entries_of_a_tail_that_was_cut_are_no_damage() {
+fn entries_of_a_truncated_tail_are_not_corruption() {
     let (store, early) = killed();
-    // As after a power cut: the run was durable, the message was not, and no checkpoint was taken since.
+    // Simulate a power loss: the run was durable, the message was not, and there is no later checkpoint.
     for name in ["checkpoint", "checkpoint.previous"] {
         fs::remove_file(store.path(name)).unwrap();
     }
-    // The commit may have overtaken the checkpoint, whose pages then have the message.
+    // The commit may have overtaken the checkpoint, in which case the consume queue has the message.
     fs::remove_dir_all(store.path("consumequeue")).unwrap();
     let segment = store.path(&format!("commitlog/{:020}", 0));
     let file = fs::OpenOptions::new().write(true).open(segment).unwrap();
     file.write_all_at(&[0; 4096], early.start).unwrap();
     let (counts, findings) = store.verify();
     assert_eq!((findings, counts.messages, counts.end), (Vec::new(), 1, early.start));
-    // Store times have seconds in the index, and no machine starts in one.
+    // The index stores times in seconds, and no machine reboots within one second.
     std::thread::sleep(std::time::Duration::from_millis(1100));
     run(async {
         let shard = open(store.directory.path()).await;
@@ -243,13 +244,13 @@ fn runs_that_are_merged_away_meanwhile_are_read_to_the_end() {
     let mut entries = 0;
     let checked = runs.check(&mut findings, &mut |_run, _entry| entries += 1).unwrap();
     assert_eq!((entries, checked.is_whole, findings.len()), (162, true, 0));
-    // Without it, while the manifest still names it, it is damage.
+    // A missing run that the manifest still lists is corruption.
     let reasons = store.key_findings();
     assert_eq!(reasons.len(), 1, "{reasons:?}");
 }
 
 #[test]
-fn damage_in_the_log_and_what_retention_took_are_not_missed_in_the_runs() {
+fn corrupt_or_expired_log_ranges_cause_no_key_index_findings() {
     let store = TestStore::new();
     store.flip_in_log(store.messages[20].start + 200);
     fs::remove_file(store.path(&format!("commitlog/{SEGMENT_SIZE:020}"))).unwrap();
@@ -265,9 +266,9 @@ fn damage_in_the_log_and_what_retention_took_are_not_missed_in_the_runs() {
     assert_eq!((findings, counts.index_entries), (Vec::new(), counts.messages));
 }
 
-/// Retention takes segments while they are verified; what is gone by then is no damage.
+/// Retention deletes segments during verification, which must not be reported as corruption.
 #[test]
-fn beside_a_shard_that_merges_runs_and_deletes_segments_nothing_is_found() {
+fn concurrent_merges_and_retention_cause_no_findings() {
     const ROUNDS: usize = 150;
     let directory = tempfile::tempdir().unwrap();
     let root = directory.path();

@@ -98,7 +98,7 @@ impl Source {
 
     fn assert_refused(&self, loss: Loss, text: &str) {
         let others: Vec<Loss> = Loss::ALL.iter().copied().filter(|other| *other != loss).collect();
-        let refusal = self.refusal(&others).expect("it is refused");
+        let refusal = self.refusal(&others).expect("the import is refused");
         assert!(
             refusal.contains(text) && refusal.ends_with(&format!("--accept-loss={}", loss.name())),
             "{refusal}"

@@ -1,37 +1,38 @@
-//! The key index: its pages, and its entries against the log.
+//! Verifies the key index: its pages, and its entries against the log.
 //!
-//! Runs may hold entries that no message asks for: of what retention has deleted, until a merge drops them; one entry twice, since a start
-//! after a kill adds again what no manifest vouches for; and of messages that were cut off the log's end before all of it was durable. Where
-//! those lay, younger records lie now.
+//! Runs may legitimately have extra entries. Entries of expired messages remain until a merge drops them. An entry can
+//! be duplicated, because recovery reindexes messages that no manifest covers. Entries can also belong to messages that
+//! were truncated before they were durable; newer records now occupy those positions.
 
 use super::super::files::Error;
 use super::super::findings::Part;
 use super::super::key_pages::KeyRuns;
 use super::super::key_sums::{Covered, KeySums};
 use super::super::walk::{LogWalk, Step};
-use super::{Stopped, Verify};
+use super::{RunError, Verify};
 use engine::inspect::{Checkpoint, KeyEntry, KeyManifest, Metadata, RecordKind, key_entries_of};
 use protocol::message::record::RecordView;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-/// Entries that are looked at one by one at once, a bound on memory: as many as a start after a kill adds again.
+/// Maximum number of entries compared individually in one pass. It bounds memory, and matches the number that recovery
+/// can reindex.
 const ENTRIES_AT_ONCE: usize = 1 << 20;
 
-/// What records in a part of the log ask for, and how old they are.
+/// The expected entries and the record times for a part of the log.
 #[derive(Debug)]
-struct Asked {
-    /// And whether a run has them.
+struct Expected {
+    /// Each expected entry, and whether it was found in a run.
     entries: BTreeMap<KeyEntry, bool>,
-    /// Position and store time in seconds of each record, in the log's order.
+    /// Position and store time in seconds of each record, in log order.
     records: Vec<(u64, i64)>,
-    /// What was found damaged on the way is left out.
+    /// Excludes the corrupt ranges found while reading.
     covered: Covered,
     from: u64,
     to: u64,
 }
 
-/// What runs hold that nobody asks for.
+/// Entries in runs that match no message.
 #[derive(Debug, Default)]
 struct Strays {
     count: u64,
@@ -45,7 +46,7 @@ impl Strays {
     }
 }
 
-impl Asked {
+impl Expected {
     fn is_full(&self) -> bool {
         self.entries.len().max(self.records.len()) >= ENTRIES_AT_ONCE
     }
@@ -72,17 +73,17 @@ impl Asked {
         }
     }
 
-    /// Whether an entry can be of a message that was cut off the log's end: what was written there since is younger.
+    /// Whether an entry may belong to a truncated message: the record now at its position is newer than the entry.
     fn may_be_cut(&self, entry: KeyEntry) -> bool {
-        let behind = self
+        let after = self
             .records
             .partition_point(|(position, _)| *position <= entry.position);
-        let there = behind.checked_sub(1).and_then(|at| self.records.get(at));
+        let there = after.checked_sub(1).and_then(|at| self.records.get(at));
         there.is_some_and(|(_, second)| i64::from(entry.second) < *second)
     }
 
-    /// Looks for an entry of a run among those that are asked for.
-    fn meet(&mut self, covered: &Covered, run: &Path, entry: KeyEntry, strays: &mut Strays) {
+    /// Matches an entry of a run against the expected entries.
+    fn match_entry(&mut self, covered: &Covered, run: &Path, entry: KeyEntry, strays: &mut Strays) {
         if !(self.from..self.to).contains(&entry.position) || !covered.holds(entry.position) {
             return;
         }
@@ -93,7 +94,7 @@ impl Asked {
         }
     }
 
-    /// What is asked for and was not met, in words.
+    /// Describes the expected entries that were not found, if any.
     fn lacking(&self, covered: &Covered) -> Option<String> {
         let lacking = self.entries.iter().filter(|(_, is_there)| !**is_there);
         let positions = lacking.map(|(entry, _)| entry.position);
@@ -101,7 +102,7 @@ impl Asked {
         let count = positions.clone().count();
         let (first, last) = (positions.clone().min()?, positions.max()?);
         Some(format!(
-            "no run has {count} of the entries that messages at {first} to {last} ask for"
+            "{count} entries are missing for the messages at {first} to {last}"
         ))
     }
 }
@@ -111,18 +112,19 @@ impl Verify<'_> {
         self.files.shard_dir(self.shard).join("index")
     }
 
-    /// What must be in runs by the manifest as it is when the log is not looked at yet; a broker only adds to that.
-    pub(super) fn covered_keys(&self, checkpoint: Option<&Checkpoint>) -> Result<Covered, Stopped> {
+    /// Returns the positions that runs must cover, from the manifest as it is before the log scan. A broker only
+    /// extends this coverage.
+    pub(super) fn covered_keys(&self, checkpoint: Option<&Checkpoint>) -> Result<Covered, RunError> {
         let manifest = super::key_pages::manifest(&self.key_dir(), self.shard)?.and_then(Result::ok);
         let mut covered = manifest.as_ref().map_or_else(Covered::default, Covered::by);
-        // A start feeds nothing of what it knows to be damaged, even if it can be read by now.
-        for damage in checkpoint.map_or(&[][..], |checkpoint| &checkpoint.damage) {
-            covered.leave_out(damage);
+        // Recovery does not index ranges marked corrupt, even if they are now readable.
+        for corruption in checkpoint.map_or(&[][..], |checkpoint| &checkpoint.damage) {
+            covered.exclude(corruption);
         }
         Ok(covered)
     }
 
-    pub(super) fn key_index(&mut self, checkpoint: Option<&Checkpoint>) -> Result<(), Stopped> {
+    pub(super) fn key_index(&mut self, checkpoint: Option<&Checkpoint>) -> Result<(), RunError> {
         let mut findings = Vec::new();
         if let Some(runs) = KeyRuns::open(&self.key_dir(), self.shard, &mut findings)? {
             let covered = self.still_covered(&self.covered, &runs.manifest)?;
@@ -134,7 +136,7 @@ impl Verify<'_> {
                 }
             })?;
             (self.counts.key_pages, self.counts.index_entries) = (checked.pages, entries);
-            // All that a damaged run holds would be missed.
+            // With a corrupt run, all of its entries would be reported as missing.
             if checked.is_whole {
                 self.keys_one_by_one(&sums, checkpoint, &mut findings)?;
             }
@@ -145,7 +147,8 @@ impl Verify<'_> {
         Ok(())
     }
 
-    /// What is covered, without what retention has taken since. Runs are opened before: they lack only what was deleted by then.
+    /// Narrows the coverage by what retention has deleted since. The runs were opened first, so they lack only entries
+    /// deleted before now.
     fn still_covered(&self, covered: &Covered, manifest: &KeyManifest) -> Result<Covered, Error> {
         let min = self.files.log(self.shard)?.min().unwrap_or(self.counts.end);
         let mut covered = covered.clone();
@@ -153,64 +156,65 @@ impl Verify<'_> {
         Ok(covered)
     }
 
-    /// Looks up the entries of those stretches that do not have the same sum in the runs and in the log, as far as to the first in which
-    /// something is wrong.
+    /// Compares entries individually in the ranges whose sums differ, and stops after the first pass that finds a
+    /// problem.
     fn keys_one_by_one(
         &self,
         sums: &KeySums,
         checkpoint: Option<&Checkpoint>,
         findings: &mut Vec<(PathBuf, String)>,
-    ) -> Result<(), Stopped> {
+    ) -> Result<(), RunError> {
         let mut next = sums.differing_from(0);
         while let Some(from) = next {
-            let mut asked = self.asked(sums, from, checkpoint)?;
+            let mut expected = self.expected(sums, from, checkpoint)?;
             let Some(runs) = KeyRuns::open(&self.key_dir(), self.shard, findings)? else {
                 return Ok(());
             };
-            let covered = self.still_covered(&asked.covered, &runs.manifest)?;
+            let covered = self.still_covered(&expected.covered, &runs.manifest)?;
             let mut strays = Strays::default();
             let checked = runs.check(findings, &mut |run, entry| {
                 if sums.differ_at(entry.position) {
-                    asked.meet(&covered, run, entry, &mut strays);
+                    expected.match_entry(&covered, run, entry, &mut strays);
                 }
             })?;
             if !checked.is_whole {
                 return Ok(());
             }
-            let wrong = self.wrong(&asked, &covered, strays, sums.count_differing_from(asked.to));
-            next = wrong.is_empty().then(|| sums.differing_from(asked.to)).flatten();
-            findings.extend(wrong);
+            let problems = self.problems(&expected, &covered, strays, sums.count_differing_from(expected.to));
+            next = problems.is_empty().then(|| sums.differing_from(expected.to)).flatten();
+            findings.extend(problems);
         }
         Ok(())
     }
 
-    /// What is wrong with the entries that were looked at, in words; `more` stretches were not.
-    fn wrong(&self, asked: &Asked, covered: &Covered, strays: Strays, more: usize) -> Vec<(PathBuf, String)> {
-        let lacking = asked.lacking(covered).map(|reason| (self.key_dir(), reason));
-        let mut wrong: Vec<(PathBuf, String)> = lacking.into_iter().collect();
+    /// Describes the problems in the compared entries. `more` is the number of differing ranges not yet compared.
+    fn problems(&self, expected: &Expected, covered: &Covered, strays: Strays, more: usize) -> Vec<(PathBuf, String)> {
+        let lacking = expected.lacking(covered).map(|reason| (self.key_dir(), reason));
+        let mut problems: Vec<(PathBuf, String)> = lacking.into_iter().collect();
         if let Some((run, position)) = strays.first {
             let count = strays.count;
-            let reason =
-                format!("{count} entries are of no key of the message that they point to, the first to {position}");
-            wrong.push((run, reason));
+            let reason = format!(
+                "{count} entries match no key of the message that they point to; the first points to {position}"
+            );
+            problems.push((run, reason));
         }
-        if !wrong.is_empty() && more > 0 {
-            let from = asked.to;
-            let reason = format!("{more} more parts of the log from {from} on may not agree with it either");
-            wrong.push((self.key_dir(), reason));
+        if !problems.is_empty() && more > 0 {
+            let from = expected.to;
+            let reason = format!("{more} more log ranges from {from} on may also not match the index");
+            problems.push((self.key_dir(), reason));
         }
-        wrong
+        problems
     }
 
-    /// Reads again what lies in stretches that differ, from `from` on, as far as memory may hold it.
-    fn asked(&self, sums: &KeySums, from: u64, checkpoint: Option<&Checkpoint>) -> Result<Asked, Stopped> {
+    /// Rereads the differing ranges from `from` on, up to the memory limit, and collects their expected entries.
+    fn expected(&self, sums: &KeySums, from: u64, checkpoint: Option<&Checkpoint>) -> Result<Expected, RunError> {
         let mut walk = LogWalk::new(
             self.files.log(self.shard)?,
             self.shard,
             &self.files.description,
             checkpoint,
         );
-        let mut asked = Asked {
+        let mut expected = Expected {
             entries: BTreeMap::new(),
             records: Vec::new(),
             covered: self.covered.clone(),
@@ -218,23 +222,23 @@ impl Verify<'_> {
             to: u64::MAX,
         };
         while let Some(next) = sums.differing_from(walk.position().max(from)) {
-            if asked.is_full() {
-                asked.to = walk.position();
+            if expected.is_full() {
+                expected.to = walk.position();
                 break;
             }
             walk.skip_to_segment_of(next);
             match walk.step()? {
-                Step::Batch(batch) => walk.records::<Stopped>(&batch, |kind, position, bytes| {
-                    asked.record(sums, kind, position, bytes);
+                Step::Batch(batch) => walk.records::<RunError>(&batch, |kind, position, bytes| {
+                    expected.record(sums, kind, position, bytes);
                     Ok(())
                 })?,
-                Step::Damage(range) => asked.covered.leave_out(&(range.from..range.to)),
+                Step::Corrupt(range) => expected.covered.exclude(&(range.from..range.to)),
                 Step::End(end) => {
-                    asked.covered.leave_out(&(end.position..u64::MAX));
+                    expected.covered.exclude(&(end.position..u64::MAX));
                     break;
                 }
             }
         }
-        Ok(asked)
+        Ok(expected)
     }
 }

@@ -1,11 +1,11 @@
-//! The consume queues: their pages, and their entries against the log.
+//! Verifies the consume queues: their pages, and their entries against the log.
 
 use super::super::entry_sums::{EntrySums, block_of};
-use super::super::files::{Error, read_at, read_if_there};
+use super::super::files::{Error, read_at, read_if_exists};
 use super::super::findings::Part;
 use super::super::intervals::Intervals;
-use super::super::walk::{DamagedRange, LogWalk};
-use super::{Queues, Stopped, Verify, forget, queue_mut};
+use super::super::walk::{CorruptRange, LogWalk};
+use super::{Queues, RunError, Verify, forget, queue_mut};
 use engine::inspect::{Manifest, PAGE_SIZE, Page, PageRun, RecordKind, RunContent, decode_directory};
 use engine::{Entry, tag_hash_of};
 use protocol::message::record::RecordView;
@@ -14,19 +14,19 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::path::Path;
 
-/// Pages read at once.
+/// Pages per read.
 const PAGES_AT_ONCE: u32 = 256;
 
-/// What the pages say of a queue.
+/// The state of a queue as derived from the pages.
 #[derive(Debug, Default)]
 struct PagesSeen {
     offsets: Intervals,
     sums: EntrySums,
 }
 
-/// The consume queues.
+/// Verification of the consume queues.
 impl Verify<'_> {
-    pub(super) fn consume_queues(&mut self, manifest: &Manifest, walk: &mut LogWalk) -> Result<(), Stopped> {
+    pub(super) fn consume_queues(&mut self, manifest: &Manifest, walk: &mut LogWalk) -> Result<(), RunError> {
         let mut in_pages: Queues<PagesSeen> = BTreeMap::new();
         for &first_page in &manifest.files {
             self.directory(manifest, first_page)?;
@@ -42,7 +42,7 @@ impl Verify<'_> {
                 let there = in_pages.get(&topic).and_then(|queues| queues.get(&queue_id));
                 for (from, to) in queue.in_pages.without(&there.unwrap_or(&nothing).offsets) {
                     let reason = format!(
-                        "queue {queue_id} of topic {topic} lacks the entries {from} to {}",
+                        "queue {queue_id} of topic {topic} is missing entries {from} to {}",
                         to - 1
                     );
                     self.found(Part::ConsumeQueue, None, reason)?;
@@ -52,13 +52,13 @@ impl Verify<'_> {
         Ok(())
     }
 
-    /// Looks up the entries of those blocks that do not have the same sum in the pages and in the log.
+    /// Compares entries individually in the blocks whose sums differ between the pages and the log.
     fn entries_one_by_one(
         &mut self,
         manifest: &Manifest,
         walk: &mut LogWalk,
         in_pages: &Queues<PagesSeen>,
-    ) -> Result<(), Stopped> {
+    ) -> Result<(), RunError> {
         let nothing = EntrySums::default();
         let mut doubtful: Queues<BTreeSet<i64>> = BTreeMap::new();
         for (topic, queues) in in_pages {
@@ -92,10 +92,10 @@ impl Verify<'_> {
         Ok(())
     }
 
-    fn directory(&mut self, manifest: &Manifest, first_page: u32) -> Result<(), Stopped> {
+    fn directory(&mut self, manifest: &Manifest, first_page: u32) -> Result<(), RunError> {
         let path = self.queue_dir().join(format!("{first_page:020}.dir"));
         let is_full = first_page.saturating_add(manifest.file_pages) <= manifest.durable_end;
-        match read_if_there(&path)? {
+        match read_if_exists(&path)? {
             Some(bytes) if is_full => match decode_directory(&bytes, self.shard.get(), first_page) {
                 Ok(_runs) => Ok(()),
                 Err(reason) => self.found_in_file(Part::ConsumeQueue, &path, reason),
@@ -108,16 +108,16 @@ impl Verify<'_> {
         &mut self,
         manifest: &Manifest,
         first_page: u32,
-        tell: bool,
-        visit: &mut dyn FnMut(&mut Self, u32, Page<'_>) -> Result<(), Stopped>,
-    ) -> Result<(), Stopped> {
+        report: bool,
+        visit: &mut dyn FnMut(&mut Self, u32, Page<'_>) -> Result<(), RunError>,
+    ) -> Result<(), RunError> {
         let path = self.queue_dir().join(format!("{first_page:020}"));
         let file = match File::open(&path) {
             Ok(file) => file,
             Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
                 return Err(Error::unavailable(&path)(error).into());
             }
-            Err(error) if tell => return self.found_unless_replaced(manifest, &path, &error.to_string()),
+            Err(error) if report => return self.found_unless_replaced(manifest, &path, &error.to_string()),
             Err(_) => return Ok(()),
         };
         let end = first_page.saturating_add(manifest.file_pages).min(manifest.durable_end);
@@ -133,9 +133,9 @@ impl Verify<'_> {
                     .unwrap_or_default();
                 match Page::check(page, number, self.shard.get()) {
                     Ok(page) => visit(self, number, page)?,
-                    Err(_) if !tell => {}
+                    Err(_) if !report => {}
                     Err(reason) => {
-                        let reason = format!("page {number} is damaged: {reason}");
+                        let reason = format!("page {number} is corrupt: {reason}");
                         self.found_in_file(Part::ConsumeQueue, &path, &reason)?;
                     }
                 }
@@ -145,9 +145,9 @@ impl Verify<'_> {
         Ok(())
     }
 
-    /// A broker that is running may have deleted the file, and says so in a newer manifest.
-    fn found_unless_replaced(&mut self, manifest: &Manifest, path: &Path, reason: &str) -> Result<(), Stopped> {
-        let now = read_if_there(&self.queue_dir().join(Manifest::NAME))?;
+    /// Reports a missing file, unless a newer manifest shows that a running broker changed the set of files.
+    fn found_unless_replaced(&mut self, manifest: &Manifest, path: &Path, reason: &str) -> Result<(), RunError> {
+        let now = read_if_exists(&self.queue_dir().join(Manifest::NAME))?;
         match now.and_then(|bytes| Manifest::decode(&bytes).ok()) {
             Some(now) if now.files != manifest.files => Ok(()),
             _ => self.found_in_file(Part::ConsumeQueue, path, reason),
@@ -167,7 +167,8 @@ impl Verify<'_> {
                     let seen = queue_mut(in_pages, run.topic, run.queue_id);
                     let has_numbers = waiting::has_numbers(run.topic);
                     for (offset, entry) in (run.queue_offset..).zip(entries) {
-                        // A page that was not full at a checkpoint is written again, further on: its entries count once.
+                        // A page that was not full at a checkpoint is rewritten later in the file; count its entries
+                        // once.
                         if !self.is_kept(entry.position) || seen.offsets.contains(offset) {
                             continue;
                         }
@@ -181,10 +182,10 @@ impl Verify<'_> {
         }
     }
 
-    /// Whether the log has what lies there, as far as that is known.
+    /// Whether a position is retained and not known to be corrupt.
     fn is_kept(&self, position: u64) -> bool {
-        let is_damaged = |range: &DamagedRange| (range.from..range.to).contains(&position);
-        position >= self.counts.min && !self.damage.iter().any(is_damaged)
+        let is_corrupt = |range: &CorruptRange| (range.from..range.to).contains(&position);
+        position >= self.counts.min && !self.corruption.iter().any(is_corrupt)
     }
 
     fn entry(
@@ -193,16 +194,16 @@ impl Verify<'_> {
         run: &PageRun<'_>,
         (offset, entry): (i64, &Entry),
         walk: &mut LogWalk,
-    ) -> Result<(), Stopped> {
+    ) -> Result<(), RunError> {
         let position = entry.position;
         if !self.is_kept(position) {
             return Ok(());
         }
         let size = usize::try_from(entry.record_size).unwrap_or(usize::MAX);
         let agrees = if position >= self.counts.end {
-            Err("the log ends before".to_owned())
+            Err("the position is beyond the end of the log".to_owned())
         } else if size > engine::inspect::RECORD_SIZE_MAX {
-            Err(format!("no record has {size} bytes"))
+            Err(format!("invalid record size {size}"))
         } else {
             let found = walk.record_at(position, size);
             found.and_then(|(kind, bytes)| agree(kind, bytes, run, offset, entry))
@@ -220,22 +221,22 @@ impl Verify<'_> {
     }
 }
 
-/// Whether an entry says of a record what the record is.
+/// Checks that an entry matches its record.
 fn agree(kind: RecordKind, bytes: &[u8], run: &PageRun<'_>, offset: i64, entry: &Entry) -> Result<(), String> {
     if kind != RecordKind::Message {
-        return Err("no message lies there".to_owned());
+        return Err("the record there is not a message".to_owned());
     }
     let record = RecordView::decode(bytes).map_err(|error| error.to_string())?;
     let (topic, queue_id, queue_offset) = (record.topic, record.queue_id.get(), record.queue_offset.0);
     if (topic, queue_id, queue_offset) != (run.topic, run.queue_id, offset) {
         return Err(format!(
-            "the message there is number {queue_offset} of queue {queue_id} of topic {topic}"
+            "the message there has offset {queue_offset} of queue {queue_id} of topic {topic}"
         ));
     }
-    // Entries of messages that wait hold another number instead.
+    // Entries of pending messages store another number instead of the tag hash.
     if !waiting::has_numbers(topic) && entry.tag_hash != tag_hash_of(&record) {
         return Err(format!(
-            "its tag hash is {}, that of the message there {}",
+            "its tag hash is {}, but the message's is {}",
             entry.tag_hash,
             tag_hash_of(&record)
         ));

@@ -1,7 +1,7 @@
-//! The key index beside the log: entries lie in the order of the messages, so both are read once, together. Each file's table is
-//! built again from its entries and compared.
+//! Verifies Apache's key index. Entries are in message order, so the index and the log are read together in one pass.
+//! Each file's hash table is rebuilt from its entries and compared.
 
-use super::{Part, Stopped, Verify};
+use super::{Part, RunError, Verify};
 use crate::apache_store::ApacheStore;
 use crate::apache_store::key_index::{IndexEntry, IndexFile, key_hash, tag_key_hash};
 use crate::apache_store::record_walk::RecordWalk;
@@ -11,16 +11,16 @@ use protocol::message::properties::names;
 use protocol::message::record::RecordView;
 use std::collections::VecDeque;
 
-/// Entries that are remembered because no message lies where they point to.
+/// Maximum number of stray entries to report.
 const STRAY_MAX: usize = 100;
 
-/// Goes over the entries of all files.
+/// A cursor over the entries of all index files.
 #[derive(Debug)]
 pub(super) struct IndexCursor {
     files: VecDeque<IndexFile>,
     next_entry: u64,
     taken: u64,
-    /// Entries that point between messages: file and place.
+    /// Positions of entries that do not point to the start of a message.
     stray: Vec<u64>,
     last_position: Option<u64>,
 }
@@ -51,14 +51,14 @@ impl IndexCursor {
         self.taken += 1;
     }
 
-    /// Passes over entries of what is damaged.
+    /// Skips the entries that point into a corrupt range.
     pub(super) fn skip_to(&mut self, position: u64) {
         while self.peek().is_some_and(|entry| entry.position < position) {
             self.take();
         }
     }
 
-    /// Whether the entries of a message are those that its keys ask for.
+    /// Checks that a message's index entries match its keys.
     pub(super) fn compare(&mut self, record: &RecordView<'_>, position: u64) -> Result<(), String> {
         let mut found = Vec::new();
         while let Some(entry) = self.peek().filter(|entry| entry.position <= position) {
@@ -66,14 +66,14 @@ impl IndexCursor {
             if entry.position == position {
                 found.push(entry.key_hash);
             } else if self.last_position.is_some_and(|last| entry.position > last) && self.stray.len() < STRAY_MAX {
-                // It points behind the message before this one, and not to this one. Entries that point further back were
-                // written again by a recovery of Apache's.
+                // The entry points between the previous message and this one. Entries that point further back were
+                // rewritten by Apache's recovery.
                 self.stray.push(entry.position);
             }
         }
         self.last_position = Some(position);
         if found.is_empty() && self.peek().is_none() {
-            // Not there yet, or there is no index.
+            // The message is not indexed yet, or there is no index.
             return Ok(());
         }
         let mut expected: Vec<u32> = keys(record).map(|key| key_hash(record.topic, key)).collect();
@@ -88,7 +88,7 @@ impl IndexCursor {
             return Ok(());
         }
         Err(format!(
-            "the key index has {} entries of the message at {position} where {} are wanted, or entries of other keys",
+            "the key index entries of the message at {position} do not match its keys: found {}, expected {}",
             found.len(),
             expected.len()
         ))
@@ -96,8 +96,8 @@ impl IndexCursor {
 }
 
 impl Verify<'_> {
-    /// Tells what the cursor has met, and checks the tables.
-    pub(super) fn index(&mut self, mut index: IndexCursor, walk: &RecordWalk) -> Result<(), Stopped> {
+    /// Reports the stray entries and checks the hash tables.
+    pub(super) fn index(&mut self, mut index: IndexCursor, walk: &RecordWalk) -> Result<(), RunError> {
         let end = walk.position();
         while let Some(entry) = index.peek() {
             index.take();
@@ -120,14 +120,14 @@ impl Verify<'_> {
     }
 }
 
-/// What is wrong with a file's table, if something is.
+/// Returns the first problem in a file's hash table, if any.
 fn check_table(file: &IndexFile) -> Option<String> {
     let Some(header) = file.header else {
-        return Some("it is too short".to_owned());
+        return Some("the file is too short".to_owned());
     };
     if header.next_entry > file.entries_max || file.slots == 0 {
         return Some(format!(
-            "its head says that {} entries are used, but it has space for {}",
+            "the header counts {} used entries, but the capacity is {}",
             header.next_entry, file.entries_max
         ));
     }
@@ -139,14 +139,14 @@ fn check_table(file: &IndexFile) -> Option<String> {
         let Some(newest) = table.get_mut(slot) else { break };
         if entry.before != *newest {
             return Some(format!(
-                "entry {number} is chained to {}, but the one before it in its slot is {newest}",
+                "entry {number} links to {}, but the previous entry in its slot is {newest}",
                 entry.before
             ));
         }
         *newest = u32::try_from(number).unwrap_or(0);
         number += 1;
     }
-    // A broker that is running goes on to add entries: their numbers are higher than all that were read.
+    // A running broker keeps adding entries, whose numbers are higher than any read here.
     let differs = table
         .iter()
         .zip(&on_disk)
@@ -154,6 +154,6 @@ fn check_table(file: &IndexFile) -> Option<String> {
     differs.map(|slot| {
         let there = on_disk.get(slot).copied().unwrap_or_default();
         let built = table.get(slot).copied().unwrap_or_default();
-        format!("slot {slot} says entry {there}, but its newest is {built}")
+        format!("slot {slot} points to entry {there}, but its newest entry is {built}")
     })
 }

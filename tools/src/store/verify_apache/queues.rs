@@ -1,20 +1,20 @@
-//! The consume queues of Apache's store against its log.
+//! Verifies the consume queues of an Apache store against its log.
 
 use super::super::entry_sums::{EntrySums, block_of};
 use super::super::intervals::Intervals;
-use super::{Part, QueueSeen, Stopped, Verify};
+use super::{Part, QueueSeen, RunError, Verify};
 use crate::apache_store::consume_queue::{ConsumeQueue, Entry, QueueKind, QueueName, Slot};
 use crate::apache_store::record_walk::RecordWalk;
 use crate::store::files::Error;
 use engine::tag_hash_of;
 use protocol::message::waiting;
 
-/// Queues of many topics at once point to records of others ("light message queues"); their entries are not compared.
-const LIGHT_QUEUES: &str = "%LMQ%";
+/// LMQ entries point to the records of other topics, so they are not compared.
+const LMQ_PREFIX: &str = "%LMQ%";
 
 impl Verify<'_> {
-    /// Position in the log up to which messages have been dispatched to consume queues.
-    pub(super) fn dispatched_to(&self) -> Result<u64, Stopped> {
+    /// Returns the log position up to which messages have been dispatched to consume queues.
+    pub(super) fn dispatched_to(&self) -> Result<u64, RunError> {
         let mut to = 0;
         for name in self.queues()? {
             let mut queue = self.store.consume_queue(&name)?;
@@ -29,13 +29,13 @@ impl Verify<'_> {
         Ok(to)
     }
 
-    fn queues(&self) -> Result<Vec<QueueName>, Stopped> {
+    fn queues(&self) -> Result<Vec<QueueName>, RunError> {
         let queues = self.store.queues()?.into_iter();
-        let single = queues.filter(|name| name.kind == QueueKind::Single && !name.topic.starts_with(LIGHT_QUEUES));
+        let single = queues.filter(|name| name.kind == QueueKind::Single && !name.topic.starts_with(LMQ_PREFIX));
         Ok(single.collect())
     }
 
-    pub(super) fn consume_queues(&mut self, walk: &mut RecordWalk) -> Result<(), Stopped> {
+    pub(super) fn consume_queues(&mut self, walk: &mut RecordWalk) -> Result<(), RunError> {
         for name in self.queues()? {
             let of_topic = self.seen.get_mut(&name.topic);
             let seen = of_topic
@@ -46,7 +46,7 @@ impl Verify<'_> {
         }
         let topics = self.store.topics();
         for (topic, queues) in std::mem::take(&mut self.seen) {
-            // A topic that was deleted has no files; its messages are still in the log.
+            // A deleted topic has no queue files, but its messages are still in the log.
             let is_deleted = topics.as_ref().is_some_and(|topics| !topics.contains(&topic));
             for (queue_id, seen) in queues
                 .iter()
@@ -58,10 +58,10 @@ impl Verify<'_> {
         Ok(())
     }
 
-    fn lacking(&mut self, topic: &str, queue_id: u32, seen: &QueueSeen, there: &Intervals) -> Result<(), Stopped> {
+    fn lacking(&mut self, topic: &str, queue_id: u32, seen: &QueueSeen, there: &Intervals) -> Result<(), RunError> {
         for (from, to) in seen.offsets.without(there) {
             let reason = format!(
-                "queue {queue_id} of topic {topic} lacks the entries {from} to {}",
+                "queue {queue_id} of topic {topic} is missing entries {from} to {}",
                 to - 1
             );
             self.found(Part::ConsumeQueue, None, reason)?;
@@ -69,8 +69,8 @@ impl Verify<'_> {
         Ok(())
     }
 
-    /// Compares a queue, block by block; returns the queue offsets that it has an entry for.
-    fn queue(&mut self, name: &QueueName, seen: &QueueSeen, walk: &mut RecordWalk) -> Result<Intervals, Stopped> {
+    /// Compares a queue with the log block by block, and returns the queue offsets that have an entry.
+    fn queue(&mut self, name: &QueueName, seen: &QueueSeen, walk: &mut RecordWalk) -> Result<Intervals, RunError> {
         let mut queue = self.store.consume_queue(name)?;
         let end = queue.end().map_err(cannot_read(name))?;
         let (mut there, mut sums) = (Intervals::default(), EntrySums::default());
@@ -92,11 +92,11 @@ impl Verify<'_> {
                         }
                     }
                     Slot::Filler => {}
-                    Slot::Empty | Slot::Nonsense if slot < end => {
-                        let reason = format!("{}, entry {slot} is none: {found:?}", place(name));
+                    Slot::Empty | Slot::Invalid if slot < end => {
+                        let reason = format!("{}, entry {slot} is not valid: {found:?}", place(name));
                         self.found(Part::ConsumeQueue, None, reason)?;
                     }
-                    Slot::Empty | Slot::Nonsense => {}
+                    Slot::Empty | Slot::Invalid => {}
                 }
                 slot += 1;
             }
@@ -106,8 +106,8 @@ impl Verify<'_> {
         Ok(there)
     }
 
-    /// As the sums have it: nothing for messages that wait.
-    fn tag_hash(&mut self, name: &QueueName, queue: &mut ConsumeQueue, entry: &Entry) -> Result<i64, Stopped> {
+    /// Returns the tag hash to checksum, which is 0 for pending messages.
+    fn tag_hash(&mut self, name: &QueueName, queue: &mut ConsumeQueue, entry: &Entry) -> Result<i64, RunError> {
         if waiting::has_numbers(&name.topic) {
             return Ok(0);
         }
@@ -120,7 +120,7 @@ impl Verify<'_> {
         queue: &mut ConsumeQueue,
         blocks: &[i64],
         walk: &mut RecordWalk,
-    ) -> Result<(), Stopped> {
+    ) -> Result<(), RunError> {
         for &block in blocks {
             let from = u64::try_from(block * super::super::entry_sums::BLOCK).unwrap_or(0);
             let mut slot = from.max(queue.first_slot());
@@ -149,7 +149,7 @@ impl Verify<'_> {
         queue: &mut ConsumeQueue,
         (slot, entry): (u64, &Entry),
         walk: &mut RecordWalk,
-    ) -> Result<(), Stopped> {
+    ) -> Result<(), RunError> {
         let position = entry.position;
         let is_newer = position >= self.dispatched_to && self.store.was_not_closed();
         if !self.is_kept(position) || is_newer {
@@ -158,7 +158,7 @@ impl Verify<'_> {
         let tag_hash = self.tag_hash(name, queue, entry)?;
         let size = usize::try_from(entry.record_size).unwrap_or(usize::MAX);
         let agrees = match walk.record_at(position, size) {
-            _ if position >= self.counts.end => Err("the log ends before".to_owned()),
+            _ if position >= self.counts.end => Err("the position is beyond the end of the log".to_owned()),
             Err(reason) => Err(reason),
             Ok(record) => {
                 let own = (
@@ -169,11 +169,11 @@ impl Verify<'_> {
                 if own != (name.topic.as_str(), name.queue_id, Some(slot)) {
                     let (topic, queue_id, offset) = (record.topic, record.queue_id, record.queue_offset.0);
                     Err(format!(
-                        "the message there is number {offset} of queue {queue_id} of topic {topic}"
+                        "the message there has offset {offset} of queue {queue_id} of topic {topic}"
                     ))
                 } else if !waiting::has_numbers(&name.topic) && tag_hash != tag_hash_of(&record) {
                     let own = tag_hash_of(&record);
-                    Err(format!("its tag hash is {tag_hash}, that of the message there {own}"))
+                    Err(format!("its tag hash is {tag_hash}, but the message's is {own}"))
                 } else {
                     Ok(())
                 }
@@ -190,11 +190,11 @@ impl Verify<'_> {
     }
 
     fn is_kept(&self, position: u64) -> bool {
-        let is_damaged = self
-            .damage
+        let is_corrupt = self
+            .corruption
             .iter()
             .any(|range| (range.from..range.to).contains(&position));
-        position >= self.counts.min && !is_damaged
+        position >= self.counts.min && !is_corrupt
     }
 }
 

@@ -1,4 +1,4 @@
-//! Stores in Apache's layout, whole and with one thing wrong.
+//! Tests `verify` on stores in Apache's layout, both intact and with a single fault.
 
 use super::verify_apache;
 use crate::apache_store::tests::{Sent, TestStore};
@@ -14,12 +14,12 @@ use std::os::unix::fs::FileExt;
 struct Found(Vec<Finding>);
 
 impl Watcher for Found {
-    fn found(&mut self, finding: &Finding) -> io::Result<()> {
+    fn on_finding(&mut self, finding: &Finding) -> io::Result<()> {
         self.0.push(finding.clone());
         Ok(())
     }
 
-    fn at(&mut self, _shard: ShardId, _min: u64, _position: u64, _end: u64) {}
+    fn on_progress(&mut self, _shard: ShardId, _min: u64, _position: u64, _end: u64) {}
 }
 
 fn verify(store: &TestStore) -> (Counts, Vec<Finding>) {
@@ -38,12 +38,12 @@ fn overwrite(store: &TestStore, name: &str, at: u64, bytes: &[u8]) {
 }
 
 #[test]
-fn a_sound_store_is_clean_and_all_of_it_is_looked_at() {
+fn an_intact_store_is_clean_and_fully_checked() {
     let mut store = TestStore::new();
     for number in 0..40 {
         store.send(Sent::new("Orders", number % 3, b"body"));
     }
-    // Half messages have a place in the log, and entries of their keys, but none in a queue.
+    // Half messages are in the log and the key index, but not in a consume queue.
     store.send(Sent {
         sys_flag: TRANSACTION_PREPARED,
         ..Sent::new("Half", 0, b"half")
@@ -55,8 +55,8 @@ fn a_sound_store_is_clean_and_all_of_it_is_looked_at() {
 }
 
 #[test]
-fn a_flipped_bit_of_what_is_written_twice_is_found() {
-    // Size, magic, CRC, queue id, queue offset, physical offset, body length, body, topic's length and text; the tag and the key.
+fn a_flipped_bit_in_a_redundantly_stored_field_is_found() {
+    // Size, magic, CRC, queue ID, queue offset, physical offset, body length, body, topic length, topic, tag and key.
     let fields = [3, 4, 9, 15, 27, 35, 87, 90, 148, 150, 165, 172];
     let store = TestStore::filled();
     assert_eq!(verify(&store).1, []);
@@ -81,18 +81,18 @@ fn each_field_of_an_entry_is_compared() {
 }
 
 #[test]
-fn a_missing_entry_is_damage_but_messages_behind_the_last_entry_of_all_queues_are_not() {
+fn a_missing_entry_is_corruption_but_undispatched_messages_are_not() {
     let store = TestStore::filled();
     overwrite(&store, "consumequeue/Bills/1/00000000000000000000", 40, &[0; 20]);
     let findings = verify(&store).1;
     assert!(
         findings
             .iter()
-            .any(|finding| finding.reason.contains("lacks the entries 2 to 2")),
+            .any(|finding| finding.reason.contains("is missing entries 2 to 2")),
         "{findings:?}"
     );
 
-    // The last message of all is number 19 of its queue.
+    // The last message in the log has offset 19 in its queue.
     let store = TestStore::filled();
     overwrite(&store, "consumequeue/Bills/1/00000000000000000320", 60, &[0; 20]);
     let (counts, findings) = verify(&store);
@@ -100,7 +100,7 @@ fn a_missing_entry_is_damage_but_messages_behind_the_last_entry_of_all_queues_ar
 }
 
 #[test]
-fn a_topic_that_was_deleted_and_begun_again_is_no_damage() {
+fn a_deleted_and_recreated_topic_is_not_corruption() {
     let mut store = TestStore::new();
     for _ in 0..3 {
         store.send(Sent::new("Gone", 0, b"before"));
@@ -130,7 +130,7 @@ fn the_index_is_compared_both_ways_and_its_table_too() {
 }
 
 #[test]
-fn a_torn_tail_is_damage_only_where_the_store_was_closed() {
+fn a_torn_tail_is_corruption_only_after_a_clean_shutdown() {
     let store = TestStore::filled();
     let end = store.messages.last().unwrap().end;
     store.overwrite(end, b"half a record");
@@ -141,7 +141,7 @@ fn a_torn_tail_is_damage_only_where_the_store_was_closed() {
 }
 
 #[test]
-fn bytes_of_any_kind_do_not_make_it_panic() {
+fn arbitrary_bytes_do_not_cause_a_panic() {
     let mut random = 0x9e37_79b9_7f4a_7c15_u64;
     for _ in 0..40 {
         let store = TestStore::filled();

@@ -1,10 +1,10 @@
-//! What Apache's mqadmin has not: the list of commands, completion for shells, man pages.
+//! Commands about mqadmin itself: the command list, shell completion and man pages.
 
 use super::cli::command_line;
 use super::context::Context;
 use super::error::Error;
 use super::files;
-use super::registry::{Does, Entry, Run, entries};
+use super::registry::{Entry, Implementation, Run, entries};
 use clap::Args;
 use clap_complete::Shell;
 use serde_json::json;
@@ -14,29 +14,29 @@ use std::path::PathBuf;
 pub(super) const COMMANDS: &[Entry] = &[
     Entry::new::<Commands>(
         ("", "commands"),
-        "All commands: Apache's names beside ours",
+        "List all commands with their Apache and RingMQ names",
         &["", "-o json", "--markdown"],
     ),
     Entry::new::<Completion>(
         ("", "completion"),
-        "Completion of commands and arguments for a shell",
+        "Print a shell completion script",
         &["bash", "zsh", "fish"],
     ),
     Entry::new::<Man>(
         ("", "man"),
-        "Man pages, one a command, into a directory",
+        "Write one man page per command to a directory",
         &["./man1", "/usr/local/share/man/man1"],
     ),
 ];
 
 #[derive(Debug, Args)]
 pub(super) struct Commands {
-    /// As a table of Markdown
+    /// Print a Markdown table
     #[arg(long)]
     markdown: bool,
 }
 
-/// What there is to say of a command that Apache's has: its name, ours, and what it is for or what it waits for.
+/// Returns a command's Apache name, its RingMQ name, and its description or the reason it is unsupported.
 fn columns(entry: &Entry) -> (String, String, String) {
     let or_dash = |name: &str| {
         if name.is_empty() {
@@ -45,9 +45,9 @@ fn columns(entry: &Entry) -> (String, String, String) {
             name.to_owned()
         }
     };
-    let what = match entry.does {
-        Does::Run { .. } => entry.about.to_owned(),
-        Does::Missing(feature) => format!("not there yet: {feature}"),
+    let what = match entry.implementation {
+        Implementation::Run { .. } => entry.about.to_owned(),
+        Implementation::Missing(feature) => format!("not supported: {feature}"),
     };
     (or_dash(entry.apache), or_dash(entry.modern), what)
 }
@@ -57,14 +57,14 @@ impl Run for Commands {
         if context.wants_document() {
             let rows: Vec<_> = entries()
                 .map(|entry| {
-                    let is_served = matches!(entry.does, Does::Run { .. });
+                    let is_served = matches!(entry.implementation, Implementation::Run { .. });
                     json!({"apache": entry.apache, "modern": entry.modern, "about": entry.about, "served": is_served, "note": columns(entry).2})
                 })
                 .collect();
             return context.document(out, &rows);
         }
         if self.markdown {
-            writeln!(out, "| Apache's | ours | what it does |\n|---|---|---|")?;
+            writeln!(out, "| Apache name | RingMQ name | Description |\n|---|---|---|")?;
             for (apache, modern, what) in entries().map(columns) {
                 let code = |name: String| if name == "-" { name } else { format!("`{name}`") };
                 writeln!(out, "| {} | {} | {what} |", code(apache), code(modern))?;
@@ -81,7 +81,7 @@ impl Run for Commands {
 
 #[derive(Debug, Args)]
 pub(super) struct Completion {
-    /// The shell
+    /// Shell
     #[arg(value_enum)]
     shell: Shell,
 }
@@ -96,7 +96,7 @@ impl Run for Completion {
 
 #[derive(Debug, Args)]
 pub(super) struct Man {
-    /// The directory
+    /// Output directory
     #[arg(value_name = "DIR")]
     directory: PathBuf,
 }
@@ -106,10 +106,10 @@ impl Run for Man {
         let mut command = command_line().disable_help_subcommand(true);
         command.build();
         let mut pages = 0;
-        let mut waiting = vec![("mqadmin".to_owned(), command)];
-        while let Some((name, command)) = waiting.pop() {
+        let mut remaining = vec![("mqadmin".to_owned(), command)];
+        while let Some((name, command)) = remaining.pop() {
             for sub in command.get_subcommands().filter(|sub| sub.get_name() != "help") {
-                waiting.push((format!("{name}-{}", sub.get_name()), sub.clone()));
+                remaining.push((format!("{name}-{}", sub.get_name()), sub.clone()));
             }
             let mut page = Vec::new();
             let command = command.name(name.clone());

@@ -1,5 +1,6 @@
-//! What waits, where Apache's broker looks for it: timers in the one queue of their topic, half messages of open transactions in that of theirs. What is done
-//! is left out: that broker begins at the first message of both queues and would deliver it again, or ask about it.
+//! Moves pending messages to where Apache's broker expects them: timer messages and open half messages each go to queue
+//! 0 of their topic. Completed ones are skipped, because that broker reads both queues from the start and would
+//! redeliver them or send transaction checks.
 
 use super::{Error, Queue};
 use engine::{MetaRecord, Shard};
@@ -11,10 +12,10 @@ use protocol::message::waiting::{Progress, Turn, ended_halves, key_of};
 use protocol::model::names as topics;
 use std::collections::BTreeSet;
 
-/// Whose consumer offsets say how far transactions are done.
+/// The group whose consumer offsets track completed transactions.
 const TRANSACTIONS_GROUP: &str = "CID_RMQ_SYS_TRANS";
 
-/// Whether messages of a topic are moved, or left out.
+/// Whether the topic's messages are either moved to queue 0 or skipped.
 pub(super) fn is_moved(topic: &str) -> bool {
     [
         topics::TIMER_TOPIC,
@@ -24,46 +25,47 @@ pub(super) fn is_moved(topic: &str) -> bool {
     .contains(&topic)
 }
 
-/// What waits in a store.
+/// The state needed to decide which timer and half messages are still pending.
 #[derive(Debug, Default)]
-pub(super) struct Waiting {
-    /// By shard: how far deliveries are.
+pub(super) struct Pending {
+    /// Delivery progress per shard.
     progress: Vec<Progress>,
-    /// By shard: queue offsets of halves that have ended.
+    /// Queue offsets of committed or rolled back half messages, per shard.
     ended: Vec<BTreeSet<i64>>,
-    /// The same of queue 0, wherever it is, as an Apache broker had said it.
+    /// Queue offsets of half messages in queue 0 that an Apache broker completed. That queue may be in any shard.
     ended_by_apache: BTreeSet<i64>,
     offsets: ConsumerOffsetSerializeWrapper,
-    /// Time and unique id of the timers that were called back.
+    /// Due time and unique ID of each recalled timer message.
     recalled: BTreeSet<(i64, String)>,
     next_timer: i64,
     next_half: i64,
 }
 
-impl Waiting {
-    /// Looks through the queues that say what is done, of which nothing is written.
+impl Pending {
+    /// Reads the transaction outcomes and timer recalls. These records are not exported.
     pub(super) async fn find(
         shards: &[Shard],
         metadata: &[Vec<MetaRecord>],
         consumer_offsets: Option<&[u8]>,
         queues: &[Queue],
-    ) -> Result<Waiting, Error> {
+    ) -> Result<Pending, Error> {
         let offsets = consumer_offsets.map(from_slice).transpose();
-        let offsets = offsets.map_err(|error| Error::Tables(format!("consumerOffset.json cannot be read: {error}")))?;
-        let mut waiting = Waiting {
+        let offsets =
+            offsets.map_err(|error| Error::Tables(format!("failed to parse consumerOffset.json: {error}")))?;
+        let mut pending = Pending {
             progress: metadata.iter().map(|records| progress_of(records)).collect(),
             ended: shards.iter().map(|_shard| BTreeSet::new()).collect(),
             offsets: offsets.unwrap_or_default(),
-            ..Waiting::default()
+            ..Pending::default()
         };
         for queue in queues {
             match &*queue.topic {
-                topics::TRANS_OP_HALF_TOPIC => waiting.read_ends(shards, queue).await?,
-                topics::TIMER_TOPIC => waiting.read_recalls(shards, queue).await?,
+                topics::TRANS_OP_HALF_TOPIC => pending.read_ends(shards, queue).await?,
+                topics::TIMER_TOPIC => pending.read_recalls(shards, queue).await?,
                 _ => {}
             }
         }
-        Ok(waiting)
+        Ok(pending)
     }
 
     fn done_below(&self, topic: &str, queue_id: u32) -> i64 {
@@ -73,7 +75,7 @@ impl Waiting {
     }
 
     async fn read_ends(&mut self, shards: &[Shard], queue: &Queue) -> Result<(), Error> {
-        let mut queue = queue.again();
+        let mut queue = queue.new_reader();
         queue.next = queue.next.max(self.done_below(&queue.topic, queue.queue_id));
         let ended = match self.ended.get_mut(queue.shard) {
             Some(ended) if queue.queue_id > 0 => ended,
@@ -89,13 +91,13 @@ impl Waiting {
     }
 
     async fn read_recalls(&mut self, shards: &[Shard], queue: &Queue) -> Result<(), Error> {
-        let mut queue = queue.again();
+        let mut queue = queue.new_reader();
         while queue.fill(shards, &mut 0).await?.is_some() {
             for record in queue.records.drain(..) {
                 if let Ok(view) = RecordView::decode(&record)
                     && let Some(id) = view.property(names::TIMER_DEL_UNIQKEY)
                 {
-                    // Apache's name the topic, too.
+                    // Apache's broker prefixes the ID with the topic.
                     let id = id.rsplit('+').next().unwrap_or(id);
                     let turn = Turn {
                         key: key_of(&view),
@@ -108,7 +110,7 @@ impl Waiting {
         Ok(())
     }
 
-    /// The queue offset in queue 0 of its topic that a message gets which waits; `None` for one that is done.
+    /// Returns a pending message's new offset in queue 0 of its topic, or `None` if it is no longer pending.
     pub(super) fn new_offset(&mut self, shard: usize, shards: usize, record: &[u8]) -> Option<i64> {
         let view = RecordView::decode(record).ok()?;
         let (queue_id, queue_offset) = (view.queue_id.get(), view.queue_offset.0);
@@ -144,7 +146,7 @@ impl Waiting {
         Some(*next - 1)
     }
 
-    /// How many wait.
+    /// Returns the number of pending timer messages and half messages.
     pub(super) fn counts(&self) -> (i64, i64) {
         (self.next_timer, self.next_half)
     }

@@ -1,6 +1,6 @@
-//! Asking name servers, brokers and consumers how they are.
+//! Collects the state of name servers, brokers and consumers.
 
-use crate::admin::context::{Context, ask_all};
+use crate::admin::context::{Context, request_all};
 use crate::admin::error::Error;
 use client::Admin;
 use protocol::body::group::ConsumerConnection;
@@ -10,30 +10,30 @@ use protocol::body::topic::TopicConfig;
 use protocol::response_code::ResponseCode;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// What a name server says.
+/// A name server and its response.
 pub(super) struct NameServer {
     pub(super) address: String,
-    pub(super) said: Result<(ClusterInfo, BTreeSet<String>), Error>,
+    pub(super) response: Result<(ClusterInfo, BTreeSet<String>), Error>,
 }
 
-/// What a broker says.
+/// A broker and its responses.
 pub(super) struct Broker {
     pub(super) cluster: String,
     pub(super) name: String,
     pub(super) id: i64,
     pub(super) address: String,
-    pub(super) said: Result<Said, Error>,
-    /// This machine's clock in the middle of the question, milliseconds since 1970.
-    pub(super) asked_ms: i64,
+    pub(super) response: Result<BrokerState, Error>,
+    /// Local time at the midpoint of the request, in Unix milliseconds.
+    pub(super) request_ms: i64,
 }
 
 #[derive(Default)]
-pub(super) struct Said {
-    pub(super) figures: BTreeMap<String, String>,
+pub(super) struct BrokerState {
+    pub(super) statistics: BTreeMap<String, String>,
     pub(super) config: BTreeMap<String, String>,
-    /// Of a master.
+    /// Empty for a slave.
     pub(super) topics: BTreeMap<String, TopicConfig>,
-    /// Of a master: offsets of its groups, and who is online.
+    /// Lag and connections of each consumer group. Empty for a slave.
     pub(super) groups: BTreeMap<String, Group>,
 }
 
@@ -41,24 +41,24 @@ pub(super) struct Said {
 pub(super) struct Group {
     pub(super) lag: i64,
     pub(super) topics: BTreeSet<String>,
-    /// `None`: nobody is online.
+    /// `None` if no client is online.
     pub(super) connection: Option<ConsumerConnection>,
-    /// What each client says that it subscribes to: topic and expression.
+    /// Subscriptions (topic and expression) by client ID.
     pub(super) subscriptions: BTreeMap<String, BTreeSet<(String, String)>>,
 }
 
-/// Everything that was answered.
-pub(super) struct Seen {
+/// All responses of one round.
+pub(super) struct Snapshot {
     pub(super) name_servers: Vec<NameServer>,
     pub(super) brokers: Vec<Broker>,
 }
 
-impl Seen {
-    /// How much that was.
+impl Snapshot {
+    /// Returns the number of servers, topics and groups checked, as text.
     pub(super) fn summary(&self) -> String {
-        let said = || self.brokers.iter().filter_map(|broker| broker.said.as_ref().ok());
-        let topics: BTreeSet<_> = said().flat_map(|said| said.topics.keys()).collect();
-        let groups: BTreeSet<_> = said().flat_map(|said| said.groups.keys()).collect();
+        let response = || self.brokers.iter().filter_map(|broker| broker.response.as_ref().ok());
+        let topics: BTreeSet<_> = response().flat_map(|response| response.topics.keys()).collect();
+        let groups: BTreeSet<_> = response().flat_map(|response| response.groups.keys()).collect();
         format!(
             "{} name servers, {} brokers, {} topics, {} consumer groups",
             self.name_servers.len(),
@@ -69,10 +69,10 @@ impl Seen {
     }
 }
 
-/// Asks everybody.
-pub(super) async fn look(context: &Context) -> Seen {
+/// Queries all name servers, brokers and consumers.
+pub(super) async fn snapshot(context: &Context) -> Snapshot {
     let servers = context.client.name_servers().to_vec();
-    let said = ask_all(servers.clone(), |server| {
+    let response = request_all(servers.clone(), |server| {
         let admin = context.admin.clone();
         async move {
             let info = admin.cluster_info_of(&server).await?;
@@ -82,61 +82,66 @@ pub(super) async fn look(context: &Context) -> Seen {
     .await;
     let name_servers: Vec<NameServer> = servers
         .into_iter()
-        .zip(said)
-        .map(|(address, said)| NameServer { address, said })
+        .zip(response)
+        .map(|(address, response)| NameServer { address, response })
         .collect();
     let mut known = BTreeMap::new();
-    for (info, _topics) in name_servers.iter().filter_map(|server| server.said.as_ref().ok()) {
+    for (info, _topics) in name_servers.iter().filter_map(|server| server.response.as_ref().ok()) {
         for data in info.broker_addr_table.values() {
             for (id, address) in &data.broker_addrs {
                 known.insert(address.clone(), (data.cluster.clone(), data.broker_name.clone(), *id));
             }
         }
     }
-    let asked = known.keys().cloned().collect::<Vec<_>>();
-    let said = ask_all(
-        asked
+    let addresses = known.keys().cloned().collect::<Vec<_>>();
+    let response = request_all(
+        addresses
             .into_iter()
             .zip(known.values().map(|place| place.2).collect::<Vec<_>>()),
         |(address, id)| {
             let admin = context.admin.clone();
             async move {
                 let begun = runtime::wall_clock_ms();
-                let figures = admin.runtime_info(&address).await?;
-                let asked_ms = begun + (runtime::wall_clock_ms() - begun) / 2;
-                Ok((rest_of(&admin, &address, id, figures).await?, asked_ms))
+                let statistics = admin.runtime_info(&address).await?;
+                let request_ms = begun + (runtime::wall_clock_ms() - begun) / 2;
+                Ok((broker_state(&admin, &address, id, statistics).await?, request_ms))
             }
         },
     )
     .await;
     let brokers = known
         .into_iter()
-        .zip(said)
-        .map(|((address, (cluster, name, id)), said)| {
-            let asked_ms = said.as_ref().map_or(0, |(_said, asked_ms)| *asked_ms);
+        .zip(response)
+        .map(|((address, (cluster, name, id)), response)| {
+            let request_ms = response.as_ref().map_or(0, |(_said, request_ms)| *request_ms);
             Broker {
                 cluster,
                 name,
                 id,
                 address,
-                said: said.map(|(said, _)| said),
-                asked_ms,
+                response: response.map(|(response, _)| response),
+                request_ms,
             }
         });
     let brokers = brokers.collect();
-    Seen { name_servers, brokers }
+    Snapshot { name_servers, brokers }
 }
 
-async fn rest_of(admin: &Admin, address: &str, id: i64, figures: BTreeMap<String, String>) -> Result<Said, Error> {
-    let mut said = Said {
-        figures,
+async fn broker_state(
+    admin: &Admin,
+    address: &str,
+    id: i64,
+    statistics: BTreeMap<String, String>,
+) -> Result<BrokerState, Error> {
+    let mut response = BrokerState {
+        statistics,
         config: admin.broker_config(address).await?,
-        ..Said::default()
+        ..BrokerState::default()
     };
     if id != 0 {
-        return Ok(said);
+        return Ok(response);
     }
-    said.topics = admin.all_topic_config(address).await?.topic_config_table;
+    response.topics = admin.all_topic_config(address).await?.topic_config_table;
     for (group, topics) in admin
         .broker_consume_stats(address, false)
         .await?
@@ -144,21 +149,21 @@ async fn rest_of(admin: &Admin, address: &str, id: i64, figures: BTreeMap<String
         .into_iter()
         .flatten()
     {
-        said.groups.insert(group, group_of(&topics));
+        response.groups.insert(group, group_of(&topics));
     }
-    let names: Vec<String> = said.groups.keys().cloned().collect();
-    let online = ask_all(names.clone(), |group| {
+    let names: Vec<String> = response.groups.keys().cloned().collect();
+    let online = request_all(names.clone(), |group| {
         let (admin, address) = (admin.clone(), address.to_owned());
         async move { clients_of(&admin, &address, &group).await }
     })
     .await;
     for (name, clients) in names.into_iter().zip(online) {
-        if let (Some(group), Some((connection, subscriptions))) = (said.groups.get_mut(&name), clients?) {
+        if let (Some(group), Some((connection, subscriptions))) = (response.groups.get_mut(&name), clients?) {
             group.connection = Some(connection);
             group.subscriptions = subscriptions;
         }
     }
-    Ok(said)
+    Ok(response)
 }
 
 fn group_of(topics: &[ConsumeStats]) -> Group {
@@ -173,19 +178,19 @@ fn group_of(topics: &[ConsumeStats]) -> Group {
 
 type Clients = (ConsumerConnection, BTreeMap<String, BTreeSet<(String, String)>>);
 
-/// The clients of a group and what each subscribes to; one that does not answer says nothing.
+/// Returns a group's clients and their subscriptions. Clients that do not respond have no subscription entry.
 async fn clients_of(admin: &Admin, address: &str, group: &str) -> Result<Option<Clients>, Error> {
     let connection = match admin.consumer_connection(address, group).await {
         Ok(connection) => connection,
         Err(error) if error.code() == Some(ResponseCode::CONSUMER_NOT_ONLINE) => return Ok(None),
         Err(error) => return Err(error.into()),
     };
-    // A client alone agrees with itself.
+    // With a single client, there are no subscriptions to compare.
     if connection.connection_set.len() < 2 {
         return Ok(Some((connection, BTreeMap::new())));
     }
     let ids = connection.connection_set.iter().map(|client| client.client_id.clone());
-    let infos = ask_all(ids, |client_id| {
+    let infos = request_all(ids, |client_id| {
         let (admin, address, group) = (admin.clone(), address.to_owned(), group.to_owned());
         async move {
             let info = admin.running_info(&address, &group, &client_id, false).await?;

@@ -1,58 +1,58 @@
-//! What is wrong, by what was answered.
+//! Derives findings from a snapshot of the cluster.
 
-use super::look::{Broker, Group, Seen};
+use super::collect::{Broker, Group, Snapshot};
 use super::{Finding, Limits, error, warning};
 use protocol::body::route::ClusterInfo;
 use protocol::message::sys_flag::perm;
 use protocol::model::names::{DLQ_PREFIX, RETRY_PREFIX, is_system_topic};
 use std::collections::{BTreeMap, BTreeSet};
 
-pub(super) fn judge(seen: &Seen, limits: &Limits) -> Vec<Finding> {
-    let mut findings = name_servers(seen);
-    for broker in &seen.brokers {
-        findings.extend(of_broker(broker, limits));
+pub(super) fn evaluate(snapshot: &Snapshot, limits: &Limits) -> Vec<Finding> {
+    let mut findings = name_servers(snapshot);
+    for broker in &snapshot.brokers {
+        findings.extend(check_broker(broker, limits));
     }
-    findings.extend(broker_groups(seen, limits));
-    findings.extend(topics(seen));
-    findings.extend(consumer_groups(seen, limits));
+    findings.extend(broker_groups(snapshot, limits));
+    findings.extend(topics(snapshot));
+    findings.extend(consumer_groups(snapshot, limits));
     findings
 }
 
-fn name_servers(seen: &Seen) -> Vec<Finding> {
+fn name_servers(snapshot: &Snapshot) -> Vec<Finding> {
     let mut findings = Vec::new();
     let mut first: Option<(&str, (&ClusterInfo, &BTreeSet<String>))> = None;
-    for server in &seen.name_servers {
+    for server in &snapshot.name_servers {
         let about = format!("name server {}", server.address);
-        let said = match &server.said {
-            Ok(said) => said,
+        let response = match &server.response {
+            Ok(response) => response,
             Err(failure) => {
-                let fix = "start it, or leave it out of namesrvAddr of brokers and clients";
+                let fix = "start it, or remove it from namesrvAddr on brokers and clients";
                 findings.push(error(about, first_line(failure), fix));
                 continue;
             }
         };
-        if said.0.broker_addr_table.is_empty() {
-            let fix = "start a broker with -n or namesrvAddr that names this name server";
+        if response.0.broker_addr_table.is_empty() {
+            let fix = "start a broker with this name server in -n or namesrvAddr";
             findings.push(error(about, "no broker is registered", fix));
             continue;
         }
         let Some((other, (info, topics))) = first else {
-            first = Some((&server.address, (&said.0, &said.1)));
+            first = Some((&server.address, (&response.0, &response.1)));
             continue;
         };
         let brokers = |info: &ClusterInfo| -> BTreeSet<String> {
             let all = info.broker_addr_table.values();
             all.flat_map(|data| data.broker_addrs.values().cloned()).collect()
         };
-        let (here, there) = (brokers(&said.0), brokers(info));
-        let fix = "name all name servers in namesrvAddr of every broker; they do not tell each other";
+        let (here, there) = (brokers(&response.0), brokers(info));
+        let fix = "list all name servers in every broker's namesrvAddr; name servers do not replicate registrations";
         if here != there {
             let only: Vec<&String> = here.symmetric_difference(&there).collect();
-            let cause = format!("it and {other} know different brokers: {only:?} is with one of them alone");
+            let cause = format!("its brokers differ from those of {other}: {only:?} registered with only one of them");
             findings.push(error(about, cause, fix));
-        } else if said.1 != *topics {
-            let only: Vec<&String> = said.1.symmetric_difference(topics).take(5).collect();
-            let cause = format!("it and {other} know different topics, such as {only:?}");
+        } else if response.1 != *topics {
+            let only: Vec<&String> = response.1.symmetric_difference(topics).take(5).collect();
+            let cause = format!("its topics differ from those of {other}, for example {only:?}");
             findings.push(warning(about, cause, fix));
         }
     }
@@ -72,22 +72,27 @@ fn name_of(broker: &Broker) -> String {
     format!("{} {role} {}", broker.name, broker.address)
 }
 
-fn of_broker(broker: &Broker, limits: &Limits) -> Vec<Finding> {
+fn check_broker(broker: &Broker, limits: &Limits) -> Vec<Finding> {
     let about = name_of(broker);
-    let said = match &broker.said {
-        Ok(said) => said,
+    let response = match &broker.response {
+        Ok(response) => response,
         Err(failure) => {
-            let fix = "see that it runs and that clients reach the address that it registers: brokerIP1 and listenPort in its file";
+            let fix =
+                "check that it is running and that its registered address (brokerIP1 and listenPort) is reachable";
             return vec![error(about, first_line(failure), fix)];
         }
     };
     let mut findings = Vec::new();
-    let text = |name: &str| said.figures.get(name).map_or("", String::as_str);
-    for (name, reason) in said.figures.iter().filter(|(name, _)| name.ends_with("Fenced")) {
-        let fix = "its disk failed a write or a sync: mend the disk, look at its log, start it again";
-        findings.push(error(&about, format!("{name}: {reason}; it takes no messages"), fix));
+    let text = |name: &str| response.statistics.get(name).map_or("", String::as_str);
+    for (name, reason) in response.statistics.iter().filter(|(name, _)| name.ends_with("Fenced")) {
+        let fix = "a disk write or sync failed: check the broker's log, repair the disk and restart the broker";
+        findings.push(error(&about, format!("{name}: {reason}; it rejects writes"), fix));
     }
-    for (name, reason) in said.figures.iter().filter(|(name, _)| name.ends_with("Unavailable")) {
+    for (name, reason) in response
+        .statistics
+        .iter()
+        .filter(|(name, _)| name.ends_with("Unavailable"))
+    {
         let fix = "check the broker's disk space, open file limit and memory; it retries and needs no restart";
         findings.push(error(&about, format!("{name}: {reason}"), fix));
     }
@@ -103,15 +108,15 @@ fn of_broker(broker: &Broker, limits: &Limits) -> Vec<Finding> {
     if text("brokerActive") == "false" {
         findings.push(error(
             &about,
-            "it says that it is not active",
-            "look at its log for the reason",
+            "it reports that it is inactive",
+            "check its log for the cause",
         ));
     }
     if let Ok(ratio) = text("commitLogDiskRatio").parse::<f64>()
         && ratio * 100.0 >= f64::from(limits.disk)
     {
-        let fix = "give it a larger disk, or keep messages for less long: fileReservedTime";
-        let cause = format!("the disk of its commitlog is {:.0}% full", ratio * 100.0);
+        let fix = "enlarge the disk, or reduce fileReservedTime";
+        let cause = format!("its commitlog disk is {:.0}% full", ratio * 100.0);
         findings.push(if ratio >= 0.9 {
             error(&about, cause, fix)
         } else {
@@ -119,14 +124,14 @@ fn of_broker(broker: &Broker, limits: &Limits) -> Vec<Finding> {
         });
     }
     if let Ok(lost @ 1..) = text("lostMessages").parse::<u64>() {
-        let fix = "`mqstore verify STORE` says where; a slave of it may have them whole";
+        let fix = "run `mqstore verify STORE` to locate the corruption; a slave may have intact copies";
         findings.push(error(
             &about,
-            format!("{lost} messages could not be read: they are damaged on its disk"),
+            format!("failed to read {lost} messages: they are corrupt on disk"),
             fix,
         ));
     }
-    let permission = said
+    let permission = response
         .config
         .get("brokerPermission")
         .and_then(|text| text.parse::<i32>().ok());
@@ -148,17 +153,17 @@ fn of_broker(broker: &Broker, limits: &Limits) -> Vec<Finding> {
             fix,
         ));
     }
-    if let Some(keys) = said.figures.get("configOverrides") {
+    if let Some(keys) = response.statistics.get("configOverrides") {
         findings.push(warning(
             &about,
             format!("live changes override its read-only configuration file: {keys}"),
             "write the values that getBrokerConfig shows into the configuration file",
         ));
     }
-    if let Some(apart) = clock_difference(&said.figures, broker.asked_ms)
+    if let Some(apart) = clock_difference(&response.statistics, broker.request_ms)
         && apart.abs() > limits.clock.max(1_000)
     {
-        let fix = "let NTP or chrony run on both: times in messages, delays and retention go by the broker's clock";
+        let fix = "run NTP or chrony on both machines; message timestamps, delays and retention use the broker's clock";
         let direction = if apart > 0 { "ahead of" } else { "behind" };
         findings.push(warning(
             &about,
@@ -169,10 +174,10 @@ fn of_broker(broker: &Broker, limits: &Limits) -> Vec<Finding> {
     findings
 }
 
-/// How far a broker's clock is ahead, to the second that it tells its age by.
-fn clock_difference(figures: &BTreeMap<String, String>, asked_ms: i64) -> Option<i64> {
-    let boot: i64 = figures.get("bootTimestamp")?.parse().ok()?;
-    let numbers: Vec<i64> = figures
+/// Returns how many milliseconds a broker's clock is ahead. Derived from its uptime, so accurate to one second.
+fn clock_difference(statistics: &BTreeMap<String, String>, request_ms: i64) -> Option<i64> {
+    let boot: i64 = statistics.get("bootTimestamp")?.parse().ok()?;
+    let numbers: Vec<i64> = statistics
         .get("runtime")?
         .split(|letter: char| !letter.is_ascii_digit())
         .filter_map(|text| text.parse().ok())
@@ -181,26 +186,26 @@ fn clock_difference(figures: &BTreeMap<String, String>, asked_ms: i64) -> Option
         return None;
     };
     let age_ms = (((days * 24 + hours) * 60 + minutes) * 60 + seconds) * 1_000;
-    // Half a second more: the age is cut to whole ones.
-    Some(boot + age_ms + 500 - asked_ms)
+    // Add half a second, because the uptime is rounded down to whole seconds.
+    Some(boot + age_ms + 500 - request_ms)
 }
 
-/// Master and slaves of each broker group.
-fn broker_groups(seen: &Seen, limits: &Limits) -> Vec<Finding> {
+/// Checks the master and slaves of each replica group.
+fn broker_groups(snapshot: &Snapshot, limits: &Limits) -> Vec<Finding> {
     let mut groups: BTreeMap<&str, Vec<&Broker>> = BTreeMap::new();
-    for broker in &seen.brokers {
+    for broker in &snapshot.brokers {
         groups.entry(&broker.name).or_default().push(broker);
     }
     let mut findings = Vec::new();
     for (name, members) in groups {
         let Some(master) = members.iter().find(|broker| broker.id == 0) else {
             let fix = "start its master; with controllers, the log line `cannot elect a master` of its brokers has the cause and the commands";
-            findings.push(error(format!("broker group {name}"), "it has no master", fix));
+            findings.push(error(format!("replica group {name}"), "it has no master", fix));
             continue;
         };
-        let Ok(of_master) = &master.said else { continue };
+        let Ok(of_master) = &master.response else { continue };
         let number = |text: Option<&String>| text?.parse::<usize>().ok();
-        if let Some(size) = number(of_master.figures.get("syncStateSetSize"))
+        if let Some(size) = number(of_master.statistics.get("syncStateSetSize"))
             && let Some(minimum) = number(of_master.config.get("minInSyncReplicas"))
             && size < minimum
         {
@@ -210,9 +215,9 @@ fn broker_groups(seen: &Seen, limits: &Limits) -> Vec<Finding> {
             findings.push(error(name_of(master), cause, fix));
         }
         for slave in members.iter().filter(|broker| broker.id != 0) {
-            let Ok(of_slave) = &slave.said else { continue };
+            let Ok(of_slave) = &slave.response else { continue };
             for key in ["minInSyncReplicas", "inSyncReplicas"] {
-                let elects = of_master.figures.contains_key("electedAs");
+                let elects = of_master.statistics.contains_key("electedAs");
                 if let (Some(now), Some(after)) = (of_master.config.get(key), of_slave.config.get(key))
                     && elects
                     && now != after
@@ -224,9 +229,9 @@ fn broker_groups(seen: &Seen, limits: &Limits) -> Vec<Finding> {
                     findings.push(error(name_of(slave), cause, &fix));
                 }
             }
-            let behind = bytes_behind(&of_master.figures, &of_slave.figures);
+            let behind = bytes_behind(&of_master.statistics, &of_slave.statistics);
             if behind > limits.slave_lag {
-                let fix = "look at the slave's log: it says why it does not copy, or its disk or network is too slow";
+                let fix = "check the slave's log for a replication error; otherwise its disk or network is too slow";
                 findings.push(error(
                     name_of(slave),
                     format!("it is {behind} bytes behind its master"),
@@ -238,10 +243,10 @@ fn broker_groups(seen: &Seen, limits: &Limits) -> Vec<Finding> {
     findings
 }
 
-/// Bytes of the logs that a slave has not: shard by shard where brokers tell of shards.
+/// Returns a slave's lag in bytes, summed per shard if the brokers report shards.
 fn bytes_behind(master: &BTreeMap<String, String>, slave: &BTreeMap<String, String>) -> i64 {
-    let ends = |figures: &BTreeMap<String, String>| -> BTreeMap<String, i64> {
-        let shards = figures
+    let ends = |statistics: &BTreeMap<String, String>| -> BTreeMap<String, i64> {
+        let shards = statistics
             .iter()
             .filter(|(name, _)| name.starts_with("shard") && name.ends_with("CommitLogMaxOffset"));
         let shards: BTreeMap<_, _> = shards
@@ -250,7 +255,7 @@ fn bytes_behind(master: &BTreeMap<String, String>, slave: &BTreeMap<String, Stri
         if !shards.is_empty() {
             return shards;
         }
-        let whole = figures.get("commitLogMaxOffset").and_then(|text| text.parse().ok());
+        let whole = statistics.get("commitLogMaxOffset").and_then(|text| text.parse().ok());
         whole.map(|end| (String::new(), end)).into_iter().collect()
     };
     let of_slave = ends(slave);
@@ -260,15 +265,15 @@ fn bytes_behind(master: &BTreeMap<String, String>, slave: &BTreeMap<String, Stri
     missing.map(|bytes| bytes.max(0)).fold(0, i64::saturating_add)
 }
 
-/// Topics that not every master of their cluster has.
-fn topics(seen: &Seen) -> Vec<Finding> {
+/// Finds topics that are missing on some masters of their cluster.
+fn topics(snapshot: &Snapshot) -> Vec<Finding> {
     let is_own =
         |topic: &str| topic.starts_with(RETRY_PREFIX) || topic.starts_with(DLQ_PREFIX) || is_system_topic(topic);
     let mut clusters: BTreeMap<&str, Vec<&Broker>> = BTreeMap::new();
-    for broker in seen
+    for broker in snapshot
         .brokers
         .iter()
-        .filter(|broker| broker.id == 0 && broker.said.is_ok())
+        .filter(|broker| broker.id == 0 && broker.response.is_ok())
     {
         clusters.entry(&broker.cluster).or_default().push(broker);
     }
@@ -276,20 +281,20 @@ fn topics(seen: &Seen) -> Vec<Finding> {
     for (cluster, masters) in clusters {
         let mut by_topic: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
         for master in &masters {
-            for (topic, config) in master.said.iter().flat_map(|said| &said.topics) {
+            for (topic, config) in master.response.iter().flat_map(|response| &response.topics) {
                 if config.write_queue_nums > 0 {
                     by_topic.entry(topic).or_default().insert(&master.name);
                 }
             }
         }
         let names: BTreeSet<&str> = masters.iter().map(|master| master.name.as_str()).collect();
-        // Brokers have topics of their own names.
+        // Each broker has a topic named after itself.
         let is_user = |topic: &str| !is_own(topic) && !names.contains(topic) && !topic.starts_with(cluster);
         for (topic, have_it) in by_topic.iter().filter(|(topic, _)| is_user(topic)) {
             if have_it.len() < names.len() {
                 let without: Vec<_> = names.difference(have_it).copied().collect();
                 let cause = format!("it has no queues on {}, so its load is not shared", without.join(", "));
-                let fix = format!("`mqadmin updateTopic -c {cluster} -t {topic}` makes it on every master");
+                let fix = format!("`mqadmin updateTopic -c {cluster} -t {topic}` creates it on every master");
                 findings.push(warning(format!("topic {topic}"), cause, fix));
             }
         }
@@ -297,11 +302,15 @@ fn topics(seen: &Seen) -> Vec<Finding> {
     findings
 }
 
-fn consumer_groups(seen: &Seen, limits: &Limits) -> Vec<Finding> {
+fn consumer_groups(snapshot: &Snapshot, limits: &Limits) -> Vec<Finding> {
     let mut groups: BTreeMap<&str, Group> = BTreeMap::new();
-    for said in seen.brokers.iter().filter_map(|broker| broker.said.as_ref().ok()) {
+    for response in snapshot
+        .brokers
+        .iter()
+        .filter_map(|broker| broker.response.as_ref().ok())
+    {
         // The broker's own groups have no consumers.
-        let of_clients = said
+        let of_clients = response
             .groups
             .iter()
             .filter(|(name, _part)| !name.starts_with(protocol::model::names::SYSTEM_GROUP_PREFIX));
@@ -324,13 +333,13 @@ fn consumer_groups(seen: &Seen, limits: &Limits) -> Vec<Finding> {
         if group.lag > 0 && !is_online {
             let cause = format!("it is {} messages behind ({topics}) and has no consumer", group.lag);
             let fix = format!(
-                "start a consumer, or `mqadmin deleteSubGroup -c CLUSTER -g {name} -r true` if it is not needed any more"
+                "start a consumer, or `mqadmin deleteSubGroup -c CLUSTER -g {name} -r true` if the group is no longer needed"
             );
             findings.push(warning(about.as_str(), cause, fix));
         } else if group.lag > limits.lag {
             let cause = format!("it is {} messages behind ({topics})", group.lag);
             let fix = format!(
-                "`mqadmin consumerProgress -g {name} -s true` shows which queue and client; more consumers, up to the number of queues, or faster ones"
+                "find the lagging queue and client with `mqadmin consumerProgress -g {name} -s true`; add consumers (up to one per queue) or speed them up"
             );
             findings.push(warning(about.as_str(), cause, fix));
         }
@@ -338,10 +347,10 @@ fn consumer_groups(seen: &Seen, limits: &Limits) -> Vec<Finding> {
         if different.len() > 1 {
             let clients: Vec<_> = group.subscriptions.keys().cloned().collect();
             let cause = format!(
-                "its clients subscribe to different topics or tags, so messages get lost between them: {}",
+                "its clients subscribe to different topics or tags, so some messages are never consumed: {}",
                 clients.join(", ")
             );
-            let fix = "let all clients of a group subscribe to the same, or give them groups of their own";
+            let fix = "use the same subscription in all clients of a group, or use separate groups";
             findings.push(error(about.as_str(), cause, fix));
         }
     }
@@ -349,5 +358,5 @@ fn consumer_groups(seen: &Seen, limits: &Limits) -> Vec<Finding> {
 }
 
 #[cfg(test)]
-#[path = "judge_tests.rs"]
+#[path = "checks_tests.rs"]
 mod tests;

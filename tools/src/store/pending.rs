@@ -1,12 +1,12 @@
-//! What waits in a store: messages for their time, half messages for their producer's word; by the topic that they are for.
+//! Counts a store's pending messages (timer, delayed and half messages) by destination topic.
 //!
-//! How far the broker was is known before the messages are read, so that memory grows with open transactions alone. Of ours the log says it; beside
-//! one of Apache's lie files with it.
+//! The broker's delivery progress is loaded before the messages are read, so memory grows only with open transactions.
+//! RingMQ records that progress in the log, and Apache in separate files.
 
-use super::files::{Error, read_if_there};
+use super::files::{Error, read_if_exists};
 use super::open::Store;
 use super::scan::Item;
-use super::verify::{Stopped, checkpoint_of};
+use super::verify::{RunError, checkpoint_of};
 use engine::inspect::Metadata;
 use protocol::body::from_slice;
 use protocol::message::delay_levels::DelayLevels;
@@ -18,56 +18,55 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::path::Path;
 
-/// What waits for one topic.
+/// The pending messages of one topic.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
-pub struct TopicWaiting {
-    /// Messages with a time of their own.
+pub struct TopicPending {
+    /// Timer messages.
     pub timers: u64,
-    /// Messages at a delay level: given back by consumers, most of them.
+    /// Delay level messages, most of which are consumer retries.
     pub delayed: u64,
     /// Half messages of open transactions.
     pub transactions: u64,
-    /// When the first of them is due, in milliseconds since 1970.
+    /// Earliest due time, in Unix milliseconds.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub first_due: Option<i64>,
-    /// When the last one is.
+    /// Latest due time.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub last_due: Option<i64>,
 }
 
-impl TopicWaiting {
+impl TopicPending {
     fn due(&mut self, due_ms: i64) {
         self.first_due = Some(self.first_due.map_or(due_ms, |first| first.min(due_ms)));
         self.last_due = Some(self.last_due.map_or(due_ms, |last| last.max(due_ms)));
     }
 }
 
-/// What waits in the shards that were read.
+/// Accumulates the pending messages of the scanned shards.
 #[derive(Debug)]
-pub struct Waiting {
+pub struct Pending {
     shards: u32,
     levels: DelayLevels,
-    /// Of the shard that is read.
+    /// Delivery progress of the current shard.
     progress: Progress,
-    topics: BTreeMap<String, TopicWaiting>,
-    /// Open transactions by the queue and offset of their halves, with their topics.
+    topics: BTreeMap<String, TopicPending>,
+    /// The destination topic of each open transaction, by the queue and offset of its half message.
     halves: BTreeMap<(u32, i64), String>,
-    /// Where the halves of the shard that is read are.
+    /// The half message queue of the current shard.
     half_queue: Option<u32>,
-    /// Halves of queue 0 that an Apache broker has ended; it may lie in another shard.
+    /// Half messages in queue 0 that an Apache broker completed. That queue may be in another shard.
     ended_by_apache: Vec<i64>,
 }
 
-impl Waiting {
-    /// Nothing yet.
+impl Pending {
     #[must_use]
-    pub fn new(store: &Store) -> Waiting {
+    pub fn new(store: &Store) -> Pending {
         let shards = match store {
-            Store::Own(files) => files.description.shards.get(),
+            Store::RingMq(files) => files.description.shards.get(),
             Store::Apache(_) => 1,
         };
-        Waiting {
+        Pending {
             shards: u32::from(shards),
             levels: DelayLevels::default(),
             progress: Progress::default(),
@@ -78,20 +77,20 @@ impl Waiting {
         }
     }
 
-    /// A shard is about to be read.
+    /// Loads a shard's delivery progress before it is scanned.
     ///
     /// # Errors
-    /// [`Stopped`]
-    pub fn begin(&mut self, store: &Store, shard: ShardId) -> Result<(), Stopped> {
+    /// [`RunError`]
+    pub fn begin(&mut self, store: &Store, shard: ShardId) -> Result<(), RunError> {
         self.half_queue = None;
         self.progress = match store {
-            Store::Own(_) => progress_of(store, shard)?,
-            Store::Apache(apache) => progress_of_apache(apache.root())?,
+            Store::RingMq(_) => progress_of(store, shard)?,
+            Store::Apache(apache) => apache_progress(apache.root())?,
         };
         Ok(())
     }
 
-    /// Looks at a message.
+    /// Counts a message if it is pending.
     pub fn take(&mut self, record: &RecordView<'_>) {
         let (queue_id, queue_offset) = (record.queue_id.get(), record.queue_offset.0);
         match record.topic {
@@ -133,14 +132,14 @@ impl Waiting {
         }
     }
 
-    fn topic_of(&mut self, record: &RecordView<'_>) -> &mut TopicWaiting {
+    fn topic_of(&mut self, record: &RecordView<'_>) -> &mut TopicPending {
         let topic = record.property(names::REAL_TOPIC).unwrap_or_default();
         self.topics.entry(topic.to_owned()).or_default()
     }
 
-    /// All shards were read: what waits for each topic.
+    /// Returns the pending messages per topic, after all shards have been scanned.
     #[must_use]
-    pub fn end(mut self) -> BTreeMap<String, TopicWaiting> {
+    pub fn end(mut self) -> BTreeMap<String, TopicPending> {
         for queue_offset in self.ended_by_apache {
             self.halves.remove(&(0, queue_offset));
         }
@@ -151,11 +150,11 @@ impl Waiting {
     }
 }
 
-/// What the log says of a shard of ours, from its last checkpoint on.
-fn progress_of(store: &Store, shard: ShardId) -> Result<Progress, Stopped> {
+/// Reads a RingMQ shard's delivery progress from its last checkpoint and the log after it.
+fn progress_of(store: &Store, shard: ShardId) -> Result<Progress, RunError> {
     let mut progress = Progress::default();
     let mut scan = store.scan(shard)?;
-    if let Store::Own(files) = store
+    if let Store::RingMq(files) = store
         && let Some(checkpoint) = checkpoint_of(files, shard)?
     {
         for record in &checkpoint.metadata {
@@ -181,16 +180,17 @@ struct DelayOffsets {
     offset_table: BTreeMap<i32, i64>,
 }
 
-/// What lies beside the log of an Apache broker: `delayOffset.json`, and `timercheck`, which begins with the time up to which timers were delivered.
-fn progress_of_apache(root: &Path) -> Result<Progress, Error> {
+/// Reads an Apache broker's delivery progress from `delayOffset.json` and `timercheck`. The latter starts with the time
+/// up to which timers were delivered.
+fn apache_progress(root: &Path) -> Result<Progress, Error> {
     let mut progress = Progress::default();
     let config = root.join("config");
-    let offsets = read_if_there(&config.join("delayOffset.json"))?;
+    let offsets = read_if_exists(&config.join("delayOffset.json"))?;
     let offsets: DelayOffsets = offsets.and_then(|text| from_slice(&text).ok()).unwrap_or_default();
     for (level, next) in offsets.offset_table {
         progress.set_level(level, next);
     }
-    let checkpoint = read_if_there(&config.join("timercheck"))?;
+    let checkpoint = read_if_exists(&config.join("timercheck"))?;
     if let Some(delivered_to) = checkpoint.as_deref().and_then(<[u8]>::first_chunk) {
         progress.set_lane(0, &Done::before(i64::from_be_bytes(*delivered_to)));
     }

@@ -1,11 +1,11 @@
-//! A store in which messages wait: it is sound, says what waits, and gives it to Apache's broker where that looks for it.
+//! Tests `verify`, `stats` and `export` on a store with pending messages.
 
 use super::{SEGMENT_SIZE, committed, run, verify};
 use crate::store::export::Export;
 use crate::store::open::Store;
+use crate::store::pending::TopicPending;
 use crate::store::scan::Item;
 use crate::store::stats::Stats;
-use crate::store::waiting::TopicWaiting;
 use engine::{Hooks, MetaRecord, NewMessage, Shard, StoreOptions, prepare_store};
 use protocol::message::delay_levels::DelayLevels;
 use protocol::message::record::RecordView;
@@ -13,7 +13,7 @@ use protocol::message::waiting::{Done, PROGRESS_KIND, Turn, key};
 use protocol::model::{QueueId, ShardId, names as topics};
 use std::path::Path;
 
-/// A message as the broker stores what waits for topic Orders.
+/// Appends a pending message for topic Orders, as the broker stores it.
 async fn put(shard: &Shard, (topic, queue_id): (&str, u32), properties: &str, number: i64, body: &[u8]) {
     let id = properties
         .split('\u{2}')
@@ -40,7 +40,7 @@ async fn put(shard: &Shard, (topic, queue_id): (&str, u32), properties: &str, nu
     committed(shard, &appended).await;
 }
 
-/// Of three timers one is done and one called back, of two transactions one has ended.
+/// Writes three timer messages (one delivered, one recalled) and two transactions (one completed).
 async fn fill(root: &Path) {
     let done = Done {
         last: Turn {
@@ -68,7 +68,7 @@ async fn fill(root: &Path) {
     };
     let layout = prepare_store(&options).await.unwrap();
     let (shard, _) = Shard::open(&layout, ShardId::ZERO, hooks).await.unwrap();
-    // In a store of one shard lane 1 is queue 1.
+    // In a single-shard store, lane 1 is queue 1.
     for (number, due_ms) in [(0, 5_000), (1, 6_000), (2, 7_000)] {
         let properties = format!("TIMER_OUT_MS\u{1}{due_ms}\u{2}UNIQ_KEY\u{1}U{number}\u{2}");
         put(
@@ -99,28 +99,28 @@ async fn fill(root: &Path) {
 }
 
 #[test]
-fn what_waits_is_no_damage_and_is_counted_by_the_topic_that_it_is_for() {
+fn pending_messages_verify_and_are_counted_by_destination_topic() {
     let directory = tempfile::tempdir().unwrap();
     run(fill(directory.path()));
     let (_counts, findings) = verify(directory.path());
     assert!(findings.is_empty(), "{findings:?}");
     let store = Store::find(directory.path(), &[]).unwrap();
     let stats = Stats::collect(&store, &[ShardId::ZERO], 0, &mut |_, _, _| {}).unwrap();
-    let wanted = TopicWaiting {
+    let wanted = TopicPending {
         timers: 2,
         transactions: 1,
         first_due: Some(6_000),
         last_due: Some(7_000),
-        ..TopicWaiting::default()
+        ..TopicPending::default()
     };
     assert_eq!(
-        stats.waiting.into_iter().collect::<Vec<_>>(),
+        stats.pending.into_iter().collect::<Vec<_>>(),
         [("Orders".to_owned(), wanted)]
     );
 }
 
 #[test]
-fn an_export_has_what_waits_where_apaches_broker_looks_for_it_and_nothing_that_is_done() {
+fn an_export_moves_pending_messages_to_queue_0_and_skips_completed_ones() {
     let (from, to) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     run(fill(from.path()));
     let export = Export {

@@ -1,7 +1,7 @@
-//! What is judged to be wrong, trouble by trouble.
+//! Tests each check against a constructed snapshot.
 
 use super::super::Severity;
-use super::super::look::{NameServer, Said};
+use super::super::collect::{BrokerState, NameServer};
 use super::*;
 use crate::admin::error::Error;
 use protocol::body::group::{Connection, ConsumerConnection};
@@ -15,8 +15,8 @@ const LIMITS: Limits = Limits {
     clock: 2_000,
 };
 
-fn broker(name: &str, id: i64, figures: &[(&str, &str)]) -> Broker {
-    let figures = figures
+fn broker(name: &str, id: i64, statistics: &[(&str, &str)]) -> Broker {
+    let statistics = statistics
         .iter()
         .map(|(key, value)| ((*key).to_owned(), (*value).to_owned()));
     Broker {
@@ -24,24 +24,24 @@ fn broker(name: &str, id: i64, figures: &[(&str, &str)]) -> Broker {
         name: name.to_owned(),
         id,
         address: format!("{name}:{id}"),
-        said: Ok(Said {
-            figures: figures.collect(),
-            ..Said::default()
+        response: Ok(BrokerState {
+            statistics: statistics.collect(),
+            ..BrokerState::default()
         }),
-        asked_ms: 100_000,
+        request_ms: 100_000,
     }
 }
 
-fn said(broker: &mut Broker) -> &mut Said {
-    broker.said.as_mut().ok().unwrap()
+fn response(broker: &mut Broker) -> &mut BrokerState {
+    broker.response.as_mut().ok().unwrap()
 }
 
 fn found(brokers: Vec<Broker>) -> Vec<(Severity, String, String)> {
-    let seen = Seen {
+    let snapshot = Snapshot {
         name_servers: Vec::new(),
         brokers,
     };
-    let findings = judge(&seen, &LIMITS).into_iter();
+    let findings = evaluate(&snapshot, &LIMITS).into_iter();
     findings
         .map(|finding| (finding.severity, finding.about, finding.cause))
         .collect()
@@ -58,23 +58,23 @@ fn only(brokers: Vec<Broker>, about: &str, cause: &str) {
 
 #[test]
 fn a_healthy_cluster_has_no_findings() {
-    let figures = [
+    let statistics = [
         ("brokerActive", "true"),
         ("commitLogDiskRatio", "0.42"),
         ("commitLogMaxOffset", "5000"),
     ];
-    let mut master = broker("a", 0, &figures);
-    said(&mut master)
+    let mut master = broker("a", 0, &statistics);
+    response(&mut master)
         .config
         .insert("brokerPermission".to_owned(), "6".to_owned());
-    assert_eq!(found(vec![master, broker("a", 1, &figures)]), []);
+    assert_eq!(found(vec![master, broker("a", 1, &statistics)]), []);
 }
 
 #[test]
 fn a_slave_that_would_require_fewer_copies_after_a_failover_is_found() {
     let member = |id, role, minimum: &str| {
         let mut member = broker("a", id, &[("electedAs", role)]);
-        let config = &mut said(&mut member).config;
+        let config = &mut response(&mut member).config;
         config.insert("minInSyncReplicas".to_owned(), minimum.to_owned());
         member
     };
@@ -90,7 +90,7 @@ fn a_slave_that_would_require_fewer_copies_after_a_failover_is_found() {
 fn a_sync_state_set_below_the_minimum_is_found() {
     let master = |size| {
         let mut master = broker("a", 0, &[("syncStateSetSize", size)]);
-        let config = &mut said(&mut master).config;
+        let config = &mut response(&mut master).config;
         config.insert("minInSyncReplicas".to_owned(), "2".to_owned());
         master
     };
@@ -99,7 +99,7 @@ fn a_sync_state_set_below_the_minimum_is_found() {
 }
 
 #[test]
-fn each_trouble_of_a_broker_is_found() {
+fn each_broker_problem_is_found() {
     only(
         vec![broker("a", 0, &[("commitLogDiskRatio", "0.81")])],
         "a master",
@@ -108,7 +108,7 @@ fn each_trouble_of_a_broker_is_found() {
     only(
         vec![broker("a", 0, &[("shard1Fenced", "EIO")])],
         "a master",
-        "takes no messages",
+        "rejects writes",
     );
     only(
         vec![broker("a", 0, &[("shard0Unavailable", "too many open files")])],
@@ -116,19 +116,19 @@ fn each_trouble_of_a_broker_is_found() {
         "too many open files",
     );
     only(vec![broker("a", 0, &[("lostMessages", "3")])], "a master", "3 messages");
-    only(vec![broker("a", 1, &[])], "broker group a", "no master");
+    only(vec![broker("a", 1, &[])], "replica group a", "no master");
     let mut readable = broker("a", 0, &[]);
-    said(&mut readable)
+    response(&mut readable)
         .config
         .insert("brokerPermission".to_owned(), "4".to_owned());
     only(vec![readable], "a master", "cannot be written");
     let mut silent = broker("a", 0, &[]);
-    silent.said = Err(Error::other("nobody answers", "x"));
-    only(vec![silent], "a:0", "nobody answers");
+    silent.response = Err(Error::other("no response", "x"));
+    only(vec![silent], "a:0", "no response");
 }
 
 #[test]
-fn clocks_are_compared_by_what_brokers_tell_of_their_age() {
+fn clock_skew_is_derived_from_broker_uptime() {
     let of = |boot| {
         broker(
             "a",
@@ -157,10 +157,12 @@ fn a_slave_is_compared_shard_by_shard() {
 }
 
 #[test]
-fn a_topic_that_a_master_lacks_and_groups_in_trouble_are_found() {
+fn missing_topics_and_consumer_group_problems_are_found() {
     let (mut one, mut two) = (broker("a", 0, &[]), broker("b", 0, &[]));
     for topic in ["Orders", "%RETRY%g", "a"] {
-        said(&mut one).topics.insert(topic.to_owned(), TopicConfig::default());
+        response(&mut one)
+            .topics
+            .insert(topic.to_owned(), TopicConfig::default());
     }
     only(vec![one, two], "topic Orders", "no queues on b");
 
@@ -170,7 +172,7 @@ fn a_topic_that_a_master_lacks_and_groups_in_trouble_are_found() {
         topics: ["T".to_owned()].into(),
         ..Group::default()
     };
-    said(&mut two).groups.insert("alone".to_owned(), group(7));
+    response(&mut two).groups.insert("alone".to_owned(), group(7));
     only(
         vec![two],
         "consumer group alone",
@@ -186,7 +188,7 @@ fn a_topic_that_a_master_lacks_and_groups_in_trouble_are_found() {
         connection: Some(connection),
         ..group(101)
     };
-    said(&mut two).groups.insert("slow".to_owned(), online.clone());
+    response(&mut two).groups.insert("slow".to_owned(), online.clone());
     only(vec![two], "consumer group slow", "101 messages behind");
 
     two = broker("b", 0, &[]);
@@ -196,12 +198,12 @@ fn a_topic_that_a_master_lacks_and_groups_in_trouble_are_found() {
         subscriptions: [("x".to_owned(), wants("A")), ("y".to_owned(), wants("B"))].into(),
         ..online
     };
-    said(&mut two).groups.insert("torn".to_owned(), torn);
+    response(&mut two).groups.insert("torn".to_owned(), torn);
     only(vec![two], "consumer group torn", "x, y");
 }
 
 #[test]
-fn name_servers_that_disagree_or_are_away_are_found() {
+fn inconsistent_or_unreachable_name_servers_are_found() {
     let server = |address: &str, brokers: &[&str]| {
         let data = |name: &&str| BrokerData {
             broker_addrs: [(0, format!("{name}:1"))].into(),
@@ -214,16 +216,16 @@ fn name_servers_that_disagree_or_are_away_are_found() {
         };
         NameServer {
             address: address.to_owned(),
-            said: Ok((info, BTreeSet::new())),
+            response: Ok((info, BTreeSet::new())),
         }
     };
     let away = NameServer {
         address: "n3".to_owned(),
-        said: Err(Error::other("refused", "x")),
+        response: Err(Error::other("refused", "x")),
     };
     let name_servers = vec![server("n1", &["a", "b"]), server("n2", &["a"]), away, server("n4", &[])];
-    let findings = judge(
-        &Seen {
+    let findings = evaluate(
+        &Snapshot {
             name_servers,
             brokers: Vec::new(),
         },

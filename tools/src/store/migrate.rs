@@ -3,7 +3,7 @@
 use super::cli::progress_bar;
 use super::export::{self, Export};
 use super::import::{self, Import};
-use super::verify::Stopped;
+use super::verify::RunError;
 use crate::output::{Format, json_line};
 use clap::Args;
 use protocol::message::delay_levels::{self, DelayLevels};
@@ -11,63 +11,63 @@ use protocol::migration::Loss;
 use std::io::{self, Write};
 use std::path::PathBuf;
 
-/// Of `mqstore import`.
+/// Arguments of `mqstore import`.
 #[derive(Debug, Args)]
 pub struct ImportArgs {
-    /// The Apache store: storePathRootDir of its broker
+    /// Apache store directory (the broker's storePathRootDir)
     #[arg(value_name = "APACHE_DIR")]
     from: PathBuf,
-    /// The directory of the new store
+    /// Directory of the new store
     #[arg(value_name = "DIR")]
     to: PathBuf,
-    /// Directory of Apache's commitlog, where it is not in the store (storePathCommitLog)
+    /// Apache commitlog directory, if outside the store (storePathCommitLog)
     #[arg(long, value_name = "DIR")]
     commitlog: Option<PathBuf>,
-    /// Shards of the new store; without it as many as this machine has cores
+    /// Number of shards of the new store (default: the number of CPUs)
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(1..=128))]
     shards: Option<u8>,
-    /// Bytes of a commitlog file of the new store
+    /// Segment size of the new store, in bytes
     #[arg(long, value_name = "BYTES", default_value_t = 1 << 30)]
     segment_size: u64,
     /// messageDelayLevel of the Apache broker, if it is not the default
     #[arg(long, value_name = "LEVELS", value_parser = DelayLevels::parse, default_value = delay_levels::DEFAULT)]
     delay_levels: DelayLevels,
-    /// Import what a broker has written that was killed: bytes at the end that are no whole record are left out
+    /// Import the store of a killed broker, skipping an incomplete record at the end
     #[arg(long)]
     after_crash: bool,
-    /// Import although this state is lost; the refusal lists the names. Separate several with commas
+    /// Comma-separated kinds of state whose loss to accept; the error message lists the names
     #[arg(long, value_name = "NAMES", value_delimiter = ',')]
     accept_loss: Vec<Loss>,
-    /// How to print
+    /// Output format
     #[arg(short, long, value_enum, default_value_t)]
     output: Format,
-    /// Without the progress bar
+    /// Hide the progress bar
     #[arg(long)]
     quiet: bool,
 }
 
-/// Of `mqstore export`.
+/// Arguments of `mqstore export`.
 #[derive(Debug, Args)]
 pub struct ExportArgs {
-    /// The store: the directory that holds store.json
+    /// Store directory (contains store.json)
     #[arg(value_name = "DIR")]
     from: PathBuf,
-    /// The directory of the new Apache store
+    /// Directory of the new Apache store
     #[arg(value_name = "APACHE_DIR")]
     to: PathBuf,
-    /// Directory of the commitlogs, where it is not in the store (the broker's storePathCommitLog)
+    /// Commitlog directory, if outside the store (the broker's storePathCommitLog)
     #[arg(long, value_name = "DIR")]
     commitlog: Option<PathBuf>,
-    /// Bytes of a commitlog file: mappedFileSizeCommitLog of the Apache broker
+    /// Commitlog file size in bytes; must match the Apache broker's mappedFileSizeCommitLog
     #[arg(long, value_name = "BYTES", default_value_t = 1 << 30)]
     file_size: u64,
     /// messageDelayLevel of the broker, if it is not the default
     #[arg(long, value_name = "LEVELS", value_parser = DelayLevels::parse, default_value = delay_levels::DEFAULT)]
     delay_levels: DelayLevels,
-    /// How to print
+    /// Output format
     #[arg(short, long, value_enum, default_value_t)]
     output: Format,
-    /// Without the progress bar
+    /// Hide the progress bar
     #[arg(long)]
     quiet: bool,
 }
@@ -75,8 +75,8 @@ pub struct ExportArgs {
 /// Runs `mqstore import`.
 ///
 /// # Errors
-/// What stopped it.
-pub fn import(arguments: &ImportArgs, out: &mut dyn Write) -> Result<bool, Stopped> {
+/// The import or writing the output fails.
+pub fn import(arguments: &ImportArgs, out: &mut dyn Write) -> Result<bool, RunError> {
     let cores = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
     let import = Import {
         from: arguments.from.clone(),
@@ -99,33 +99,33 @@ pub fn import(arguments: &ImportArgs, out: &mut dyn Write) -> Result<bool, Stopp
     if arguments.output == Format::Json {
         json_line(out, &summary)?;
     } else {
-        tell_import(&summary, &arguments.to, out)?;
+        print_import_summary(&summary, &arguments.to, out)?;
     }
     Ok(true)
 }
 
-fn tell_import(summary: &import::Summary, to: &std::path::Path, out: &mut dyn Write) -> io::Result<()> {
+fn print_import_summary(summary: &import::Summary, to: &std::path::Path, out: &mut dyn Write) -> io::Result<()> {
     writeln!(
         out,
-        "imported and verified: {} messages in {} queues, the log from {} to {}",
+        "imported and verified: {} messages in {} queues, log positions {} to {}",
         summary.messages, summary.queues, summary.from, summary.to
     )?;
     let notes = [
         (
             summary.empty_queues as u64,
-            "queues have no messages left and go on where they were",
+            "queues are empty and continue from their last offset",
         ),
         (
             summary.outside_of_queues,
-            "records are in no queue: half messages and rolled back ones of old versions",
+            "records are in no queue: half and rolled back messages of old versions",
         ),
         (
             summary.not_supported,
-            "records were left out: inner batches and messages of several queues",
+            "records were skipped: inner batches are not supported",
         ),
         (
             summary.passed,
-            "records were left out: their queue offset was taken, so Apache's broker did not serve them either",
+            "records were skipped: their queue offset was already used, so Apache's broker did not serve them either",
         ),
         (summary.missing, "queue offsets are missing in Apache's log"),
     ];
@@ -134,17 +134,17 @@ fn tell_import(summary: &import::Summary, to: &std::path::Path, out: &mut dyn Wr
     }
     writeln!(
         out,
-        "next: start mqbroker with storePathRootDir={}; it takes in {}",
+        "next: start mqbroker with storePathRootDir={}; it will load {}",
         to.display(),
         summary.tables.join(", ")
     )
 }
 
-/// Runs `mqstore export`; false if messages could not be read.
+/// Runs `mqstore export`. Returns false if some messages were unreadable.
 ///
 /// # Errors
-/// What stopped it.
-pub fn export(arguments: &ExportArgs, out: &mut dyn Write) -> Result<bool, Stopped> {
+/// The export or writing the output fails.
+pub fn export(arguments: &ExportArgs, out: &mut dyn Write) -> Result<bool, RunError> {
     let export = Export {
         from: arguments.from.clone(),
         from_commitlog: arguments.commitlog.clone(),
@@ -163,39 +163,39 @@ pub fn export(arguments: &ExportArgs, out: &mut dyn Write) -> Result<bool, Stopp
     if arguments.output == Format::Json {
         json_line(out, &summary)?;
     } else {
-        tell_export(&summary, arguments, out)?;
+        print_export_summary(&summary, arguments, out)?;
     }
     Ok(summary.lost == 0)
 }
 
-fn tell_export(summary: &export::Summary, arguments: &ExportArgs, out: &mut dyn Write) -> io::Result<()> {
+fn print_export_summary(summary: &export::Summary, arguments: &ExportArgs, out: &mut dyn Write) -> io::Result<()> {
     writeln!(
         out,
-        "exported: {} messages of {} queues, {} bytes of commitlog in {} files",
+        "exported: {} messages in {} queues, {} bytes of commitlog in {} files",
         summary.messages, summary.queues, summary.bytes, summary.files
     )?;
     if summary.timers + summary.transactions > 0 {
         writeln!(
             out,
-            "{} of them wait for their time, {} for the end of their transaction",
+            "including {} pending timer messages and {} half messages of open transactions",
             summary.timers, summary.transactions
         )?;
     }
     if summary.lost > 0 {
-        writeln!(out, "{} messages could not be read and are not there", summary.lost)?;
+        writeln!(out, "{} messages were unreadable and were not exported", summary.lost)?;
     }
     if summary.renumbered_queues > 0 {
         writeln!(
             out,
-            "{} queues have gaps, which Apache's broker does not know: messages behind them have lower queue offsets now, and so have \
-             the offsets of consumer groups",
+            "{} queues had gaps, which Apache's broker does not support: later queue offsets and consumer offsets were \
+             reduced to close them",
             summary.renumbered_queues
         )?;
     }
     if summary.empty_queues > 0 {
         writeln!(
             out,
-            "{} queues have no messages left and begin at offset 0 again with Apache's broker",
+            "{} queues are empty and restart at offset 0 on Apache's broker",
             summary.empty_queues
         )?;
     }

@@ -1,4 +1,4 @@
-//! What a queue holds, in a few numbers, made once from the log that is imported and once from the queue as a consumer would read it.
+//! Queue digests, computed once from the source log and once by reading the imported queue as a consumer would.
 
 use engine::{ReadError, ReadRequest, Shard};
 use protocol::message::record::{PHYSICAL_OFFSET_AT, RecordView, Records};
@@ -6,12 +6,12 @@ use protocol::model::QueueOffset;
 use std::collections::BTreeMap;
 use std::fmt;
 
-/// Messages that are read at once.
+/// Messages per read.
 const MESSAGES_AT_ONCE: usize = 10_000;
 
-/// What one queue holds.
+/// The digest of one queue.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Proof {
+pub(super) struct Digest {
     first: i64,
     next: i64,
     messages: u64,
@@ -19,7 +19,7 @@ pub(super) struct Proof {
     crc: u32,
 }
 
-impl fmt::Display for Proof {
+impl fmt::Display for Digest {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,
@@ -29,27 +29,27 @@ impl fmt::Display for Proof {
     }
 }
 
-/// What all queues with messages hold.
+/// The digests of all non-empty queues.
 #[derive(Debug, Default)]
-pub(super) struct QueueProofs(BTreeMap<(String, u32), Proof>);
+pub(super) struct QueueDigests(BTreeMap<(String, u32), Digest>);
 
-impl QueueProofs {
-    pub(super) fn queues(&self) -> impl Iterator<Item = (&(String, u32), &Proof)> {
+impl QueueDigests {
+    pub(super) fn queues(&self) -> impl Iterator<Item = (&(String, u32), &Digest)> {
         self.0.iter()
     }
 
-    pub(super) fn get(&self, queue: &(String, u32)) -> Option<&Proof> {
+    pub(super) fn get(&self, queue: &(String, u32)) -> Option<&Digest> {
         self.0.get(queue)
     }
 
     pub(super) fn messages(&self) -> u64 {
-        self.0.values().map(|proof| proof.messages).sum()
+        self.0.values().map(|digest| digest.messages).sum()
     }
 
-    /// Takes a record of the log, by the rules that an import has for queue offsets.
+    /// Adds a source record, applying the import's rules for repeated queue offsets.
     pub(super) fn add_in_order(&mut self, view: &RecordView<'_>) {
         let queue = (view.topic.to_owned(), view.queue_id.get());
-        let next = self.0.get(&queue).map_or(i64::MIN, |proof| proof.next);
+        let next = self.0.get(&queue).map_or(i64::MIN, |digest| digest.next);
         if view.queue_offset.0 < next {
             if view.queue_offset.0 != 0 {
                 return;
@@ -60,22 +60,22 @@ impl QueueProofs {
     }
 
     fn add(&mut self, queue: (String, u32), view: &RecordView<'_>) {
-        let proof = self.0.entry(queue).or_insert_with(|| Proof {
+        let digest = self.0.entry(queue).or_insert_with(|| Digest {
             first: view.queue_offset.0,
-            ..Proof::default()
+            ..Digest::default()
         });
-        proof.next = view.queue_offset.0.saturating_add(1);
-        proof.messages += 1;
+        digest.next = view.queue_offset.0.saturating_add(1);
+        digest.messages += 1;
         let (before, rest) = view.bytes.split_at_checked(PHYSICAL_OFFSET_AT).unwrap_or_default();
-        let mut hasher = crc32fast::Hasher::new_with_initial(proof.crc);
+        let mut hasher = crc32fast::Hasher::new_with_initial(digest.crc);
         hasher.update(before);
         hasher.update(rest.get(8..).unwrap_or_default());
-        proof.crc = hasher.finalize();
+        digest.crc = hasher.finalize();
     }
 }
 
-/// Reads all queues of a shard.
-pub(super) async fn read_back(shard: &Shard, proofs: &mut QueueProofs) -> Result<(), String> {
+/// Reads all queues of a shard and adds their records to the digests.
+pub(super) async fn read_back(shard: &Shard, digests: &mut QueueDigests) -> Result<(), String> {
     let mut queues = Vec::new();
     shard.for_each_queue(|slot, topic, queue_id, bounds| queues.push((slot, topic.to_owned(), queue_id, bounds)));
     for (slot, topic, queue_id, (min, max)) in queues {
@@ -90,7 +90,7 @@ pub(super) async fn read_back(shard: &Shard, proofs: &mut QueueProofs) -> Result
             };
             let read = match shard.read(&request).await {
                 Ok(read) => read,
-                // A hole that the imported log had too.
+                // The source log had this gap too.
                 Err(ReadError::Lost { queue_offsets, .. }) if queue_offsets.end > from.0 => {
                     from = QueueOffset(queue_offsets.end);
                     continue;
@@ -99,14 +99,14 @@ pub(super) async fn read_back(shard: &Shard, proofs: &mut QueueProofs) -> Result
             };
             if read.next <= from {
                 return Err(format!(
-                    "queue {queue_id} of topic {topic} cannot be read beyond {}",
+                    "failed to read queue {queue_id} of topic {topic} beyond offset {}",
                     from.0
                 ));
             }
             for part in &read.records {
                 for view in Records::new(part) {
                     let view = view.map_err(|error| error.to_string())?;
-                    proofs.add((topic.clone(), queue_id), &view);
+                    digests.add((topic.clone(), queue_id), &view);
                 }
             }
             from = read.next;
