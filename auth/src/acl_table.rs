@@ -13,8 +13,7 @@ use std::sync::Arc;
 
 /// All accounts, by username.
 #[derive(Clone)]
-#[deprecated = "RENAME AclTable"]
-pub struct Rights {
+pub struct AclTable {
     accounts: BTreeMap<Arc<str>, CompiledAccount>,
     /// `globalWhiteRemoteAddresses` of ACL 1.0: requests from these addresses are always allowed.
     pub(crate) trusted: Addresses,
@@ -36,9 +35,9 @@ pub struct CompiledAccount {
     default: Vec<Rule>,
 }
 
-impl Default for Rights {
-    fn default() -> Rights {
-        Rights {
+impl Default for AclTable {
+    fn default() -> AclTable {
+        AclTable {
             accounts: BTreeMap::new(),
             trusted: Addresses::default(),
             dummy_key: Key::new("nobody"),
@@ -46,13 +45,13 @@ impl Default for Rights {
     }
 }
 
-impl Rights {
+impl AclTable {
     /// Creates an empty set of accounts with a global address allow list.
     #[must_use]
-    pub fn trusting(trusted: Addresses) -> Rights {
-        Rights {
+    pub fn trusting(trusted: Addresses) -> AclTable {
+        AclTable {
             trusted,
-            ..Rights::default()
+            ..AclTable::default()
         }
     }
 
@@ -188,7 +187,7 @@ impl CompiledAccount {
     }
 }
 
-impl fmt::Debug for Rights {
+impl fmt::Debug for AclTable {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("AclTable")
             .field("accounts", &self.accounts.len())
@@ -284,7 +283,7 @@ mod tests {
             policy_type: None,
             entries: vec![entry("All"), entry("Teleport")],
         }];
-        let mut acl_table = Rights::default();
+        let mut acl_table = AclTable::default();
         assert!(acl_table.set(&account).is_err());
         let peer = "10.1.1.1".parse().unwrap();
         assert!(

@@ -2,7 +2,7 @@
 //! user loses its held requests and registrations too.
 
 use crate::account::ResourceKind;
-use crate::acl_table::{CompiledAccount, Rights};
+use crate::acl_table::{AclTable, CompiledAccount};
 use crate::guard::{Guard, Refusal};
 use crate::principal::{Identity, Principal};
 use protocol::access::{Access, Action};
@@ -75,7 +75,7 @@ impl Guard {
     /// The principal lacks it, or the request does not name the resource.
     pub fn authorize(
         &self,
-        acl_table: &Rights,
+        acl_table: &AclTable,
         principal: &Principal,
         access: Access,
         resources: &dyn Resources,
@@ -88,7 +88,7 @@ impl Guard {
         };
         let field = |name: &str| {
             let value = resources.field(name).filter(|value| !value.trim().is_empty());
-            value.ok_or_else(|| Refusal::Unclear(format!("the field {name} is missing")))
+            value.ok_or_else(|| Refusal::Malformed(format!("the field {name} is missing")))
         };
         match access {
             Access::Open => Ok(()),
@@ -103,7 +103,7 @@ impl Guard {
             }
             Access::InBody(action) => {
                 let needs = resources.in_body(action);
-                rules.all(&needs.ok_or_else(|| Refusal::Unclear("its body names no topic or group".to_owned()))?)
+                rules.all(&needs.ok_or_else(|| Refusal::Malformed("its body names no topic or group".to_owned()))?)
             }
             Access::Topics(action) => rules.check(action, ResourceKind::Topic, None),
             Access::Groups(action) => rules.check(action, ResourceKind::Group, None),
@@ -115,7 +115,7 @@ impl Guard {
     ///
     /// # Errors
     /// The principal lacks one.
-    pub fn require(&self, acl_table: &Rights, principal: &Principal, needs: &[Need<'_>]) -> Result<(), Refusal> {
+    pub fn require(&self, acl_table: &AclTable, principal: &Principal, needs: &[Need<'_>]) -> Result<(), Refusal> {
         self.rules_of(acl_table, principal)?
             .map_or(Ok(()), |rules| rules.all(needs))
     }
@@ -126,7 +126,7 @@ impl Guard {
     /// The principal lacks the permission.
     pub fn permit<T: Deref<Target = str>>(
         &self,
-        acl_table: &Rights,
+        acl_table: &AclTable,
         principal: &Principal,
         action: Action,
         topic: T,
@@ -148,7 +148,7 @@ impl Guard {
     /// The topic is not a reply topic.
     pub fn permit_reply<'t>(
         &self,
-        acl_table: &Rights,
+        acl_table: &AclTable,
         principal: &Principal,
         topic: &'t str,
     ) -> Result<Permit<&'t str>, Refusal> {
@@ -157,7 +157,7 @@ impl Guard {
             .and_then(|rest| rest.strip_prefix('_'))
             == Some(names::REPLY_TOPIC_POSTFIX);
         match self.rules_of(acl_table, principal)? {
-            Some(_rules) if !is_reply_topic => Err(Refusal::Unclear(format!(
+            Some(_rules) if !is_reply_topic => Err(Refusal::Malformed(format!(
                 "a reply must be sent to {}_{}",
                 self.cluster,
                 names::REPLY_TOPIC_POSTFIX
@@ -173,7 +173,7 @@ impl Guard {
     /// They have no topic in common.
     pub fn check_reply(
         &self,
-        acl_table: &Rights,
+        acl_table: &AclTable,
         (sender, recipient): (&Principal, &Principal),
         reply_topic: &str,
     ) -> Result<(), Refusal> {
@@ -196,7 +196,7 @@ impl Guard {
 
     /// Whether the principal may manage super users and read passwords.
     #[must_use]
-    pub fn is_operator(&self, acl_table: &Rights, principal: &Principal) -> bool {
+    pub fn is_operator(&self, acl_table: &AclTable, principal: &Principal) -> bool {
         match &principal.identity {
             Identity::Anonymous => false,
             Identity::Trusted | Identity::Server => true,
@@ -205,7 +205,7 @@ impl Guard {
     }
 
     /// `None` if the principal may do everything.
-    fn rules_of<'r>(&self, acl_table: &'r Rights, principal: &Principal) -> Result<Option<Rules<'r>>, Refusal> {
+    fn rules_of<'r>(&self, acl_table: &'r AclTable, principal: &Principal) -> Result<Option<Rules<'r>>, Refusal> {
         let needs_permission = self.authorization && !principal.waived;
         let user = match &principal.identity {
             Identity::Anonymous if needs_permission => return Err(Refusal::Unsigned),
@@ -263,7 +263,7 @@ impl Rules<'_> {
 
     fn refusal(&self, action: Action, kind: ResourceKind, name: &str) -> Refusal {
         let name: String = name.chars().filter(|c| !c.is_control()).take(300).collect();
-        Refusal::Right {
+        Refusal::NoPermission {
             user: self.user.name.to_string(),
             resource: format!("{kind:?}:{name}"),
             action: action.name(),

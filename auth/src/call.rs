@@ -6,7 +6,7 @@
 //! MQv2-HMAC-SHA1 Credential=NAME/..., SignedHeaders=x-mq-date-time, Signature=0123...
 //! ```
 
-use crate::acl_table::Rights;
+use crate::acl_table::AclTable;
 use crate::authorization::Need;
 use crate::guard::{Guard, Refusal};
 use crate::principal::{Identity, Peer, Principal};
@@ -43,7 +43,12 @@ impl Guard {
     ///
     /// # Errors
     /// The call is denied.
-    pub fn admit_call(&self, acl_table: &Rights, caller: Caller<'_>, needs: &[Need<'_>]) -> Result<Principal, Refusal> {
+    pub fn admit_call(
+        &self,
+        acl_table: &AclTable,
+        caller: Caller<'_>,
+        needs: &[Need<'_>],
+    ) -> Result<Principal, Refusal> {
         let peer = Peer::from(caller.peer);
         let identity = if !self.authentication || peer.is_in(&acl_table.trusted) {
             Identity::Trusted
@@ -60,7 +65,7 @@ impl Guard {
     }
 }
 
-fn identify(acl_table: &Rights, caller: Caller<'_>) -> Result<Identity, Refusal> {
+fn identify(acl_table: &AclTable, caller: Caller<'_>) -> Result<Identity, Refusal> {
     let name = caller.username().ok_or(Refusal::Unsigned)?;
     if let Some(listed) = acl_table.listed(name, caller.peer.into()) {
         return Ok(listed);
@@ -82,7 +87,7 @@ mod tests {
     /// The `authorization` header of the Java client, without the signature.
     const SIGNED: &str = "MQv2-HMAC-SHA1 Credential=user//, SignedHeaders=x-mq-date-time, Signature=";
 
-    fn acl_table() -> Rights {
+    fn acl_table() -> AclTable {
         let info = UserInfo {
             password: Some("secret1".to_owned()),
             ..UserInfo::default()
@@ -99,7 +104,7 @@ mod tests {
             entries: vec![entry],
         };
         account.set_rules(&[policy]).unwrap();
-        let mut acl_table = Rights::default();
+        let mut acl_table = AclTable::default();
         acl_table.set(&account).unwrap();
         acl_table.set(&Credentials::new("root", "secret0").operator()).unwrap();
         acl_table
@@ -131,7 +136,7 @@ mod tests {
         assert_eq!(decide(Some(&lower), &mine), Ok(Some("user".to_owned())));
         for other in [Need::Topic(Action::Sub, "mine"), Need::Group(Action::Sub, "mine")] {
             let refused = decide(Some(&signed), &[mine[0], other]);
-            assert!(matches!(refused, Err(Refusal::Right { .. })), "{other:?}");
+            assert!(matches!(refused, Err(Refusal::NoPermission { .. })), "{other:?}");
         }
     }
 

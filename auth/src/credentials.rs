@@ -203,7 +203,7 @@ mod tests {
     #[test]
     fn a_proof_is_valid_only_for_its_payload_and_secret() {
         let own = Credentials::new("a", "secret");
-        let mut acl_table = crate::Rights::default();
+        let mut acl_table = crate::AclTable::default();
         acl_table.set(&own.operator()).unwrap();
         let proof = own.proof(b"words");
         assert!(crate::Guard::default().is_member(&acl_table, "a", &proof, b"words"));

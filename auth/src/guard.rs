@@ -1,6 +1,6 @@
 //! The access configuration of a server, and the decision whether a request is served.
 
-use crate::acl_table::Rights;
+use crate::acl_table::AclTable;
 use crate::authorization::Resources;
 use crate::credentials::Credentials;
 use crate::principal::{Peer, Principal};
@@ -34,8 +34,7 @@ pub struct Guard {
 
 /// A request to authenticate and authorize.
 #[derive(Clone, Copy, Debug)]
-#[deprecated = "RENAME AccessRequest"]
-pub struct Question<'a> {
+pub struct AccessRequest<'a> {
     pub frame: &'a Frame,
     /// The permission that its row of the request table demands.
     pub access: Access,
@@ -63,8 +62,7 @@ pub enum Refusal {
         "User:{user} has no permission to access {resource} from {peer}: it needs {action}; an administrator can grant \
          it with mqadmin createAcl, or in plain_acl.yml under ACL 1.0"
     )]
-    #[deprecated = "RENAME NoPermission"]
-    Right {
+    NoPermission {
         user: String,
         /// The resource, as rules write it.
         resource: String,
@@ -75,8 +73,7 @@ pub enum Refusal {
     },
     /// The affected resource is unknown.
     #[error("the request cannot be authorized: {0}")]
-    #[deprecated = "RENAME Malformed"]
-    Unclear(String),
+    Malformed(String),
 }
 
 impl Guard {
@@ -100,8 +97,8 @@ impl Guard {
     ///
     /// # Errors
     /// When the request must not be served.
-    pub fn admit(&self, acl_table: &Rights, request: Question<'_>) -> Result<Principal, Refusal> {
-        let Question { frame, access, peer } = request;
+    pub fn admit(&self, acl_table: &AclTable, request: AccessRequest<'_>) -> Result<Principal, Refusal> {
+        let AccessRequest { frame, access, peer } = request;
         let principal = self.authenticate(acl_table, frame, Peer::from(peer), access)?;
         self.authorize(acl_table, &principal, access, frame)?;
         Ok(principal)

@@ -17,10 +17,10 @@ mod principal;
 mod signature;
 
 pub use account::{Account, Invalid, Resource, ResourceKind};
-pub use acl_table::{CompiledAccount, Rights};
+pub use acl_table::{AclTable, CompiledAccount};
 pub use addresses::Addresses;
 pub use authorization::{Need, Permit, Resources};
 pub use call::Caller;
 pub use credentials::{Credentials, relay_announcement};
-pub use guard::{Guard, PROVIDER_KEYS, Question, Refusal, check_provider};
+pub use guard::{AccessRequest, Guard, PROVIDER_KEYS, Refusal, check_provider};
 pub use principal::{IDENTITY_FIELDS, Peer, Principal};

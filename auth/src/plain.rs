@@ -4,7 +4,7 @@
 //! an admin can change topics, groups and brokers; every account can read their metadata.
 
 use crate::account::{Account, Invalid};
-use crate::acl_table::Rights;
+use crate::acl_table::AclTable;
 use crate::addresses::Addresses;
 use protocol::body::access::{PolicyEntryInfo, PolicyInfo};
 use serde::Deserialize;
@@ -101,9 +101,8 @@ impl PlainAcl {
     ///
     /// # Errors
     /// Never fails for accounts that [`PlainAcl::read`] accepted.
-    #[deprecated = "RENAME compile"]
-    pub fn rights(&self) -> Result<Rights, Invalid> {
-        let mut acl_table = Rights::trusting(Addresses::parse(&self.trusted)?);
+    pub fn compile(&self) -> Result<AclTable, Invalid> {
+        let mut acl_table = AclTable::trusting(Addresses::parse(&self.trusted)?);
         for account in &self.accounts {
             acl_table.set(account)?;
         }
@@ -217,7 +216,7 @@ mod tests {
         let mut acl = PlainAcl::default();
         let file = "accounts:\n- accessKey: a\n  secretKey: b\n  defaultTopicPerm: SUB\n  topicPerms: ['*=PUB']";
         acl.read(file).unwrap();
-        let acl_table = acl.rights().unwrap();
+        let acl_table = acl.compile().unwrap();
         let may = |action| {
             acl_table
                 .get("a")
@@ -262,7 +261,7 @@ dataVersion:
     fn an_acl_1_file_keeps_its_semantics() {
         let mut acl = PlainAcl::default();
         acl.read(FILE).unwrap();
-        let acl_table = acl.rights().unwrap();
+        let acl_table = acl.compile().unwrap();
         assert!(acl_table.trusted.contains("10.10.103.7".parse().unwrap()));
         let peer = "1.1.1.1".parse().unwrap();
         let user = acl_table.get("RocketMQ").unwrap();

@@ -4,7 +4,7 @@
 //! super user or on the allow list. Otherwise the field just disables the allow lists, so that the client cannot borrow
 //! the relay's address.
 
-use crate::acl_table::{CompiledAccount, Rights};
+use crate::acl_table::{AclTable, CompiledAccount};
 use crate::credentials::{Credentials, relay_payload};
 use crate::guard::{Guard, Refusal};
 use crate::signature::{ACCESS_KEY, KeyId, SIGNATURE};
@@ -186,7 +186,7 @@ impl Guard {
     /// The request needs a signature and has no valid one.
     pub fn authenticate(
         &self,
-        acl_table: &Rights,
+        acl_table: &AclTable,
         frame: &Frame,
         peer: Peer,
         access: Access,
@@ -201,7 +201,7 @@ impl Guard {
         }
         let claims = Claims::of(frame);
         if claims.fields > FIELDS_MAX {
-            return Err(Refusal::Unclear(format!(
+            return Err(Refusal::Malformed(format!(
                 "its header has more than {FIELDS_MAX} fields"
             )));
         }
@@ -214,7 +214,7 @@ impl Guard {
             .relayed_address()
             .filter(|_address| self.is_operator(acl_table, &relay));
         let address = address.ok_or_else(|| {
-            Refusal::Unclear(format!("only a server may send {RELAYED_USER}, with {RELAYED_ADDRESS}"))
+            Refusal::Malformed(format!("only a server may send {RELAYED_USER}, with {RELAYED_ADDRESS}"))
         })?;
         let known = acl_table.enabled(user).ok_or_else(|| Refusal::wrong_signature(user))?;
         Ok(principal(known.identity(known.key.id()), address.into()))
@@ -222,13 +222,13 @@ impl Guard {
 
     /// The peer of all later requests on a connection, after a relay has announced its client with this request.
     #[must_use]
-    pub fn relayed_peer(&self, acl_table: &Rights, announcement: &Frame, relay: Peer) -> Peer {
+    pub fn relayed_peer(&self, acl_table: &AclTable, announcement: &Frame, relay: Peer) -> Peer {
         self.origin(acl_table, &Claims::of(announcement), relay)
     }
 
     /// Whether `proof` is the signature of `words` by a server or a super user called `name`.
     #[must_use]
-    pub fn is_member(&self, acl_table: &Rights, name: &str, proof: &str, words: &[u8]) -> bool {
+    pub fn is_member(&self, acl_table: &AclTable, name: &str, proof: &str, words: &[u8]) -> bool {
         let server = self.server_called(name).into_iter().flat_map(Credentials::keys);
         let operator = acl_table.enabled(name).filter(|known| known.is_super);
         let mut keys = server.chain(operator.into_iter().flat_map(CompiledAccount::keys));
@@ -241,7 +241,7 @@ impl Guard {
     /// No enabled user has these credentials.
     pub fn sign_in(
         &self,
-        acl_table: &Rights,
+        acl_table: &AclTable,
         credentials: &Credentials,
         address: IpAddr,
     ) -> Result<Principal, Refusal> {
@@ -259,7 +259,7 @@ impl Guard {
         self.server.as_ref().filter(|server| server.access_key() == name)
     }
 
-    fn origin(&self, acl_table: &Rights, claims: &Claims<'_>, peer: Peer) -> Peer {
+    fn origin(&self, acl_table: &AclTable, claims: &Claims<'_>, peer: Peer) -> Peer {
         if claims.address.is_none() {
             return peer;
         }
@@ -273,7 +273,13 @@ impl Guard {
         vouched.map_or(Peer { hidden: true, ..peer }, Peer::from)
     }
 
-    fn signer(&self, acl_table: &Rights, claims: &Claims<'_>, frame: &Frame, peer: Peer) -> Result<Identity, Refusal> {
+    fn signer(
+        &self,
+        acl_table: &AclTable,
+        claims: &Claims<'_>,
+        frame: &Frame,
+        peer: Peer,
+    ) -> Result<Identity, Refusal> {
         if peer.is_in(&acl_table.trusted) {
             return Ok(Identity::Trusted);
         }

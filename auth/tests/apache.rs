@@ -1,7 +1,7 @@
 //! Compares authorization decisions with Apache's (tests/golden/data/access.txt), for requests that name their
 //! resources in the header.
 
-use auth::{Account, Credentials, Guard, Question, Refusal, Rights};
+use auth::{AccessRequest, Account, AclTable, Credentials, Guard, Refusal};
 use bytes::BytesMut;
 use protocol::access::{Access, Action};
 use protocol::body::access::{PolicyInfo, UserInfo};
@@ -102,7 +102,7 @@ fn authorization_matches_apache() {
         let mut account = Account::create("user", &info).unwrap();
         let policies: Vec<PolicyInfo> = serde_json::from_value(case["policies"].clone()).unwrap();
         account.set_rules(&policies).unwrap();
-        let mut acl_table = Rights::default();
+        let mut acl_table = AclTable::default();
         acl_table.set(&account).unwrap();
         // 'e': the golden request lacks a field that Apache needs.
         let comparable = codes
@@ -112,7 +112,7 @@ fn authorization_matches_apache() {
         for (&code, apache) in comparable {
             let Some(&access) = requests.get(&code) else { continue };
             let frame = request(code, (text("topic"), text("group")), &signer);
-            let request = Question {
+            let request = AccessRequest {
                 frame: &frame,
                 access,
                 peer: text("address").parse().unwrap(),

@@ -193,8 +193,8 @@ impl History {
             return;
         }
         if let Some(window) = lost_to_cut(&broker.cuts, ack, oldest_survivor) {
-            self.report.cut_off += 1;
-            self.report.cut_off_window = self.report.cut_off_window.max(window);
+            self.report.lost_to_power_cut += 1;
+            self.report.power_cut_loss_window = self.report.power_cut_loss_window.max(window);
             return;
         }
         let same_epoch = self.epoch_of(queue, ack) == Some(slot.epoch);
@@ -211,7 +211,7 @@ impl History {
         if slot.content == Content::Corrupt || elsewhere {
             // Already reported, as a corrupt body or an inconsistent offset.
         } else if self.brokers[state.broker].corruption_allowed {
-            self.report.damaged += 1;
+            self.report.lost_to_corruption += 1;
         } else if unread {
             self.report.unseen += 1;
         } else {

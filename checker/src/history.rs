@@ -264,8 +264,7 @@ impl History {
     }
 
     /// Records disk corruption on a broker. The broker may skip messages, but must never deliver corrupt ones.
-    #[deprecated = "RENAME allow_corruption"]
-    pub fn allow_damage(&mut self, broker: &str) {
+    pub fn allow_corruption(&mut self, broker: &str) {
         let broker = self.broker(broker);
         self.brokers[broker].corruption_allowed = true;
     }

@@ -83,14 +83,11 @@ pub struct Report {
     /// Acknowledged messages whose topic was deleted.
     pub deleted: u64,
     /// Acknowledged messages that a power cut was allowed to lose: recent ones, at the end of their queue.
-    #[deprecated = "RENAME lost_to_power_cut"]
-    pub cut_off: u64,
+    pub lost_to_power_cut: u64,
     /// The longest time from an acknowledgement to the power cut that lost the message.
-    #[deprecated = "RENAME power_cut_loss_window"]
-    pub cut_off_window: Tick,
+    pub power_cut_loss_window: Tick,
     /// Acknowledged messages that a broker did not deliver after its disk was declared corrupt.
-    #[deprecated = "RENAME lost_to_corruption"]
-    pub damaged: u64,
+    pub lost_to_corruption: u64,
     /// Violation counts by class.
     pub violations: BTreeMap<Class, u64>,
     /// The first few violations of each class.
@@ -122,13 +119,13 @@ impl Report {
             (&mut self.unseen, other.unseen),
             (&mut self.expired, other.expired),
             (&mut self.deleted, other.deleted),
-            (&mut self.cut_off, other.cut_off),
-            (&mut self.damaged, other.damaged),
+            (&mut self.lost_to_power_cut, other.lost_to_power_cut),
+            (&mut self.lost_to_corruption, other.lost_to_corruption),
         ];
         for (count, more) in counts {
             *count += more;
         }
-        self.cut_off_window = self.cut_off_window.max(other.cut_off_window);
+        self.power_cut_loss_window = self.power_cut_loss_window.max(other.power_cut_loss_window);
         for (cause, more) in other.duplicates {
             *self.duplicates.entry(cause).or_insert(0) += more;
         }
@@ -171,8 +168,8 @@ impl fmt::Display for Report {
             self.unseen,
             self.expired,
             self.deleted,
-            self.cut_off,
-            self.damaged
+            self.lost_to_power_cut,
+            self.lost_to_corruption
         )?;
         for (cause, count) in &self.duplicates {
             write!(f, " {cause:?} {count}")?;

@@ -121,7 +121,7 @@ impl Run {
             history.power_cut("b", tick, window);
         }
         if self.damage {
-            history.allow_damage("b");
+            history.allow_corruption("b");
         }
         if self.retention {
             queues.iter().for_each(|queue| history.allow_retention(*queue));
@@ -534,8 +534,8 @@ fn a_power_cut_may_take_the_newest_within_its_window_and_nothing_else() {
     }
     .check();
     assert_found(&report, &[]);
-    assert_eq!(report.cut_off, 2);
-    assert!((1..=20).contains(&report.cut_off_window), "{report:?}");
+    assert_eq!(report.lost_to_power_cut, 2);
+    assert!((1..=20).contains(&report.power_cut_loss_window), "{report:?}");
     let report = Run {
         cut: Some((base.tick + 1, 1)),
         ..base.clone()
@@ -571,7 +571,7 @@ fn a_power_cut_may_take_a_message_whose_answer_comes_after_it() {
     run.stored[0].push((place, stored_body(next.id, 0)));
     let report = run.check();
     assert_found(&report, &[]);
-    assert_eq!(report.cut_off, 1);
+    assert_eq!(report.lost_to_power_cut, 1);
     // A message that was sent after the cut must exist.
     run.send_at(0, place).began = cut + 1;
     assert_found(&run.check(), &[(Class::Lost, 1), (Class::DuplicateOffset, 2)]);
@@ -584,7 +584,7 @@ fn a_damaged_medium_may_leave_out_messages_and_still_gives_no_wrong_ones() {
     run.stored[0].remove(3);
     let report = run.check();
     assert_found(&report, &[]);
-    assert_eq!(report.damaged, 1);
+    assert_eq!(report.lost_to_corruption, 1);
     run.stored[0][3].1[60] ^= 4;
     assert_found(&run.check(), &[(Class::CorruptBody, 1)]);
 }

@@ -20,7 +20,8 @@ async function send(path, init) {
   if (response.ok) return text;
   let failure = {};
   try { failure = JSON.parse(text); } catch { failure = { error: text }; }
-  if (response.status === 401) window.dispatchEvent(new Event("signed-out"));
+  // The metrics endpoint has its own authentication, so its 401 says nothing about the session.
+  if (response.status === 401 && !path.startsWith("metrics")) window.dispatchEvent(new Event("signed-out"));
   throw new ApiError(failure.error || `HTTP ${response.status}`, failure.fix, response.status);
 }
 

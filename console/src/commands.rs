@@ -1,7 +1,6 @@
 //! The allowlist of mqadmin commands, and of their options, that the console may run. It excludes commands that read or
 //! write local files or that never terminate.
 
-use crate::query;
 use serde::de::{self, Deserialize, Deserializer, MapAccess, Visitor};
 use std::fmt;
 
@@ -88,7 +87,10 @@ const COMMANDS: &[Command] = &[
 
 /// Builds the arguments of a read-only command from a URL query string.
 pub(crate) fn read_only_arguments(name: &str, query: &str) -> Result<Vec<String>, String> {
-    arguments(find(name, false)?, query::pairs(query))
+    arguments(
+        find(name, false)?,
+        form_urlencoded::parse(query.as_bytes()).into_owned().collect(),
+    )
 }
 
 /// Builds the arguments of a mutating command from a JSON object of strings, numbers and booleans.

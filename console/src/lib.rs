@@ -9,7 +9,6 @@ mod commands;
 pub mod decoders;
 mod guard;
 mod page;
-mod query;
 mod server;
 mod sessions;
 mod site;

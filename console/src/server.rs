@@ -4,7 +4,7 @@ use crate::Source;
 use crate::guard::Endpoints;
 use crate::sessions::Sessions;
 use crate::site::Site;
-use runtime::beside::Beside;
+use runtime::beside::BackgroundService;
 use runtime::sync::{Either, race};
 use runtime::{TcpListener, TcpStream};
 use std::cell::Cell;
@@ -41,8 +41,8 @@ pub struct Options {
 pub fn start_in_background<S: Source + 'static>(
     options: Options,
     source: impl FnOnce() -> S + Send + 'static,
-) -> Result<Beside, String> {
-    Beside::start("http", move |life| async move {
+) -> Result<BackgroundService, String> {
+    BackgroundService::start("http", move |life| async move {
         let port = options.listen.first().map_or(0, SocketAddr::port);
         let site = Rc::new(Site {
             source: Box::new(source()),

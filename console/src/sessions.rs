@@ -36,7 +36,7 @@ impl Sessions {
 
     /// Creates a session and returns the `Set-Cookie` value.
     pub(crate) fn begin(&self, credentials: Credentials) -> std::io::Result<String> {
-        let token = runtime::rng::unguessable()?;
+        let token = runtime::rng::secure_token()?;
         let mut by_token = self.by_token.borrow_mut();
         by_token.retain(|_token, session| session.used.elapsed() < IDLE_MAX);
         if by_token.len() >= SESSIONS_MAX {

@@ -3,7 +3,7 @@
 use crate::guard::{Endpoints, Refusal, admit, admit_change};
 use crate::page::{JSON, Page, TEXT, file, respond};
 use crate::sessions::Sessions;
-use crate::{CommandError, Health, Source, commands, query};
+use crate::{CommandError, Health, Source, commands};
 use auth::Credentials;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -108,7 +108,9 @@ impl Site {
                 return unauthorized(&cause);
             }
         }
-        let names = query::pairs(query).into_iter().filter(|(name, _)| name == "name[]");
+        let names = form_urlencoded::parse(query.as_bytes())
+            .into_owned()
+            .filter(|(name, _)| name == "name[]");
         match self.source.metrics(names.map(|(_, value)| value).collect()).await {
             Ok(text) => respond(StatusCode::OK, PROMETHEUS, text),
             Err(problem) => respond(StatusCode::SERVICE_UNAVAILABLE, TEXT, problem + "\n"),

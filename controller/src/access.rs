@@ -7,7 +7,7 @@
 use crate::groups::Refused;
 use crate::raft::Rpc;
 use crate::server::Controller;
-use auth::Question;
+use auth::AccessRequest;
 use protocol::access::Access::{self, Cluster};
 use protocol::access::Action::{Get, Update};
 use protocol::frame::Frame;
@@ -111,7 +111,7 @@ pub(crate) async fn admit(controller: &Controller, connection: &Connection, fram
         return Ok(());
     }
     let peer = connection.peer().ip();
-    let question = Question { frame, access, peer };
+    let question = AccessRequest { frame, access, peer };
     let admitted = controller
         .options
         .gate

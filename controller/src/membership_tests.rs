@@ -9,7 +9,7 @@ use protocol::header_writer::HeaderWriter;
 use protocol::request_code::RequestCode;
 use protocol::response_code::ResponseCode;
 use remoting::config_table::{ConfigTable, Key, Kind, Origin};
-use remoting::{Connections, KeptSettings, Limits, NoRequests, RpcClient};
+use remoting::{Connections, Limits, NoRequests, PersistedSettings, RpcClient};
 use runtime::file;
 use runtime::sim::{self, DiskImage, FaultKind, Faults, NodeId, Simulation};
 use std::cell::RefCell;
@@ -21,7 +21,7 @@ use std::time::Duration;
 const KEYS: ConfigTable = ConfigTable {
     program: "a test",
     keys: &[Key::used("peers", Kind::Text, "", "The controllers.")],
-    dead: &[],
+    obsolete: &[],
 };
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -85,7 +85,7 @@ impl Cluster {
                 peers_key: "peers",
                 bind_address: IpAddr::from([0, 0, 0, 0]),
                 directory: "/controller".into(),
-                settings: Rc::new(KeptSettings::new(settings, "/settings".into())),
+                settings: Rc::new(PersistedSettings::new(settings, "/settings".into())),
                 gate: Rc::default(),
                 peer_authentication: crate::PeerAuthentication::Auto,
             };

@@ -14,7 +14,9 @@ use openraft::{LogId, ServerState, SnapshotPolicy, StorageHelper};
 use protocol::frame::Frame;
 use protocol::response_code::ResponseCode;
 use remoting::access::Gate;
-use remoting::{CloseReason, Connection, Connections, Handler, KeptSettings, Limits, NoRequests, RpcClient, serve};
+use remoting::{
+    CloseReason, Connection, Connections, Handler, Limits, NoRequests, PersistedSettings, RpcClient, serve,
+};
 use runtime::sync::{Notify, Semaphore};
 use runtime::{Instant, JoinHandle, TcpListener, file};
 use std::cell::{Cell, Ref, RefCell};
@@ -51,7 +53,7 @@ pub struct Options {
     /// The store directory.
     pub directory: PathBuf,
     /// The configuration, which mqadmin shows and changes.
-    pub settings: Rc<KeptSettings>,
+    pub settings: Rc<PersistedSettings>,
     /// Checks incoming requests, and holds the credentials for outgoing ones.
     pub gate: Rc<Gate>,
     /// Whether the gate applies to brokers and other controllers.
@@ -164,7 +166,7 @@ impl Controller {
         options.peers.replace(peers);
         let address = SocketAddr::new(options.bind_address, options.peers.borrow().own_port());
         let listener =
-            runtime::machine::when_free(runtime::machine::PORT_PATIENCE, || TcpListener::bind(address, false))
+            runtime::machine::bind_with_retry(runtime::machine::PORT_WAIT, || TcpListener::bind(address, false))
                 .await
                 .map_err(|source| StartError::Listen { address, source })?
                 .for_cluster();

@@ -14,7 +14,7 @@ use protocol::header_writer::HeaderWriter;
 use protocol::request_code::RequestCode;
 use protocol::response_code::ResponseCode;
 use remoting::config_table::{ConfigTable, Key, Kind};
-use remoting::{Connections, KeptSettings, Limits, NoRequests, RpcClient};
+use remoting::{Connections, Limits, NoRequests, PersistedSettings, RpcClient};
 use runtime::sim::{FaultKind, Faults, NodeId, Simulation};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -26,7 +26,7 @@ const PEERS: &str = "n0-10.0.0.1:9878;n1-10.0.0.2:9878;n2-10.0.0.3:9878";
 const KEYS: ConfigTable = ConfigTable {
     program: "a test",
     keys: &[Key::used("peers", Kind::Text, PEERS, "The controllers.")],
-    dead: &[],
+    obsolete: &[],
 };
 const LIMIT: Duration = Duration::from_millis(800);
 
@@ -53,7 +53,7 @@ async fn controller(number: usize, leads: Rc<Cell<bool>>) {
         peers_key: "peers",
         bind_address: IpAddr::from([0, 0, 0, 0]),
         directory: "/controller".into(),
-        settings: Rc::new(KeptSettings::new(KEYS.defaults(), "/settings".into())),
+        settings: Rc::new(PersistedSettings::new(KEYS.defaults(), "/settings".into())),
         gate: Rc::default(),
         peer_authentication: crate::PeerAuthentication::Auto,
     };

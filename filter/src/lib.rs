@@ -91,7 +91,6 @@ impl Filter {
     }
 
     /// The consumer's own filter, without the wrapper for compacted topics.
-    #[deprecated = "RENAME subscribed"]
     #[must_use]
     pub fn asked_for(&self) -> &Filter {
         match self {

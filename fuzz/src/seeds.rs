@@ -2,7 +2,7 @@
 
 use crate::golden_data::{self, BODY_CLASSES, HEADER_CLASSES, from_hex};
 use crate::recovery;
-use broker::tables::meta::{DelayProgress, Meta};
+use broker::metadata::meta::{DelayProgress, Meta};
 use bytes::BytesMut;
 use protocol::frame::Serialize;
 use protocol::header_writer::HeaderWriter;

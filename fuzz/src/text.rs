@@ -2,8 +2,8 @@
 
 use crate::choose;
 use broker::config::{BrokerConfig, Machine, Sources};
-use broker::consuming::consumer_offsets::OffsetsFile;
-use broker::tables::meta::Meta;
+use broker::metadata::meta::Meta;
+use broker::shard::consumer_offsets::OffsetsFile;
 use filter::{Filter, Sql};
 use protocol::body::subscription::SubscriptionData;
 use protocol::body::topic::TopicConfig;

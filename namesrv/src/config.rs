@@ -2,7 +2,7 @@
 //! `NettyServerConfig` and `ControllerConfig`.
 
 use crate::route_table::Rules;
-use remoting::config_table::{ConfigTable, DeadKey, Key, Kind, Settings};
+use remoting::config_table::{ConfigTable, Key, Kind, ObsoleteKey, Settings};
 use remoting::tls::TlsOptions;
 use std::time::Duration;
 
@@ -18,7 +18,7 @@ const NO_METRICS: &str = "name servers and controllers export no metrics; set th
 pub const TABLE: ConfigTable = ConfigTable {
     program: "mqnamesrv",
     keys: KEYS,
-    dead: DEAD,
+    obsolete: DEAD,
 };
 
 /// The keys of `mqcontroller`. They are the same, so that both programs accept the same file. The controller listens on
@@ -319,7 +319,7 @@ const KEYS: &[Key] = &[
     Key::accepted("metricsInDelta", Kind::Text, "false", NO_METRICS),
 ];
 
-const DEAD: &[DeadKey] = &[DeadKey {
+const DEAD: &[ObsoleteKey] = &[ObsoleteKey {
     name: "namesrvAddr",
     advice: "name servers do not communicate with each other; list them all in namesrvAddr on brokers and clients",
 }];

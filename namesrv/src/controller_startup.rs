@@ -3,7 +3,7 @@
 use crate::error::Error;
 use crate::name_server::{bind_address, path};
 use controller::{Options, PeerAuthentication, Peers, Service};
-use remoting::KeptSettings;
+use remoting::PersistedSettings;
 use std::rc::Rc;
 
 /// Starts the configured controller. `variable` looks up environment variables for paths that start with one.
@@ -11,7 +11,7 @@ use std::rc::Rc;
 /// # Errors
 /// The configuration is invalid, the port is in use, or the store directory is unusable.
 pub async fn start_controller(
-    settings: &Rc<KeptSettings>,
+    settings: &Rc<PersistedSettings>,
     variable: impl Fn(&str) -> Option<String>,
 ) -> Result<Service, Error> {
     let options = {

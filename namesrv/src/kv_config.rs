@@ -44,7 +44,10 @@ impl KvConfig {
     /// # Errors
     /// The size limit would be exceeded.
     pub fn put(&mut self, namespace: &str, key: &str, value: &str) -> Result<(), Full> {
-        if self.size() + namespace.len() + key.len() + value.len() > SIZE_MAX {
+        let replaced = self
+            .get(namespace, key)
+            .map_or(0, |old| namespace.len() + key.len() + old.len());
+        if self.size() - replaced + namespace.len() + key.len() + value.len() > SIZE_MAX {
             return Err(Full);
         }
         self.config_table
@@ -101,6 +104,14 @@ mod tests {
         kv.delete("m", "k");
         assert_eq!(kv.get("n", "k"), None);
         assert_eq!(kv.list("n").unwrap().table.len(), 0);
+    }
+
+    #[test]
+    fn a_value_can_be_replaced_at_the_size_limit() {
+        let mut kv = KvConfig::default();
+        kv.put("n", "k", &"x".repeat(SIZE_MAX - 2)).unwrap();
+        assert!(kv.put("n", "other", "1").is_err());
+        kv.put("n", "k", "smaller").unwrap();
     }
 
     #[test]

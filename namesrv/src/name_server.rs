@@ -16,8 +16,10 @@ use protocol::request_code::RequestCode;
 use remoting::access::Gate;
 use remoting::config_file::{ConfigFile, OVERRIDES_FILE};
 use remoting::config_table::Settings;
-use remoting::{CloseReason, Connection, Connections, Handler, KeptSettings, Limits, NoRequests, RpcClient, serve};
-use runtime::beside::Beside;
+use remoting::{
+    CloseReason, Connection, Connections, Handler, Limits, NoRequests, PersistedSettings, RpcClient, serve,
+};
+use runtime::beside::BackgroundService;
 use runtime::machine;
 use runtime::sync::{Notify, Semaphore};
 use runtime::{Instant, JoinHandle, TcpListener, file, spawn};
@@ -33,7 +35,7 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// A running name server. It runs on one core.
 pub struct NameServer {
-    settings: Rc<KeptSettings>,
+    settings: Rc<PersistedSettings>,
     kv_file: PathBuf,
     /// Serializes writes of the KV config file.
     writing: Semaphore,
@@ -55,8 +57,8 @@ pub struct NameServer {
 ///
 /// # Errors
 /// Same as [`NameServer::start`].
-pub fn beside(settings: Settings) -> Result<Beside, String> {
-    Beside::start("namesrv", |life| async move {
+pub fn beside(settings: Settings) -> Result<BackgroundService, String> {
+    BackgroundService::start("namesrv", |life| async move {
         let server = NameServer::start(settings, None, |name| std::env::var(name).ok())
             .await
             .map_err(|error| error.to_string())?;
@@ -162,7 +164,7 @@ impl NameServer {
         self.settings.get()
     }
 
-    pub(crate) fn kept_settings(&self) -> &KeptSettings {
+    pub(crate) fn kept_settings(&self) -> &PersistedSettings {
         &self.settings
     }
 
@@ -246,7 +248,7 @@ pub(crate) fn bind_address(settings: &Settings) -> Result<IpAddr, Error> {
 }
 
 async fn listen(address: SocketAddr) -> Result<TcpListener, Error> {
-    machine::when_free(machine::PORT_PATIENCE, || TcpListener::bind(address, false))
+    machine::bind_with_retry(machine::PORT_WAIT, || TcpListener::bind(address, false))
         .await
         .map_err(|error| Error::Listen { address, error })
 }
@@ -258,16 +260,16 @@ pub(crate) async fn keep_settings(
     config_file: Option<PathBuf>,
     overrides: PathBuf,
     variable: impl Fn(&str) -> Option<String>,
-) -> Result<Rc<KeptSettings>, Error> {
+) -> Result<Rc<PersistedSettings>, Error> {
     let Some(file) = config_file else {
         let file = path(&settings, "configStorePath", variable)?;
-        return Ok(Rc::new(KeptSettings::new(settings, file)));
+        return Ok(Rc::new(PersistedSettings::new(settings, file)));
     };
     if access::gate(&settings)?.credentials().is_some() {
         runtime::file::deny_others(&file).await;
     }
     let shown = file.display().to_string();
-    let opened = KeptSettings::open(settings, ConfigFile { path: file, overrides }).await;
+    let opened = PersistedSettings::open(settings, ConfigFile { path: file, overrides }).await;
     opened.map(Rc::new).map_err(|error| Error::File {
         what: "failed to apply the overrides of",
         path: shown,

@@ -6,6 +6,7 @@
 use crate::config::{CONTROLLER_TABLE, TABLE};
 use crate::{Error, NameServer, start_controller};
 use clap::{CommandFactory as _, FromArgMatches as _, Parser};
+use logging::{handle_signals, log_to_standard_error};
 use remoting::config_file::OVERRIDES_FILE;
 use remoting::config_table::{ConfigTable, Settings};
 use runtime::probe::{IoPath, Refusal};
@@ -15,8 +16,6 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::rc::Rc;
-use tracing_subscriber::filter::{LevelFilter, Targets};
-use tracing_subscriber::prelude::*;
 
 /// One of the two programs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -200,29 +199,6 @@ fn serve(program: Program, settings: Settings, config_file: Option<PathBuf>) -> 
             program.print_error(&problem);
             ExitCode::from(CANNOT_START)
         }
-    }
-}
-
-/// From now on SIGTERM and SIGINT stop the process in every phase, and SIGHUP is ignored.
-pub fn handle_signals() {
-    if let Err(error) = runtime::signal::install() {
-        runtime::output::print_error(&format!("failed to install signal handlers: {error}\n"));
-    }
-}
-
-/// Sets up non-blocking logging to standard error at level `info`. Logs of the Raft library are suppressed.
-pub fn log_to_standard_error() {
-    let wanted = Targets::new()
-        .with_default(LevelFilter::INFO)
-        // openraft logs every failed connection attempt as an error. The controller itself logs unreachable peers and
-        // why Raft stopped.
-        .with_target("openraft", LevelFilter::OFF);
-    let lines = tracing_subscriber::fmt::layer()
-        .with_writer(|| runtime::output::LogWriter)
-        .with_ansi(false);
-    tracing_subscriber::registry().with(lines.with_filter(wanted)).init();
-    if let Err(error) = runtime::output::start() {
-        tracing::warn!(%error, "failed to start the log writer; logging will block while standard error is full");
     }
 }
 

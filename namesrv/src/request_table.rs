@@ -5,7 +5,7 @@ use crate::dispatch::Response;
 use crate::error::Refusal;
 use crate::handlers::{admin, broker, kv, route};
 use crate::name_server::NameServer;
-use auth::Question;
+use auth::AccessRequest;
 use protocol::access::Access::{self, Cluster, Open, Topic, Topics};
 use protocol::access::Action::{Delete, Get, List, Update};
 use protocol::frame::Frame;
@@ -30,9 +30,9 @@ pub(crate) struct Row {
 }
 
 impl Row {
-    pub(crate) fn question<'a>(&self, frame: &'a Frame, peer: IpAddr) -> Question<'a> {
+    pub(crate) fn question<'a>(&self, frame: &'a Frame, peer: IpAddr) -> AccessRequest<'a> {
         let access = self.access;
-        Question { frame, access, peer }
+        AccessRequest { frame, access, peer }
     }
 
     /// Whether any authenticated user may send the request. Most mqadmin commands start by listing the brokers, whose

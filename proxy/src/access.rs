@@ -5,7 +5,7 @@
 use crate::brokers::Brokers;
 use crate::refusal::{Outcome, Refusal};
 use crate::wire::{self, Code, PubSub, Resource};
-use auth::{Caller, Guard, Need, Rights};
+use auth::{AclTable, Caller, Guard, Need};
 use protocol::access::Action;
 use remoting::access::{Denied, Refusals, UserCache};
 
@@ -45,7 +45,7 @@ impl Access {
         if self.guard.is_open() {
             return Ok(());
         }
-        let decide = |rights: &Rights, _cluster: &str| self.guard.admit_call(rights, caller, needs).map(drop);
+        let decide = |rights: &AclTable, _cluster: &str| self.guard.admit_call(rights, caller, needs).map(drop);
         let decided = match caller.username() {
             Some(username) => self.users.decide(brokers, username, decide).await,
             None => Err(auth::Refusal::Unsigned.into()),

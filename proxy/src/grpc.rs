@@ -8,6 +8,7 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use http::{HeaderMap, HeaderValue, Request, Response};
 use http_body::{Body, Frame};
 use hyper::body::Incoming;
+use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 use runtime::sync::mpsc;
 use std::collections::VecDeque;
 use std::convert::Infallible;
@@ -16,7 +17,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 
 /// Size of the prefix of each message: a compression flag and the length.
-const PREFIX: usize = 5;
+pub const PREFIX: usize = 5;
 
 /// Transport-level gRPC status. The application-level result is in the response message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -115,7 +116,8 @@ impl Messages {
 }
 
 /// Encodes a message with its gRPC prefix.
-pub(crate) fn framed(message: &impl prost::Message) -> Bytes {
+#[must_use]
+pub fn framed(message: &impl prost::Message) -> Bytes {
     let size = message.encoded_len();
     let mut out = BytesMut::with_capacity(PREFIX + size);
     out.put_u8(0);
@@ -180,14 +182,8 @@ fn trailers(status: GrpcStatus, text: &str) -> HeaderMap {
 
 /// Percent-encodes text for the `grpc-message` trailer.
 fn percent_encoded(text: &str) -> HeaderValue {
-    let mut out = String::with_capacity(text.len());
-    for byte in text.bytes() {
-        match byte {
-            b' '..=b'~' if byte != b'%' => out.push(char::from(byte)),
-            _ => out.push_str(&format!("%{byte:02X}")),
-        }
-    }
-    HeaderValue::from_str(&out).unwrap_or_else(|_| HeaderValue::from_static("unreadable"))
+    const ESCAPED: &AsciiSet = &CONTROLS.add(b'%');
+    HeaderValue::try_from(utf8_percent_encode(text, ESCAPED).to_string()).expect("the encoded text is printable ASCII")
 }
 
 impl Body for Reply {
@@ -213,20 +209,6 @@ impl Body for Reply {
     }
 }
 
-/// Runs hyper's tasks on the current core.
-#[derive(Clone, Copy, Debug)]
-struct Tasks;
-
-impl<F> hyper::rt::Executor<F> for Tasks
-where
-    F: Future + 'static,
-    F::Output: 'static,
-{
-    fn execute(&self, task: F) {
-        let _runs_on = runtime::spawn(task);
-    }
-}
-
 /// Serves a connection until it closes, passing each request to `handler`.
 pub(crate) async fn serve_connection<A, F>(stream: runtime::TcpStream, handler: A)
 where
@@ -242,7 +224,7 @@ where
         let pending = handler(request);
         async move { Ok::<_, Infallible>(pending.await.into_response()) }
     });
-    let served = hyper::server::conn::http2::Builder::new(Tasks)
+    let served = hyper::server::conn::http2::Builder::new(remoting::HttpTasks)
         .max_header_list_size(HEADERS_MAX)
         .max_concurrent_streams(STREAMS_MAX)
         .initial_stream_window_size(WINDOW)

@@ -11,7 +11,7 @@ mod clients;
 pub mod config;
 #[doc(hidden)]
 pub mod decoders;
-mod grpc;
+pub mod grpc;
 mod in_flight;
 mod lite;
 mod messages;
@@ -31,4 +31,4 @@ mod settings;
 mod transactions;
 mod wire;
 
-pub use service::{Options, Proxy, beside};
+pub use service::{Options, Proxy, start_in_background};

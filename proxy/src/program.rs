@@ -34,6 +34,12 @@ Examples:
   mqproxy -n 127.0.0.1:9876                                  on port 8081
   mqproxy -pm cluster -n '10.0.0.1:9876;10.0.0.2:9876' -pc rmq-proxy.json";
 
+/// The command line, for man pages and shell completions.
+#[must_use]
+pub fn command_line() -> clap::Command {
+    <Arguments as clap::CommandFactory>::command()
+}
+
 /// Runs the program and returns its exit code. The first argument is the program name.
 pub fn main(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
     let arguments = match Arguments::try_parse_from(arguments.into_iter().map(long_form)) {
@@ -47,17 +53,8 @@ pub fn main(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
             };
         }
     };
-    tracing_subscriber::fmt()
-        .with_writer(|| runtime::output::LogWriter)
-        .with_max_level(tracing::Level::INFO)
-        .with_ansi(false)
-        .init();
-    if let Err(error) = runtime::signal::install() {
-        tracing::warn!(%error, "failed to install signal handlers");
-    }
-    if let Err(error) = runtime::output::start() {
-        tracing::warn!(%error, "failed to start the log writer; logging will block while standard error is full");
-    }
+    logging::handle_signals();
+    logging::log_to_standard_error();
     if let Err(error) = runtime::machine::raise_open_files() {
         tracing::warn!(%error, "failed to raise RLIMIT_NOFILE");
     }

@@ -16,7 +16,7 @@ use hyper::body::Incoming;
 use protocol::request_code::RequestCode;
 use remoting::tls::TlsOptions;
 use remoting::{Connection, Connections, Handler, Limits};
-use runtime::beside::Beside;
+use runtime::beside::BackgroundService;
 use runtime::sync::{Either, Notify, race};
 use runtime::{Instant, TcpListener, TcpStream};
 use std::cell::{Cell, OnceCell, RefCell};
@@ -108,7 +108,7 @@ impl Proxy {
     /// # Errors
     /// A port is in use, or no name server is configured.
     pub fn start(options: Options) -> Result<Rc<Proxy>, String> {
-        let listener = bind("grpcServerPort", options.listen)?.speaking("h2");
+        let listener = bind("grpcServerPort", options.listen)?.with_alpn("h2");
         let remoting = options.remoting.map(|address| bind("remotingListenPort", address));
         let handler = Rc::new(FromBrokers::default());
         let brokers = Brokers::new(
@@ -214,9 +214,8 @@ fn bind(key: &str, address: SocketAddr) -> Result<TcpListener, String> {
 ///
 /// # Errors
 /// A port is in use, or no name server is configured.
-#[deprecated = "RENAME start_in_background"]
-pub fn beside(options: Options) -> Result<Beside, String> {
-    Beside::start("proxy", move |life| async move {
+pub fn start_in_background(options: Options) -> Result<BackgroundService, String> {
+    BackgroundService::start("proxy", move |life| async move {
         let proxy = Proxy::start(options)?;
         proxy.serve(life.started()).await;
         Ok(())

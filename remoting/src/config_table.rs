@@ -5,8 +5,7 @@
 //! invalid value prevents startup; RocketMQ silently ignores both.
 
 use crate::address::normalize_addresses;
-use std::fmt;
-use std::fmt::Write as _;
+use std::fmt::{self, Write as _};
 
 /// The value type of a key.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -202,8 +201,7 @@ fn check_addresses(value: &str) -> Result<(), String> {
 
 /// A key that appears in old guides but that no RocketMQ version reads.
 #[derive(Clone, Copy, Debug)]
-#[deprecated = "RENAME ObsoleteKey"]
-pub struct DeadKey {
+pub struct ObsoleteKey {
     pub name: &'static str,
     /// The replacement, or the reason why there is none.
     pub advice: &'static str,
@@ -217,8 +215,7 @@ pub struct ConfigTable {
     /// All keys, in display order.
     pub keys: &'static [Key],
     /// Keys from old guides that no version reads.
-    #[deprecated = "RENAME obsolete"]
-    pub dead: &'static [DeadKey],
+    pub obsolete: &'static [ObsoleteKey],
 }
 
 /// The source of a value, in order of precedence, lowest first.
@@ -291,8 +288,7 @@ pub enum ConfigError {
     },
     /// A value that requires an unsupported feature.
     #[error("{key}={value} in {origin} cannot be honoured: {missing}; remove the line or set {key}={default}")]
-    #[deprecated = "RENAME Unsupported"]
-    NotBuilt {
+    Unsupported {
         key: &'static str,
         value: String,
         origin: Origin,
@@ -334,7 +330,7 @@ impl ConfigTable {
             .keys
             .iter()
             .filter(may_be_near)
-            .map(|key| (distance(&wanted, &key.name.to_ascii_lowercase()), key.name));
+            .map(|key| (strsim::levenshtein(&wanted, &key.name.to_ascii_lowercase()), key.name));
         near.filter(|(distance, _name)| *distance <= bound)
             .min_by_key(|(distance, _name)| *distance)
             .map(|(_, name)| name)
@@ -371,9 +367,9 @@ impl ConfigTable {
                 Status::RefusedUnlessDefault(missing) => writeln!(text, "Only the default is accepted: {missing}"),
             };
         }
-        if !self.dead.is_empty() {
+        if !self.obsolete.is_empty() {
             text.push_str("\n# Keys that no version reads\n\n");
-            for dead in self.dead {
+            for dead in self.obsolete {
                 let _written = writeln!(text, "- `{}`: {}", dead.name, dead.advice);
             }
         }
@@ -393,26 +389,6 @@ fn capitalized(kind: Kind) -> String {
 /// Maximum number of characters of an unknown key or its value that an error quotes.
 const SHOWN_MAX: usize = 200;
 
-/// Levenshtein distance, in characters.
-fn distance(one: &str, other: &str) -> usize {
-    let other: Vec<char> = other.chars().collect();
-    let mut row: Vec<usize> = (0..=other.len()).collect();
-    for (i, a) in one.chars().enumerate() {
-        let mut diagonal = i;
-        let mut left = i + 1;
-        for (cell, b) in row.iter_mut().skip(1).zip(&other) {
-            let above = *cell;
-            left = (diagonal + usize::from(a != *b)).min(above + 1).min(left + 1);
-            diagonal = above;
-            *cell = left;
-        }
-        if let Some(first) = row.first_mut() {
-            *first = i + 1;
-        }
-    }
-    row.last().copied().unwrap_or(0)
-}
-
 impl ConfigTable {
     /// Returns inconsistencies in the table itself. Each program checks this in a test.
     #[must_use]
@@ -429,7 +405,7 @@ impl ConfigTable {
             if self.keys.iter().skip(place + 1).any(|other| other.name == name) {
                 mistakes.push(format!("{name}: duplicate key"));
             }
-            if self.dead.iter().any(|dead| dead.name == name) {
+            if self.obsolete.iter().any(|dead| dead.name == name) {
                 mistakes.push(format!("{name}: listed as both obsolete and current"));
             }
         }

@@ -109,3 +109,17 @@ impl Write for HttpStream {
         Poll::Ready(Ok(()))
     }
 }
+
+/// Runs hyper's tasks on the current core.
+#[derive(Clone, Copy, Debug)]
+pub struct HttpTasks;
+
+impl<F> hyper::rt::Executor<F> for HttpTasks
+where
+    F: Future + 'static,
+    F::Output: 'static,
+{
+    fn execute(&self, task: F) {
+        let _runs_on = runtime::spawn(task);
+    }
+}

@@ -24,9 +24,9 @@ pub mod tls;
 
 pub use connection::{CloseReason, Connection, ConnectionId, Handler};
 pub use connections::{Connections, Limits, Statistics};
-pub use http_stream::HttpStream;
+pub use http_stream::{HttpStream, HttpTasks};
 pub use pending::{Invocation, RequestError};
-pub use persisted_settings::{KeptSettings, UpdateError};
+pub use persisted_settings::{PersistedSettings, UpdateError};
 pub use rpc_client::{NoRequests, RpcClient};
 pub use server::serve;
 pub use sniff::OtherProtocol;

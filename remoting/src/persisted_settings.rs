@@ -11,8 +11,7 @@ use std::path::{Path, PathBuf};
 
 /// Settings and the file that persists them.
 #[derive(Debug)]
-#[deprecated = "RENAME PersistedSettings"]
-pub struct KeptSettings {
+pub struct PersistedSettings {
     settings: RefCell<Settings>,
     file: PathBuf,
     /// The file that stores changes if `file` is read-only.
@@ -32,11 +31,11 @@ pub enum UpdateError {
     Save { path: String, error: io::Error },
 }
 
-impl KeptSettings {
+impl PersistedSettings {
     /// Wraps the startup settings. `file` is created on the first change if it is missing.
     #[must_use]
-    pub fn new(settings: Settings, file: PathBuf) -> KeptSettings {
-        KeptSettings {
+    pub fn new(settings: Settings, file: PathBuf) -> PersistedSettings {
+        PersistedSettings {
             settings: RefCell::new(settings),
             file,
             overrides: None,
@@ -46,8 +45,8 @@ impl KeptSettings {
 
     /// Keeps changes in `overrides` if the file is read-only. The caller has applied those saved earlier.
     #[must_use]
-    pub fn with_overrides(self, overrides: PathBuf) -> KeptSettings {
-        KeptSettings {
+    pub fn with_overrides(self, overrides: PathBuf) -> PersistedSettings {
+        PersistedSettings {
             overrides: Some(overrides),
             ..self
         }
@@ -57,10 +56,10 @@ impl KeptSettings {
     ///
     /// # Errors
     /// Overrides that cannot be read or are invalid.
-    pub async fn open(mut settings: Settings, file: ConfigFile) -> io::Result<KeptSettings> {
+    pub async fn open(mut settings: Settings, file: ConfigFile) -> io::Result<PersistedSettings> {
         let overrides = file.activate_overrides().await?;
         overrides.apply(&mut settings).map_err(io::Error::other)?;
-        Ok(KeptSettings::new(settings, file.path).with_overrides(file.overrides))
+        Ok(PersistedSettings::new(settings, file.path).with_overrides(file.overrides))
     }
 
     /// The current settings.
@@ -101,7 +100,7 @@ impl KeptSettings {
         })?;
         for (key, value) in changes {
             self.settings.borrow_mut().set(key, value, Origin::Update)?;
-            let value = self.get().shown(key, value);
+            let value = self.get().masked(key, value);
             tracing::info!(key, value, "configuration changed");
         }
         Ok(())

@@ -6,8 +6,10 @@
 //! one) is skipped, whereas Java reads its lines as keys.
 
 use crate::text_file::{self, Encoding};
-use std::fmt;
-use std::fmt::Write as _;
+use protocol::body::properties_text::{
+    BLANKS, is_continued, join_continuations, next_entry, numbered_lines, split, unescape,
+};
+use std::fmt::{self, Write as _};
 use std::io;
 use std::path::{Path, PathBuf};
 
@@ -61,37 +63,39 @@ pub fn key_and_value(word: &str) -> Result<String, String> {
 pub fn parse(text: &str) -> Result<Properties, SyntaxError> {
     let mut found = Properties::default();
     let mut lines = numbered_lines(text.strip_prefix('\u{feff}').unwrap_or(text));
-    while let Some((line, raw, _end)) = lines.next() {
-        let start = raw.trim_start_matches(BLANKS);
-        if start.is_empty() || start.starts_with(['#', '!']) {
-            continue;
-        }
+    while let Some((line, start)) = next_entry(&mut lines) {
         if start.starts_with("<!--") {
-            skip_xml_comment(line, start, &mut lines)?;
+            if !start.contains("-->") && !lines.any(|(_line, raw, _end)| raw.contains("-->")) {
+                let problem = "unterminated XML comment; close it with --> or remove it".to_owned();
+                return Err(SyntaxError { line, problem });
+            }
             found.warnings.push((
                 line,
                 "an XML comment was skipped; comment lines start with #".to_owned(),
             ));
             continue;
         }
-        let mut logical = start.to_owned();
-        while ends_with_open_backslash(&logical) {
-            logical.pop();
-            let Some((_line, more, _end)) = lines.next() else { break };
-            logical.push_str(more.trim_start_matches(BLANKS));
-        }
+        let logical = join_continuations(start, &mut lines);
         let (key, value) = split(&logical);
         if value.ends_with(BLANKS) {
-            let kept = value.trim_end_matches(BLANKS);
+            // The value is not quoted, because it may be a password.
             found.warnings.push((
                 line,
                 format!(
-                    "{key}={kept} ends with a blank, which is ignored (RocketMQ discards such a number or boolean and \
+                    "the value of {key} ends with a blank, which is ignored (RocketMQ discards such a number or boolean and \
                      silently uses the default); fix: remove the blank"
                 ),
             ));
         }
-        let unescaped = |part| unescape(part).map_err(|problem| SyntaxError { line, problem });
+        let unescaped = |part| match unescape(part) {
+            (text, None) => Ok(text),
+            (_text, Some(digits)) => Err(SyntaxError {
+                line,
+                problem: format!(
+                    "\\u{digits} is not a valid escape; write four hexadecimal digits after \\u, or \\\\ for a backslash"
+                ),
+            }),
+        };
         found.entries.push(Property {
             key: unescaped(key)?,
             value: unescaped(value)?.trim().to_owned(),
@@ -99,97 +103,6 @@ pub fn parse(text: &str) -> Result<Properties, SyntaxError> {
         });
     }
     Ok(found)
-}
-
-/// The characters that Java treats as whitespace in a properties file.
-const BLANKS: [char; 3] = [' ', '\t', '\u{c}'];
-
-/// Yields each line with its number and terminator: LF, CR or CRLF, as in Java.
-fn numbered_lines(text: &str) -> impl Iterator<Item = (u32, &str, &str)> {
-    let mut rest = text;
-    (1..).map_while(move |number| {
-        let (line, after) = rest.split_at(rest.find(['\n', '\r']).unwrap_or(rest.len()));
-        let end = if after.starts_with("\r\n") {
-            2
-        } else {
-            after.len().min(1)
-        };
-        let (end, after) = after.split_at(end);
-        let is_line = !rest.is_empty();
-        rest = after;
-        is_line.then_some((number, line, end))
-    })
-}
-
-fn skip_xml_comment<'a>(
-    line: u32,
-    start: &'a str,
-    lines: &mut impl Iterator<Item = (u32, &'a str, &'a str)>,
-) -> Result<(), SyntaxError> {
-    if start.contains("-->") || lines.any(|(_line, raw, _end)| raw.contains("-->")) {
-        return Ok(());
-    }
-    let problem = "unterminated XML comment; close it with --> or remove it".to_owned();
-    Err(SyntaxError { line, problem })
-}
-
-/// Whether the last backslash of a line is not itself escaped.
-fn ends_with_open_backslash(line: &str) -> bool {
-    line.bytes().rev().take_while(|byte| *byte == b'\\').count() % 2 == 1
-}
-
-/// Splits a logical line into raw key and raw value.
-fn split(line: &str) -> (&str, &str) {
-    let mut escaped = false;
-    let end = line.find(|c: char| {
-        let ends = !escaped && (c == '=' || c == ':' || BLANKS.contains(&c));
-        escaped = c == '\\' && !escaped;
-        ends
-    });
-    let (key, rest) = line.split_at(end.unwrap_or(line.len()));
-    let rest = rest.trim_start_matches(BLANKS);
-    let value = rest.strip_prefix(['=', ':']).unwrap_or(rest);
-    (key, value.trim_start_matches(BLANKS))
-}
-
-fn unescape(raw: &str) -> Result<String, String> {
-    if !raw.contains('\\') {
-        return Ok(raw.to_owned());
-    }
-    // Java's \u is a UTF-16 code unit, so characters outside the BMP are written as surrogate pairs.
-    let mut units: Vec<u16> = Vec::with_capacity(raw.len());
-    let mut pair = [0; 2];
-    let mut chars = raw.chars();
-    while let Some(c) = chars.next() {
-        if c != '\\' {
-            units.extend_from_slice(c.encode_utf16(&mut pair));
-            continue;
-        }
-        let simple = match chars.next() {
-            Some('t') => '\t',
-            Some('n') => '\n',
-            Some('r') => '\r',
-            Some('f') => '\u{c}',
-            Some('u') => {
-                units.push(hex_unit(&mut chars)?);
-                continue;
-            }
-            Some(other) => other,
-            None => continue,
-        };
-        units.extend_from_slice(simple.encode_utf16(&mut pair));
-    }
-    Ok(String::from_utf16_lossy(&units))
-}
-
-fn hex_unit(chars: &mut std::str::Chars<'_>) -> Result<u16, String> {
-    let digits: String = chars.take(4).collect();
-    let value = u16::from_str_radix(&digits, 16)
-        .ok()
-        .filter(|_| digits.len() == 4 && !digits.starts_with('+'));
-    value.ok_or_else(|| {
-        format!("\\u{digits} is not a valid escape; write four hexadecimal digits after \\u, or \\\\ for a backslash")
-    })
 }
 
 /// Formats entries as a properties file, one per line, without a header. The result round-trips, also in Java.
@@ -263,7 +176,7 @@ fn with_entry(text: &str, key: &str, entry: &str) -> Result<String, SyntaxError>
             continue;
         }
         out.push_str(entry);
-        while ends_with_open_backslash(last.0) {
+        while is_continued(last.0) {
             let Some((_line, more, end)) = lines.next() else { break };
             last = (more, end);
         }
@@ -275,7 +188,7 @@ fn with_entry(text: &str, key: &str, entry: &str) -> Result<String, SyntaxError>
         if !last.0.is_empty() && last.1.is_empty() {
             out.push_str(line_end);
         }
-        if ends_with_open_backslash(last.0) {
+        if is_continued(last.0) {
             // The last line ends with a continuation. An empty line terminates it, so that the new entry stays
             // separate.
             out.push_str(line_end);

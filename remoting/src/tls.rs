@@ -268,8 +268,7 @@ fn client(files: &Files, provider: &Arc<CryptoProvider>) -> Result<ClientConfig,
 ///
 /// # Errors
 /// `host` is invalid, or the system has no trusted root certificates.
-#[deprecated = "RENAME for_external_server"]
-pub fn with_stranger(host: &str, protocol: &str) -> Result<Outgoing, String> {
+pub fn for_external_server(host: &str, protocol: &str) -> Result<Outgoing, String> {
     let name = ServerName::try_from(host.trim_matches(['[', ']']).to_owned())
         .map_err(|_no_name| format!("{host:?} is not a host name or IP address"))?;
     let mut roots = RootCertStore::empty();

@@ -1,10 +1,10 @@
 //! `ringmq check`: validates broker configuration files, individually and against each other.
 
 use crate::Failure;
+use broker::config::preflight::judge_together;
 use broker::config::{BrokerConfig, Finding, Machine, Severity};
-use broker::preflight::judge_together;
-use broker::serving::program::{self, BAD_CONFIGURATION, Look};
-use broker::serving::start::say;
+use broker::startup::program::{self, BAD_CONFIGURATION, Look};
+use broker::startup::start::say;
 use std::path::{Path, PathBuf};
 
 /// Options of `ringmq check`.

@@ -8,8 +8,8 @@ use crate::layout::{self, Kind, Layout, Placement, Planned};
 use crate::services::{self, Cluster, Service};
 use crate::{Failure, check, first_message, secure, status};
 use broker::config::{BrokerConfig, BrokerRole, Severity};
-use broker::serving::program::{self, BAD_CONFIGURATION, Look};
-use broker::serving::start::{complain, say};
+use broker::startup::program::{self, BAD_CONFIGURATION, Look};
+use broker::startup::start::{complain, say};
 use runtime::probe::{IoPath, Refusal};
 use runtime::sync::{Either, mpsc, race};
 use std::fs::{self, File, OpenOptions};
@@ -37,7 +37,7 @@ pub(crate) struct DownOptions {
 /// The configuration is invalid, or a service failed to start.
 pub(crate) fn up(layout: Layout, placement: &Placement, detach: bool) -> Result<(), Failure> {
     if !detach {
-        broker::serving::start::handle_signals();
+        logging::handle_signals();
     }
     let begun = Instant::now();
     let planned = layout::plan(layout, placement)?;

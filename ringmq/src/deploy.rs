@@ -6,7 +6,7 @@
 use crate::Failure;
 use crate::cluster;
 use crate::layout::{Kind, Layout, Placement, Planned};
-use broker::serving::start::say;
+use broker::startup::start::say;
 use std::fmt::Write as _;
 use std::fs;
 use std::path::{Path, PathBuf};

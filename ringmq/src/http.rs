@@ -4,13 +4,13 @@ use auth::Credentials;
 use broker::config::{BrokerConfig, ConsoleAccess, ExporterType, access};
 use broker::metrics::{self, Questions, Wanted};
 use console::{Access, BoxFuture, CommandError, Health, Options, Rules, Source};
-use runtime::beside::Beside;
+use runtime::beside::BackgroundService;
 use runtime::machine;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 /// Starts the HTTP server if it is configured. A port that is in use does not prevent the broker from starting.
 #[must_use]
-pub fn start_in_background(config: &BrokerConfig, questions: Questions) -> Option<Beside> {
+pub fn start_in_background(config: &BrokerConfig, questions: Questions) -> Option<BackgroundService> {
     if config.metrics_exporter_type != ExporterType::Prom {
         return None;
     }
@@ -24,7 +24,7 @@ pub fn start_in_background(config: &BrokerConfig, questions: Questions) -> Optio
 ///
 /// # Errors
 /// The access configuration is invalid, or the port is in use and `retry_bind` is not set.
-pub fn serve(config: &BrokerConfig, questions: Questions, retry_bind: bool) -> Result<Beside, String> {
+pub fn serve(config: &BrokerConfig, questions: Questions, retry_bind: bool) -> Result<BackgroundService, String> {
     let listen = addresses(config);
     let names = config
         .console_names
@@ -152,8 +152,8 @@ impl Source for BrokerSource {
         let credentials = credentials.map(|user| user.relayed_from(peer, self.server.as_ref()));
         arguments.push(format!("--namesrvAddr={}", self.name_servers));
         Box::pin(async move {
-            let output = tools::admin::ask(arguments, credentials).await;
-            output.map_err(|tools::admin::Unanswered { cause, fix }| CommandError { cause, fix })
+            let output = tools::admin::run_embedded(arguments, credentials).await;
+            output.map_err(|tools::admin::EmbeddedError { cause, fix }| CommandError { cause, fix })
         })
     }
 }

@@ -12,8 +12,8 @@ mod single;
 mod status;
 mod up;
 
-use broker::serving::program::BAD_ARGUMENTS;
-use broker::serving::start::{complain, say};
+use broker::startup::program::BAD_ARGUMENTS;
+use broker::startup::start::{complain, say};
 use clap::{Parser, Subcommand};
 use std::ffi::OsString;
 use std::process::ExitCode;
@@ -105,7 +105,7 @@ impl From<String> for Failure {
     fn from(problem: String) -> Failure {
         Failure {
             text: format!("ringmq: {problem}\n"),
-            code: broker::serving::program::START_FAILED,
+            code: broker::startup::program::START_FAILED,
         }
     }
 }
@@ -133,7 +133,7 @@ fn main() -> ExitCode {
         Command::Pages(options) => pages::write(&options).map(|()| ExitCode::SUCCESS),
         Command::Serve(Serve::Namesrv { arguments }) => return namesrv::program::main(named("mqnamesrv", arguments)),
         Command::Serve(Serve::Broker { arguments }) => {
-            return broker::serving::start::main(named("mqbroker", arguments), ringmq::http::start_in_background);
+            return broker::startup::start::main(named("mqbroker", arguments), ringmq::http::start_in_background);
         }
     };
     ended.unwrap_or_else(|failure| {

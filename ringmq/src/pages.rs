@@ -4,9 +4,8 @@ use crate::Failure;
 use clap::CommandFactory as _;
 use clap_complete::Shell;
 use namesrv::program::Program;
-use std::fs;
-use std::io;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
 /// Options of `ringmq pages`.
 #[derive(Clone, Debug, clap::Args)]
@@ -20,9 +19,10 @@ pub(crate) struct Options {
 pub(crate) fn write(options: &Options) -> Result<(), Failure> {
     let commands = [
         crate::Arguments::command(),
-        broker::serving::program::command_line(),
+        broker::startup::program::command_line(),
         Program::NameServer.command_line(),
         Program::Controller.command_line(),
+        proxy::program::command_line(),
         tools::admin::command_line(),
         tools::store::command_line(),
         bench::program::command_line(),

@@ -72,7 +72,7 @@ impl Accounts {
 }
 
 fn create(path: &Path, name: &str) -> std::io::Result<()> {
-    let secret = runtime::rng::unguessable()?;
+    let secret = runtime::rng::secure_token()?;
     std::fs::create_dir_all(path.parent().unwrap_or(path))?;
     let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(path)?;
     file.write_all(format!("accessKey: {name}\nsecretKey: \"{secret}\"\n").as_bytes())?;

@@ -6,17 +6,17 @@
 //! `--host` sets another address, because clients are not authenticated without `--secure`.
 
 use crate::layout::{self, SEGMENT_SIZE, listen_on};
-use crate::secure::Accounts;
+use crate::secure::{self, Accounts};
 use crate::services::Cluster;
 use crate::up::Options;
-use crate::{Failure, first_message, secure};
+use crate::{Failure, first_message};
 use broker::config::{BrokerConfig, Machine, access};
 use broker::metrics::Questions;
-use broker::serving::program::{self, BAD_ARGUMENTS, BAD_CONFIGURATION, Look, START_FAILED};
-use broker::serving::start::{self, complain, say};
+use broker::startup::program::{self, BAD_ARGUMENTS, BAD_CONFIGURATION, Look, START_FAILED};
+use broker::startup::start::{self, complain, say};
 use proxy::config::DEFAULT_MESSAGE_SIZE;
 use remoting::config_table::{ConfigError, Origin, Settings};
-use runtime::beside::Beside;
+use runtime::beside::BackgroundService;
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -33,8 +33,8 @@ pub(crate) fn run(options: &Options) -> Result<(), Failure> {
             code: BAD_ARGUMENTS,
         });
     }
-    start::handle_signals();
-    start::log_to_standard_error();
+    logging::handle_signals();
+    logging::log_to_standard_error();
     let started = runtime::Instant::now();
     let accounts = Accounts::of(&options.data, options.secure)?;
     let credentials = secure::server(&options.data);
@@ -146,14 +146,14 @@ fn name_server_settings(options: &Options, accounts: Option<&Accounts>) -> Resul
     Ok(settings)
 }
 
-fn name_server(options: &Options, accounts: Option<&Accounts>) -> Result<Beside, String> {
+fn name_server(options: &Options, accounts: Option<&Accounts>) -> Result<BackgroundService, String> {
     namesrv::beside(name_server_settings(options, accounts).map_err(|error| error.to_string())?)
 }
 
 /// Starts the gRPC proxy. A port that is in use is not fatal, because most trials do not need gRPC.
-fn proxy(options: &Options, config: &BrokerConfig) -> Option<Beside> {
+fn proxy(options: &Options, config: &BrokerConfig) -> Option<BackgroundService> {
     let started = access::guard(config).and_then(|guard| {
-        proxy::beside(proxy::Options {
+        proxy::start_in_background(proxy::Options {
             name_servers: SocketAddr::new(options.host, options.namesrv_port).to_string(),
             listen: SocketAddr::new(options.host, options.grpc_port),
             remoting: None,
@@ -177,7 +177,7 @@ fn proxy(options: &Options, config: &BrokerConfig) -> Option<Beside> {
 }
 
 /// Starts the console and the metrics endpoint. A port that is in use is not fatal.
-fn console(config: &BrokerConfig, questions: Questions) -> Option<Beside> {
+fn console(config: &BrokerConfig, questions: Questions) -> Option<BackgroundService> {
     match ringmq::http::serve(config, questions, false) {
         Ok(console) => Some(console),
         Err(problem) => {

@@ -3,7 +3,7 @@
 use crate::Failure;
 use crate::layout::{self, Kind};
 use crate::services::{Cluster, Service};
-use broker::serving::start::say;
+use broker::startup::start::say;
 use client::{Admin, Client};
 use runtime::probe::{IoPath, Refusal};
 use serde_json::json;

@@ -243,7 +243,7 @@ fn import_and_export_keep_every_message_at_its_queue_offset() {
     );
     // Importing into a directory that already has a store is rejected.
     let refused = apache.import(&to).run(&mut |_step, _at, _end| {}).unwrap_err();
-    assert!(refused.to_string().contains("holds a store already"), "{refused}");
+    assert!(refused.to_string().contains("already holds a store"), "{refused}");
 }
 
 mod record_flags {
@@ -315,7 +315,7 @@ fn a_killed_import_cannot_be_opened_and_resumes_when_rerun() {
                 break refused;
             }
             assert!(
-                text_of(&refused).contains("has not come to its end"),
+                text_of(&refused).contains("holds an unfinished import"),
                 "{}",
                 text_of(&refused)
             );
@@ -349,7 +349,7 @@ fn import_errors_name_the_cause_and_the_fix() {
     };
     fs::write(from.join("abort"), "1").unwrap();
     let running = import("a", false).unwrap_err();
-    assert!(running.contains("stop it in good order first"), "{running}");
+    assert!(running.contains("shut it down cleanly first"), "{running}");
     assert_eq!(import("b", true).unwrap().messages, 2);
     fs::remove_file(from.join("abort")).unwrap();
     // A torn record, as after a power loss.
@@ -359,12 +359,12 @@ fn import_errors_name_the_cause_and_the_fix() {
     torn[second + 20..].fill(0);
     fs::write(&file, &torn).unwrap();
     let damaged = import("c", false).unwrap_err();
-    assert!(damaged.contains("the commitlog is damaged"), "{damaged}");
+    assert!(damaged.contains("the commitlog is corrupt"), "{damaged}");
     assert_eq!(import("d", true).unwrap().messages, 1);
     let none = Import {
         from: directory.path().join("nothing"),
         ..apache.import(&directory.path().join("e"))
     };
     let none = none.run(&mut |_step, _at, _end| {}).unwrap_err().to_string();
-    assert!(none.contains("holds no commitlog of Apache RocketMQ"), "{none}");
+    assert!(none.contains("has no Apache RocketMQ commitlog"), "{none}");
 }

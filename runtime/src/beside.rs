@@ -9,8 +9,7 @@ use std::thread::JoinHandle;
 
 /// A handle to a background service. Dropping the handle leaves the service running.
 #[derive(Debug)]
-#[deprecated = "RENAME BackgroundService"]
-pub struct Beside {
+pub struct BackgroundService {
     stop: Arc<Notify>,
     thread: JoinHandle<()>,
 }
@@ -36,13 +35,16 @@ impl fmt::Debug for ServiceControl {
     }
 }
 
-impl Beside {
+impl BackgroundService {
     /// Starts a service and waits until it is ready. `work` must call [`ServiceControl::started`], and finish when that
     /// returns.
     ///
     /// # Errors
     /// The service fails to start.
-    pub fn start<F>(name: &str, work: impl FnOnce(ServiceControl) -> F + Send + 'static) -> Result<Beside, String>
+    pub fn start<F>(
+        name: &str,
+        work: impl FnOnce(ServiceControl) -> F + Send + 'static,
+    ) -> Result<BackgroundService, String>
     where
         F: Future<Output = Result<(), String>>,
     {
@@ -64,7 +66,7 @@ impl Beside {
             })
             .map_err(|error| format!("failed to start a thread: {error}"))?;
         match outcome.recv() {
-            Ok(Ok(())) => Ok(Beside { stop, thread }),
+            Ok(Ok(())) => Ok(BackgroundService { stop, thread }),
             Ok(Err(problem)) => Err(problem),
             Err(_ended) => Err(format!("{name} exited during startup")),
         }
@@ -87,7 +89,7 @@ mod tests {
     fn a_service_serves_until_it_is_stopped() {
         let ended = Arc::new(AtomicBool::new(false));
         let end = Arc::clone(&ended);
-        let service = Beside::start("test", |control| async move {
+        let service = BackgroundService::start("test", |control| async move {
             control.started().await;
             end.store(true, Ordering::SeqCst);
             Ok(())
@@ -99,7 +101,7 @@ mod tests {
 
     #[test]
     fn a_startup_error_is_returned() {
-        let refused = Beside::start("test", |_control| async { Err("no port".to_owned()) });
+        let refused = BackgroundService::start("test", |_control| async { Err("no port".to_owned()) });
         assert_eq!(refused.map(drop), Err("no port".to_owned()));
     }
 }

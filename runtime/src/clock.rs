@@ -3,6 +3,7 @@
 //! Leases, timeouts and latencies use [`Instant`]. The wall clock may jump, so it is used only for times that users see
 //! or RocketMQ stores: born and store timestamps, delivery times and retention.
 
+#[cfg(feature = "sim")]
 use crate::world::simulated;
 use std::ops::{Add, Sub};
 use std::sync::OnceLock;
@@ -16,6 +17,7 @@ impl Instant {
     /// The current monotonic time.
     #[must_use]
     pub fn now() -> Instant {
+        #[cfg(feature = "sim")]
         if let Some(here) = simulated() {
             return Instant(here.world.now());
         }
@@ -65,6 +67,7 @@ impl Sub for Instant {
 /// Wall-clock time in milliseconds since the Unix epoch, as RocketMQ stores it.
 #[must_use]
 pub fn wall_clock_ms() -> i64 {
+    #[cfg(feature = "sim")]
     if let Some(here) = simulated() {
         return here.wall_clock_ms();
     }

@@ -10,6 +10,7 @@ use std::sync::{Arc, mpsc};
 /// The CPUs this process may run on (a container may have been given only some), lowest first.
 #[must_use]
 pub fn allowed_cpus() -> Vec<usize> {
+    #[cfg(feature = "sim")]
     if let Some(here) = crate::world::simulated() {
         return (0..here.cores()).collect();
     }

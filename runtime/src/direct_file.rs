@@ -12,6 +12,7 @@ use crate::kernel::{Fallback, is_unavailable};
 use crate::log_io::LogWrites;
 use crate::open_file::OpenFile;
 use crate::ring::Ring;
+#[cfg(feature = "sim")]
 use crate::sim::file as sim;
 use crate::task::blocking;
 use crate::world::is_simulated;
@@ -142,6 +143,7 @@ pub struct DirectFile {
 #[derive(Debug)]
 enum Inner {
     Real(RealDirect),
+    #[cfg(feature = "sim")]
     Simulated(sim::SimFile),
 }
 
@@ -158,22 +160,24 @@ impl DirectFile {
     /// # Errors
     /// As open(2); `Unsupported`, with the text of [`DirectRefusal`], if the file system does not support direct I/O.
     pub async fn open(path: &Path) -> io::Result<DirectFile> {
-        let inner = if is_simulated() {
-            Inner::Simulated(sim::SimFile::open(path, crate::OpenOptions::existing()).await?)
-        } else {
-            let wanted = path.to_owned();
-            let opened = blocking(move || try_open(&wanted)).await?;
-            let file = opened.map_err(|cause| {
-                let refusal = cause.refusal(crate::file::parent(path).to_owned());
-                io::Error::new(io::ErrorKind::Unsupported, refusal.to_string())
-            })?;
-            let writes = LogWrites::new(WriteMode::Direct);
-            writes.prepare()?;
-            Inner::Real(RealDirect {
-                file: Arc::new(file.into()),
-                ring: crate::ring::of_this_thread(),
-                writes,
-            })
+        let inner = match () {
+            #[cfg(feature = "sim")]
+            () if is_simulated() => Inner::Simulated(sim::SimFile::open(path, crate::OpenOptions::existing()).await?),
+            () => {
+                let wanted = path.to_owned();
+                let opened = blocking(move || try_open(&wanted)).await?;
+                let file = opened.map_err(|cause| {
+                    let refusal = cause.refusal(crate::file::parent(path).to_owned());
+                    io::Error::new(io::ErrorKind::Unsupported, refusal.to_string())
+                })?;
+                let writes = LogWrites::new(WriteMode::Direct);
+                writes.prepare()?;
+                Inner::Real(RealDirect {
+                    file: Arc::new(file.into()),
+                    ring: crate::ring::of_this_thread(),
+                    writes,
+                })
+            }
         };
         Ok(DirectFile {
             path: path.to_owned(),
@@ -196,6 +200,7 @@ impl DirectFile {
         check_alignment(position, parts.iter().map(Bytes::len).sum())?;
         match &self.inner {
             Inner::Real(direct) => direct.writes.write(&direct.file, position, parts).await,
+            #[cfg(feature = "sim")]
             Inner::Simulated(file) => file.write_direct(position, &parts).await,
         }
     }
@@ -215,6 +220,7 @@ impl DirectFile {
     pub async fn read_at(&self, position: u64, size: usize) -> io::Result<Bytes> {
         let direct = match &self.inner {
             Inner::Real(direct) => direct,
+            #[cfg(feature = "sim")]
             Inner::Simulated(file) => return file.read_at(position, size).await,
         };
         let first = position - position % BLOCK_SIZE as u64;

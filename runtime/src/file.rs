@@ -11,6 +11,7 @@
 
 use crate::real_file::RealFile;
 use crate::replace::Access;
+#[cfg(feature = "sim")]
 use crate::sim::file as sim;
 use crate::world::is_simulated;
 use bytes::Bytes;
@@ -85,6 +86,7 @@ pub struct File {
 #[derive(Debug)]
 enum Inner {
     Real(RealFile),
+    #[cfg(feature = "sim")]
     Simulated(sim::SimFile),
 }
 
@@ -94,10 +96,10 @@ impl File {
     /// # Errors
     /// As open(2).
     pub async fn open(path: &Path, options: OpenOptions) -> io::Result<File> {
-        let inner = if is_simulated() {
-            Inner::Simulated(sim::SimFile::open(path, options).await?)
-        } else {
-            Inner::Real(RealFile::open(path, options).await?)
+        let inner = match () {
+            #[cfg(feature = "sim")]
+            () if is_simulated() => Inner::Simulated(sim::SimFile::open(path, options).await?),
+            () => Inner::Real(RealFile::open(path, options).await?),
         };
         Ok(File {
             path: path.to_owned(),
@@ -117,6 +119,7 @@ impl File {
     pub async fn len(&self) -> io::Result<u64> {
         match &self.inner {
             Inner::Real(file) => file.len(),
+            #[cfg(feature = "sim")]
             Inner::Simulated(file) => file.len(),
         }
     }
@@ -128,6 +131,7 @@ impl File {
     pub async fn read_at(&self, position: u64, size: usize) -> io::Result<Bytes> {
         match &self.inner {
             Inner::Real(file) => file.read_at(position, size).await,
+            #[cfg(feature = "sim")]
             Inner::Simulated(file) => file.read_at(position, size).await,
         }
     }
@@ -150,6 +154,7 @@ impl File {
     pub(crate) fn real(&self) -> Option<std::sync::Arc<crate::open_file::OpenFile>> {
         match &self.inner {
             Inner::Real(file) => Some(file.shared()),
+            #[cfg(feature = "sim")]
             Inner::Simulated(_) => None,
         }
     }
@@ -162,6 +167,7 @@ impl File {
     pub async fn write_at(&self, position: u64, parts: &[Bytes]) -> io::Result<()> {
         match &self.inner {
             Inner::Real(file) => file.write_at(position, parts.to_vec()).await,
+            #[cfg(feature = "sim")]
             Inner::Simulated(file) => file.write_at(position, parts).await,
         }
     }
@@ -174,6 +180,7 @@ impl File {
     pub async fn write_off_core(&self, position: u64, parts: Vec<Bytes>) -> io::Result<()> {
         match &self.inner {
             Inner::Real(file) => file.write_off_core(position, parts).await,
+            #[cfg(feature = "sim")]
             Inner::Simulated(file) => file.write_off_core(position, &parts).await,
         }
     }
@@ -186,6 +193,7 @@ impl File {
     pub async fn sync_data(&self) -> io::Result<()> {
         match &self.inner {
             Inner::Real(file) => file.sync_data().await,
+            #[cfg(feature = "sim")]
             Inner::Simulated(file) => file.sync_data().await,
         }
     }
@@ -199,6 +207,7 @@ impl File {
         match &self.inner {
             Inner::Real(file) => file.start_writeback(position, size).await,
             // Only a hint: the simulated kernel writes back on its own schedule.
+            #[cfg(feature = "sim")]
             Inner::Simulated(_) => Ok(()),
         }
     }
@@ -207,6 +216,7 @@ impl File {
     pub async fn read_ahead(&self, position: u64, size: u64) {
         match &self.inner {
             Inner::Real(file) => file.read_ahead(position, size).await,
+            #[cfg(feature = "sim")]
             Inner::Simulated(_) => {}
         }
     }
@@ -219,6 +229,7 @@ impl File {
     pub async fn write_back(&self, position: u64, size: u64) -> io::Result<()> {
         match &self.inner {
             Inner::Real(file) => file.write_back(position, size).await,
+            #[cfg(feature = "sim")]
             Inner::Simulated(file) => file.sync_data().await,
         }
     }
@@ -239,6 +250,7 @@ impl File {
     pub async fn allocate_from(&self, start: u64, size: u64) -> io::Result<()> {
         match &self.inner {
             Inner::Real(file) => file.allocate(start, size).await,
+            #[cfg(feature = "sim")]
             Inner::Simulated(file) => file.allocate(size).await,
         }
     }
@@ -252,6 +264,7 @@ impl File {
     pub async fn data_ranges(&self, within: Range<u64>) -> io::Result<Vec<Range<u64>>> {
         match &self.inner {
             Inner::Real(file) => file.data_ranges(within).await,
+            #[cfg(feature = "sim")]
             Inner::Simulated(file) => file.data_ranges(within),
         }
     }
@@ -263,6 +276,7 @@ impl File {
     pub async fn set_len(&self, size: u64) -> io::Result<()> {
         match &self.inner {
             Inner::Real(file) => file.set_len(size).await,
+            #[cfg(feature = "sim")]
             Inner::Simulated(file) => file.set_len(size).await,
         }
     }
@@ -298,6 +312,7 @@ pub struct DirectoryLock {
 #[expect(dead_code, reason = "held only to be released on drop")]
 enum Held {
     Real(std::fs::File),
+    #[cfg(feature = "sim")]
     Simulated(sim::SimLock),
 }
 
@@ -306,6 +321,7 @@ enum Held {
 /// # Errors
 /// `WouldBlock` if another process holds the lock; otherwise as open(2).
 pub async fn lock(path: &Path) -> io::Result<DirectoryLock> {
+    #[cfg(feature = "sim")]
     if is_simulated() {
         let held = Held::Simulated(sim::lock(path).await?);
         return Ok(DirectoryLock { _held: held });
@@ -327,6 +343,7 @@ pub async fn lock(path: &Path) -> io::Result<DirectoryLock> {
 /// # Errors
 /// As open(2) and read(2).
 pub async fn read(path: &Path) -> io::Result<Vec<u8>> {
+    #[cfg(feature = "sim")]
     if is_simulated() {
         return sim::read(path).await;
     }
@@ -352,6 +369,7 @@ pub async fn replace_private(path: &Path, contents: Vec<u8>) -> io::Result<()> {
 }
 
 async fn replace_with_access(path: &Path, contents: Vec<u8>, access: Access) -> io::Result<()> {
+    #[cfg(feature = "sim")]
     if is_simulated() {
         return sim::replace(path, contents).await;
     }
@@ -442,6 +460,7 @@ pub(crate) fn parent(path: &Path) -> &Path {
 /// # Errors
 /// As opendir(3) and readdir(3).
 pub async fn list(directory: &Path) -> io::Result<Vec<PathBuf>> {
+    #[cfg(feature = "sim")]
     if is_simulated() {
         return sim::list(directory).await;
     }
@@ -462,6 +481,7 @@ pub async fn list(directory: &Path) -> io::Result<Vec<PathBuf>> {
 /// # Errors
 /// As mkdir(2) and fsync(2).
 pub async fn create_directory(path: &Path) -> io::Result<()> {
+    #[cfg(feature = "sim")]
     if is_simulated() {
         return sim::create_directory(path).await;
     }
@@ -521,6 +541,7 @@ fn directory_exists(directory: &Path) -> bool {
 /// # Errors
 /// As rename(2).
 pub async fn rename(from: &Path, to: &Path) -> io::Result<()> {
+    #[cfg(feature = "sim")]
     if is_simulated() {
         return sim::rename(from, to).await;
     }
@@ -533,6 +554,7 @@ pub async fn rename(from: &Path, to: &Path) -> io::Result<()> {
 /// # Errors
 /// As unlink(2).
 pub async fn remove(path: &Path) -> io::Result<()> {
+    #[cfg(feature = "sim")]
     if is_simulated() {
         return sim::remove(path).await;
     }
@@ -550,6 +572,7 @@ pub async fn exists(path: &Path) -> bool {
 /// # Errors
 /// As stat(2), except that a missing file is not an error.
 pub async fn try_exists(path: &Path) -> io::Result<bool> {
+    #[cfg(feature = "sim")]
     if is_simulated() {
         return sim::exists(path).await;
     }
@@ -561,6 +584,7 @@ pub async fn try_exists(path: &Path) -> io::Result<bool> {
 /// # Errors
 /// As fsync(2).
 pub async fn sync_directory(directory: &Path) -> io::Result<()> {
+    #[cfg(feature = "sim")]
     if is_simulated() {
         return sim::sync_directory(directory).await;
     }
@@ -595,6 +619,7 @@ impl DiskSpace {
 /// # Errors
 /// As statvfs(3).
 pub async fn disk_space(path: &Path) -> io::Result<DiskSpace> {
+    #[cfg(feature = "sim")]
     if is_simulated() {
         return sim::disk_space().await;
     }

@@ -1,7 +1,7 @@
 //! One event loop per core, and the only access to disk, network, clock and randomness.
 //!
 //! All data-path code is written against the concrete types of this crate. Each type is internally an enum with a real
-//! variant (tokio for sockets and timers, io_uring or a small thread pool for files) and a simulated one ([`sim`],
+//! variant (tokio for sockets and timers, io_uring or a small thread pool for files) and with the feature `sim`, a simulated one (`sim`,
 //! which runs many nodes in one thread under virtual time from one seed). A thread-local context ([`world`]) selects
 //! the variant, so other crates need no type parameter for it.
 
@@ -36,6 +36,7 @@ mod ring;
 pub mod rng;
 pub mod service_manager;
 pub mod signal;
+#[cfg(feature = "sim")]
 pub mod sim;
 pub mod socket;
 pub mod splice;
@@ -44,7 +45,14 @@ pub mod task;
 pub mod timer;
 pub mod tls;
 pub mod volume;
+#[cfg(feature = "sim")]
 mod world;
+#[cfg(not(feature = "sim"))]
+mod world {
+    pub(crate) const fn is_simulated() -> bool {
+        false
+    }
+}
 
 pub use clock::{Instant, wall_clock_ms};
 pub use crash_memory::CrashMemory;

@@ -46,15 +46,13 @@ pub fn check_port(address: SocketAddr) -> io::Result<()> {
 
 /// How long startup waits for a port in use. The kernel can take a few hundred milliseconds to clean up a killed
 /// process, and an immediate restart must not report a port conflict.
-#[deprecated = "RENAME PORT_WAIT"]
-pub const PORT_PATIENCE: Duration = Duration::from_secs(2);
+pub const PORT_WAIT: Duration = Duration::from_secs(2);
 
 /// Retries `bind` while the port is in use, for up to `limit`. Any other result is returned immediately.
 ///
 /// # Errors
 /// The error of `bind`.
-#[deprecated = "RENAME bind_with_retry"]
-pub async fn when_free<T>(limit: Duration, bind: impl Fn() -> io::Result<T>) -> io::Result<T> {
+pub async fn bind_with_retry<T>(limit: Duration, bind: impl Fn() -> io::Result<T>) -> io::Result<T> {
     const PAUSE: Duration = Duration::from_millis(20);
     let deadline = crate::Instant::now() + limit;
     loop {
@@ -292,7 +290,7 @@ mod tests {
         let bind = || outcomes.borrow_mut().pop().map_or(Ok(()), |kind| Err(kind.into()));
         let wait = |limit| {
             let io = crate::probe::IoPath::Blocking(crate::probe::Refusal::Configured);
-            crate::core::run_here(&io, when_free(limit, bind)).unwrap()
+            crate::core::run_here(&io, bind_with_retry(limit, bind)).unwrap()
         };
         assert_eq!(wait(limit).unwrap_err().kind(), io::ErrorKind::PermissionDenied);
         outcomes.borrow_mut().extend([io::ErrorKind::AddrInUse; 3]);

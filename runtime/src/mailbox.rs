@@ -38,13 +38,13 @@ impl<M: Send> Mailboxes<M> {
 
     /// The endpoint of one core. Each core creates its own, on its own thread.
     #[must_use]
-    pub fn post(&self, core: usize) -> Post<M> {
+    pub fn post(&self, core: usize) -> Mailbox<M> {
         assert!(
             core < self.inboxes.len(),
             "core {core} of {} has no mailbox",
             self.inboxes.len()
         );
-        Post {
+        Mailbox {
             core,
             inboxes: Arc::clone(&self.inboxes),
             capacity: self.capacity,
@@ -65,8 +65,7 @@ impl<M> Clone for Mailboxes<M> {
 }
 
 /// The endpoint of one core: sends to any core, including itself, and receives its own messages.
-#[deprecated = "RENAME Mailbox"]
-pub struct Post<M> {
+pub struct Mailbox<M> {
     core: usize,
     inboxes: Arc<[Inbox<M>]>,
     capacity: usize,
@@ -76,7 +75,7 @@ pub struct Post<M> {
     pending: Cell<bool>,
 }
 
-impl<M: Send> Post<M> {
+impl<M: Send> Mailbox<M> {
     /// The core that owns this endpoint.
     #[must_use]
     pub fn core(&self) -> usize {
@@ -155,7 +154,7 @@ impl<M> fmt::Debug for Mailboxes<M> {
     }
 }
 
-impl<M> fmt::Debug for Post<M> {
+impl<M> fmt::Debug for Mailbox<M> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Mailbox")
             .field("core", &self.core)
@@ -179,7 +178,7 @@ mod tests {
         }
     }
 
-    fn received(post: &Post<u32>) -> Vec<u32> {
+    fn received(post: &Mailbox<u32>) -> Vec<u32> {
         let mut messages = Vec::new();
         let waker = Waker::from(Arc::new(CountedWaker::default()));
         let _ready = pin!(post.receive(&mut messages)).poll(&mut Context::from_waker(&waker));

@@ -1,5 +1,6 @@
 //! Random numbers. Only [`secure_token`] is suitable for secrets.
 
+#[cfg(feature = "sim")]
 use crate::world::simulated;
 use std::cell::RefCell;
 
@@ -10,6 +11,7 @@ thread_local! {
 /// A uniformly random number.
 #[must_use]
 pub fn random_u64() -> u64 {
+    #[cfg(feature = "sim")]
     if let Some(here) = simulated() {
         return here.random(|rng| rng.u64(..));
     }
@@ -20,10 +22,9 @@ pub fn random_u64() -> u64 {
 ///
 /// # Errors
 /// As getrandom(2), which does not fail once the system has booted.
-#[deprecated = "RENAME secure_token"]
-pub fn unguessable() -> std::io::Result<String> {
+pub fn secure_token() -> std::io::Result<String> {
     let mut bytes = [0_u8; 16];
-    if simulated().is_some() {
+    if crate::world::is_simulated() {
         bytes = (u128::from(random_u64()) << 64 | u128::from(random_u64())).to_be_bytes();
     } else {
         let count = rustix::rand::getrandom(&mut bytes, rustix::rand::GetRandomFlags::empty())?;
@@ -40,6 +41,7 @@ pub fn random_below(bound: u64) -> u64 {
     if bound == 0 {
         return 0;
     }
+    #[cfg(feature = "sim")]
     if let Some(here) = simulated() {
         return here.random(|rng| rng.u64(..bound));
     }

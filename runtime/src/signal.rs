@@ -90,6 +90,7 @@ pub fn stop_requested() -> bool {
 /// # Errors
 /// When the handlers cannot be installed.
 pub async fn terminated() -> io::Result<&'static str> {
+    #[cfg(feature = "sim")]
     if crate::world::is_simulated() {
         crate::sim::task::terminated().await;
         return Ok("SIGTERM");

@@ -2,8 +2,10 @@
 
 use crate::descriptors::{self, Peers};
 use crate::dual_stack::{self, canonical};
+#[cfg(feature = "sim")]
 use crate::sim::socket::{SimListener, SimStream};
 use crate::tls::{Outgoing, Session, State, write_plain};
+#[cfg(feature = "sim")]
 use crate::world::{is_simulated, simulated};
 use bytes::BytesMut;
 use std::cell::RefCell;
@@ -52,6 +54,7 @@ pub struct TcpListener {
 enum Listener {
     /// With the address as configured: a dual-stack socket reports `::` for `0.0.0.0`.
     Real(tokio::net::TcpListener, SocketAddr),
+    #[cfg(feature = "sim")]
     Simulated(SimListener),
 }
 
@@ -62,6 +65,7 @@ impl TcpListener {
     /// # Errors
     /// The address is in use or is not local.
     pub fn bind(address: SocketAddr, shared: bool) -> io::Result<TcpListener> {
+        #[cfg(feature = "sim")]
         if let Some(here) = simulated() {
             let listener = SimListener::bind(&here, address, shared)?;
             return Ok(TcpListener::new(Listener::Simulated(listener)));
@@ -95,8 +99,7 @@ impl TcpListener {
 
     /// Offers `protocol` through ALPN. HTTP/2 clients reject a TLS server that does not confirm `h2`.
     #[must_use]
-    #[deprecated = "RENAME with_alpn"]
-    pub fn speaking(self, protocol: &'static str) -> TcpListener {
+    pub fn with_alpn(self, protocol: &'static str) -> TcpListener {
         TcpListener {
             protocol: Some(protocol),
             ..self
@@ -121,6 +124,7 @@ impl TcpListener {
                 let session = |writer: &Rc<OwnedWriteHalf>| Session::accepted(writer, self.protocol);
                 Ok((TcpStream(Stream::real(stream, session)), peer))
             }
+            #[cfg(feature = "sim")]
             Listener::Simulated(listener) => {
                 let (stream, peer) = listener.accept().await?;
                 Ok((TcpStream(Stream::Simulated(stream)), peer))
@@ -135,6 +139,7 @@ impl TcpListener {
     pub fn local_address(&self) -> io::Result<SocketAddr> {
         match &self.listener {
             Listener::Real(_listener, address) => Ok(*address),
+            #[cfg(feature = "sim")]
             Listener::Simulated(listener) => listener.local_address(),
         }
     }
@@ -152,6 +157,7 @@ enum Stream {
         /// Present if the connection uses TLS or may still negotiate it.
         session: Option<Rc<Session>>,
     },
+    #[cfg(feature = "sim")]
     Simulated(SimStream),
 }
 
@@ -173,15 +179,15 @@ impl TcpStream {
     /// # Errors
     /// As connect(2). Callers set their own timeout.
     pub async fn connect(address: SocketAddr) -> io::Result<TcpStream> {
-        TcpStream::connect_speaking(address, Outgoing::for_cluster(address.ip())).await
+        TcpStream::connect_with(address, Outgoing::for_cluster(address.ip())).await
     }
 
     /// Connects to `address` with the given TLS settings.
     ///
     /// # Errors
     /// As connect(2), or the TLS handshake fails. Callers set their own timeout.
-    #[deprecated = "RENAME connect_with"]
-    pub async fn connect_speaking(address: SocketAddr, outgoing: Outgoing) -> io::Result<TcpStream> {
+    pub async fn connect_with(address: SocketAddr, outgoing: Outgoing) -> io::Result<TcpStream> {
+        #[cfg(feature = "sim")]
         if is_simulated() {
             let stream = SimStream::connect(address).await?;
             return Ok(TcpStream(Stream::Simulated(stream)));
@@ -220,6 +226,7 @@ impl TcpStream {
             Stream::Real { reader, .. } => {
                 std::future::poll_fn(|cx| pin!(reader.borrow_mut().read_buf(buffer)).poll(cx)).await
             }
+            #[cfg(feature = "sim")]
             Stream::Simulated(stream) => stream.read(buffer).await,
         }
     }
@@ -238,6 +245,7 @@ impl TcpStream {
                 written
             }
             Stream::Real { writer, .. } => write_plain(writer, parts),
+            #[cfg(feature = "sim")]
             Stream::Simulated(stream) => stream.try_write(parts),
         }
     }
@@ -267,6 +275,7 @@ impl TcpStream {
                 let socket: &tokio::net::TcpStream = (**writer).as_ref();
                 Ok(rustix::net::sockopt::set_tcp_user_timeout(socket, 0)?)
             }
+            #[cfg(feature = "sim")]
             Stream::Simulated(_) => Ok(()),
         }
     }
@@ -279,6 +288,7 @@ impl TcpStream {
                 let socket: &tokio::net::TcpStream = (**writer).as_ref();
                 descriptors::is_scarce(socket.as_raw_fd())
             }
+            #[cfg(feature = "sim")]
             Stream::Simulated(_) => false,
         }
     }
@@ -290,6 +300,7 @@ impl TcpStream {
     pub async fn writable(&self) -> io::Result<()> {
         match &self.0 {
             Stream::Real { writer: stream, .. } => stream.writable().await,
+            #[cfg(feature = "sim")]
             Stream::Simulated(stream) => stream.writable().await,
         }
     }
@@ -301,6 +312,7 @@ impl TcpStream {
     pub fn peer_address(&self) -> io::Result<SocketAddr> {
         match &self.0 {
             Stream::Real { writer: stream, .. } => stream.peer_addr().map(canonical),
+            #[cfg(feature = "sim")]
             Stream::Simulated(stream) => stream.peer_address(),
         }
     }
@@ -312,6 +324,7 @@ impl TcpStream {
     pub fn local_address(&self) -> io::Result<SocketAddr> {
         match &self.0 {
             Stream::Real { writer: stream, .. } => stream.local_addr().map(canonical),
+            #[cfg(feature = "sim")]
             Stream::Simulated(stream) => stream.local_address(),
         }
     }
@@ -332,6 +345,7 @@ impl TcpStream {
                 let whole = reader.into_inner().reunite(writer).map_err(io::Error::other)?;
                 DetachedStream::Real(whole.into_std()?, state)
             }
+            #[cfg(feature = "sim")]
             Stream::Simulated(stream) => DetachedStream::Simulated(stream),
         }))
     }
@@ -350,6 +364,7 @@ impl TcpStream {
                 // The peer may already have closed the connection.
                 let _gone_already = rustix::net::shutdown(stream.as_ref().as_ref(), rustix::net::Shutdown::Both);
             }
+            #[cfg(feature = "sim")]
             Stream::Simulated(stream) => stream.shut_down(),
         }
     }
@@ -362,6 +377,7 @@ pub struct Detached(DetachedStream);
 #[derive(Debug)]
 enum DetachedStream {
     Real(std::net::TcpStream, Option<State>),
+    #[cfg(feature = "sim")]
     Simulated(SimStream),
 }
 
@@ -375,6 +391,7 @@ impl Detached {
             DetachedStream::Real(stream, state) => Stream::real(tokio::net::TcpStream::from_std(stream)?, |writer| {
                 state.map(|state| Session::new(state, writer))
             }),
+            #[cfg(feature = "sim")]
             DetachedStream::Simulated(stream) => Stream::Simulated(stream),
         }))
     }
@@ -412,6 +429,7 @@ mod tests {
                     sockopt::tcp_user_timeout(socket).unwrap(),
                 )
             }
+            #[cfg(feature = "sim")]
             Stream::Simulated(_) => panic!("expected a real socket"),
         };
         let work = async {

@@ -1,5 +1,6 @@
 //! Tasks of one core. They never leave their thread, so they need not be `Send`.
 
+#[cfg(feature = "sim")]
 use crate::world::{is_simulated, simulated};
 use std::future::Future;
 use std::pin::Pin;
@@ -12,10 +13,12 @@ pub struct JoinHandle<T>(Inner<T>);
 #[derive(Debug)]
 enum Inner<T> {
     Real(tokio::task::JoinHandle<T>),
+    #[cfg(feature = "sim")]
     Simulated(crate::sim::task::Join<T>),
 }
 
 impl<T> JoinHandle<T> {
+    #[cfg(feature = "sim")]
     pub(crate) fn simulated(join: crate::sim::task::Join<T>) -> Self {
         JoinHandle(Inner::Simulated(join))
     }
@@ -24,6 +27,7 @@ impl<T> JoinHandle<T> {
     pub fn abort(&self) {
         match &self.0 {
             Inner::Real(handle) => handle.abort(),
+            #[cfg(feature = "sim")]
             Inner::Simulated(handle) => handle.abort(),
         }
     }
@@ -33,6 +37,7 @@ impl<T> JoinHandle<T> {
     pub fn is_finished(&self) -> bool {
         match &self.0 {
             Inner::Real(handle) => handle.is_finished(),
+            #[cfg(feature = "sim")]
             Inner::Simulated(handle) => handle.is_finished(),
         }
     }
@@ -50,6 +55,7 @@ impl<T> Future for JoinHandle<T> {
                 Err(error) if error.is_cancelled() => None,
                 Err(error) => std::panic::resume_unwind(error.into_panic()),
             }),
+            #[cfg(feature = "sim")]
             Inner::Simulated(handle) => handle.poll(cx),
         }
     }
@@ -67,19 +73,20 @@ where
 /// Compiled once per output type instead of per task. Per-task copies would be a third of the broker's code and compile
 /// time.
 fn spawn_boxed<T: 'static>(task: Pin<Box<dyn Future<Output = T>>>) -> JoinHandle<T> {
-    JoinHandle(match simulated() {
-        Some(here) => Inner::Simulated(here.world.spawn(here.place, task)),
-        None => Inner::Real(tokio::task::spawn_local(task)),
-    })
+    #[cfg(feature = "sim")]
+    if let Some(here) = simulated() {
+        return JoinHandle::simulated(here.world.spawn(here.place, task));
+    }
+    JoinHandle(Inner::Real(tokio::task::spawn_local(task)))
 }
 
 /// Lets the other ready tasks of this core run first, for example to batch the work of one loop iteration.
 pub async fn yield_now() {
+    #[cfg(feature = "sim")]
     if is_simulated() {
-        crate::sim::task::yield_now().await;
-    } else {
-        tokio::task::yield_now().await;
+        return crate::sim::task::yield_now().await;
     }
+    tokio::task::yield_now().await;
 }
 
 /// Runs `work`, which may block, on the core's small thread pool.
@@ -91,6 +98,7 @@ where
     T: Send + 'static,
     F: FnOnce() -> T + Send + 'static,
 {
+    #[cfg(feature = "sim")]
     if is_simulated() {
         return crate::sim::task::blocking(work).await;
     }

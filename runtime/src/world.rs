@@ -1,7 +1,7 @@
 //! The thread-local context that routes calls to the real system or to a simulated node.
 //!
-//! While a simulation polls a task, [`enter`] has set the task's node as the context. Real servers pay one read of a
-//! thread-local flag per routed call.
+//! While a simulation polls a task, [`enter`] has set the task's node as the context. Compiled only with the feature
+//! `sim`.
 
 use crate::sim::NodeContext;
 use std::cell::{Cell, RefCell};

@@ -137,7 +137,7 @@ async fn end(recorder: &Shared, longest: Duration) -> Result<(), String> {
     let wrong: Vec<Class> = report
         .violations
         .keys()
-        .replicated()
+        .copied()
         .filter(|class| *class != Class::StaleEnd)
         .collect();
     let mut failures = violations;

@@ -30,7 +30,7 @@ pub(crate) fn run(plan: &Plan) {
             totals.cuts,
             totals.verdict,
             totals.with_loss,
-            Duration::from_nanos(totals.verdict.cut_off_window),
+            Duration::from_nanos(totals.verdict.power_cut_loss_window),
             totals.slowest
         );
     }
@@ -82,7 +82,7 @@ fn cut(flush: FlushMode, cycles: u64, end: Option<Instant>, waits: &mut Waits, t
             FlushMode::Async => check_after_power_cut(&history, WINDOW_MAX, &received),
         };
         totals.cuts += 1;
-        totals.with_loss += u64::from(verdict.cut_off + verdict.count(Class::Lost) > 0);
+        totals.with_loss += u64::from(verdict.lost_to_power_cut + verdict.count(Class::Lost) > 0);
         totals.verdict.add(verdict);
     }
     // The broker must exit before its disk is unmounted.

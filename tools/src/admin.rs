@@ -53,5 +53,5 @@ mod topic_settings;
 mod trace;
 mod version_text;
 
-pub use cli::{Unanswered, ask, command_line, run};
+pub use cli::{EmbeddedError, command_line, run, run_embedded};
 pub(crate) use credentials::signed_client;

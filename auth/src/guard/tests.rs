@@ -56,8 +56,8 @@ fn login(name: &str) -> Credentials {
     Credentials::new(name, "secret")
 }
 
-fn acl_table() -> Rights {
-    let mut acl_table = Rights::trusting(Addresses::parse(LISTED).unwrap());
+fn acl_table() -> AclTable {
+    let mut acl_table = AclTable::trusting(Addresses::parse(LISTED).unwrap());
     for account in [
         account("user", &[("Topic:mine", "Pub")]),
         account("worker", &[("Topic:mi*", "Sub")]),
@@ -83,7 +83,7 @@ fn guard() -> Guard {
 /// The name of the admitted sender.
 fn decide(guard: &Guard, access: Access, frame: &Frame, peer: &str) -> Result<String, Refusal> {
     let peer = peer.parse().unwrap();
-    let principal = guard.admit(&acl_table(), Question { frame, access, peer })?;
+    let principal = guard.admit(&acl_table(), AccessRequest { frame, access, peer })?;
     Ok(principal.name().to_owned())
 }
 
@@ -106,7 +106,7 @@ fn each_kind_of_sender_gets_its_permissions() {
     assert_eq!(publish(&[MINE], None, HERE), Err(Refusal::Unsigned));
     assert!(matches!(
         publish(&[OTHER], Some(&user), HERE),
-        Err(Refusal::Right { .. })
+        Err(Refusal::NoPermission { .. })
     ));
     for wrong in [Credentials::new("user", "other"), login("nobody")] {
         assert!(matches!(
@@ -114,14 +114,14 @@ fn each_kind_of_sender_gets_its_permissions() {
             Err(Refusal::Signature { .. })
         ));
     }
-    assert!(matches!(publish(&[], Some(&user), HERE), Err(Refusal::Unclear(_))));
+    assert!(matches!(publish(&[], Some(&user), HERE), Err(Refusal::Malformed(_))));
     let cluster = decide(
         &guard(),
         Access::Cluster(Action::Update),
         &frame(&[], Some(&user)),
         HERE,
     );
-    assert!(matches!(cluster, Err(Refusal::Right { .. })));
+    assert!(matches!(cluster, Err(Refusal::NoPermission { .. })));
     for retry_topic in ["%RETRY%g", "%RETRY%g+mine"] {
         let refused = publish(&[("topic", retry_topic)], Some(&user), HERE).unwrap_err();
         assert!(refused.to_string().contains("Group:g "), "{refused}");
@@ -175,7 +175,7 @@ fn a_relayed_address_counts_only_if_a_server_vouches_for_it() {
 #[test]
 fn a_principal_is_revoked_with_its_user_or_password() {
     let (mut acl_table, principal) = (acl_table(), principal("user"));
-    let may_send = |acl_table: &Rights| guard().permit(acl_table, &principal, Pub, "mine").is_ok();
+    let may_send = |acl_table: &AclTable| guard().permit(acl_table, &principal, Pub, "mine").is_ok();
     let mut rotated = account("user", &[("Topic:mine", "Pub")]);
     rotated.old_password = Some(std::mem::replace(&mut rotated.password, "new".to_owned()));
     acl_table.set(&rotated).unwrap();

@@ -74,3 +74,29 @@ pub fn parse_headers(text: &str) -> Result<HeaderMap, String> {
         .map(|(number, part)| header(part).ok_or_else(|| format!("has no name:value in part {}", number + 1)));
     headers.collect()
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_collector_is_named_as_in_rocketmq() {
+        let of = |text| Target::parse(text).map(|target| (target.host, target.port, target.is_secure));
+        assert_eq!(of("otel:4317"), Ok(("otel".to_owned(), 4317, true)));
+        assert_eq!(of("http://127.0.0.1:4317/"), Ok(("127.0.0.1".to_owned(), 4317, false)));
+        assert_eq!(of("https://[::1]"), Ok(("[::1]".to_owned(), 443, true)));
+        for wrong in ["", "ftp://otel:4317", "otel:99999", "otel:4317/v1/metrics", "a b:1"] {
+            assert!(of(wrong).is_err(), "{wrong}");
+        }
+    }
+
+    #[test]
+    fn header_lines_are_parted_by_commas_and_a_wrong_one_is_not_told() {
+        let headers = parse_headers("Authorization:Bearer a:b, x-tenant: t").unwrap();
+        assert_eq!(headers["authorization"], "Bearer a:b");
+        assert_eq!(headers["x-tenant"], "t");
+        assert!(parse_headers("").unwrap().is_empty());
+        let problem = parse_headers("a:b,hush").unwrap_err();
+        assert!(problem.contains("part 2") && !problem.contains("hush"), "{problem}");
+    }
+}

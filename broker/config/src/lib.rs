@@ -33,7 +33,7 @@ pub use finding::{Finding, Severity};
 pub use load::Sources;
 pub use machine_defaults::Machine;
 pub use reference::reference;
-pub use rules::{parse_durations, parse_hours, parse_labels, split_address};
+pub use rules::{parse_hours, parse_labels, split_address};
 pub use update::{UpdateError, Updated};
 pub use used_keys::{
     BrokerConfig, BrokerRole, ConsoleAccess, ExporterType, FlushDiskType, IoPathChoice, LogWriterChoice,
@@ -52,7 +52,7 @@ pub fn table() -> &'static ConfigTable {
         program: "mqbroker",
         // Made once and kept for the life of the process.
         keys: Vec::leak(FAMILIES.iter().copied().flatten().map(|key| listed(*key)).collect()),
-        dead: &[],
+        obsolete: &[],
     });
     &TABLE
 }
@@ -134,13 +134,6 @@ impl BrokerConfig {
             }
         }
         servers
-    }
-
-    /// How long each delay level waits, in milliseconds; level 1 is the first.
-    #[must_use]
-    pub fn delay_levels_ms(&self) -> Vec<u64> {
-        // Checked when the configuration was read.
-        parse_durations(&self.message_delay_level).unwrap_or_default()
     }
 
     /// The hours of the day at which old segments are deleted.

@@ -172,9 +172,9 @@ fn stop(error: ConfigError) -> Finding {
 fn combine(errors: Vec<ConfigError>) -> Vec<Finding> {
     let (mut not_built, other): (Vec<ConfigError>, Vec<ConfigError>) = errors
         .into_iter()
-        .partition(|error| matches!(error, ConfigError::NotBuilt { .. }));
+        .partition(|error| matches!(error, ConfigError::Unsupported { .. }));
     not_built.sort_by_key(|error| match error {
-        ConfigError::NotBuilt { key, .. } => CHIEF.iter().position(|chief| chief == key).unwrap_or(CHIEF.len()),
+        ConfigError::Unsupported { key, .. } => CHIEF.iter().position(|chief| chief == key).unwrap_or(CHIEF.len()),
         _ => CHIEF.len(),
     });
     let mut not_built = not_built.into_iter();
@@ -183,7 +183,7 @@ fn combine(errors: Vec<ConfigError>) -> Vec<Finding> {
     };
     let rest: Vec<String> = not_built
         .filter_map(|error| match error {
-            ConfigError::NotBuilt { key, value, origin, .. } => Some(format!("{key}={value} in {origin}")),
+            ConfigError::Unsupported { key, value, origin, .. } => Some(format!("{key}={value} in {origin}")),
             _ => None,
         })
         .collect();

@@ -87,7 +87,7 @@ async fn look_at_ports(config: &BrokerConfig, patience: Duration) -> Vec<(&'stat
     let mut outcomes = Vec::new();
     for (key, port) in ports {
         let left = give_up - runtime::Instant::now();
-        let outcome = machine::when_free(left, || machine::check_port(SocketAddr::new(bind, port))).await;
+        let outcome = machine::bind_with_retry(left, || machine::check_port(SocketAddr::new(bind, port))).await;
         outcomes.push((key, port, outcome));
     }
     outcomes

@@ -4,6 +4,7 @@ use crate::collector::{Target, parse_headers};
 use crate::finding::{Finding, Severity};
 use crate::used_keys::{BrokerConfig, BrokerRole, ExporterType};
 use crate::{access, dledger};
+use protocol::message::delay_levels::DelayLevels;
 use protocol::model::{GROUP_LENGTH_MAX, check_new_topic};
 use remoting::config_table::Origin;
 use std::net::IpAddr;
@@ -387,20 +388,12 @@ impl Findings<'_> {
         if let Err(what) = parse_hours(&self.config.delete_when) {
             self.stop("deleteWhen", &what, "write hours from 00 to 23, several separated by ;");
         }
-        match parse_durations(&self.config.message_delay_level) {
-            Err(what) => self.stop(
+        if let Err(problem) = DelayLevels::parse(&self.config.message_delay_level) {
+            self.stop(
                 "messageDelayLevel",
-                &what,
-                "write durations such as 1s 5s 10m 2h, separated by blanks",
-            ),
-            Ok(levels) if levels.is_empty() => {
-                self.stop(
-                    "messageDelayLevel",
-                    "has no level",
-                    "write durations such as 1s 5s 10m 2h, separated by blanks",
-                );
-            }
-            Ok(_levels) => {}
+                &format!("is invalid: {problem}"),
+                "list durations such as 1s 5s 10m 2h, separated by spaces",
+            );
         }
         let config = self.config;
         let (old, any, stop) = (
@@ -525,28 +518,6 @@ pub fn parse_hours(text: &str) -> Result<Vec<u8>, String> {
         .collect()
 }
 
-/// The durations of `1s 5m 2h 1d`, in milliseconds.
-///
-/// # Errors
-/// What is wrong, to be put behind `key=value`.
-pub fn parse_durations(text: &str) -> Result<Vec<u64>, String> {
-    text.split_whitespace()
-        .map(|text| parse_duration(text).ok_or_else(|| format!("has {text:?}, which is no duration")))
-        .collect()
-}
-
-fn parse_duration(text: &str) -> Option<u64> {
-    let unit_ms = match text.bytes().next_back()? {
-        b's' => 1_000,
-        b'm' => 60_000,
-        b'h' => 3_600_000,
-        b'd' => 86_400_000,
-        _ => return None,
-    };
-    let number: u64 = text.get(..text.len() - 1)?.parse().ok()?;
-    number.checked_mul(unit_ms)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -577,13 +548,6 @@ mod tests {
         assert_eq!(parse_hours("04;16"), Ok(vec![4, 16]));
         for bad in ["24", "4am", "04,16", "-1"] {
             assert!(parse_hours(bad).is_err(), "{bad}");
-        }
-        assert_eq!(
-            parse_durations("1s 2m 3h 1d"),
-            Ok(vec![1_000, 120_000, 10_800_000, 86_400_000])
-        );
-        for bad in ["5", "5é", "99999999999999999999d", "9999999999999999d", "s", "1.5s"] {
-            assert!(parse_durations(bad).is_err(), "{bad}");
         }
     }
 

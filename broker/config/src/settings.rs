@@ -284,3 +284,37 @@ impl AddedProperties {
         &self.0
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_rule_is_apaches() {
+        let plain = SlaveRule {
+            copies: 3,
+            required: 1,
+            timeout: Duration::from_secs(3),
+            refuses: false,
+            copies_min: None,
+            gap: 1,
+        };
+        assert_eq!(plain.slaves(0), Some(2), "it waits, and its time runs out");
+        let refusing = SlaveRule { refuses: true, ..plain };
+        assert_eq!(refusing.slaves(1), None);
+        assert_eq!(refusing.slaves(2), Some(2));
+        let fewer = SlaveRule {
+            copies_min: Some(2),
+            ..refusing
+        };
+        assert_eq!(
+            (fewer.slaves(2), fewer.slaves(1), fewer.slaves(0)),
+            (Some(2), Some(1), None)
+        );
+        let alone = SlaveRule {
+            copies_min: Some(1),
+            ..refusing
+        };
+        assert_eq!(alone.slaves(0), Some(0), "nobody is waited for");
+    }
+}

@@ -24,7 +24,7 @@ const FORGOTTEN_AFTER: Duration = Duration::from_secs(60);
 #[derive(Debug)]
 pub struct ColdReads {
     context: Rc<Context>,
-    groups: RefCell<HashMap<Arc<str>, GroupReads>>,
+    pub usage: Usage,
 }
 
 impl PerCore for ColdReads {
@@ -47,25 +47,27 @@ pub struct GroupReads {
     next: Instant,
 }
 
-impl ColdReads {
-    pub(crate) fn new(context: Rc<Context>) -> Rc<ColdReads> {
-        Rc::new(ColdReads {
-            context,
-            groups: RefCell::new(hash_map()),
-        })
-        .register()
-    }
+/// The cold reads of each consumer group.
+#[derive(Debug)]
+pub struct Usage(RefCell<HashMap<Arc<str>, GroupReads>>);
 
+impl Default for Usage {
+    fn default() -> Usage {
+        Usage(RefCell::new(hash_map()))
+    }
+}
+
+impl Usage {
     /// How long a group waits before it reads from the disk.
     fn wait(&self, consumer_group: &str, now: Instant) -> Duration {
-        let groups = self.groups.borrow();
+        let groups = self.0.borrow();
         let next = groups.get(consumer_group).map_or(now, |group| group.next);
         (next - now).min(WAIT_MAX)
     }
 
     /// A group has read from the disk; `limit` is what it may in [`PERIOD`].
     fn note(&self, consumer_group: &Arc<str>, bytes: u64, limit: Option<u64>, now: Instant) {
-        let mut groups = self.groups.borrow_mut();
+        let mut groups = self.0.borrow_mut();
         let now_ms = runtime::wall_clock_ms();
         groups.retain(|_name, group| now - group.period_began < FORGOTTEN_AFTER + PERIOD);
         let group = groups.entry(Arc::clone(consumer_group)).or_insert(GroupReads {
@@ -90,8 +92,18 @@ impl ColdReads {
     /// What groups have read lately.
     #[must_use]
     pub fn groups(&self) -> Vec<(Arc<str>, GroupReads)> {
-        let groups = self.groups.borrow();
+        let groups = self.0.borrow();
         groups.iter().map(|(name, group)| (Arc::clone(name), *group)).collect()
+    }
+}
+
+impl ColdReads {
+    pub(crate) fn new(context: Rc<Context>) -> Rc<ColdReads> {
+        Rc::new(ColdReads {
+            context,
+            usage: Usage::default(),
+        })
+        .register()
     }
 
     /// Waits until a group may read from the disk.
@@ -101,7 +113,7 @@ impl ColdReads {
         }
         let group = consumer_group.to_owned();
         let counted = self.call(self.counts_reads_of(consumer_group), |reads| async move {
-            reads.wait(&group, Instant::now())
+            reads.usage.wait(&group, Instant::now())
         });
         let wait = counted.await.unwrap_or_default();
         if !wait.is_zero() {
@@ -117,11 +129,11 @@ impl ColdReads {
         }
         let limit = self.cold_read_limit(consumer_group);
         if limit.is_none() {
-            return self.note(consumer_group, bytes as u64, None, Instant::now());
+            return self.usage.note(consumer_group, bytes as u64, None, Instant::now());
         }
         let group = Arc::clone(consumer_group);
         self.run_on(self.counts_reads_of(consumer_group), move |reads| {
-            reads.note(&group, bytes as u64, limit, Instant::now());
+            reads.usage.note(&group, bytes as u64, limit, Instant::now());
         });
     }
 
@@ -145,7 +157,7 @@ mod tests {
 
     #[test]
     fn who_reads_more_than_it_may_waits_until_its_mean_is_right() {
-        let reads = ColdReads::default();
+        let reads = Usage::default();
         let (slow, free): (Arc<str>, Arc<str>) = ("slow".into(), "free".into());
         let now = Instant::now();
         reads.note(&slow, 1_000, Some(10_000), now);
@@ -159,7 +171,7 @@ mod tests {
 
     #[test]
     fn a_group_that_reads_nothing_old_any_more_is_forgotten() {
-        let reads = ColdReads::default();
+        let reads = Usage::default();
         let now = Instant::now();
         reads.note(&"a".into(), 5, None, now);
         reads.note(&"b".into(), 5, None, now + FORGOTTEN_AFTER + PERIOD);

@@ -4,7 +4,7 @@
 //! request that made it.
 
 use crate::static_topics::StaticTopic;
-use auth::{Account, Rights};
+use auth::{Account, AclTable};
 use config::settings::{PERM_READ, PERM_WRITE};
 use filter::Filter;
 use protocol::body::subscription::SubscriptionData;
@@ -165,7 +165,7 @@ pub enum TableUpdate {
     /// A user was deleted.
     AccountGone(Arc<str>),
     /// These are all users.
-    Rights(Arc<Rights>),
+    Rights(Arc<AclTable>),
     /// How many bytes a group may read of old messages; `None` if there is no limit of its own.
     ColdReadLimit(Arc<str>, Option<u64>),
     /// A group may (not) read a topic.
@@ -190,7 +190,7 @@ pub struct TableCopies {
     forbidden: HashSet<(Arc<str>, Arc<str>)>,
     cold_read_limits: HashMap<Arc<str>, u64>,
     /// Who may do what.
-    pub rights: Rights,
+    pub rights: AclTable,
     /// enableLmq: light message queues are there as soon as somebody names them.
     pub light_queues: bool,
 }
@@ -205,7 +205,7 @@ impl Default for TableCopies {
             subscriptions: hash_map(),
             forbidden: hash_set(),
             cold_read_limits: hash_map(),
-            rights: Rights::default(),
+            rights: AclTable::default(),
             light_queues: false,
         }
     }

@@ -111,7 +111,7 @@ async fn is_member(replica: &Replica, line: &mut Line, store: StoreIdentity, pee
     if guard.is_open() || replica.tables.borrow().rights.trusts(peer.ip()) {
         return Ok(true);
     }
-    let question = runtime::rng::unguessable()?;
+    let question = runtime::rng::secure_token()?;
     let (name, proof) = line.ask_who(store, &question).await?;
     Ok(guard.is_member(&replica.tables.borrow().rights, &name, &proof, question.as_bytes()))
 }

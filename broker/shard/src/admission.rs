@@ -5,7 +5,7 @@
 
 use crate::context::Context;
 use crate::requests::{Parameters, Request};
-use auth::{Guard, Need, Permit, Principal, Refusal, Resources, Rights};
+use auth::{AclTable, Guard, Need, Permit, Principal, Refusal, Resources};
 use metadata::error::Error;
 use protocol::access::Action;
 use std::borrow::Cow;
@@ -29,7 +29,7 @@ pub fn malformed(context: &Context, request: &Request, error: impl Into<Error>) 
 
     let allowed = decide(context, request, |guard, rights| {
         match guard.authorize(rights, &request.principal, *request.access, &request.frame) {
-            Err(Refusal::Unclear(_)) => Err(Refusal::Unclear(error.to_string())),
+            Err(Refusal::Malformed(_)) => Err(Refusal::Malformed(error.to_string())),
             decided => decided,
         }
     });
@@ -100,7 +100,7 @@ pub fn is_operator(context: &Context, request: &Request) -> bool {
 pub fn decide<T>(
     context: &Context,
     request: &Request,
-    decision: impl FnOnce(&Guard, &Rights) -> Result<T, Refusal>,
+    decision: impl FnOnce(&Guard, &AclTable) -> Result<T, Refusal>,
 ) -> Result<T, Error> {
     let decided = decision(&context.settings().guard, &context.tables.borrow().rights);
     decided.map_err(|refusal| denied(context, request, &refusal))

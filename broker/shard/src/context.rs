@@ -14,7 +14,7 @@ use protocol::message::id::UniqueIdMaker;
 use protocol::model::names as topics;
 use remoting::Connections;
 use remoting::access::Refusals;
-use runtime::mailbox::Post;
+use runtime::mailbox::Mailbox;
 use stats::CoreStats;
 use std::any::{Any, TypeId};
 use std::cell::{Cell, RefCell};
@@ -50,14 +50,19 @@ pub struct Context {
     role: Cell<Role>,
     in_sync: RefCell<Option<Rc<[u32]>>>,
     unique_ids: RefCell<UniqueIdMaker>,
-    post: Post<CoreMessage>,
+    post: Mailbox<CoreMessage>,
     /// The [`PerCore`] values of this core. They own the context, so the references are weak.
     layers: RefCell<Vec<(TypeId, Weak<dyn Any>)>>,
 }
 
 impl Context {
     #[must_use]
-    pub fn new(map: ShardMap, settings: &Settings, post: Post<CoreMessage>, connections: Connections) -> Rc<Context> {
+    pub fn new(
+        map: ShardMap,
+        settings: &Settings,
+        post: Mailbox<CoreMessage>,
+        connections: Connections,
+    ) -> Rc<Context> {
         let maker = u32::try_from(post.core()).unwrap_or(u32::MAX);
         let mut tables = TableCopies::default();
         tables.light_queues = settings.config.enable_lmq;

@@ -20,7 +20,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 /// AUTH_CREATE_USER.
-pub async fn create_user(core: Rc<Core>, control: Rc<Control>, call: Call<UserRequest>) -> Outcome {
+pub(crate) async fn create_user(core: Rc<Core>, control: Rc<Control>, call: Call<UserRequest>) -> Outcome {
     let info: UserInfo = body(&call.request)?;
     let username = call.parameters.username.or_else(|| info.username.clone());
     let account = Account::create(&username.unwrap_or_default(), &info).map_err(invalid)?;
@@ -38,7 +38,7 @@ pub async fn create_user(core: Rc<Core>, control: Rc<Control>, call: Call<UserRe
 }
 
 /// AUTH_UPDATE_USER.
-pub async fn update_user(core: Rc<Core>, control: Rc<Control>, call: Call<RotatePasswordRequest>) -> Outcome {
+pub(crate) async fn update_user(core: Rc<Core>, control: Rc<Control>, call: Call<RotatePasswordRequest>) -> Outcome {
     let info: UserInfo = body(&call.request)?;
     let username = call.parameters.username.or_else(|| info.username.clone());
     let mut account = Account::clone(control.accounts.borrow().get(&username.unwrap_or_default())?);
@@ -56,7 +56,7 @@ pub async fn update_user(core: Rc<Core>, control: Rc<Control>, call: Call<Rotate
 }
 
 /// AUTH_DELETE_USER, and its rights.
-pub async fn delete_user(core: Rc<Core>, control: Rc<Control>, call: Call<UserRequest>) -> Outcome {
+pub(crate) async fn delete_user(core: Rc<Core>, control: Rc<Control>, call: Call<UserRequest>) -> Outcome {
     let username = call.parameters.username.unwrap_or_default();
     let known = control.accounts.borrow().get(&username).cloned();
     let Ok(account) = known else {
@@ -70,7 +70,7 @@ pub async fn delete_user(core: Rc<Core>, control: Rc<Control>, call: Call<UserRe
 }
 
 /// AUTH_GET_USER. Whom there is not is told by no body: copyUser asks so.
-pub async fn get_user(core: Rc<Core>, control: Rc<Control>, call: Call<UserRequest>) -> Outcome {
+pub(crate) async fn get_user(core: Rc<Core>, control: Rc<Control>, call: Call<UserRequest>) -> Outcome {
     let username = call.parameters.username.unwrap_or_default();
     let accounts = control.accounts.borrow();
     let Some(account) = accounts.that_holds(&username) else {
@@ -83,7 +83,7 @@ pub async fn get_user(core: Rc<Core>, control: Rc<Control>, call: Call<UserReque
 }
 
 /// AUTH_LIST_USER.
-pub async fn list_users(core: Rc<Core>, control: Rc<Control>, call: Call<ListUsersRequest>) -> Outcome {
+pub(crate) async fn list_users(core: Rc<Core>, control: Rc<Control>, call: Call<ListUsersRequest>) -> Outcome {
     let filter = call.parameters.filter.unwrap_or_default();
     let accounts = control.accounts.borrow();
     let listed = accounts.all().filter(|account| account.username.contains(&filter));
@@ -93,7 +93,7 @@ pub async fn list_users(core: Rc<Core>, control: Rc<Control>, call: Call<ListUse
 }
 
 /// AUTH_CREATE_ACL and AUTH_UPDATE_ACL: rules replace those for the same resources.
-pub async fn update_acl(core: Rc<Core>, control: Rc<Control>, call: Call<AclRequest>) -> Outcome {
+pub(crate) async fn update_acl(_core: Rc<Core>, control: Rc<Control>, call: Call<AclRequest>) -> Outcome {
     let info: AclInfo = body(&call.request)?;
     let subject = call.parameters.subject.or_else(|| info.subject.clone());
     let mut account = account_of(&control, subject.as_deref())?;
@@ -102,7 +102,7 @@ pub async fn update_acl(core: Rc<Core>, control: Rc<Control>, call: Call<AclRequ
 }
 
 /// AUTH_DELETE_ACL: one rule, or all.
-pub async fn delete_acl(core: Rc<Core>, control: Rc<Control>, call: Call<DeleteAclRequest>) -> Outcome {
+pub(crate) async fn delete_acl(_core: Rc<Core>, control: Rc<Control>, call: Call<DeleteAclRequest>) -> Outcome {
     let header = call.parameters;
     let mut account = account_of(&control, header.subject.as_deref())?;
     if account.acl("").is_none() {
@@ -114,7 +114,7 @@ pub async fn delete_acl(core: Rc<Core>, control: Rc<Control>, call: Call<DeleteA
 }
 
 /// AUTH_GET_ACL.
-pub async fn get_acl(_core: Rc<Core>, control: Rc<Control>, call: Call<AclRequest>) -> Outcome {
+pub(crate) async fn get_acl(_core: Rc<Core>, control: Rc<Control>, call: Call<AclRequest>) -> Outcome {
     let username = username_of(call.parameters.subject.as_deref())?;
     let accounts = control.accounts.borrow();
     let account = accounts
@@ -125,7 +125,7 @@ pub async fn get_acl(_core: Rc<Core>, control: Rc<Control>, call: Call<AclReques
 }
 
 /// AUTH_LIST_ACL.
-pub async fn list_acls(_core: Rc<Core>, control: Rc<Control>, call: Call<ListAclsRequest>) -> Outcome {
+pub(crate) async fn list_acls(_core: Rc<Core>, control: Rc<Control>, call: Call<ListAclsRequest>) -> Outcome {
     let header = call.parameters;
     let subject = header.subject_filter.unwrap_or_default();
     let resource = header.resource_filter.unwrap_or_default();

@@ -25,7 +25,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 /// GET_BROKER_RUNTIME_INFO: every figure that RocketMQ's tools read.
-pub async fn runtime_info(core: Rc<Core>, control: Rc<Control>, _call: Call<Nothing>) -> Outcome {
+pub(crate) async fn runtime_info(core: Rc<Core>, control: Rc<Control>, _call: Call<Nothing>) -> Outcome {
     gather_stats(&core, &control).await;
     let now_ms = runtime::wall_clock_ms();
     let mut table: BTreeMap<String, String> = BTreeMap::new();
@@ -248,7 +248,7 @@ async fn put_delay_figures(core: &Rc<Core>, table: &mut BTreeMap<String, String>
 }
 
 /// Takes over what every core has counted since the last time. Says whether there was anything.
-pub async fn gather_stats(core: &Rc<Core>, control: &Control) -> bool {
+pub(crate) async fn gather_stats(core: &Rc<Core>, control: &Control) -> bool {
     let mut deltas = core.call_all(|core| async move { core.stats.take() }).await;
     // Counts that arrive after a deletion must not bring its series back. Lite topics come and go, and count under their parent.
     let is_topic = |topic: &str| {
@@ -269,7 +269,7 @@ pub async fn gather_stats(core: &Rc<Core>, control: &Control) -> bool {
 }
 
 /// Samples the statistics for ever: once a second, and less and less often while nothing is counted.
-pub async fn sample_stats(core: Rc<Core>, control: Rc<Control>) {
+pub(crate) async fn sample_stats(core: Rc<Core>, control: Rc<Control>) {
     let mut pace = stats::SamplingPace::default();
     loop {
         runtime::sleep(pace.pause()).await;
@@ -282,7 +282,11 @@ pub async fn sample_stats(core: Rc<Core>, control: Rc<Control>) {
 }
 
 /// VIEW_BROKER_STATS_DATA: one item over the last minute, hour and day.
-pub async fn stats_data(core: Rc<Core>, control: Rc<Control>, call: Call<ViewBrokerStatsDataRequest>) -> Outcome {
+pub(crate) async fn stats_data(
+    core: Rc<Core>,
+    control: Rc<Control>,
+    call: Call<ViewBrokerStatsDataRequest>,
+) -> Outcome {
     let header = call.parameters;
     gather_stats(&core, &control).await;
     let name = StatName::from_name(&header.stats_name);
@@ -307,14 +311,14 @@ pub async fn stats_data(core: Rc<Core>, control: Rc<Control>, call: Call<ViewBro
 }
 
 /// GET_BROKER_CONFIG: every key with its value, as a properties file.
-pub async fn get_config(core: Rc<Core>, control: Rc<Control>, _call: Call<Nothing>) -> Outcome {
+pub(crate) async fn get_config(core: Rc<Core>, control: Rc<Control>, _call: Call<Nothing>) -> Outcome {
     let version = String::from_utf8_lossy(&to_java_json(&control.topics.borrow().version())).into_owned();
     let text = core.settings().config.effective_text();
     Ok(Answer::header(GetBrokerConfigResponse { version }).with_parts(vec![text.into_bytes().into()]))
 }
 
 /// UPDATE_BROKER_CONFIG: changes keys that may change while the broker runs, here and in the file it was started with.
-pub async fn update_config(core: Rc<Core>, call: Call<Nothing>) -> Outcome {
+pub(crate) async fn update_config(core: Rc<Core>, call: Call<Nothing>) -> Outcome {
     let text =
         std::str::from_utf8(call.request.frame.body()).map_err(|error| Error::body(call.request.code(), error))?;
     let any_version = core.settings();
@@ -328,7 +332,7 @@ pub async fn update_config(core: Rc<Core>, call: Call<Nothing>) -> Outcome {
     let saved = updated.save().await;
     saved.map_err(|error| Error::store("changing the configuration file", &error))?;
     for (key, value) in &updated.changes {
-        let value = updated.config.settings.shown(key, value);
+        let value = updated.config.settings.masked(key, value);
         tracing::info!(key, value, peer = %call.request.origin.peer, "the configuration was changed");
     }
     core.call_all(move |core| {
@@ -354,7 +358,7 @@ pub async fn update_config(core: Rc<Core>, call: Call<Nothing>) -> Outcome {
 }
 
 /// GET_SYSTEM_TOPIC_LIST_FROM_BROKER.
-pub async fn system_topics(core: Rc<Core>, control: Rc<Control>, _call: Call<Nothing>) -> Outcome {
+pub(crate) async fn system_topics(core: Rc<Core>, control: Rc<Control>, _call: Call<Nothing>) -> Outcome {
     let topics = control.topics.borrow();
     let names = topics
         .iter()
@@ -368,7 +372,7 @@ pub async fn system_topics(core: Rc<Core>, control: Rc<Control>, _call: Call<Not
 }
 
 /// CLEAN_EXPIRED_CONSUMEQUEUE and DELETE_EXPIRED_COMMITLOG: what is past its time goes now.
-pub async fn clean_expired(core: Rc<Core>, _call: Call<Nothing>) -> Outcome {
+pub(crate) async fn clean_expired(core: Rc<Core>, _call: Call<Nothing>) -> Outcome {
     let cleaned = core
         .call_all(|core| async move {
             for shard in core.own_shards() {
@@ -388,7 +392,7 @@ pub async fn clean_expired(core: Rc<Core>, _call: Call<Nothing>) -> Outcome {
 }
 
 /// CLEAN_UNUSED_TOPIC: deletes the queues of topics that no longer exist.
-pub async fn clean_unused_topics(core: Rc<Core>, _call: Call<Nothing>) -> Outcome {
+pub(crate) async fn clean_unused_topics(core: Rc<Core>, _call: Call<Nothing>) -> Outcome {
     let cleaned = core
         .call_all(|core| async move {
             for shard in core.own_shards() {
@@ -412,7 +416,7 @@ pub async fn clean_unused_topics(core: Rc<Core>, _call: Call<Nothing>) -> Outcom
 }
 
 /// GET_ALL_DELAY_OFFSET: how far every delay level is, in the layout of delayOffset.json.
-pub async fn delay_offsets(core: Rc<Core>, _call: Call<Nothing>) -> Outcome {
+pub(crate) async fn delay_offsets(core: Rc<Core>, _call: Call<Nothing>) -> Outcome {
     Ok(Answer::body(to_java_json(
         &DelayOffsetsFile::gather(&core.replica).await,
     )))

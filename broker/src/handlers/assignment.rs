@@ -18,7 +18,11 @@ use shard::requests::{Call, Json, Nothing};
 use std::rc::Rc;
 
 /// QUERY_ASSIGNMENT: the queues of one member of a group.
-pub async fn query(core: Rc<Core>, control: Rc<Control>, call: Call<Json<QueryAssignmentRequestBody>>) -> Outcome {
+pub(crate) async fn query(
+    core: Rc<Core>,
+    control: Rc<Control>,
+    call: Call<Json<QueryAssignmentRequestBody>>,
+) -> Outcome {
     let Json(asked) = call.parameters;
     let mode = mode_of(&core, &control, &asked);
     let queues = queues_of(&core, &control, &asked.topic).await;
@@ -110,7 +114,7 @@ fn share_of(
 }
 
 /// SET_MESSAGE_REQUEST_MODE: a group pulls or pops a topic from now on.
-pub async fn set_mode(
+pub(crate) async fn set_mode(
     core: Rc<Core>,
     control: Rc<Control>,
     call: Call<Json<SetMessageRequestModeRequestBody>>,
@@ -129,6 +133,6 @@ pub async fn set_mode(
 }
 
 /// GET_ALL_MESSAGE_REQUEST_MODE: what was set so far.
-pub async fn all_modes(_core: Rc<Core>, control: Rc<Control>, _call: Call<Nothing>) -> Outcome {
+pub(crate) async fn all_modes(_core: Rc<Core>, control: Rc<Control>, _call: Call<Nothing>) -> Outcome {
     Ok(Answer::body(to_java_json(control.request_modes.borrow().all())))
 }

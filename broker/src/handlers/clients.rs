@@ -28,7 +28,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 /// HEART_BEAT: a client lives, and these are its groups. The groups and retry topics that it needs are made.
-pub async fn heartbeat(core: Rc<Core>, control: Rc<Control>, call: Call<Json<HeartbeatData>>) -> Outcome {
+pub(crate) async fn heartbeat(core: Rc<Core>, control: Rc<Control>, call: Call<Json<HeartbeatData>>) -> Outcome {
     let Json(beat) = call.parameters;
     let client = Client {
         channel: Channel {
@@ -108,7 +108,7 @@ async fn prepare_group(core: &Rc<Core>, control: &Control, data: &ConsumerData) 
 }
 
 /// UNREGISTER_CLIENT: a client leaves its groups.
-pub async fn unregister(core: Rc<Core>, control: Rc<Control>, call: Call<UnregisterClientRequest>) -> Outcome {
+pub(crate) async fn unregister(core: Rc<Core>, control: Rc<Control>, call: Call<UnregisterClientRequest>) -> Outcome {
     let header = call.parameters;
     let channel = Channel {
         core: call.request.origin.core,
@@ -125,7 +125,11 @@ pub async fn unregister(core: Rc<Core>, control: Rc<Control>, call: Call<Unregis
 }
 
 /// GET_CONSUMER_LIST_BY_GROUP: the members of a group; consumers share its queues out by this list.
-pub async fn members(_core: Rc<Core>, control: Rc<Control>, call: Call<GetConsumerListByGroupRequest>) -> Outcome {
+pub(crate) async fn members(
+    _core: Rc<Core>,
+    control: Rc<Control>,
+    call: Call<GetConsumerListByGroupRequest>,
+) -> Outcome {
     let header = call.parameters;
     let members = control.consumer_groups.borrow().client_ids(&header.consumer_group);
     let members = members.filter(|members| !members.is_empty());
@@ -137,7 +141,7 @@ pub async fn members(_core: Rc<Core>, control: Rc<Control>, call: Call<GetConsum
 }
 
 /// CHECK_CLIENT_CONFIG: whether this broker can filter as a consumer wants it to.
-pub async fn check(core: Rc<Core>, call: Call<Json<CheckClientRequestBody>>) -> Outcome {
+pub(crate) async fn check(core: Rc<Core>, call: Call<Json<CheckClientRequestBody>>) -> Outcome {
     let Json(body) = call.parameters;
     if let Some(data) = &body.subscription_data {
         allowed(&core.settings().config, Filter::of(data).map(Arc::new))?;
@@ -146,7 +150,7 @@ pub async fn check(core: Rc<Core>, call: Call<Json<CheckClientRequestBody>>) -> 
 }
 
 /// A connection has ended: its clients have left.
-pub fn disconnected(core: &Rc<Core>, of_core: usize, connection: ConnectionId) {
+pub(crate) fn disconnected(core: &Rc<Core>, of_core: usize, connection: ConnectionId) {
     let Some(control) = core.control() else { return };
     let channel = Channel {
         core: of_core,
@@ -159,7 +163,7 @@ pub fn disconnected(core: &Rc<Core>, of_core: usize, connection: ConnectionId) {
 
 /// Forgets clients that have been silent for too long; looks a few times within that time. Their connections stay: a proxy has those of many
 /// clients in one, with requests of others under way, and a client that lives after all is known again by its next heartbeat.
-pub async fn expire(core: Rc<Core>, control: Rc<Control>) {
+pub(crate) async fn expire(core: Rc<Core>, control: Rc<Control>) {
     loop {
         let limit = core.settings().client_expiry;
         runtime::sleep(limit / 12).await;

@@ -16,7 +16,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 /// UPDATE_COLD_DATA_FLOW_CTR_CONFIG: `group=bytes` a line, for five seconds. All lines count, or none.
-pub async fn limit(_core: Rc<Core>, control: Rc<Control>, call: Call<Nothing>) -> Outcome {
+pub(crate) async fn limit(_core: Rc<Core>, control: Rc<Control>, call: Call<Nothing>) -> Outcome {
     let text = text_of(&call)?;
     let mut limits = Vec::new();
     for property in properties_text::parse(text) {
@@ -43,7 +43,7 @@ pub async fn limit(_core: Rc<Core>, control: Rc<Control>, call: Call<Nothing>) -
 }
 
 /// REMOVE_COLD_DATA_FLOW_CTR_CONFIG: a group has no limit of its own any more.
-pub async fn lift(_core: Rc<Core>, control: Rc<Control>, call: Call<Nothing>) -> Outcome {
+pub(crate) async fn lift(_core: Rc<Core>, control: Rc<Control>, call: Call<Nothing>) -> Outcome {
     let consumer_group = text_of(&call)?.trim().to_owned();
     if !control.cold_read_limits.borrow().contains_key(&consumer_group) {
         return Ok(Answer::done());
@@ -70,9 +70,9 @@ fn text_of(call: &Call<Nothing>) -> Result<&str, Error> {
 }
 
 /// GET_COLD_DATA_FLOW_CTR_INFO: what groups have read of old messages lately, and their limits.
-pub async fn info(core: Rc<Core>, control: Rc<Control>, _call: Call<Nothing>) -> Outcome {
+pub(crate) async fn info(core: Rc<Core>, control: Rc<Control>, _call: Call<Nothing>) -> Outcome {
     let of_cores = core
-        .call_all(|core| async move { core.delivery.cold_reads.groups() })
+        .call_all(|core| async move { core.delivery.cold_reads.usage.groups() })
         .await;
     let mut groups: BTreeMap<String, GroupColdReads> = BTreeMap::new();
     for (name, reads) in of_cores.into_iter().flatten() {
@@ -96,7 +96,7 @@ pub async fn info(core: Rc<Core>, control: Rc<Control>, _call: Call<Nothing>) ->
 }
 
 /// SET_COMMITLOG_READ_MODE: how the kernel reads ahead in memory-mapped files, of which there are none here.
-pub async fn read_mode(_core: Rc<Core>, call: Call<SetCommitlogReadModeRequest>) -> Outcome {
+pub(crate) async fn read_mode(_core: Rc<Core>, call: Call<SetCommitlogReadModeRequest>) -> Outcome {
     let mode = call.parameters.mode;
     if !["0", "1"].contains(&mode.as_str()) {
         return Err(Error::InvalidParameter(format!(

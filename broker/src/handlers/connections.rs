@@ -36,7 +36,11 @@ use std::time::Duration;
 const CLIENT_LIMIT: Duration = Duration::from_secs(10);
 
 /// GET_CONSUMER_CONNECTION_LIST.
-pub async fn consumers(_core: Rc<Core>, control: Rc<Control>, call: Call<GetConsumerConnectionListRequest>) -> Outcome {
+pub(crate) async fn consumers(
+    _core: Rc<Core>,
+    control: Rc<Control>,
+    call: Call<GetConsumerConnectionListRequest>,
+) -> Outcome {
     let header = call.parameters;
     let connection = control.consumer_groups.borrow().connection(&header.consumer_group);
     let connection = connection
@@ -45,7 +49,11 @@ pub async fn consumers(_core: Rc<Core>, control: Rc<Control>, call: Call<GetCons
 }
 
 /// GET_PRODUCER_CONNECTION_LIST.
-pub async fn producers(_core: Rc<Core>, control: Rc<Control>, call: Call<GetProducerConnectionListRequest>) -> Outcome {
+pub(crate) async fn producers(
+    _core: Rc<Core>,
+    control: Rc<Control>,
+    call: Call<GetProducerConnectionListRequest>,
+) -> Outcome {
     let header = call.parameters;
     let connection = control.producer_groups.borrow().connection(&header.producer_group);
     let connection =
@@ -54,7 +62,7 @@ pub async fn producers(_core: Rc<Core>, control: Rc<Control>, call: Call<GetProd
 }
 
 /// GET_ALL_PRODUCER_INFO.
-pub async fn all_producers(_core: Rc<Core>, control: Rc<Control>, _call: Call<Nothing>) -> Outcome {
+pub(crate) async fn all_producers(_core: Rc<Core>, control: Rc<Control>, _call: Call<Nothing>) -> Outcome {
     let table = control
         .producer_groups
         .borrow()
@@ -63,7 +71,7 @@ pub async fn all_producers(_core: Rc<Core>, control: Rc<Control>, _call: Call<No
 }
 
 /// QUERY_SUBSCRIPTION_BY_CONSUMER.
-pub async fn subscription(
+pub(crate) async fn subscription(
     _core: Rc<Core>,
     control: Rc<Control>,
     call: Call<QuerySubscriptionByConsumerRequest>,
@@ -84,7 +92,7 @@ pub async fn subscription(
 }
 
 /// GET_CONSUMER_RUNNING_INFO: what a consumer says of itself.
-pub async fn running_info(core: Rc<Core>, call: Call<GetConsumerRunningInfoRequest>) -> Outcome {
+pub(crate) async fn running_info(core: Rc<Core>, call: Call<GetConsumerRunningInfoRequest>) -> Outcome {
     let header = call.parameters;
     let client = client_of(&core, &header.consumer_group, &header.client_id)?;
     let fields = header.clone();
@@ -101,7 +109,11 @@ pub async fn running_info(core: Rc<Core>, call: Call<GetConsumerRunningInfoReque
 
 /// INVOKE_BROKER_TO_GET_CONSUMER_STATUS: where each member of a group, or the one that is named, is in the queues it holds; they
 /// are asked themselves. One that does not answer is left out.
-pub async fn consumer_status(core: Rc<Core>, control: Rc<Control>, call: Call<GetConsumerStatusRequest>) -> Outcome {
+pub(crate) async fn consumer_status(
+    core: Rc<Core>,
+    control: Rc<Control>,
+    call: Call<GetConsumerStatusRequest>,
+) -> Outcome {
     let header = call.parameters;
     let wanted = header
         .client_addr
@@ -156,7 +168,7 @@ async fn status_of(
 }
 
 /// CONSUME_MESSAGE_DIRECTLY: a consumer handles one message now, wherever its group is.
-pub async fn consume_directly(core: Rc<Core>, call: Call<ConsumeMessageDirectlyRequest>) -> Outcome {
+pub(crate) async fn consume_directly(core: Rc<Core>, call: Call<ConsumeMessageDirectlyRequest>) -> Outcome {
     let header = call.parameters;
     let client_id = header.client_id.clone().unwrap_or_default();
     let client = client_of(&core, &header.consumer_group, &client_id)?;

@@ -15,7 +15,7 @@ use std::rc::Rc;
 type OfShard = (Vec<EpochStart>, u64);
 
 /// GET_BROKER_EPOCH_CACHE.
-pub async fn list(core: Rc<Core>, _call: Call<Nothing>) -> Outcome {
+pub(crate) async fn list(core: Rc<Core>, _call: Call<Nothing>) -> Outcome {
     let of = |core: Rc<Core>| async move {
         let shards = core.own_shards();
         shards

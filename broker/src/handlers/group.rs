@@ -18,7 +18,11 @@ use shard::requests::{Call, Json};
 use std::rc::Rc;
 
 /// UPDATE_AND_CREATE_SUBSCRIPTIONGROUP.
-pub async fn update(_core: Rc<Core>, control: Rc<Control>, call: Call<Json<SubscriptionGroupConfig>>) -> Outcome {
+pub(crate) async fn update(
+    _core: Rc<Core>,
+    control: Rc<Control>,
+    call: Call<Json<SubscriptionGroupConfig>>,
+) -> Outcome {
     let Json(wanted) = call.parameters;
     let change = control
         .subscription_groups
@@ -31,7 +35,11 @@ pub async fn update(_core: Rc<Core>, control: Rc<Control>, call: Call<Json<Subsc
 }
 
 /// UPDATE_AND_CREATE_SUBSCRIPTIONGROUP_LIST.
-pub async fn update_all(_core: Rc<Core>, control: Rc<Control>, call: Call<Json<SubscriptionGroupList>>) -> Outcome {
+pub(crate) async fn update_all(
+    _core: Rc<Core>,
+    control: Rc<Control>,
+    call: Call<Json<SubscriptionGroupList>>,
+) -> Outcome {
     let Json(list) = call.parameters;
     let now_ms = runtime::wall_clock_ms();
     let changes = control
@@ -45,7 +53,11 @@ pub async fn update_all(_core: Rc<Core>, control: Rc<Control>, call: Call<Json<S
 }
 
 /// DELETE_SUBSCRIPTIONGROUP. As in Apache RocketMQ its progress is deleted too if the request asks for that or it consumes lite topics.
-pub async fn delete(core: Rc<Core>, control: Rc<Control>, call: Call<DeleteSubscriptionGroupRequest>) -> Outcome {
+pub(crate) async fn delete(
+    core: Rc<Core>,
+    control: Rc<Control>,
+    call: Call<DeleteSubscriptionGroupRequest>,
+) -> Outcome {
     let header = call.parameters;
     let group = core.tables.borrow().group(&header.group_name);
     let clean_offsets = header.clean_offset || group.is_some_and(|group| group.lite.is_some());
@@ -77,13 +89,21 @@ pub async fn delete(core: Rc<Core>, control: Rc<Control>, call: Call<DeleteSubsc
 }
 
 /// GET_SUBSCRIPTIONGROUP_CONFIG: proxies ask for it before a group's first consumer comes, so it is a use that makes the group.
-pub async fn get(_core: Rc<Core>, control: Rc<Control>, call: Call<GetSubscriptionGroupConfigRequest>) -> Outcome {
+pub(crate) async fn get(
+    _core: Rc<Core>,
+    control: Rc<Control>,
+    call: Call<GetSubscriptionGroupConfigRequest>,
+) -> Outcome {
     let group = control.group_of_use(&call.parameters.group).await?;
     Ok(Answer::body(to_java_json(&*group)))
 }
 
 /// GET_ALL_SUBSCRIPTIONGROUP_CONFIG: all of them, or a page.
-pub async fn get_all(core: Rc<Core>, control: Rc<Control>, call: Call<GetAllSubscriptionGroupRequest>) -> Outcome {
+pub(crate) async fn get_all(
+    core: Rc<Core>,
+    control: Rc<Control>,
+    call: Call<GetAllSubscriptionGroupRequest>,
+) -> Outcome {
     let header = call.parameters;
     let known = header.data_version.as_deref();
     let known = known.and_then(|text| protocol::body::lenient::from_slice(text.as_bytes()).ok());
@@ -95,7 +115,7 @@ pub async fn get_all(core: Rc<Core>, control: Rc<Control>, call: Call<GetAllSubs
 }
 
 /// UPDATE_AND_GET_GROUP_FORBIDDEN: a group may (not) read a topic.
-pub async fn forbid(_core: Rc<Core>, control: Rc<Control>, call: Call<UpdateGroupForbiddenRequest>) -> Outcome {
+pub(crate) async fn forbid(_core: Rc<Core>, control: Rc<Control>, call: Call<UpdateGroupForbiddenRequest>) -> Outcome {
     let header = call.parameters;
     if let Some(readable) = header.readable {
         let now_ms = runtime::wall_clock_ms();

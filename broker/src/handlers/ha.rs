@@ -113,7 +113,7 @@ fn number(bytes: u64) -> i64 {
 }
 
 /// GET_BROKER_HA_STATUS.
-pub async fn status(core: Rc<Core>, _call: Call<Nothing>) -> Outcome {
+pub(crate) async fn status(core: Rc<Core>, _call: Call<Nothing>) -> Outcome {
     let (settings, figures) = (core.settings(), gather(&core).await);
     if core.is_slave() {
         let client = HaClientRuntimeInfo {
@@ -157,7 +157,7 @@ pub async fn status(core: Rc<Core>, _call: Call<Nothing>) -> Outcome {
 
 /// NOTIFY_MIN_BROKER_ID_CHANGE: a name server says that a broker of this group has come or gone. The answer to a registration tells where
 /// the master is.
-pub async fn group_changed(_core: Rc<Core>, control: Rc<Control>, _call: Call<Nothing>) -> Outcome {
+pub(crate) async fn group_changed(_core: Rc<Core>, control: Rc<Control>, _call: Call<Nothing>) -> Outcome {
     control.news.add();
     Ok(Answer::done())
 }

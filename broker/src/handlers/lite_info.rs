@@ -42,7 +42,7 @@ struct Counts {
 }
 
 /// GET_BROKER_LITE_INFO.
-pub async fn broker(core: Rc<Core>, control: Rc<Control>, _call: Call<Nothing>) -> Outcome {
+pub(crate) async fn broker(core: Rc<Core>, control: Rc<Control>, _call: Call<Nothing>) -> Outcome {
     let counts = core.call_all(|core| async move { count(&core) }).await;
     let sum = |of: fn(&Counts) -> usize| shown(counts.iter().map(of).sum());
     let config = &core.settings().config;
@@ -129,7 +129,7 @@ fn check_parent(core: &Core, topic: &str) -> Result<i32, Error> {
 }
 
 /// GET_PARENT_TOPIC_INFO.
-pub async fn parent(core: Rc<Core>, control: Rc<Control>, call: Call<GetParentTopicInfoRequest>) -> Outcome {
+pub(crate) async fn parent(core: Rc<Core>, control: Rc<Control>, call: Call<GetParentTopicInfoRequest>) -> Outcome {
     let topic = call.parameters.topic;
     let ttl = check_parent(&core, &topic)?;
     let counts = core.call_all(|core| async move { count(&core) }).await;
@@ -143,7 +143,7 @@ pub async fn parent(core: Rc<Core>, control: Rc<Control>, call: Call<GetParentTo
 }
 
 /// GET_LITE_TOPIC_INFO.
-pub async fn topic(core: Rc<Core>, call: Call<GetLiteTopicInfoRequest>) -> Outcome {
+pub(crate) async fn topic(core: Rc<Core>, call: Call<GetLiteTopicInfoRequest>) -> Outcome {
     let header = call.parameters;
     check_parent(&core, &header.parent_topic)?;
     let light_queue: Arc<str> = lite_topic::light_queue(&header.parent_topic, &header.lite_topic).into();
@@ -200,7 +200,7 @@ async fn time_of(shard: &CoreShard, queue: QueueSlot, queue_offset: i64) -> Resu
 }
 
 /// GET_LITE_CLIENT_INFO.
-pub async fn client(core: Rc<Core>, call: Call<GetLiteClientInfoRequest>) -> Outcome {
+pub(crate) async fn client(core: Rc<Core>, call: Call<GetLiteClientInfoRequest>) -> Outcome {
     let header = call.parameters;
     check_parent(&core, &header.parent_topic)?;
     let group = lite_group(&core, &header.group)?;
@@ -249,7 +249,7 @@ fn lite_group(core: &Core, group: &str) -> Result<Arc<LiteGroup>, Error> {
 }
 
 /// GET_LITE_GROUP_INFO: how far a group is behind.
-pub async fn group(core: Rc<Core>, call: Call<GetLiteGroupInfoRequest>) -> Outcome {
+pub(crate) async fn group(core: Rc<Core>, call: Call<GetLiteGroupInfoRequest>) -> Outcome {
     let header = call.parameters;
     let lite = lite_group(&core, &header.group)?;
     let mut body = GetLiteGroupInfoResponseBody {
@@ -339,7 +339,7 @@ async fn lags_here(
 }
 
 /// TRIGGER_LITE_DISPATCH: clients of a group look into all of their lite topics again.
-pub async fn dispatch(core: Rc<Core>, call: Call<TriggerLiteDispatchRequest>) -> Outcome {
+pub(crate) async fn dispatch(core: Rc<Core>, call: Call<TriggerLiteDispatchRequest>) -> Outcome {
     let header = call.parameters;
     let parent = Arc::clone(&lite_group(&core, &header.group)?.parent);
     let asked = core.call(home_of(&core.delivery.pops, &parent), move |core| async move {

@@ -18,7 +18,7 @@ use std::rc::Rc;
 const NAME_MAX: usize = 512;
 
 /// LOCK_BATCH_MQ: a consumer wants queues for itself; the answer says which it has.
-pub async fn lock(core: Rc<Core>, control: Rc<Control>, call: Call<Json<LockBatchRequestBody>>) -> Outcome {
+pub(crate) async fn lock(core: Rc<Core>, control: Rc<Control>, call: Call<Json<LockBatchRequestBody>>) -> Outcome {
     let Json(body) = call.parameters;
     check_can_be_shared(&core, &body)?;
     let (group, client_id, queues) = (&body.consumer_group, &body.client_id, checked(body.mq_set)?);
@@ -39,7 +39,7 @@ pub async fn lock(core: Rc<Core>, control: Rc<Control>, call: Call<Json<LockBatc
 }
 
 /// UNLOCK_BATCH_MQ: it gives queues back.
-pub async fn unlock(core: Rc<Core>, control: Rc<Control>, call: Call<Json<LockBatchRequestBody>>) -> Outcome {
+pub(crate) async fn unlock(core: Rc<Core>, control: Rc<Control>, call: Call<Json<LockBatchRequestBody>>) -> Outcome {
     let Json(body) = call.parameters;
     check_can_be_shared(&core, &body)?;
     let (group, client_id, queues) = (&body.consumer_group, &body.client_id, checked(body.mq_set)?);

@@ -17,7 +17,7 @@ use shard::requests::Call;
 use std::rc::Rc;
 
 /// UPDATE_CONSUMER_OFFSET: a group says how far it is. A two-way request is answered when that lasts.
-pub async fn update(core: Rc<Core>, call: Call<UpdateConsumerOffsetRequest>) -> Outcome {
+pub(crate) async fn update(core: Rc<Core>, call: Call<UpdateConsumerOffsetRequest>) -> Outcome {
     let header = call.parameters;
     check_group(&header.consumer_group)?;
     if !core.is_group(&header.consumer_group).await {
@@ -35,7 +35,7 @@ pub async fn update(core: Rc<Core>, call: Call<UpdateConsumerOffsetRequest>) -> 
 }
 
 /// QUERY_CONSUMER_OFFSET: how far a group is.
-pub async fn query(core: Rc<Core>, call: Call<QueryConsumerOffsetRequest>) -> Outcome {
+pub(crate) async fn query(core: Rc<Core>, call: Call<QueryConsumerOffsetRequest>) -> Outcome {
     let header = call.parameters;
     let (shard, queue_id) = queue_of(&core, &header.topic, header.queue_id)?;
     let bounds = shard
@@ -61,7 +61,7 @@ pub async fn query(core: Rc<Core>, call: Call<QueryConsumerOffsetRequest>) -> Ou
 }
 
 /// GET_MAX_OFFSET: one more than the newest message of a queue.
-pub async fn max(core: Rc<Core>, call: Call<GetMaxOffsetRequest>) -> Outcome {
+pub(crate) async fn max(core: Rc<Core>, call: Call<GetMaxOffsetRequest>) -> Outcome {
     let header = call.parameters;
     let (shard, queue) = found_queue(&core, &header.topic, header.queue_id)?;
     let offset = queue.map_or(0, |queue| {
@@ -78,7 +78,7 @@ pub async fn max(core: Rc<Core>, call: Call<GetMaxOffsetRequest>) -> Outcome {
 }
 
 /// GET_MIN_OFFSET: the oldest message of a queue.
-pub async fn min(core: Rc<Core>, call: Call<GetMinOffsetRequest>) -> Outcome {
+pub(crate) async fn min(core: Rc<Core>, call: Call<GetMinOffsetRequest>) -> Outcome {
     let header = call.parameters;
     let (shard, queue) = found_queue(&core, &header.topic, header.queue_id)?;
     let offset = queue.map_or(0, |queue| shard.engine.bounds(queue).0.0);
@@ -86,7 +86,7 @@ pub async fn min(core: Rc<Core>, call: Call<GetMinOffsetRequest>) -> Outcome {
 }
 
 /// SEARCH_OFFSET_BY_TIMESTAMP: the first message stored at a time or later, or the last at that time or earlier.
-pub async fn search(core: Rc<Core>, call: Call<SearchOffsetRequest>) -> Outcome {
+pub(crate) async fn search(core: Rc<Core>, call: Call<SearchOffsetRequest>) -> Outcome {
     let header = call.parameters;
     let (shard, queue) = found_queue(&core, &header.topic, header.queue_id)?;
     let boundary = match header.boundary_type.as_deref() {
@@ -102,7 +102,7 @@ pub async fn search(core: Rc<Core>, call: Call<SearchOffsetRequest>) -> Outcome 
 }
 
 /// GET_EARLIEST_MSG_STORETIME: when the oldest message of a queue was stored; -1 if there is none.
-pub async fn earliest(core: Rc<Core>, call: Call<GetEarliestMsgStoretimeRequest>) -> Outcome {
+pub(crate) async fn earliest(core: Rc<Core>, call: Call<GetEarliestMsgStoretimeRequest>) -> Outcome {
     let header = call.parameters;
     let (shard, queue) = found_queue(&core, &header.topic, header.queue_id)?;
     let mut timestamp = -1;
@@ -117,7 +117,7 @@ pub async fn earliest(core: Rc<Core>, call: Call<GetEarliestMsgStoretimeRequest>
 }
 
 /// The home shard of a queue, which must be on this core.
-pub fn queue_of(core: &Core, topic: &str, queue_id: i32) -> Result<(Rc<CoreShard>, QueueId), Error> {
+pub(crate) fn queue_of(core: &Core, topic: &str, queue_id: i32) -> Result<(Rc<CoreShard>, QueueId), Error> {
     check_topic(topic)?;
     let queue_id = QueueId::from_wire(queue_id)
         .ok_or_else(|| Error::InvalidParameter(format!("queueId {queue_id} is negative")))?;

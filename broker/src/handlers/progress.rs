@@ -53,7 +53,7 @@ struct GroupState {
 }
 
 /// GET_TOPIC_STATS_INFO: bounds of every queue of a topic.
-pub async fn topic_stats(core: Rc<Core>, control: Rc<Control>, call: Call<GetTopicStatsInfoRequest>) -> Outcome {
+pub(crate) async fn topic_stats(core: Rc<Core>, control: Rc<Control>, call: Call<GetTopicStatsInfoRequest>) -> Outcome {
     let header = call.parameters;
     let config = control.topics.borrow().get(&header.topic).cloned();
     let config = config.ok_or_else(|| Error::TopicNotExist(header.topic.clone()))?;
@@ -75,7 +75,7 @@ pub async fn topic_stats(core: Rc<Core>, control: Rc<Control>, call: Call<GetTop
 }
 
 /// GET_CONSUME_STATS: how far a group is, in one topic or in all that it consumes.
-pub async fn consume_stats(core: Rc<Core>, call: Call<GetConsumeStatsRequest>) -> Outcome {
+pub(crate) async fn consume_stats(core: Rc<Core>, call: Call<GetConsumeStatsRequest>) -> Outcome {
     let header = call.parameters;
     let asked = header.topic.filter(|topic| !topic.is_empty()).map(|topic| vec![topic]);
     let listed = header
@@ -97,7 +97,7 @@ pub async fn consume_stats(core: Rc<Core>, call: Call<GetConsumeStatsRequest>) -
 }
 
 /// GET_BROKER_CONSUME_STATS: the same for every group.
-pub async fn all_consume_stats(
+pub(crate) async fn all_consume_stats(
     core: Rc<Core>,
     control: Rc<Control>,
     call: Call<protocol::header::admin::GetConsumeStatsInBrokerRequest>,
@@ -165,7 +165,7 @@ async fn stats_of_topic(core: &Rc<Core>, group: &str, topic: &str, stats: &mut C
 }
 
 /// QUERY_TOPIC_CONSUME_BY_WHO: the groups that consume a topic, online or not.
-pub async fn groups_of_topic(
+pub(crate) async fn groups_of_topic(
     core: Rc<Core>,
     control: Rc<Control>,
     call: Call<QueryTopicConsumeByWhoRequest>,
@@ -195,7 +195,7 @@ pub async fn groups_of_topic(
 }
 
 /// QUERY_TOPICS_BY_CONSUMER: the topics of which a group has consumed something.
-pub async fn topics_by_group(core: Rc<Core>, call: Call<QueryTopicsByConsumerRequest>) -> Outcome {
+pub(crate) async fn topics_by_group(core: Rc<Core>, call: Call<QueryTopicsByConsumerRequest>) -> Outcome {
     let header = call.parameters;
     let topics = topics_of_group(&core, &header.group).await;
     let list = TopicList {
@@ -206,7 +206,11 @@ pub async fn topics_by_group(core: Rc<Core>, call: Call<QueryTopicsByConsumerReq
 }
 
 /// QUERY_CONSUME_TIME_SPAN: oldest, newest and last consumed message of every queue, by time.
-pub async fn time_span(core: Rc<Core>, control: Rc<Control>, call: Call<QueryConsumeTimeSpanRequest>) -> Outcome {
+pub(crate) async fn time_span(
+    core: Rc<Core>,
+    control: Rc<Control>,
+    call: Call<QueryConsumeTimeSpanRequest>,
+) -> Outcome {
     let header = call.parameters;
     let config = control.topics.borrow().get(&header.topic).cloned();
     let config = config.ok_or_else(|| Error::TopicNotExist(header.topic.clone()))?;
@@ -248,7 +252,7 @@ async fn oldest_ms(core: &Rc<Core>, topic: &str, queue_id: QueueId) -> Result<i6
 }
 
 /// GET_ALL_CONSUMER_OFFSET: every consumer offset, in the layout of consumerOffset.json.
-pub async fn all_offsets(core: Rc<Core>, _call: Call<Nothing>) -> Outcome {
+pub(crate) async fn all_offsets(core: Rc<Core>, _call: Call<Nothing>) -> Outcome {
     let tables = core
         .call_all(|core| async move {
             let mut table = BTreeMap::new();
@@ -266,7 +270,7 @@ pub async fn all_offsets(core: Rc<Core>, _call: Call<Nothing>) -> Outcome {
 }
 
 /// CLONE_GROUP_OFFSET: a group begins where another one is.
-pub async fn clone_group(core: Rc<Core>, call: Call<CloneGroupOffsetRequest>) -> Outcome {
+pub(crate) async fn clone_group(core: Rc<Core>, call: Call<CloneGroupOffsetRequest>) -> Outcome {
     let header = call.parameters;
     admission::require(&core, &call.request, &[Need::Group(Action::Get, &header.src_group)])?;
     let asked = header.topic.filter(|topic| !topic.is_empty());
@@ -297,7 +301,7 @@ pub async fn clone_group(core: Rc<Core>, call: Call<CloneGroupOffsetRequest>) ->
 }
 
 /// QUERY_CORRECTION_OFFSET: where a group would have to begin so that it misses nothing that others have not consumed.
-pub async fn correction(core: Rc<Core>, call: Call<QueryCorrectionOffsetRequest>) -> Outcome {
+pub(crate) async fn correction(core: Rc<Core>, call: Call<QueryCorrectionOffsetRequest>) -> Outcome {
     let header = call.parameters;
     let filters: BTreeSet<String> = header
         .filter_groups
@@ -338,7 +342,7 @@ pub async fn correction(core: Rc<Core>, call: Call<QueryCorrectionOffsetRequest>
 }
 
 /// The topics of which a group has consumed something, on any shard.
-pub async fn topics_of_group(core: &Rc<Core>, group: &str) -> Vec<String> {
+pub(crate) async fn topics_of_group(core: &Rc<Core>, group: &str) -> Vec<String> {
     let group: Arc<str> = group.into();
     let topics = core
         .call_all(move |core| {

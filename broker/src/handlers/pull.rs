@@ -124,7 +124,7 @@ impl Accepted {
 }
 
 /// Serves a pull that has just come.
-pub fn pull(core: &Rc<Core>, request: Request) {
+pub(crate) fn pull(core: &Rc<Core>, request: Request) {
     run(core, request, true);
 }
 
@@ -132,7 +132,7 @@ pub fn pull(core: &Rc<Core>, request: Request) {
 ///
 /// # Errors
 /// It is malformed, or its sender may not consume the topic in that group.
-pub fn check(core: &Core, request: &Request) -> Result<(), Error> {
+pub(crate) fn check(core: &Core, request: &Request) -> Result<(), Error> {
     let header = decode(core, request)?;
     admission::permit_consumer(core, request, &header.topic, &header.consumer_group).map(drop)
 }
@@ -142,7 +142,7 @@ fn decode<'r>(core: &Core, request: &'r Request) -> Result<PullHeader<'r>, Error
 }
 
 /// Serves a pull that was held: a message came.
-pub fn run_again(core: &Rc<Core>, held: HeldPull) {
+pub(crate) fn run_again(core: &Rc<Core>, held: HeldPull) {
     resume(core, held.request, &held.group);
 }
 

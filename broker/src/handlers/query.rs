@@ -28,7 +28,7 @@ use std::sync::Arc;
 const ENTRIES_MAX: usize = 1024;
 
 /// VIEW_MESSAGE_BY_ID: the record at a physical offset.
-pub async fn view(core: Rc<Core>, call: Call<ViewMessageRequest>) -> Outcome {
+pub(crate) async fn view(core: Rc<Core>, call: Call<ViewMessageRequest>) -> Outcome {
     let header = call.parameters;
     let missing = || Error::System(format!("can not find message by the offset, {}", header.offset));
     let place = PhysicalOffset::from_wire(header.offset).ok_or_else(missing)?;
@@ -41,7 +41,7 @@ pub async fn view(core: Rc<Core>, call: Call<ViewMessageRequest>) -> Outcome {
 }
 
 /// QUERY_MESSAGE: messages of a topic with a key or unique key, stored in a span of time; newest first.
-pub async fn query(core: Rc<Core>, call: Call<QueryMessageRequest>) -> Outcome {
+pub(crate) async fn query(core: Rc<Core>, call: Call<QueryMessageRequest>) -> Outcome {
     let header = call.parameters;
     let by_unique_key = call
         .request
@@ -116,7 +116,7 @@ fn store_time(record: &Bytes) -> i64 {
 }
 
 /// QUERY_CONSUME_QUEUE: the entries of a consume queue as they are and, for a group that is online, what it wants and whether it wants each.
-pub async fn consume_queue(core: Rc<Core>, call: Call<QueryConsumeQueueRequest>) -> Outcome {
+pub(crate) async fn consume_queue(core: Rc<Core>, call: Call<QueryConsumeQueueRequest>) -> Outcome {
     let header = call.parameters;
     let topic = header.topic.unwrap_or_default();
     // A filter discloses the properties of the messages.

@@ -16,7 +16,7 @@ use shard::requests::Request;
 use std::rc::Rc;
 
 /// SEND_REPLY_MESSAGE, in both forms: pushed to who asked and then, if storeReplyMessageEnable says so, stored as any message.
-pub fn serve(core: &Rc<Core>, request: Request) {
+pub(crate) fn serve(core: &Rc<Core>, request: Request) {
     if let Err(error) = send::check(core, &request) {
         return core.refuse(&request.reply_to(), &error);
     }

@@ -31,7 +31,7 @@ enum Target {
 }
 
 /// Sets a group's offsets.
-pub async fn reset(core: Rc<Core>, control: Rc<Control>, call: Call<ResetOffsetRequest>) -> Outcome {
+pub(crate) async fn reset(core: Rc<Core>, control: Rc<Control>, call: Call<ResetOffsetRequest>) -> Outcome {
     let header = call.parameters;
     let config = control.topics.borrow().get(&header.topic).cloned();
     let config = config.ok_or_else(|| Error::TopicNotExist(header.topic.clone()))?;

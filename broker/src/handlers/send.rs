@@ -45,7 +45,7 @@ struct Sent<'a> {
 }
 
 /// Serves a send that has come to its home core.
-pub fn serve(core: &Rc<Core>, mut request: Request) {
+pub(crate) fn serve(core: &Rc<Core>, mut request: Request) {
     if core.tables.borrow().has_static_topics() && static_topics::has_moved(core, &request) {
         return static_topics::begin_again(core, request);
     }
@@ -72,7 +72,7 @@ pub fn serve(core: &Rc<Core>, mut request: Request) {
 ///
 /// # Errors
 /// It is malformed, or its sender may not write to the topic.
-pub fn check(core: &Core, request: &Request) -> Result<(), Error> {
+pub(crate) fn check(core: &Core, request: &Request) -> Result<(), Error> {
     permit(core, request, &decode(core, request)?.topic).map(drop)
 }
 

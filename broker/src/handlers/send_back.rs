@@ -25,7 +25,7 @@ use std::rc::Rc;
 const FIRST_RETRY_LEVEL: i32 = 3;
 
 /// Stores the message again for later.
-pub async fn send_back(core: Rc<Core>, call: Call<SendBackRequest>) -> Outcome {
+pub(crate) async fn send_back(core: Rc<Core>, call: Call<SendBackRequest>) -> Outcome {
     let header = call.parameters;
     let group = core.store.subscription_group(&header.group)?;
     if !core.settings().writable() {

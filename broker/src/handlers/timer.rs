@@ -26,7 +26,7 @@ use std::rc::Rc;
 const COUNTED: usize = 10_000;
 
 /// Calls a message back by the handle that its send was answered with.
-pub async fn recall(core: Rc<Core>, call: Call<RecallMessageRequest>) -> Outcome {
+pub(crate) async fn recall(core: Rc<Core>, call: Call<RecallMessageRequest>) -> Outcome {
     let settings = core.settings();
     if core.is_slave() {
         return Ok(transaction::on_slave());
@@ -118,7 +118,7 @@ async fn recall_here(core: &Rc<Core>, shard: &Rc<CoreShard>, handle: Handle, pee
 }
 
 /// GET_TIMER_CHECK_POINT: up to when messages have been delivered, in the layout of Apache's file.
-pub async fn checkpoint(core: Rc<Core>, _call: Call<Nothing>) -> Outcome {
+pub(crate) async fn checkpoint(core: Rc<Core>, _call: Call<Nothing>) -> Outcome {
     let next = core.call_all(|core| async move {
         let next = core
             .own_shards()
@@ -134,7 +134,7 @@ pub async fn checkpoint(core: Rc<Core>, _call: Call<Nothing>) -> Outcome {
 }
 
 /// GET_TIMER_METRICS: how many messages wait, by the topic they are for. Counted are the next ones of each shard, [`COUNTED`] at most.
-pub async fn metrics(core: Rc<Core>, _call: Call<Nothing>) -> Outcome {
+pub(crate) async fn metrics(core: Rc<Core>, _call: Call<Nothing>) -> Outcome {
     let counted = core.call_all(|core| async move {
         let mut topics: BTreeMap<String, u64> = BTreeMap::new();
         for shard in core.own_shards() {
@@ -159,6 +159,6 @@ pub async fn metrics(core: Rc<Core>, _call: Call<Nothing>) -> Outcome {
 }
 
 /// SWITCH_TIMER_ENGINE: there is one engine, which does what both of RocketMQ's do.
-pub async fn switch_engine(_core: Rc<Core>, _call: Call<Nothing>) -> Outcome {
+pub(crate) async fn switch_engine(_core: Rc<Core>, _call: Call<Nothing>) -> Outcome {
     Ok(Answer::done())
 }

@@ -25,7 +25,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 /// UPDATE_AND_CREATE_TOPIC.
-pub async fn update(core: Rc<Core>, control: Rc<Control>, call: Call<CreateTopicRequest>) -> Outcome {
+pub(crate) async fn update(core: Rc<Core>, control: Rc<Control>, call: Call<CreateTopicRequest>) -> Outcome {
     let header = call.parameters;
     let attributes = metadata::attributes::parse_edits(header.attributes.as_deref().unwrap_or_default())?;
     let wanted = wanted(&header, attributes);
@@ -53,7 +53,11 @@ fn wanted(header: &CreateTopicRequest, attributes: BTreeMap<String, String>) -> 
 }
 
 /// UPDATE_AND_CREATE_TOPIC_LIST.
-pub async fn update_all(core: Rc<Core>, control: Rc<Control>, call: Call<Json<CreateTopicListRequestBody>>) -> Outcome {
+pub(crate) async fn update_all(
+    core: Rc<Core>,
+    control: Rc<Control>,
+    call: Call<Json<CreateTopicListRequestBody>>,
+) -> Outcome {
     let Json(body) = call.parameters;
     for wanted in &body.topic_config_list {
         added_queues::prepare(&core, wanted).await?;
@@ -76,7 +80,7 @@ pub async fn update_all(core: Rc<Core>, control: Rc<Control>, call: Call<Json<Cr
 }
 
 /// UPDATE_AND_CREATE_STATIC_TOPIC: the topic, and which parts of its logical queues are here.
-pub async fn update_static(core: Rc<Core>, control: Rc<Control>, call: Call<CreateTopicRequest>) -> Outcome {
+pub(crate) async fn update_static(core: Rc<Core>, control: Rc<Control>, call: Call<CreateTopicRequest>) -> Outcome {
     let header = call.parameters;
     let body = call.request.frame.body();
     let mapping: QueueMapping = lenient::from_request(body).map_err(|error| Error::body(call.request.code(), error))?;
@@ -96,7 +100,7 @@ pub async fn update_static(core: Rc<Core>, control: Rc<Control>, call: Call<Crea
 }
 
 /// DELETE_TOPIC_IN_BROKER: the topic, its queues on every shard, what groups had consumed of it, and its pop retry topics.
-pub async fn delete(core: Rc<Core>, control: Rc<Control>, call: Call<DeleteTopicRequest>) -> Outcome {
+pub(crate) async fn delete(core: Rc<Core>, control: Rc<Control>, call: Call<DeleteTopicRequest>) -> Outcome {
     let topic = call.parameters.topic;
     if waiting::has_numbers(&topic) || topic == in_flight_copies::TOPIC {
         return Err(Error::InvalidParameter(format!(
@@ -148,7 +152,7 @@ async fn delete_one(core: &Rc<Core>, control: &Control, topic: &str) -> Result<(
 }
 
 /// GET_TOPIC_CONFIG; for who asks for logical queues (`lo`) with those of a static topic.
-pub async fn get(_core: Rc<Core>, control: Rc<Control>, call: Call<GetTopicConfigRequest>) -> Outcome {
+pub(crate) async fn get(_core: Rc<Core>, control: Rc<Control>, call: Call<GetTopicConfigRequest>) -> Outcome {
     let header = call.parameters;
     let topics = control.topics.borrow();
     let config = topics.get(&header.topic);
@@ -163,7 +167,7 @@ pub async fn get(_core: Rc<Core>, control: Rc<Control>, call: Call<GetTopicConfi
 }
 
 /// GET_ALL_TOPIC_CONFIG: all of them, or a page.
-pub async fn get_all(core: Rc<Core>, control: Rc<Control>, call: Call<GetAllTopicConfigRequest>) -> Outcome {
+pub(crate) async fn get_all(core: Rc<Core>, control: Rc<Control>, call: Call<GetAllTopicConfigRequest>) -> Outcome {
     let header = call.parameters;
     let topics = control.topics.borrow();
     let known = header

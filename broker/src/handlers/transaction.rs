@@ -20,7 +20,7 @@ use shard::requests::Call;
 use std::rc::Rc;
 
 /// Ends a transaction. One that has ended before stays as it is, and that is no error.
-pub async fn end(core: Rc<Core>, call: Call<EndTransactionRequest>) -> Outcome {
+pub(crate) async fn end(core: Rc<Core>, call: Call<EndTransactionRequest>) -> Outcome {
     if core.is_slave() {
         return Ok(on_slave());
     }
@@ -106,7 +106,7 @@ pub(super) fn on_slave() -> Answer {
 }
 
 /// Makes a half message again of one that was given up.
-pub async fn resume_check(core: Rc<Core>, call: Call<ResumeCheckHalfMessageRequest>) -> Outcome {
+pub(crate) async fn resume_check(core: Rc<Core>, call: Call<ResumeCheckHalfMessageRequest>) -> Outcome {
     let id = call.parameters.msg_id.unwrap_or_default();
     let place = OffsetMessageId::decode(&id)
         .map_err(|error| Error::InvalidParameter(format!("msgId {id:?}: {error}")))?

@@ -12,22 +12,20 @@ use http::{HeaderMap, Request};
 use http_body_util::{BodyExt as _, Full, Limited};
 use hyper::client::conn::http2::{self, SendRequest};
 use prost::Message as _;
-use remoting::HttpStream;
+use proxy::grpc::PREFIX;
+use remoting::{HttpStream, HttpTasks};
 use runtime::TcpStream;
-use runtime::beside::Beside;
+use runtime::beside::BackgroundService;
 use runtime::sync::{Either, race};
 use runtime::tls::Outgoing;
-use std::future::Future;
 use std::time::Duration;
 
 /// Bytes of an answer; it says what was wrong, if anything.
 const ANSWER_MAX: usize = 64 * 1024;
-/// The bytes before a message of gRPC.
-const PREFIX: usize = 5;
 
 /// Sends them again and again on a thread of its own, if the configuration says so.
 #[must_use]
-pub fn beside(config: &BrokerConfig, questions: &Questions) -> Option<Beside> {
+pub fn beside(config: &BrokerConfig, questions: &Questions) -> Option<BackgroundService> {
     if config.metrics_exporter_type != ExporterType::OtlpGrpc {
         return None;
     }
@@ -44,7 +42,7 @@ pub fn beside(config: &BrokerConfig, questions: &Questions) -> Option<Beside> {
         start_ms: runtime::wall_clock_ms(),
         connection: None,
     };
-    let started = Beside::start("metrics", move |life| async move {
+    let started = BackgroundService::start("metrics", move |life| async move {
         match race(life.started(), sender.send_for_ever()).await {
             Either::First(()) | Either::Second(()) => Ok(()),
         }
@@ -151,14 +149,16 @@ impl Sender {
         let address = remoting::address::resolve(&format!("{host}:{port}")).await;
         let address = address.map_err(|error| error.to_string())?;
         let outgoing = if *is_secure {
-            remoting::tls::with_stranger(host, "h2")?
+            remoting::tls::for_external_server(host, "h2")?
         } else {
             Outgoing::Plain
         };
-        let stream = TcpStream::connect_speaking(address, outgoing)
+        let stream = TcpStream::connect_with(address, outgoing)
             .await
             .map_err(|error| error.to_string())?;
-        let (connection, work) = http2::handshake(Tasks, HttpStream::new(stream)).await.map_err(told)?;
+        let (connection, work) = http2::handshake(HttpTasks, HttpStream::new(stream))
+            .await
+            .map_err(told)?;
         // Its end is told to whoever sends next.
         drop(runtime::spawn(work));
         Ok(connection)
@@ -182,44 +182,4 @@ fn judge(trailers: &HeaderMap) -> Result<(), String> {
 fn told(error: hyper::Error) -> String {
     let cause = std::error::Error::source(&error).map(|cause| format!(": {cause}"));
     format!("{error}{}", cause.unwrap_or_default())
-}
-
-/// hyper's tasks are tasks of this thread.
-#[derive(Clone, Copy, Debug)]
-struct Tasks;
-
-impl<F> hyper::rt::Executor<F> for Tasks
-where
-    F: Future + 'static,
-    F::Output: 'static,
-{
-    fn execute(&self, task: F) {
-        let _runs_on = runtime::spawn(task);
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_collector_is_named_as_in_rocketmq() {
-        let of = |text| Target::parse(text).map(|target| (target.host, target.port, target.is_secure));
-        assert_eq!(of("otel:4317"), Ok(("otel".to_owned(), 4317, true)));
-        assert_eq!(of("http://127.0.0.1:4317/"), Ok(("127.0.0.1".to_owned(), 4317, false)));
-        assert_eq!(of("https://[::1]"), Ok(("[::1]".to_owned(), 443, true)));
-        for wrong in ["", "ftp://otel:4317", "otel:99999", "otel:4317/v1/metrics", "a b:1"] {
-            assert!(of(wrong).is_err(), "{wrong}");
-        }
-    }
-
-    #[test]
-    fn header_lines_are_parted_by_commas_and_a_wrong_one_is_not_told() {
-        let headers = parse_headers("Authorization:Bearer a:b, x-tenant: t").unwrap();
-        assert_eq!(headers["authorization"], "Bearer a:b");
-        assert_eq!(headers["x-tenant"], "t");
-        assert!(parse_headers("").unwrap().is_empty());
-        let problem = parse_headers("a:b,hush").unwrap_err();
-        assert!(problem.contains("part 2") && !problem.contains("hush"), "{problem}");
-    }
 }

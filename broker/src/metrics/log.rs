@@ -2,19 +2,19 @@
 
 use crate::metrics::{Questions, Wanted};
 use config::{BrokerConfig, ExporterType};
-use runtime::beside::Beside;
+use runtime::beside::BackgroundService;
 use runtime::sync::{Either, race};
 use std::time::Duration;
 
 /// Writes them again and again on a thread of its own, if the configuration says so.
 #[must_use]
-pub fn beside(config: &BrokerConfig, questions: &Questions) -> Option<Beside> {
+pub fn beside(config: &BrokerConfig, questions: &Questions) -> Option<BackgroundService> {
     if config.metrics_exporter_type != ExporterType::Log {
         return None;
     }
     let interval = Duration::from_millis(config.metric_logging_interval_ms);
     let questions = questions.clone();
-    let started = Beside::start("metrics", move |life| async move {
+    let started = BackgroundService::start("metrics", move |life| async move {
         match race(life.started(), write_for_ever(&questions, interval)).await {
             Either::First(()) | Either::Second(()) => Ok(()),
         }

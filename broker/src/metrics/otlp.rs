@@ -4,7 +4,8 @@
 //! names again.
 
 use crate::metrics::page::{Form, Kind, Label, Number, Sizes};
-use bytes::{BufMut as _, Bytes, BytesMut};
+use bytes::Bytes;
+use proxy::grpc::framed;
 
 /// As RocketMQ's instruments are grouped.
 const SCOPE: &str = "broker-meter";
@@ -343,17 +344,6 @@ fn attribute(key: &str, value: &str) -> Attribute {
         key: key.to_owned(),
         value: Some(AnyValue { any: Some(any) }),
     }
-}
-
-/// A message as gRPC has it: not compressed, its length, and itself.
-fn framed(message: &impl prost::Message) -> Bytes {
-    let size = message.encoded_len();
-    let mut out = BytesMut::with_capacity(5 + size);
-    out.put_u8(0);
-    out.put_u32(u32::try_from(size).unwrap_or(u32::MAX));
-    // The buffer grows, so there is room for all of it.
-    let _written = message.encode(&mut out);
-    out.freeze()
 }
 
 #[cfg(test)]

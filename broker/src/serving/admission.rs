@@ -2,7 +2,7 @@
 
 use crate::core::Core;
 use crate::serving::request_table::Row;
-use auth::{Need, Peer, Resources};
+use auth::{Need, Peer};
 use metadata::error::Error;
 use protocol::access::{Access, Action};
 use shard::admission::decide;
@@ -15,7 +15,7 @@ const AUDITED_MAX: usize = 20;
 ///
 /// # Errors
 /// The request must not be served.
-pub fn admit(core: &Core, row: &Row, request: &mut Request, peer: Peer) -> Result<(), Error> {
+pub(super) fn admit(core: &Core, row: &Row, request: &mut Request, peer: Peer) -> Result<(), Error> {
     request.principal = decide(core, request, |guard, rights| {
         let principal = guard.authenticate(rights, &request.frame, peer, row.access)?;
         if matches!(row.access, Access::Cluster(_) | Access::Topics(_) | Access::Groups(_)) {
@@ -27,7 +27,7 @@ pub fn admit(core: &Core, row: &Row, request: &mut Request, peer: Peer) -> Resul
 }
 
 /// Logs who sent a request that changes what others rely on.
-pub fn audit(row: &Row, request: &Request, parameters: &impl Parameters) {
+pub(super) fn audit(row: &Row, request: &Request, parameters: &impl Parameters) {
     let fields: &[&str] = match row.access {
         Access::Topic(_, field) | Access::Group(_, field) | Access::GroupIfNamed(_, field) => &[field],
         Access::TopicAndGroup(_, topic, group) => &[topic, group],

@@ -22,7 +22,7 @@ use std::rc::Rc;
 
 /// Takes the requests of a core's connections.
 #[derive(Debug)]
-pub struct Service {
+pub(crate) struct Service {
     core: Rc<Core>,
     fast_port: bool,
     /// The clients behind the connections that proxies have opened.
@@ -32,7 +32,7 @@ pub struct Service {
 impl Service {
     /// The service of one port.
     #[must_use]
-    pub fn new(core: Rc<Core>, fast_port: bool) -> Rc<Service> {
+    pub(crate) fn new(core: Rc<Core>, fast_port: bool) -> Rc<Service> {
         Rc::new(Service {
             core,
             fast_port,
@@ -107,7 +107,7 @@ impl Handler for Service {
 }
 
 /// Runs a request at home, wherever that is.
-pub fn send_home(core: &Rc<Core>, request: Request) {
+pub(crate) fn send_home(core: &Rc<Core>, request: Request) {
     match request_table::row_of(request.code()) {
         Some(row) => send_to(core, row, request),
         None => core.refuse(&request.reply_to(), &Error::NotSupported(request.code())),
@@ -181,7 +181,7 @@ fn record_home(core: &Core, request: &Request, field: &str) -> Option<ShardId> {
 }
 
 /// Runs a request on this core, its home.
-pub fn run_here(core: &Rc<Core>, request: Request) {
+pub(crate) fn run_here(core: &Rc<Core>, request: Request) {
     match request_table::row_of(request.code()) {
         Some(row) => serve(core, row, request),
         None => core.refuse(&request.reply_to(), &Error::NotSupported(request.code())),

@@ -4,11 +4,11 @@
 use config::dledger::peers;
 use config::{BrokerConfig, access};
 use controller::{Options, PeerAuthentication, Service};
-use remoting::KeptSettings;
+use remoting::PersistedSettings;
 use remoting::access::Gate;
 use remoting::config_file::OVERRIDES_FILE;
 use remoting::config_table::{ConfigTable, Key, Kind, Origin, Settings};
-use runtime::beside::Beside;
+use runtime::beside::BackgroundService;
 use std::rc::Rc;
 
 /// What mqadmin getControllerConfig shows of such a controller.
@@ -19,7 +19,7 @@ const TABLE: ConfigTable = ConfigTable {
         Key::used("dLegerPeers", Kind::Text, "", "Its brokers."),
         Key::used("dLegerSelfId", Kind::Text, "", "This one."),
     ],
-    dead: &[],
+    obsolete: &[],
 };
 
 /// Starts the controller of this broker, if it is to have one, on a thread of its own: a core that is busy with messages must not keep it from
@@ -27,12 +27,12 @@ const TABLE: ConfigTable = ConfigTable {
 ///
 /// # Errors
 /// A port that is taken, a folder that cannot be used.
-pub fn controller_beside(config: &BrokerConfig) -> Result<Option<Beside>, String> {
+pub(super) fn controller_beside(config: &BrokerConfig) -> Result<Option<BackgroundService>, String> {
     if !config.enable_dledger_commit_log {
         return Ok(None);
     }
     let (config, peers) = (config.clone(), peers(config)?);
-    let started = Beside::start("controller", |life| async move {
+    let started = BackgroundService::start("controller", |life| async move {
         let settings = settings(&config).map_err(|error| error.to_string())?;
         let bind_address = config.bind_address.parse();
         let file = config.broker_config_path.clone();
@@ -46,7 +46,7 @@ pub fn controller_beside(config: &BrokerConfig) -> Result<Option<Beside>, String
             bind_address: bind_address.map_err(|error| format!("bindAddress={}: {error}", config.bind_address))?,
             directory: config.store_path_root_dir.join("controller"),
             settings: Rc::new(
-                KeptSettings::new(settings, file).with_overrides(config.store_path_root_dir.join(OVERRIDES_FILE)),
+                PersistedSettings::new(settings, file).with_overrides(config.store_path_root_dir.join(OVERRIDES_FILE)),
             ),
         };
         let controller = Service::start(options).await;

@@ -16,6 +16,7 @@ use shard::context::Context;
 use shard::map::ShardMap;
 use std::cell::Cell;
 use std::net::{IpAddr, SocketAddr};
+use std::path::Path;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -51,10 +52,11 @@ async fn name_server(requests: Rc<Cell<u32>>) {
 /// What of a broker with one core has timers of its own while nobody uses it, without its shards.
 async fn broker() {
     let sources = Sources {
-        file: Some(("broker.conf".into(), "namesrvAddr=10.0.0.1:9876".into())),
-        ..Sources::default()
+        file: Some((Path::new("broker.conf"), b"namesrvAddr=10.0.0.1:9876")),
+        options: &[],
+        machine: &Machine::here(),
     };
-    let (config, _findings) = BrokerConfig::load(&sources, &Machine::here());
+    let (config, _findings) = BrokerConfig::load(&sources).unwrap();
     let settings = Settings::new(config).unwrap();
     let map = ShardMap::new(ShardCount::ONE, 1, OffsetForm::FORMAT_1);
     let context = Context::new(

@@ -16,7 +16,7 @@ const PERIOD: Duration = Duration::from_secs(2);
 ///
 /// # Errors
 /// What is wrong with the files.
-pub async fn start(control: &Rc<Control>) -> Result<(), String> {
+pub(super) async fn start(control: &Rc<Control>) -> Result<(), String> {
     let settings = control.store.settings();
     let config = &settings.config;
     if config.migrate_auth_from_v1_enabled && !control.store.is_slave() {
@@ -36,7 +36,7 @@ pub async fn start(control: &Rc<Control>) -> Result<(), String> {
 }
 
 fn tell(control: &Control, acl: &PlainAcl) -> Result<(), String> {
-    let mut rights = acl.rights().map_err(|error| error.to_string())?;
+    let mut rights = acl.compile().map_err(|error| error.to_string())?;
     // The broker's own name must be good among its like.
     for account in &control.store.settings().operators {
         rights.set(account).map_err(|error| error.to_string())?;

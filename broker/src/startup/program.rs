@@ -192,7 +192,7 @@ impl Look {
         match self {
             Look::Not => None,
             Look::AtOnce => Some(Duration::ZERO),
-            Look::Patiently => Some(runtime::machine::PORT_PATIENCE),
+            Look::Patiently => Some(runtime::machine::PORT_WAIT),
         }
     }
 }

@@ -1,7 +1,5 @@
 //! From a checked configuration to a broker that runs, and to its end.
 
-pub use namesrv::program::{handle_signals, log_to_standard_error};
-
 use crate::metrics::{self, Questions};
 use crate::startup::broker::{Broker, Origin};
 use crate::startup::dledger;
@@ -10,8 +8,9 @@ use config::resources::{Host, ResourcePlan, StoreShape};
 use config::settings::Settings;
 use config::{BrokerConfig, Finding, Machine, Severity, plan};
 use engine::{StoreIdentity, StoreLayout, StoreOptions};
+use logging::{handle_signals, log_to_standard_error};
 use replication::{Original, apache};
-use runtime::beside::Beside;
+use runtime::beside::BackgroundService;
 use runtime::core::CoreOptions;
 use runtime::probe::{IoPath, Refusal};
 use runtime::sync::{Either, race};
@@ -29,7 +28,7 @@ use std::time::Duration;
 const START_GRACE: Duration = Duration::from_secs(3);
 
 /// Starts what answers over HTTP beside a broker, if its configuration wants that.
-pub type Http = fn(&BrokerConfig, Questions) -> Option<Beside>;
+pub type Http = fn(&BrokerConfig, Questions) -> Option<BackgroundService>;
 
 /// The program `mqbroker`, from its arguments (the first is its name) to its exit code.
 pub fn main(arguments: impl IntoIterator<Item = OsString>, http: Http) -> ExitCode {
@@ -67,7 +66,7 @@ fn serve(config: BrokerConfig, findings: &[Finding], proxy: Option<proxy::Option
         metrics::collector::beside(&config, &questions),
     ];
     let prepared = prepare(config)?;
-    let proxy = proxy.map(proxy::beside).transpose()?;
+    let proxy = proxy.map(proxy::start_in_background).transpose()?;
     let ended = prepared.run(move |broker| {
         broker.answer(questions.clone());
         let boot_line = boot_line.clone();

@@ -1,10 +1,11 @@
 //! A group of brokers with a controller, and what operators do to it: reconfigure, clone, move and restore.
 
 use crate::world::{Answer, LIMIT};
+use broker::config::plan;
+use broker::config::settings::Settings;
 use broker::config::{BrokerConfig, Machine, Sources};
-use broker::serving::broker::Broker;
-use broker::serving::settings::Settings;
-use broker::serving::{plan, start};
+use broker::startup::broker::Broker;
+use broker::startup::start;
 use bytes::Bytes;
 use protocol::body::controller::SyncStateSet;
 use protocol::header_writer::HeaderWriter;
@@ -77,7 +78,7 @@ async fn run_broker(conf: String) -> Result<bool, String> {
     let (config, _findings) = BrokerConfig::load(&sources).unwrap();
     let mut store = plan::store_options(&config, 1);
     let mut settings = Settings::new(config)?;
-    broker::roles::enlist(&mut settings).await?;
+    broker::replication::enlist(&mut settings).await?;
     let (layout, origin) = start::open_store(&settings, &mut store).await?;
     let broker = Broker::with_origin(settings, layout, 1, origin);
     let ended = Arc::clone(&broker).run_core(0).await;

@@ -126,7 +126,7 @@ fn a_wrong_expression_is_refused_with_its_place_and_any_while_filters_are_off() 
         (pulled.code(), pulled.remark()),
     ] {
         assert_eq!(code, ResponseCode::SUBSCRIPTION_PARSE_FAILED, "{remark}");
-        assert!(remark.contains("character 12: amount stands where AND"), "{remark}");
+        assert!(remark.contains("character 12: found amount, expected AND"), "{remark}");
     }
 
     let world = World::new("", &[]);

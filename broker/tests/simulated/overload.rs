@@ -1,7 +1,7 @@
 //! What is bounded is refused with a code on which clients wait and try again.
 
 use crate::world::World;
-use broker::handlers::pull::HELD_PULLS_MAX;
+use broker::config::resources::HELD_PULLS_MAX;
 use protocol::response_code::ResponseCode;
 
 #[test]

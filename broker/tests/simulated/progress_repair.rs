@@ -5,8 +5,8 @@ use crate::pop::pop;
 use crate::store_editor::{Record, append};
 use crate::waiting::{bodies, half};
 use crate::world::World;
-use broker::tables::meta::pop::{OutEvent, PopChange, PopEvent};
-use broker::tables::meta::{DelayProgress, Meta};
+use broker::metadata::meta::pop::{OutEvent, PopChange, PopEvent};
+use broker::metadata::meta::{DelayProgress, Meta};
 use protocol::message::waiting::Done;
 use protocol::model::{QueueId, ShardCount, home_shard, names};
 

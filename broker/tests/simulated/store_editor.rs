@@ -1,7 +1,7 @@
 //! Writes into the store of a stopped broker what only an import or an earlier release would write.
 
 use crate::world::{LIMIT, STORE, World};
-use broker::tables::meta::Meta;
+use broker::metadata::meta::Meta;
 use engine::{Hooks, NewMessage, Shard, StoreOptions};
 use protocol::model::{PhysicalOffset, QueueId, ShardCount, home_shard};
 

@@ -1,9 +1,10 @@
 //! A broker of one core and two shards, and a client beside it, in a simulated world.
 
+use broker::config::plan;
+use broker::config::settings::Settings;
 use broker::config::{BrokerConfig, Machine, Sources};
-use broker::serving::broker::Broker;
-use broker::serving::settings::Settings;
-use broker::serving::{plan, start};
+use broker::startup::broker::Broker;
+use broker::startup::start;
 use bytes::{Bytes, BytesMut};
 use protocol::body::heartbeat::{ConsumerData, HeartbeatData, ProducerData};
 use protocol::body::to_java_json;

@@ -7,6 +7,9 @@ use super::values::double;
 
 /// Maximum nesting of parentheses, NOT and signs, and maximum depth of the expression tree.
 pub const DEPTH_MAX: usize = 100;
+
+/// Maximum depth of the value that BETWEEN tests. It is copied, so each nested BETWEEN would double the expression.
+const BETWEEN_DEPTH_MAX: usize = 8;
 /// Maximum length of an expression in bytes. Limited because it is evaluated for every message.
 pub const EXPRESSION_MAX: usize = 64 * 1024;
 
@@ -226,6 +229,12 @@ impl<'a> Parser<'a> {
     }
 
     fn between(&mut self, value: Part, not: bool) -> Result<Part, SqlError> {
+        if value.depth > BETWEEN_DEPTH_MAX {
+            return Err(self.error(
+                value.at,
+                format!("the value before BETWEEN is nested more than {BETWEEN_DEPTH_MAX} levels deep"),
+            ));
+        }
         self.advance()?;
         let low = self.unary()?;
         self.expect(&Token::Word(Word::And))?;

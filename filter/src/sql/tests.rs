@@ -82,6 +82,19 @@ fn long_lists_and_maximum_nesting_are_accepted() {
     assert!(Sql::parse(&nested).unwrap().matches(|_name| Some("1")));
 }
 
+#[test]
+fn nested_ranges_cannot_grow_exponentially() {
+    let nested = |levels| {
+        format!(
+            "{}a BETWEEN 1 AND 2{}",
+            "-(".repeat(levels),
+            ") BETWEEN 1 AND 2".repeat(levels)
+        )
+    };
+    assert!(Sql::parse(&nested(1)).is_ok());
+    assert!(parse_error(&nested(12)).ends_with("nested more than 8 levels deep"));
+}
+
 /// A combination of conditions with known values.
 #[derive(Clone, Debug)]
 enum Logic {

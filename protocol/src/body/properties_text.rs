@@ -4,27 +4,18 @@
 //! backslash continues the line. Escapes are `\t \n \r \f \uXXXX` and a backslash before any other character. For
 //! duplicate keys, the last one wins.
 
-/// Parses all entries, in order, with their line numbers.
+/// Parses all entries, in order, with their line numbers. An invalid `\u` escape is kept as text.
 #[must_use]
 pub fn parse(text: &str) -> Vec<Property> {
     let mut properties = Vec::new();
-    let mut lines = text.lines().zip(1_usize..);
-    while let Some((line, number)) = lines.next() {
-        let start = line.trim_start_matches(BLANKS);
-        if start.is_empty() || start.starts_with(['#', '!']) {
-            continue;
-        }
-        let mut logical = start.to_owned();
-        while is_continued(&logical) {
-            logical.pop();
-            let Some((next, _)) = lines.next() else { break };
-            logical.push_str(next.trim_start_matches(BLANKS));
-        }
-        let (key, value) = split(&logical);
+    let mut lines = numbered_lines(text);
+    while let Some((line, start)) = next_entry(&mut lines) {
+        let entry = join_continuations(start, &mut lines);
+        let (key, value) = split(&entry);
         properties.push(Property {
-            key: unescape(key),
-            value: unescape(value),
-            line: number,
+            key: unescape(key).0,
+            value: unescape(value).0,
+            line: line as usize,
         });
     }
     properties
@@ -40,15 +31,54 @@ pub struct Property {
     pub line: usize,
 }
 
-const BLANKS: [char; 3] = [' ', '\t', '\u{c}'];
+/// The characters that Java treats as whitespace in a properties file.
+pub const BLANKS: [char; 3] = [' ', '\t', '\u{c}'];
+
+/// Yields each line with its number and terminator: LF, CR or CRLF, as in Java.
+pub fn numbered_lines(text: &str) -> impl Iterator<Item = (u32, &str, &str)> {
+    let mut rest = text;
+    (1..).map_while(move |number| {
+        let (line, after) = rest.split_at(rest.find(['\n', '\r']).unwrap_or(rest.len()));
+        let end = if after.starts_with("\r\n") {
+            2
+        } else {
+            after.len().min(1)
+        };
+        let (end, after) = after.split_at(end);
+        let is_line = !rest.is_empty();
+        rest = after;
+        is_line.then_some((number, line, end))
+    })
+}
+
+/// Skips blank lines and comments. Returns the number and the text of the line on which the next entry starts.
+pub fn next_entry<'a>(lines: &mut impl Iterator<Item = (u32, &'a str, &'a str)>) -> Option<(u32, &'a str)> {
+    let mut trimmed = lines.map(|(number, line, _end)| (number, line.trim_start_matches(BLANKS)));
+    trimmed.find(|(_number, line)| !line.is_empty() && !line.starts_with(['#', '!']))
+}
+
+/// Appends the lines that continue `start`.
+pub fn join_continuations<'a>(start: &str, lines: &mut impl Iterator<Item = (u32, &'a str, &'a str)>) -> String {
+    let mut entry = start.to_owned();
+    while is_continued(&entry) {
+        entry.pop();
+        let Some((_number, next, _end)) = lines.next() else {
+            break;
+        };
+        entry.push_str(next.trim_start_matches(BLANKS));
+    }
+    entry
+}
 
 /// Whether a line is continued, that is, ends with an odd number of backslashes.
-fn is_continued(line: &str) -> bool {
+#[must_use]
+pub fn is_continued(line: &str) -> bool {
     line.bytes().rev().take_while(|b| *b == b'\\').count() % 2 == 1
 }
 
 /// Splits a line into key and value without resolving escapes.
-fn split(line: &str) -> (&str, &str) {
+#[must_use]
+pub fn split(line: &str) -> (&str, &str) {
     let mut escaped = false;
     let end = line.find(|c| {
         if escaped {
@@ -64,7 +94,10 @@ fn split(line: &str) -> (&str, &str) {
     (key, rest.trim_start_matches(BLANKS))
 }
 
-fn unescape(text: &str) -> String {
+/// Resolves escapes. Also returns the characters after the first `\u` that are not four hexadecimal digits.
+#[must_use]
+pub fn unescape(text: &str) -> (String, Option<String>) {
+    let mut invalid = None;
     let mut out = String::with_capacity(text.len());
     let mut units = Vec::new();
     let mut chars = text.chars();
@@ -72,11 +105,12 @@ fn unescape(text: &str) -> String {
         let escaped = if c == '\\' { chars.next() } else { None };
         if escaped == Some('u') {
             let digits: String = chars.clone().take(4).collect();
-            if let (4, Ok(unit)) = (digits.len(), u16::from_str_radix(&digits, 16)) {
+            if let (4, false, Ok(unit)) = (digits.len(), digits.starts_with('+'), u16::from_str_radix(&digits, 16)) {
                 units.push(unit);
                 chars.nth(3);
                 continue;
             }
+            invalid.get_or_insert(digits);
         }
         flush(&mut units, &mut out);
         match escaped {
@@ -90,7 +124,7 @@ fn unescape(text: &str) -> String {
         }
     }
     flush(&mut units, &mut out);
-    out
+    (out, invalid)
 }
 
 /// Appends the buffered UTF-16 code units to `out`, combining surrogate pairs.

@@ -17,9 +17,9 @@ impl Refusals {
     /// Counts a denied request, and logs the 1st, 10th, 100th and so on of its kind.
     pub fn note(&self, refusal: &Refusal, request: impl Display, peer: IpAddr) {
         let mut kind = match refusal {
-            Refusal::Right { user, resource, .. } => (user.clone(), resource.clone()),
+            Refusal::NoPermission { user, resource, .. } => (user.clone(), resource.clone()),
             Refusal::Signature { user } => (user.clone(), "signature".to_owned()),
-            Refusal::Unsigned | Refusal::Unclear(_) => (peer.to_string(), "signature".to_owned()),
+            Refusal::Unsigned | Refusal::Malformed(_) => (peer.to_string(), "signature".to_owned()),
         };
         let mut counts = self.0.borrow_mut();
         if counts.len() >= KINDS_MAX && !counts.contains_key(&kind) {

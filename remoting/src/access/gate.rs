@@ -2,13 +2,13 @@
 //! are checked against their ACLs.
 
 use super::{Denied, Refusals, UserCache, UserSource};
-use auth::{Credentials, Guard, Principal, Question, Refusal, Rights};
+use auth::{AccessRequest, AclTable, Credentials, Guard, Principal, Refusal};
 
 /// The access control of one server.
 #[derive(Debug, Default)]
 pub struct Gate {
     guard: Guard,
-    configured: Rights,
+    configured: AclTable,
     users: UserCache,
     refusals: Refusals,
 }
@@ -17,7 +17,7 @@ impl Gate {
     /// `accounts` are super users. The server signs its own requests with the first.
     #[must_use]
     pub fn new(authentication: bool, accounts: &[Credentials]) -> Gate {
-        let mut configured = Rights::default();
+        let mut configured = AclTable::default();
         for account in accounts.iter().rev() {
             configured.set(&account.operator()).expect("a super user has no rules");
         }
@@ -50,7 +50,7 @@ impl Gate {
     ///
     /// # Errors
     /// It is not signed by a configured account. [`Gate::admit`] may still accept it.
-    pub fn admit_configured(&self, request: Question<'_>) -> Result<Principal, Refusal> {
+    pub fn admit_configured(&self, request: AccessRequest<'_>) -> Result<Principal, Refusal> {
         self.guard.admit(&self.configured, request)
     }
 
@@ -61,7 +61,7 @@ impl Gate {
     pub async fn admit(
         &self,
         source: &impl UserSource,
-        request: Question<'_>,
+        request: AccessRequest<'_>,
         any_user: bool,
     ) -> Result<Principal, Denied> {
         let admitted = match self.admit_configured(request) {
@@ -71,7 +71,7 @@ impl Gate {
                     .ext()
                     .get("AccessKey")
                     .map_or(user.into(), |name| name.into_cow());
-                let decide = |acl_table: &Rights, cluster: &str| {
+                let decide = |acl_table: &AclTable, cluster: &str| {
                     let guard = Guard {
                         authorization: !any_user,
                         cluster: cluster.to_owned(),
@@ -90,7 +90,7 @@ impl Gate {
     }
 
     /// Logs a denied request.
-    pub fn note_refusal(&self, refusal: &Refusal, request: Question<'_>) {
+    pub fn note_refusal(&self, refusal: &Refusal, request: AccessRequest<'_>) {
         self.refusals.note(refusal, request.frame.request_code(), request.peer);
     }
 }

@@ -4,7 +4,7 @@
 //! a granted permission applies immediately, and a revoked one within [`AGE_MAX`].
 
 use crate::RpcClient;
-use auth::{Account, Refusal, Rights};
+use auth::{Account, AclTable, Refusal};
 use bytes::Bytes;
 use protocol::body::access::{AclInfo, UserInfo};
 use protocol::body::from_slice;
@@ -68,7 +68,7 @@ impl Denied {
 /// The accounts of recent users.
 #[derive(Debug)]
 pub struct UserCache {
-    acl_table: RefCell<Rights>,
+    acl_table: RefCell<AclTable>,
     fetched: RefCell<HashMap<String, Fetched>>,
     fetches: Semaphore,
 }
@@ -100,7 +100,7 @@ impl UserCache {
         &self,
         source: &impl UserSource,
         username: &str,
-        decide: impl Fn(&Rights, &str) -> Result<T, Refusal>,
+        decide: impl Fn(&AclTable, &str) -> Result<T, Refusal>,
     ) -> Result<T, Denied> {
         let decide = || {
             let fetched = self.fetched.borrow();
@@ -148,7 +148,7 @@ impl UserCache {
             fetched.retain(|name, _fetched| acl_table.get(name).is_some());
             if fetched.len() >= ACCOUNTS_MAX / 2 {
                 fetched.clear();
-                *acl_table = Rights::default();
+                *acl_table = AclTable::default();
             }
         }
         acl_table.remove(username);

@@ -18,10 +18,20 @@ pub struct Settings {
 impl Settings {
     /// Returns `value` for logging, masked if the key is secret or unknown.
     #[must_use]
-    #[deprecated = "RENAME masked"]
-    pub fn shown<'v>(&self, key: &str, value: &'v str) -> &'v str {
+    pub fn masked<'v>(&self, key: &str, value: &'v str) -> &'v str {
         let is_public = self.table.find(key).is_some_and(|known| !known.secret);
         if is_public { value } else { HIDDEN }
+    }
+
+    /// Returns the value of an unknown key for an error message, masked if the key may be a misspelled secret one.
+    fn quoted_unknown<'v>(&self, key: &str, value: &'v str) -> &'v str {
+        let text = format!("{key}={value}").to_ascii_lowercase();
+        if text.contains("password") || text.contains("secret") {
+            return HIDDEN;
+        }
+        self.table
+            .nearest(key)
+            .map_or(value, |nearest| self.masked(nearest, value))
     }
 
     /// Loads a configuration file in any supported encoding. `${NAME}` in a value expands to another key or an
@@ -127,7 +137,7 @@ impl Settings {
 
     fn check(&self, key: &str, value: &str, origin: &Origin) -> Result<(&'static Key, String), ConfigError> {
         let Some(known) = self.table.find(key) else {
-            return Err(match self.table.dead.iter().find(|dead| dead.name == key) {
+            return Err(match self.table.obsolete.iter().find(|dead| dead.name == key) {
                 Some(dead) => ConfigError::ObsoleteKey {
                     key: dead.name,
                     origin: origin.clone(),
@@ -135,7 +145,7 @@ impl Settings {
                 },
                 None => ConfigError::UnknownKey {
                     key: key.chars().take(SHOWN_MAX).collect(),
-                    value: value.trim().chars().take(SHOWN_MAX).collect(),
+                    value: self.quoted_unknown(key, value.trim()).chars().take(SHOWN_MAX).collect(),
                     origin: origin.clone(),
                     program: self.table.program,
                     nearest: self.table.nearest(key),
@@ -147,7 +157,7 @@ impl Settings {
             let canonical = known.check(value).unwrap_or_default();
             if canonical != known.default {
                 let (value, default) = (value.to_owned(), known.default);
-                return Err(ConfigError::NotBuilt {
+                return Err(ConfigError::Unsupported {
                     key: known.name,
                     value,
                     origin: origin.clone(),

@@ -21,7 +21,7 @@ const TABLE: ConfigTable = ConfigTable {
         Key::accepted("threads", Kind::COUNT, "8", "one thread per core"),
         Key::refused("aclEnable", Kind::Bool, "false", "access control is not built"),
     ],
-    dead: &[DeadKey {
+    obsolete: &[ObsoleteKey {
         name: "storePathIndex",
         advice: "set storePathRootDir",
     }],
@@ -276,7 +276,18 @@ fn mistakes_in_a_table_are_found() {
             Key::used("b", Kind::Text, "", ""),
             Key::used("b", Kind::Text, "", "x"),
         ],
-        dead: &[DeadKey { name: "a", advice: "" }],
+        obsolete: &[ObsoleteKey { name: "a", advice: "" }],
     };
     assert_eq!(BAD.mistakes().len(), 4);
+}
+
+#[test]
+fn notices_and_errors_about_a_file_quote_no_secret() {
+    let notices = TABLE.defaults().read_file("a.conf", "password=hunter2 \n").unwrap();
+    assert_eq!(notices.len(), 1);
+    assert!(!notices[0].contains("hunter2"), "{notices:?}");
+    for line in ["pasword=hunter2", "account={\"secretKey\":\"hunter2\"}"] {
+        let error = TABLE.defaults().read_file("a.conf", line).unwrap_err()[0].to_string();
+        assert!(!error.contains("hunter2"), "{error}");
+    }
 }

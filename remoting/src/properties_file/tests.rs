@@ -117,7 +117,7 @@ fn trailing_whitespace_is_ignored_and_reported_with_its_line() {
     assert_eq!(found.entries[1].value, "10921");
     let (line, text) = &found.warnings[0];
     assert_eq!((found.warnings.len(), *line), (1, 2));
-    assert!(text.starts_with("listenPort=10921 ends with a blank"), "{text}");
+    assert!(text.starts_with("the value of listenPort ends with a blank"), "{text}");
 }
 
 #[test]

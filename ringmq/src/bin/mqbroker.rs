@@ -9,5 +9,5 @@ fn main() -> ExitCode {
     if ringmq::print_version_if_requested("mqbroker") {
         return ExitCode::SUCCESS;
     }
-    broker::serving::start::main(std::env::args_os(), ringmq::http::start_in_background)
+    broker::startup::start::main(std::env::args_os(), ringmq::http::start_in_background)
 }

@@ -11,8 +11,7 @@ pub struct Report {
     /// Number of runs.
     pub seeds: u64,
     /// Number of events mixed into the trace hash.
-    #[deprecated = "RENAME events"]
-    pub happenings: u64,
+    pub events: u64,
     /// Number of task polls.
     pub polls: u64,
     pub virtual_time: Duration,
@@ -26,7 +25,7 @@ impl Report {
     /// Adds the counts of other runs.
     pub fn add(&mut self, other: &Report) {
         self.seeds += other.seeds;
-        self.happenings += other.happenings;
+        self.events += other.events;
         self.polls += other.polls;
         self.virtual_time += other.virtual_time;
         for (kind, count) in &other.faults {
@@ -58,7 +57,7 @@ impl fmt::Display for Report {
             f,
             "{} seeds, {} events, {} polls, {:.1} s of virtual time; faults:",
             self.seeds,
-            self.happenings,
+            self.events,
             self.polls,
             self.virtual_time.as_secs_f64()
         )?;

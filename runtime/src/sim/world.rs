@@ -217,7 +217,7 @@ impl World {
     pub(crate) fn report(&self) -> Report {
         Report {
             seeds: 1,
-            happenings: self.traced_events.get(),
+            events: self.traced_events.get(),
             polls: self.polls.get(),
             virtual_time: Duration::from_nanos(self.now.get()),
             faults: self.fault_counts.borrow().clone(),

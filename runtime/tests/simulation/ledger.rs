@@ -7,7 +7,7 @@
 use crate::{address, options};
 use bytes::{Bytes, BytesMut};
 use runtime::file::{self, File, OpenOptions};
-use runtime::mailbox::{Mailboxes, Post};
+use runtime::mailbox::{Mailbox, Mailboxes};
 use runtime::sim::{Faults, Report, Simulation};
 use runtime::sync::{Notify, oneshot};
 use runtime::{TcpListener, TcpStream};
@@ -99,7 +99,7 @@ enum Message {
 
 /// State shared by the tasks of one core.
 struct Core {
-    post: Post<Message>,
+    post: Mailbox<Message>,
     tickets: Cell<u64>,
     waiting: RefCell<BTreeMap<u64, oneshot::Sender<()>>>,
     /// On core 0: the pending appends.

@@ -1,10 +1,10 @@
 //! The simulated machines: name servers, two brokers with optional slaves, producers and consumers.
 
 use crate::plan::{BrokerPlan, Plan, SlavePlan};
+use broker::config::settings::Settings;
 use broker::config::{BrokerConfig, Machine, Sources};
 use broker::metrics::Questions;
-use broker::serving::broker::Broker;
-use broker::serving::settings::Settings;
+use broker::startup::broker::Broker;
 use engine::{Retention, StoreOptions};
 use namesrv::NameServer;
 use runtime::sim::{self, DiskImage, Faults, NodeId, Simulation};
@@ -314,8 +314,8 @@ async fn run_core(
         if core == 0 {
             let cores = usize::from(config.cores);
             let mut settings = Settings::new(config)?;
-            broker::roles::enlist(&mut settings).await?;
-            let (layout, origin) = broker::serving::start::open_store(&settings, &mut store).await?;
+            broker::replication::enlist(&mut settings).await?;
+            let (layout, origin) = broker::startup::start::open_store(&settings, &mut store).await?;
             let broker = Broker::with_origin(settings, layout, cores, origin);
             if let Some(monitor) = &state.monitor {
                 broker.answer(monitor.clone());
@@ -454,6 +454,6 @@ fn store_options(config: &BrokerConfig, (segment_size, cores): (u64, usize), ret
         in_memory_distance: 64 << 10,
         checkpoint_bytes: 128 << 10,
         checkpoint_interval: Duration::from_secs(3),
-        ..broker::serving::plan::store_options(config, cores)
+        ..broker::config::plan::store_options(config, cores)
     }
 }

@@ -122,7 +122,7 @@ fn set_up(cluster: &Cluster, plan: &Plan, recorder: &Shared) -> Result<(), Strin
     let mut history = recorder.history.borrow_mut();
     for broker in &cluster.brokers {
         if broker.plan.corrupt() {
-            history.allow_damage(&broker.name);
+            history.allow_corruption(&broker.name);
             recorder.corrupt(&broker.name);
         }
         for queue_id in 0..QUEUES.unsigned_abs() {

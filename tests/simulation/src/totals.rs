@@ -27,7 +27,7 @@ impl Totals {
         let plain = [
             ("seeds", 1),
             ("failed", u64::from(outcome.failure.is_some())),
-            ("events", world.happenings),
+            ("events", world.events),
             ("virtual-ms", virtual_ms),
             ("sent", messages.sent),
             ("acknowledged", messages.acknowledged),
@@ -37,10 +37,10 @@ impl Totals {
             ("waited", outcome.waited),
             ("lost", lost),
             ("seeds-with-loss", u64::from(lost > 0)),
-            ("cut-off", messages.cut_off),
+            ("cut-off", messages.lost_to_power_cut),
             ("expired", messages.expired),
             ("deleted", messages.deleted),
-            ("damaged", messages.damaged),
+            ("damaged", messages.lost_to_corruption),
         ];
         for (name, count) in plain {
             self.count(name, count);

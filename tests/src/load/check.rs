@@ -151,8 +151,8 @@ mod unit {
         let history = history();
         let cut = check_after_power_cut(&history, Duration::from_secs(3600), &read(&[0, 1]));
         assert!(cut.is_ok(), "{cut}");
-        assert_eq!(cut.cut_off, 2);
-        assert!(cut.cut_off_window > 0 && cut.cut_off_window < 3_600_000_000_000);
+        assert_eq!(cut.lost_to_power_cut, 2);
+        assert!(cut.power_cut_loss_window > 0 && cut.power_cut_loss_window < 3_600_000_000_000);
         let cut = check_after_power_cut(&history, Duration::ZERO, &read(&[0, 1]));
         assert!(cut.count(Class::Lost) >= 1, "{cut}");
     }

@@ -170,8 +170,7 @@ const EMBEDDED_BODY_MAX: u64 = 256 << 10;
 
 /// The failure of an embedded command.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[deprecated = "RENAME EmbeddedError"]
-pub struct Unanswered {
+pub struct EmbeddedError {
     pub cause: String,
     pub fix: String,
 }
@@ -181,8 +180,7 @@ pub struct Unanswered {
 ///
 /// # Errors
 /// The error that mqadmin would print to standard error.
-#[deprecated = "RENAME run_embedded"]
-pub async fn ask(arguments: Vec<String>, credentials: Option<Credentials>) -> Result<Vec<u8>, Unanswered> {
+pub async fn run_embedded(arguments: Vec<String>, credentials: Option<Credentials>) -> Result<Vec<u8>, EmbeddedError> {
     let mut out = Bounded(Vec::new());
     let execution = async {
         let command = command_line();
@@ -210,7 +208,7 @@ pub async fn ask(arguments: Vec<String>, credentials: Option<Credentials>) -> Re
         Err(error) => {
             let text = error.to_string();
             let (cause, fix) = text.split_once("\nfix: ").unwrap_or((text.as_str(), ""));
-            Err(Unanswered {
+            Err(EmbeddedError {
                 cause: cause.trim().to_owned(),
                 fix: fix.trim().to_owned(),
             })

@@ -271,6 +271,8 @@ impl Dump<'_> {
             details.push(("payload", body(metadata.payload)));
         }
         let (size, time) = (bytes.len(), metadata.wall_clock_ms);
+        // A hex dump would show the password.
+        let bytes = if metadata.kind == ACCOUNT_KIND { &[] } else { bytes };
         self.line(
             Head {
                 shard,

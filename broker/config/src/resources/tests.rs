@@ -1,6 +1,7 @@
 //! Plans for hosts of every size.
 
 use super::*;
+use crate::plan::CACHE_BYTES;
 use crate::tests::load;
 
 const GIB: u64 = 1 << 30;

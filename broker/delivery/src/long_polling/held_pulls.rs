@@ -128,6 +128,7 @@ impl<P> HeldPulls<P> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use protocol::model::ShardId;
     use std::time::Duration;
 
     fn queue(slot: usize) -> QueueKey {

@@ -174,7 +174,7 @@ impl Site {
                 in_memory_distance: 16 << 10,
                 checkpoint_bytes: 64 << 10,
                 checkpoint_interval: Duration::from_secs(3),
-                ..broker::serving::plan::store_options(&config, cores)
+                ..broker::config::plan::store_options(&config, cores)
             };
             (config.clone(), store)
         });

@@ -1,0 +1,27 @@
+//! The process-wide setup that every server shares: its log on standard error, and its signal handlers.
+
+use tracing_subscriber::filter::{LevelFilter, Targets};
+use tracing_subscriber::prelude::*;
+
+/// From now on SIGTERM and SIGINT stop the process in every phase, and SIGHUP is ignored.
+pub fn handle_signals() {
+    if let Err(error) = runtime::signal::install() {
+        runtime::output::print_error(&format!("failed to install signal handlers: {error}\n"));
+    }
+}
+
+/// Sets up non-blocking logging to standard error at level `info`. Logs of the Raft library are suppressed.
+pub fn log_to_standard_error() {
+    let wanted = Targets::new()
+        .with_default(LevelFilter::INFO)
+        // openraft logs every failed connection attempt as an error. The controller itself logs unreachable peers and
+        // why Raft stopped.
+        .with_target("openraft", LevelFilter::OFF);
+    let lines = tracing_subscriber::fmt::layer()
+        .with_writer(|| runtime::output::LogWriter)
+        .with_ansi(false);
+    tracing_subscriber::registry().with(lines.with_filter(wanted)).init();
+    if let Err(error) = runtime::output::start() {
+        tracing::warn!(%error, "failed to start the log writer; logging will block while standard error is full");
+    }
+}
