@@ -8,7 +8,6 @@ use crate::groups::Group;
 use crate::incarnation::Report;
 use crate::liveness::{Heartbeat, Liveness};
 use runtime::Instant;
-use runtime::planted::{self, Bug};
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -124,9 +123,7 @@ pub fn choose(
     }
     let in_sync = electable(group, &alive);
     let mut candidates = alive.clone();
-    candidates.retain(|(id, heartbeat)| {
-        (in_sync.contains(id) || planted::is(Bug::ElectsLongestLog)) && !heartbeat.reports(|report| report.ineligible)
-    });
+    candidates.retain(|(id, heartbeat)| in_sync.contains(id) && !heartbeat.reports(|report| report.ineligible));
     if master.is_some() || candidates.iter().any(|(_id, heartbeat)| !heartbeat.hands_over) {
         candidates.retain(|(_id, heartbeat)| !heartbeat.hands_over);
     } else {
@@ -140,7 +137,7 @@ pub fn choose(
     // Prefer another broker to a new incarnation of the master. If the old incarnation is still running, it cannot
     // acknowledge sends without that broker.
     let verified = candidates.iter().copied().filter(|(id, heartbeat)| {
-        let has_all = Some(heartbeat.max_offset) >= acknowledged || planted::is(Bug::ElectsLongestLog);
+        let has_all = Some(heartbeat.max_offset) >= acknowledged;
         heartbeat.is_verified() && group.master != Some(*id) && has_all
     });
     if let Some((id, _heartbeat)) = longest_log(verified) {

@@ -10,7 +10,6 @@
 use protocol::body::controller::SyncStateSet;
 use protocol::header::controller::GroupStateHeader;
 use protocol::response_code::ResponseCode;
-use runtime::planted::{self, Bug};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -178,10 +177,7 @@ impl Group {
     fn apply_checked(&mut self, command: &Command) -> Result<(), Refused> {
         let mut next = self.clone();
         next.apply(command)?;
-        if let Some(invariant) = next
-            .broken_invariant(self)
-            .filter(|_invariant| !planted::is(Bug::OldMasterChangesSet))
-        {
+        if let Some(invariant) = next.broken_invariant(self) {
             tracing::error!(
                 ?command,
                 invariant,
@@ -277,10 +273,6 @@ impl Group {
     }
 
     fn change_in_sync(&mut self, master: i64, epochs: (i32, i32), in_sync: &BTreeSet<i64>) -> Result<(), Refused> {
-        if planted::is(Bug::OldMasterChangesSet) {
-            self.set_in_sync(in_sync.clone());
-            return Ok(());
-        }
         if self.master != Some(master) {
             return Err(Refused::new(
                 ResponseCode::CONTROLLER_INVALID_MASTER,
@@ -339,7 +331,7 @@ impl Group {
         }
         // A group that never had a master has acknowledged nothing.
         let lacks = !self.in_sync.is_empty() && !self.in_sync.contains(&id);
-        if lacks && !planted::is(Bug::ElectsLongestLog) {
+        if lacks {
             return Err(Refused::new(
                 ResponseCode::CONTROLLER_ELECT_MASTER_FAILED,
                 format!(

@@ -24,7 +24,6 @@
 use crate::error::Error;
 use crate::index_file::{Reader, seal, unseal};
 use crate::message::{LATER_META_KINDS, MetaRecord};
-use crate::planted::{self, Bug};
 use crate::role::{EpochStart, Epochs};
 use bytes::BufMut;
 use protocol::model::PhysicalOffset;
@@ -196,9 +195,6 @@ impl Checkpoint {
     /// Replaces the checkpoint in `directory`, and keeps the current one as `checkpoint.previous`.
     pub(crate) async fn write(&self, directory: &Path) -> Result<(), Error> {
         let path = current(directory);
-        if planted::is(Bug::CheckpointInPlace) {
-            return self.write_in_place(&path).await;
-        }
         match file::rename(&path, &previous(directory)).await {
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(Error::io("rename", &path)(error)),
             _ => {}
@@ -206,15 +202,6 @@ impl Checkpoint {
         file::replace(&path, self.encode())
             .await
             .map_err(Error::io("write", &path))
-    }
-
-    /// Overwrites the file in place and without ordering, as Apache RocketMQ does.
-    async fn write_in_place(&self, path: &Path) -> Result<(), Error> {
-        let write = async {
-            let file = runtime::File::open(path, runtime::OpenOptions::read_write()).await?;
-            file.write_at(0, &[self.encode().into()]).await
-        };
-        write.await.map_err(Error::io("write", path))
     }
 
     /// The highest log position recorded in the shard's checkpoints; 0 if there are none.

@@ -13,15 +13,13 @@ use crate::indexes::Indexes;
 use crate::log::CommitLog;
 use crate::log::health::Activity;
 use crate::message::Hooks;
-use crate::planted::{self, Bug};
 use crate::queue_floors::{FILE_NAME, Floor, InvalidFloors, QueueFloors};
 use crate::reserve::Reserve;
 use crate::signals::CheckpointSignal;
 use crate::writer::Writer;
 use ages::Ages;
-use runtime::Instant;
-use runtime::file;
 use runtime::sync::race;
+use runtime::{Instant, file};
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::time::Duration;
@@ -270,9 +268,6 @@ impl Checkpointer {
             start = start.min(keys.checkpoint(target, position).await?);
         }
         start = start.min(next.snapshot_position);
-        if planted::is(Bug::EarlyCheckpoint) {
-            start = position;
-        }
         let boundary = if start >= position {
             Some((position, crc))
         } else {
@@ -286,9 +281,6 @@ impl Checkpointer {
         next.copies = self.copies.get();
         next.epochs.clone_from(&self.writer.epochs());
         next.synced = self.log.synced();
-        if planted::is(Bug::EarlySyncedMark) {
-            next.synced = self.log.written().max(self.writer.end());
-        }
         next.end = position;
         next.shown = self.indexes.hidden_from().map(|hidden| hidden.min(position));
         next.newest_ms = self.ages.borrow_mut().now_ms();

@@ -58,8 +58,6 @@ pub use read::{Boundary, KeyRequest, KeyResult, ReadRequest, ReadResult, ReadSta
 pub use read_failure::{Corrupt, ReadFailure, Unavailable};
 pub use recovery::{Damage, Recovered};
 pub use role::{EpochStart, Role};
-#[doc(hidden)]
-pub use runtime::planted;
 pub use shard::Shard;
 pub use stats::ShardStats;
 pub use store::{StoreLayout, finish_import, prepare_store, prepare_store_with_limits};

@@ -27,7 +27,6 @@ use crate::log::segmented_log::SegmentedLog;
 use crate::log::staging::BLOCK_SIZE;
 use crate::log::tail_cache::TailCache;
 use crate::options::{FlushMode, StoreOptions};
-use crate::planted::{self, Bug};
 use crate::store::StoreLayout;
 use bytes::Bytes;
 use protocol::message::record::RecordView;
@@ -259,8 +258,8 @@ impl CommitLog {
         let (min, synced, written) = (positions.min.get(), positions.synced.get(), positions.written.get());
         let confirmed = positions.confirmed.get();
         let confirmed_max = match self.options().flush {
-            FlushMode::Sync if !planted::is(Bug::AckBeforeSync) => synced,
-            FlushMode::Sync | FlushMode::Async => written,
+            FlushMode::Sync => synced,
+            FlushMode::Async => written,
         };
         assert!(
             min <= synced && synced <= written && written <= end && min <= confirmed && confirmed <= confirmed_max,

@@ -27,15 +27,13 @@ use crate::imported;
 use crate::key_index::{KeyIndex, KeyIndexOptions};
 use crate::log::batches::LogPosition;
 use crate::log::control_record::Seal;
-use crate::log::crash_memory;
 use crate::log::cut::want_metadata;
 use crate::log::log_walk::{LogWalk, Unsound, VerifiedBatch};
 use crate::log::log_writer::LogWriter;
 use crate::log::recheck::recheck;
 use crate::log::segmented_log::SegmentedLog;
-use crate::log::{BOUNDARY_DISTANCE, CommitLog};
+use crate::log::{BOUNDARY_DISTANCE, CommitLog, crash_memory};
 use crate::message::{Hooks, MetaRecord};
-use crate::planted::{self, Bug};
 use crate::queue_floors::QueueFloors;
 use crate::reserve::Reserve;
 use crate::role::Epochs;
@@ -161,9 +159,7 @@ pub(crate) async fn open_shard(
     checkpoint.damage = end.damage.clone();
     checkpoint.damage.retain(|range| range.to > found.min);
     let mut indexes = OpenedIndexes::open(layout, id, &found).await?;
-    if !planted::is(Bug::NoIndexCut) {
-        indexes.cut(&mut found).await?;
-    }
+    indexes.cut(&mut found).await?;
     let floors_are_current = indexes.restore_floors(floors.as_ref(), &mut found)?;
     let metadata = std::mem::take(&mut checkpoint.metadata);
     found.metadata = metadata;
@@ -245,7 +241,7 @@ async fn settle_end(log: &SegmentedLog, end: &mut LogEnd) -> Result<(), Error> {
     if is_torn {
         runtime::mark!("torn tail cut");
         assert!(
-            end.end >= end.synced || planted::is(Bug::RotIsTorn),
+            end.end >= end.synced,
             "the log would be truncated at {}, below the durable position {}",
             end.end,
             end.synced
@@ -253,13 +249,11 @@ async fn settle_end(log: &SegmentedLog, end: &mut LogEnd) -> Result<(), Error> {
     }
     // Buffered writes over the stale contents of a recycled segment would each need a read first.
     let was_direct = !log.is_direct() && log.has_data_after(end.end).await;
-    if (is_torn || was_direct) && !planted::is(Bug::NoCut) {
+    if is_torn || was_direct {
         log.cut(end.end).await?;
     }
     let unsynced = std::mem::take(&mut end.unsynced);
-    if !planted::is(Bug::NoRewrite) {
-        unsynced.make_durable(log, end.end).await?;
-    }
+    unsynced.make_durable(log, end.end).await?;
     log.unpin_below(end.end);
     Ok(())
 }
@@ -360,10 +354,6 @@ async fn find_end(
             segment_is_lost: false,
             synced_in_later_seals: None,
         };
-        if planted::is(Bug::RotIsTorn) {
-            end.last_used = walk.scan_seals(end.end, u64::MAX, |_| false).await?;
-            break;
-        }
         if place.verdict() == Verdict::ScanLaterSeals {
             scan_later_seals(walk, log, &mut end, &mut place, reach).await?;
         }

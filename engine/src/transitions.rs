@@ -7,7 +7,6 @@ use crate::error::Error;
 use crate::log::CommitLog;
 use crate::log::batches::LogPosition;
 use crate::log::health::Backoff;
-use crate::planted::{self, Bug};
 use crate::role::Role;
 use crate::writer::Writer;
 use crate::writer::copied_log::CopyError;
@@ -36,7 +35,7 @@ impl Transitions {
     }
 
     pub(crate) async fn lead(&self, epoch: u32) -> Result<(), Error> {
-        if self.writer.follows() && !planted::is(Bug::LeadsBeforeCommit) {
+        if self.writer.follows() {
             // Replicated batches must be indexed by a slave's rules, and they determine the next queue offsets.
             self.writer.all_committed().await?;
         }

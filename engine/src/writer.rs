@@ -31,12 +31,10 @@ use crate::log::segmented_log::Segment;
 use crate::log::staging::{Batch, LogPart, Marks, Staging, StagingStart};
 use crate::message::Hooks;
 use crate::options::FlushMode;
-use crate::planted::{self, Bug};
 use crate::reserve::Reserve;
 use crate::role::{Epochs, Role};
 use crate::signals::{CheckpointSignal, RetentionSignal};
-use crate::stats::ShardStats;
-use crate::stats::add;
+use crate::stats::{ShardStats, add};
 use bytes::Bytes;
 use preallocation::Allocation;
 use runtime::sync::{Notify, Semaphore, race};
@@ -283,8 +281,7 @@ impl Writer {
             }
         }
         // The consume queues delete a topic permanently, so the deletion record must survive any crash.
-        if (in_sync_mode && !planted::is(Bug::AckBeforeSync)) || batches.iter().any(|batch| !batch.deletions.is_empty())
-        {
+        if in_sync_mode || batches.iter().any(|batch| !batch.deletions.is_empty()) {
             self.sync_to(written).await?;
         }
         self.log.check_fence()
@@ -349,9 +346,6 @@ impl Writer {
                 }
                 return Ok(());
             };
-            if !may_retry && self.log_writer.is_direct() && planted::is(Bug::AckAfterFailedSync) {
-                return Ok(());
-            }
             if !may_retry || self.log.stopping() {
                 return Err(self.log.fence_with("write to", segment.path().to_owned(), &error));
             }
@@ -395,9 +389,7 @@ impl Writer {
             if let Some(segment) = self.log.segments().get(position) {
                 let synced = segment.sync().await;
                 add(&self.counters.syncs, 1);
-                if let Err(error) = synced
-                    && !planted::is(Bug::AckAfterFailedSync)
-                {
+                if let Err(error) = synced {
                     return Err(self.log.fence_with("sync", segment.path().to_owned(), &error));
                 }
             }

@@ -27,8 +27,6 @@ mod mapped_file;
 pub mod mark;
 mod open_file;
 pub mod output;
-#[doc(hidden)]
-pub mod planted;
 pub mod probe;
 mod real_file;
 mod replace;

@@ -35,13 +35,13 @@ const CLIENTS: &[Requirement] = &[
         program: "python3",
         arguments: &["-c", "import ensurepip"],
         package: "python3-venv",
-        needed_for: "the C++ client and the gRPC client for Python",
+        needed_for: "Ruff, the C++ client and the gRPC client for Python",
     },
     Requirement {
         program: "npm",
         arguments: &["--version"],
         package: "npm",
-        needed_for: "the gRPC client for Node.js",
+        needed_for: "ESLint and the gRPC client for Node.js",
     },
     Requirement {
         program: "strace",
@@ -101,8 +101,16 @@ const CLIENTS: &[Requirement] = &[
 
 /// Installs the missing tools when running as root. For other users the tests that need them are skipped.
 pub(crate) fn clients() -> Result<(), String> {
-    let missing: Vec<&Requirement> = CLIENTS
-        .iter()
+    install(CLIENTS.iter())
+}
+
+/// Installs the tools that run the JavaScript and Python linters, when running as root.
+pub(crate) fn linters() -> Result<(), String> {
+    install(CLIENTS.iter().filter(|tool| ["npm", "python3"].contains(&tool.program)))
+}
+
+fn install(tools: impl Iterator<Item = &'static Requirement>) -> Result<(), String> {
+    let missing: Vec<&Requirement> = tools
         .filter(|tool| !run::succeeds(tool.program, tool.arguments))
         .collect();
     if missing.is_empty() {

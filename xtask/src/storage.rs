@@ -1,23 +1,19 @@
-//! Starts the checks of the storage: crash states, bit flips, planted bugs.
+//! Runs the storage checks: crash states and bit flips.
 
 use crate::run;
 
-const BUILD: [&str; 6] = ["run", "--quiet", "--profile", "checks", "--package", "storage-checks"];
-
-/// Runs one of them; its arguments are its own.
+/// Builds the checks with optimizations and runs one of them.
 pub(crate) fn check(name: &str, arguments: &[String]) -> Result<(), String> {
-    start(&[], name, arguments)
-}
-
-/// Runs the checks against an engine with planted bugs.
-pub(crate) fn museum(arguments: &[String]) -> Result<(), String> {
-    start(&["--features", "museum"], "museum", arguments)
-}
-
-fn start(features: &[&str], name: &str, arguments: &[String]) -> Result<(), String> {
-    let mut line: Vec<&str> = BUILD.to_vec();
-    line.extend(features);
-    line.extend(["--", name]);
+    let mut line = vec![
+        "run",
+        "--quiet",
+        "--profile",
+        "checks",
+        "--package",
+        "storage-checks",
+        "--",
+        name,
+    ];
     line.extend(arguments.iter().map(String::as_str));
     run::check("cargo", &line)
 }

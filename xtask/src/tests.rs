@@ -1,9 +1,9 @@
 //! Runs the test suites and reports what passed, failed and was skipped.
 
 use crate::tally::Tally;
-use crate::{faults, fuzz, requirements, run, simulation, storage};
+use crate::{faults, fuzz, mutations, requirements, run, simulation, storage};
 use std::io::{BufRead, BufReader};
-use std::process::{Child, Command};
+use std::process::Command;
 
 /// How much a run covers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -51,17 +51,7 @@ fn run_suites(scope: Scope, tally: &mut Tally) -> Result<Vec<String>, String> {
     requirements::clients()?;
     // The tests of `ringmq` also build the programs, with debug assertions.
     run::check("cargo", &test(&["--no-run"]))?;
-    let builds = [
-        build_ahead("--release --package simulation --bins")?,
-        build_ahead("--profile checks --package storage-checks")?,
-    ];
     let mut outcomes = vec![cargo(&test(&[]), &[], tally)];
-    builds.into_iter().try_for_each(finish)?;
-    outcomes.extend([
-        storage::check("crash-states", &words("--states 6000")),
-        storage::check("bit-flips", &words("--flips 2000")),
-        simulation::test(),
-    ]);
     if scope == Scope::All {
         outcomes.push(cargo(
             &test(&["--exclude", "engine", "--", "--ignored"]),
@@ -87,11 +77,15 @@ fn long_suites() -> Vec<Result<(), String>> {
     vec![
         storage::check("crash-states", &words("--states 50000")),
         storage::check("bit-flips", &words("--flips 20000")),
-        storage::museum(&[]),
+        mutations::run(&crate::options("")),
         simulation::run(&words("--seeds 10000")),
         simulation::run(&words("--operator --seeds 10000")),
         simulation::run(&words("--transient --seeds 5000")),
-        simulation::museum(&[]),
+        simulation::run(&words("--elected --seeds 1000")),
+        simulation::run(&words("--waiting --replicated --seeds 1000")),
+        simulation::run(&words("--twice --seeds 20")),
+        simulation::run(&words("--canary --seeds 40")),
+        mutations::run(&crate::options("--clusters")),
         fuzz::run(&crate::options("")),
         faults::run(&crate::options("--minutes 1")),
         faults::chaos(&crate::options("--minutes 5")),
@@ -101,27 +95,6 @@ fn long_suites() -> Vec<Result<(), String>> {
 
 fn words(line: &str) -> Vec<String> {
     line.split(' ').map(str::to_owned).collect()
-}
-
-/// Starts building what runs last. System tests mostly wait, and this uses only the CPU that they leave.
-fn build_ahead(what: &str) -> Result<Child, String> {
-    let line = format!("nice -n 19 cargo build --quiet {what}");
-    println!("+ {line} &");
-    let mut words = line.split(' ');
-    Command::new(words.next().unwrap_or_default())
-        .args(words)
-        .current_dir(run::workspace())
-        .spawn()
-        .map_err(|error| format!("cannot run {line}: {error}"))
-}
-
-fn finish(mut build: Child) -> Result<(), String> {
-    let ended = build.wait().map_err(|error| error.to_string())?;
-    if ended.success() {
-        Ok(())
-    } else {
-        Err(format!("a build beside the tests ended with {ended}"))
-    }
 }
 
 /// Runs `cargo test`. Failed suites go into the tally; an error is a failure that no suite accounts for.

@@ -18,7 +18,6 @@ use crate::log::batches::LogPosition;
 use crate::log::crash_memory::{self, Owner};
 use crate::log::log_walk::{LogWalk, Unsound};
 use crate::log::segmented_log::{SegmentedLog, remove_if_exists};
-use crate::planted::{self, Bug};
 use crate::recovery::{Recovered, boot_id};
 use crate::store::StoreLayout;
 use bytes::Bytes;
@@ -96,9 +95,7 @@ pub async fn cut_log(layout: &StoreLayout, id: ShardId, at: LogPosition) -> Resu
         checkpoint.write(&directory).await?;
         checkpoint.write(&directory).await?;
     }
-    if !planted::is(Bug::CutsCheckpointAlone) {
-        log.cut(at.position).await?;
-    }
+    log.cut(at.position).await?;
     runtime::mark!("diverged log cut");
     Ok(CutLog { bytes, kept_in })
 }

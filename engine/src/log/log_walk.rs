@@ -8,7 +8,6 @@ use crate::error::ReadError;
 use crate::log::LogIdentity;
 use crate::log::control_record::{Kind, MAGIC_SEAL, SEAL_SIZE, Seal, kind_and_size, own_offset};
 use crate::log::segmented_log::SegmentedLog;
-use crate::planted::{self, Bug};
 use bytes::Bytes;
 
 /// Bytes read at once.
@@ -109,13 +108,13 @@ impl<'a> LogWalk<'a> {
         if seal.start != start || seal.records != records {
             return unsound(format!("the seal at {} belongs to another batch", seal.position()));
         }
-        if previous.is_some_and(|previous| previous != seal.previous) && !planted::is(Bug::NoChain) {
+        if previous.is_some_and(|previous| previous != seal.previous) {
             return unsound(format!("the batch at {start} does not follow the one before it"));
         }
         let bytes = self
             .in_window(start, seal.length as usize)
             .ok_or_else(|| Unsound::Corrupt("the batch was not read completely".to_owned()))?;
-        if crc32fast::hash(&bytes) != seal.batch_crc && !planted::is(Bug::UncheckedBatches) {
+        if crc32fast::hash(&bytes) != seal.batch_crc {
             return unsound(format!("the checksum of the batch at {start} does not match"));
         }
         let whole = self

@@ -7,7 +7,6 @@ use crate::error::Error;
 use crate::limits::ResourceLimits;
 use crate::log::spare_segments::SpareSegments;
 use crate::open_files::OpenFiles;
-use crate::planted::{self, Bug};
 use bytes::Bytes;
 use runtime::file::{self, DiskSpace};
 use runtime::{DirectFile, File, OpenOptions};
@@ -344,9 +343,7 @@ impl SegmentedLog {
         opened.set_len(0).await?;
         opened.allocate(size).await?;
         opened.sync_data().await?;
-        if !planted::is(Bug::NoNameSync) {
-            file::sync_directory(&self.directory).await?;
-        }
+        file::sync_directory(&self.directory).await?;
         Ok(size)
     }
 

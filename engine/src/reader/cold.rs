@@ -13,7 +13,6 @@ use crate::error::ReadError;
 use crate::log::batches::first_seal;
 use crate::log::control_record::{Kind, SEAL_SIZE, Seal, kind_and_size};
 use crate::log::health::Activity;
-use crate::planted::{self, Bug};
 use crate::reader::Reader;
 use bytes::{Bytes, BytesMut};
 use runtime::sync::join_all;
@@ -141,7 +140,7 @@ impl Reader {
             return Ok(None);
         };
         let is_checked = blocks.iter().all(|block| block.is_checked(position, end));
-        if !is_checked && !planted::is(Bug::UncheckedHeaders) {
+        if !is_checked {
             let Some(checked) = self.check_batch(position, end).await? else {
                 return Ok(None);
             };

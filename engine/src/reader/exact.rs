@@ -8,7 +8,6 @@ use super::coverage::REGION_SIZE;
 use crate::consume_queue::StoredEntry;
 use crate::log::control_record::{Kind, SEAL_SIZE, kind_and_size};
 use crate::log::health::Activity;
-use crate::planted::{self, Bug};
 use crate::reader::Reader;
 use bytes::Bytes;
 use protocol::message::record::RecordView;
@@ -61,7 +60,7 @@ impl Exact {
 }
 
 fn is_intact(entry: &StoredEntry, record: &[u8]) -> bool {
-    entry.verifies(record) || planted::is(Bug::UncheckedHeaders)
+    entry.verifies(record)
 }
 
 impl Reader {

@@ -7,15 +7,13 @@
 use super::{OpenedIndexes, Recovered, note};
 use crate::QueueSlot;
 use crate::checkpoint::{Checkpoint, CorruptRange, corrupt_range_end};
-use crate::consume_queue::Fed;
-use crate::consume_queue::StoredEntry;
+use crate::consume_queue::{Fed, StoredEntry};
 use crate::error::Error;
 use crate::indexed::{MessageAdds, MetadataAdds};
 use crate::log::control_record::{Kind, Metadata};
 use crate::log::log_walk::{LogWalk, Unsound, VerifiedBatch, records};
 use crate::log::segmented_log::SegmentedLog;
 use crate::message::{Hooks, MetaRecord};
-use crate::planted::{self, Bug};
 use protocol::message::record::{RECORD_SIZE_MIN, RecordView};
 use runtime::collections::{HashMap, hash_map};
 use std::collections::VecDeque;
@@ -78,14 +76,9 @@ impl<'a> Replay<'a> {
             .min(self.indexes.keys_from)
             .min(self.snapshot_position)
             .max(found.min);
-        if from >= self.end || planted::is(Bug::NoFeed) {
+        if from >= self.end {
             return Ok(());
         }
-        let from = if planted::is(Bug::FeedLastSegment) {
-            from.max(log.base_of(self.end))
-        } else {
-            from
-        };
         let after = boundaries.partition_point(|(start, _)| *start <= from);
         let boundary = after.checked_sub(1).and_then(|at| boundaries.get(at));
         let mut position = boundary.map_or(log.base_of(from), |(start, _)| *start).max(found.min);
@@ -166,9 +159,7 @@ impl<'a> Replay<'a> {
             MetadataAdds::BeginsQueue(begin) if is_missed_by_queues => {
                 queues.begin_empty(&begin.topic, begin.queue_id, begin.queue_offset, position)?;
             }
-            MetadataAdds::ForBroker | MetadataAdds::Imported(_)
-                if position >= self.snapshot_position && !planted::is(Bug::NoMetadataReplay) =>
-            {
+            MetadataAdds::ForBroker | MetadataAdds::Imported(_) if position >= self.snapshot_position => {
                 found.metadata.push(MetaRecord {
                     kind: meta.kind,
                     payload: meta.payload.to_vec(),

@@ -65,14 +65,6 @@ pub(crate) struct Arguments {
     /// Stop at the first failing seed.
     #[arg(long)]
     pub(crate) first: bool,
-    /// Run mutation tests: insert known cluster bugs one at a time and verify that each is detected.
-    #[cfg(feature = "museum")]
-    #[arg(long)]
-    pub(crate) museum: bool,
-    /// Insert this known bug.
-    #[cfg(feature = "museum")]
-    #[arg(long)]
-    pub(crate) planted: Option<runtime::planted::Bug>,
     /// Run every Nth seed in this process.
     #[arg(long, hide = true)]
     pub(crate) worker: Option<u64>,
@@ -127,12 +119,6 @@ impl Arguments {
         words.extend(self.transient.then(|| "--transient".to_owned()));
         let without = self.without.iter().filter_map(ValueEnum::to_possible_value);
         words.extend(without.flat_map(|action| ["--without".to_owned(), action.get_name().to_owned()]));
-        #[cfg(feature = "museum")]
-        words.extend(
-            self.planted
-                .iter()
-                .flat_map(|bug| ["--planted".to_owned(), format!("{bug:?}")]),
-        );
         words
     }
 }

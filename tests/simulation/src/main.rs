@@ -9,8 +9,6 @@
 )]
 
 mod arguments;
-#[cfg(feature = "museum")]
-mod museum;
 mod shrink;
 mod team;
 mod worker;
@@ -24,19 +22,12 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
     let arguments = Arguments::parse();
-    #[cfg(feature = "museum")]
-    if arguments.museum {
-        return end(museum::visit(&arguments));
-    }
     let outcome = match (arguments.worker, arguments.shrink) {
         (Some(worker), _) => worker::work(&arguments, worker),
         (None, Some(seed)) => shrink::shrink(&arguments, seed),
         (None, None) => team::run_all(&arguments),
     };
-    end(outcome)
-}
 
-fn end(outcome: Result<(), String>) -> ExitCode {
     match outcome {
         Ok(()) => ExitCode::SUCCESS,
         Err(problem) => {

@@ -57,16 +57,6 @@ pub(crate) fn run_all(arguments: &Arguments) -> Result<(), String> {
     verdict(arguments, &totals, failures.len())
 }
 
-/// Runs seeds in order until one fails. Returns that seed and its failure.
-///
-/// # Errors
-/// If a worker cannot be started.
-#[cfg(feature = "museum")]
-pub(crate) fn first_failure(arguments: &Arguments) -> Result<Option<(u64, String)>, String> {
-    let work = keep_working(arguments, 0, 1, Instant::now())?;
-    Ok(work.failures.into_iter().next())
-}
-
 /// Only the checker's report of lost messages counts: a seed that panics or hangs does not test the checker.
 fn canary_verdict(totals: &Totals) -> Result<(), String> {
     let (caught, seeds) = (totals.get("seeds-with-loss"), totals.get("seeds"));

@@ -27,8 +27,6 @@ pub(crate) fn work(arguments: &Arguments, stride: u64) -> Result<(), String> {
             .init();
     }
     let limit = arguments.minutes.map(|minutes| Duration::from_secs_f64(minutes * 60.0));
-    #[cfg(feature = "museum")]
-    runtime::planted::plant(arguments.planted);
     let (start, options) = (Instant::now(), arguments.options());
     let mut totals = Totals::default();
     let end = arguments.from.saturating_add(arguments.seeds);

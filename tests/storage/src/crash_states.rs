@@ -2,10 +2,9 @@
 //! again after a worst-case power cut. Some recoveries are themselves interrupted.
 
 use crate::examine::{Examined, examine};
-use crate::fates;
 use crate::history::{End, Expectation};
-use crate::stale;
 use crate::workload::{Incarnation, options, run_incarnation};
+use crate::{fates, stale};
 use engine::{FlushMode, StoreOptions, WritePath};
 use runtime::sim::{CrashPoint, DiskImage, Fate, FaultKind, Faults, MILLION, Moment};
 use std::collections::BTreeMap;
@@ -63,9 +62,6 @@ impl std::str::FromStr for StateId {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Extent {
     All,
-    /// All states up to the first failure.
-    #[cfg(feature = "museum")]
-    FirstFailure,
     Only(StateId),
 }
 
@@ -73,8 +69,6 @@ impl Extent {
     fn includes(self, id: StateId, totals: &Totals) -> bool {
         match self {
             Extent::All => true,
-            #[cfg(feature = "museum")]
-            Extent::FirstFailure => totals.failures.is_empty(),
             Extent::Only(only) => only == id && totals.failures.is_empty(),
         }
     }

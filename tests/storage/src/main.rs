@@ -1,4 +1,4 @@
-//! Storage engine checks, one per subcommand: `crash-states`, `bit-flips` and `museum`. Run them with `cargo xtask`.
+//! Storage engine checks, one per subcommand: `crash-states` and `bit-flips`. Run them with `cargo xtask`.
 #![expect(
     clippy::print_stdout,
     clippy::print_stderr,
@@ -11,8 +11,6 @@ mod examine;
 mod fates;
 mod history;
 mod messages;
-#[cfg(feature = "museum")]
-mod museum;
 mod scan;
 mod stale;
 mod store;
@@ -68,13 +66,6 @@ enum Check {
         #[arg(long)]
         jobs: Option<usize>,
     },
-    /// Run mutation tests: insert known bugs into the engine and verify that each is detected.
-    #[cfg(feature = "museum")]
-    Museum {
-        /// Maximum seeds per check and bug.
-        #[arg(long, default_value_t = 16)]
-        seeds: u64,
-    },
 }
 
 fn main() -> ExitCode {
@@ -82,8 +73,6 @@ fn main() -> ExitCode {
         Check::CrashStates { replay: Some(id), .. } => replay(id),
         Check::BitFlips { replay: Some(id), .. } => replay_flip(id),
         Check::BitFlips { flips, from, jobs, .. } => bit_flips(flips, from, jobs.unwrap_or_else(cores)),
-        #[cfg(feature = "museum")]
-        Check::Museum { seeds } => museum::run(seeds),
         Check::CrashStates { states, from, jobs, .. } => crash_states(states, from, jobs.unwrap_or_else(cores)),
     };
     match outcome {
