@@ -148,7 +148,7 @@ function clientTable(connection) {
 }
 
 /** Lists the dead letters of a group or, if no group is given, the groups that have any. */
-export function dead(name, options) {
+export function dead(name) {
   if (typeof name !== "string") {
     const found = runQuery("topicList").then((topics) => topics.filter((topic) => topic.startsWith(DEAD)).map((topic) => topic.slice(DEAD.length)));
     const list = found.then((names) => paged(names, (rows) => table([[t("Group"), (row) => el("a", { href: link("dead", row) }, row), "name"]], rows, t("No group has dead letters."))));
