@@ -28,6 +28,17 @@ impl fmt::Debug for Credentials {
     }
 }
 
+/// Why configured credentials cannot be used. It omits the input and the parser's error, which may contain a password.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum CredentialsError {
+    #[error(r#"expected {{"username":"NAME","password":"PASSWORD"}} or {{"accessKey":"NAME","secretKey":"PASSWORD"}}"#)]
+    InvalidJson,
+    #[error("expected the lines `accessKey: NAME` and `secretKey: PASSWORD`")]
+    InvalidYaml,
+    #[error("name or password is empty")]
+    Empty,
+}
+
 /// Credentials as written in configuration. `innerClientAuthenticationCredentials` and `conf/tools.yml` use access and
 /// secret keys; `initAuthenticationUser` uses a username and password.
 #[derive(Deserialize)]
@@ -110,11 +121,9 @@ impl Credentials {
     ///
     /// # Errors
     /// The text has neither form, or a value is empty. The error never quotes the text.
-    pub fn from_json(text: &str) -> Result<Credentials, String> {
-        let written: ConfiguredCredentials = serde_json::from_str(text).map_err(|_error| {
-            r#"expected {"username":"NAME","password":"PASSWORD"} or {"accessKey":"NAME","secretKey":"PASSWORD"}"#
-                .to_owned()
-        })?;
+    pub fn parse_json(text: &str) -> Result<Credentials, CredentialsError> {
+        let written: ConfiguredCredentials =
+            serde_json::from_str(text).map_err(|_error| CredentialsError::InvalidJson)?;
         Credentials::checked(&written)
     }
 
@@ -122,15 +131,33 @@ impl Credentials {
     ///
     /// # Errors
     /// A key is missing or empty. The error never quotes the text.
-    pub fn from_yaml(text: &str) -> Result<Credentials, String> {
-        let written: ConfiguredCredentials = serde_saphyr::from_str(text)
-            .map_err(|_error| "expected the lines `accessKey: NAME` and `secretKey: PASSWORD`".to_owned())?;
+    pub fn parse_yaml(text: &str) -> Result<Credentials, CredentialsError> {
+        let written: ConfiguredCredentials =
+            serde_saphyr::from_str(text).map_err(|_error| CredentialsError::InvalidYaml)?;
         Credentials::checked(&written)
     }
 
-    fn checked(written: &ConfiguredCredentials) -> Result<Credentials, String> {
+    /// Like [`Credentials::parse_json`], with the error as text.
+    ///
+    /// # Errors
+    /// As [`Credentials::parse_json`].
+    #[deprecated(note = "use `parse_json`, which returns a typed error")]
+    pub fn from_json(text: &str) -> Result<Credentials, String> {
+        Credentials::parse_json(text).map_err(|error| error.to_string())
+    }
+
+    /// Like [`Credentials::parse_yaml`], with the error as text.
+    ///
+    /// # Errors
+    /// As [`Credentials::parse_yaml`].
+    #[deprecated(note = "use `parse_yaml`, which returns a typed error")]
+    pub fn from_yaml(text: &str) -> Result<Credentials, String> {
+        Credentials::parse_yaml(text).map_err(|error| error.to_string())
+    }
+
+    fn checked(written: &ConfiguredCredentials) -> Result<Credentials, CredentialsError> {
         if written.access_key.trim().is_empty() || written.secret_key.trim().is_empty() {
-            return Err("name or password is empty".to_owned());
+            return Err(CredentialsError::Empty);
         }
         let accepted = written.accepted.as_ref().filter(|secret| !secret.trim().is_empty());
         Ok(Credentials {
@@ -181,9 +208,9 @@ mod tests {
     #[test]
     fn credentials_parse_from_json_and_yaml() {
         let texts = [
-            Credentials::from_json(r#"{"accessKey":"me","secretKey":"12345678"}"#),
-            Credentials::from_json(r#"{"username":"me","password":"12345678"}"#),
-            Credentials::from_yaml("# tools\naccessKey: me\nsecretKey: 12345678\n"),
+            Credentials::parse_json(r#"{"accessKey":"me","secretKey":"12345678"}"#),
+            Credentials::parse_json(r#"{"username":"me","password":"12345678"}"#),
+            Credentials::parse_yaml("# tools\naccessKey: me\nsecretKey: 12345678\n"),
         ];
         for read in texts {
             let read = read.unwrap();
@@ -196,8 +223,15 @@ mod tests {
             r#"{"username":"hush"}"#,
             r#"{"username":"","password":"hush"}"#,
         ] {
-            assert!(!Credentials::from_json(wrong).unwrap_err().contains("hush"));
+            let error = Credentials::parse_json(wrong).unwrap_err();
+            assert!(!format!("{error} {error:?}").contains("hush"));
         }
+    }
+
+    #[test]
+    fn the_json_error_shows_the_expected_form() {
+        let error = Credentials::parse_json("").unwrap_err().to_string();
+        assert!(error.starts_with(r#"expected {"username":"NAME","#), "{error}");
     }
 
     #[test]

@@ -21,6 +21,6 @@ pub use acl_table::{AclTable, CompiledAccount};
 pub use addresses::Addresses;
 pub use authorization::{Need, Permit, Resources};
 pub use call::Caller;
-pub use credentials::{Credentials, relay_announcement};
+pub use credentials::{Credentials, CredentialsError, relay_announcement};
 pub use guard::{AccessRequest, Guard, PROVIDER_KEYS, Refusal, check_provider};
 pub use principal::{IDENTITY_FIELDS, Peer, Principal};

@@ -31,5 +31,5 @@ pub async fn speak_tls() -> Result<(), String> {
         outgoing: true,
         ..TlsOptions::default()
     };
-    remoting::tls::apply(&options).await
+    remoting::tls::apply(&options).await.map_err(|error| error.to_string())
 }

@@ -85,8 +85,21 @@ const COMMANDS: &[Command] = &[
     mutating("redeliver", &["group", "msgId", "to-topic"]),
 ];
 
+/// Why a request is not a valid mqadmin command.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ArgumentError {
+    #[error("the console does not allow command {name:?} on this route")]
+    CommandNotAllowed { name: String },
+    #[error("the console does not allow option {name:?} for {command}")]
+    OptionNotAllowed { name: String, command: &'static str },
+    #[error("{name} has {size} bytes; the limit is {VALUE_MAX}")]
+    ValueTooLong { name: String, size: usize },
+    #[error("the request is not a JSON object of options: {0}")]
+    InvalidJson(#[from] serde_json::Error),
+}
+
 /// Builds the arguments of a read-only command from a URL query string.
-pub(crate) fn read_only_arguments(name: &str, query: &str) -> Result<Vec<String>, String> {
+pub(crate) fn read_only_arguments(name: &str, query: &str) -> Result<Vec<String>, ArgumentError> {
     arguments(
         find(name, false)?,
         form_urlencoded::parse(query.as_bytes()).into_owned().collect(),
@@ -94,10 +107,9 @@ pub(crate) fn read_only_arguments(name: &str, query: &str) -> Result<Vec<String>
 }
 
 /// Builds the arguments of a mutating command from a JSON object of strings, numbers and booleans.
-pub(crate) fn mutating_arguments(name: &str, body: &[u8]) -> Result<Vec<String>, String> {
+pub(crate) fn mutating_arguments(name: &str, body: &[u8]) -> Result<Vec<String>, ArgumentError> {
     let command = find(name, true)?;
-    let Fields(fields) = serde_json::from_slice(body)
-        .map_err(|error| format!("the request is not a JSON object of options: {error}"))?;
+    let Fields(fields) = serde_json::from_slice(body)?;
     let pairs = fields.into_iter().map(|(name, Scalar(value))| (name, value));
     arguments(command, pairs.collect())
 }
@@ -143,23 +155,26 @@ impl<'de> Visitor<'de> for Fields {
     }
 }
 
-fn find(name: &str, is_mutating: bool) -> Result<&'static Command, String> {
+fn find(name: &str, is_mutating: bool) -> Result<&'static Command, ArgumentError> {
     let mut commands = COMMANDS.iter();
     let found = commands.find(|command| command.name == name && command.is_mutating == is_mutating);
-    found.ok_or_else(|| format!("the console does not allow command {name:?} on this route"))
+    found.ok_or_else(|| ArgumentError::CommandNotAllowed { name: name.to_owned() })
 }
 
-fn arguments(command: &Command, pairs: Vec<(String, String)>) -> Result<Vec<String>, String> {
+fn arguments(command: &Command, pairs: Vec<(String, String)>) -> Result<Vec<String>, ArgumentError> {
     let mut arguments = vec![command.name.to_owned(), "--output=json".to_owned()];
     for (name, value) in pairs {
         if !command.options.contains(&name.as_str()) {
-            return Err(format!(
-                "the console does not allow option {name:?} for {}",
-                command.name
-            ));
+            return Err(ArgumentError::OptionNotAllowed {
+                name,
+                command: command.name,
+            });
         }
         if value.len() > VALUE_MAX {
-            return Err(format!("{name} has {} bytes; the limit is {VALUE_MAX}", value.len()));
+            return Err(ArgumentError::ValueTooLong {
+                name,
+                size: value.len(),
+            });
         }
         // Join name and value in one argument, so that a value is never parsed as an option.
         arguments.push(format!("--{name}={value}"));

@@ -23,22 +23,30 @@ use std::pin::Pin;
 /// The boxed future that [`Source`] methods return.
 pub type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + 'a>>;
 
+/// The broker's reason for rejecting a user. It is shown to that user.
+pub type Rejection = Box<dyn std::error::Error>;
+
+/// The broker has no metrics yet.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("the broker is still starting")]
+pub struct StillStarting;
+
 /// Provides the data about the broker and its cluster.
 pub trait Source {
     /// Returns the current access rules.
     fn rules(&self) -> Rules;
 
     /// Returns the named metrics, or all if `names` is empty, in the Prometheus text format.
-    fn metrics(&self, names: Vec<String>) -> BoxFuture<'_, Result<String, String>>;
+    fn metrics(&self, names: Vec<String>) -> BoxFuture<'_, Result<String, StillStarting>>;
 
     /// Returns the broker's health.
     fn health(&self) -> BoxFuture<'_, Health>;
 
-    /// Verifies a user name and password for the console. The error is the reason for the rejection.
-    fn sign_in(&self, credentials: Credentials, peer: IpAddr) -> BoxFuture<'_, Result<(), String>>;
+    /// Verifies a user name and password for the console.
+    fn sign_in(&self, credentials: Credentials, peer: IpAddr) -> BoxFuture<'_, Result<(), Rejection>>;
 
     /// Whether a user at this address may read the metrics.
-    fn may_read_metrics(&self, credentials: Credentials, peer: IpAddr) -> BoxFuture<'_, Result<(), String>>;
+    fn may_read_metrics(&self, credentials: Credentials, peer: IpAddr) -> BoxFuture<'_, Result<(), Rejection>>;
 
     /// Runs mqadmin as the user with these credentials and returns its output. The first argument is the command name.
     fn run_command(

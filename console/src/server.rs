@@ -4,7 +4,7 @@ use crate::Source;
 use crate::guard::Endpoints;
 use crate::sessions::Sessions;
 use crate::site::Site;
-use runtime::beside::BackgroundService;
+use runtime::background::{BackgroundService, StartError};
 use runtime::sync::{Either, race};
 use runtime::{TcpListener, TcpStream};
 use std::cell::Cell;
@@ -34,6 +34,14 @@ pub struct Options {
     pub retry_bind: bool,
 }
 
+/// The first listen address cannot be bound.
+#[derive(Debug, thiserror::Error)]
+#[error("cannot listen on {address}: {source}")]
+struct ListenError {
+    address: SocketAddr,
+    source: io::Error,
+}
+
 /// Runs the HTTP server on a dedicated thread. `source` is called on that thread.
 ///
 /// # Errors
@@ -41,7 +49,7 @@ pub struct Options {
 pub fn start_in_background<S: Source + 'static>(
     options: Options,
     source: impl FnOnce() -> S + Send + 'static,
-) -> Result<BackgroundService, String> {
+) -> Result<BackgroundService, StartError> {
     BackgroundService::start("http", move |life| async move {
         let port = options.listen.first().map_or(0, SocketAddr::port);
         let site = Rc::new(Site {
@@ -65,7 +73,7 @@ pub fn start_in_background<S: Source + 'static>(
                         accept(listener, site, connections).await;
                     });
                 }
-                Err(error) => return Err(format!("cannot listen on {address}: {error}")),
+                Err(source) => return Err(ListenError { address, source }),
             }
         }
         life.started().await;

@@ -61,7 +61,7 @@ impl Site {
             if let Some(name) = path.strip_prefix("/api/ask/") {
                 return match commands::read_only_arguments(name, query) {
                     Ok(arguments) => self.run_command(arguments, endpoints, &head.headers).await,
-                    Err(problem) => bad_request(&problem),
+                    Err(error) => bad_request(&error.to_string()),
                 };
             }
             return match path {
@@ -81,7 +81,7 @@ impl Site {
             self.source.rules().requires_sign_in && self.sessions.credentials_of(&head.headers).is_none();
         let body = match read(body, if is_anonymous { SIGN_IN_MAX } else { BODY_MAX }).await {
             Ok(body) => body,
-            Err(problem) => return bad_request(&problem),
+            Err(error) => return bad_request(&error.to_string()),
         };
         match path {
             "/api/sign-in" => self.sign_in(endpoints, &body).await,
@@ -89,7 +89,7 @@ impl Site {
             path => match path.strip_prefix("/api/do/") {
                 Some(name) => match commands::mutating_arguments(name, &body) {
                     Ok(arguments) => self.run_command(arguments, endpoints, &head.headers).await,
-                    Err(problem) => bad_request(&problem),
+                    Err(error) => bad_request(&error.to_string()),
                 },
                 None => not_found(path),
             },
@@ -105,7 +105,7 @@ impl Site {
             if let Err(cause) = self.source.may_read_metrics(credentials, endpoints.peer).await {
                 tracing::warn!(target: "audit", user = %user.escape_debug(), peer = %endpoints.peer, request = "/metrics", "refused");
                 runtime::sleep(WRONG_PASSWORD_DELAY).await;
-                return unauthorized(&cause);
+                return unauthorized(&cause.to_string());
             }
         }
         let names = form_urlencoded::parse(query.as_bytes())
@@ -113,7 +113,7 @@ impl Site {
             .filter(|(name, _)| name == "name[]");
         match self.source.metrics(names.map(|(_, value)| value).collect()).await {
             Ok(text) => respond(StatusCode::OK, PROMETHEUS, text),
-            Err(problem) => respond(StatusCode::SERVICE_UNAVAILABLE, TEXT, problem + "\n"),
+            Err(error) => respond(StatusCode::SERVICE_UNAVAILABLE, TEXT, format!("{error}\n")),
         }
     }
 
@@ -154,7 +154,7 @@ impl Site {
         if let Err(cause) = self.source.sign_in(credentials.clone(), endpoints.peer).await {
             tracing::warn!(target: "audit", user = %access_key.escape_debug(), peer = %endpoints.peer, "console sign-in rejected");
             runtime::sleep(WRONG_PASSWORD_DELAY).await;
-            return error_response(StatusCode::FORBIDDEN, &cause, "");
+            return error_response(StatusCode::FORBIDDEN, &cause.to_string(), "");
         }
         match self.sessions.begin(credentials) {
             Ok(cookie) => with_cookie(respond(StatusCode::OK, JSON, "{}"), &cookie),
@@ -174,14 +174,25 @@ impl Site {
     }
 }
 
-async fn read(mut body: Incoming, max: usize) -> Result<BytesMut, String> {
+/// Why a request body was not received.
+#[derive(Debug, thiserror::Error)]
+enum BodyError {
+    #[error("failed to read the request body: {0}")]
+    Read(#[source] hyper::Error),
+    #[error("the request is too long; the limit is {max} bytes")]
+    TooLong { max: usize },
+    #[error("the request body was not received within {} s", limit.as_secs())]
+    TimedOut { limit: Duration },
+}
+
+async fn read(mut body: Incoming, max: usize) -> Result<BytesMut, BodyError> {
     let reading = async {
         let mut read = BytesMut::new();
         while let Some(frame) = poll_fn(|cx| Pin::new(&mut body).poll_frame(cx)).await {
-            let frame = frame.map_err(|error| format!("failed to read the request body: {error}"))?;
+            let frame = frame.map_err(BodyError::Read)?;
             if let Ok(data) = frame.into_data() {
                 if read.len() + data.len() > max {
-                    return Err(format!("the request is too long; the limit is {max} bytes"));
+                    return Err(BodyError::TooLong { max });
                 }
                 read.extend_from_slice(&data);
             }
@@ -189,7 +200,7 @@ async fn read(mut body: Incoming, max: usize) -> Result<BytesMut, String> {
         Ok(read)
     };
     let read = runtime::timeout(BODY_TIMEOUT, reading).await;
-    read.map_err(|_late| format!("the request body was not received within {} s", BODY_TIMEOUT.as_secs()))
+    read.map_err(|_late| BodyError::TimedOut { limit: BODY_TIMEOUT })
         .flatten()
 }
 

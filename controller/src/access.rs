@@ -16,6 +16,7 @@ use protocol::response_code::ResponseCode;
 use remoting::access::{Denied, Gate, UserSource};
 use remoting::{Connection, RpcClient};
 use runtime::file;
+use std::convert::Infallible;
 use std::io;
 use std::path::Path;
 
@@ -132,11 +133,13 @@ pub(crate) async fn admit(controller: &Controller, connection: &Connection, fram
 }
 
 impl UserSource for Controller {
+    type Error = Infallible;
+
     fn rpc(&self) -> &RpcClient {
         &self.rpc
     }
 
-    async fn brokers(&self) -> Result<Vec<(String, String)>, String> {
+    async fn brokers(&self) -> Result<Vec<(String, String)>, Infallible> {
         let mut brokers = Vec::new();
         for (_name, group) in self.machine().groups.iter() {
             for (id, member) in &group.members {

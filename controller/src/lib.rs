@@ -22,7 +22,8 @@ mod service;
 mod survey;
 
 pub use access::PeerAuthentication;
-pub use peers::Peers;
+pub use members::MembershipError;
+pub use peers::{Peers, PeersError};
 pub use server::{Controller, Options, StartError};
 pub use service::Service;
 

@@ -68,39 +68,79 @@ pub(crate) fn set_peers_command(peers: &Peers) -> String {
     )
 }
 
+/// Why the configured peer list cannot be used with the stored membership.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum MembershipError {
+    /// The list under `key` names other controllers than the store does.
+    #[error(
+        "{key}={} disagrees with the stored membership, {stored}; {}",
+        configured.text(),
+        how_to_change(configured)
+    )]
+    NamesDiffer {
+        key: &'static str,
+        configured: Peers,
+        stored: String,
+    },
+    /// The stored membership has no names, and its size differs from the list's.
+    #[error(
+        "{key}={} disagrees with the stored membership, which has {stored} controller(s); {}",
+        configured.text(),
+        how_to_change(configured)
+    )]
+    SizeDiffers {
+        key: &'static str,
+        configured: Peers,
+        stored: usize,
+    },
+    #[error(
+        "controller {} was removed from its cluster; fix: leave it stopped, or empty its store, start it and run {}",
+        configured.own().name,
+        set_peers_command(configured)
+    )]
+    Removed { configured: Peers },
+}
+
+fn how_to_change(configured: &Peers) -> String {
+    format!(
+        "editing the list does not add or remove controllers; fix: restore the previous list and start this \
+         controller, start each new one with the new list and an empty store, then run {}",
+        set_peers_command(configured)
+    )
+}
+
 /// Returns the effective peers, given a stored membership.
 ///
 /// # Errors
-/// The configured list was never this cluster's, or this controller is no longer a member. The text includes the fix.
+/// The configured list was never this cluster's, or this controller is no longer a member.
 pub(crate) fn reconcile(
-    key: &str,
+    key: &'static str,
     configured: &Peers,
     membership: &Membership,
     identity: Option<&Identity>,
-) -> Result<Peers, String> {
-    let disagrees = |stored: String| {
-        format!(
-            "{key}={} disagrees with the stored membership, {stored}; editing the list does not add or remove controllers; fix: restore the \
-             previous list and start this controller, start each new one with the new list and an empty store, then run {}",
-            configured.text(),
-            set_peers_command(configured)
-        )
+) -> Result<Peers, MembershipError> {
+    let disagrees = |stored: String| MembershipError::NamesDiffer {
+        key,
+        configured: configured.clone(),
+        stored,
     };
     let Some(members) = named(membership, configured) else {
         let count = membership.nodes().count();
         return match identity {
             Some(identity) if identity.founders != configured.names() => Err(disagrees(identity.founders.clone())),
-            _ if count != configured.ids().len() => Err(disagrees(format!("which has {count} controller(s)"))),
+            _ if count != configured.ids().len() => Err(MembershipError::SizeDiffers {
+                key,
+                configured: configured.clone(),
+                stored: count,
+            }),
             _ => Ok(configured.clone()),
         };
     };
-    let own = &configured.own().name;
     let stored = configured.with_members(members);
     let Some(stored) = stored.filter(|stored| identity.is_none_or(|identity| identity.id == stored.own_id())) else {
-        return Err(format!(
-            "controller {own} was removed from its cluster; fix: leave it stopped, or empty its store, start it and run {}",
-            set_peers_command(configured)
-        ));
+        return Err(MembershipError::Removed {
+            configured: configured.clone(),
+        });
     };
     let names = configured.names();
     if stored.names() == names || identity.is_some_and(|identity| identity.known_lists.contains(&names)) {
@@ -132,9 +172,9 @@ mod tests {
         let (stored, two) = (membership(&[(0, ""), (1, "")]), peers("n0-a:1;n1-b:1"));
         assert_eq!(reconcile("k", &two, &stored, None), Ok(two.clone()));
         let longer = reconcile("k", &peers("n0-a:1;n1-b:1;n2-c:1"), &stored, None);
-        assert!(longer.unwrap_err().contains("set-peers"));
+        assert!(longer.unwrap_err().to_string().contains("set-peers"));
         let renamed = reconcile("k", &peers("n1-b:1;n2-c:1"), &stored, Some(&Identity::founder(&two)));
-        assert!(renamed.unwrap_err().contains("set-peers"));
+        assert!(renamed.unwrap_err().to_string().contains("set-peers"));
     }
 
     #[test]
@@ -151,6 +191,6 @@ mod tests {
         assert_eq!(running.text(), "n0-stored-n0:1;n1-b:1");
         assert!(reconcile("k", &peers("n1-b:1;n7-c:1"), &stored, Some(&identity)).is_err());
         let removed = reconcile("k", &alone, &membership(&[(1, "n0")]), Some(&identity));
-        assert!(removed.unwrap_err().contains("was removed"));
+        assert!(removed.unwrap_err().to_string().contains("was removed"));
     }
 }

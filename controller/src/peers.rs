@@ -18,40 +18,68 @@ pub struct Peer {
     pub address: String,
 }
 
+/// Why a peer list is rejected.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum PeersError {
+    #[error(
+        "controllerDLegerPeers is not set; fix: controllerDLegerPeers=n0-HOST:9878, with all controllers separated by ;"
+    )]
+    Empty,
+    #[error("controllerDLegerPeers has an invalid entry, {entry}; fix: write each as n0-HOST:PORT, separated by ;")]
+    InvalidEntry { entry: String },
+    #[error("controllerDLegerPeers names {name} twice; fix: give each controller a unique name")]
+    DuplicateName { name: String },
+    #[error(
+        "controllerDLegerSelfId={own} is not among controllerDLegerPeers={peers}; fix: set it to this controller's \
+         name in that list"
+    )]
+    SelfNotListed { own: String, peers: String },
+    /// An address update also changes a name, or this controller's own address.
+    #[error(
+        "{peers} differs from {current} in more than the addresses of other controllers; fix: keep all names, and the \
+         address of {own}; add and remove controllers with mqadmin controller set-peers"
+    )]
+    NotAnAddressChange {
+        peers: String,
+        current: String,
+        own: String,
+    },
+    #[error("{peers} repeats an address, whose vote would count twice; fix: give each controller a unique address")]
+    DuplicateAddress { peers: String },
+}
+
 impl Peers {
     /// Parses `controllerDLegerPeers` and `controllerDLegerSelfId`.
     ///
     /// # Errors
-    /// The list is invalid or does not contain `own`. The text includes the fix.
-    pub fn parse(peers: &str, own: &str) -> Result<Peers, String> {
-        Peers::of((0..).zip(Peers::parse_list(peers)?).collect(), own).ok_or_else(|| {
-            format!("controllerDLegerSelfId={own} is not among controllerDLegerPeers={peers}; fix: set it to this controller's name in that list")
+    /// The list is invalid or does not contain `own`.
+    pub fn parse(peers: &str, own: &str) -> Result<Peers, PeersError> {
+        let all = (0..).zip(Peers::parse_list(peers)?).collect();
+        Peers::of(all, own).ok_or_else(|| PeersError::SelfNotListed {
+            own: own.to_owned(),
+            peers: peers.to_owned(),
         })
     }
 
     /// Parses a peer list, sorted by name.
     ///
     /// # Errors
-    /// The list is empty, or has a malformed or duplicate entry. The text includes the fix.
-    pub(crate) fn parse_list(peers: &str) -> Result<Vec<Peer>, String> {
+    /// The list is empty, or has a malformed or duplicate entry.
+    pub(crate) fn parse_list(peers: &str) -> Result<Vec<Peer>, PeersError> {
         let mut by_name = BTreeMap::new();
         for text in peers.split(';').map(str::trim).filter(|text| !text.is_empty()) {
             let peer = text
                 .split_once('-')
                 .filter(|(name, address)| !name.is_empty() && has_port(address));
             let Some((name, address)) = peer else {
-                return Err(format!(
-                    "controllerDLegerPeers has an invalid entry, {text}; fix: write each as n0-HOST:PORT, separated by ;"
-                ));
+                return Err(PeersError::InvalidEntry { entry: text.to_owned() });
             };
             if by_name.insert(name.to_owned(), address.to_owned()).is_some() {
-                return Err(format!(
-                    "controllerDLegerPeers names {name} twice; fix: give each controller a unique name"
-                ));
+                return Err(PeersError::DuplicateName { name: name.to_owned() });
             }
         }
         if by_name.is_empty() {
-            return Err("controllerDLegerPeers is not set; fix: controllerDLegerPeers=n0-HOST:9878, with all controllers separated by ;".to_owned());
+            return Err(PeersError::Empty);
         }
         let all = by_name.into_iter().map(|(name, address)| Peer { name, address });
         Ok(all.collect())
@@ -70,23 +98,22 @@ impl Peers {
     /// Returns the same controllers with updated addresses for the other ones.
     ///
     /// # Errors
-    /// The new list changes anything else, or repeats an address. The text includes the fix.
-    pub(crate) fn moved(&self, peers: &str) -> Result<Peers, String> {
+    /// The new list changes anything else, or repeats an address.
+    pub(crate) fn moved(&self, peers: &str) -> Result<Peers, PeersError> {
         let own = self.own();
         let moved = Peers::parse(peers, &own.name)?;
         if moved.names() != self.names() || moved.own() != own {
-            return Err(format!(
-                "{peers} differs from {} in more than the addresses of other controllers; fix: keep all names, and the address of {}; add and \
-                 remove controllers with mqadmin controller set-peers",
-                self.text(),
-                own.name
-            ));
+            return Err(PeersError::NotAnAddressChange {
+                peers: peers.to_owned(),
+                current: self.text(),
+                own: own.name.clone(),
+            });
         }
         let addresses: BTreeSet<&String> = moved.all.values().map(|peer| &peer.address).collect();
         if addresses.len() < moved.all.len() {
-            return Err(format!(
-                "{peers} repeats an address, whose vote would count twice; fix: give each controller a unique address"
-            ));
+            return Err(PeersError::DuplicateAddress {
+                peers: peers.to_owned(),
+            });
         }
         let mut renumbered = self.clone();
         for peer in renumbered.all.values_mut() {
@@ -200,7 +227,8 @@ mod tests {
             "n0-a:1;n1-b:1;n2-a:1",
             "",
         ] {
-            assert!(peers.moved(refused).unwrap_err().contains("fix: "), "{refused}");
+            let error = peers.moved(refused).unwrap_err();
+            assert!(error.to_string().contains("fix: "), "{refused}");
         }
     }
 
@@ -214,7 +242,7 @@ mod tests {
             ("n0-h:1", "n1"),
         ] {
             let error = Peers::parse(peers, own).unwrap_err();
-            assert!(error.contains("fix: "), "{error}");
+            assert!(error.to_string().contains("fix: "), "{error}");
         }
     }
 }

@@ -1,11 +1,12 @@
 //! Online membership changes: the leader's procedure, and how every controller follows the result.
 
 use crate::members;
-use crate::peers::{Peer, Peers};
+use crate::peers::{Peer, Peers, PeersError};
 use crate::raft::{Membership, Node};
 use crate::server::Controller;
-use crate::survey::{self, Stage};
+use crate::survey::{self, Stage, StatusError};
 use openraft::ChangeMembers;
+use openraft::error::{ClientWriteError, RaftError};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::time::Duration;
@@ -15,38 +16,74 @@ const LIMIT: Duration = Duration::from_secs(20);
 /// Pause between polls of a controller that is catching up.
 const PAUSE: Duration = Duration::from_millis(100);
 
+/// Why a membership change was rejected or did not finish.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ChangeError {
+    #[error("another membership change is in progress; fix: retry when it has finished")]
+    InProgress,
+    #[error(transparent)]
+    InvalidList(#[from] PeersError),
+    #[error(
+        "{name} is at {current}, not {requested}; fix: keep its address in this list, and change addresses with \
+         mqadmin updateControllerConfig"
+    )]
+    AddressChanged {
+        name: String,
+        current: String,
+        requested: String,
+    },
+    #[error(
+        "{name} at {address} does not respond: {source}; fix: start it with the new list, or remove it from the list"
+    )]
+    Unreachable {
+        name: String,
+        address: String,
+        source: StatusError,
+    },
+    #[error("{name} runs a version that cannot change its membership; fix: upgrade it first")]
+    LegacyVersion { name: String },
+    #[error(
+        "{name} has the store of another cluster or of an earlier membership; fix: stop it, empty its store, and \
+         start it while this cluster runs"
+    )]
+    ForeignStore { name: String },
+    #[error("the membership change was interrupted: {0}; fix: repeat the command")]
+    Interrupted(#[source] Box<RaftError<u64, ClientWriteError<u64, Node>>>),
+    #[error(
+        "the membership change did not finish within {} s; fix: check the logs of the new controllers, then repeat \
+         the command, or run it with the previous list",
+        limit.as_secs()
+    )]
+    TimedOut { limit: Duration },
+}
+
 /// Makes the controllers of `list` the voters. New ones are learners until they have caught up. Repeating the request
 /// completes an interrupted change, and repeating it with the previous list reverts one.
 ///
 /// # Errors
-/// The change is invalid, was interrupted or timed out. The text includes the fix.
-pub(crate) async fn set_peers(controller: &Controller, list: &str) -> Result<(), String> {
+/// The change is invalid, was interrupted or timed out.
+pub(crate) async fn set_peers(controller: &Controller, list: &str) -> Result<(), ChangeError> {
     let Ok(_permit) = controller.reconfiguring.try_acquire() else {
-        return Err("another membership change is in progress; fix: retry when it has finished".to_owned());
+        return Err(ChangeError::InProgress);
     };
     let current = controller.options.peers.borrow().clone();
     let target = assign_ids(&current, &controller.membership(), Peers::parse_list(list)?)?;
     let changed = runtime::timeout(LIMIT, change(controller, &current, &target)).await;
-    changed.unwrap_or_else(|_elapsed| {
-        Err(format!(
-            "the membership change did not finish within {} s; fix: check the logs of the new controllers, then repeat the command, or run it \
-             with the previous list",
-            LIMIT.as_secs()
-        ))
-    })
+    changed.unwrap_or_else(|_elapsed| Err(ChangeError::TimedOut { limit: LIMIT }))
 }
 
 /// Existing members keep their ids. New ones get the lowest free ids in name order, as version 0.1 would number them.
-fn assign_ids(current: &Peers, membership: &Membership, list: Vec<Peer>) -> Result<BTreeMap<u64, Peer>, String> {
+fn assign_ids(current: &Peers, membership: &Membership, list: Vec<Peer>) -> Result<BTreeMap<u64, Peer>, ChangeError> {
     let mut free = (0..).filter(|id| current.get(*id).is_none() && membership.get_node(id).is_none());
     let mut target = BTreeMap::new();
     for peer in list {
         let id = match current.find(&peer.name) {
             Some((_id, known)) if known.address != peer.address => {
-                return Err(format!(
-                    "{} is at {}, not {}; fix: keep its address in this list, and change addresses with mqadmin updateControllerConfig",
-                    peer.name, known.address, peer.address
-                ));
+                return Err(ChangeError::AddressChanged {
+                    name: peer.name,
+                    current: known.address.clone(),
+                    requested: peer.address,
+                });
             }
             Some((id, _known)) => id,
             None => free.next().expect("the ids are unbounded"),
@@ -56,13 +93,13 @@ fn assign_ids(current: &Peers, membership: &Membership, list: Vec<Peer>) -> Resu
     Ok(target)
 }
 
-async fn change(controller: &Controller, current: &Peers, target: &BTreeMap<u64, Peer>) -> Result<(), String> {
+async fn change(controller: &Controller, current: &Peers, target: &BTreeMap<u64, Peer>) -> Result<(), ChangeError> {
     for peer in target.values().filter(|peer| *peer != current.own()) {
         check_candidate(controller, current, peer).await?;
     }
     let write = async |change: ChangeMembers<u64, Node>| {
         let written = controller.raft.change_membership(change, false).await;
-        written.map_err(|error| format!("the membership change was interrupted: {error}; fix: repeat the command"))
+        written.map_err(|error| ChangeError::Interrupted(Box::new(error)))
     };
     // This also adds names to a membership that version 0.1 stored.
     let mut nodes = members::nodes(current);
@@ -86,24 +123,20 @@ async fn change(controller: &Controller, current: &Peers, target: &BTreeMap<u64,
 }
 
 /// Every controller of the new list must be running, so that the change cannot lose the quorum.
-async fn check_candidate(controller: &Controller, current: &Peers, peer: &Peer) -> Result<(), String> {
+async fn check_candidate(controller: &Controller, current: &Peers, peer: &Peer) -> Result<(), ChangeError> {
     let Peer { name, address } = peer;
-    let status = survey::status(&controller.rpc, current, peer).await.map_err(|error| {
-        format!(
-            "{name} at {address} does not respond: {error}; fix: start it with the new list, or remove it from the list"
-        )
+    let status = survey::status(&controller.rpc, current, peer).await;
+    let status = status.map_err(|source| ChangeError::Unreachable {
+        name: name.clone(),
+        address: address.clone(),
+        source,
     })?;
     if status.is_legacy {
-        return Err(format!(
-            "{name} runs a version that cannot change its membership; fix: upgrade it first"
-        ));
+        return Err(ChangeError::LegacyVersion { name: name.clone() });
     }
     let has_store = status.stage == Stage::Voting || status.has_log();
     if has_store && (current.find(name).is_none() || status.founders != controller.identity.borrow().founders) {
-        return Err(format!(
-            "{name} has the store of another cluster or of an earlier membership; fix: stop it, empty its store, and start it while this \
-             cluster runs"
-        ));
+        return Err(ChangeError::ForeignStore { name: name.clone() });
     }
     Ok(())
 }

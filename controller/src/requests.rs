@@ -155,7 +155,7 @@ async fn handle(controller: &Controller, connection: &Connection, request: &Fram
         }
         RequestCode::CONTROLLER_SET_PEERS => {
             let changed = reconfigure::set_peers(controller, &String::from_utf8_lossy(request.body())).await;
-            changed.map_err(|problem| Refused::new(ResponseCode::CONTROLLER_INVALID_REQUEST, problem))?;
+            changed.map_err(|error| Refused::new(ResponseCode::CONTROLLER_INVALID_REQUEST, error.to_string()))?;
             Ok(Response::default())
         }
         RequestCode::CONTROLLER_REGISTER_BROKER => register(controller, request).await,
@@ -181,7 +181,8 @@ async fn update_config(options: &Options, text: &str) -> Result<(), Refused> {
     match entries.as_deref() {
         Ok([entry]) if entry.key == options.peers_key => {
             let moved = options.peers.borrow().moved(&entry.value);
-            let moved = moved.map_err(|problem| Refused::new(ResponseCode::CONTROLLER_INVALID_REQUEST, problem))?;
+            let moved =
+                moved.map_err(|error| Refused::new(ResponseCode::CONTROLLER_INVALID_REQUEST, error.to_string()))?;
             options.settings.set(options.peers_key, &moved.text()).await?;
             options.peers.replace(moved);
         }

@@ -3,7 +3,7 @@
 use crate::access::PeerAuthentication;
 use crate::groups::{Command, Outcome, Refused};
 use crate::liveness::Liveness;
-use crate::members::{self, Identity};
+use crate::members::{self, Identity, MembershipError};
 use crate::newcomer::{self, Joined, Newcomer};
 use crate::peers::{Peer, Peers};
 use crate::raft::{self, Change, LogStore, Machine, Membership, Network, Raft, StateMachine};
@@ -68,10 +68,10 @@ pub enum StartError {
     #[error("the controller cannot use {}: {source}; fix: set controllerStorePath to a writable directory", path.display())]
     Store { path: PathBuf, source: io::Error },
     #[error("the controller cannot start: {0}")]
-    Raft(String),
+    Raft(#[source] Box<dyn std::error::Error + Send + Sync>),
     /// The peer list disagrees with the stored membership.
-    #[error("{0}")]
-    Membership(String),
+    #[error(transparent)]
+    Membership(MembershipError),
 }
 
 /// Why a controller has to restart.
@@ -138,12 +138,11 @@ impl Controller {
         let saved = Identity::read(&directory).await.map_err(unusable)?;
         let connections = Connections::new(Limits::default()).signing(options.gate.credentials());
         let rpc = RpcClient::new(connections.clone(), Rc::new(NoRequests));
-        let failed = |error: &dyn fmt::Display| StartError::Raft(error.to_string());
         let configured = options.peers.borrow().clone();
         let votes = newcomer.stage() == Stage::Voting;
         let peers = if votes {
             let stored = StorageHelper::new(&mut log, &mut states).get_membership().await;
-            let stored = stored.map_err(|error| failed(&error))?;
+            let stored = stored.map_err(|error| StartError::Raft(Box::new(error)))?;
             stored_peers(
                 &options,
                 &rpc,
@@ -181,11 +180,11 @@ impl Controller {
             enable_elect: votes,
             ..openraft::Config::default()
         };
-        let config = config.validate().map_err(|error| failed(&error))?;
+        let config = config.validate().map_err(|error| StartError::Raft(Box::new(error)))?;
         let own_id = options.peers.borrow().own_id();
         let raft = Raft::new(own_id, Arc::new(config), network, log.clone(), states.clone())
             .await
-            .map_err(|error| failed(&error))?;
+            .map_err(|error| StartError::Raft(Box::new(error)))?;
         let mut reports = raft.metrics();
         let controller = Rc::new(Controller {
             options,

@@ -46,6 +46,29 @@ impl Status {
     }
 }
 
+/// Why a controller's status is unavailable.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum StatusError {
+    #[error(transparent)]
+    Request(#[from] RequestError),
+    #[error(transparent)]
+    Json(#[from] serde_json::Error),
+    #[error("{remark}")]
+    Rejected { remark: String },
+    /// A version 0.1 controller responded to the vote request with this Raft error.
+    #[error("{0}")]
+    Vote(serde_json::Value),
+    #[error("the controller at {address} is named {name}")]
+    WrongName { address: String, name: String },
+}
+
+impl StatusError {
+    fn rejected(response: &Frame) -> StatusError {
+        let remark = response.remark().unwrap_or_default().into_owned();
+        StatusError::Rejected { remark }
+    }
+}
+
 /// The statuses of those `targets` that respond under the expected name.
 pub(crate) async fn survey(rpc: &RpcClient, configured: &Peers, targets: &[Peer]) -> Vec<Status> {
     let statuses = join_all(targets.iter().map(|peer| status(rpc, configured, peer))).await;
@@ -56,35 +79,37 @@ pub(crate) async fn survey(rpc: &RpcClient, configured: &Peers, targets: &[Peer]
 ///
 /// # Errors
 /// The controller does not respond, or a controller with another name responds.
-pub(crate) async fn status(rpc: &RpcClient, configured: &Peers, peer: &Peer) -> Result<Status, String> {
+pub(crate) async fn status(rpc: &RpcClient, configured: &Peers, peer: &Peer) -> Result<Status, StatusError> {
     let response = invoke(rpc, peer, Rpc::STATUS, Vec::new()).await?;
     let status = match response.response_code() {
-        ResponseCode::SUCCESS => serde_json::from_slice(response.body()).map_err(|error| error.to_string())?,
+        ResponseCode::SUCCESS => serde_json::from_slice(response.body())?,
         ResponseCode::CONTROLLER_NOT_LEADER | ResponseCode::REQUEST_CODE_NOT_SUPPORTED => {
             legacy_status(rpc, configured, peer).await?
         }
-        _ => return Err(response.remark().unwrap_or_default().into_owned()),
+        _ => return Err(StatusError::rejected(&response)),
     };
     if status.name != peer.name {
-        return Err(format!("the controller at {} is named {}", peer.address, status.name));
+        return Err(StatusError::WrongName {
+            address: peer.address.clone(),
+            name: status.name,
+        });
     }
     Ok(status)
 }
 
 /// Version 0.1 has no status request, and after a restart its response to [`Rpc::HAS_BEGUN`] is wrong. A request for
 /// the lowest possible vote changes nothing, and the response carries the vote and the end of the log.
-async fn legacy_status(rpc: &RpcClient, configured: &Peers, peer: &Peer) -> Result<Status, String> {
-    let probe = serde_json::to_vec(&VoteRequest::<u64>::new(Vote::default(), None));
-    let response = invoke(rpc, peer, Rpc::VOTE, probe.map_err(|error| error.to_string())?).await?;
+async fn legacy_status(rpc: &RpcClient, configured: &Peers, peer: &Peer) -> Result<Status, StatusError> {
+    let probe = serde_json::to_vec(&VoteRequest::<u64>::new(Vote::default(), None))?;
+    let response = invoke(rpc, peer, Rpc::VOTE, probe).await?;
     let (stage, vote, last_log_id) = match response.response_code() {
         ResponseCode::SUCCESS => {
-            let result: Result<VoteResponse<u64>, serde_json::Value> =
-                serde_json::from_slice(response.body()).map_err(|error| error.to_string())?;
-            let state = result.map_err(|error| error.to_string())?;
+            let result: Result<VoteResponse<u64>, serde_json::Value> = serde_json::from_slice(response.body())?;
+            let state = result.map_err(StatusError::Vote)?;
             (Stage::Voting, state.vote, state.last_log_id)
         }
         ResponseCode::CONTROLLER_INVALID_REQUEST => (Stage::Undecided, Vote::default(), None),
-        _ => return Err(response.remark().unwrap_or_default().into_owned()),
+        _ => return Err(StatusError::rejected(&response)),
     };
     Ok(Status {
         name: peer.name.clone(),
@@ -97,7 +122,7 @@ async fn legacy_status(rpc: &RpcClient, configured: &Peers, peer: &Peer) -> Resu
     })
 }
 
-async fn invoke(rpc: &RpcClient, peer: &Peer, code: RequestCode, body: Vec<u8>) -> Result<Frame, String> {
+async fn invoke(rpc: &RpcClient, peer: &Peer, code: RequestCode, body: Vec<u8>) -> Result<Frame, RequestError> {
     let body = Bytes::from(body);
     let send = || rpc.invoke(&peer.address, code, |_header| {}, body.clone(), RPC_TIMEOUT);
     let response = match send().await {
@@ -105,8 +130,5 @@ async fn invoke(rpc: &RpcClient, peer: &Peer, code: RequestCode, body: Vec<u8>) 
         Err(RequestError::Closed { .. }) => send().await,
         response => response,
     };
-    response.map_err(|error| {
-        rpc.disconnect(&peer.address);
-        error.to_string()
-    })
+    response.inspect_err(|_error| rpc.disconnect(&peer.address))
 }

@@ -10,6 +10,7 @@ use protocol::request_code::RequestCode;
 use remoting::RpcClient;
 use remoting::access::{Gate, UserSource};
 use remoting::config_table::Settings;
+use std::convert::Infallible;
 
 /// Builds the authentication gate from the configuration.
 pub(crate) fn gate(settings: &Settings) -> Result<Gate, Error> {
@@ -17,24 +18,25 @@ pub(crate) fn gate(settings: &Settings) -> Result<Gate, Error> {
     for key in ["innerClientAuthenticationCredentials", "initAuthenticationUser"] {
         let text = settings.text(key);
         if !text.is_empty() {
-            let account = Credentials::from_json(text);
-            accounts.push(account.map_err(|problem| Error::Access(format!("invalid {key}: {problem}")))?);
+            let account = Credentials::parse_json(text);
+            accounts.push(account.map_err(|source| Error::Credentials { key, source })?);
         }
     }
     let authentication = settings.bool("authenticationEnabled");
     if authentication && accounts.is_empty() {
-        let text = "authenticationEnabled=true requires an account; fix: set innerClientAuthenticationCredentials to the brokers' value";
-        return Err(Error::Access(text.to_owned()));
+        return Err(Error::NoAccount);
     }
     Ok(Gate::new(authentication, &accounts))
 }
 
 impl UserSource for NameServer {
+    type Error = Infallible;
+
     fn rpc(&self) -> &RpcClient {
         &self.brokers
     }
 
-    async fn brokers(&self) -> Result<Vec<(String, String)>, String> {
+    async fn brokers(&self) -> Result<Vec<(String, String)>, Infallible> {
         let groups = self.routes().borrow().cluster_info().broker_addr_table;
         let mut brokers = Vec::new();
         for group in groups.into_values() {

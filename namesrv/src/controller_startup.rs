@@ -18,7 +18,7 @@ pub async fn start_controller(
         let settings_now = settings.get();
         let own = settings_now.text("controllerDLegerSelfId");
         let peers_key = "controllerDLegerPeers";
-        let peers = Peers::parse(settings_now.text(peers_key), own).map_err(Error::Controller)?;
+        let peers = Peers::parse(settings_now.text(peers_key), own)?;
         Options {
             group: settings_now.text("controllerDLegerGroup").to_owned(),
             peers: Rc::new(peers.into()),
@@ -30,6 +30,5 @@ pub async fn start_controller(
             peer_authentication: PeerAuthentication::named(settings_now.text("controllerPeerAuthentication")),
         }
     };
-    let started = Service::start(options).await;
-    started.map_err(|error| Error::Controller(error.to_string()))
+    Ok(Service::start(options).await?)
 }

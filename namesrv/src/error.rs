@@ -2,6 +2,8 @@
 
 use crate::kv_config;
 use crate::route_table::RouteError;
+use auth::CredentialsError;
+use controller::PeersError;
 use protocol::body::BodyError;
 use protocol::header::HeaderError;
 use protocol::response_code::ResponseCode;
@@ -33,15 +35,27 @@ pub enum Error {
     /// `bindAddress` is not an IP address.
     #[error("bindAddress={value} is not an IP address")]
     BindAddress { value: String },
-    /// The authentication settings are invalid.
-    #[error("{0}")]
-    Access(String),
+    /// A configured account cannot be parsed.
+    #[error("invalid {key}: {source}")]
+    Credentials {
+        key: &'static str,
+        source: CredentialsError,
+    },
+    /// Authentication is enabled, but no account is configured.
+    #[error(
+        "authenticationEnabled=true requires an account; fix: set innerClientAuthenticationCredentials to the \
+         brokers' value"
+    )]
+    NoAccount,
     /// The port is in use, or the address is not local.
     #[error("failed to listen on {address}: {error}; is another name server running? set listenPort to a free port")]
     Listen { address: SocketAddr, error: io::Error },
+    /// The controller's peer list is invalid.
+    #[error(transparent)]
+    Peers(#[from] PeersError),
     /// The controller failed to start.
-    #[error("{0}")]
-    Controller(String),
+    #[error(transparent)]
+    Controller(#[from] controller::StartError),
 }
 
 /// Why a request is refused.

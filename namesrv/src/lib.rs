@@ -20,7 +20,7 @@ pub mod route_table;
 
 pub use controller_startup::start_controller;
 pub use error::Error;
-pub use name_server::{NameServer, beside};
+pub use name_server::{NameServer, start_in_background};
 
 #[cfg(test)]
 mod name_server_tests;

@@ -19,7 +19,7 @@ use remoting::config_table::Settings;
 use remoting::{
     CloseReason, Connection, Connections, Handler, Limits, NoRequests, PersistedSettings, RpcClient, serve,
 };
-use runtime::beside::BackgroundService;
+use runtime::background::{BackgroundService, StartError};
 use runtime::machine;
 use runtime::sync::{Notify, Semaphore};
 use runtime::{Instant, JoinHandle, TcpListener, file, spawn};
@@ -57,14 +57,12 @@ pub struct NameServer {
 ///
 /// # Errors
 /// Same as [`NameServer::start`].
-pub fn beside(settings: Settings) -> Result<BackgroundService, String> {
+pub fn start_in_background(settings: Settings) -> Result<BackgroundService, StartError> {
     BackgroundService::start("namesrv", |life| async move {
-        let server = NameServer::start(settings, None, |name| std::env::var(name).ok())
-            .await
-            .map_err(|error| error.to_string())?;
+        let server = NameServer::start(settings, None, |name| std::env::var(name).ok()).await?;
         life.started().await;
         server.stop().await;
-        Ok(())
+        Ok::<(), Error>(())
     })
 }
 

@@ -215,12 +215,14 @@ impl Brokers {
 }
 
 impl UserSource for Brokers {
+    type Error = Refusal;
+
     fn rpc(&self) -> &RpcClient {
         self.own.rpc()
     }
 
-    async fn brokers(&self) -> Result<Vec<(String, String)>, String> {
-        let masters = self.masters().await.map_err(|refusal| refusal.text)?;
+    async fn brokers(&self) -> Outcome<Vec<(String, String)>> {
+        let masters = self.masters().await?;
         let is_reachable = |address: &String| self.own.rpc().open_connection(address).is_some();
         if !masters.values().any(is_reachable) {
             // The masters may have changed.

@@ -1,6 +1,6 @@
 //! Parses `rmq-proxy.json`, RocketMQ's proxy configuration file.
 
-use crate::Options;
+use crate::{Error, Options};
 use auth::{Credentials, Guard};
 use remoting::tls::{CONFIG_FILE, TlsOptions};
 use runtime::probe::{IoPath, Refusal};
@@ -41,7 +41,8 @@ const KEYS: [&str; 20] = [
     "useTLS",
 ];
 
-const OWN: &str = "innerClientAuthenticationCredentials";
+/// The key of the proxy's own credentials.
+pub(crate) const OWN: &str = "innerClientAuthenticationCredentials";
 
 /// The parsed configuration file.
 struct File(Map<String, Value>);
@@ -51,13 +52,10 @@ impl Options {
     ///
     /// # Errors
     /// The file is unreadable, a value is invalid, or no name server is configured.
-    pub fn read(path: Option<&Path>, name_servers: Option<String>) -> Result<Options, String> {
+    pub fn read(path: Option<&Path>, name_servers: Option<String>) -> Result<Options, Error> {
         let options = Options::read_unchecked(path, name_servers)?;
         if options.guard.authentication && options.credentials.is_none() {
-            return Err(format!(
-                "authenticationEnabled=true and enableACL=true need {OWN}, which the proxy uses to fetch users from the \
-                 brokers; fix: set it to the same value as in the broker configuration"
-            ));
+            return Err(Error::NoCredentials);
         }
         Ok(options)
     }
@@ -71,12 +69,10 @@ impl Options {
         name_servers: String,
         guard: Guard,
         credentials: Option<Credentials>,
-    ) -> Result<Options, String> {
+    ) -> Result<Options, Error> {
         let options = Options::read_unchecked(path, Some(name_servers))?;
         if options.guard.authentication && guard.is_open() {
-            let text = "the proxy's file enables authentication and the broker's does not, so clients could bypass the proxy; \
-                        fix: set authenticationEnabled=true or aclEnable=true in the broker's file too";
-            return Err(text.to_owned());
+            return Err(Error::BrokerWithoutAuthentication);
         }
         Ok(Options {
             allow_anonymous: guard.is_open(),
@@ -89,7 +85,7 @@ impl Options {
         })
     }
 
-    fn read_unchecked(path: Option<&Path>, name_servers: Option<String>) -> Result<Options, String> {
+    fn read_unchecked(path: Option<&Path>, name_servers: Option<String>) -> Result<Options, Error> {
         let file = File(path.map(read).transpose()?.unwrap_or_default());
         let is_set = |addresses: &String| !addresses.trim().is_empty();
         let name_servers = name_servers.filter(is_set).or_else(|| file.text("namesrvAddr"));
@@ -97,14 +93,13 @@ impl Options {
             None => IpAddr::V4(Ipv4Addr::UNSPECIFIED),
             Some(address) => {
                 let parsed = address.parse();
-                parsed.map_err(|_error| format!("bindAddress={address} is not a valid IP address"))?
+                parsed.map_err(|_error| Error::InvalidBindAddress { value: address })?
             }
         };
         let remoting_port = file.number("remotingListenPort", DEFAULT_REMOTING_PORT)?;
         let (guard, credentials) = file.access()?;
         Ok(Options {
-            name_servers: name_servers
-                .ok_or("no name server is configured; fix: pass -n HOST:9876, or set namesrvAddr in the file")?,
+            name_servers: name_servers.ok_or(Error::NoNameServer)?,
             listen: SocketAddr::new(address, file.number("grpcServerPort", DEFAULT_PORT)?),
             remoting: (remoting_port != 0).then(|| SocketAddr::new(address, remoting_port)),
             remoting_name: file.text("remotingAccessAddr"),
@@ -117,16 +112,20 @@ impl Options {
     }
 }
 
-fn read(path: &Path) -> Result<Map<String, Value>, String> {
-    let shown = path.display();
+fn read(path: &Path) -> Result<Map<String, Value>, Error> {
     let bytes = runtime::core::run_here(&BLOCKING, runtime::file::read(path)).flatten();
-    let bytes = bytes.map_err(|error| format!("failed to read {shown}: {error}"))?;
+    let bytes = bytes.map_err(|source| Error::ReadFile {
+        path: path.to_owned(),
+        source,
+    })?;
     let text = bytes.strip_prefix(b"\xEF\xBB\xBF").unwrap_or(&bytes);
-    let file: Map<String, Value> =
-        serde_json::from_slice(text).map_err(|error| format!("{shown} is not a JSON object: {error}"))?;
+    let file: Map<String, Value> = serde_json::from_slice(text).map_err(|source| Error::ParseFile {
+        path: path.to_owned(),
+        source,
+    })?;
     if file.contains_key(OWN) {
         let protected = runtime::core::run_here(&BLOCKING, runtime::file::deny_others(path));
-        protected.map_err(|error| format!("failed to create an event loop: {error}"))?;
+        protected.map_err(Error::EventLoop)?;
     }
     let ignored: Vec<&str> = file
         .keys()
@@ -134,22 +133,23 @@ fn read(path: &Path) -> Result<Map<String, Value>, String> {
         .filter(|key| !KEYS.contains(key))
         .collect();
     if !ignored.is_empty() {
+        let shown = path.display();
         tracing::info!(keys = ignored.join(", "), file = %shown, "ignoring configuration keys that have no effect");
     }
     Ok(file)
 }
 
 /// Reads the account in `conf/tools.yml`, which RocketMQ's proxy uses to sign requests under ACL 1.0.
-fn tools_account() -> Result<Credentials, String> {
+fn tools_account() -> Result<Credentials, Error> {
     let home = std::env::var_os("ROCKETMQ_HOME").unwrap_or_default();
     let path = Path::new(&home).join("conf/tools.yml");
     let bytes = runtime::core::run_here(&BLOCKING, runtime::file::read(&path)).flatten();
-    let account = bytes.map_err(|error| error.to_string());
-    let account = account.and_then(|bytes| Credentials::from_yaml(&String::from_utf8_lossy(&bytes)));
-    account.map_err(|problem| {
-        let path = path.display();
-        format!("enableAclRpcHookForClusterMode=true needs {path}: {problem}; fix: set ROCKETMQ_HOME, or {OWN}")
-    })
+    let bytes = bytes.map_err(|source| Error::ReadToolsAccount {
+        path: path.clone(),
+        source,
+    })?;
+    let account = Credentials::parse_yaml(&String::from_utf8_lossy(&bytes));
+    account.map_err(|source| Error::InvalidToolsAccount { path, source })
 }
 
 impl File {
@@ -164,29 +164,27 @@ impl File {
     }
 
     /// Returns a number, which may be written as a string.
-    fn number<T: TryFrom<u64>>(&self, key: &str, default: T) -> Result<T, String> {
+    fn number<T: TryFrom<u64>>(&self, key: &'static str, default: T) -> Result<T, Error> {
         let Some(text) = self.text(key) else {
             return Ok(default);
         };
         let number = text.trim().parse::<u64>().ok();
         let number = number.and_then(|number| T::try_from(number).ok());
-        number.ok_or_else(|| format!("{key}={text} is not an integer in the allowed range"))
+        number.ok_or(Error::InvalidNumber { key, value: text })
     }
 
-    fn flag(&self, key: &str, default: bool) -> Result<bool, String> {
+    fn flag(&self, key: &'static str, default: bool) -> Result<bool, Error> {
         let Some(text) = self.text(key) else {
             return Ok(default);
         };
         let flag = text.trim().to_ascii_lowercase().parse();
-        flag.map_err(|_error| format!("{key}={text} must be true or false"))
+        flag.map_err(|_error| Error::InvalidFlag { key, value: text })
     }
 
     /// Returns the access control settings and the proxy's own credentials.
-    fn access(&self) -> Result<(Guard, Option<Credentials>), String> {
-        let own = self.text(OWN).map(|text| Credentials::from_json(&text));
-        let credentials = own
-            .transpose()
-            .map_err(|problem| format!("{OWN} is invalid: {problem}"))?;
+    fn access(&self) -> Result<(Guard, Option<Credentials>), Error> {
+        let own = self.text(OWN).map(|text| Credentials::parse_json(&text));
+        let credentials = own.transpose().map_err(Error::InvalidCredentials)?;
         let credentials = match credentials {
             None if self.flag("enableAclRpcHookForClusterMode", false)? => Some(tools_account()?),
             credentials => credentials,
@@ -202,19 +200,17 @@ impl File {
             ..Guard::default()
         };
         if guard.authorization && !guard.authentication {
-            let text = "authorizationEnabled=true has no effect with authenticationEnabled=false, because a client can claim \
-                        to be any user; fix: set authenticationEnabled=true";
-            return Err(text.to_owned());
+            return Err(Error::AuthorizationWithoutAuthentication);
         }
         for key in auth::PROVIDER_KEYS.into_iter().filter(|_key| guard.authentication) {
             let class = self.text(key).unwrap_or_default();
-            auth::check_provider(&class).map_err(|what| format!("{key}={class} {what}; fix: remove the key"))?;
+            auth::check_provider(&class).map_err(|reason| Error::UnsupportedProvider { key, class, reason })?;
         }
         Ok((guard, credentials.map(Credentials::for_server)))
     }
 
     /// Like RocketMQ's proxy, uses a self-signed certificate unless `tlsTestModeEnable` is false.
-    fn tls(&self) -> Result<TlsOptions, String> {
+    fn tls(&self) -> Result<TlsOptions, Error> {
         let mut options = TlsOptions {
             server_mode: self.text("tls.server.mode").unwrap_or_else(|| "permissive".to_owned()),
             config_file: self
@@ -232,10 +228,7 @@ impl File {
                 ("tlsKeyPath", "tls.server.keyPath"),
             ] {
                 let path = self.text(key);
-                set(
-                    property,
-                    path.ok_or_else(|| format!("tlsTestModeEnable=false needs {key}"))?,
-                );
+                set(property, path.ok_or(Error::NoTlsPath { key })?);
             }
         }
         Ok(options)
@@ -257,12 +250,12 @@ mod tests {
     #[test]
     fn numbers_may_be_strings() {
         let file = file(json!({"a": 8082, "b": "8083", "c": 70000, "d": true}));
-        let port = |key| file.number::<u16>(key, DEFAULT_PORT);
+        let port = |key| file.number::<u16>(key, DEFAULT_PORT).ok();
         assert_eq!(
             (port("a"), port("b"), port("x")),
-            (Ok(8082), Ok(8083), Ok(DEFAULT_PORT))
+            (Some(8082), Some(8083), Some(DEFAULT_PORT))
         );
-        assert!(port("c").is_err() && port("d").is_err());
+        assert!(port("c").is_none() && port("d").is_none());
     }
 
     #[test]

@@ -11,6 +11,7 @@ mod clients;
 pub mod config;
 #[doc(hidden)]
 pub mod decoders;
+mod error;
 pub mod grpc;
 mod in_flight;
 mod lite;
@@ -31,4 +32,5 @@ mod settings;
 mod transactions;
 mod wire;
 
+pub use error::Error;
 pub use service::{Options, Proxy, start_in_background};

@@ -84,7 +84,7 @@ fn options(arguments: &Arguments) -> Result<Options, String> {
         .namesrv_addr
         .clone()
         .or_else(|| std::env::var("NAMESRV_ADDR").ok());
-    Options::read(arguments.proxy_config_path.as_deref(), addresses)
+    Options::read(arguments.proxy_config_path.as_deref(), addresses).map_err(|error| error.to_string())
 }
 
 fn check_mode(mode: &str) -> Result<(), String> {
@@ -97,10 +97,12 @@ fn check_mode(mode: &str) -> Result<(), String> {
 
 fn serve(options: Options) -> Result<(), String> {
     let served = runtime::core::run_here(&BLOCKING, async {
-        remoting::tls::apply(&options.tls).await?;
+        remoting::tls::apply(&options.tls)
+            .await
+            .map_err(|error| error.to_string())?;
         runtime::spawn(remoting::tls::watch(options.tls.clone()));
         let (listen, remoting) = (options.listen, options.remoting);
-        let proxy = Proxy::start(options)?;
+        let proxy = Proxy::start(options).map_err(|error| error.to_string())?;
         let remoting = remoting.map_or(String::new(), |address| format!(", remoting on {address}"));
         runtime::output::print(&format!("The proxy boot success. gRPC on {listen}{remoting}\n"));
         runtime::service_manager::ready(&format!("serving gRPC at {listen}"));

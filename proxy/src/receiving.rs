@@ -14,11 +14,11 @@ use crate::wire::{
 };
 use bytes::Bytes;
 use protocol::frame::Frame;
-use protocol::header::Header;
 use protocol::header::lite::{PopLiteMessageRequest, PopLiteMessageResponse};
 use protocol::header::pop::{PopMessageRequest, PopMessageResponse};
+use protocol::header::{Header, HeaderError};
 use protocol::message::properties::names;
-use protocol::message::receipt::{PopTexts, PopTopic, PoppedQueue, ReceiptHandle};
+use protocol::message::receipt::{BadPopText, PopTexts, PopTopic, PoppedQueue, ReceiptHandle};
 use protocol::message::record::{RecordView, Records};
 use protocol::request_code::RequestCode;
 use protocol::response_code::ResponseCode;
@@ -227,7 +227,7 @@ async fn pop(proxy: &Rc<Proxy>, address: &str, pop_request: &PopRequest) -> Outc
         let text = format!("invalid pop response from broker {address}: {problem}");
         Refusal::new(Code::InternalServerError, text)
     };
-    let all_metadata = PopMetadata::read(&response, pop_request).map_err(internal_error)?;
+    let all_metadata = PopMetadata::read(&response, pop_request).map_err(|error| internal_error(error.to_string()))?;
     let broker_name = brokers.name_of(&pop_request.topic, address).await?;
     let mut popped = Vec::new();
     for (number, record) in Records::new(response.body()).enumerate() {
@@ -265,6 +265,15 @@ enum PopMetadata {
     Lite(PopLiteMessageResponse, Vec<i32>),
 }
 
+/// Why the header of a pop response is invalid.
+#[derive(Debug, thiserror::Error)]
+enum PopMetadataError {
+    #[error(transparent)]
+    Header(#[from] HeaderError),
+    #[error(transparent)]
+    Offsets(#[from] BadPopText),
+}
+
 /// The location of a popped message and its number of earlier deliveries.
 struct MessageMetadata {
     /// The broker name is not filled in yet.
@@ -274,20 +283,20 @@ struct MessageMetadata {
 }
 
 impl PopMetadata {
-    fn read(response: &Frame, pop_request: &PopRequest) -> Result<PopMetadata, String> {
+    fn read(response: &Frame, pop_request: &PopRequest) -> Result<PopMetadata, PopMetadataError> {
         if let PopHeader::Lite(_header) = &pop_request.header {
-            let fields = PopLiteMessageResponse::decode(response.ext()).map_err(|error| error.to_string())?;
+            let fields = PopLiteMessageResponse::decode(response.ext())?;
             let counts = fields.order_count_info.as_deref().unwrap_or_default().split(';');
             let counts = counts.map(|count| count.parse().unwrap_or(0)).collect();
             return Ok(PopMetadata::Lite(fields, counts));
         }
-        let fields = PopMessageResponse::decode(response.ext()).map_err(|error| error.to_string())?;
+        let fields = PopMessageResponse::decode(response.ext())?;
         let texts = PopTexts {
             start_offsets: fields.start_offset_info.clone().unwrap_or_default(),
             offsets: fields.msg_offset_info.clone().unwrap_or_default(),
             order_counts: fields.order_count_info.clone().unwrap_or_default(),
         };
-        let queues = texts.read().map_err(|error| error.to_string())?;
+        let queues = texts.read()?;
         Ok(PopMetadata::Queues(fields, queues))
     }
 

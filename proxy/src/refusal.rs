@@ -5,7 +5,8 @@ use protocol::response_code::ResponseCode;
 use remoting::RequestError;
 
 /// The application-level error of a call.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{text}")]
 pub(crate) struct Refusal {
     pub(crate) code: Code,
     pub(crate) text: String,

@@ -8,6 +8,7 @@
 pub(crate) mod destination;
 
 use crate::brokers::Brokers;
+use crate::refusal::Refusal;
 use crate::service::Proxy;
 use auth::{Credentials, relay_announcement};
 use bytes::Bytes;
@@ -20,7 +21,7 @@ use protocol::header::name_server::GetRouteInfoRequest;
 use protocol::header_writer::HeaderWriter;
 use protocol::request_code::RequestCode;
 use protocol::response_code::ResponseCode;
-use remoting::{CloseReason, Connection, ConnectionId, Connections, Handler, Limits, RpcClient};
+use remoting::{CloseReason, Connection, ConnectionId, Connections, Handler, Limits, RequestError, RpcClient};
 use runtime::collections::{HashMap, hash_map};
 use std::cell::RefCell;
 use std::rc::{Rc, Weak};
@@ -30,6 +31,16 @@ use std::time::Duration;
 const CLIENT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum bytes queued for a broker that is not reading. Beyond this, the connection is closed.
 const OUTPUT_BYTES_MAX: usize = 64 * 1024 * 1024;
+
+/// Why a request cannot be relayed to a broker.
+#[derive(Debug, thiserror::Error)]
+enum UpstreamError {
+    /// The address of the broker's master is unknown.
+    #[error(transparent)]
+    Lookup(#[from] Refusal),
+    #[error(transparent)]
+    Connection(#[from] RequestError),
+}
 
 /// Handles the client connections of the remoting port.
 pub(crate) struct RemotingPort {
@@ -163,7 +174,7 @@ impl Peer {
             let upstream = peer.upstream_for(&proxy.brokers, &broker_name, address).await;
             match upstream {
                 Ok(upstream) => peer.send(&upstream, &request, true),
-                Err(problem) => refuse(&peer.client, &request, ResponseCode::SYSTEM_ERROR, &problem),
+                Err(error) => refuse(&peer.client, &request, ResponseCode::SYSTEM_ERROR, &error.to_string()),
             }
         });
     }
@@ -173,29 +184,24 @@ impl Peer {
         brokers: &Brokers,
         broker_name: &str,
         known: Option<String>,
-    ) -> Result<Rc<Connection>, String> {
+    ) -> Result<Rc<Connection>, UpstreamError> {
         let address = match known {
             Some(address) => address,
             // The client fetched its routes before this connection existed.
-            None => brokers
-                .master_by_name(broker_name)
-                .await
-                .map_err(|refusal| refusal.text)?,
+            None => brokers.master_by_name(broker_name).await?,
         };
-        self.upstream(&address).await
+        Ok(self.upstream(&address).await?)
     }
 
     /// Returns the connection to a broker. A new connection first gets the announcement and the last heartbeat.
-    async fn upstream(&self, address: &str) -> Result<Rc<Connection>, String> {
-        let upstream = self.brokers.connection(address).await;
-        let upstream = upstream.map_err(|error| error.to_string())?;
+    async fn upstream(&self, address: &str) -> Result<Rc<Connection>, RequestError> {
+        let upstream = self.brokers.connection(address).await?;
         if self.client.is_closed() {
             upstream.close(CloseReason::Ours("the relayed client disconnected"));
         } else if !self.is_announced(&upstream) {
             let fields =
                 |out: &mut HeaderWriter<'_>| self.announcement.iter().for_each(|(name, value)| out.put(name, value));
-            let announced = upstream.notify(RequestCode::RELAY_CLIENT, fields, Bytes::new());
-            announced.map_err(|error| error.to_string())?;
+            upstream.notify(RequestCode::RELAY_CLIENT, fields, Bytes::new())?;
             self.upstreams.borrow_mut().retain(|upstream| !upstream.is_closed());
             self.upstreams.borrow_mut().push(Rc::clone(&upstream));
             if let Some(heartbeat) = &*self.heartbeat.borrow() {
@@ -265,7 +271,7 @@ impl Peer {
                 if let Err(problem) = self.upstream(&address).await {
                     tracing::debug!(
                         address,
-                        problem,
+                        problem = problem.to_string(),
                         "failed to register a client with a broker; will retry on its next heartbeat"
                     );
                 }

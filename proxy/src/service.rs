@@ -3,6 +3,7 @@
 use crate::access::{Access, AuthenticationOnly, Needs};
 use crate::brokers::Brokers;
 use crate::clients::Clients;
+use crate::error::Error;
 use crate::grpc::{GrpcError, GrpcStatus, Messages, OVERHEAD_MAX, Reply, framed, serve_connection};
 use crate::in_flight::InFlight;
 use crate::refusal::{Outcome, Refusal};
@@ -16,7 +17,7 @@ use hyper::body::Incoming;
 use protocol::request_code::RequestCode;
 use remoting::tls::TlsOptions;
 use remoting::{Connection, Connections, Handler, Limits};
-use runtime::beside::BackgroundService;
+use runtime::background::{BackgroundService, StartError};
 use runtime::sync::{Either, Notify, race};
 use runtime::{Instant, TcpListener, TcpStream};
 use std::cell::{Cell, OnceCell, RefCell};
@@ -107,7 +108,7 @@ impl Proxy {
     ///
     /// # Errors
     /// A port is in use, or no name server is configured.
-    pub fn start(options: Options) -> Result<Rc<Proxy>, String> {
+    pub fn start(options: Options) -> Result<Rc<Proxy>, Error> {
         let listener = bind("grpcServerPort", options.listen)?.with_alpn("h2");
         let remoting = options.remoting.map(|address| bind("remotingListenPort", address));
         let handler = Rc::new(FromBrokers::default());
@@ -115,8 +116,7 @@ impl Proxy {
             &options.name_servers,
             options.credentials.clone(),
             Rc::clone(&handler) as Rc<dyn Handler>,
-        )
-        .map_err(|error| error.to_string())?;
+        )?;
         match &options.credentials {
             Some(_own) if options.guard.is_open() && !options.allow_anonymous => tracing::warn!(
                 "the proxy does not authenticate gRPC clients, so it does not sign their requests and secured brokers will deny them; \
@@ -205,20 +205,19 @@ async fn serve(proxy: Rc<Proxy>, stream: TcpStream, peer: SocketAddr) {
     }
 }
 
-fn bind(key: &str, address: SocketAddr) -> Result<TcpListener, String> {
-    TcpListener::bind(address, false)
-        .map_err(|error| format!("cannot listen on {address}: {error}; fix: set {key} to another port"))
+fn bind(key: &'static str, address: SocketAddr) -> Result<TcpListener, Error> {
+    TcpListener::bind(address, false).map_err(|source| Error::Listen { key, address, source })
 }
 
 /// Runs the proxy on a dedicated thread of the current process.
 ///
 /// # Errors
 /// A port is in use, or no name server is configured.
-pub fn start_in_background(options: Options) -> Result<BackgroundService, String> {
+pub fn start_in_background(options: Options) -> Result<BackgroundService, StartError> {
     BackgroundService::start("proxy", move |life| async move {
         let proxy = Proxy::start(options)?;
         proxy.serve(life.started()).await;
-        Ok(())
+        Ok::<(), Error>(())
     })
 }
 

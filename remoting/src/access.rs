@@ -6,4 +6,4 @@ mod user_cache;
 
 pub use audit::Refusals;
 pub use gate::Gate;
-pub use user_cache::{Denied, OLD_PASSWORD, UserCache, UserSource};
+pub use user_cache::{Denied, FetchError, LookupError, OLD_PASSWORD, UserCache, UserSource};

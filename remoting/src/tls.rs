@@ -4,6 +4,10 @@
 //! without setup; it does not authenticate the server. Changed files are reloaded. While they are invalid, the previous
 //! configuration stays in use.
 
+mod error;
+
+pub use error::TlsError;
+
 use protocol::body::properties_text;
 use runtime::tls::{Outgoing, ServerTls, TlsConfig, set_config};
 use rustls::client::WebPkiServerVerifier;
@@ -48,7 +52,7 @@ struct Files {
 ///
 /// # Errors
 /// A file is missing or invalid. The error names the file and the fix.
-pub async fn apply(options: &TlsOptions) -> Result<(), String> {
+pub async fn apply(options: &TlsOptions) -> Result<(), TlsError> {
     set_config(tls_config(options, &read(options).await?)?);
     Ok(())
 }
@@ -75,40 +79,47 @@ pub async fn watch(options: TlsOptions) {
                 known = Some(files);
                 last_error.clear();
             }
-            Err(error) if error != last_error => {
-                tracing::error!(
-                    error,
-                    "failed to reload the TLS files; keeping the previous configuration"
-                );
-                last_error = error;
+            Err(error) => {
+                let error = error.to_string();
+                if error != last_error {
+                    tracing::error!(
+                        error,
+                        "failed to reload the TLS files; keeping the previous configuration"
+                    );
+                    last_error = error;
+                }
             }
-            Err(_same) => {}
         }
     }
 }
 
-async fn read(options: &TlsOptions) -> Result<Files, String> {
+async fn read(options: &TlsOptions) -> Result<Files, TlsError> {
     let path = &options.config_file;
     let mut files = Files {
         properties: options.properties.clone(),
         ..Files::default()
     };
-    let cannot = |path: &str, error: std::io::Error| format!("{path} cannot be read: {error}");
+    let unreadable = |source| TlsError::ReadConfigFile {
+        path: path.clone(),
+        source,
+    };
     let present = crate::config_file::is_present(path).await;
-    if present.map_err(|error| cannot(&path.display().to_string(), error))? {
-        let text = runtime::file::read(path)
-            .await
-            .map_err(|error| cannot(&path.display().to_string(), error))?;
+    if present.map_err(unreadable)? {
+        let text = runtime::file::read(path).await.map_err(unreadable)?;
         for entry in properties_text::parse(&String::from_utf8_lossy(&text)) {
             files.properties.insert(entry.key, entry.value.trim().to_owned());
         }
     } else if path != Path::new(CONFIG_FILE) {
-        return Err(format!("tls.config.file={} does not exist", path.display()));
+        return Err(TlsError::ConfigFileMissing { path: path.clone() });
     }
     for (key, value) in &files.properties {
         if key.ends_with("Path") && !value.is_empty() {
             let bytes = runtime::file::read(Path::new(value)).await;
-            let bytes = bytes.map_err(|error| format!("{key}: {}", cannot(value, error)))?;
+            let bytes = bytes.map_err(|source| TlsError::ReadPemFile {
+                key: key.clone(),
+                path: PathBuf::from(value),
+                source,
+            })?;
             files.contents.insert(key.clone(), bytes);
         }
     }
@@ -123,50 +134,50 @@ impl Files {
         text.map_or(otherwise, |text| text.eq_ignore_ascii_case("true"))
     }
 
-    fn certificates(&self, key: &str) -> Result<Vec<CertificateDer<'static>>, String> {
+    fn certificates(&self, key: &str) -> Result<Vec<CertificateDer<'static>>, TlsError> {
         let Some(bytes) = self.contents.get(key) else {
             return Ok(Vec::new());
         };
         let read: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(bytes).collect();
         match read {
             Ok(certificates) if !certificates.is_empty() => Ok(certificates),
-            Ok(_none) => Err(format!("{key} has no certificate; it must be in PEM form")),
-            Err(error) => Err(format!("{key} cannot be used: {error}")),
+            Ok(_none) => Err(TlsError::NoCertificate { key: key.to_owned() }),
+            Err(source) => Err(TlsError::InvalidPem {
+                key: key.to_owned(),
+                source,
+            }),
         }
     }
 
     /// Certificate and key of one side, `server` or `client`.
-    fn identity(&self, side: &str) -> Result<Option<Identity>, String> {
+    fn identity(&self, side: &str) -> Result<Option<Identity>, TlsError> {
         let (certificate, key) = (format!("tls.{side}.certPath"), format!("tls.{side}.keyPath"));
         let (certificates, Some(bytes)) = (self.certificates(&certificate)?, self.contents.get(&key)) else {
             return Ok(None);
         };
         if certificates.is_empty() {
-            return Err(format!("{key} is set, but {certificate} is not"));
+            return Err(TlsError::KeyWithoutCertificate { key, certificate });
         }
-        let read = PrivateKeyDer::from_pem_slice(bytes).map_err(|_no_key| {
-            format!(
-                "{key} contains no readable private key; if it is encrypted, decrypt it: openssl pkcs8 -in KEY -out NEW"
-            )
-        })?;
+        let read = PrivateKeyDer::from_pem_slice(bytes).map_err(|_no_key| TlsError::NoPrivateKey { key })?;
         Ok(Some((certificates, read)))
     }
 
-    fn roots(&self, key: &str) -> Result<RootCertStore, String> {
+    fn roots(&self, key: &str) -> Result<RootCertStore, TlsError> {
         let mut roots = RootCertStore::empty();
         for certificate in self.certificates(key)? {
-            roots
-                .add(certificate)
-                .map_err(|error| format!("{key} cannot be used: {error}"))?;
+            roots.add(certificate).map_err(|source| TlsError::InvalidRoot {
+                key: key.to_owned(),
+                source,
+            })?;
         }
         if roots.is_empty() {
-            return Err(format!("{key} is not set, so no certificate can be verified"));
+            return Err(TlsError::NoRoots { key: key.to_owned() });
         }
         Ok(roots)
     }
 }
 
-fn tls_config(options: &TlsOptions, files: &Files) -> Result<TlsConfig, String> {
+fn tls_config(options: &TlsOptions, files: &Files) -> Result<TlsConfig, TlsError> {
     let provider = Arc::new(provider());
     let server = match options.server_mode.as_str() {
         "disabled" => None,
@@ -190,19 +201,13 @@ fn provider() -> CryptoProvider {
     rustls::crypto::ring::default_provider()
 }
 
-fn unusable(error: impl std::fmt::Display) -> String {
-    format!("the TLS files cannot be used: {error}")
-}
-
-fn server(files: &Files, provider: &Arc<CryptoProvider>) -> Result<Option<ServerConfig>, String> {
+fn server(files: &Files, provider: &Arc<CryptoProvider>) -> Result<Option<ServerConfig>, TlsError> {
     let (certificates, key) = match files.identity("server")? {
         Some(identity) => identity,
         None if files.is("tls.test.mode.enable", true) => self_signed_identity()?,
         None => return Ok(None),
     };
-    let builder = ServerConfig::builder_with_provider(Arc::clone(provider))
-        .with_safe_default_protocol_versions()
-        .map_err(unusable)?;
+    let builder = ServerConfig::builder_with_provider(Arc::clone(provider)).with_safe_default_protocol_versions()?;
     let wanted = files
         .properties
         .get("tls.server.need.client.auth")
@@ -217,48 +222,47 @@ fn server(files: &Files, provider: &Arc<CryptoProvider>) -> Result<Option<Server
             } else {
                 verifier
             };
-            builder.with_client_cert_verifier(verifier.build().map_err(unusable)?)
+            builder.with_client_cert_verifier(verifier.build()?)
         }
         "optional" => builder.with_no_client_auth(),
-        "require" => {
-            let text = "tls.server.need.client.auth=require would accept any certificate; fix: set \
-                        tls.server.authClient=true and tls.server.trustCertPath to the clients' CA certificate";
-            return Err(text.to_owned());
-        }
+        "require" => return Err(TlsError::ClientsNotVerified),
         other => {
-            return Err(format!(
-                "tls.server.need.client.auth={other} is invalid; use none, optional or require"
-            ));
+            return Err(TlsError::InvalidClientAuth {
+                value: other.to_owned(),
+            });
         }
     };
-    builder.with_single_cert(certificates, key).map(Some).map_err(unusable)
+    builder
+        .with_single_cert(certificates, key)
+        .map(Some)
+        .map_err(TlsError::from)
 }
 
 /// Generates a self-signed certificate.
-fn self_signed_identity() -> Result<Identity, String> {
-    let made = rcgen::generate_simple_self_signed(["localhost".to_owned()]).map_err(unusable)?;
-    let key = PrivateKeyDer::try_from(made.signing_key.serialize_der()).map_err(unusable)?;
+fn self_signed_identity() -> Result<Identity, TlsError> {
+    let made = rcgen::generate_simple_self_signed(["localhost".to_owned()])?;
+    let key = PrivateKeyDer::try_from(made.signing_key.serialize_der())
+        .map_err(|reason| TlsError::SelfSignedKey { reason })?;
     Ok((vec![made.cert.der().clone()], key))
 }
 
-fn client(files: &Files, provider: &Arc<CryptoProvider>) -> Result<ClientConfig, String> {
+fn client(files: &Files, provider: &Arc<CryptoProvider>) -> Result<ClientConfig, TlsError> {
     let trusted = files.is("tls.client.authServer", false).then(|| {
         let roots = Arc::new(files.roots("tls.client.trustCertPath")?);
         WebPkiServerVerifier::builder_with_provider(roots, Arc::clone(provider))
             .build()
-            .map_err(unusable)
+            .map_err(TlsError::from)
     });
     let verifier = ServerVerifier {
         trusted: trusted.transpose()?,
         provider: Arc::clone(provider),
     };
     let builder = ClientConfig::builder_with_provider(Arc::clone(provider))
-        .with_safe_default_protocol_versions()
-        .map_err(unusable)?
+        .with_safe_default_protocol_versions()?
         .dangerous()
         .with_custom_certificate_verifier(Arc::new(verifier));
     match files.identity("client")? {
-        Some((certificates, key)) => builder.with_client_auth_cert(certificates, key).map_err(unusable),
+        Some((certificates, key)) => builder.with_client_auth_cert(certificates, key).map_err(TlsError::from),
         None => Ok(builder.with_no_client_auth()),
     }
 }
@@ -268,22 +272,18 @@ fn client(files: &Files, provider: &Arc<CryptoProvider>) -> Result<ClientConfig,
 ///
 /// # Errors
 /// `host` is invalid, or the system has no trusted root certificates.
-pub fn for_external_server(host: &str, protocol: &str) -> Result<Outgoing, String> {
+pub fn for_external_server(host: &str, protocol: &str) -> Result<Outgoing, TlsError> {
     let name = ServerName::try_from(host.trim_matches(['[', ']']).to_owned())
-        .map_err(|_no_name| format!("{host:?} is not a host name or IP address"))?;
+        .map_err(|_no_name| TlsError::InvalidHost { host: host.to_owned() })?;
     let mut roots = RootCertStore::empty();
     let found = rustls_native_certs::load_native_certs();
     roots.add_parsable_certificates(found.certs);
     if roots.is_empty() {
-        let why = found.errors.first().map(|error| format!(" ({error})"));
-        return Err(format!(
-            "no trusted root certificates found{}; fix: install ca-certificates, or set SSL_CERT_FILE",
-            why.unwrap_or_default()
-        ));
+        let source = found.errors.into_iter().next();
+        return Err(TlsError::NoSystemRoots { source });
     }
     let mut config = ClientConfig::builder_with_provider(Arc::new(provider()))
-        .with_safe_default_protocol_versions()
-        .map_err(unusable)?
+        .with_safe_default_protocol_versions()?
         .with_root_certificates(roots)
         .with_no_client_auth();
     config.alpn_protocols = vec![protocol.as_bytes().to_vec()];
@@ -412,7 +412,7 @@ mod tests {
         outgoing: bool,
         properties: &[(&str, &str)],
         pems: &[(&str, &str)],
-    ) -> Result<TlsConfig, String> {
+    ) -> Result<TlsConfig, TlsError> {
         let options = TlsOptions {
             server_mode: mode.to_owned(),
             config_file: PathBuf::from(CONFIG_FILE),
@@ -458,7 +458,7 @@ mod tests {
             ("tls.server.authClient", "true"),
             ("tls.server.need.client.auth", "require"),
         ];
-        let run = |tls_config: Result<TlsConfig, String>| {
+        let run = |tls_config: Result<TlsConfig, TlsError>| {
             set_config(tls_config.unwrap());
             runtime::core::run_here(&blocking, echo(1 << 20)).unwrap()
         };

@@ -3,8 +3,8 @@
 use auth::Credentials;
 use broker::config::{BrokerConfig, ConsoleAccess, ExporterType, access};
 use broker::metrics::{self, Questions, Wanted};
-use console::{Access, BoxFuture, CommandError, Health, Options, Rules, Source};
-use runtime::beside::BackgroundService;
+use console::{Access, BoxFuture, CommandError, Health, Options, Rejection, Rules, Source, StillStarting};
+use runtime::background::BackgroundService;
 use runtime::machine;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
@@ -35,7 +35,7 @@ pub fn serve(config: &BrokerConfig, questions: Questions, retry_bind: bool) -> R
     names.extend([machine::host_name(), config.broker_ip1.clone()]);
     let source = BrokerSource {
         questions,
-        server: access::guard(config)?.server,
+        server: access::guard(config).map_err(|error| error.to_string())?.server,
         name_servers: config.name_servers().join(";"),
         rules: Rules {
             access: match config.console_access {
@@ -48,7 +48,7 @@ pub fn serve(config: &BrokerConfig, questions: Questions, retry_bind: bool) -> R
             names,
         },
     };
-    console::start_in_background(Options { listen, retry_bind }, move || source)
+    console::start_in_background(Options { listen, retry_bind }, move || source).map_err(|error| error.to_string())
 }
 
 /// Returns the listen addresses: the one that Apache's exporter uses, plus loopback for local users.
@@ -114,13 +114,11 @@ impl Source for BrokerSource {
         self.rules.clone()
     }
 
-    fn metrics(&self, names: Vec<String>) -> BoxFuture<'_, Result<String, String>> {
+    fn metrics(&self, names: Vec<String>) -> BoxFuture<'_, Result<String, StillStarting>> {
         Box::pin(async move {
             let wanted = Wanted(names);
             let snapshot = self.questions.figures(wanted.clone()).await;
-            snapshot
-                .map(|snapshot| snapshot.page(&wanted))
-                .ok_or_else(|| "the broker is still starting".to_owned())
+            snapshot.map(|snapshot| snapshot.page(&wanted)).ok_or(StillStarting)
         })
     }
 
@@ -134,13 +132,23 @@ impl Source for BrokerSource {
         })
     }
 
-    fn sign_in(&self, credentials: Credentials, peer: IpAddr) -> BoxFuture<'_, Result<(), String>> {
-        Box::pin(self.questions.sign_in(credentials, peer, None))
+    fn sign_in(&self, credentials: Credentials, peer: IpAddr) -> BoxFuture<'_, Result<(), Rejection>> {
+        Box::pin(async move {
+            self.questions
+                .sign_in(credentials, peer, None)
+                .await
+                .map_err(Rejection::from)
+        })
     }
 
-    fn may_read_metrics(&self, credentials: Credentials, peer: IpAddr) -> BoxFuture<'_, Result<(), String>> {
+    fn may_read_metrics(&self, credentials: Credentials, peer: IpAddr) -> BoxFuture<'_, Result<(), Rejection>> {
         let access = protocol::access::Access::Cluster(protocol::access::Action::Get);
-        Box::pin(self.questions.sign_in(credentials, peer, Some(access)))
+        Box::pin(async move {
+            self.questions
+                .sign_in(credentials, peer, Some(access))
+                .await
+                .map_err(Rejection::from)
+        })
     }
 
     fn run_command(

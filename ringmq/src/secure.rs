@@ -81,7 +81,7 @@ fn create(path: &Path, name: &str) -> std::io::Result<()> {
 
 fn read(path: &Path) -> Result<Credentials, Failure> {
     let text = std::fs::read_to_string(path).map_err(|error| failed(path, &error))?;
-    Credentials::from_yaml(&text).map_err(|error| failed(path, &error))
+    Credentials::parse_yaml(&text).map_err(|error| failed(path, &error))
 }
 
 fn failed(path: &Path, error: &dyn std::fmt::Display) -> Failure {

@@ -16,7 +16,7 @@ use broker::startup::program::{self, BAD_ARGUMENTS, BAD_CONFIGURATION, Look, STA
 use broker::startup::start::{self, complain, say};
 use proxy::config::DEFAULT_MESSAGE_SIZE;
 use remoting::config_table::{ConfigError, Origin, Settings};
-use runtime::beside::BackgroundService;
+use runtime::background::BackgroundService;
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -63,7 +63,7 @@ pub(crate) fn run(options: &Options) -> Result<(), Failure> {
             complain("ringmq: an auxiliary service did not shut down cleanly\n");
         }
     }
-    ended.map_err(Failure::from)
+    ended.map_err(|error| Failure::from(error.to_string()))
 }
 
 /// Detects two options that need the same port. The bind error would wrongly suggest that another process has it.
@@ -147,12 +147,14 @@ fn name_server_settings(options: &Options, accounts: Option<&Accounts>) -> Resul
 }
 
 fn name_server(options: &Options, accounts: Option<&Accounts>) -> Result<BackgroundService, String> {
-    namesrv::beside(name_server_settings(options, accounts).map_err(|error| error.to_string())?)
+    let settings = name_server_settings(options, accounts).map_err(|error| error.to_string())?;
+    namesrv::start_in_background(settings).map_err(|error| error.to_string())
 }
 
 /// Starts the gRPC proxy. A port that is in use is not fatal, because most trials do not need gRPC.
 fn proxy(options: &Options, config: &BrokerConfig) -> Option<BackgroundService> {
-    let started = access::guard(config).and_then(|guard| {
+    let guard = access::guard(config).map_err(|error| error.to_string());
+    let started = guard.and_then(|guard| {
         proxy::start_in_background(proxy::Options {
             name_servers: SocketAddr::new(options.host, options.namesrv_port).to_string(),
             listen: SocketAddr::new(options.host, options.grpc_port),
@@ -164,6 +166,7 @@ fn proxy(options: &Options, config: &BrokerConfig) -> Option<BackgroundService> 
             guard,
             tls: config.tls(),
         })
+        .map_err(|error| error.to_string())
     });
     match started {
         Ok(proxy) => Some(proxy),

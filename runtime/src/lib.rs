@@ -7,7 +7,7 @@
 
 mod aligned;
 pub mod allocator;
-pub mod beside;
+pub mod background;
 pub mod clock;
 pub mod collections;
 mod control_groups;

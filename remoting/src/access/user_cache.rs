@@ -3,11 +3,11 @@
 //! An account is fetched when its user first appears, again after [`AGE_MAX`], and at once when it denies a request. So
 //! a granted permission applies immediately, and a revoked one within [`AGE_MAX`].
 
-use crate::RpcClient;
-use auth::{Account, AclTable, Refusal};
+use crate::{RequestError, RpcClient};
+use auth::{Account, AclTable, Invalid, Refusal};
 use bytes::Bytes;
 use protocol::body::access::{AclInfo, UserInfo};
-use protocol::body::from_slice;
+use protocol::body::{BodyError, from_slice};
 use protocol::frame::Frame;
 use protocol::request_code::RequestCode;
 use protocol::response_code::ResponseCode;
@@ -15,6 +15,7 @@ use runtime::Instant;
 use runtime::collections::{HashMap, hash_map};
 use runtime::sync::Semaphore;
 use std::cell::RefCell;
+use std::error::Error;
 use std::time::Duration;
 
 /// The field of the response to AUTH_GET_USER that holds [`Account::old_password`].
@@ -37,22 +38,54 @@ const NAME_MAX: usize = 256;
 
 /// The brokers from which accounts are fetched.
 pub trait UserSource {
+    /// Why the brokers cannot be listed.
+    type Error: Error + Send + Sync + 'static;
+
     /// A client that signs as a server.
     fn rpc(&self) -> &RpcClient;
 
     /// The cluster name and address of each broker, in the order in which they are tried.
-    fn brokers(&self) -> impl Future<Output = Result<Vec<(String, String)>, String>>;
+    fn brokers(&self) -> impl Future<Output = Result<Vec<(String, String)>, Self::Error>>;
 }
 
 /// The reason why a request is not served.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[derive(Debug, thiserror::Error)]
 pub enum Denied {
     /// The user's account denies it.
     #[error(transparent)]
     Refused(#[from] Refusal),
     /// The account could not be fetched.
     #[error("failed to look up the user: {0}")]
-    Unavailable(String),
+    Unavailable(#[source] LookupError),
+}
+
+/// Why no broker could be queried for an account.
+#[derive(Debug, thiserror::Error)]
+pub enum LookupError {
+    /// [`UserSource::brokers`] failed.
+    #[error(transparent)]
+    ListBrokers(Box<dyn Error + Send + Sync>),
+    #[error("no broker is running; {WITHOUT_BROKERS}")]
+    NoBroker,
+    /// Every broker that was tried failed. This is the last failure.
+    #[error("broker {address}: {source}; {WITHOUT_BROKERS}")]
+    Fetch { address: String, source: FetchError },
+}
+
+/// Why fetching an account from one broker failed.
+#[derive(Debug, thiserror::Error)]
+pub enum FetchError {
+    #[error(transparent)]
+    Request(#[from] RequestError),
+    #[error("{remark}")]
+    Rejected { remark: String },
+    /// Omits the parser's error, which could quote the password.
+    #[error("its response is malformed")]
+    MalformedUser,
+    #[error("{0}; fix: set innerClientAuthenticationCredentials here to the same value as on the brokers")]
+    InvalidAccount(#[from] Invalid),
+    #[error(transparent)]
+    MalformedAcl(BodyError),
 }
 
 impl Denied {
@@ -137,6 +170,7 @@ impl UserCache {
         let found = match (found, fetched.get_mut(username)) {
             (Ok(found), _) => found,
             (Err(cause), Some(known)) if now - known.at < AGE_WITHOUT_BROKERS => {
+                let cause = cause.to_string();
                 tracing::warn!(username, cause, "failed to refresh a user; using the cached account");
                 known.tried = now;
                 return Ok(());
@@ -170,33 +204,36 @@ impl UserCache {
 }
 
 /// Queries one responding broker of each cluster.
-async fn find(source: &impl UserSource, username: &str) -> Result<Option<(String, Account)>, String> {
+async fn find(source: &impl UserSource, username: &str) -> Result<Option<(String, Account)>, LookupError> {
     let (mut queried, mut attempts) = (Vec::new(), 0);
-    let mut failure = Some(format!("no broker is running; {WITHOUT_BROKERS}"));
-    for (cluster, address) in source.brokers().await? {
+    let mut failure = Some(LookupError::NoBroker);
+    let brokers = source.brokers().await;
+    for (cluster, address) in brokers.map_err(|error| LookupError::ListBrokers(Box::new(error)))? {
         if queried.contains(&cluster) || attempts == BROKERS_MAX {
             continue;
         }
         attempts += 1;
-        match fetch(source.rpc(), &address, username).await {
+        let fetched = fetch(source.rpc(), &address, username).await;
+        match fetched {
             Ok(Some(account)) => return Ok(Some((cluster, account))),
             Ok(None) => {
                 queried.push(cluster);
                 failure = None;
             }
-            Err(cause) if queried.is_empty() => failure = Some(format!("broker {address}: {cause}; {WITHOUT_BROKERS}")),
+            Err(cause) if queried.is_empty() => failure = Some(LookupError::Fetch { address, source: cause }),
             Err(_another_has_responded) => {}
         }
     }
     failure.map_or(Ok(None), Err)
 }
 
-async fn fetch(rpc: &RpcClient, address: &str, username: &str) -> Result<Option<Account>, String> {
-    let request = async |code, field, value: &str| -> Result<Frame, String> {
+async fn fetch(rpc: &RpcClient, address: &str, username: &str) -> Result<Option<Account>, FetchError> {
+    let request = async |code, field, value: &str| -> Result<Frame, FetchError> {
         let response = rpc.invoke(address, code, |out| out.put(field, value), Bytes::new(), FETCH_LIMIT);
-        let response = response.await.map_err(|error| error.to_string())?;
+        let response = response.await?;
         if response.response_code() != ResponseCode::SUCCESS {
-            return Err(response.remark().unwrap_or_default().into_owned());
+            let remark = response.remark().unwrap_or_default().into_owned();
+            return Err(FetchError::Rejected { remark });
         }
         Ok(response)
     };
@@ -204,18 +241,15 @@ async fn fetch(rpc: &RpcClient, address: &str, username: &str) -> Result<Option<
     if user.body().is_empty() {
         return Ok(None);
     }
-    // The parser's error could quote the password.
-    let info: UserInfo = from_slice(user.body()).map_err(|_error| "its response is malformed")?;
-    let mut account = Account::create(username, &info).map_err(|error| {
-        format!("{error}; fix: set innerClientAuthenticationCredentials here to the same value as on the brokers")
-    })?;
+    let info: UserInfo = from_slice(user.body()).map_err(|_error| FetchError::MalformedUser)?;
+    let mut account = Account::create(username, &info)?;
     account.old_password = user
         .ext()
         .get(OLD_PASSWORD)
         .map(|password| password.into_cow().into_owned());
     let acl = request(RequestCode::AUTH_GET_ACL, "subject", &format!("User:{username}")).await?;
     if !acl.body().is_empty() {
-        let acl: AclInfo = from_slice(acl.body()).map_err(|error| error.to_string())?;
+        let acl: AclInfo = from_slice(acl.body()).map_err(FetchError::MalformedAcl)?;
         account.policies = acl.policies;
     }
     Ok(Some(account))

@@ -22,7 +22,7 @@ pub(super) async fn find() -> Result<Option<Credentials>, Error> {
     let Ok(text) = runtime::file::read(&path).await else {
         return Ok(None);
     };
-    let read = Credentials::from_yaml(&String::from_utf8_lossy(&text));
+    let read = Credentials::parse_yaml(&String::from_utf8_lossy(&text));
     read.map(Some).map_err(|problem| {
         Error::other(
             format!("invalid credentials file {}: {problem}", path.display()),

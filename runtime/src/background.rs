@@ -2,10 +2,27 @@
 
 use crate::probe::{IoPath, Refusal};
 use crate::sync::Notify;
+use std::error::Error;
 use std::fmt;
 use std::future::Future;
+use std::io;
 use std::sync::{Arc, mpsc};
 use std::thread::JoinHandle;
+
+/// Why a background service failed to start.
+#[derive(Debug, thiserror::Error)]
+pub enum StartError {
+    #[error("failed to start a thread: {0}")]
+    Thread(#[source] io::Error),
+    #[error("failed to create an event loop: {0}")]
+    EventLoop(#[source] io::Error),
+    /// The service returned this error before it was ready.
+    #[error(transparent)]
+    Service(Box<dyn Error + Send + Sync>),
+    /// The service finished or panicked before it was ready.
+    #[error("{name} exited during startup")]
+    Exited { name: String },
+}
 
 /// A handle to a background service. Dropping the handle leaves the service running.
 #[derive(Debug)]
@@ -17,7 +34,7 @@ pub struct BackgroundService {
 /// Lets a service report readiness and wait for the stop request.
 pub struct ServiceControl {
     stop: Arc<Notify>,
-    started: mpsc::Sender<Result<(), String>>,
+    started: mpsc::Sender<Result<(), StartError>>,
 }
 
 impl ServiceControl {
@@ -41,12 +58,13 @@ impl BackgroundService {
     ///
     /// # Errors
     /// The service fails to start.
-    pub fn start<F>(
+    pub fn start<F, E>(
         name: &str,
         work: impl FnOnce(ServiceControl) -> F + Send + 'static,
-    ) -> Result<BackgroundService, String>
+    ) -> Result<BackgroundService, StartError>
     where
-        F: Future<Output = Result<(), String>>,
+        F: Future<Output = Result<(), E>>,
+        E: Error + Send + Sync + 'static,
     {
         let stop = Arc::new(Notify::new());
         let (started, outcome) = mpsc::channel();
@@ -58,17 +76,18 @@ impl BackgroundService {
             .name(name.to_owned())
             .spawn(move || {
                 let blocking = IoPath::Blocking(Refusal::Configured);
-                let ended = crate::core::run_here(&blocking, async move { work(control).await });
-                let ended = ended.map_err(|error| format!("failed to create an event loop: {error}"));
-                if let Err(problem) = ended.flatten() {
-                    let _sent = started.send(Err(problem));
-                }
+                let error = match crate::core::run_here(&blocking, async move { work(control).await }) {
+                    Ok(Ok(())) => return,
+                    Ok(Err(error)) => StartError::Service(Box::new(error)),
+                    Err(error) => StartError::EventLoop(error),
+                };
+                let _sent = started.send(Err(error));
             })
-            .map_err(|error| format!("failed to start a thread: {error}"))?;
+            .map_err(StartError::Thread)?;
         match outcome.recv() {
             Ok(Ok(())) => Ok(BackgroundService { stop, thread }),
-            Ok(Err(problem)) => Err(problem),
-            Err(_ended) => Err(format!("{name} exited during startup")),
+            Ok(Err(error)) => Err(error),
+            Err(_ended) => Err(StartError::Exited { name: name.to_owned() }),
         }
     }
 
@@ -83,6 +102,7 @@ impl BackgroundService {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::convert::Infallible;
     use std::sync::atomic::{AtomicBool, Ordering};
 
     #[test]
@@ -92,7 +112,7 @@ mod tests {
         let service = BackgroundService::start("test", |control| async move {
             control.started().await;
             end.store(true, Ordering::SeqCst);
-            Ok(())
+            Ok::<(), Infallible>(())
         });
         let service = service.unwrap();
         assert!(!ended.load(Ordering::SeqCst));
@@ -101,7 +121,9 @@ mod tests {
 
     #[test]
     fn a_startup_error_is_returned() {
-        let refused = BackgroundService::start("test", |_control| async { Err("no port".to_owned()) });
-        assert_eq!(refused.map(drop), Err("no port".to_owned()));
+        let refused = BackgroundService::start("test", |_control| async { Err(io::Error::other("no port")) });
+        let error = refused.unwrap_err();
+        assert!(matches!(error, StartError::Service(_)));
+        assert_eq!(error.to_string(), "no port");
     }
 }

@@ -1,0 +1,70 @@
+//! Configuration and startup errors of the proxy.
+
+use crate::config::OWN;
+use auth::CredentialsError;
+use std::io;
+use std::net::SocketAddr;
+use std::path::PathBuf;
+
+/// Why the proxy cannot start. A `key` is a key of `rmq-proxy.json`.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    #[error("failed to read {}: {source}", path.display())]
+    ReadFile { path: PathBuf, source: io::Error },
+    #[error("{} is not a JSON object: {source}", path.display())]
+    ParseFile { path: PathBuf, source: serde_json::Error },
+    #[error("failed to create an event loop: {0}")]
+    EventLoop(#[source] io::Error),
+    #[error("no name server is configured; fix: pass -n HOST:9876, or set namesrvAddr in the file")]
+    NoNameServer,
+    #[error("bindAddress={value} is not a valid IP address")]
+    InvalidBindAddress { value: String },
+    #[error("{key}={value} is not an integer in the allowed range")]
+    InvalidNumber { key: &'static str, value: String },
+    #[error("{key}={value} must be true or false")]
+    InvalidFlag { key: &'static str, value: String },
+    #[error("{OWN} is invalid: {0}")]
+    InvalidCredentials(#[source] CredentialsError),
+    #[error(
+        "authenticationEnabled=true and enableACL=true need {OWN}, which the proxy uses to fetch users from the \
+         brokers; fix: set it to the same value as in the broker configuration"
+    )]
+    NoCredentials,
+    #[error(
+        "enableAclRpcHookForClusterMode=true needs {}: {source}; fix: set ROCKETMQ_HOME, or {OWN}",
+        path.display()
+    )]
+    ReadToolsAccount { path: PathBuf, source: io::Error },
+    #[error(
+        "enableAclRpcHookForClusterMode=true needs {}: {source}; fix: set ROCKETMQ_HOME, or {OWN}",
+        path.display()
+    )]
+    InvalidToolsAccount { path: PathBuf, source: CredentialsError },
+    #[error(
+        "authorizationEnabled=true has no effect with authenticationEnabled=false, because a client can claim to be \
+         any user; fix: set authenticationEnabled=true"
+    )]
+    AuthorizationWithoutAuthentication,
+    #[error(
+        "the proxy's file enables authentication and the broker's does not, so clients could bypass the proxy; fix: \
+         set authenticationEnabled=true or aclEnable=true in the broker's file too"
+    )]
+    BrokerWithoutAuthentication,
+    #[error("{key}={class} {reason}; fix: remove the key")]
+    UnsupportedProvider {
+        key: &'static str,
+        class: String,
+        reason: &'static str,
+    },
+    #[error("tlsTestModeEnable=false needs {key}")]
+    NoTlsPath { key: &'static str },
+    #[error("cannot listen on {address}: {source}; fix: set {key} to another port")]
+    Listen {
+        key: &'static str,
+        address: SocketAddr,
+        source: io::Error,
+    },
+    /// The client for the cluster cannot be created.
+    #[error(transparent)]
+    Client(#[from] client::Error),
+}

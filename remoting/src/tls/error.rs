@@ -1,0 +1,61 @@
+//! Errors in the TLS settings and files.
+
+use rustls::pki_types::pem;
+use rustls::server::VerifierBuilderError;
+use std::io;
+use std::path::PathBuf;
+
+/// Why a TLS configuration cannot be built. A `key` is the name of a `tls.*` property, never key material.
+#[derive(Debug, thiserror::Error)]
+pub enum TlsError {
+    #[error("tls.config.file={} does not exist", path.display())]
+    ConfigFileMissing { path: PathBuf },
+    #[error("{} cannot be read: {source}", path.display())]
+    ReadConfigFile { path: PathBuf, source: io::Error },
+    #[error("{key}: {} cannot be read: {source}", path.display())]
+    ReadPemFile {
+        key: String,
+        path: PathBuf,
+        source: io::Error,
+    },
+    #[error("{key} has no certificate; it must be in PEM form")]
+    NoCertificate { key: String },
+    #[error("{key} cannot be used: {source}")]
+    InvalidPem { key: String, source: pem::Error },
+    #[error("{key} is set, but {certificate} is not")]
+    KeyWithoutCertificate { key: String, certificate: String },
+    /// Omits the parser's error, which could quote the private key.
+    #[error("{key} contains no readable private key; if it is encrypted, decrypt it: openssl pkcs8 -in KEY -out NEW")]
+    NoPrivateKey { key: String },
+    #[error("{key} cannot be used: {source}")]
+    InvalidRoot { key: String, source: rustls::Error },
+    #[error("{key} is not set, so no certificate can be verified")]
+    NoRoots { key: String },
+    #[error(
+        "tls.server.need.client.auth=require would accept any certificate; fix: set tls.server.authClient=true and \
+         tls.server.trustCertPath to the clients' CA certificate"
+    )]
+    ClientsNotVerified,
+    #[error("tls.server.need.client.auth={value} is invalid; use none, optional or require")]
+    InvalidClientAuth { value: String },
+    /// rustls rejected the configuration, for example a private key that does not match its certificate.
+    #[error("the TLS files cannot be used: {0}")]
+    Rejected(#[from] rustls::Error),
+    #[error("the TLS files cannot be used: {0}")]
+    Verifier(#[from] VerifierBuilderError),
+    #[error("the TLS files cannot be used: {0}")]
+    SelfSignedCertificate(#[from] rcgen::Error),
+    #[error("the TLS files cannot be used: {reason}")]
+    SelfSignedKey { reason: &'static str },
+    #[error("{host:?} is not a host name or IP address")]
+    InvalidHost { host: String },
+    #[error(
+        "no trusted root certificates found{}; fix: install ca-certificates, or set SSL_CERT_FILE",
+        in_parentheses(source.as_ref())
+    )]
+    NoSystemRoots { source: Option<rustls_native_certs::Error> },
+}
+
+fn in_parentheses(cause: Option<&rustls_native_certs::Error>) -> String {
+    cause.map(|cause| format!(" ({cause})")).unwrap_or_default()
+}
