@@ -18,7 +18,7 @@ use std::ops::Deref;
 use std::rc::{Rc, Weak};
 use std::sync::Arc;
 
-/// Only this crate sees it. It never leaves its thread.
+/// The per-core state. It is private to this crate and never leaves its thread.
 pub(crate) struct Core {
     pub(crate) store: Rc<MessageStore>,
     pub(crate) delivery: Rc<Delivery>,
@@ -47,7 +47,7 @@ impl PerCore for Core {
 }
 
 impl Core {
-    /// Creates a core without shards. `route` sends a request to its home core, and `resume_pull` runs a held pull again.
+    /// Creates a core without shards. `route` sends a request to its home core, and `resume_pull` resumes a held pull.
     pub(crate) fn new(
         context: Rc<Context>,
         stop: &Arc<StopSignal>,

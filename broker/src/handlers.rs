@@ -1,4 +1,4 @@
-//! What the broker does for each request, one file a family.
+//! Request handlers, one module per family of requests.
 
 pub(crate) mod access;
 pub(crate) mod admin;
@@ -30,14 +30,14 @@ use metadata::error::Error;
 use shard::control::Control;
 use std::rc::Rc;
 
-/// The control tables; an error on any core but 0.
+/// Returns the control tables. Fails on any core other than core 0.
 fn control_of(core: &Core) -> Result<Rc<Control>, Error> {
     core.control()
         .cloned()
-        .ok_or_else(|| Error::System("the control tables are on core 0".to_owned()))
+        .ok_or_else(|| Error::System("the control tables are only available on core 0".to_owned()))
 }
 
-/// Which part of a table is asked for: from where, and how many.
+/// The requested page of a table, as start index and entry count.
 fn page(core: &Core, from: Option<i32>, count: Option<i32>) -> (usize, usize) {
     let config = &core.settings().config;
     let Some(from) = from

@@ -1,33 +1,33 @@
-//! What Prometheus is told, under the names, labels and meanings of Apache RocketMQ 5.x.
+//! Metrics, with the names, labels and meanings of Apache RocketMQ 5.x.
 //!
-//! [`questions`] brings a question from another thread to core 0. That gathers what there is to know ([`figures`]), each core its own part and
-//! a slice at a time, so that sends never wait for it; who has asked writes the page ([`families`]), on its own thread: as text for Prometheus and the
-//! log ([`text`]), or for an OpenTelemetry collector ([`collector`]).
+//! [`monitor`] passes a query from another thread to core 0, which gathers a [`snapshot`]. Each core collects its share
+//! in short slices, so that sends are not delayed. The caller then encodes the metrics ([`families`]) on its own
+//! thread: as text for Prometheus and the log ([`text`]), or for an OpenTelemetry collector ([`collector`]).
 
 pub mod collector;
 pub mod families;
-pub mod figures;
 pub mod lag;
 pub mod log;
+pub mod monitor;
 mod otlp;
 pub mod page;
-pub mod questions;
+pub mod snapshot;
 pub mod text;
 
-pub use figures::Figures;
+pub use monitor::{Health, Questions, SignInError};
 pub use page::Wanted;
-pub use questions::{Health, Questions};
+pub use snapshot::Snapshot;
 
-/// Steps of a long task that run in one go: some 50 microseconds.
+/// The number of steps that a long task runs before it yields: about 50 microseconds.
 const SLICE: usize = 256;
 
-/// A long task that lets the core do other things between its slices.
+/// Splits a long task into slices, and yields to the core's other tasks between them.
 #[derive(Debug, Default)]
 struct Slices(usize);
 
 impl Slices {
-    /// So many steps were done.
-    async fn did(&mut self, steps: usize) {
+    /// Counts completed steps, and yields at the end of a slice.
+    async fn advance(&mut self, steps: usize) {
         self.0 += steps;
         if self.0 >= SLICE {
             self.0 = 0;

@@ -1,4 +1,4 @@
-//! Users and their rights: making, changing, deleting, listing. On core 0.
+//! Creates, updates, deletes and lists users and ACLs. Runs on core 0.
 
 use crate::core::Core;
 use auth::{Account, Invalid};
@@ -24,17 +24,18 @@ pub(crate) async fn create_user(core: Rc<Core>, control: Rc<Control>, call: Call
     let info: UserInfo = body(&call.request)?;
     let username = call.parameters.username.or_else(|| info.username.clone());
     let account = Account::create(&username.unwrap_or_default(), &info).map_err(invalid)?;
-    let known = control.accounts.borrow().get(&account.username).cloned();
-    if let Ok(known) = known {
-        // The published mqadmin says it to each broker of a group, and they are one here.
-        if known.info(true) == account.info(true) {
+    let existing = control.accounts.borrow().get(&account.username).cloned();
+    if let Ok(existing) = existing {
+        // Apache's mqadmin sends this to every broker of a replica group. They share one table here, so a repeat
+        // succeeds.
+        if existing.info(true) == account.info(true) {
             return Ok(Answer::done());
         }
-        let text = format!("The user is existed: {}; updateUser changes it", account.username);
+        let text = format!("The user is existed: {}; use updateUser to change it", account.username);
         return Err(Error::InvalidParameter(text));
     }
-    needs_operator(&core, &call.request, &account)?;
-    keep(&control, account).await
+    require_super_user(&core, &call.request, &account)?;
+    save_account(&control, account).await
 }
 
 /// AUTH_UPDATE_USER.
@@ -42,7 +43,7 @@ pub(crate) async fn update_user(core: Rc<Core>, control: Rc<Control>, call: Call
     let info: UserInfo = body(&call.request)?;
     let username = call.parameters.username.or_else(|| info.username.clone());
     let mut account = Account::clone(control.accounts.borrow().get(&username.unwrap_or_default())?);
-    needs_operator(&core, &call.request, &account)?;
+    require_super_user(&core, &call.request, &account)?;
     let previous = account.password.clone();
     account.update(&info).map_err(invalid)?;
     // A request is repeated for each broker of a group, so an unchanged password must not replace the old one.
@@ -51,25 +52,25 @@ pub(crate) async fn update_user(core: Rc<Core>, control: Rc<Control>, call: Call
         (true, _) | (false, Some(false)) => account.old_password = None,
         (false, _) => {}
     }
-    needs_operator(&core, &call.request, &account)?;
-    keep(&control, account).await
+    require_super_user(&core, &call.request, &account)?;
+    save_account(&control, account).await
 }
 
-/// AUTH_DELETE_USER, and its rights.
+/// AUTH_DELETE_USER: deletes a user and its ACL.
 pub(crate) async fn delete_user(core: Rc<Core>, control: Rc<Control>, call: Call<UserRequest>) -> Outcome {
     let username = call.parameters.username.unwrap_or_default();
-    let known = control.accounts.borrow().get(&username).cloned();
-    let Ok(account) = known else {
+    let existing = control.accounts.borrow().get(&username).cloned();
+    let Ok(account) = existing else {
         return Ok(Answer::done());
     };
-    needs_operator(&core, &call.request, &account)?;
+    require_super_user(&core, &call.request, &account)?;
     control.accounts.borrow().check_change()?;
     control.accounts.borrow_mut().apply_gone(&username);
     control.record_and_wait(&Meta::AccountGone(username)).await?;
     Ok(Answer::done())
 }
 
-/// AUTH_GET_USER. Whom there is not is told by no body: copyUser asks so.
+/// AUTH_GET_USER. An unknown user gets a response without a body, which `mqadmin copyUser` relies on.
 pub(crate) async fn get_user(core: Rc<Core>, control: Rc<Control>, call: Call<UserRequest>) -> Outcome {
     let username = call.parameters.username.unwrap_or_default();
     let accounts = control.accounts.borrow();
@@ -78,8 +79,8 @@ pub(crate) async fn get_user(core: Rc<Core>, control: Rc<Control>, call: Call<Us
     };
     let with_passwords = is_operator(&core, &call.request);
     let old_password = account.old_password.clone().filter(|_old| with_passwords);
-    let answer = Answer::body(to_java_json(&account.info(with_passwords)));
-    Ok(answer.with_fields(move |header| old_password.iter().for_each(|old| header.put(OLD_PASSWORD, old))))
+    let response = Answer::body(to_java_json(&account.info(with_passwords)));
+    Ok(response.with_fields(move |header| old_password.iter().for_each(|old| header.put(OLD_PASSWORD, old))))
 }
 
 /// AUTH_LIST_USER.
@@ -92,16 +93,16 @@ pub(crate) async fn list_users(core: Rc<Core>, control: Rc<Control>, call: Call<
     Ok(Answer::body(to_java_json(&users)))
 }
 
-/// AUTH_CREATE_ACL and AUTH_UPDATE_ACL: rules replace those for the same resources.
+/// AUTH_CREATE_ACL and AUTH_UPDATE_ACL: new rules replace existing rules for the same resources.
 pub(crate) async fn update_acl(_core: Rc<Core>, control: Rc<Control>, call: Call<AclRequest>) -> Outcome {
     let info: AclInfo = body(&call.request)?;
     let subject = call.parameters.subject.or_else(|| info.subject.clone());
     let mut account = account_of(&control, subject.as_deref())?;
     account.set_rules(&info.policies).map_err(invalid)?;
-    keep(&control, account).await
+    save_account(&control, account).await
 }
 
-/// AUTH_DELETE_ACL: one rule, or all.
+/// AUTH_DELETE_ACL: deletes one rule or all rules of a user.
 pub(crate) async fn delete_acl(_core: Rc<Core>, control: Rc<Control>, call: Call<DeleteAclRequest>) -> Outcome {
     let header = call.parameters;
     let mut account = account_of(&control, header.subject.as_deref())?;
@@ -110,7 +111,7 @@ pub(crate) async fn delete_acl(_core: Rc<Core>, control: Rc<Control>, call: Call
     }
     let removed = account.remove_rules(header.policy_type.as_deref(), header.resource.as_deref());
     removed.map_err(invalid)?;
-    keep(&control, account).await
+    save_account(&control, account).await
 }
 
 /// AUTH_GET_ACL.
@@ -120,8 +121,8 @@ pub(crate) async fn get_acl(_core: Rc<Core>, control: Rc<Control>, call: Call<Ac
     let account = accounts
         .that_holds(username)
         .ok_or_else(|| Error::UserNotExist(username.to_owned()))?;
-    let told = account.acl("").map(|acl| Answer::body(to_java_json(&acl)));
-    Ok(told.unwrap_or_else(Answer::done))
+    let response = account.acl("").map(|acl| Answer::body(to_java_json(&acl)));
+    Ok(response.unwrap_or_else(Answer::done))
 }
 
 /// AUTH_LIST_ACL.
@@ -137,7 +138,7 @@ pub(crate) async fn list_acls(_core: Rc<Core>, control: Rc<Control>, call: Call<
     Ok(Answer::body(to_java_json(&acls)))
 }
 
-async fn keep(control: &Control, account: Account) -> Outcome {
+async fn save_account(control: &Control, account: Account) -> Outcome {
     control.accounts.borrow().check_change()?;
     let account = Arc::new(account);
     control.accounts.borrow_mut().apply(&account);
@@ -145,11 +146,11 @@ async fn keep(control: &Control, account: Account) -> Outcome {
     Ok(Answer::done())
 }
 
-/// Only who may do everything makes and changes others who may.
-fn needs_operator(core: &Core, request: &Request, account: &Account) -> Result<(), Error> {
+/// Only a super user may create, update or delete super users.
+fn require_super_user(core: &Core, request: &Request, account: &Account) -> Result<(), Error> {
     if account.is_super && !is_operator(core, request) {
         let text = format!(
-            "{} is a super user: only super users make, change and delete such",
+            "{} is a super user: only a super user can create, update or delete it",
             account.username
         );
         return Err(Error::NoPermission(text));
@@ -160,7 +161,7 @@ fn needs_operator(core: &Core, request: &Request, account: &Account) -> Result<(
 fn username_of(subject: Option<&str>) -> Result<&str, Error> {
     let subject = subject.unwrap_or_default();
     let username = subject.strip_prefix("User:");
-    username.ok_or_else(|| Error::InvalidParameter(format!("subject {subject:?} is none; write User:NAME")))
+    username.ok_or_else(|| Error::InvalidParameter(format!("invalid subject {subject:?}; use User:NAME")))
 }
 
 fn account_of(control: &Control, subject: Option<&str>) -> Result<Account, Error> {
@@ -171,9 +172,9 @@ fn account_of(control: &Control, subject: Option<&str>) -> Result<Account, Error
 }
 
 fn body<T: DeserializeOwned>(request: &Request) -> Result<T, Error> {
-    // The parser's words may repeat a password.
+    // The parser's error message could contain a password.
     from_request(request.frame.body())
-        .map_err(|_error| Error::body(request.code(), "it is no JSON of a user or its rights"))
+        .map_err(|_error| Error::body(request.code(), "not valid JSON for a user or an ACL"))
 }
 
 fn invalid(error: Invalid) -> Error {

@@ -1,4 +1,4 @@
-//! Running a broker: its figures, its configuration, upkeep on demand. On core 0.
+//! Broker administration: statistics, configuration and on-demand maintenance. Runs on core 0.
 
 use crate::core::Core;
 use engine::ShardStats;
@@ -24,7 +24,7 @@ use std::path::PathBuf;
 use std::rc::Rc;
 use std::sync::Arc;
 
-/// GET_BROKER_RUNTIME_INFO: every figure that RocketMQ's tools read.
+/// GET_BROKER_RUNTIME_INFO: reports every key that RocketMQ's tools read.
 pub(crate) async fn runtime_info(core: Rc<Core>, control: Rc<Control>, _call: Call<Nothing>) -> Outcome {
     gather_stats(&core, &control).await;
     let now_ms = runtime::wall_clock_ms();
@@ -32,9 +32,9 @@ pub(crate) async fn runtime_info(core: Rc<Core>, control: Rc<Control>, _call: Ca
     for (key, value) in control.stats.borrow().runtime_info(now_ms) {
         table.insert(key.to_owned(), value);
     }
-    put_store_figures(&core, &mut table).await;
-    put_delay_figures(&core, &mut table).await;
-    super::ha::put_figures(&core, &mut table).await;
+    put_store_stats(&core, &mut table).await;
+    put_delay_offsets(&core, &mut table).await;
+    super::ha::put_runtime_info(&core, &mut table).await;
     let settings = core.settings();
     put(
         &mut table,
@@ -47,12 +47,12 @@ pub(crate) async fn runtime_info(core: Rc<Core>, control: Rc<Control>, _call: Ca
     put(&mut table, "brokerVersion", Version::CURRENT.0);
     put(&mut table, VERSION_KEY, env!("CARGO_PKG_VERSION"));
     for pool in ["send", "pull", "litePull", "query", "ack"] {
-        // There are no thread pools: a request waits in no queue before it is served.
+        // There are no thread pools, so requests never wait in a pool's queue.
         put(&mut table, &format!("{pool}ThreadPoolQueueSize"), 0);
         put(&mut table, &format!("{pool}ThreadPoolQueueCapacity"), 0);
         put(&mut table, &format!("{pool}ThreadPoolQueueHeadWaitTimeMills"), 0);
     }
-    put_waiting_figures(&core, &mut table).await;
+    put_pending_counts(&core, &mut table).await;
     put(&mut table, "EndTransactionQueueSize", 0);
     put(&mut table, "EndTransactionThreadPoolQueueCapacity", 0);
     for timer in ["timerReadBehind", "timerOffsetBehind", "timerCongestNum"] {
@@ -64,7 +64,7 @@ pub(crate) async fn runtime_info(core: Rc<Core>, control: Rc<Control>, _call: Ca
     Ok(Answer::body(to_java_json(&KvTable { table })))
 }
 
-/// The keys whose live changes are kept in the store because the configuration file is read-only.
+/// Adds the keys whose runtime changes are saved in the store because the configuration file is read-only.
 async fn put_overrides(config: &config::BrokerConfig, table: &mut BTreeMap<String, String>) {
     let Some(file) = config.file() else { return };
     let keys = match file.read_overrides().await {
@@ -80,9 +80,9 @@ fn put(table: &mut BTreeMap<String, String>, key: &str, value: impl ToString) {
     table.insert(key.to_owned(), value.to_string());
 }
 
-/// How much waits for its time and for its producer's word.
-async fn put_waiting_figures(core: &Rc<Core>, table: &mut BTreeMap<String, String>) {
-    let waiting = core.call_all(|core| async move {
+/// Adds the numbers of pending timer messages and open transactions.
+async fn put_pending_counts(core: &Rc<Core>, table: &mut BTreeMap<String, String>) {
+    let pending = core.call_all(|core| async move {
         let shards = || core.own_shards();
         let timers = shards().map(|shard| core.delivery.of(shard).timers.waiting());
         let (timers, more) = timers.fold((0, false), |(sum, any), (count, more)| (sum + count, any || more));
@@ -92,39 +92,39 @@ async fn put_waiting_figures(core: &Rc<Core>, table: &mut BTreeMap<String, Strin
         let open: usize = shards().map(|shard| core.delivery.of(shard).transactions.count()).sum();
         (timers, more, next, open)
     });
-    let waiting = waiting.await;
-    let timers: usize = waiting.iter().map(|(timers, ..)| timers).sum();
-    // What is too far away to be held in memory is not counted.
-    let more = if waiting.iter().any(|(_timers, more, ..)| *more) {
+    let pending = pending.await;
+    let timers: usize = pending.iter().map(|(timers, ..)| timers).sum();
+    // Timers that are due too far in the future to be held in memory are not counted.
+    let more = if pending.iter().any(|(_timers, more, ..)| *more) {
         "+"
     } else {
         ""
     };
     put(table, "timersWaiting", format!("{timers}{more}"));
-    if let Some(next) = waiting.iter().filter_map(|(_timers, _more, next, _open)| *next).min() {
+    if let Some(next) = pending.iter().filter_map(|(_timers, _more, next, _open)| *next).min() {
         put(table, "timersNextDueTime", next);
     }
     put(
         table,
         "transactionsOpen",
-        waiting.iter().map(|(.., open)| open).sum::<usize>(),
+        pending.iter().map(|(.., open)| open).sum::<usize>(),
     );
 }
 
-/// What one core says of its shards.
-struct CoreFigures {
+/// Statistics of one core's shards.
+struct CoreStats {
     shards: Vec<(u8, ShardStats)>,
-    /// Messages that readers have met and could not read.
+    /// Messages that readers requested but could not read.
     lost: u64,
     expired_pops: u64,
-    /// Shards that currently meet a system error, with that error.
+    /// Shards that are currently unavailable, each with its system error.
     unavailable: Vec<(u8, String)>,
     earliest_ms: Option<i64>,
     connections: usize,
 }
 
-async fn put_store_figures(core: &Rc<Core>, table: &mut BTreeMap<String, String>) {
-    let figures = core
+async fn put_store_stats(core: &Rc<Core>, table: &mut BTreeMap<String, String>) {
+    let per_core = core
         .call_all(|core| async move {
             let mut earliest_ms: Option<i64> = None;
             let mut shards = Vec::new();
@@ -137,7 +137,7 @@ async fn put_store_figures(core: &Rc<Core>, table: &mut BTreeMap<String, String>
             let unavailable = core
                 .own_shards()
                 .filter_map(|shard| Some((shard.id.get(), shard.engine.unavailable()?)));
-            CoreFigures {
+            CoreStats {
                 unavailable: unavailable.collect(),
                 lost: core.own_shards().map(|shard| shard.lost.count()).sum(),
                 expired_pops: core.own_shards().map(|shard| shard.lost.expired_pops()).sum(),
@@ -147,9 +147,9 @@ async fn put_store_figures(core: &Rc<Core>, table: &mut BTreeMap<String, String>
             }
         })
         .await;
-    let shards: Vec<&(u8, ShardStats)> = figures.iter().flat_map(|core| &core.shards).collect();
+    let shards: Vec<&(u8, ShardStats)> = per_core.iter().flat_map(|core| &core.shards).collect();
     let sum = |of: fn(&ShardStats) -> u64| shards.iter().map(|(_shard, stats)| of(stats)).sum::<u64>();
-    let earliest = figures.iter().filter_map(|core| core.earliest_ms).min().unwrap_or(-1);
+    let earliest = per_core.iter().filter_map(|core| core.earliest_ms).min().unwrap_or(-1);
     put(table, "earliestMessageTimeStamp", earliest);
     put(table, "commitLogMinOffset", sum(|stats| stats.min));
     put(table, "commitLogMaxOffset", sum(|stats| stats.end));
@@ -175,29 +175,41 @@ async fn put_store_figures(core: &Rc<Core>, table: &mut BTreeMap<String, String>
     put(
         table,
         "connections",
-        figures.iter().map(|core| core.connections).sum::<usize>(),
+        per_core.iter().map(|core| core.connections).sum::<usize>(),
     );
-    put(table, "lostMessages", figures.iter().map(|core| core.lost).sum::<u64>());
-    let expired_pops: u64 = figures.iter().map(|core| core.expired_pops).sum();
+    put(
+        table,
+        "lostMessages",
+        per_core.iter().map(|core| core.lost).sum::<u64>(),
+    );
+    let expired_pops: u64 = per_core.iter().map(|core| core.expired_pops).sum();
     put(table, "expiredPopMessages", expired_pops);
     for (shard, stats) in &shards {
-        let place = |position: u64| {
+        let physical_offset = |position: u64| {
             protocol::model::ShardId::new(*shard)
                 .map_or(0, |shard| core.map.offsets().offset(shard, position).to_wire())
         };
-        put(table, &format!("shard{shard}CommitLogMinOffset"), place(stats.min));
-        put(table, &format!("shard{shard}CommitLogMaxOffset"), place(stats.end));
+        put(
+            table,
+            &format!("shard{shard}CommitLogMinOffset"),
+            physical_offset(stats.min),
+        );
+        put(
+            table,
+            &format!("shard{shard}CommitLogMaxOffset"),
+            physical_offset(stats.end),
+        );
         if let Some(reason) = &stats.fenced {
             put(table, &format!("shard{shard}Fenced"), reason);
         }
     }
-    for (shard, error) in figures.iter().flat_map(|core| &core.unavailable) {
+    for (shard, error) in per_core.iter().flat_map(|core| &core.unavailable) {
         put(table, &format!("shard{shard}Unavailable"), error);
     }
-    put_disk_figures(core, table).await;
+    put_disk_usage(core, table).await;
 }
 
-async fn put_disk_figures(core: &Core, table: &mut BTreeMap<String, String>) {
+async fn put_disk_usage(core: &Core, table: &mut BTreeMap<String, String>) {
     let config = core.settings().config.clone();
     let directory: PathBuf = config
         .commitlog_directory()
@@ -212,19 +224,21 @@ async fn put_disk_figures(core: &Core, table: &mut BTreeMap<String, String>) {
                 format!("{ratio:?}"),
             );
             put(table, "consumeQueueDiskRatio", format!("{ratio:?}"));
-            let (total, free) = (readable(space.total), readable(space.available));
+            let (total, free) = (format_bytes(space.total), format_bytes(space.available));
             put(
                 table,
                 "commitLogDirCapacity",
                 format!("Total : {total}, Free : {free}."),
             );
         }
-        Err(error) => tracing::warn!(directory = %directory.display(), %error, "cannot ask for the disk's space"),
+        Err(error) => {
+            tracing::warn!(directory = %directory.display(), %error, "failed to read disk usage; omitting it from the runtime info")
+        }
     }
 }
 
-/// Bytes with a unit, as Apache's tools show them.
-fn readable(bytes: u64) -> String {
+/// Formats a byte count with a unit, as Apache's tools do.
+fn format_bytes(bytes: u64) -> String {
     const UNITS: [&str; 6] = ["B", "KiB", "MiB", "GiB", "TiB", "PiB"];
     #[expect(clippy::cast_precision_loss, reason = "two digits are shown")]
     let mut value = bytes as f64;
@@ -236,7 +250,7 @@ fn readable(bytes: u64) -> String {
     format!("{value:.2} {}", UNITS.get(unit).copied().unwrap_or_default())
 }
 
-async fn put_delay_figures(core: &Rc<Core>, table: &mut BTreeMap<String, String>) {
+async fn put_delay_offsets(core: &Rc<Core>, table: &mut BTreeMap<String, String>) {
     let levels = core.delivery.delay_backlog().await;
     for (level, progress, max) in levels {
         put(
@@ -247,10 +261,11 @@ async fn put_delay_figures(core: &Rc<Core>, table: &mut BTreeMap<String, String>
     }
 }
 
-/// Takes over what every core has counted since the last time. Says whether there was anything.
+/// Collects each core's counts since the previous call. Returns whether any core had counted something.
 pub(crate) async fn gather_stats(core: &Rc<Core>, control: &Control) -> bool {
     let mut deltas = core.call_all(|core| async move { core.stats.take() }).await;
-    // Counts that arrive after a deletion must not bring its series back. Lite topics come and go, and count under their parent.
+    // Counts that arrive after a deletion must not recreate its series. Lite topics are short-lived, and are counted
+    // under their parent topic.
     let is_topic = |topic: &str| {
         let exists = core.tables.borrow().topic(topic).is_some();
         (exists && lite_topic::of_light_queue(topic).is_none()) || names::is_system_topic(topic)
@@ -268,12 +283,12 @@ pub(crate) async fn gather_stats(core: &Rc<Core>, control: &Control) -> bool {
     counted
 }
 
-/// Samples the statistics for ever: once a second, and less and less often while nothing is counted.
+/// Samples the statistics until shutdown: once per second, backing off while the broker is idle.
 pub(crate) async fn sample_stats(core: Rc<Core>, control: Rc<Control>) {
-    let mut pace = stats::SamplingPace::default();
+    let mut schedule = stats::SamplingPace::default();
     loop {
-        runtime::sleep(pace.pause()).await;
-        pace.sampled(gather_stats(&core, &control).await);
+        runtime::sleep(schedule.pause()).await;
+        schedule.sampled(gather_stats(&core, &control).await);
         control
             .stats
             .borrow_mut()
@@ -281,7 +296,7 @@ pub(crate) async fn sample_stats(core: Rc<Core>, control: Rc<Control>) {
     }
 }
 
-/// VIEW_BROKER_STATS_DATA: one item over the last minute, hour and day.
+/// VIEW_BROKER_STATS_DATA: returns one statistic for the last minute, hour and day.
 pub(crate) async fn stats_data(
     core: Rc<Core>,
     control: Rc<Control>,
@@ -310,14 +325,14 @@ pub(crate) async fn stats_data(
     Ok(Answer::body(to_java_json(&body)))
 }
 
-/// GET_BROKER_CONFIG: every key with its value, as a properties file.
+/// GET_BROKER_CONFIG: returns every key and value in properties format.
 pub(crate) async fn get_config(core: Rc<Core>, control: Rc<Control>, _call: Call<Nothing>) -> Outcome {
     let version = String::from_utf8_lossy(&to_java_json(&control.topics.borrow().version())).into_owned();
     let text = core.settings().config.effective_text();
     Ok(Answer::header(GetBrokerConfigResponse { version }).with_parts(vec![text.into_bytes().into()]))
 }
 
-/// UPDATE_BROKER_CONFIG: changes keys that may change while the broker runs, here and in the file it was started with.
+/// UPDATE_BROKER_CONFIG: updates keys that can change at runtime, in memory and in the configuration file.
 pub(crate) async fn update_config(core: Rc<Core>, call: Call<Nothing>) -> Outcome {
     let text =
         std::str::from_utf8(call.request.frame.body()).map_err(|error| Error::body(call.request.code(), error))?;
@@ -328,12 +343,13 @@ pub(crate) async fn update_config(core: Rc<Core>, call: Call<Nothing>) -> Outcom
         .config
         .update(text)
         .map_err(|error| Error::NoPermission(error.to_string()))?;
-    let settings = Arc::new(before.reconfigured(updated.config.clone()).map_err(Error::System)?);
+    let settings = before.reconfigured(updated.config.clone());
+    let settings = Arc::new(settings.map_err(|error| Error::System(error.to_string()))?);
     let saved = updated.save().await;
-    saved.map_err(|error| Error::store("changing the configuration file", &error))?;
+    saved.map_err(|error| Error::store("updating the configuration file", &error))?;
     for (key, value) in &updated.changes {
         let value = updated.config.settings.masked(key, value);
-        tracing::info!(key, value, peer = %call.request.origin.peer, "the configuration was changed");
+        tracing::info!(key, value, peer = %call.request.origin.peer, "updated the configuration");
     }
     core.call_all(move |core| {
         let settings = Arc::clone(&settings);
@@ -371,7 +387,7 @@ pub(crate) async fn system_topics(core: Rc<Core>, control: Rc<Control>, _call: C
     Ok(Answer::body(to_java_json(&list)))
 }
 
-/// CLEAN_EXPIRED_CONSUMEQUEUE and DELETE_EXPIRED_COMMITLOG: what is past its time goes now.
+/// CLEAN_EXPIRED_CONSUMEQUEUE and DELETE_EXPIRED_COMMITLOG: deletes expired data immediately.
 pub(crate) async fn clean_expired(core: Rc<Core>, _call: Call<Nothing>) -> Outcome {
     let cleaned = core
         .call_all(|core| async move {
@@ -380,7 +396,7 @@ pub(crate) async fn clean_expired(core: Rc<Core>, _call: Call<Nothing>) -> Outco
                     .engine
                     .clean_expired()
                     .await
-                    .map_err(|error| Error::store("cleaning", &error))?;
+                    .map_err(|error| Error::store("deleting expired segments", &error))?;
             }
             Ok::<(), Error>(())
         })
@@ -415,7 +431,7 @@ pub(crate) async fn clean_unused_topics(core: Rc<Core>, _call: Call<Nothing>) ->
     Ok(Answer::done())
 }
 
-/// GET_ALL_DELAY_OFFSET: how far every delay level is, in the layout of delayOffset.json.
+/// GET_ALL_DELAY_OFFSET: returns the offset of each delay level, in the format of delayOffset.json.
 pub(crate) async fn delay_offsets(core: Rc<Core>, _call: Call<Nothing>) -> Outcome {
     Ok(Answer::body(to_java_json(
         &DelayOffsetsFile::gather(&core.replica).await,

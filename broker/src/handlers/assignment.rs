@@ -1,4 +1,4 @@
-//! Consumers that leave it to the broker which queues they consume, and how: QUERY_ASSIGNMENT and the request mode of a group.
+//! Server-side rebalancing: QUERY_ASSIGNMENT and the request mode (pull or pop) of a group.
 
 use crate::core::Core;
 use metadata::clients::assignment::{assign, assign_shared};
@@ -17,16 +17,16 @@ use shard::control::Control;
 use shard::requests::{Call, Json, Nothing};
 use std::rc::Rc;
 
-/// QUERY_ASSIGNMENT: the queues of one member of a group.
+/// QUERY_ASSIGNMENT: returns the queues assigned to one member of a group.
 pub(crate) async fn query(
     core: Rc<Core>,
     control: Rc<Control>,
     call: Call<Json<QueryAssignmentRequestBody>>,
 ) -> Outcome {
-    let Json(asked) = call.parameters;
-    let mode = mode_of(&core, &control, &asked);
-    let queues = queues_of(&core, &control, &asked.topic).await;
-    let own = queues.and_then(|queues| share_of(&control, &asked, &mode, queues));
+    let Json(query) = call.parameters;
+    let mode = mode_of(&core, &control, &query);
+    let queues = queues_of(&core, &control, &query.topic).await;
+    let own = queues.and_then(|queues| share_of(&control, &query, &mode, queues));
     let assignments = own.map(|queues| {
         let assigned = queues.into_iter().map(|message_queue| MessageQueueAssignment {
             message_queue,
@@ -39,13 +39,13 @@ pub(crate) async fn query(
     })))
 }
 
-/// How a group gets the messages of a topic. Retry topics are always pulled.
-fn mode_of(core: &Core, control: &Control, asked: &QueryAssignmentRequestBody) -> SetMessageRequestModeRequestBody {
-    if let Some(set) = control.request_modes.borrow().get(&asked.topic, &asked.consumer_group) {
+/// The request mode of a group for a topic. Retry topics are always pulled.
+fn mode_of(core: &Core, control: &Control, query: &QueryAssignmentRequestBody) -> SetMessageRequestModeRequestBody {
+    if let Some(set) = control.request_modes.borrow().get(&query.topic, &query.consumer_group) {
         return set.clone();
     }
     let config = &core.settings().config;
-    let pops = config.default_message_request_mode == "POP" && !asked.topic.starts_with(names::RETRY_PREFIX);
+    let pops = config.default_message_request_mode == "POP" && !query.topic.starts_with(names::RETRY_PREFIX);
     SetMessageRequestModeRequestBody {
         mode: if pops { RequestMode::Pop } else { RequestMode::Pull },
         pop_share_queue_num: i32::try_from(config.default_pop_share_queue_num).unwrap_or(-1),
@@ -53,7 +53,8 @@ fn mode_of(core: &Core, control: &Control, asked: &QueryAssignmentRequestBody) -
     }
 }
 
-/// The queues of a topic on all brokers, sorted; what is here alone if no name server can say. `None` if there is no such topic.
+/// The sorted queues of a topic on all brokers, or only the local queues if no name server provides a route. `None` if
+/// the topic does not exist.
 async fn queues_of(core: &Core, control: &Control, topic: &str) -> Option<Vec<WireQueue>> {
     let settings = core.settings();
     let wire = |broker_name: &str, queue_id: i32| WireQueue {
@@ -62,12 +63,12 @@ async fn queues_of(core: &Core, control: &Control, topic: &str) -> Option<Vec<Wi
         topic: topic.to_owned(),
     };
     if topic.starts_with(names::LMQ_PREFIX) {
-        // Each broker has its own, which no name server knows.
+        // An LMQ is local to each broker and has no route.
         return core
             .tables
             .borrow()
             .topic(topic)
-            .map(|_light| vec![wire(&settings.config.broker_name, 0)]);
+            .map(|_lmq| vec![wire(&settings.config.broker_name, 0)]);
     }
     let name_servers = settings.config.name_servers().join(";");
     if let Some(client) = control.routes.client(&name_servers)
@@ -78,8 +79,8 @@ async fn queues_of(core: &Core, control: &Control, topic: &str) -> Option<Vec<Wi
         queues.sort();
         return Some(queues);
     }
-    let here = core.tables.borrow().topic(topic)?;
-    let queue_ids = 0..i32::try_from(here.read_queues).unwrap_or(0);
+    let local = core.tables.borrow().topic(topic)?;
+    let queue_ids = 0..i32::try_from(local.read_queues).unwrap_or(0);
     Some(
         queue_ids
             .map(|queue_id| wire(&settings.config.broker_name, queue_id))
@@ -89,22 +90,22 @@ async fn queues_of(core: &Core, control: &Control, topic: &str) -> Option<Vec<Wi
 
 fn share_of(
     control: &Control,
-    asked: &QueryAssignmentRequestBody,
+    query: &QueryAssignmentRequestBody,
     mode: &SetMessageRequestModeRequestBody,
     queues: Vec<WireQueue>,
 ) -> Option<Vec<WireQueue>> {
-    if asked.message_model == MessageModel::Broadcasting {
+    if query.message_model == MessageModel::Broadcasting {
         return Some(queues);
     }
-    let members = control.consumer_groups.borrow().client_ids(&asked.consumer_group)?;
+    let members = control.consumer_groups.borrow().client_ids(&query.consumer_group)?;
     if mode.mode == RequestMode::Pull {
-        return assign(&asked.strategy_name, &queues, &members, &asked.client_id);
+        return assign(&query.strategy_name, &queues, &members, &query.client_id);
     }
     let shares = usize::try_from(mode.pop_share_queue_num).unwrap_or(0);
     if shares > 0 && shares + 1 < members.len() {
-        return assign_shared(&asked.strategy_name, &queues, &members, &asked.client_id, shares);
+        return assign_shared(&query.strategy_name, &queues, &members, &query.client_id, shares);
     }
-    // Each pops from any queue of each broker.
+    // Every consumer pops from any queue (-1) of every broker.
     let mut brokers: Vec<WireQueue> = queues
         .into_iter()
         .map(|queue| WireQueue { queue_id: -1, ..queue })
@@ -113,7 +114,7 @@ fn share_of(
     Some(brokers)
 }
 
-/// SET_MESSAGE_REQUEST_MODE: a group pulls or pops a topic from now on.
+/// SET_MESSAGE_REQUEST_MODE: sets whether a group pulls or pops a topic.
 pub(crate) async fn set_mode(
     core: Rc<Core>,
     control: Rc<Control>,
@@ -132,7 +133,7 @@ pub(crate) async fn set_mode(
     Ok(Answer::done())
 }
 
-/// GET_ALL_MESSAGE_REQUEST_MODE: what was set so far.
+/// GET_ALL_MESSAGE_REQUEST_MODE: returns all request modes that have been set.
 pub(crate) async fn all_modes(_core: Rc<Core>, control: Rc<Control>, _call: Call<Nothing>) -> Outcome {
     Ok(Answer::body(to_java_json(control.request_modes.borrow().all())))
 }

@@ -1,4 +1,4 @@
-//! Who is connected: heartbeats, unregistering, members of groups, and telling them of each other. On core 0.
+//! Client registration: heartbeats, unregistering, group members and membership notifications. Runs on core 0.
 
 use crate::core::Core;
 use delivery::filters::allowed;
@@ -27,7 +27,7 @@ use shard::requests::{Call, Json};
 use std::rc::Rc;
 use std::sync::Arc;
 
-/// HEART_BEAT: a client lives, and these are its groups. The groups and retry topics that it needs are made.
+/// HEART_BEAT: registers or refreshes a client in its groups, and creates missing groups and retry topics.
 pub(crate) async fn heartbeat(core: Rc<Core>, control: Rc<Control>, call: Call<Json<HeartbeatData>>) -> Outcome {
     let Json(beat) = call.parameters;
     let client = Client {
@@ -49,10 +49,11 @@ pub(crate) async fn heartbeat(core: Rc<Core>, control: Rc<Control>, call: Call<J
         let notify = match prepare_group(&core, &control, &data).await {
             Ok(notify) => notify,
             Err(error) => {
-                tracing::warn!(group = data.group_name, client = beat.client_id, %error, "a consumer group is left out of a heartbeat");
-                // A group that may not be is the client's to mend, and no reason to leave its others without queues.
-                let about_it = matches!(error, Error::Name(_) | Error::SubscriptionGroupNotExist(_));
-                failed = failed.or((!about_it).then_some(error));
+                tracing::warn!(group = data.group_name, client = beat.client_id, %error, "failed to register a consumer group from a heartbeat; skipping the group");
+                // An invalid or unknown group is the client's error, and must not leave the client's other groups
+                // without queues.
+                let is_client_error = matches!(error, Error::Name(_) | Error::SubscriptionGroupNotExist(_));
+                failed = failed.or((!is_client_error).then_some(error));
                 continue;
             }
         };
@@ -66,7 +67,7 @@ pub(crate) async fn heartbeat(core: Rc<Core>, control: Rc<Control>, call: Call<J
         };
         let registered = control.consumer_groups.borrow_mut().on_heartbeat(beat, Instant::now());
         subscription_changed |= registered.subscription_changed;
-        follow(&core, registered.changes);
+        apply_changes(&core, registered.changes);
     }
     if core.settings().config.enable_register_producer {
         let producers = beat.producer_data_set.iter().map(|data| &data.group_name);
@@ -84,7 +85,8 @@ pub(crate) async fn heartbeat(core: Rc<Core>, control: Rc<Control>, call: Call<J
     }))
 }
 
-/// Makes a consumer's group and its retry topic if they are not there. Whether its members are told of each other.
+/// Creates a consumer's group and retry topic if they are missing. Returns whether members are notified of membership
+/// changes.
 async fn prepare_group(core: &Rc<Core>, control: &Control, data: &ConsumerData) -> Result<bool, Error> {
     check_group(&data.group_name)?;
     let config = control.group_of_use(&data.group_name).await?;
@@ -107,7 +109,7 @@ async fn prepare_group(core: &Rc<Core>, control: &Control, data: &ConsumerData) 
     Ok(config.notify_consumer_ids_changed_enable && core.settings().config.notify_consumer_ids_changed_enable)
 }
 
-/// UNREGISTER_CLIENT: a client leaves its groups.
+/// UNREGISTER_CLIENT: removes a client from its groups.
 pub(crate) async fn unregister(core: Rc<Core>, control: Rc<Control>, call: Call<UnregisterClientRequest>) -> Outcome {
     let header = call.parameters;
     let channel = Channel {
@@ -119,12 +121,12 @@ pub(crate) async fn unregister(core: Rc<Core>, control: Rc<Control>, call: Call<
     }
     if let Some(group) = header.consumer_group {
         let changes = control.consumer_groups.borrow_mut().unregister(&group, channel);
-        follow(&core, changes);
+        apply_changes(&core, changes);
     }
     Ok(Answer::done())
 }
 
-/// GET_CONSUMER_LIST_BY_GROUP: the members of a group; consumers share its queues out by this list.
+/// GET_CONSUMER_LIST_BY_GROUP: returns the members of a group. Consumers use this list to rebalance.
 pub(crate) async fn members(
     _core: Rc<Core>,
     control: Rc<Control>,
@@ -140,7 +142,7 @@ pub(crate) async fn members(
     })))
 }
 
-/// CHECK_CLIENT_CONFIG: whether this broker can filter as a consumer wants it to.
+/// CHECK_CLIENT_CONFIG: checks that this broker supports a consumer's filter.
 pub(crate) async fn check(core: Rc<Core>, call: Call<Json<CheckClientRequestBody>>) -> Outcome {
     let Json(body) = call.parameters;
     if let Some(data) = &body.subscription_data {
@@ -149,37 +151,38 @@ pub(crate) async fn check(core: Rc<Core>, call: Call<Json<CheckClientRequestBody
     Ok(Answer::done())
 }
 
-/// A connection has ended: its clients have left.
-pub(crate) fn disconnected(core: &Rc<Core>, of_core: usize, connection: ConnectionId) {
+/// Unregisters the clients of a closed connection.
+pub(crate) fn disconnected(core: &Rc<Core>, owner_core: usize, connection: ConnectionId) {
     let Some(control) = core.control() else { return };
     let channel = Channel {
-        core: of_core,
+        core: owner_core,
         connection,
     };
     control.producer_groups.borrow_mut().on_close(channel);
     let changes = control.consumer_groups.borrow_mut().on_close(channel);
-    follow(core, changes);
+    apply_changes(core, changes);
 }
 
-/// Forgets clients that have been silent for too long; looks a few times within that time. Their connections stay: a proxy has those of many
-/// clients in one, with requests of others under way, and a client that lives after all is known again by its next heartbeat.
+/// Unregisters clients whose heartbeats have timed out, scanning several times per timeout period. Their connections
+/// stay open: a proxy multiplexes many clients over one connection, with other clients' requests in flight. A client
+/// that is still alive registers again with its next heartbeat.
 pub(crate) async fn expire(core: Rc<Core>, control: Rc<Control>) {
     loop {
         let limit = core.settings().client_expiry;
         runtime::sleep(limit / 12).await;
         let now = Instant::now();
-        let (changes, silent) = control.consumer_groups.borrow_mut().expire(now, limit);
-        follow(&core, changes);
+        let (changes, consumers) = control.consumer_groups.borrow_mut().expire(now, limit);
+        apply_changes(&core, changes);
         let producers = control.producer_groups.borrow_mut().expire(now, limit);
-        for client in silent.iter().chain(&producers) {
-            tracing::warn!(client = %client.client_id, address = %client.address, "a client has been silent for too long");
+        for client in consumers.iter().chain(&producers) {
+            tracing::warn!(client = %client.client_id, address = %client.address, "client heartbeat timed out; unregistered the client");
         }
         core.delivery.locks.table.borrow_mut().forget_expired(now);
     }
 }
 
-/// Does what follows from a change of members: tables, then notices.
-fn follow(core: &Core, changes: Changes<Channel>) {
+/// Applies a membership change: updates the tables, then notifies the members.
+fn apply_changes(core: &Core, changes: Changes<Channel>) {
     for update in &changes.updates {
         core.publish(update);
         if let TableUpdate::Subscriptions(group, _all) = update {
@@ -206,6 +209,6 @@ fn notify(core: &Core, connection: ConnectionId, group: &str) {
     };
     let fill = |out: &mut protocol::header_writer::HeaderWriter<'_>| header.encode(out);
     if let Err(error) = connection.notify(RequestCode::NOTIFY_CONSUMER_IDS_CHANGED, fill, bytes::Bytes::new()) {
-        tracing::debug!(%error, group, "a consumer was not told that the members of its group have changed");
+        tracing::debug!(%error, group, "failed to notify a consumer of a group membership change");
     }
 }

@@ -1,4 +1,4 @@
-//! How much consumer groups may read of old messages: the four commands of Apache's cold data flow control. On core 0.
+//! The four admin requests of Apache's cold data flow control, which limits a group's cold reads. Runs on core 0.
 
 use crate::core::Core;
 use metadata::error::Error;
@@ -15,7 +15,8 @@ use shard::requests::{Call, Nothing};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-/// UPDATE_COLD_DATA_FLOW_CTR_CONFIG: `group=bytes` a line, for five seconds. All lines count, or none.
+/// UPDATE_COLD_DATA_FLOW_CTR_CONFIG: one `group=bytes` per line, in bytes per five seconds. An invalid line rejects the
+/// whole request.
 pub(crate) async fn limit(_core: Rc<Core>, control: Rc<Control>, call: Call<Nothing>) -> Outcome {
     let text = text_of(&call)?;
     let mut limits = Vec::new();
@@ -25,7 +26,7 @@ pub(crate) async fn limit(_core: Rc<Core>, control: Rc<Control>, call: Call<Noth
         let limit = bytes.trim().parse::<u64>().ok().filter(|&bytes| bytes > 0);
         let limit = limit.ok_or_else(|| {
             Error::InvalidParameter(format!(
-                "{consumer_group}={bytes} is no limit; give bytes for five seconds, 1 and more"
+                "invalid limit {consumer_group}={bytes}; use a positive number of bytes per five seconds"
             ))
         })?;
         limits.push(ColdReadLimit {
@@ -34,7 +35,7 @@ pub(crate) async fn limit(_core: Rc<Core>, control: Rc<Control>, call: Call<Noth
         });
     }
     if limits.is_empty() {
-        return Err(Error::InvalidParameter("no group is named".to_owned()));
+        return Err(Error::InvalidParameter("no consumer group specified".to_owned()));
     }
     for limit in limits {
         set(&control, limit).await?;
@@ -42,8 +43,8 @@ pub(crate) async fn limit(_core: Rc<Core>, control: Rc<Control>, call: Call<Noth
     Ok(Answer::done())
 }
 
-/// REMOVE_COLD_DATA_FLOW_CTR_CONFIG: a group has no limit of its own any more.
-pub(crate) async fn lift(_core: Rc<Core>, control: Rc<Control>, call: Call<Nothing>) -> Outcome {
+/// REMOVE_COLD_DATA_FLOW_CTR_CONFIG: removes a group's own limit.
+pub(crate) async fn remove_limit(_core: Rc<Core>, control: Rc<Control>, call: Call<Nothing>) -> Outcome {
     let consumer_group = text_of(&call)?.trim().to_owned();
     if !control.cold_read_limits.borrow().contains_key(&consumer_group) {
         return Ok(Answer::done());
@@ -69,13 +70,13 @@ fn text_of(call: &Call<Nothing>) -> Result<&str, Error> {
     std::str::from_utf8(call.request.frame.body()).map_err(|error| Error::body(call.request.code(), error))
 }
 
-/// GET_COLD_DATA_FLOW_CTR_INFO: what groups have read of old messages lately, and their limits.
+/// GET_COLD_DATA_FLOW_CTR_INFO: returns the recent cold reads and the limit of each group.
 pub(crate) async fn info(core: Rc<Core>, control: Rc<Control>, _call: Call<Nothing>) -> Outcome {
-    let of_cores = core
+    let per_core = core
         .call_all(|core| async move { core.delivery.cold_reads.usage.groups() })
         .await;
     let mut groups: BTreeMap<String, GroupColdReads> = BTreeMap::new();
-    for (name, reads) in of_cores.into_iter().flatten() {
+    for (name, reads) in per_core.into_iter().flatten() {
         let group = groups.entry(name.to_string()).or_insert(GroupColdReads {
             cold_acc: 0,
             create_time_mills: reads.first_ms,
@@ -95,14 +96,14 @@ pub(crate) async fn info(core: Rc<Core>, control: Rc<Control>, _call: Call<Nothi
     })))
 }
 
-/// SET_COMMITLOG_READ_MODE: how the kernel reads ahead in memory-mapped files, of which there are none here.
+/// SET_COMMITLOG_READ_MODE: a no-op. It sets the readahead of memory-mapped files, which RingMQ does not use.
 pub(crate) async fn read_mode(_core: Rc<Core>, call: Call<SetCommitlogReadModeRequest>) -> Outcome {
     let mode = call.parameters.mode;
     if !["0", "1"].contains(&mode.as_str()) {
         return Err(Error::InvalidParameter(format!(
-            "set commitlog readahead mode param value error: {mode:?}; it may be 0 or 1"
+            "set commitlog readahead mode param value error: {mode:?}; must be 0 or 1"
         )));
     }
-    let remark = "nothing to set: the commitlog is not mapped into memory here";
+    let remark = "no effect: RingMQ does not memory-map the commitlog";
     Ok(Answer::done().with_code(ResponseCode::SUCCESS, remark))
 }

@@ -1,4 +1,4 @@
-//! Who is connected, for people and tools; and asking a consumer itself. On core 0.
+//! Admin requests that list connected clients or query a consumer directly. Runs on core 0.
 
 use crate::core::Core;
 use auth::Need;
@@ -32,8 +32,8 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// How long a consumer that is asked may take.
-const CLIENT_LIMIT: Duration = Duration::from_secs(10);
+/// Timeout of a request to a client.
+const CLIENT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// GET_CONSUMER_CONNECTION_LIST.
 pub(crate) async fn consumers(
@@ -91,13 +91,13 @@ pub(crate) async fn subscription(
     Ok(Answer::body(to_java_json(&body)))
 }
 
-/// GET_CONSUMER_RUNNING_INFO: what a consumer says of itself.
+/// GET_CONSUMER_RUNNING_INFO: forwards the request to a consumer and returns its report.
 pub(crate) async fn running_info(core: Rc<Core>, call: Call<GetConsumerRunningInfoRequest>) -> Outcome {
     let header = call.parameters;
     let client = client_of(&core, &header.consumer_group, &header.client_id)?;
     let fields = header.clone();
     let fill = move |out: &mut HeaderWriter<'_>| fields.encode(out);
-    ask_client(
+    relay_to_client(
         &core,
         &client,
         RequestCode::GET_CONSUMER_RUNNING_INFO,
@@ -107,8 +107,8 @@ pub(crate) async fn running_info(core: Rc<Core>, call: Call<GetConsumerRunningIn
     .await
 }
 
-/// INVOKE_BROKER_TO_GET_CONSUMER_STATUS: where each member of a group, or the one that is named, is in the queues it holds; they
-/// are asked themselves. One that does not answer is left out.
+/// INVOKE_BROKER_TO_GET_CONSUMER_STATUS: requests the current offsets from every member of a group, or from the named
+/// member. Members that do not respond are skipped.
 pub(crate) async fn consumer_status(
     core: Rc<Core>,
     control: Rc<Control>,
@@ -131,7 +131,7 @@ pub(crate) async fn consumer_status(
             "No Any Consumer online in the consumer group: [{group}]"
         )));
     }
-    let asked: Vec<_> = clients
+    let pending: Vec<_> = clients
         .into_iter()
         .filter(|client| wanted.is_none_or(|wanted| *client.client_id == *wanted))
         .map(|client| {
@@ -140,11 +140,11 @@ pub(crate) async fn consumer_status(
         })
         .collect();
     let mut body = GetConsumerStatusBody::default();
-    for one in asked {
-        match one.await {
+    for task in pending {
+        match task.await {
             Some((client_id, Ok(queues))) => drop(body.consumer_table.insert(client_id, queues)),
             Some((client_id, Err(error))) => {
-                tracing::warn!(group = header.group, client_id, %error, "a consumer does not say where it is");
+                tracing::warn!(group = header.group, client_id, %error, "failed to get a consumer's offsets; skipping the consumer");
             }
             None => return Err(Error::stopping()),
         }
@@ -159,32 +159,33 @@ async fn status_of(
 ) -> Result<BTreeMap<WireQueue, i64>, Error> {
     let fill = move |out: &mut HeaderWriter<'_>| header.encode(out);
     let code = RequestCode::GET_CONSUMER_STATUS_FROM_CLIENT;
-    let answer = invoke(core, client, code, fill, Bytes::new()).await?;
-    if answer.response_code() != ResponseCode::SUCCESS {
-        return Err(Error::System(answer.remark().unwrap_or_default().into_owned()));
+    let response = invoke(core, client, code, fill, Bytes::new()).await?;
+    if response.response_code() != ResponseCode::SUCCESS {
+        return Err(Error::System(response.remark().unwrap_or_default().into_owned()));
     }
-    let body: GetConsumerStatusBody = lenient::from_request(answer.body()).map_err(|error| Error::body(code, error))?;
+    let body: GetConsumerStatusBody =
+        lenient::from_request(response.body()).map_err(|error| Error::body(code, error))?;
     Ok(body.message_queue_table)
 }
 
-/// CONSUME_MESSAGE_DIRECTLY: a consumer handles one message now, wherever its group is.
+/// CONSUME_MESSAGE_DIRECTLY: makes a consumer process one message now, regardless of its group's offsets.
 pub(crate) async fn consume_directly(core: Rc<Core>, call: Call<ConsumeMessageDirectlyRequest>) -> Outcome {
     let header = call.parameters;
     let client_id = header.client_id.clone().unwrap_or_default();
     let client = client_of(&core, &header.consumer_group, &client_id)?;
     let id = header.msg_id.clone().unwrap_or_default();
-    let place = OffsetMessageId::decode(&id)
+    let physical_offset = OffsetMessageId::decode(&id)
         .map_err(|error| Error::InvalidParameter(format!("msgId {id}: {error}")))?
         .physical_offset;
-    let missing = move || Error::System(format!("can not find message by the offset, {place}"));
-    let home = core.map.shard_at(place).ok_or_else(missing)?;
+    let missing = move || Error::System(format!("can not find message by the offset, {physical_offset}"));
+    let home = core.map.shard_at(physical_offset).ok_or_else(missing)?;
     let record = core
         .call(core.map.core_of(home), move |core| async move {
-            let shard = core.shard_at(place).ok_or_else(Error::stopping)?;
-            if shard.engine.is_hidden(place) {
+            let shard = core.shard_at(physical_offset).ok_or_else(Error::stopping)?;
+            if shard.engine.is_hidden(physical_offset) {
                 return Ok(None);
             }
-            shard.engine.record_at(place).await
+            shard.engine.record_at(physical_offset).await
         })
         .await
         .ok_or_else(Error::stopping)??;
@@ -198,7 +199,7 @@ pub(crate) async fn consume_directly(core: Rc<Core>, call: Call<ConsumeMessageDi
     }
     let fields = header.clone();
     let fill = move |out: &mut HeaderWriter<'_>| fields.encode(out);
-    ask_client(&core, &client, RequestCode::CONSUME_MESSAGE_DIRECTLY, fill, record).await
+    relay_to_client(&core, &client, RequestCode::CONSUME_MESSAGE_DIRECTLY, fill, record).await
 }
 
 fn client_of(core: &Core, group: &str, client_id: &str) -> Result<Client<Channel>, Error> {
@@ -207,23 +208,23 @@ fn client_of(core: &Core, group: &str, client_id: &str) -> Result<Client<Channel
     client.ok_or_else(|| Error::System(format!("The Consumer <{group}> <{client_id}> not online")))
 }
 
-/// Asks a client and passes its answer on.
-async fn ask_client(
+/// Sends a request to a client and relays its response.
+async fn relay_to_client(
     core: &Rc<Core>,
     client: &Client<Channel>,
     code: RequestCode,
     fill: impl FnOnce(&mut HeaderWriter<'_>) + Send + 'static,
     body: Bytes,
 ) -> Outcome {
-    let answer = invoke(core, client, code, fill, body).await?;
-    if answer.response_code() == ResponseCode::SUCCESS {
-        return Ok(Answer::body(answer.into_body()));
+    let response = invoke(core, client, code, fill, body).await?;
+    if response.response_code() == ResponseCode::SUCCESS {
+        return Ok(Answer::body(response.into_body()));
     }
-    let remark = answer.remark().unwrap_or_default().into_owned();
-    Ok(Answer::done().with_code(answer.response_code(), remark))
+    let remark = response.remark().unwrap_or_default().into_owned();
+    Ok(Answer::done().with_code(response.response_code(), remark))
 }
 
-/// Asks a client, on the core that has its connection.
+/// Sends a request to a client, from the core that owns its connection.
 pub(super) async fn invoke(
     core: &Rc<Core>,
     client: &Client<Channel>,
@@ -232,18 +233,20 @@ pub(super) async fn invoke(
     body: Bytes,
 ) -> Result<Frame, Error> {
     let (id, connection) = (client.client_id.clone(), client.channel.connection);
-    let asked = core.call(client.channel.core, move |core| async move {
+    let pending = core.call(client.channel.core, move |core| async move {
         let connection = core.connections.get(connection)?;
         Some(
             connection
-                .invoke(code, fill, body, CLIENT_LIMIT)
+                .invoke(code, fill, body, CLIENT_TIMEOUT)
                 .await
                 .map_err(|error| error.to_string()),
         )
     });
-    match asked.await.flatten() {
-        None => Err(Error::ConsumerNotOnline(format!("the consumer <{id}> has just gone"))),
+    match pending.await.flatten() {
+        None => Err(Error::ConsumerNotOnline(format!(
+            "the consumer <{id}> has disconnected"
+        ))),
         Some(Err(error)) => Err(Error::ClientTimeout(format!("consumer <{id}>: {error}"))),
-        Some(Ok(answer)) => Ok(answer),
+        Some(Ok(response)) => Ok(response),
     }
 }

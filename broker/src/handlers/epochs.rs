@@ -1,5 +1,5 @@
-//! GET_BROKER_EPOCH_CACHE (`mqadmin getBrokerEpoch`): the epochs of this broker's log. Positions are sums over the shards, as controllers see
-//! them, since each shard has a log of its own.
+//! GET_BROKER_EPOCH_CACHE (`mqadmin getBrokerEpoch`): the epochs of this broker's log. Each shard has its own log, so
+//! positions are summed over all shards, as they are for the controllers.
 
 use crate::core::Core;
 use engine::EpochStart;
@@ -11,18 +11,18 @@ use shard::requests::{Call, Nothing};
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
-/// A shard's epochs, and where its log ends.
-type OfShard = (Vec<EpochStart>, u64);
+/// A shard's epochs and its log end position.
+type ShardEpochs = (Vec<EpochStart>, u64);
 
 /// GET_BROKER_EPOCH_CACHE.
 pub(crate) async fn list(core: Rc<Core>, _call: Call<Nothing>) -> Outcome {
-    let of = |core: Rc<Core>| async move {
+    let collect_epochs = |core: Rc<Core>| async move {
         let shards = core.own_shards();
         shards
             .map(|shard| (shard.engine.epochs(), shard.engine.log_end().position))
-            .collect::<Vec<OfShard>>()
+            .collect::<Vec<ShardEpochs>>()
     };
-    let shards: Vec<OfShard> = core.call_all(of).await.into_iter().flatten().collect();
+    let shards: Vec<ShardEpochs> = core.call_all(collect_epochs).await.into_iter().flatten().collect();
     let settings = core.settings();
     let is_master = matches!(core.role(), Role::Master { .. });
     Ok(Answer::body(to_java_json(&EpochEntryCache {
@@ -30,25 +30,25 @@ pub(crate) async fn list(core: Rc<Core>, _call: Call<Nothing>) -> Outcome {
         broker_name: settings.config.broker_name.clone(),
         cluster_name: settings.config.broker_cluster_name.clone(),
         epoch_list: summed(&shards),
-        max_offset: number(shards.iter().map(|(_epochs, end)| end).sum()),
+        max_offset: to_i64(shards.iter().map(|(_epochs, end)| end).sum()),
     })))
 }
 
-fn summed(shards: &[OfShard]) -> Vec<EpochEntry> {
+fn summed(shards: &[ShardEpochs]) -> Vec<EpochEntry> {
     let epochs = shards
         .iter()
         .flat_map(|(epochs, _end)| epochs.iter().map(|start| start.epoch));
     let epochs: BTreeSet<u32> = epochs.collect();
-    // A shard without batches of an epoch goes on with the next one that it has.
+    // For a shard without batches in an epoch, use the start of its next epoch.
     let begin = |epoch: u32| {
-        let of_shard = |(epochs, end): &OfShard| {
+        let of_shard = |(epochs, end): &ShardEpochs| {
             let first = epochs.iter().find(|start| start.epoch >= epoch);
             first.map_or(*end, |start| start.position)
         };
-        number(shards.iter().map(of_shard).sum())
+        to_i64(shards.iter().map(of_shard).sum())
     };
     let ends = epochs.iter().skip(1).map(|next| begin(*next));
-    let log_end = number(shards.iter().map(|(_epochs, end)| end).sum());
+    let log_end = to_i64(shards.iter().map(|(_epochs, end)| end).sum());
     let ends = ends.chain([log_end]);
     let entry = |(epoch, end_offset): (&u32, i64)| EpochEntry {
         epoch: i32::try_from(*epoch).unwrap_or(i32::MAX),
@@ -58,7 +58,7 @@ fn summed(shards: &[OfShard]) -> Vec<EpochEntry> {
     epochs.iter().zip(ends).map(entry).collect()
 }
 
-fn number(bytes: u64) -> i64 {
+fn to_i64(bytes: u64) -> i64 {
     i64::try_from(bytes).unwrap_or(i64::MAX)
 }
 
@@ -67,7 +67,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_epoch_ends_where_the_next_one_begins_in_all_shards_together() {
+    fn epoch_ranges_are_summed_over_shards_and_contiguous() {
         let start = |epoch, position| EpochStart { epoch, position };
         let shards = [
             (vec![start(1, 0), start(3, 100)], 150),

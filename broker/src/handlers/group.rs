@@ -1,4 +1,4 @@
-//! Subscription groups: making, changing, deleting, listing. On core 0.
+//! Creates, updates, deletes and lists subscription groups. Runs on core 0.
 
 use crate::core::Core;
 use metadata::error::Error;
@@ -52,7 +52,8 @@ pub(crate) async fn update_all(
     Ok(Answer::done())
 }
 
-/// DELETE_SUBSCRIPTIONGROUP. As in Apache RocketMQ its progress is deleted too if the request asks for that or it consumes lite topics.
+/// DELETE_SUBSCRIPTIONGROUP. As in Apache RocketMQ, the group's offsets are also deleted if the request sets
+/// `cleanOffset` or the group consumes lite topics.
 pub(crate) async fn delete(
     core: Rc<Core>,
     control: Rc<Control>,
@@ -61,13 +62,13 @@ pub(crate) async fn delete(
     let header = call.parameters;
     let group = core.tables.borrow().group(&header.group_name);
     let clean_offsets = header.clean_offset || group.is_some_and(|group| group.lite.is_some());
-    let gone = control
+    let deletion_record = control
         .subscription_groups
         .borrow_mut()
         .delete(&header.group_name, runtime::wall_clock_ms());
-    let batch = gone.map(|gone| control.record(&Meta::SubscriptionGroupGone(gone)));
+    let batch = deletion_record.map(|record| control.record(&Meta::SubscriptionGroupGone(record)));
     let batch = batch.transpose()?.flatten();
-    // Without waiting for that record, so that a group recreated meanwhile keeps its new offsets.
+    // Do not wait for that record first: a group that is recreated meanwhile must keep its new offsets.
     let name = header.group_name.clone();
     let deleted = core.call_all(move |core| {
         // An LMQ group is in no table, so no record removes its state.
@@ -88,7 +89,8 @@ pub(crate) async fn delete(
     Ok(Answer::done())
 }
 
-/// GET_SUBSCRIPTIONGROUP_CONFIG: proxies ask for it before a group's first consumer comes, so it is a use that makes the group.
+/// GET_SUBSCRIPTIONGROUP_CONFIG. Proxies send it before a group's first consumer registers, so it auto-creates the
+/// group.
 pub(crate) async fn get(
     _core: Rc<Core>,
     control: Rc<Control>,
@@ -98,23 +100,23 @@ pub(crate) async fn get(
     Ok(Answer::body(to_java_json(&*group)))
 }
 
-/// GET_ALL_SUBSCRIPTIONGROUP_CONFIG: all of them, or a page.
+/// GET_ALL_SUBSCRIPTIONGROUP_CONFIG: returns all groups, or one page of them.
 pub(crate) async fn get_all(
     core: Rc<Core>,
     control: Rc<Control>,
     call: Call<GetAllSubscriptionGroupRequest>,
 ) -> Outcome {
     let header = call.parameters;
-    let known = header.data_version.as_deref();
-    let known = known.and_then(|text| protocol::body::lenient::from_slice(text.as_bytes()).ok());
+    let client_version = header.data_version.as_deref();
+    let client_version = client_version.and_then(|text| protocol::body::lenient::from_slice(text.as_bytes()).ok());
     let (from, count) = super::page(&core, header.group_seq, header.max_group_num);
-    let page = control.subscription_groups.borrow().page(known, from, count);
+    let page = control.subscription_groups.borrow().page(client_version, from, count);
     let total = i32::try_from(page.total).unwrap_or(i32::MAX);
     let fields = GetAllSubscriptionGroupResponse { total_group_num: total };
     Ok(Answer::header(fields).with_parts(vec![to_java_json(&page.groups).into()]))
 }
 
-/// UPDATE_AND_GET_GROUP_FORBIDDEN: a group may (not) read a topic.
+/// UPDATE_AND_GET_GROUP_FORBIDDEN: sets and returns whether a group may read a topic.
 pub(crate) async fn forbid(_core: Rc<Core>, control: Rc<Control>, call: Call<UpdateGroupForbiddenRequest>) -> Outcome {
     let header = call.parameters;
     if let Some(readable) = header.readable {

@@ -1,6 +1,7 @@
-//! Replication as operators see it: GET_BROKER_HA_STATUS (`mqadmin haStatus`) and lines of the runtime info. On core 0.
+//! Replication status for operators: GET_BROKER_HA_STATUS (`mqadmin haStatus`) and runtime info keys. Runs on core 0.
 //!
-//! RocketMQ has one log a broker, and positions in it; here bytes of all shards are added up, so that differences are what they are there.
+//! RocketMQ reports positions in a single log per broker. RingMQ sums the positions of all shards, so the difference
+//! between two positions is still a lag in bytes.
 
 use crate::core::Core;
 use protocol::body::ha::{HaClientRuntimeInfo, HaConnectionRuntimeInfo, HaRuntimeInfo};
@@ -14,25 +15,25 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::rc::Rc;
 
-/// A slave, by what its connections to all shards say together.
+/// The state of a slave, summed over its connections to all shards.
 #[derive(Clone, Debug)]
 struct Slave {
     peer: SocketAddr,
-    /// So many shards it copies now.
+    /// The number of shards that it currently replicates.
     shards: u8,
     acknowledged: u64,
     sent: u64,
     bytes_per_second: u64,
 }
 
-/// What one core says of its shards.
+/// The replication state of one core's shards, or the sum over several cores.
 #[derive(Clone, Debug, Default)]
-struct Figures {
-    /// Bytes that are committed here.
+struct HaStats {
+    /// The locally committed position.
     end: u64,
-    /// By brokerId.
+    /// Keyed by brokerId.
     slaves: BTreeMap<u32, Slave>,
-    /// On a slave, of its master.
+    /// On a slave, the master's log end position.
     master_end: u64,
     connected: bool,
     /// A shard has refused to truncate its log.
@@ -42,40 +43,40 @@ struct Figures {
     bytes_per_second: u64,
 }
 
-impl Figures {
-    fn of(core: &Core) -> Figures {
-        let mut figures = Figures {
+impl HaStats {
+    fn of(core: &Core) -> HaStats {
+        let mut stats = HaStats {
             connected: true,
-            ..Figures::default()
+            ..HaStats::default()
         };
         for shard in core.own_shards() {
             let end = shard.engine.committed_position();
-            figures.end += end;
-            for one in shard.followers.list() {
-                let slave = figures.slaves.entry(one.broker_id).or_insert(Slave {
-                    peer: one.peer,
+            stats.end += end;
+            for connection in shard.followers.list() {
+                let slave = stats.slaves.entry(connection.broker_id).or_insert(Slave {
+                    peer: connection.peer,
                     shards: 0,
                     acknowledged: 0,
                     sent: 0,
                     bytes_per_second: 0,
                 });
                 slave.shards += 1;
-                slave.acknowledged += one.progress.committed;
-                slave.sent += one.sent;
-                slave.bytes_per_second += one.bytes_per_second();
+                slave.acknowledged += connection.progress.committed;
+                slave.sent += connection.sent;
+                slave.bytes_per_second += connection.bytes_per_second();
             }
-            let copying = &shard.copying;
-            figures.master_end += copying.master_end.get().max(end);
-            figures.conflicts |= copying.conflicts.get();
-            figures.connected &= copying.connected.get();
-            figures.last_read_ms = figures.last_read_ms.max(copying.last_read_ms.get());
-            figures.last_write_ms = figures.last_write_ms.max(copying.last_write_ms.get());
-            figures.bytes_per_second += copying.speed.borrow().per_second(Instant::now());
+            let replication = &shard.copying;
+            stats.master_end += replication.master_end.get().max(end);
+            stats.conflicts |= replication.conflicts.get();
+            stats.connected &= replication.connected.get();
+            stats.last_read_ms = stats.last_read_ms.max(replication.last_read_ms.get());
+            stats.last_write_ms = stats.last_write_ms.max(replication.last_write_ms.get());
+            stats.bytes_per_second += replication.speed.borrow().per_second(Instant::now());
         }
-        figures
+        stats
     }
 
-    fn add(&mut self, other: Figures) {
+    fn add(&mut self, other: HaStats) {
         self.end += other.end;
         self.master_end += other.master_end;
         self.conflicts |= other.conflicts;
@@ -97,51 +98,51 @@ impl Figures {
     }
 }
 
-async fn gather(core: &Core) -> Figures {
-    let mut sum = Figures {
+async fn gather(core: &Core) -> HaStats {
+    let mut sum = HaStats {
         connected: true,
-        ..Figures::default()
+        ..HaStats::default()
     };
-    for figures in core.call_all(|core| async move { Figures::of(&core) }).await {
-        sum.add(figures);
+    for stats in core.call_all(|core| async move { HaStats::of(&core) }).await {
+        sum.add(stats);
     }
     sum
 }
 
-fn number(bytes: u64) -> i64 {
+fn to_i64(bytes: u64) -> i64 {
     i64::try_from(bytes).unwrap_or(i64::MAX)
 }
 
 /// GET_BROKER_HA_STATUS.
 pub(crate) async fn status(core: Rc<Core>, _call: Call<Nothing>) -> Outcome {
-    let (settings, figures) = (core.settings(), gather(&core).await);
+    let (settings, stats) = (core.settings(), gather(&core).await);
     if core.is_slave() {
         let client = HaClientRuntimeInfo {
             master_addr: core.replica.master_ha_address(),
-            transferred_byte_in_second: number(figures.bytes_per_second),
-            max_offset: number(figures.end),
-            last_read_timestamp: figures.last_read_ms,
-            last_write_timestamp: figures.last_write_ms,
-            master_flush_offset: number(figures.master_end),
-            activated: figures.connected,
+            transferred_byte_in_second: to_i64(stats.bytes_per_second),
+            max_offset: to_i64(stats.end),
+            last_read_timestamp: stats.last_read_ms,
+            last_write_timestamp: stats.last_write_ms,
+            master_flush_offset: to_i64(stats.master_end),
+            activated: stats.connected,
         };
         return Ok(Answer::body(to_java_json(&HaRuntimeInfo {
             ha_client_runtime_info: client,
             ..HaRuntimeInfo::default()
         })));
     }
-    let connections: Vec<HaConnectionRuntimeInfo> = figures
+    let connections: Vec<HaConnectionRuntimeInfo> = stats
         .slaves
         .values()
         .map(|slave| {
-            let behind = figures.end.saturating_sub(slave.acknowledged);
+            let lag = stats.end.saturating_sub(slave.acknowledged);
             HaConnectionRuntimeInfo {
                 addr: slave.peer.to_string(),
-                diff: number(behind),
-                in_sync: slave.shards == core.map.shards().get() && behind < settings.config.ha_max_gap_not_in_sync,
-                slave_ack_offset: number(slave.acknowledged),
-                transfer_from_where: number(slave.sent),
-                transferred_byte_in_second: number(slave.bytes_per_second),
+                diff: to_i64(lag),
+                in_sync: slave.shards == core.map.shards().get() && lag < settings.config.ha_max_gap_not_in_sync,
+                slave_ack_offset: to_i64(slave.acknowledged),
+                transfer_from_where: to_i64(slave.sent),
+                transferred_byte_in_second: to_i64(slave.bytes_per_second),
             }
         })
         .collect();
@@ -151,19 +152,19 @@ pub(crate) async fn status(core: Rc<Core>, _call: Call<Nothing>) -> Outcome {
         in_sync_slave_nums: i32::try_from(in_sync).unwrap_or(i32::MAX),
         ha_connection_info: connections,
         master: true,
-        master_commit_log_max_offset: number(figures.end),
+        master_commit_log_max_offset: to_i64(stats.end),
     })))
 }
 
-/// NOTIFY_MIN_BROKER_ID_CHANGE: a name server says that a broker of this group has come or gone. The answer to a registration tells where
-/// the master is.
+/// NOTIFY_MIN_BROKER_ID_CHANGE: a name server reports that a broker joined or left this replica group. Triggers a
+/// registration, whose response contains the master's address.
 pub(crate) async fn group_changed(_core: Rc<Core>, control: Rc<Control>, _call: Call<Nothing>) -> Outcome {
     control.news.add();
     Ok(Answer::done())
 }
 
-/// Lines of the runtime info: how far slaves are behind, and with controllers what this broker is in its group.
-pub(crate) async fn put_figures(core: &Core, table: &mut BTreeMap<String, String>) {
+/// Adds the replication lag to the runtime info and, in controller mode, this broker's role and epoch.
+pub(crate) async fn put_runtime_info(core: &Core, table: &mut BTreeMap<String, String>) {
     if let Some(group) = &*core.replica.group.borrow() {
         let own_id = core.settings().broker_id();
         let role = if core.is_slave() { "slave" } else { "master" };
@@ -172,18 +173,18 @@ pub(crate) async fn put_figures(core: &Core, table: &mut BTreeMap<String, String
         table.insert("inSync".to_owned(), group.in_sync.contains(&own_id).to_string());
         table.insert("syncStateSetSize".to_owned(), group.in_sync.len().to_string());
     }
-    let figures = gather(core).await;
+    let stats = gather(core).await;
     if core.is_slave() {
         table.insert("fenced".to_owned(), core.replica.is_fenced().to_string());
-        table.insert("truncationRefused".to_owned(), figures.conflicts.to_string());
+        table.insert("truncationRefused".to_owned(), stats.conflicts.to_string());
         table.insert("asyncLearner".to_owned(), core.settings().is_learner().to_string());
-        let behind = figures.master_end.saturating_sub(figures.end);
-        table.insert("slaveCopies".to_owned(), figures.connected.to_string());
-        table.insert("slaveBehindBytes".to_owned(), behind.to_string());
+        let lag = stats.master_end.saturating_sub(stats.end);
+        table.insert("slaveCopies".to_owned(), stats.connected.to_string());
+        table.insert("slaveBehindBytes".to_owned(), lag.to_string());
         return;
     }
-    for (broker_id, slave) in &figures.slaves {
-        let behind = figures.end.saturating_sub(slave.acknowledged);
-        table.insert(format!("slave{broker_id}BehindBytes"), behind.to_string());
+    for (broker_id, slave) in &stats.slaves {
+        let lag = stats.end.saturating_sub(slave.acknowledged);
+        table.insert(format!("slave{broker_id}BehindBytes"), lag.to_string());
     }
 }

@@ -1,4 +1,5 @@
-//! What tools ask about lite topics. Their messages are on all cores, their subscribers on the home core of the parent.
+//! Admin requests about lite topics. Their messages are spread over all cores; their subscribers are on the parent
+//! topic's home core.
 
 use crate::core::Core;
 use delivery::pop::requests::lite::{self, home_of, light_queues_of};
@@ -27,24 +28,24 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;
 
-/// Lite topics that an answer names at most.
+/// The maximum number of lite topics listed in a response.
 const NAMES_MAX: usize = 10_000;
 
-/// Figures of one core.
+/// The counts of one core.
 #[derive(Default)]
 struct Counts {
     queues: usize,
-    light_queues: usize,
+    lmqs: usize,
     subscriptions: usize,
     clients: usize,
-    in_hand: usize,
+    in_flight: usize,
     offsets: usize,
 }
 
 /// GET_BROKER_LITE_INFO.
 pub(crate) async fn broker(core: Rc<Core>, control: Rc<Control>, _call: Call<Nothing>) -> Outcome {
     let counts = core.call_all(|core| async move { count(&core) }).await;
-    let sum = |of: fn(&Counts) -> usize| shown(counts.iter().map(of).sum());
+    let sum = |of: fn(&Counts) -> usize| to_i32(counts.iter().map(of).sum());
     let config = &core.settings().config;
     let parents = control.topics.borrow();
     let parents = parents.iter().filter_map(|topic| {
@@ -53,23 +54,23 @@ pub(crate) async fn broker(core: Rc<Core>, control: Rc<Control>, _call: Call<Not
     });
     Ok(Answer::body(to_java_json(&GetBrokerLiteInfoResponseBody {
         cq_table_size: sum(|core| core.queues),
-        current_lmq_num: sum(|core| core.light_queues),
+        current_lmq_num: sum(|core| core.lmqs),
         event_map_size: sum(|core| core.clients),
         group_meta: groups_by_parent(&core, &control),
         lite_subscription_count: sum(|core| core.subscriptions),
         max_lmq_num: i32::try_from(config.max_lmq_consume_queue_num).unwrap_or(i32::MAX),
         offset_table_size: sum(|core| core.offsets),
-        order_info_count: sum(|core| core.in_hand),
+        order_info_count: sum(|core| core.in_flight),
         store_type: "default".to_owned(),
         topic_meta: parents.collect(),
     })))
 }
 
-fn shown(count: usize) -> i32 {
+fn to_i32(count: usize) -> i32 {
     i32::try_from(count).unwrap_or(i32::MAX)
 }
 
-/// As the attribute has it: -1 for never.
+/// The expiration in the format of the topic attribute: -1 means never.
 fn minutes(expiration: Option<u32>) -> i32 {
     expiration.map_or(-1, |minutes| i32::try_from(minutes).unwrap_or(i32::MAX))
 }
@@ -79,10 +80,10 @@ fn count(core: &Core) -> Counts {
     for shard in core.own_shards() {
         shard.engine.for_each_queue(|_slot, topic, _queue_id, (_min, max)| {
             counts.queues += 1;
-            counts.light_queues += usize::from(topic.starts_with(names::LMQ_PREFIX) && max.0 > 0);
+            counts.lmqs += usize::from(topic.starts_with(names::LMQ_PREFIX) && max.0 > 0);
         });
         let is_lite = |topic: &&str| lite_topic::of_light_queue(topic).is_some();
-        counts.in_hand += core
+        counts.in_flight += core
             .delivery
             .of(shard)
             .pop
@@ -118,7 +119,7 @@ fn groups_by_parent(core: &Core, control: &Control) -> BTreeMap<String, BTreeSet
     by_parent
 }
 
-/// Refuses a topic that has no lite topics.
+/// Returns the expiration in minutes of a parent topic. Fails for any other topic.
 fn check_parent(core: &Core, topic: &str) -> Result<i32, Error> {
     let found = core.tables.borrow().topic(topic);
     let found = found.ok_or_else(|| Error::TopicNotExist(topic.to_owned()))?;
@@ -135,8 +136,8 @@ pub(crate) async fn parent(core: Rc<Core>, control: Rc<Control>, call: Call<GetP
     let counts = core.call_all(|core| async move { count(&core) }).await;
     Ok(Answer::body(to_java_json(&GetParentTopicInfoResponseBody {
         groups: groups_by_parent(&core, &control).remove(&topic).unwrap_or_default(),
-        lite_topic_count: shown(light_queues_of(&core.delivery.pops, &topic).await.len()),
-        lmq_num: shown(counts.iter().map(|core| core.light_queues).sum()),
+        lite_topic_count: to_i32(light_queues_of(&core.delivery.pops, &topic).await.len()),
+        lmq_num: to_i32(counts.iter().map(|core| core.lmqs).sum()),
         topic,
         ttl,
     })))
@@ -146,26 +147,26 @@ pub(crate) async fn parent(core: Rc<Core>, control: Rc<Control>, call: Call<GetP
 pub(crate) async fn topic(core: Rc<Core>, call: Call<GetLiteTopicInfoRequest>) -> Outcome {
     let header = call.parameters;
     check_parent(&core, &header.parent_topic)?;
-    let light_queue: Arc<str> = lite_topic::light_queue(&header.parent_topic, &header.lite_topic).into();
-    let offsets = offsets_of(&core, Arc::clone(&light_queue)).await?;
-    let asked = core.call(
+    let lmq: Arc<str> = lite_topic::light_queue(&header.parent_topic, &header.lite_topic).into();
+    let offsets = offsets_of(&core, Arc::clone(&lmq)).await?;
+    let pending = core.call(
         home_of(&core.delivery.pops, &header.parent_topic),
         move |core| async move {
             let lite_topics = core.delivery.pops.lite_topics.borrow();
-            let takers = lite_topics.takers_of(&light_queue).iter();
-            let subscriber = takers.map(|taker| ClientGroup {
-                client_id: match taker.lite_client.as_deref() {
+            let subscribers = lite_topics.takers_of(&lmq).iter();
+            let subscriber = subscribers.map(|entry| ClientGroup {
+                client_id: match entry.lite_client.as_deref() {
                     None | Some("") => "*".to_owned(),
                     Some(client_id) => client_id.to_owned(),
                 },
-                group: taker.consumer_group.to_string(),
+                group: entry.consumer_group.to_string(),
             });
             subscriber.collect::<BTreeSet<_>>()
         },
     );
     Ok(Answer::body(to_java_json(&GetLiteTopicInfoResponseBody {
-        subscriber: asked.await.ok_or_else(Error::stopping)?,
-        // Producers know which broker has which lite topic; messages that came are the sign of it here.
+        subscriber: pending.await.ok_or_else(Error::stopping)?,
+        // Producers decide which broker gets a lite topic. The broker can only infer it from having received messages.
         sharding_to_broker: offsets.max_offset > 0,
         topic_offset: Some(offsets),
         lite_topic: header.lite_topic,
@@ -173,30 +174,30 @@ pub(crate) async fn topic(core: Rc<Core>, call: Call<GetLiteTopicInfoRequest>) -
     })))
 }
 
-async fn offsets_of(core: &Rc<Core>, light_queue: Arc<str>) -> Result<TopicOffset, Error> {
-    let home = core.map.home(&light_queue, QueueId::ZERO);
-    let asked = core.call(core.map.core_of(home), move |core| async move {
+async fn offsets_of(core: &Rc<Core>, lmq: Arc<str>) -> Result<TopicOffset, Error> {
+    let home = core.map.home(&lmq, QueueId::ZERO);
+    let pending = core.call(core.map.core_of(home), move |core| async move {
         let shard = core.shard(home).cloned().ok_or_else(Error::stopping)?;
-        let Some(queue) = shard.engine.find_queue(&light_queue, 0) else {
+        let Some(queue) = shard.engine.find_queue(&lmq, 0) else {
             return Ok(TopicOffset::default());
         };
         let (min, max) = shard.engine.bounds(queue);
         Ok(TopicOffset {
-            last_update_timestamp: time_of(&shard, queue, max.0 - 1).await?.unwrap_or(0),
+            last_update_timestamp: store_time(&shard, queue, max.0 - 1).await?.unwrap_or(0),
             max_offset: max.0,
             min_offset: min.0,
         })
     });
-    asked.await.unwrap_or_else(|| Err(Error::stopping()))
+    pending.await.unwrap_or_else(|| Err(Error::stopping()))
 }
 
-/// When a message was stored.
-async fn time_of(shard: &CoreShard, queue: QueueSlot, queue_offset: i64) -> Result<Option<i64>, Error> {
+/// The store time of a message.
+async fn store_time(shard: &CoreShard, queue: QueueSlot, queue_offset: i64) -> Result<Option<i64>, Error> {
     if queue_offset < 0 {
         return Ok(None);
     }
     let time = shard.engine.store_time_of(queue, QueueOffset(queue_offset)).await;
-    time.map_err(|error| Error::store("reading a message's time", &error))
+    time.map_err(|error| Error::store("reading a message's store time", &error))
 }
 
 /// GET_LITE_CLIENT_INFO.
@@ -212,7 +213,7 @@ pub(crate) async fn client(core: Rc<Core>, call: Call<GetLiteClientInfoRequest>)
     }
     let names_max = usize::try_from(header.max_count).unwrap_or(0).min(NAMES_MAX);
     let key = (header.parent_topic.as_str().into(), header.client_id.as_str().into());
-    let asked = core.call(
+    let pending = core.call(
         home_of(&core.delivery.pops, &header.parent_topic),
         move |core| async move {
             let lite_topics = core.delivery.pops.lite_topics.borrow();
@@ -227,7 +228,7 @@ pub(crate) async fn client(core: Rc<Core>, call: Call<GetLiteClientInfoRequest>)
             GetLiteClientInfoResponseBody {
                 last_access_time: client.asked_ms.unwrap_or(-1),
                 last_consume_time: client.got_ms.unwrap_or(0),
-                lite_topic_count: shown(client.light_queues.len()),
+                lite_topic_count: to_i32(client.light_queues.len()),
                 lite_topic_set: names.map(|name| name.to_string()).collect(),
                 ..GetLiteClientInfoResponseBody::default()
             }
@@ -237,7 +238,7 @@ pub(crate) async fn client(core: Rc<Core>, call: Call<GetLiteClientInfoRequest>)
         client_id: header.client_id,
         group: header.group,
         parent_topic: header.parent_topic,
-        ..asked.await.ok_or_else(Error::stopping)?
+        ..pending.await.ok_or_else(Error::stopping)?
     })))
 }
 
@@ -248,7 +249,7 @@ fn lite_group(core: &Core, group: &str) -> Result<Arc<LiteGroup>, Error> {
     lite.ok_or_else(|| Error::InvalidParameter(format!("Group [{group}] is not a LITE group.")))
 }
 
-/// GET_LITE_GROUP_INFO: how far a group is behind.
+/// GET_LITE_GROUP_INFO: returns a group's lag.
 pub(crate) async fn group(core: Rc<Core>, call: Call<GetLiteGroupInfoRequest>) -> Outcome {
     let header = call.parameters;
     let lite = lite_group(&core, &header.group)?;
@@ -263,19 +264,19 @@ pub(crate) async fn group(core: Rc<Core>, call: Call<GetLiteGroupInfoRequest>) -
         .as_deref()
         .map(|name| lite_topic::light_queue(&lite.parent, name));
     let (parent, group) = (Arc::clone(&lite.parent), Arc::<str>::from(header.group));
-    let asked = core.call_all(move |core| {
+    let pending = core.call_all(move |core| {
         let (parent, group, one) = (Arc::clone(&parent), Arc::clone(&group), one.clone());
-        async move { lags_here(&core, &parent, &group, one.as_deref()).await }
+        async move { local_lags(&core, &parent, &group, one.as_deref()).await }
     });
     let mut lags = Vec::new();
-    for of_core in asked.await {
+    for of_core in pending.await {
         lags.extend(of_core?);
     }
     if wanted.is_some() {
-        let place = lags.first();
-        body.total_lag_count = place.map_or(-1, |(lag, _offsets)| lag.lag_count);
-        body.earliest_unconsumed_timestamp = place.map_or(-1, |(lag, _offsets)| lag.earliest_unconsumed_timestamp);
-        body.lite_topic_offset_wrapper = place.map(|(_lag, offsets)| *offsets);
+        let first = lags.first();
+        body.total_lag_count = first.map_or(-1, |(lag, _offsets)| lag.lag_count);
+        body.earliest_unconsumed_timestamp = first.map_or(-1, |(lag, _offsets)| lag.earliest_unconsumed_timestamp);
+        body.lite_topic_offset_wrapper = first.map(|(_lag, offsets)| *offsets);
         body.lite_topic = wanted;
         return Ok(Answer::body(to_java_json(&body)));
     }
@@ -292,8 +293,8 @@ pub(crate) async fn group(core: Rc<Core>, call: Call<GetLiteGroupInfoRequest>) -
     Ok(Answer::body(to_java_json(&body)))
 }
 
-/// Where a group is in the lite topics of this core, or in one of them, if it has ever consumed them.
-async fn lags_here(
+/// A group's lag in each lite topic of this core that it has consumed, or only in the LMQ `one`.
+async fn local_lags(
     core: &Core,
     parent: &str,
     group: &str,
@@ -301,7 +302,7 @@ async fn lags_here(
 ) -> Result<Vec<(LiteLagInfo, OffsetWrapper)>, Error> {
     let mut lags = Vec::new();
     for shard in core.own_shards() {
-        let mut places = Vec::new();
+        let mut queues = Vec::new();
         shard.engine.for_each_queue(|slot, topic, _queue_id, (_min, max)| {
             let name = lite_topic::of_light_queue(topic).filter(|(known, _name)| *known == parent);
             let Some((_parent, name)) = name.filter(|_name| one.is_none_or(|one| one == topic)) else {
@@ -309,17 +310,17 @@ async fn lags_here(
             };
             let known = shard.consumer_offsets.borrow().offset(topic, group, QueueId::ZERO);
             if let Some(known) = known.filter(|&known| known >= 0 && max.0 > 0) {
-                places.push((slot, name.to_owned(), known, max.0));
+                queues.push((slot, name.to_owned(), known, max.0));
             }
         });
-        for (slot, lite_topic, consumer_offset, broker_offset) in places {
-            let waits = consumer_offset < broker_offset;
-            let since = if waits {
-                time_of(shard, slot, consumer_offset).await?
+        for (slot, lite_topic, consumer_offset, broker_offset) in queues {
+            let has_lag = consumer_offset < broker_offset;
+            let since = if has_lag {
+                store_time(shard, slot, consumer_offset).await?
             } else {
                 None
             };
-            let last = time_of(shard, slot, consumer_offset - 1).await?;
+            let last = store_time(shard, slot, consumer_offset - 1).await?;
             lags.push((
                 LiteLagInfo {
                     earliest_unconsumed_timestamp: since.unwrap_or(-1),
@@ -338,14 +339,14 @@ async fn lags_here(
     Ok(lags)
 }
 
-/// TRIGGER_LITE_DISPATCH: clients of a group look into all of their lite topics again.
+/// TRIGGER_LITE_DISPATCH: makes a group's clients poll all their lite topics again.
 pub(crate) async fn dispatch(core: Rc<Core>, call: Call<TriggerLiteDispatchRequest>) -> Outcome {
     let header = call.parameters;
     let parent = Arc::clone(&lite_group(&core, &header.group)?.parent);
-    let asked = core.call(home_of(&core.delivery.pops, &parent), move |core| async move {
+    let pending = core.call(home_of(&core.delivery.pops, &parent), move |core| async move {
         let client_id = header.client_id.filter(|id| !id.is_empty());
         lite::look_everywhere_again(&core.delivery.pops, &parent, &header.group, client_id.as_deref());
     });
-    asked.await.ok_or_else(Error::stopping)?;
+    pending.await.ok_or_else(Error::stopping)?;
     Ok(Answer::done())
 }

@@ -1,4 +1,4 @@
-//! Queue locks of orderly consumers, on core 0.
+//! Queue locks for orderly consumers. Runs on core 0.
 
 use crate::core::Core;
 use delivery::locks::queue_locks::records;
@@ -14,13 +14,13 @@ use shard::control::Control;
 use shard::requests::{Call, Json};
 use std::rc::Rc;
 
-/// Bytes of a name in a lock that goes into the log.
+/// The maximum length in bytes of a name in a lock that is written to the log.
 const NAME_MAX: usize = 512;
 
-/// LOCK_BATCH_MQ: a consumer wants queues for itself; the answer says which it has.
+/// LOCK_BATCH_MQ: locks queues for one consumer. The response lists the locks that were granted.
 pub(crate) async fn lock(core: Rc<Core>, control: Rc<Control>, call: Call<Json<LockBatchRequestBody>>) -> Outcome {
     let Json(body) = call.parameters;
-    check_can_be_shared(&core, &body)?;
+    check_replicable(&core, &body)?;
     let (group, client_id, queues) = (&body.consumer_group, &body.client_id, checked(body.mq_set)?);
     let granted = core
         .delivery
@@ -28,7 +28,7 @@ pub(crate) async fn lock(core: Rc<Core>, control: Rc<Control>, call: Call<Json<L
         .table
         .borrow_mut()
         .lock(group, client_id, queues, Instant::now());
-    share(
+    replicate(
         &core,
         &control,
         records(group, client_id, &granted).map(Meta::QueuesLocked),
@@ -38,13 +38,13 @@ pub(crate) async fn lock(core: Rc<Core>, control: Rc<Control>, call: Call<Json<L
     Ok(Answer::body(to_java_json(&LockBatchResponseBody { lock_ok_mq_set })))
 }
 
-/// UNLOCK_BATCH_MQ: it gives queues back.
+/// UNLOCK_BATCH_MQ: releases a consumer's queue locks.
 pub(crate) async fn unlock(core: Rc<Core>, control: Rc<Control>, call: Call<Json<LockBatchRequestBody>>) -> Outcome {
     let Json(body) = call.parameters;
-    check_can_be_shared(&core, &body)?;
+    check_replicable(&core, &body)?;
     let (group, client_id, queues) = (&body.consumer_group, &body.client_id, checked(body.mq_set)?);
     core.delivery.locks.table.borrow_mut().unlock(group, client_id, &queues);
-    share(
+    replicate(
         &core,
         &control,
         records(group, client_id, &queues).map(Meta::QueuesUnlocked),
@@ -53,35 +53,36 @@ pub(crate) async fn unlock(core: Rc<Core>, control: Rc<Control>, call: Call<Json
     Ok(Answer::done())
 }
 
-/// Where masters are elected, locks are the master's and go into its log.
-fn check_can_be_shared(core: &Core, body: &LockBatchRequestBody) -> Result<(), Error> {
+/// In controller mode, only the master grants locks, and they must fit into its log.
+fn check_replicable(core: &Core, body: &LockBatchRequestBody) -> Result<(), Error> {
     if core.settings().enlisted.is_none() {
         return Ok(());
     }
     if core.is_slave() {
         return Err(Error::NotAvailable(
-            "queues are locked at the master, and this broker knows none; ask again".to_owned(),
+            "only the master can lock queues, and this broker does not know the current master; retry later".to_owned(),
         ));
     }
     let broker_names = body.mq_set.iter().map(|queue| ("brokerName", &queue.broker_name));
     let mut names = broker_names.chain([("consumerGroup", &body.consumer_group), ("clientId", &body.client_id)]);
     match names.find(|(_field, name)| name.len() > NAME_MAX) {
         Some((field, name)) => Err(Error::InvalidParameter(format!(
-            "the {field} of a lock has {} bytes; fix: use one of {NAME_MAX} at most",
+            "the {field} of a lock is {} bytes long; fix: use at most {NAME_MAX} bytes",
             name.len()
         ))),
         None => Ok(()),
     }
 }
 
-/// Waits until all know of a change who may be elected. A master that is none any more waits in vain, and so grants nothing.
-async fn share(core: &Core, control: &Control, mut changes: impl Iterator<Item = Meta>) -> Result<(), Error> {
+/// Waits until the whole SyncStateSet has replicated the change. On a deposed master the wait times out, so it grants
+/// no locks.
+async fn replicate(core: &Core, control: &Control, mut changes: impl Iterator<Item = Meta>) -> Result<(), Error> {
     let Some(others) = core.in_sync() else {
         return Ok(());
     };
     let recorded = changes.try_for_each(|change| control.record(&change).map(drop));
     if others.is_empty() {
-        // Nobody can take over, and consumers are to go on where the disk is full.
+        // No other broker can take over, and consumers must keep running even if the disk is full.
         return Ok(());
     }
     recorded?;
@@ -90,11 +91,11 @@ async fn share(core: &Core, control: &Control, mut changes: impl Iterator<Item =
         return Ok(());
     }
     Err(Error::NotAvailable(
-        "the brokers in sync have not learned of these locks in time; ask again".to_owned(),
+        "timed out replicating the queue locks to the SyncStateSet; retry later".to_owned(),
     ))
 }
 
-/// The queues of a request; those that cannot exist are left out, since nobody can hold them.
+/// Validates the queues of a request. Queues that cannot exist are skipped, since they can never be locked.
 fn checked(queues: Vec<WireQueue>) -> Result<Vec<MessageQueue>, Error> {
     let mut checked = Vec::with_capacity(queues.len());
     for queue in queues {

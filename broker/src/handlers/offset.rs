@@ -1,4 +1,4 @@
-//! Offsets of queues and of consumer groups in them; all on the home core of the queue.
+//! Queue offsets and consumer offsets. Runs on the queue's home core.
 
 use crate::core::Core;
 use engine::{Boundary, QueueSlot};
@@ -16,7 +16,7 @@ use shard::core_shard::CoreShard;
 use shard::requests::Call;
 use std::rc::Rc;
 
-/// UPDATE_CONSUMER_OFFSET: a group says how far it is. A two-way request is answered when that lasts.
+/// UPDATE_CONSUMER_OFFSET: commits a group's offset. A two-way request gets its response after the offset is saved.
 pub(crate) async fn update(core: Rc<Core>, call: Call<UpdateConsumerOffsetRequest>) -> Outcome {
     let header = call.parameters;
     check_group(&header.consumer_group)?;
@@ -34,7 +34,7 @@ pub(crate) async fn update(core: Rc<Core>, call: Call<UpdateConsumerOffsetReques
     Ok(Answer::done())
 }
 
-/// QUERY_CONSUMER_OFFSET: how far a group is.
+/// QUERY_CONSUMER_OFFSET: returns a group's committed offset.
 pub(crate) async fn query(core: Rc<Core>, call: Call<QueryConsumerOffsetRequest>) -> Outcome {
     let header = call.parameters;
     let (shard, queue_id) = queue_of(&core, &header.topic, header.queue_id)?;
@@ -50,17 +50,17 @@ pub(crate) async fn query(core: Rc<Core>, call: Call<QueryConsumerOffsetRequest>
         min_offset,
         zero_in_memory: is_new && shard.is_in_memory(&header.topic, queue_id, QueueOffset(0)).await?,
     };
-    let answer = shard
+    let result = shard
         .consumer_offsets
         .borrow()
         .answer(&header.topic, &header.consumer_group, queue_id, start);
-    Ok(match answer {
+    Ok(match result {
         OffsetAnswer::At(offset) => Answer::header(QueryConsumerOffsetResponse { offset }),
         OffsetAnswer::NotFound(remark) => Answer::done().with_code(ResponseCode::QUERY_NOT_FOUND, remark),
     })
 }
 
-/// GET_MAX_OFFSET: one more than the newest message of a queue.
+/// GET_MAX_OFFSET: returns the offset after the newest message of a queue.
 pub(crate) async fn max(core: Rc<Core>, call: Call<GetMaxOffsetRequest>) -> Outcome {
     let header = call.parameters;
     let (shard, queue) = found_queue(&core, &header.topic, header.queue_id)?;
@@ -77,7 +77,7 @@ pub(crate) async fn max(core: Rc<Core>, call: Call<GetMaxOffsetRequest>) -> Outc
     Ok(Answer::header(GetMaxOffsetResponse { offset }))
 }
 
-/// GET_MIN_OFFSET: the oldest message of a queue.
+/// GET_MIN_OFFSET: returns the offset of the oldest message of a queue.
 pub(crate) async fn min(core: Rc<Core>, call: Call<GetMinOffsetRequest>) -> Outcome {
     let header = call.parameters;
     let (shard, queue) = found_queue(&core, &header.topic, header.queue_id)?;
@@ -85,7 +85,8 @@ pub(crate) async fn min(core: Rc<Core>, call: Call<GetMinOffsetRequest>) -> Outc
     Ok(Answer::header(GetMinOffsetResponse { offset }))
 }
 
-/// SEARCH_OFFSET_BY_TIMESTAMP: the first message stored at a time or later, or the last at that time or earlier.
+/// SEARCH_OFFSET_BY_TIMESTAMP: finds the first message stored at or after a time or, with the upper boundary, the last
+/// message stored at or before it.
 pub(crate) async fn search(core: Rc<Core>, call: Call<SearchOffsetRequest>) -> Outcome {
     let header = call.parameters;
     let (shard, queue) = found_queue(&core, &header.topic, header.queue_id)?;
@@ -101,7 +102,7 @@ pub(crate) async fn search(core: Rc<Core>, call: Call<SearchOffsetRequest>) -> O
     Ok(Answer::header(SearchOffsetResponse { offset }))
 }
 
-/// GET_EARLIEST_MSG_STORETIME: when the oldest message of a queue was stored; -1 if there is none.
+/// GET_EARLIEST_MSG_STORETIME: returns the store time of a queue's oldest message, or -1 if the queue is empty.
 pub(crate) async fn earliest(core: Rc<Core>, call: Call<GetEarliestMsgStoretimeRequest>) -> Outcome {
     let header = call.parameters;
     let (shard, queue) = found_queue(&core, &header.topic, header.queue_id)?;

@@ -1,4 +1,4 @@
-//! How far consumers are, for people and tools: gathered from all shards by core 0.
+//! Admin requests about consumer progress. Core 0 gathers it from all shards.
 
 use crate::core::Core;
 use auth::Need;
@@ -29,30 +29,30 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;
 
-/// A queue as one shard sees it.
+/// The offset range of a queue.
 #[derive(Clone, Debug)]
 struct QueueState {
     queue_id: QueueId,
     min: QueueOffset,
     max: QueueOffset,
-    /// Store time of the newest message, milliseconds since 1970; 0 if there is none.
+    /// Store time of the newest message, in Unix milliseconds; 0 if the queue is empty.
     newest_ms: i64,
 }
 
-/// A queue of a topic with what one group has consumed of it.
+/// One group's progress in a queue.
 #[derive(Clone, Debug)]
 struct GroupState {
     queue: QueueState,
     consumer_offset: i64,
-    /// Messages that pop consumers have in hand.
-    in_hand: i64,
-    /// Up to where it was given messages since the broker has started.
+    /// Popped messages that are not yet acknowledged.
+    in_flight: i64,
+    /// The offset up to which the group has pulled since the broker started.
     pull_offset: i64,
     /// Store time of the last message consumed; 0 if there is none.
     consumed_ms: i64,
 }
 
-/// GET_TOPIC_STATS_INFO: bounds of every queue of a topic.
+/// GET_TOPIC_STATS_INFO: returns the offset range of every queue of a topic.
 pub(crate) async fn topic_stats(core: Rc<Core>, control: Rc<Control>, call: Call<GetTopicStatsInfoRequest>) -> Outcome {
     let header = call.parameters;
     let config = control.topics.borrow().get(&header.topic).cloned();
@@ -74,14 +74,14 @@ pub(crate) async fn topic_stats(core: Rc<Core>, control: Rc<Control>, call: Call
     Ok(Answer::body(to_java_json(&table)))
 }
 
-/// GET_CONSUME_STATS: how far a group is, in one topic or in all that it consumes.
+/// GET_CONSUME_STATS: returns a group's progress in the named topics, or in all topics that it consumes.
 pub(crate) async fn consume_stats(core: Rc<Core>, call: Call<GetConsumeStatsRequest>) -> Outcome {
     let header = call.parameters;
-    let asked = header.topic.filter(|topic| !topic.is_empty()).map(|topic| vec![topic]);
+    let requested = header.topic.filter(|topic| !topic.is_empty()).map(|topic| vec![topic]);
     let listed = header
         .topic_list
         .map(|list| list.split(';').map(str::to_owned).collect::<Vec<_>>());
-    let topics = match asked.or(listed) {
+    let topics = match requested.or(listed) {
         Some(topics) => {
             let needs: Vec<Need<'_>> = topics.iter().map(|topic| Need::Topic(Action::Use, topic)).collect();
             admission::require(&core, &call.request, &needs)?;
@@ -96,7 +96,7 @@ pub(crate) async fn consume_stats(core: Rc<Core>, call: Call<GetConsumeStatsRequ
     Ok(Answer::body(to_java_json(&stats)))
 }
 
-/// GET_BROKER_CONSUME_STATS: the same for every group.
+/// GET_BROKER_CONSUME_STATS: returns the progress of every group.
 pub(crate) async fn all_consume_stats(
     core: Rc<Core>,
     control: Rc<Control>,
@@ -140,12 +140,13 @@ async fn stats_of_topic(core: &Rc<Core>, group: &str, topic: &str, stats: &mut C
     let control = super::control_of(core)?;
     let config = control.topics.borrow().get(topic).cloned();
     let Some(config) = config else { return Ok(()) };
-    // A subscription that was given up leaves offsets behind; Apache's tools do not want to see them. Old pull consumers have none at all.
-    let given_up = {
+    // A dropped subscription leaves its offsets, which Apache's tools expect to be hidden. Old pull consumers register
+    // no subscriptions at all.
+    let unsubscribed = {
         let groups = control.consumer_groups.borrow();
         groups.subscriptions(group).next().is_some() && groups.subscription(group, topic).is_none()
     };
-    if given_up {
+    if unsubscribed {
         return Ok(());
     }
     let broker_name = core.settings().config.broker_name.clone();
@@ -155,8 +156,8 @@ async fn stats_of_topic(core: &Rc<Core>, group: &str, topic: &str, stats: &mut C
             broker_offset: state.queue.max.0,
             consumer_offset: state.consumer_offset.max(0),
             last_timestamp: state.consumed_ms,
-            // The difference is what tools show as in flight.
-            pull_offset: state.pull_offset.max(state.consumer_offset.max(0) + state.in_hand),
+            // Tools display `pull_offset - consumer_offset` as the in-flight count.
+            pull_offset: state.pull_offset.max(state.consumer_offset.max(0) + state.in_flight),
         };
         stats.offset_table.insert(queue, offsets);
     }
@@ -164,7 +165,7 @@ async fn stats_of_topic(core: &Rc<Core>, group: &str, topic: &str, stats: &mut C
     Ok(())
 }
 
-/// QUERY_TOPIC_CONSUME_BY_WHO: the groups that consume a topic, online or not.
+/// QUERY_TOPIC_CONSUME_BY_WHO: returns the groups that consume a topic, online or not.
 pub(crate) async fn groups_of_topic(
     core: Rc<Core>,
     control: Rc<Control>,
@@ -194,7 +195,7 @@ pub(crate) async fn groups_of_topic(
     Ok(Answer::body(to_java_json(&GroupList { group_list: groups })))
 }
 
-/// QUERY_TOPICS_BY_CONSUMER: the topics of which a group has consumed something.
+/// QUERY_TOPICS_BY_CONSUMER: returns the topics in which a group has offsets.
 pub(crate) async fn topics_by_group(core: Rc<Core>, call: Call<QueryTopicsByConsumerRequest>) -> Outcome {
     let header = call.parameters;
     let topics = topics_of_group(&core, &header.group).await;
@@ -205,7 +206,7 @@ pub(crate) async fn topics_by_group(core: Rc<Core>, call: Call<QueryTopicsByCons
     Ok(Answer::body(to_java_json(&list)))
 }
 
-/// QUERY_CONSUME_TIME_SPAN: oldest, newest and last consumed message of every queue, by time.
+/// QUERY_CONSUME_TIME_SPAN: returns the store times of each queue's oldest, newest and last consumed message.
 pub(crate) async fn time_span(
     core: Rc<Core>,
     control: Rc<Control>,
@@ -238,7 +239,7 @@ pub(crate) async fn time_span(
 async fn oldest_ms(core: &Rc<Core>, topic: &str, queue_id: QueueId) -> Result<i64, Error> {
     let home = core.map.home(topic, queue_id);
     let topic = topic.to_owned();
-    let asked = core.call(core.map.core_of(home), move |core| async move {
+    let pending = core.call(core.map.core_of(home), move |core| async move {
         let shard = core.shard(home).cloned().ok_or_else(Error::stopping)?;
         let Some(queue) = shard.engine.find_queue(&topic, queue_id.get()) else {
             return Ok(0);
@@ -248,10 +249,10 @@ async fn oldest_ms(core: &Rc<Core>, topic: &str, queue_id: QueueId) -> Result<i6
         time.map(|time| time.unwrap_or(0))
             .map_err(|error| Error::store("reading a queue", &error))
     });
-    asked.await.unwrap_or_else(|| Err(Error::stopping()))
+    pending.await.unwrap_or_else(|| Err(Error::stopping()))
 }
 
-/// GET_ALL_CONSUMER_OFFSET: every consumer offset, in the layout of consumerOffset.json.
+/// GET_ALL_CONSUMER_OFFSET: returns every consumer offset, in the format of consumerOffset.json.
 pub(crate) async fn all_offsets(core: Rc<Core>, _call: Call<Nothing>) -> Outcome {
     let tables = core
         .call_all(|core| async move {
@@ -269,12 +270,12 @@ pub(crate) async fn all_offsets(core: Rc<Core>, _call: Call<Nothing>) -> Outcome
     Ok(Answer::body(to_java_json(&wrapper)))
 }
 
-/// CLONE_GROUP_OFFSET: a group begins where another one is.
+/// CLONE_GROUP_OFFSET: copies one group's offsets to another group.
 pub(crate) async fn clone_group(core: Rc<Core>, call: Call<CloneGroupOffsetRequest>) -> Outcome {
     let header = call.parameters;
     admission::require(&core, &call.request, &[Need::Group(Action::Get, &header.src_group)])?;
-    let asked = header.topic.filter(|topic| !topic.is_empty());
-    let topics = match asked {
+    let requested = header.topic.filter(|topic| !topic.is_empty());
+    let topics = match requested {
         Some(topic) => vec![topic],
         None => topics_of_group(&core, &header.src_group).await,
     };
@@ -300,7 +301,7 @@ pub(crate) async fn clone_group(core: Rc<Core>, call: Call<CloneGroupOffsetReque
     Ok(Answer::done())
 }
 
-/// QUERY_CORRECTION_OFFSET: where a group would have to begin so that it misses nothing that others have not consumed.
+/// QUERY_CORRECTION_OFFSET: returns, per queue, the lowest offset of `compareGroup` and the groups in `filterGroups`.
 pub(crate) async fn correction(core: Rc<Core>, call: Call<QueryCorrectionOffsetRequest>) -> Outcome {
     let header = call.parameters;
     let filters: BTreeSet<String> = header
@@ -341,7 +342,7 @@ pub(crate) async fn correction(core: Rc<Core>, call: Call<QueryCorrectionOffsetR
     })))
 }
 
-/// The topics of which a group has consumed something, on any shard.
+/// The topics in which a group has offsets, on any shard.
 pub(crate) async fn topics_of_group(core: &Rc<Core>, group: &str) -> Vec<String> {
     let group: Arc<str> = group.into();
     let topics = core
@@ -396,7 +397,7 @@ async fn group_states(core: &Rc<Core>, group: &str, topic: &str, queues: i32) ->
     Ok(states.into_iter().flatten().collect())
 }
 
-/// The queues of a topic whose home is on this core.
+/// The queues of a topic whose home shard is on this core.
 fn own_queues(core: &Core, topic: &str, queues: i32) -> Vec<(Rc<CoreShard>, QueueId)> {
     let all = (0..queues).filter_map(QueueId::from_wire);
     all.filter_map(|queue_id| {
@@ -440,7 +441,7 @@ async fn group_state(shard: &PopShard, group: &str, topic: &str, queue_id: Queue
         .borrow()
         .offset(topic, group, queue_id)
         .unwrap_or(0);
-    let in_hand = {
+    let in_flight = {
         let ledger = shard.pop_ledger.borrow();
         let queue = ledger.queue(topic, group, queue_id);
         queue.map_or(0, |queue| i64::try_from(queue.in_hand()).unwrap_or(i64::MAX))
@@ -461,7 +462,7 @@ async fn group_state(shard: &PopShard, group: &str, topic: &str, queue_id: Queue
     Ok(GroupState {
         queue: state,
         consumer_offset,
-        in_hand,
+        in_flight,
         pull_offset,
         consumed_ms,
     })

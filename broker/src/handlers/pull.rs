@@ -1,8 +1,8 @@
-//! Pulling: PULL_MESSAGE and LITE_PULL_MESSAGE, with long polling.
+//! PULL_MESSAGE and LITE_PULL_MESSAGE, with long polling.
 //!
-//! Runs on the home core of the queue. What lies in the tail cache is answered in the same turn; colder messages are read
-//! by a task. A pull that finds nothing new and may wait is held ([`delivery::long_polling::held_pulls`]) until a message arrives that
-//! passes its filter, or its time is up.
+//! Runs on the queue's home core. Messages in the tail cache are returned synchronously; a spawned task reads colder
+//! messages. A pull that finds nothing and allows suspension is held ([`delivery::long_polling::held_pulls`]) until a
+//! message matches its filter or it times out.
 
 mod filters;
 
@@ -30,7 +30,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Why a pull was refused with NO_PERMISSION: clients read it from `forbiddenType`.
+/// The reason for a NO_PERMISSION response. Clients read it from `forbiddenType`.
 #[derive(Clone, Copy, Debug)]
 enum Forbidden {
     Broker = 1,
@@ -43,10 +43,10 @@ enum Forbidden {
 /// brokerId of every master.
 const MASTER_ID: i64 = 0;
 
-/// Messages asked for at most, whatever the client says: RocketMQ's clients allow 1 to 1024.
+/// The maximum number of messages per pull, whatever the client requests. RocketMQ's clients allow 1 to 1024.
 const MESSAGES_MAX: usize = 1024;
 
-/// A pull that was let in.
+/// A pull that has passed validation.
 struct Accepted {
     request: Request,
     shard: Rc<CoreShard>,
@@ -54,15 +54,16 @@ struct Accepted {
     topic: Arc<Topic>,
     group: Arc<SubscriptionGroup>,
     filter: Arc<Filter>,
-    /// How long it may be held; `None` if it may not, or was already.
+    /// How long the pull may be held. `None` if it must not be held, or has been held before.
     hold: Option<Duration>,
-    /// The queue was moved to another broker: it ends here.
+    /// The end offset of a queue that was moved to another broker.
     end: Option<QueueOffset>,
 }
 
 impl Accepted {
-    /// The broker of the group that the client is to pull from next. RocketMQ's rule: a consumer that is further behind than the master has
-    /// memory for goes to a slave, if slaveReadEnable allows that; a slave sends one that is not back to its master, while it is there.
+    /// The ID of the broker that the client should pull from next. As in RocketMQ, a consumer whose lag exceeds the
+    /// master's memory is sent to a slave if slaveReadEnable is set. A slave sends all other consumers back to the
+    /// master while it is connected to it.
     fn suggested_broker(&self, core: &Core, settings: &Settings, result: &ReadResult) -> i64 {
         let slow = result.count > 0 && result.behind > self.shard.in_memory_distance;
         if core.is_slave() && !slow && self.shard.copying.connected.get() {
@@ -75,8 +76,8 @@ impl Accepted {
         }
     }
 
-    /// What a pull is answered that wants more of a queue than there was when it was moved.
-    fn behind_end(&self) -> Option<ReadResult> {
+    /// The result for a pull at or after the end of a moved queue.
+    fn read_past_end(&self) -> Option<ReadResult> {
         let end = self.end.filter(|&end| self.read.from >= end)?;
         let (min, _max) = self.shard.engine.bounds(self.read.queue);
         Some(ReadResult {
@@ -95,7 +96,7 @@ impl Accepted {
         })
     }
 
-    /// Whether it has read all that there will be in a part of a logical queue.
+    /// Whether the pull has reached the final end of a sealed part of a logical queue.
     fn is_at_end(&self, logical: &LogicalPart, result: &ReadResult) -> bool {
         let end = self
             .end
@@ -103,10 +104,10 @@ impl Accepted {
         logical.is_sealed() && result.count == 0 && self.read.from >= end
     }
 
-    /// What a pull is answered that has met messages which cannot be read any more: go on behind them, at once. It is the answer to
-    /// messages that were deleted while they were read; one that says "offset moved" makes Java's push consumer drop the queue
-    /// and pause for ten seconds.
-    fn behind_damage(&self, error: &ReadError) -> Option<ReadResult> {
+    /// The result for a pull that hit corrupt messages: retry immediately at the offset after them. It uses the status
+    /// for messages deleted during a read, because "offset moved" makes Java's push consumer drop the queue and pause
+    /// for ten seconds.
+    fn skip_corrupt(&self, error: &ReadError) -> Option<ReadResult> {
         let queue = self.read.queue;
         let next = self.shard.behind_damage(queue, self.read.from, error)?;
         let (min, max) = self.shard.engine.bounds(queue);
@@ -123,7 +124,7 @@ impl Accepted {
     }
 }
 
-/// Serves a pull that has just come.
+/// Serves a new pull.
 pub(crate) fn pull(core: &Rc<Core>, request: Request) {
     run(core, request, true);
 }
@@ -131,7 +132,7 @@ pub(crate) fn pull(core: &Rc<Core>, request: Request) {
 /// Authorizes a pull without serving it.
 ///
 /// # Errors
-/// It is malformed, or its sender may not consume the topic in that group.
+/// The request is malformed, or its sender may not consume the topic in that group.
 pub(crate) fn check(core: &Core, request: &Request) -> Result<(), Error> {
     let header = decode(core, request)?;
     admission::permit_consumer(core, request, &header.topic, &header.consumer_group).map(drop)
@@ -141,12 +142,14 @@ fn decode<'r>(core: &Core, request: &'r Request) -> Result<PullHeader<'r>, Error
     PullHeader::decode(request.frame.ext()).map_err(|error| admission::malformed(core, request, error))
 }
 
-/// Serves a pull that was held: a message came.
+/// Resumes a held pull after it has been woken.
+#[deprecated = "RENAME resume_held"]
 pub(crate) fn run_again(core: &Rc<Core>, held: HeldPull) {
     resume(core, held.request, &held.group);
 }
 
-/// Continues a pull that has waited. Unlike a new one it must not create its group, which may have been deleted meanwhile.
+/// Continues a pull that has waited. Unlike a new one it must not create its group, which may have been deleted
+/// meanwhile.
 fn resume(core: &Rc<Core>, request: Request, group: &Arc<str>) {
     if core.knows_group(group) {
         return run(core, request, false);
@@ -164,8 +167,8 @@ fn resume(core: &Rc<Core>, request: Request, group: &Arc<str>) {
     });
 }
 
-/// Serves a pull that has waited for something else than a message.
-fn pull_again(core: &Rc<Core>, request: Request) {
+/// Resumes a pull that has waited for a queue move instead of a message.
+fn retry_pull(core: &Rc<Core>, request: Request) {
     let group = request.frame.ext().get("consumerGroup");
     let group = group.map_or_else(Arc::default, |group| Arc::from(&*group.to_cow()));
     resume(core, request, &group);
@@ -175,12 +178,12 @@ fn run(core: &Rc<Core>, request: Request, first_time: bool) {
     let to = request.reply_to();
     match accept(core, request, first_time) {
         Ok(accepted) => serve(core, accepted),
-        Err(Refused::Forbidden(why, remark)) => core.reply(
+        Err(Refused::Forbidden(reason, remark)) => core.reply(
             &to,
             ResponseCode::NO_PERMISSION,
             |header| {
                 header.set_remark(&remark);
-                header.put_i64("forbiddenType", why as i64);
+                header.put_i64("forbiddenType", reason as i64);
             },
             Vec::new(),
         ),
@@ -202,7 +205,7 @@ fn run(core: &Rc<Core>, request: Request, first_time: bool) {
 
 enum Refused {
     Forbidden(Forbidden, String),
-    /// An operator has set the group back: the client is told to go on from here.
+    /// An operator has reset the group's offset. The client is redirected to this offset.
     Reset(i64),
     Error(Error),
 }
@@ -213,18 +216,18 @@ impl<E: Into<Error>> From<E> for Refused {
     }
 }
 
-/// Checks a pull in the order in which Apache's broker does, so that clients see the same first reason.
+/// Validates a pull in the same order as Apache's broker, so that clients see the same first error.
 fn accept(core: &Rc<Core>, request: Request, first_time: bool) -> Result<Accepted, Refused> {
     let settings = core.settings();
     let header = decode(core, &request)?;
-    // A held pull comes here again, so it ends when its user loses the permission.
+    // A held pull is checked again when it resumes, so it fails once its user has lost the permission.
     let permit = admission::permit_consumer(core, &request, &header.topic, &header.consumer_group)?;
     if !settings.readable() {
         let remark = format!("the broker[{}] pulling message is forbidden", settings.store_host.ip());
         return Err(Refused::Forbidden(Forbidden::Broker, remark));
     }
     if request.code() == RequestCode::LITE_PULL_MESSAGE && !settings.config.lite_pull_message_enable {
-        let remark = "lite pull is switched off here: litePullMessageEnable=false".to_owned();
+        let remark = "lite pull is disabled on this broker: litePullMessageEnable=false".to_owned();
         return Err(Refused::Forbidden(Forbidden::Broker, remark));
     }
     let group = core.store.subscription_group(&header.consumer_group)?;
@@ -253,7 +256,7 @@ fn accept(core: &Rc<Core>, request: Request, first_time: bool) -> Result<Accepte
     let shard = core
         .shard(home)
         .cloned()
-        .ok_or_else(|| Error::System(format!("shard {} is not here", home.get())))?;
+        .ok_or_else(|| Error::System(format!("shard {} is not on this core", home.get())))?;
     if first_time && header.sys_flag & pull_flag::COMMIT_OFFSET != 0 && header.commit_offset >= 0 {
         shard.commit_consumer_offset(&header.consumer_group, &header.topic, queue_id, header.commit_offset);
     }
@@ -313,11 +316,11 @@ fn accept(core: &Rc<Core>, request: Request, first_time: bool) -> Result<Accepte
 }
 
 fn serve(core: &Rc<Core>, accepted: Accepted) {
-    if let Some(result) = accepted.behind_end() {
-        return answer(core, accepted, result);
+    if let Some(result) = accepted.read_past_end() {
+        return respond(core, accepted, result);
     }
     if let Some(result) = accepted.shard.engine.read_hot(&accepted.read) {
-        return answer(core, accepted, result);
+        return respond(core, accepted, result);
     }
     let core = Rc::clone(core);
     runtime::spawn(async move {
@@ -329,10 +332,10 @@ fn serve(core: &Rc<Core>, accepted: Accepted) {
                 core.delivery
                     .cold_reads
                     .note_cold_read(&accepted.group.name, result.size);
-                answer(&core, accepted, result);
+                respond(&core, accepted, result);
             }
-            Err(error) => match accepted.behind_damage(&error) {
-                Some(result) => answer(&core, accepted, result),
+            Err(error) => match accepted.skip_corrupt(&error) {
+                Some(result) => respond(&core, accepted, result),
                 None => {
                     let error = Error::store("reading messages", &error);
                     core.refuse(&accepted.request.reply_to(), &error);
@@ -342,15 +345,15 @@ fn serve(core: &Rc<Core>, accepted: Accepted) {
     });
 }
 
-fn answer(core: &Rc<Core>, accepted: Accepted, mut result: ReadResult) {
+fn respond(core: &Rc<Core>, accepted: Accepted, mut result: ReadResult) {
     if let Some(end) = accepted.end {
         (result.next, result.max) = (result.next.min(end), result.max.min(end));
     }
     let settings = core.settings();
     let mut code = response_code(result.status, accepted.read.from);
     if code == ResponseCode::PULL_OFFSET_MOVED && core.is_slave() {
-        // What this slave lacks its master may have: an offset is not corrected by what is here. The pull waits until the slave has it, or
-        // goes to the master, if it is there.
+        // The master may have messages that this slave lacks, so a slave never corrects an offset. The pull is
+        // redirected to the master if it is connected, and otherwise waits until the slave has the messages.
         result.next = accepted.read.from;
         code = if accepted.shard.copying.connected.get() {
             ResponseCode::PULL_RETRY_IMMEDIATELY
@@ -366,8 +369,8 @@ fn answer(core: &Rc<Core>, accepted: Accepted, mut result: ReadResult) {
     core.stats
         .got(&accepted.topic.name, &accepted.group.name, result.count, result.size);
     if result.count > 0 {
-        let mut given = accepted.shard.pull_offsets.borrow_mut();
-        given.note(&accepted.group.name, accepted.read.queue.index(), result.next.0);
+        let mut pull_offsets = accepted.shard.pull_offsets.borrow_mut();
+        pull_offsets.note(&accepted.group.name, accepted.read.queue.index(), result.next.0);
     }
     let suggested = accepted.suggested_broker(core, &settings, &result);
     let mut read = Read {
@@ -400,7 +403,7 @@ fn answer(core: &Rc<Core>, accepted: Accepted, mut result: ReadResult) {
 fn hold(core: &Rc<Core>, mut accepted: Accepted, time: Duration) {
     let (_min, max) = accepted.shard.engine.bounds(accepted.read.queue);
     if accepted.end.is_none() && max > accepted.read.from {
-        // A message came while this pull was read from the disk.
+        // A message arrived while this pull was reading from disk.
         return resume(core, accepted.request, &accepted.group.name);
     }
     if core.delivery.long_polling.count() >= HELD_PULLS_MAX {
@@ -423,7 +426,7 @@ fn hold(core: &Rc<Core>, mut accepted: Accepted, time: Duration) {
     core.delivery.long_polling.hold(queue, Instant::now() + time, held);
 }
 
-/// RocketMQ's answer to each outcome of a read.
+/// Maps a read status to RocketMQ's response code.
 fn response_code(status: ReadStatus, from: QueueOffset) -> ResponseCode {
     match status {
         ReadStatus::Found => ResponseCode::SUCCESS,
@@ -439,7 +442,7 @@ fn response_code(status: ReadStatus, from: QueueOffset) -> ResponseCode {
     }
 }
 
-/// What Apache's broker writes into the remark: the name of its status.
+/// The name of Apache's status, which its broker uses as the remark.
 fn remark(status: ReadStatus) -> &'static str {
     match status {
         ReadStatus::Found => "FOUND",
@@ -454,12 +457,12 @@ fn remark(status: ReadStatus) -> &'static str {
     }
 }
 
-/// A pull has read all before a move that goes on: it looks once more a moment later, and is answered then.
+/// Retries a pull once, after a short pause, when it has reached the end of a queue that is still being moved.
 fn wait_for_move(core: &Rc<Core>, mut request: Request) {
     let core = Rc::clone(core);
     request.was_held = true;
     runtime::spawn(async move {
         runtime::sleep(MOVE_PAUSE).await;
-        pull_again(&core, request);
+        retry_pull(&core, request);
     });
 }

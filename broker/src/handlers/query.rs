@@ -1,4 +1,4 @@
-//! Finding single messages: by physical offset on the shard's core, by key on every core.
+//! Message queries: by physical offset on the shard's core, and by key on every core.
 
 use crate::core::Core;
 use crate::handlers::offset::queue_of;
@@ -24,23 +24,23 @@ use shard::requests::Call;
 use std::rc::Rc;
 use std::sync::Arc;
 
-/// Entries of a consume queue that one request is given at most.
+/// The maximum number of consume queue entries per response.
 const ENTRIES_MAX: usize = 1024;
 
-/// VIEW_MESSAGE_BY_ID: the record at a physical offset.
+/// VIEW_MESSAGE_BY_ID: returns the record at a physical offset.
 pub(crate) async fn view(core: Rc<Core>, call: Call<ViewMessageRequest>) -> Outcome {
     let header = call.parameters;
     let missing = || Error::System(format!("can not find message by the offset, {}", header.offset));
-    let place = PhysicalOffset::from_wire(header.offset).ok_or_else(missing)?;
-    let shard = core.shard_at(place).ok_or_else(missing)?;
-    if shard.engine.is_hidden(place) {
+    let physical_offset = PhysicalOffset::from_wire(header.offset).ok_or_else(missing)?;
+    let shard = core.shard_at(physical_offset).ok_or_else(missing)?;
+    if shard.engine.is_hidden(physical_offset) {
         return Err(missing());
     }
-    let record = shard.engine.record_at(place).await?.ok_or_else(missing)?;
+    let record = shard.engine.record_at(physical_offset).await?.ok_or_else(missing)?;
     Ok(Answer::body(record.unlock(&core, &call.request, Action::Get)?))
 }
 
-/// QUERY_MESSAGE: messages of a topic with a key or unique key, stored in a span of time; newest first.
+/// QUERY_MESSAGE: returns a topic's messages with a key or unique key within a store time range, newest first.
 pub(crate) async fn query(core: Rc<Core>, call: Call<QueryMessageRequest>) -> Outcome {
     let header = call.parameters;
     let by_unique_key = call
@@ -50,11 +50,11 @@ pub(crate) async fn query(core: Rc<Core>, call: Call<QueryMessageRequest>) -> Ou
         .get(UNIQUE_KEY_QUERY)
         .is_some_and(|value| value.to_cow().eq_ignore_ascii_case("true"));
     let settings = core.settings();
-    let asked = usize::try_from(header.max_num).unwrap_or(0);
+    let requested = usize::try_from(header.max_num).unwrap_or(0);
     let max = if by_unique_key {
         settings.query_max
     } else {
-        asked.min(settings.query_max_by_key)
+        requested.min(settings.query_max_by_key)
     };
     let topic = admission::permit(&core, &call.request, Action::SubOrGet, Arc::<str>::from(header.topic))?;
     let key: Arc<str> = header.key.into();
@@ -103,9 +103,9 @@ async fn query_core(
             all.index_last_timestamp = found.index_last_timestamp;
             all.index_last_offset = found.index_last_offset;
         }
-        let is_shown =
+        let is_visible =
             |record: &Bytes| RecordView::decode(record).is_ok_and(|view| !shard.engine.is_hidden(view.physical_offset));
-        found.records.retain(is_shown);
+        found.records.retain(is_visible);
         all.records.extend(found.records);
     }
     Ok(all)
@@ -115,7 +115,8 @@ fn store_time(record: &Bytes) -> i64 {
     RecordView::decode(record).map_or(0, |view| view.store_timestamp)
 }
 
-/// QUERY_CONSUME_QUEUE: the entries of a consume queue as they are and, for a group that is online, what it wants and whether it wants each.
+/// QUERY_CONSUME_QUEUE: returns raw consume queue entries. For an online group it adds the subscription, and whether
+/// each entry matches it.
 pub(crate) async fn consume_queue(core: Rc<Core>, call: Call<QueryConsumeQueueRequest>) -> Outcome {
     let header = call.parameters;
     let topic = header.topic.unwrap_or_default();
@@ -126,8 +127,11 @@ pub(crate) async fn consume_queue(core: Rc<Core>, call: Call<QueryConsumeQueueRe
     let queue = queue.ok_or_else(|| Error::System(format!("{}@{topic} is not exist!", queue_id.get())))?;
     let (min, max) = shard.engine.bounds(queue);
     let from = QueueOffset(header.index.clamp(min.0, max.0));
-    let shown = usize::try_from(max.0 - from.0).unwrap_or(0);
-    let count = usize::try_from(header.count).unwrap_or(0).min(ENTRIES_MAX).min(shown);
+    let available = usize::try_from(max.0 - from.0).unwrap_or(0);
+    let count = usize::try_from(header.count)
+        .unwrap_or(0)
+        .min(ENTRIES_MAX)
+        .min(available);
     let entries = shard.engine.entries(queue, from, count).await;
     let entries = entries.map_err(|error| Error::store("reading the consume queue", &error))?;
     let mut body = QueryConsumeQueueResponseBody {
@@ -153,13 +157,13 @@ pub(crate) async fn consume_queue(core: Rc<Core>, call: Call<QueryConsumeQueueRe
     }
     let mut data = Vec::with_capacity(entries.len());
     for entry in &entries {
-        let place = shard.engine.physical_offset(entry.position);
+        let physical_offset = shard.engine.physical_offset(entry.position);
         data.push(ConsumeQueueData {
-            physic_offset: place.to_wire(),
+            physic_offset: physical_offset.to_wire(),
             physic_size: i32::try_from(entry.record_size).unwrap_or(i32::MAX),
             tags_code: entry.tag_hash,
             eval: filter.wants_tag(entry.tag_hash)
-                && (!filter.reads_properties() || wants(&shard, &filter, place).await),
+                && (!filter.reads_properties() || matches_filter(&shard, &filter, physical_offset).await),
             ..ConsumeQueueData::default()
         });
     }
@@ -176,8 +180,8 @@ async fn subscription_of(core: &Core, group: &str, topic: &str) -> Result<Option
     .await
 }
 
-/// Whether a filter that reads properties wants a message; not one that cannot be read.
-async fn wants(shard: &CoreShard, filter: &Filter, place: PhysicalOffset) -> bool {
-    let record = shard.engine.unchecked().record_at(place).await.ok().flatten();
+/// Whether a message matches a property filter. An unreadable message does not match.
+async fn matches_filter(shard: &CoreShard, filter: &Filter, physical_offset: PhysicalOffset) -> bool {
+    let record = shard.engine.unchecked().record_at(physical_offset).await.ok().flatten();
     record.is_some_and(|record| RecordView::decode(&record).is_ok_and(|record| filter.wants(&record)))
 }

@@ -5,30 +5,31 @@ use protocol::frame::Frame;
 use protocol::header_writer::HeaderWriter;
 use shard::requests::{ReplyTo, Request};
 
-/// Gives a client what another broker has answered.
-pub(crate) fn answer_with(core: &Core, to: &ReplyTo, answer: &Frame) {
+/// Relays another broker's response to a client.
+pub(crate) fn relay_response(core: &Core, to: &ReplyTo, response: &Frame) {
     let fill = |header: &mut HeaderWriter<'_>| {
-        if let Some(remark) = answer.remark() {
+        if let Some(remark) = response.remark() {
             header.set_remark(&remark);
         }
-        copy_fields(answer, header, &[]);
+        copy_fields(response, header, &[]);
     };
-    core.reply(to, answer.response_code(), fill, vec![answer.body().clone()]);
+    core.reply(to, response.response_code(), fill, vec![response.body().clone()]);
 }
 
-/// Copies the fields of a request that is passed on, and names its sender, whose permissions then apply at the other broker.
-pub(crate) fn relay_fields(request: &Request, to: &mut HeaderWriter<'_>, left_out: &[&str]) {
-    copy_fields(&request.frame, to, left_out);
+/// Copies the fields of a forwarded request and identifies its sender, whose permissions then apply at the other
+/// broker.
+pub(crate) fn relay_fields(request: &Request, to: &mut HeaderWriter<'_>, excluded: &[&str]) {
+    copy_fields(&request.frame, to, excluded);
     for (name, value) in request.principal.relay_fields() {
         to.put(name, &value);
     }
 }
 
-/// Copies the fields of a frame, except `left_out` and those that identify its sender.
-pub(crate) fn copy_fields(from: &Frame, to: &mut HeaderWriter<'_>, left_out: &[&str]) {
+/// Copies the fields of a frame, except `excluded` and those that identify its sender.
+pub(crate) fn copy_fields(from: &Frame, to: &mut HeaderWriter<'_>, excluded: &[&str]) {
     for (key, value) in from.ext().raw() {
         let key = key.text().into_cow();
-        if !auth::IDENTITY_FIELDS.contains(&key.as_ref()) && !left_out.contains(&key.as_ref()) {
+        if !auth::IDENTITY_FIELDS.contains(&key.as_ref()) && !excluded.contains(&key.as_ref()) {
             to.put(&key, &value.text().into_cow());
         }
     }

@@ -1,6 +1,7 @@
-//! Request and reply: a consumer answers a message, and the broker hands the answer to the producer that waits for it.
+//! Request-reply messaging: the broker pushes a consumer's reply to the producer that is waiting for it.
 //!
-//! The producer must be connected to the broker that the reply comes to; its client sends the reply elsewhere if this one refuses it.
+//! The producer must be connected to the broker that receives the reply. If this broker rejects the reply, the
+//! consumer's client retries on another broker.
 
 use crate::core::Core;
 use crate::handlers::{connections, send};
@@ -15,7 +16,7 @@ use shard::answer::Answer;
 use shard::requests::Request;
 use std::rc::Rc;
 
-/// SEND_REPLY_MESSAGE, in both forms: pushed to who asked and then, if storeReplyMessageEnable says so, stored as any message.
+/// SEND_REPLY_MESSAGE (V1 and V2): pushes the reply to the requester, then stores it if storeReplyMessageEnable is set.
 pub(crate) fn serve(core: &Rc<Core>, request: Request) {
     if let Err(error) = send::check(core, &request) {
         return core.refuse(&request.reply_to(), &error);
@@ -23,7 +24,7 @@ pub(crate) fn serve(core: &Rc<Core>, request: Request) {
     let core = Rc::clone(core);
     runtime::spawn(async move {
         let stores = core.settings().config.store_reply_message_enable;
-        // Before it is pushed: a send that makes its topic begins again, and would push it again.
+        // Create the topic before the push: a send that creates its topic is rerouted, and would push the reply twice.
         let has_topic = if stores {
             core.ensure_topic_of(&request).await
         } else {
@@ -40,7 +41,7 @@ pub(crate) fn serve(core: &Rc<Core>, request: Request) {
     });
 }
 
-/// Hands a reply to the client that its properties name. Gives the queue that the reply names.
+/// Pushes a reply to the client named in its properties. Returns the reply's queue ID.
 async fn push(core: &Rc<Core>, request: &Request) -> Result<i32, Error> {
     let (header, client_id) = {
         let sent = SendHeader::decode(request.frame.ext())?;
@@ -72,7 +73,7 @@ async fn push(core: &Rc<Core>, request: &Request) -> Result<i32, Error> {
     let client_id = client_id.ok_or_else(|| {
         let name = names::REPLY_TO_CLIENT;
         Error::System(format!(
-            "the reply has no property {name}: it answers no message of producer.request()"
+            "the reply has no property {name}; only messages sent with producer.request() can be replied to"
         ))
     })?;
     let id = client_id.clone();
@@ -87,24 +88,24 @@ async fn push(core: &Rc<Core>, request: &Request) -> Result<i32, Error> {
     let queue_id = header.queue_id;
     let fill = move |out: &mut HeaderWriter<'_>| header.encode(out);
     let code = RequestCode::PUSH_REPLY_MESSAGE_TO_CLIENT;
-    let answer = connections::invoke(core, &client, code, fill, request.frame.body().clone()).await?;
-    if answer.response_code() == protocol::response_code::ResponseCode::SUCCESS {
+    let response = connections::invoke(core, &client, code, fill, request.frame.body().clone()).await?;
+    if response.response_code() == protocol::response_code::ResponseCode::SUCCESS {
         return Ok(queue_id);
     }
-    let remark = answer.remark().unwrap_or_default().into_owned();
+    let remark = response.remark().unwrap_or_default().into_owned();
     Err(Error::System(format!(
         "push reply message to {client_id} fail: {remark}"
     )))
 }
 
-/// Java's client wants an id, and the fields that every answer to a send has.
+/// The response for a reply that is not stored. Java's client requires a message ID and the usual send response fields.
 fn not_stored(core: &Core, queue_id: i32) -> Answer {
-    let told = core.settings().send_reply.clone();
+    let send_reply = core.settings().send_reply.clone();
     Answer::done().with_fields(move |header| {
         header.put("msgId", "0");
         header.put_i64("queueId", i64::from(queue_id.max(0)));
         header.put_i64("queueOffset", 0);
-        header.put("MSG_REGION", &told.region);
-        header.put_bool("TRACE_ON", told.trace_on);
+        header.put("MSG_REGION", &send_reply.region);
+        header.put_bool("TRACE_ON", send_reply.trace_on);
     })
 }

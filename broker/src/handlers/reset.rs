@@ -1,7 +1,7 @@
-//! INVOKE_BROKER_TO_RESET_OFFSET: an operator sends a group to another place of a topic.
+//! INVOKE_BROKER_TO_RESET_OFFSET: resets a group's offsets in a topic.
 //!
-//! The target is kept with the group's offset until its next pull, which is answered with it; so it reaches consumers of
-//! every language, online or not.
+//! The target is kept with the group's offset and returned in the response to its next pull. The reset therefore works
+//! for consumers in every language, online or not.
 
 use crate::core::Core;
 use engine::Boundary;
@@ -19,18 +19,16 @@ use shard::requests::Call;
 use std::rc::Rc;
 use std::sync::Arc;
 
-/// Where a queue's group shall go.
+/// The target of an offset reset.
 #[derive(Clone, Copy, Debug)]
 enum Target {
-    /// To this queue offset.
     Offset(i64),
-    /// To the first message stored at this time or later.
+    /// The first message stored at or after this time.
     Time(i64),
-    /// To the end.
     End,
 }
 
-/// Sets a group's offsets.
+/// Resets a group's offset in one queue, or in all queues of the topic.
 pub(crate) async fn reset(core: Rc<Core>, control: Rc<Control>, call: Call<ResetOffsetRequest>) -> Outcome {
     let header = call.parameters;
     let config = control.topics.borrow().get(&header.topic).cloned();
@@ -44,7 +42,7 @@ pub(crate) async fn reset(core: Rc<Core>, control: Rc<Control>, call: Call<Reset
         queue_id => {
             let count = config.read_queue_nums;
             return Err(Error::InvalidParameter(format!(
-                "queue {queue_id} of topic {} is none of its {count}",
+                "queue {queue_id} does not exist: topic {} has {count} read queues",
                 header.topic
             )));
         }
@@ -90,9 +88,9 @@ async fn reset_queue(
         let offset = match (target, queue) {
             (Target::Offset(offset), _) if (min..=max + 1).contains(&offset) => offset,
             (Target::Offset(offset), _) => {
-                let place = queue_id.get();
+                let queue_number = queue_id.get();
                 return Err(Error::System(format!(
-                    "offset {offset} of queue {place} is outside of {min} to {}",
+                    "offset {offset} of queue {queue_number} is out of range; use {min} to {}",
                     max + 1
                 )));
             }

@@ -1,7 +1,7 @@
-//! Sending: SEND_MESSAGE (V1 and V2), SEND_BATCH_MESSAGE, oneway.
+//! SEND_MESSAGE (V1 and V2) and SEND_BATCH_MESSAGE, including one-way sends.
 //!
-//! Runs on the home core of the queue. Nothing here waits: the record is encoded into the shard's tail block at once, and
-//! the answer follows when its group commit has ended ([`shard::core_shard::commits`]).
+//! Runs on the queue's home core without waiting. The record is encoded directly into the shard's tail block, and the
+//! response is sent when its group commit completes ([`shard::core_shard::commits`]).
 
 use crate::core::Core;
 use crate::handlers::static_topics;
@@ -31,11 +31,12 @@ use shard::store::Sender;
 use smallvec::SmallVec;
 use std::rc::Rc;
 
-/// The most messages of one batch. Each takes about 500 bytes of memory while it is stored, and 33 in the response.
+/// The maximum number of messages per batch. Each uses about 500 bytes of memory while it is being stored, and 33 bytes
+/// in the response.
 const BATCH_MESSAGES_MAX: usize = 50_000;
 
-/// What a client sends, and the queue that it goes to.
-struct Sent<'a> {
+/// A decoded and authorized send, with its target queue.
+struct SendRequest<'a> {
     core: &'a Rc<Core>,
     settings: &'a Settings,
     request: &'a Request,
@@ -44,10 +45,10 @@ struct Sent<'a> {
     queue_id: QueueId,
 }
 
-/// Serves a send that has come to its home core.
+/// Serves a send on its home core.
 pub(crate) fn serve(core: &Rc<Core>, mut request: Request) {
     if core.tables.borrow().has_static_topics() && static_topics::has_moved(core, &request) {
-        return static_topics::begin_again(core, request);
+        return static_topics::reroute(core, request);
     }
     let mut incoming = core.incoming.borrow_mut();
     match send(core, &request, &mut incoming) {
@@ -71,7 +72,7 @@ pub(crate) fn serve(core: &Rc<Core>, mut request: Request) {
 /// Authorizes a send without serving it.
 ///
 /// # Errors
-/// It is malformed, or its sender may not write to the topic.
+/// The request is malformed, or its sender may not write to the topic.
 pub(crate) fn check(core: &Core, request: &Request) -> Result<(), Error> {
     permit(core, request, &decode(core, request)?.topic).map(drop)
 }
@@ -89,10 +90,11 @@ fn permit<'t>(core: &Core, request: &Request, topic: &'t str) -> Result<Permit<&
     })
 }
 
-/// Stores one message or a batch of them; or says in which queue one belongs, and on which core that is.
+/// Stores a message or a batch. If the broker chooses another queue, stores nothing and returns that queue and its home
+/// core.
 ///
 /// # Errors
-/// When the request is refused; nothing has been stored then.
+/// The request is rejected. Nothing has been stored.
 fn send(core: &Rc<Core>, request: &Request, incoming: &mut Incoming) -> Result<Option<(QueueId, usize)>, Error> {
     let header = decode(core, request)?;
     let permit = permit(core, request, &header.topic)?;
@@ -103,17 +105,17 @@ fn send(core: &Rc<Core>, request: &Request, incoming: &mut Incoming) -> Result<O
     let size = request.frame.body().len();
     if size > settings.max_message_size {
         return Err(Error::MessageIllegal(format!(
-            "the body has {size} bytes, more than maxMessageSize={}",
+            "the message body is {size} bytes, more than maxMessageSize={}",
             settings.max_message_size
         )));
     }
     if header.queue_id < 0 && request.chosen_queue.is_none() && topic.write_queues > 0 {
-        // The client leaves the queue to the broker.
+        // The client lets the broker choose the queue.
         let chosen = u32::try_from(runtime::rng::random_below(topic.write_queues.into())).ok();
         let chosen = chosen.and_then(QueueId::new).unwrap_or(QueueId::ZERO);
         return Ok(Some((chosen, core.map.core_of(core.map.home(&header.topic, chosen)))));
     }
-    let sent = Sent {
+    let sent = SendRequest {
         core,
         settings,
         request,
@@ -135,7 +137,7 @@ fn send(core: &Rc<Core>, request: &Request, incoming: &mut Incoming) -> Result<O
     )?;
     check_key(incoming, &topic)?;
     let by_priority = queue_of_priority(incoming, &topic).filter(|_queue_id| !is_reply(request.code()));
-    // Queues of a static topic are the client's to choose.
+    // In a static topic, only the client chooses the queue.
     let by_priority = by_priority.filter(|_queue_id| core.tables.borrow().static_topic(&header.topic).is_none());
     if let Some(queue_id) = by_priority.filter(|&queue_id| queue_id != sent.queue_id) {
         return Ok(Some((
@@ -146,21 +148,21 @@ fn send(core: &Rc<Core>, request: &Request, incoming: &mut Incoming) -> Result<O
     let destination = Destination::of(&header.topic, incoming, settings)?;
     check_transaction_flag(&header, destination)?;
     let lite_queue = lite_queue_of(incoming, &topic)?;
-    let light_queues = incoming.light_queues();
-    let are_served = light_queues::are_served(settings, &header.topic);
+    let lmqs = incoming.light_queues();
+    let lmqs_enabled = light_queues::are_served(settings, &header.topic);
     // LMQs may be enabled by the time a pending message is delivered.
     let is_pending = !matches!(destination, Destination::Queue | Destination::Retry(_));
-    if let Some(names) = light_queues.filter(|_names| (are_served || is_pending) && lite_queue.is_none()) {
+    if let Some(names) = lmqs.filter(|_names| (lmqs_enabled || is_pending) && lite_queue.is_none()) {
         let names = names.split(topics::LMQ_DISPATCH_SEPARATOR);
         let needs: Vec<Need<'_>> = names.map(|name| Need::Topic(Action::Pub, name)).collect();
         admission::require(core, request, &needs)?;
     }
-    let light_queues = light_queues.filter(|_names| are_served);
-    let light_queues = lite_queue.as_deref().or(light_queues);
-    if let Some(light_queues) = light_queues {
-        light_queues::check(light_queues, size)?;
+    let lmqs = lmqs.filter(|_names| lmqs_enabled);
+    let lmqs = lite_queue.as_deref().or(lmqs);
+    if let Some(lmqs) = lmqs {
+        light_queues::check(lmqs, size)?;
     }
-    if destination == Destination::Queue && light_queues.is_none() {
+    if destination == Destination::Queue && lmqs.is_none() {
         return sent.store(incoming).map(|()| None);
     }
     let mut message = sent.owned(incoming);
@@ -186,7 +188,7 @@ fn send(core: &Rc<Core>, request: &Request, incoming: &mut Incoming) -> Result<O
         Destination::Retry(group) => {
             // A consumer may have copied the properties of a transactional message.
             message.sys_flag = sys_flag::with_transaction(message.sys_flag, sys_flag::TRANSACTION_NONE);
-            sent.give_back(group, message);
+            sent.send_to_retry_topic(group, message);
             return Ok(None);
         }
     }
@@ -194,7 +196,8 @@ fn send(core: &Rc<Core>, request: &Request, incoming: &mut Incoming) -> Result<O
     Ok(None)
 }
 
-/// The store gives a record that is flagged as prepared or rolled back no place in its queue, so it would never be delivered.
+/// Rejects a stray prepared or rollback flag. The store adds no such record to a consume queue, so it would never be
+/// delivered.
 fn check_transaction_flag(header: &SendHeader<'_>, destination: Destination<'_>) -> Result<(), Error> {
     let is_hidden = matches!(
         sys_flag::transaction(header.sys_flag),
@@ -202,7 +205,7 @@ fn check_transaction_flag(header: &SendHeader<'_>, destination: Destination<'_>)
     );
     if is_hidden && !matches!(destination, Destination::Half | Destination::Retry(_)) {
         return Err(Error::MessageIllegal(format!(
-            "sysFlag={} marks a transaction, and the message has no property {}=true; nothing is stored",
+            "sysFlag={} marks a transactional message, but the property {}=true is missing; the message was not stored",
             header.sys_flag,
             names::TRAN_MSG
         )));
@@ -210,18 +213,18 @@ fn check_transaction_flag(header: &SendHeader<'_>, destination: Destination<'_>)
     Ok(())
 }
 
-/// A topic that keeps the newest message of each key cannot keep one without.
+/// A compacted topic requires a key in every message.
 fn check_key(message: &Incoming, topic: &Topic) -> Result<(), Error> {
     if topic.keeps_newest && !message.has_key() {
         return Err(Error::MessageIllegal(format!(
-            "the message has no key, and topic {} keeps the newest message of each key (cleanup.policy=COMPACTION); nothing is stored",
+            "topic {} requires a message key (cleanup.policy=COMPACTION); the message was not stored",
             topic.name
         )));
     }
     Ok(())
 }
 
-/// The light queue of a message for a lite topic.
+/// The LMQ of the message's lite topic, if it has one.
 fn lite_queue_of(message: &Incoming, topic: &Topic) -> Result<Option<String>, Error> {
     let Some(lite_topic) = message.lite_topic().filter(|_name| topic.lite.is_some()) else {
         return Ok(None);
@@ -230,12 +233,12 @@ fn lite_queue_of(message: &Incoming, topic: &Topic) -> Result<Option<String>, Er
     Ok(Some(lite_topic::light_queue(&topic.name, lite_topic)))
 }
 
-/// The queue of a message that says how urgent it is: the highest for the most urgent.
+/// The queue for a message with a priority. A higher priority maps to a higher queue ID.
 fn queue_of_priority(message: &Incoming, topic: &Topic) -> Option<QueueId> {
     QueueId::new(message.priority()?.min(topic.write_queues.checked_sub(1)?))
 }
 
-/// A reply has been handed over when it comes here: it must not go another way, on which it is handed over again.
+/// Whether the request is a reply. A reply reaches this module after its push, so rerouting it would push it twice.
 pub(crate) fn is_reply(code: RequestCode) -> bool {
     matches!(
         code,
@@ -243,7 +246,7 @@ pub(crate) fn is_reply(code: RequestCode) -> bool {
     )
 }
 
-impl Sent<'_> {
+impl SendRequest<'_> {
     /// Stores one message in its queue.
     fn store(&self, incoming: &Incoming) -> Result<(), Error> {
         let shard = self.core.home_shard(&self.header.topic, self.queue_id)?;
@@ -291,14 +294,14 @@ impl Sent<'_> {
             check_key(incoming, topic)?;
             if Destination::of(&self.header.topic, incoming, self.settings)? != Destination::Queue {
                 return Err(Error::MessageIllegal(
-                    "a message of a batch cannot be delayed, nor be part of a transaction".to_owned(),
+                    "a batch cannot contain delayed or transactional messages".to_owned(),
                 ));
             }
-            let has_light_queues =
+            let has_lmqs =
                 incoming.light_queues().is_some() && light_queues::are_served(self.settings, &self.header.topic);
-            if has_light_queues || lite_queue_of(incoming, topic)?.is_some() {
+            if has_lmqs || lite_queue_of(incoming, topic)?.is_some() {
                 return Err(Error::MessageIllegal(
-                    "a message of a batch cannot go to light queues or lite topics: send it alone".to_owned(),
+                    "a batch cannot contain messages for LMQs or lite topics; send them individually".to_owned(),
                 ));
             }
             read.push(incoming.take_one());
@@ -329,16 +332,16 @@ impl Sent<'_> {
         Ok(())
     }
 
-    /// The queue as the client knows it.
-    fn told_queue(&self) -> QueueId {
+    /// The queue ID that the client sees: the logical one for a static topic.
+    fn client_queue_id(&self) -> QueueId {
         self.request.logical.map_or(self.queue_id, |logical| logical.queue_id)
     }
 
     fn sender(&self) -> Sender {
-        Sender::new(&self.permit, self.request, self.told_queue())
+        Sender::new(&self.permit, self.request, self.client_queue_id())
     }
 
-    /// What all messages of the request share.
+    /// A message with the fields that all messages of the request share.
     fn message(&self, queue: QueueSlot) -> NewMessage<'_> {
         NewMessage {
             queue,
@@ -362,7 +365,7 @@ impl Sent<'_> {
     fn notice<'a>(&self, wait: bool, unique_id: &'a str) -> Notice<'a> {
         Notice {
             told: Told::Client(self.request.reply_to()),
-            queue_id: self.told_queue(),
+            queue_id: self.client_queue_id(),
             offset_delta: self.request.logical.map_or(0, |logical| logical.delta),
             accepted: self.request.arrived,
             wait,
@@ -371,7 +374,7 @@ impl Sent<'_> {
         }
     }
 
-    /// The message, as one that may go to another core.
+    /// An owned copy of the message, which can be sent to another core.
     fn owned(&self, incoming: &Incoming) -> OwnedMessage {
         OwnedMessage {
             topic: self.permit.topic().to_owned(),
@@ -401,8 +404,8 @@ impl Sent<'_> {
         });
     }
 
-    /// A consumer sends a message to its retry topic itself.
-    fn give_back(&self, group: &str, message: OwnedMessage) {
+    /// Handles a message that a consumer sends directly to its retry topic.
+    fn send_to_retry_topic(&self, group: &str, message: OwnedMessage) {
         let (core, group, to) = (Rc::clone(self.core), group.to_owned(), self.request.reply_to());
         let sender = self.sender();
         let max = self.header.max_reconsume_times;
@@ -416,7 +419,7 @@ impl Sent<'_> {
     }
 }
 
-/// Whether this topic takes messages from clients, now.
+/// Checks that the topic currently accepts messages from clients.
 fn check_allowed(settings: &Settings, header: &SendHeader<'_>, topic: &Topic) -> Result<(), Error> {
     let accepts_from = settings.config.start_accept_send_request_time_stamp;
     if accepts_from > 0 && runtime::wall_clock_ms() < accepts_from {
@@ -449,19 +452,19 @@ fn queue_of(header: &SendHeader<'_>, topic: &Topic, request: &Request) -> Result
         .filter(|queue_id| queue_id.get() < queues)
         .ok_or_else(|| {
             Error::InvalidParameter(format!(
-                "request queueId[{}] is illegal: topic {} has {queues} queues here; refresh its route",
+                "request queueId[{}] is illegal: topic {} has {queues} queues on this broker; refresh its route",
                 header.queue_id, header.topic
             ))
         })
 }
 
-/// Makes the topic of a send that found none, and sends again; the send is refused if the topic may not be made.
+/// Auto-creates the missing topic of a send, then reroutes the send. Rejects it if the topic may not be created.
 fn create_topic_and_send(core: &Rc<Core>, request: Request) {
     let core = Rc::clone(core);
     runtime::spawn(async move {
         let to = request.reply_to();
         match core.create_topic_of(&request).await {
-            // The replica of this core had the topic before the answer came.
+            // This core's copy of the tables received the topic before the call returned.
             Ok(()) => core.reroute(request),
             Err(error) => {
                 core.stats.put_refused();

@@ -1,7 +1,7 @@
-//! CONSUMER_SEND_MSG_BACK: a consumer could not handle a message and wants it again later.
+//! CONSUMER_SEND_MSG_BACK: a consumer failed to process a message and requests a later retry.
 //!
-//! The message is read at its physical offset, so this runs on the core of that shard; the retry goes through the delay
-//! level's queue to the group's retry topic, or, after the last try, to its dead letter queue.
+//! Runs on the core of the shard that holds the message's physical offset. The retry goes through a delay level's queue
+//! to the group's retry topic or, after the last attempt, to its dead-letter queue.
 
 use crate::core::Core;
 use delivery::delayed_messages;
@@ -21,10 +21,10 @@ use shard::message::{OwnedMessage, decode};
 use shard::requests::{Call, Request};
 use std::rc::Rc;
 
-/// Level of the first retry when the consumer leaves it to the broker: 10 s.
+/// The delay level of the first retry if the consumer specifies none: 10 s.
 const FIRST_RETRY_LEVEL: i32 = 3;
 
-/// Stores the message again for later.
+/// Stores a copy of the message as a delayed retry or a dead letter.
 pub(crate) async fn send_back(core: Rc<Core>, call: Call<SendBackRequest>) -> Outcome {
     let header = call.parameters;
     let group = core.store.subscription_group(&header.group)?;
@@ -54,7 +54,7 @@ pub(crate) async fn send_back(core: Rc<Core>, call: Call<SendBackRequest>) -> Ou
     } else {
         let level = match header.delay_level {
             0 => FIRST_RETRY_LEVEL.saturating_add(retries),
-            asked => asked,
+            requested => requested,
         };
         to_retry_topic(&core, &header.group, group.retry_queues, message, level).await?;
     }
@@ -64,17 +64,17 @@ pub(crate) async fn send_back(core: Rc<Core>, call: Call<SendBackRequest>) -> Ou
 }
 
 async fn read_message(core: &Rc<Core>, request: &Request, header: &SendBackRequest) -> Result<OwnedMessage, Error> {
-    let place = PhysicalOffset::from_wire(header.offset)
-        .ok_or_else(|| Error::InvalidParameter(format!("offset {} is no place in the commitlog", header.offset)))?;
-    let shard = core.shard_at(place);
+    let physical_offset = PhysicalOffset::from_wire(header.offset)
+        .ok_or_else(|| Error::InvalidParameter(format!("invalid commitlog offset {}", header.offset)))?;
+    let shard = core.shard_at(physical_offset);
     let shard = shard.ok_or_else(|| Error::System(format!("look message by offset failed, {}", header.offset)))?;
-    let record = shard.engine.record_at(place).await?;
+    let record = shard.engine.record_at(physical_offset).await?;
     let record = record.ok_or_else(|| Error::System(format!("look message by offset failed, {}", header.offset)))?;
     let record = record.into_original()?.unlock(core, request, Action::Sub)?;
     let view = decode(&record)?;
-    if !is_meant(header.origin_msg_id.as_deref(), &view, place) {
+    if !identifies(header.origin_msg_id.as_deref(), &view, physical_offset) {
         return Err(Error::System(format!(
-            "look message by offset failed, {}: another message lies there",
+            "look message by offset failed, {}: a different message is stored at that offset",
             header.offset
         )));
     }
@@ -85,7 +85,7 @@ async fn read_message(core: &Rc<Core>, request: &Request, header: &SendBackReque
     if view.property(names::ORIGIN_MESSAGE_ID).is_none() {
         let id = OffsetMessageId {
             store_host: view.store_host,
-            physical_offset: place,
+            physical_offset,
         }
         .to_string();
         message.set_property(names::ORIGIN_MESSAGE_ID, &id);
@@ -93,17 +93,17 @@ async fn read_message(core: &Rc<Core>, request: &Request, header: &SendBackReque
     Ok(message)
 }
 
-/// Whether a consumer means this record: it names it by its unique id, or by the place. One that pulled a message from the broker whose place this
-/// one has taken names a place in the log of that broker, where another message may lie here; refused, Java's client sends its own to the
-/// retry topic itself.
-fn is_meant(origin_msg_id: Option<&str>, view: &RecordView<'_>, place: PhysicalOffset) -> bool {
+/// Whether `origin_msg_id` identifies this record, by unique ID or by offset message ID. A consumer that pulled from a
+/// broker that this one has replaced sends an offset in the old broker's log, which may hold a different message here.
+/// After a rejection, Java's client sends its own copy to the retry topic.
+fn identifies(origin_msg_id: Option<&str>, view: &RecordView<'_>, physical_offset: PhysicalOffset) -> bool {
     let Some(id) = origin_msg_id.filter(|id| !id.is_empty()) else {
         return true;
     };
-    let names_place = OffsetMessageId::decode(id).map(|decoded| decoded.physical_offset == place);
+    let offset_matches = OffsetMessageId::decode(id).map(|decoded| decoded.physical_offset == physical_offset);
     match view.property(names::UNIQ_KEY) {
-        Some(unique) => id == unique || names_place == Ok(true),
-        None => names_place != Ok(false),
+        Some(unique) => id == unique || offset_matches == Ok(true),
+        None => offset_matches != Ok(false),
     }
 }
 
@@ -123,8 +123,8 @@ async fn to_retry_topic(
     store(core, message).await
 }
 
-/// Stores a message that was given back. Apache's broker refuses one that it has stored and slaves are late with; the consumer gives
-/// it back in another way then.
+/// Stores a message that was sent back. Like Apache's broker, it fails if replication times out although the message is
+/// stored. The consumer then uses its fallback path.
 async fn store(core: &Core, message: OwnedMessage) -> Result<(), Error> {
     match core.store(message).await? {
         ResponseCode::SUCCESS => Ok(()),
@@ -139,13 +139,13 @@ mod tests {
     use protocol::message::record::RecordFields;
     use protocol::model::QueueOffset;
 
-    fn is_meant_by(id: Option<&str>, properties: &str) -> bool {
-        let place = PhysicalOffset::from_wire(0x70).expect("it is positive");
+    fn is_identified_by(id: Option<&str>, properties: &str) -> bool {
+        let physical_offset = PhysicalOffset::from_wire(0x70).expect("it is positive");
         let fields = RecordFields {
             queue_id: QueueId::ZERO,
             flag: 0,
             queue_offset: QueueOffset(0),
-            physical_offset: place,
+            physical_offset,
             sys_flag: 0,
             born_timestamp: 0,
             born_host: "10.0.0.1:1".parse().unwrap(),
@@ -159,21 +159,21 @@ mod tests {
         };
         let mut out = BytesMut::new();
         fields.encode(&mut out).unwrap();
-        is_meant(id, &RecordView::decode(&out).unwrap(), place)
+        identifies(id, &RecordView::decode(&out).unwrap(), physical_offset)
     }
 
     #[test]
-    fn a_message_is_given_back_by_its_unique_id_or_its_place_and_not_for_another() {
+    fn a_send_back_identifies_its_message_by_unique_id_or_offset() {
         let unique = "UNIQ_KEY\u{1}0A000001000118B4AAC20000000000AA\u{2}";
         let here = "0A000003000000090000000000000070";
         let elsewhere = "0A000003000000090000000000000071";
         for id in [None, Some(""), Some("0A000001000118B4AAC20000000000AA"), Some(here)] {
-            assert!(is_meant_by(id, unique), "{id:?}");
+            assert!(is_identified_by(id, unique), "{id:?}");
         }
         for id in ["0A000001000118B4AAC20000000000AB", elsewhere, "key"] {
-            assert!(!is_meant_by(Some(id), unique), "{id}");
+            assert!(!is_identified_by(Some(id), unique), "{id}");
         }
-        assert!(is_meant_by(Some(here), "") && is_meant_by(Some("key"), ""));
-        assert!(!is_meant_by(Some(elsewhere), ""));
+        assert!(is_identified_by(Some(here), "") && is_identified_by(Some("key"), ""));
+        assert!(!is_identified_by(Some(elsewhere), ""));
     }
 }

@@ -1,11 +1,11 @@
-//! Requests that name a queue of a static topic: they are led to the part of the queue that they are about, here or on another broker, and
-//! the answer speaks of the logical queue again.
+//! Requests for a queue of a static topic. Each is routed to the matching part of the logical queue, on this broker or
+//! another, and the response is translated back to logical offsets.
 //!
-//! Java's clients from 5.0 on know logical queues; they name the broker in each request, or say `lo=true`. All others see the queues of the
-//! brokers as they are, and read and write those. RocketMQ's broker takes every queue id for a logical one.
+//! Java clients since 5.0 support logical queues; they name the broker in each request or set `lo=true`. All other
+//! clients read and write the brokers' physical queues. RocketMQ's broker treats every queue ID as logical.
 //!
-//! Clients know of a move when they ask for the route again, up to 30 s later. Until then they go where the queue was, and that broker
-//! hands over what they ask. RocketMQ's refuses them.
+//! Clients learn of a move with their next route refresh, up to 30 s later. Until then they contact the queue's
+//! previous broker, which forwards their requests. RocketMQ's broker rejects them.
 
 mod offsets;
 
@@ -15,7 +15,7 @@ use auth::Need;
 use bytes::{Bytes, BytesMut};
 use metadata::error::Error;
 use metadata::static_topics::StaticTopic;
-use offsets::Question;
+use offsets::OffsetRequest;
 use protocol::access::Action;
 use protocol::body::route::LogicQueueItem;
 use protocol::frame::{Frame, split_frame};
@@ -35,27 +35,27 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How long another broker may take.
-const LIMIT: Duration = Duration::from_secs(3);
-/// The same for what it may hold.
-const HELD_LIMIT: Duration = Duration::from_secs(60);
-/// How long a consumer waits that has read all before a move, while the move goes on.
+/// Timeout of a request to another broker.
+const TIMEOUT: Duration = Duration::from_secs(3);
+/// Timeout of a request that the other broker may hold.
+const HELD_TIMEOUT: Duration = Duration::from_secs(60);
+/// How long a pull waits at the end of a queue that is still being moved.
 pub(super) const MOVE_PAUSE: Duration = Duration::from_millis(200);
-/// A field that counts how often a request was handed over: none goes in circles.
+/// The header field that counts how often a request was forwarded, to prevent loops.
 const HOPS: &str = "queueHops";
-/// A queue may have been moved on while a broker on the way was down.
+/// More than one hop is needed if the queue moved again while one of its previous brokers was down.
 const HOPS_MAX: i32 = 4;
 
-/// A request that names a queue of a static topic.
-struct Asked {
+/// The static topic queue that a request names.
+struct StaticQueue {
     topic: Arc<StaticTopic>,
     queue: i32,
-    /// The queue is a logical one.
+    /// Whether `queue` is a logical queue ID.
     logical: bool,
 }
 
-impl Asked {
-    fn of(core: &Core, request: &Request) -> Option<Asked> {
+impl StaticQueue {
+    fn of(core: &Core, request: &Request) -> Option<StaticQueue> {
         let field = |name| request.frame.ext().get(name);
         let (topic, queue, broker) = match request.code() {
             Code::SEND_MESSAGE_V2 | Code::SEND_BATCH_MESSAGE => ("b", "e", "n"),
@@ -63,10 +63,10 @@ impl Asked {
         };
         let topic = core.tables.borrow().static_topic(&field(topic)?.to_cow())?;
         let logical = match field("lo") {
-            Some(said) => said.to_cow().eq_ignore_ascii_case("true"),
+            Some(value) => value.to_cow().eq_ignore_ascii_case("true"),
             None => request.frame.language() == Language::Java && field(broker).is_some(),
         };
-        Some(Asked {
+        Some(StaticQueue {
             topic,
             queue: request.frame.ext().number(queue)?,
             logical,
@@ -80,15 +80,15 @@ impl Asked {
     fn not_here(&self) -> Error {
         let mapping = &self.topic.mapping;
         Error::NotLeader(format!(
-            "queue {} of static topic {} is not at broker {}; refresh its route",
+            "queue {} of static topic {} is not on broker {}; refresh its route",
             self.queue, mapping.topic, mapping.bname
         ))
     }
 }
 
-/// Takes a request over if it names a queue of a static topic and cannot be served as any other. To be asked only where there are static
-/// topics.
-pub(crate) fn take(
+/// Intercepts a request for a queue of a static topic. Returns the request, possibly rewritten, if the ordinary handler
+/// should serve it. Call this only if static topics exist.
+pub(crate) fn intercept(
     core: &Rc<Core>,
     request: Request,
     action: Option<Action>,
@@ -112,77 +112,77 @@ pub(crate) fn take(
     if !is_send && !is_pull && !is_of_offsets {
         return Some(request);
     }
-    let Some(asked) = Asked::of(core, &request) else {
+    let Some(target) = StaticQueue::of(core, &request) else {
         return Some(request);
     };
     let to = request.reply_to();
-    // The parts are accessed in the broker's name, so the request is authorized first.
-    let need = action.map(|action| Need::Topic(action, &asked.topic.mapping.topic));
+    // The parts are accessed with the broker's own credentials, so the request is authorized first.
+    let need = action.map(|action| Need::Topic(action, &target.topic.mapping.topic));
     let need = need.filter(|_need| is_send || is_pull);
     let allowed = check(core, &request).and_then(|()| admission::require(core, &request, need.as_slice()));
-    let taken = if let Err(error) = allowed {
+    let routed = if let Err(error) = allowed {
         Err(error)
     } else if is_send {
-        take_send(core, request, &asked)
-    } else if !asked.logical {
+        route_send(core, request, &target)
+    } else if !target.logical {
         return Some(request);
     } else if is_pull {
-        take_pull(core, request, &asked)
+        route_pull(core, request, &target)
     } else {
-        take_question(core, request, asked)
+        route_offset_request(core, request, target)
     };
-    taken.unwrap_or_else(|error| {
+    routed.unwrap_or_else(|error| {
         core.refuse(&to, &error);
         None
     })
 }
 
-/// Whether the queue of a send has been moved away since it was chosen; on the home core of the queue, so that nothing is stored behind its
-/// end.
+/// Whether the queue of a send has moved since it was chosen. Runs on the queue's home core, so that nothing is stored
+/// after the queue's end.
 pub(crate) fn has_moved(core: &Core, request: &Request) -> bool {
-    let Some(asked) = Asked::of(core, request) else {
+    let Some(target) = StaticQueue::of(core, request) else {
         return false;
     };
-    let queue = request.chosen_queue.map_or(asked.queue, QueueId::to_wire);
-    let own = u32::try_from(queue).ok().and_then(|queue| asked.topic.own(queue));
+    let queue = request.chosen_queue.map_or(target.queue, QueueId::to_wire);
+    let own = u32::try_from(queue).ok().and_then(|queue| target.topic.own(queue));
     own.is_some_and(|own| !own.leads)
 }
 
-/// Sends a request on its way again, after its queue has moved.
-pub(crate) fn begin_again(core: &Rc<Core>, mut request: Request) {
+/// Routes a request again after its queue has moved.
+pub(crate) fn reroute(core: &Rc<Core>, mut request: Request) {
     request.chosen_queue = None;
     request.logical = None;
     core.reroute(request);
 }
 
-fn take_send(core: &Rc<Core>, mut request: Request, asked: &Asked) -> Result<Option<Request>, Error> {
-    let mapping = &asked.topic.mapping;
-    let queue = match (asked.logical, u32::try_from(asked.queue)) {
-        (true, Ok(_)) => asked.queue,
-        (false, Ok(queue_id)) => match asked.topic.own(queue_id) {
+fn route_send(core: &Rc<Core>, mut request: Request, target: &StaticQueue) -> Result<Option<Request>, Error> {
+    let mapping = &target.topic.mapping;
+    let queue = match (target.logical, u32::try_from(target.queue)) {
+        (true, Ok(_)) => target.queue,
+        (false, Ok(queue_id)) => match target.topic.own(queue_id) {
             Some(own) if own.leads => return Ok(Some(request)),
             Some(moved) => moved.logical_queue,
-            // It says that there is no such queue.
+            // The ordinary handler reports that the queue does not exist.
             None => return Ok(Some(request)),
         },
-        // The client leaves the queue to the broker.
-        (_, Err(_negative)) => any_queue(&asked.topic).ok_or_else(|| asked.not_here())?,
+        // The client lets the broker choose the queue.
+        (_, Err(_negative)) => any_queue(&target.topic).ok_or_else(|| target.not_here())?,
     };
-    let parts = mapping.parts(queue).ok_or_else(|| asked.not_here())?;
-    let place = parts.len() - 1;
-    let last = &parts[place];
+    let parts = mapping.parts(queue).ok_or_else(|| target.not_here())?;
+    let index = parts.len() - 1;
+    let last = &parts[index];
     if last.bname != mapping.bname {
-        hand_over(core, request, last.bname.clone(), queue, LIMIT)?;
+        forward(core, request, last.bname.clone(), queue, TIMEOUT)?;
         return Ok(None);
     }
     request.chosen_queue = QueueId::from_wire(last.queue_id);
-    if asked.logical {
-        request.logical = LogicalPart::new(queue, parts, place);
+    if target.logical {
+        request.logical = LogicalPart::new(queue, parts, index);
     }
     Ok(Some(request))
 }
 
-/// A queue that this broker leads; one that it has led if there is none.
+/// A random logical queue that this broker leads or, if there is none, one that it used to lead.
 fn any_queue(topic: &StaticTopic) -> Option<i32> {
     let mut queues: Vec<i32> = topic
         .own_queues()
@@ -196,12 +196,12 @@ fn any_queue(topic: &StaticTopic) -> Option<i32> {
     queues.get(usize::try_from(chosen).ok()?).copied()
 }
 
-/// Has the broker answer that has the queue now.
-fn hand_over(core: &Rc<Core>, request: Request, broker: String, queue: i32, limit: Duration) -> Result<(), Error> {
+/// Forwards a request to the queue's current broker and relays the response.
+fn forward(core: &Rc<Core>, request: Request, broker: String, queue: i32, limit: Duration) -> Result<(), Error> {
     let hops = request.frame.ext().number::<i32>(HOPS).unwrap_or(0);
     if hops >= HOPS_MAX {
         return Err(Error::NotLeader(format!(
-            "the brokers do not agree on who has queue {queue}: it was handed over {hops} times; run remappingStaticTopic again"
+            "the brokers disagree on the owner of queue {queue}: the request was forwarded {hops} times; run remappingStaticTopic again"
         )));
     }
     let core = Rc::clone(core);
@@ -221,53 +221,53 @@ fn hand_over(core: &Rc<Core>, request: Request, broker: String, queue: i32, limi
             header.put_bool("lo", true);
             header.put_i64(HOPS, i64::from(hops) + 1);
         };
-        let place = (&*broker, topic.as_deref().unwrap_or_default());
+        let destination = (&*broker, topic.as_deref().unwrap_or_default());
         match core
             .other_brokers
-            .request(place, code, fill, frame.body().clone(), limit)
+            .request(destination, code, fill, frame.body().clone(), limit)
             .await
         {
-            Ok(answer) => relay::answer_with(&core, &to, &answer),
+            Ok(response) => relay::relay_response(&core, &to, &response),
             Err(error) => core.refuse(&to, &error),
         }
     });
     Ok(())
 }
 
-fn take_pull(core: &Rc<Core>, mut request: Request, asked: &Asked) -> Result<Option<Request>, Error> {
-    let mapping = &asked.topic.mapping;
-    let parts = asked.parts()?;
+fn route_pull(core: &Rc<Core>, mut request: Request, target: &StaticQueue) -> Result<Option<Request>, Error> {
+    let mapping = &target.topic.mapping;
+    let parts = target.parts()?;
     let last = parts.len() - 1;
     if parts[last].bname != mapping.bname {
-        hand_over(core, request, parts[last].bname.clone(), asked.queue, HELD_LIMIT)?;
+        forward(core, request, parts[last].bname.clone(), target.queue, HELD_TIMEOUT)?;
         return Ok(None);
     }
     let header = PullHeader::decode(request.frame.ext())?;
-    let place = part_at(parts, header.queue_offset).ok_or_else(|| asked.not_here())?;
-    let part = &parts[place];
+    let index = part_at(parts, header.queue_offset).ok_or_else(|| target.not_here())?;
+    let part = &parts[index];
     let mut flags = header.sys_flag;
     let mut commit_offset = header.commit_offset;
     if flags & pull_flag::COMMIT_OFFSET != 0 && commit_offset >= 0 {
-        if place == last && part_at(parts, commit_offset) == Some(last) {
+        if index == last && part_at(parts, commit_offset) == Some(last) {
             commit_offset = part.to_physical(commit_offset);
         } else {
             flags &= !pull_flag::COMMIT_OFFSET;
             let update = UpdateConsumerOffsetRequest {
                 consumer_group: header.consumer_group.to_string(),
                 topic: mapping.topic.clone(),
-                queue_id: asked.queue,
+                queue_id: target.queue,
                 commit_offset: header.commit_offset,
             };
-            let question = Question::new(core, &request, &asked.topic, asked.queue);
+            let offset_request = OffsetRequest::new(core, &request, &target.topic, target.queue);
             runtime::spawn(async move {
-                if let Err(error) = question.update_offset(update).await {
-                    tracing::warn!(%error, "a consumer offset in a static topic is not saved");
+                if let Err(error) = offset_request.update_offset(update).await {
+                    tracing::warn!(%error, "failed to commit a consumer offset in a static topic");
                 }
             });
         }
     }
-    if place != last {
-        // Nothing will come there.
+    if index != last {
+        // An older part receives no new messages, so the pull must not be held.
         flags &= !pull_flag::SUSPEND;
     }
     let fields = [
@@ -278,21 +278,21 @@ fn take_pull(core: &Rc<Core>, mut request: Request, asked: &Asked) -> Result<Opt
     ];
     let frame = with_numbers(&request.frame, &fields, &part.bname)?;
     drop(header);
-    request.logical = LogicalPart::new(asked.queue, parts, place);
+    request.logical = LogicalPart::new(target.queue, parts, index);
     request.frame = frame;
     if part.bname == mapping.bname {
         return Ok(Some(request));
     }
     let (core, part) = (Rc::clone(core), part.clone());
     runtime::spawn(async move {
-        if let Err(error) = pull_elsewhere(&core, &request, &part).await {
+        if let Err(error) = pull_remote_part(&core, &request, &part).await {
             core.refuse(&request.reply_to(), &error);
         }
     });
     Ok(None)
 }
 
-/// The same request with other numbers, about a queue of that broker.
+/// Copies a request with some numeric fields replaced, addressed to a physical queue of `broker`.
 fn with_numbers(frame: &Frame, fields: &[(&str, i64)], broker: &str) -> Result<Frame, Error> {
     let mut out = BytesMut::new();
     let mut header = HeaderWriter::request(
@@ -320,56 +320,56 @@ fn with_numbers(frame: &Frame, fields: &[(&str, i64)], broker: &str) -> Result<F
 fn finish(header: HeaderWriter<'_>, body: &Bytes) -> Result<(), Error> {
     header
         .finish(body.len())
-        .map_err(|error| Error::System(format!("a request cannot be written anew: {error}")))
+        .map_err(|error| Error::System(format!("failed to encode the rewritten request: {error}")))
 }
 
 fn into_frame(mut out: BytesMut, body: &Bytes) -> Result<Frame, Error> {
     out.extend_from_slice(body);
     let frame = split_frame(&mut out).ok().flatten();
-    frame.ok_or_else(|| Error::System("a request cannot be read again".to_owned()))
+    frame.ok_or_else(|| Error::System("failed to decode the rewritten request".to_owned()))
 }
 
-/// Reads a part that another broker has.
-async fn pull_elsewhere(core: &Rc<Core>, request: &Request, part: &LogicQueueItem) -> Result<(), Error> {
+/// Reads a part that is stored on another broker.
+async fn pull_remote_part(core: &Rc<Core>, request: &Request, part: &LogicQueueItem) -> Result<(), Error> {
     let logical = request.logical.ok_or_else(Error::stopping)?;
     let frame = &request.frame;
     let header = PullHeader::decode(frame.ext())?;
     let (topic, from) = (header.topic.to_string(), header.queue_offset);
     let fill = |out: &mut HeaderWriter<'_>| copy_fields(frame, out, &[]);
-    let place = (&*part.bname, &*topic);
-    let answer = core
+    let destination = (&*part.bname, &*topic);
+    let response = core
         .other_brokers
-        .request(place, Code::PULL_MESSAGE, fill, Bytes::new(), LIMIT)
+        .request(destination, Code::PULL_MESSAGE, fill, Bytes::new(), TIMEOUT)
         .await?;
-    let code = answer.response_code();
-    let Ok(response) = PullResponse::decode(answer.ext()) else {
-        relay::answer_with(core, &request.reply_to(), &answer);
+    let code = response.response_code();
+    let Ok(pulled) = PullResponse::decode(response.ext()) else {
+        relay::relay_response(core, &request.reply_to(), &response);
         return Ok(());
     };
     let mut at_end = false;
-    if code != ResponseCode::SUCCESS && from >= response.max_offset {
-        // What its consumers do not see yet is there nevertheless.
-        let question = GetMaxOffsetRequest {
+    if code != ResponseCode::SUCCESS && from >= pulled.max_offset {
+        // Include messages that are stored but not yet visible to consumers.
+        let max_request = GetMaxOffsetRequest {
             topic: topic.clone(),
             queue_id: part.queue_id,
             committed: false,
         };
         let fill = |out: &mut HeaderWriter<'_>| {
-            question.encode(out);
+            max_request.encode(out);
             out.put_bool("lo", false);
             out.put("bname", &part.bname);
         };
-        let answer = core
+        let response = core
             .other_brokers
-            .request(place, Code::GET_MAX_OFFSET, fill, Bytes::new(), LIMIT)
+            .request(destination, Code::GET_MAX_OFFSET, fill, Bytes::new(), TIMEOUT)
             .await?;
-        at_end = GetMaxOffsetResponse::decode(answer.ext()).is_ok_and(|end| from >= end.offset);
+        at_end = GetMaxOffsetResponse::decode(response.ext()).is_ok_and(|end| from >= end.offset);
     }
     let read = Read {
         code,
-        next: response.next_begin_offset,
-        min: response.min_offset,
-        max: response.max_offset,
+        next: pulled.next_begin_offset,
+        min: pulled.min_offset,
+        max: pulled.max_offset,
     };
     let read = logical.read(read, at_end);
     if at_end && logical.is_moving() {
@@ -378,28 +378,28 @@ async fn pull_elsewhere(core: &Rc<Core>, request: &Request, part: &LogicQueueIte
     let fill = |out: &mut HeaderWriter<'_>| {
         out.put_i64("suggestWhichBrokerId", 0);
         put_read(out, &read, Some(&logical));
-        if let Some(remark) = answer.remark() {
+        if let Some(remark) = response.remark() {
             out.set_remark(&remark);
         }
     };
-    core.reply(&request.reply_to(), read.code, fill, vec![answer.body().clone()]);
+    core.reply(&request.reply_to(), read.code, fill, vec![response.body().clone()]);
     Ok(())
 }
 
-fn take_question(core: &Rc<Core>, request: Request, asked: Asked) -> Result<Option<Request>, Error> {
-    let parts = asked.parts()?;
+fn route_offset_request(core: &Rc<Core>, request: Request, target: StaticQueue) -> Result<Option<Request>, Error> {
+    let parts = target.parts()?;
     if let Some(last) = parts.last()
-        && last.bname != asked.topic.mapping.bname
+        && last.bname != target.topic.mapping.bname
     {
-        hand_over(core, request, last.bname.clone(), asked.queue, LIMIT)?;
+        forward(core, request, last.bname.clone(), target.queue, TIMEOUT)?;
         return Ok(None);
     }
     let core = Rc::clone(core);
     runtime::spawn(async move {
         let to = request.reply_to();
-        let question = Question::new(&core, &request, &asked.topic, asked.queue);
-        match question.answer(request.frame.ext()).await {
-            Ok(answer) => answer.send(&core, &to),
+        let offset_request = OffsetRequest::new(&core, &request, &target.topic, target.queue);
+        match offset_request.respond(request.frame.ext()).await {
+            Ok(response) => response.send(&core, &to),
             Err(error) => core.refuse(&to, &error),
         }
     });
@@ -410,13 +410,13 @@ fn take_question(core: &Rc<Core>, request: Request, asked: Asked) -> Result<Opti
 mod tests {
     use super::*;
 
-    fn part(place: usize) -> LogicalPart {
+    fn part(index: usize) -> LogicalPart {
         let parts = [
             LogicQueueItem::new(0, "a", 3, 0),
             LogicQueueItem::new(1, "b", 0, 101),
             LogicQueueItem::new(2, "a", 4, -1),
         ];
-        LogicalPart::new(7, &parts, place).unwrap()
+        LogicalPart::new(7, &parts, index).unwrap()
     }
 
     fn read(code: ResponseCode, next: i64) -> Read {
@@ -429,20 +429,20 @@ mod tests {
     }
 
     #[test]
-    fn a_reader_at_the_end_of_a_part_goes_on_in_the_next() {
-        let told = part(0).read(read(ResponseCode::PULL_NOT_FOUND, 100), true);
-        assert_eq!((told.code, told.next), (ResponseCode::PULL_RETRY_IMMEDIATELY, 101));
-        let told = part(0).read(read(ResponseCode::SUCCESS, 40), false);
-        assert_eq!((told.code, told.next, told.max), (ResponseCode::SUCCESS, 40, 101));
+    fn a_reader_at_the_end_of_a_part_continues_in_the_next() {
+        let mapped = part(0).read(read(ResponseCode::PULL_NOT_FOUND, 100), true);
+        assert_eq!((mapped.code, mapped.next), (ResponseCode::PULL_RETRY_IMMEDIATELY, 101));
+        let mapped = part(0).read(read(ResponseCode::SUCCESS, 40), false);
+        assert_eq!((mapped.code, mapped.next, mapped.max), (ResponseCode::SUCCESS, 40, 101));
     }
 
     #[test]
-    fn a_reader_waits_while_it_is_not_decided_where_the_queue_goes_on() {
+    fn a_reader_waits_until_the_start_of_the_next_part_is_decided() {
         let moving = part(1);
         assert!(moving.is_moving());
-        let told = moving.read(read(ResponseCode::PULL_OFFSET_MOVED, 100), true);
+        let mapped = moving.read(read(ResponseCode::PULL_OFFSET_MOVED, 100), true);
         assert_eq!(
-            (told.code, told.next, told.min),
+            (mapped.code, mapped.next, mapped.min),
             (ResponseCode::PULL_NOT_FOUND, 201, 101)
         );
     }

@@ -1,4 +1,4 @@
-//! RECALL_MESSAGE: a producer calls a message back that waits for its time. What tools ask about timers.
+//! RECALL_MESSAGE, which cancels a pending timer message, and admin requests about timers.
 
 use crate::core::Core;
 use crate::handlers::transaction;
@@ -22,10 +22,10 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::rc::Rc;
 
-/// Messages of a shard that are looked at to say for which topics they wait.
+/// The maximum number of timer messages per shard that are read to count them by topic.
 const COUNTED: usize = 10_000;
 
-/// Calls a message back by the handle that its send was answered with.
+/// Recalls a message by the handle from its send response.
 pub(crate) async fn recall(core: Rc<Core>, call: Call<RecallMessageRequest>) -> Outcome {
     let settings = core.settings();
     if core.is_slave() {
@@ -50,26 +50,32 @@ pub(crate) async fn recall(core: Rc<Core>, call: Call<RecallMessageRequest>) -> 
         return illegal("recall handle is invalid");
     };
     if handle.topic != header.topic || handle.broker_name != settings.config.broker_name {
-        return illegal("recall failed, the handle is of another topic or broker");
+        return illegal("recall failed, the handle belongs to another topic or broker");
     }
     if handle.due_ms <= runtime::wall_clock_ms() {
-        return illegal("recall failed, the message is due already");
+        return illegal("recall failed, the message is already due");
     }
     let unique_id = handle.unique_id.clone();
     let peer = call.request.origin.peer;
     let home = core.map.home(&handle.topic, handle.queue_id);
     let recalled = core.call(core.map.core_of(home), move |core| async move {
         let shard = core.shard(home).cloned().ok_or_else(Error::stopping)?;
-        recall_here(&core, &shard, handle, peer).await
+        recall_on_shard(&core, &shard, handle, peer).await
     });
     if !recalled.await.unwrap_or_else(|| Err(Error::stopping()))? {
-        return illegal("recall failed, no such message waits");
+        return illegal("recall failed, no such pending message");
     }
     Ok(Answer::header(RecallMessageResponse { msg_id: unique_id }))
 }
 
-/// Stores a record that is due just before the message and takes it out. False if there is no such message.
-async fn recall_here(core: &Rc<Core>, shard: &Rc<CoreShard>, handle: Handle, peer: SocketAddr) -> Result<bool, Error> {
+/// Stores a deletion record that is due just before the message and cancels it. Returns false if no such message is
+/// pending.
+async fn recall_on_shard(
+    core: &Rc<Core>,
+    shard: &Rc<CoreShard>,
+    handle: Handle,
+    peer: SocketAddr,
+) -> Result<bool, Error> {
     if core.settings().config.message_index_enable {
         let request = KeyRequest {
             topic: topics::TIMER_TOPIC,
@@ -78,16 +84,16 @@ async fn recall_here(core: &Rc<Core>, shard: &Rc<CoreShard>, handle: Handle, pee
             max: 8,
         };
         let found = shard.engine.unchecked().query(&request).await;
-        let found = found.map_err(|error| Error::store("looking for the message", &error))?;
+        let found = found.map_err(|error| Error::store("looking up the message", &error))?;
         let due_ms = handle.due_ms.to_string();
-        let is_it = |record: &Bytes| {
+        let is_target = |record: &Bytes| {
             let view = RecordView::decode(record);
             let view = view
                 .ok()
                 .filter(|view| view.property(names::REAL_TOPIC) == Some(&handle.topic));
             view.is_some_and(|view| view.property(names::TIMER_OUT_MS) == Some(due_ms.as_str()))
         };
-        if !found.records.iter().any(is_it) {
+        if !found.records.iter().any(is_target) {
             return Ok(false);
         }
     }
@@ -106,7 +112,7 @@ async fn recall_here(core: &Rc<Core>, shard: &Rc<CoreShard>, handle: Handle, pee
     };
     properties::push(&mut message.properties, names::TIMER_DEL_UNIQKEY, &handle.unique_id);
     if core.delivery.of(shard).timers.wait_until(&mut message, handle.due_ms) != handle.due_ms {
-        // Its time is just being delivered.
+        // Timers with this due time are already being delivered.
         return Ok(false);
     }
     let batch = shard.append_together(&[message], &[])?;
@@ -117,7 +123,7 @@ async fn recall_here(core: &Rc<Core>, shard: &Rc<CoreShard>, handle: Handle, pee
     Ok(true)
 }
 
-/// GET_TIMER_CHECK_POINT: up to when messages have been delivered, in the layout of Apache's file.
+/// GET_TIMER_CHECK_POINT: returns the time up to which timers are delivered, in the format of Apache's checkpoint file.
 pub(crate) async fn checkpoint(core: Rc<Core>, _call: Call<Nothing>) -> Outcome {
     let next = core.call_all(|core| async move {
         let next = core
@@ -127,20 +133,22 @@ pub(crate) async fn checkpoint(core: Rc<Core>, _call: Call<Nothing>) -> Outcome 
     });
     let now_ms = runtime::wall_clock_ms();
     let read_ms = next.await.into_iter().flatten().fold(now_ms, i64::min);
-    // Time read to, three places in files that there are none of, and the version of the table: state, time, counter.
+    // The last read time, three offsets in files that RingMQ does not have, and the data version (state, time,
+    // counter).
     let fields = [read_ms, 0, 0, 0, 0, now_ms, 0];
     let body: Vec<u8> = fields.iter().flat_map(|field| field.to_be_bytes()).collect();
     Ok(Answer::body(body))
 }
 
-/// GET_TIMER_METRICS: how many messages wait, by the topic they are for. Counted are the next ones of each shard, [`COUNTED`] at most.
+/// GET_TIMER_METRICS: counts pending timer messages by topic. Only the next [`COUNTED`] timers of each shard are
+/// counted.
 pub(crate) async fn metrics(core: Rc<Core>, _call: Call<Nothing>) -> Outcome {
     let counted = core.call_all(|core| async move {
         let mut topics: BTreeMap<String, u64> = BTreeMap::new();
         for shard in core.own_shards() {
             for position in core.delivery.of(shard).timers.next_positions(COUNTED) {
-                let place = shard.engine.physical_offset(position);
-                let record = shard.engine.unchecked().record_at(place).await.ok().flatten();
+                let physical_offset = shard.engine.physical_offset(position);
+                let record = shard.engine.unchecked().record_at(physical_offset).await.ok().flatten();
                 let view = record.as_ref().and_then(|record| RecordView::decode(record).ok());
                 if let Some(topic) = view.and_then(|view| view.property(names::REAL_TOPIC)) {
                     *topics.entry(topic.to_owned()).or_default() += 1;
@@ -158,7 +166,7 @@ pub(crate) async fn metrics(core: Rc<Core>, _call: Call<Nothing>) -> Outcome {
     Ok(Answer::body(to_java_json(&TimerMetrics { timing_count })))
 }
 
-/// SWITCH_TIMER_ENGINE: there is one engine, which does what both of RocketMQ's do.
+/// SWITCH_TIMER_ENGINE: a no-op. RingMQ has one timer engine, which replaces both of RocketMQ's.
 pub(crate) async fn switch_engine(_core: Rc<Core>, _call: Call<Nothing>) -> Outcome {
     Ok(Answer::done())
 }

@@ -1,4 +1,4 @@
-//! Topics: making, changing, deleting, listing. On core 0.
+//! Creates, updates, deletes and lists topics. Runs on core 0.
 
 use crate::core::Core;
 use delivery::moved_queues;
@@ -38,7 +38,7 @@ pub(crate) async fn update(core: Rc<Core>, control: Rc<Control>, call: Call<Crea
     Ok(Answer::done())
 }
 
-/// The topic that a request describes.
+/// Builds the topic configuration from a request.
 fn wanted(header: &CreateTopicRequest, attributes: BTreeMap<String, String>) -> TopicConfig {
     TopicConfig {
         attributes,
@@ -72,14 +72,15 @@ pub(crate) async fn update_all(
     for change in changes {
         control.record(&change)?;
     }
-    // What lasts, lasts with all that came before it. A wait for each would register a table with the name servers that grows by one each time.
+    // Committing the last record commits all earlier ones. Waiting for each would register the growing table with the
+    // name servers once per topic.
     if let Some(last) = last {
         control.record_and_tell(&last).await?;
     }
     Ok(Answer::done())
 }
 
-/// UPDATE_AND_CREATE_STATIC_TOPIC: the topic, and which parts of its logical queues are here.
+/// UPDATE_AND_CREATE_STATIC_TOPIC: updates the topic and the mapping of its logical queues on this broker.
 pub(crate) async fn update_static(core: Rc<Core>, control: Rc<Control>, call: Call<CreateTopicRequest>) -> Outcome {
     let header = call.parameters;
     let body = call.request.frame.body();
@@ -99,7 +100,7 @@ pub(crate) async fn update_static(core: Rc<Core>, control: Rc<Control>, call: Ca
     Ok(Answer::done())
 }
 
-/// DELETE_TOPIC_IN_BROKER: the topic, its queues on every shard, what groups had consumed of it, and its pop retry topics.
+/// DELETE_TOPIC_IN_BROKER: deletes the topic, its queues on every shard, its consumer offsets and its pop retry topics.
 pub(crate) async fn delete(core: Rc<Core>, control: Rc<Control>, call: Call<DeleteTopicRequest>) -> Outcome {
     let topic = call.parameters.topic;
     if waiting::has_numbers(&topic) || topic == in_flight_copies::TOPIC {
@@ -115,7 +116,8 @@ pub(crate) async fn delete(core: Rc<Core>, control: Rc<Control>, call: Call<Dele
     Ok(Answer::done())
 }
 
-/// The pop retry topics that an Apache broker created for `topic`. Pops read them, so they would feed a recreated topic.
+/// The pop retry topics that an Apache broker created for `topic`. Pops read them, so their messages would reappear in
+/// a recreated topic.
 async fn pop_retry_topics(core: &Core, control: &Control, topic: &str) -> Vec<String> {
     let groups = core.groups_with_offsets(topic).await;
     let candidates = groups
@@ -132,10 +134,12 @@ async fn pop_retry_topics(core: &Core, control: &Control, topic: &str) -> Vec<St
 }
 
 async fn delete_one(core: &Rc<Core>, control: &Control, topic: &str) -> Result<(), Error> {
-    let gone = control.topics.borrow_mut().delete(topic, runtime::wall_clock_ms())?;
-    let batch = gone.map(|gone| control.record(&Meta::TopicGone(gone))).transpose()?;
-    // The queues are deleted without waiting for that record. A send could otherwise recreate the topic meanwhile, and lose its
-    // acknowledged message to this deletion.
+    let deletion_record = control.topics.borrow_mut().delete(topic, runtime::wall_clock_ms())?;
+    let batch = deletion_record
+        .map(|record| control.record(&Meta::TopicGone(record)))
+        .transpose()?;
+    // The queues are deleted without waiting for that record. A send could otherwise recreate the topic meanwhile, and
+    // lose its acknowledged message to this deletion.
     let name = topic.to_owned();
     let deleted = core.call_all(move |core| {
         let deletion = deletion::delete_topic(&core, &name);
@@ -151,7 +155,7 @@ async fn delete_one(core: &Rc<Core>, control: &Control, topic: &str) -> Result<(
     Ok(())
 }
 
-/// GET_TOPIC_CONFIG; for who asks for logical queues (`lo`) with those of a static topic.
+/// GET_TOPIC_CONFIG. With `lo=true`, the response includes the queue mapping of a static topic.
 pub(crate) async fn get(_core: Rc<Core>, control: Rc<Control>, call: Call<GetTopicConfigRequest>) -> Outcome {
     let header = call.parameters;
     let topics = control.topics.borrow();
@@ -166,16 +170,16 @@ pub(crate) async fn get(_core: Rc<Core>, control: Rc<Control>, call: Call<GetTop
     })))
 }
 
-/// GET_ALL_TOPIC_CONFIG: all of them, or a page.
+/// GET_ALL_TOPIC_CONFIG: returns all topics, or one page of them.
 pub(crate) async fn get_all(core: Rc<Core>, control: Rc<Control>, call: Call<GetAllTopicConfigRequest>) -> Outcome {
     let header = call.parameters;
     let topics = control.topics.borrow();
-    let known = header
+    let client_version = header
         .data_version
         .as_deref()
         .and_then(|text| protocol::body::lenient::from_slice(text.as_bytes()).ok());
     let (from, count) = super::page(&core, header.topic_seq, header.max_topic_num);
-    let page = topics.page(known, from, count);
+    let page = topics.page(client_version, from, count);
     let table: BTreeMap<String, TopicConfig> = page.topics;
     let body = TopicConfigAndMappingSerializeWrapper {
         data_version: topics.version(),

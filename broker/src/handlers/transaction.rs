@@ -1,4 +1,5 @@
-//! END_TRANSACTION: a producer commits or rolls back. RESUME_CHECK_HALF_MESSAGE: an operator has a transaction asked about again that was given up.
+//! END_TRANSACTION commits or rolls back a transaction. RESUME_CHECK_HALF_MESSAGE resumes the checks of a transaction
+//! that has exceeded its check limit.
 
 use crate::core::Core;
 use delivery::transactions;
@@ -19,7 +20,7 @@ use shard::message::OwnedMessage;
 use shard::requests::Call;
 use std::rc::Rc;
 
-/// Ends a transaction. One that has ended before stays as it is, and that is no error.
+/// Ends a transaction. Ending it again succeeds and changes nothing.
 pub(crate) async fn end(core: Rc<Core>, call: Call<EndTransactionRequest>) -> Outcome {
     if core.is_slave() {
         return Ok(on_slave());
@@ -28,32 +29,36 @@ pub(crate) async fn end(core: Rc<Core>, call: Call<EndTransactionRequest>) -> Ou
     let commit = match header.commit_or_rollback {
         sys_flag::TRANSACTION_COMMIT => true,
         sys_flag::TRANSACTION_ROLLBACK => false,
-        // The producer does not know yet: it will be asked.
+        // The producer does not know the outcome yet. A transaction check will follow.
         sys_flag::TRANSACTION_NONE => return Ok(Answer::done()),
         other => {
             return Err(Error::InvalidParameter(format!(
-                "commitOrRollback={other}; 8 commits, 12 rolls back, 0 leaves it open"
+                "invalid commitOrRollback={other}; use 8 (commit), 12 (rollback) or 0 (unknown)"
             )));
         }
     };
     let not_found = || Error::System("Find prepared transaction message failed".to_owned());
-    let place = PhysicalOffset::from_wire(header.commit_log_offset).ok_or_else(not_found)?;
-    let shard = core.shard_at(place).ok_or_else(not_found)?;
+    let physical_offset = PhysicalOffset::from_wire(header.commit_log_offset).ok_or_else(not_found)?;
+    let shard = core.shard_at(physical_offset).ok_or_else(not_found)?;
     // Retention may have carried the half message forward since the producer sent it.
-    let sent = (shard.engine.position(place), header.tran_state_table_offset);
+    let sent = (shard.engine.position(physical_offset), header.tran_state_table_offset);
     let (position, queue_offset) = core
         .delivery
         .of(&shard)
         .transactions
         .find(sent.0, sent.1)
         .unwrap_or(sent);
-    let place = if position == sent.0 {
-        place
+    let physical_offset = if position == sent.0 {
+        physical_offset
     } else {
         shard.engine.physical_offset(position)
     };
-    let record = shard.engine.record_at(place).await?.and_then(LockedRecord::into_half);
-    // A proxy sends this in its own name, and has authorized its client for one topic.
+    let record = shard
+        .engine
+        .record_at(physical_offset)
+        .await?
+        .and_then(LockedRecord::into_half);
+    // A proxy sends this with its own credentials, and has authorized its client for one topic.
     let only_topic = call.request.frame.ext().get(ONLY_TOPIC);
     let record = record.filter(|half| only_topic.is_none_or(|topic| topic.to_cow() == half.topic()));
     let record = record
@@ -67,7 +72,7 @@ pub(crate) async fn end(core: Rc<Core>, call: Call<EndTransactionRequest>) -> Ou
         return Err(Error::System("The transaction state table offset wrong".to_owned()));
     }
     if !header.from_transaction_check && is_late(&half) {
-        let remark = "the transaction's own time is over: its producer is asked, and that answer counts";
+        let remark = "the transaction's check immunity time has expired; a transaction check will decide the outcome";
         return Ok(Answer::done().with_code(ResponseCode::ILLEGAL_OPERATION, remark));
     }
     let batch = core
@@ -77,7 +82,7 @@ pub(crate) async fn end(core: Rc<Core>, call: Call<EndTransactionRequest>) -> Ou
         .end_transaction(&half, commit)
         .await?;
     if batch.is_none() {
-        tracing::debug!(%place, commit, "a transaction that has ended was ended again");
+        tracing::debug!(place = %physical_offset, commit, "transaction has already ended; ignoring the request");
     }
     if !call.request.frame.is_oneway() {
         // A repeated request waits too: the first one may have failed for lack of replicas.
@@ -91,7 +96,7 @@ pub(crate) async fn end(core: Rc<Core>, call: Call<EndTransactionRequest>) -> Ou
     Ok(Answer::done())
 }
 
-/// Whether a message that says how long its producer has until it is asked is older than that.
+/// Whether the half message is older than its CHECK_IMMUNITY_TIME_IN_SECONDS, if it has that property.
 fn is_late(half: &RecordView<'_>) -> bool {
     let seconds = half.property(names::CHECK_IMMUNITY_TIME_IN_SECONDS);
     let seconds = seconds.and_then(|seconds| seconds.parse::<i64>().ok());
@@ -99,24 +104,24 @@ fn is_late(half: &RecordView<'_>) -> bool {
     seconds.is_some_and(|seconds| seconds >= 0 && age_ms > seconds.saturating_mul(1000))
 }
 
-/// What a slave says to clients that want to change what waits.
+/// A slave's response to a request that would change a pending message.
 pub(super) fn on_slave() -> Answer {
-    let remark = "this broker is a slave; its master ends transactions and calls messages back";
+    let remark = "this broker is a slave; only the master can end transactions and recall messages";
     Answer::done().with_code(ResponseCode::SLAVE_NOT_AVAILABLE, remark)
 }
 
-/// Makes a half message again of one that was given up.
+/// Turns a message that has exceeded its check limit back into a half message.
 pub(crate) async fn resume_check(core: Rc<Core>, call: Call<ResumeCheckHalfMessageRequest>) -> Outcome {
     let id = call.parameters.msg_id.unwrap_or_default();
-    let place = OffsetMessageId::decode(&id)
+    let physical_offset = OffsetMessageId::decode(&id)
         .map_err(|error| Error::InvalidParameter(format!("msgId {id:?}: {error}")))?
         .physical_offset;
-    let home = core.map.shard_at(place).unwrap_or(ShardId::ZERO);
+    let home = core.map.shard_at(physical_offset).unwrap_or(ShardId::ZERO);
     let read = core.call(core.map.core_of(home), move |core| async move {
-        let Some(shard) = core.shard_at(place) else {
+        let Some(shard) = core.shard_at(physical_offset) else {
             return Ok(None);
         };
-        let record = shard.engine.unchecked().record_at(place).await;
+        let record = shard.engine.unchecked().record_at(physical_offset).await;
         let record = record.map_err(|error| Error::store("reading the message", &error))?;
         let view = record.as_ref().and_then(|record| RecordView::decode(record).ok());
         let view = view.filter(|view| view.topic == topics::TRANS_CHECK_MAX_TIME_TOPIC);
@@ -126,12 +131,14 @@ pub(crate) async fn resume_check(core: Rc<Core>, call: Call<ResumeCheckHalfMessa
     let message = message.filter(|message| message.property(names::REAL_TOPIC).is_some());
     let mut message = message.ok_or_else(|| {
         Error::InvalidParameter(format!(
-            "{id} is no message of {}, where transactions are that nobody ended",
+            "message {id} is not in {}, which holds the transactions that exceeded their check limit",
             topics::TRANS_CHECK_MAX_TIME_TOPIC
         ))
     })?;
     if !message.go_home() {
-        return Err(Error::System(format!("{id} does not say where it belongs")));
+        return Err(Error::System(format!(
+            "message {id} has no valid target topic and queue"
+        )));
     }
     transactions::prepare(&core.map, &mut message);
     core.store(message).await?;

@@ -1,113 +1,147 @@
-//! Metrics sent to an OpenTelemetry collector: `metricsExporterType=OTLP_GRPC`.
+//! Exports metrics to an OpenTelemetry collector: `metricsExporterType=OTLP_GRPC`.
 //!
-//! A thread of its own asks the broker now and then and sends what it hears, by gRPC, a part at a time. What a collector does not take is not
-//! kept: the next round has the same counters, further on.
+//! A dedicated thread periodically takes a snapshot and sends it over gRPC, split into several requests. A failed
+//! export is not buffered: counters are cumulative, so the next export covers it.
 
 use crate::metrics::otlp::{ExportResponse, Requests};
 use crate::metrics::{Questions, Wanted};
 use bytes::Bytes;
 use config::collector::{Target, parse_headers};
 use config::{BrokerConfig, ExporterType};
-use http::{HeaderMap, Request};
+use http::{HeaderMap, Request, StatusCode};
 use http_body_util::{BodyExt as _, Full, Limited};
 use hyper::client::conn::http2::{self, SendRequest};
 use prost::Message as _;
 use proxy::grpc::PREFIX;
+use remoting::tls::TlsError;
 use remoting::{HttpStream, HttpTasks};
 use runtime::TcpStream;
-use runtime::beside::BackgroundService;
+use runtime::background::BackgroundService;
 use runtime::sync::{Either, race};
 use runtime::tls::Outgoing;
+use std::convert::Infallible;
+use std::io;
+use std::net::SocketAddr;
 use std::time::Duration;
 
-/// Bytes of an answer; it says what was wrong, if anything.
-const ANSWER_MAX: usize = 64 * 1024;
+/// The maximum size in bytes of a response, which contains at most an error description.
+const RESPONSE_MAX: usize = 64 * 1024;
 
-/// Sends them again and again on a thread of its own, if the configuration says so.
+/// The reason why an export failed.
+#[derive(Debug, thiserror::Error)]
+enum ExportError {
+    #[error("failed to resolve the collector's address: {0}")]
+    Resolve(#[source] io::Error),
+    #[error(transparent)]
+    Tls(#[from] TlsError),
+    #[error("failed to connect to {address}: {source}")]
+    Connect { address: SocketAddr, source: io::Error },
+    #[error("{}", with_cause(.0))]
+    Http2(#[from] hyper::Error),
+    #[error("failed to build the request: {0}")]
+    InvalidRequest(#[from] http::Error),
+    #[error("no response within {} ms", .limit.as_millis())]
+    Timeout { limit: Duration },
+    #[error("the collector responded with HTTP {status}; check that this is its gRPC port")]
+    HttpStatus { status: StatusCode },
+    #[error("failed to read the response: {0}")]
+    ReadResponse(#[source] Box<dyn std::error::Error + Send + Sync>),
+    #[error("the response has no gRPC status; check that this is the collector's gRPC port")]
+    MissingGrpcStatus,
+    #[error("the collector responded with gRPC status {status}: {message}")]
+    GrpcStatus { status: String, message: String },
+    #[error("failed to decode the response: {0}")]
+    DecodeResponse(#[from] prost::DecodeError),
+    #[error("the collector rejected {count} data points: {reason}")]
+    PointsRejected { count: i64, reason: String },
+}
+
+/// Starts a thread that exports the metrics periodically, if this exporter is configured.
 #[must_use]
-pub fn beside(config: &BrokerConfig, questions: &Questions) -> Option<BackgroundService> {
+#[deprecated = "RENAME start_in_background"]
+pub fn beside(config: &BrokerConfig, monitor: &Questions) -> Option<BackgroundService> {
     if config.metrics_exporter_type != ExporterType::OtlpGrpc {
         return None;
     }
-    // Both were checked when the configuration was read; without an address nothing is sent, as in RocketMQ.
+    // Both were validated when the configuration was loaded. As in RocketMQ, nothing is exported without a target.
     let target = Target::parse(config.metrics_grpc_exporter_target.as_deref()?).ok()?;
     let headers = parse_headers(&config.metrics_grpc_exporter_header).ok()?;
-    let mut sender = Sender {
+    let mut exporter = Exporter {
         target,
         headers,
-        questions: questions.clone(),
+        monitor: monitor.clone(),
         interval: Duration::from_millis(config.metric_grpc_interval_ms),
-        patience: Duration::from_millis(config.metric_grpc_timeout_ms),
+        request_timeout: Duration::from_millis(config.metric_grpc_timeout_ms),
         points_max: config.metrics_batch_max,
         start_ms: runtime::wall_clock_ms(),
         connection: None,
     };
-    let started = BackgroundService::start("metrics", move |life| async move {
-        match race(life.started(), sender.send_for_ever()).await {
-            Either::First(()) | Either::Second(()) => Ok(()),
+    let started = BackgroundService::start("metrics", move |control| async move {
+        match race(control.started(), exporter.run()).await {
+            Either::First(()) | Either::Second(()) => Ok::<(), Infallible>(()),
         }
     });
     started
-        .inspect_err(|problem| tracing::error!(%problem, "no metrics are sent"))
+        .inspect_err(|problem| tracing::error!(%problem, "failed to start the OTLP exporter; metrics will not be sent"))
         .ok()
 }
 
-struct Sender {
+struct Exporter {
     target: Target,
     headers: HeaderMap,
-    questions: Questions,
+    monitor: Questions,
     interval: Duration,
-    /// How long a request may take.
-    patience: Duration,
+    request_timeout: Duration,
     points_max: usize,
     start_ms: i64,
     connection: Option<SendRequest<Full<Bytes>>>,
 }
 
-impl Sender {
-    async fn send_for_ever(&mut self) {
-        let mut told = None;
+impl Exporter {
+    /// Exports once per interval. An error that repeats is logged only once.
+    async fn run(&mut self) {
+        let mut last_problem: Option<String> = None;
         loop {
             runtime::sleep(self.interval).await;
-            let outcome = self.send_all().await;
+            let outcome = self.export().await.map_err(|error| error.to_string());
             let collector = format_args!("{}:{}", self.target.host, self.target.port).to_string();
             match &outcome {
-                Ok(()) if told.is_some() => tracing::info!(collector, "metrics are sent again"),
-                Err(problem) if told.as_ref() != Some(problem) => {
-                    tracing::warn!(collector, %problem, "the collector has not taken the metrics; the next round has all of them");
+                Ok(()) if last_problem.is_some() => tracing::info!(collector, "resumed exporting metrics"),
+                Err(problem) if last_problem.as_ref() != Some(problem) => {
+                    tracing::warn!(collector, %problem, "failed to export metrics; will retry at the next interval");
                 }
                 _ => {}
             }
-            told = outcome.err();
+            last_problem = outcome.err();
         }
     }
 
-    async fn send_all(&mut self) -> Result<(), String> {
-        let wanted = Wanted::default();
-        // Nothing is known while the broker starts or stops.
-        let Some(figures) = self.questions.figures(wanted.clone()).await else {
+    async fn export(&mut self) -> Result<(), ExportError> {
+        let filter = Wanted::default();
+        // There are no metrics while the broker is starting or stopping.
+        let Some(snapshot) = self.monitor.figures(filter.clone()).await else {
             return Ok(());
         };
         let mut requests = Requests::new(
-            &figures.common_labels(),
-            (self.start_ms, figures.now_ms),
+            &snapshot.common_labels(),
+            (self.start_ms, snapshot.now_ms),
             self.points_max,
         );
-        figures.write(&mut requests, &wanted);
-        drop(figures);
+        snapshot.write(&mut requests, &filter);
+        drop(snapshot);
+        let limit = self.request_timeout;
         for request in requests.finish() {
-            let sent = runtime::timeout(self.patience, self.send(request)).await;
-            let late = |_late| Err(format!("no answer within {} ms", self.patience.as_millis()));
-            if let Err(problem) = sent.unwrap_or_else(late) {
-                // Whatever it was, the next round begins with a connection that works.
+            let sent = runtime::timeout(limit, self.send(request)).await;
+            if let Err(error) = sent.unwrap_or(Err(ExportError::Timeout { limit })) {
+                // After any failure, the next export uses a new connection.
                 self.connection = None;
-                return Err(problem);
+                return Err(error);
             }
         }
         Ok(())
     }
 
-    async fn send(&mut self, message: Bytes) -> Result<(), String> {
+    async fn send(&mut self, message: Bytes) -> Result<(), ExportError> {
         let mut connection = match self.connection.take().filter(|connection| !connection.is_closed()) {
             Some(connection) => connection,
             None => self.connect().await?,
@@ -115,39 +149,37 @@ impl Sender {
         let mut request = Request::post(self.target.uri.clone())
             .header("content-type", "application/grpc")
             .header("te", "trailers")
-            .body(Full::new(message))
-            .map_err(|error| error.to_string())?;
+            .body(Full::new(message))?;
         request.headers_mut().extend(self.headers.clone());
-        let answer = connection.send_request(request).await.map_err(told)?;
+        let response = connection.send_request(request).await?;
         self.connection = Some(connection);
-        let (head, body) = answer.into_parts();
+        let (head, body) = response.into_parts();
         if !head.status.is_success() {
-            return Err(format!(
-                "it answers HTTP {}; is it a collector's gRPC port?",
-                head.status
-            ));
+            return Err(ExportError::HttpStatus { status: head.status });
         }
-        let body = Limited::new(body, ANSWER_MAX)
+        let body = Limited::new(body, RESPONSE_MAX)
             .collect()
             .await
-            .map_err(|error| error.to_string())?;
-        // An answer without message has its status in its header.
-        judge(body.trailers().unwrap_or(&head.headers))?;
+            .map_err(ExportError::ReadResponse)?;
+        // A trailers-only response has its status in the headers.
+        check_grpc_status(body.trailers().unwrap_or(&head.headers))?;
         let message = body.to_bytes();
-        let said =
-            ExportResponse::decode(message.get(PREFIX..).unwrap_or_default()).map_err(|error| error.to_string())?;
-        match said.partial.filter(|partial| partial.rejected > 0) {
-            Some(partial) => Err(format!("it refuses {} values: {}", partial.rejected, partial.why)),
+        let decoded = ExportResponse::decode(message.get(PREFIX..).unwrap_or_default())?;
+        match decoded.partial.filter(|partial| partial.rejected > 0) {
+            Some(partial) => Err(ExportError::PointsRejected {
+                count: partial.rejected,
+                reason: partial.error_message,
+            }),
             None => Ok(()),
         }
     }
 
-    async fn connect(&self) -> Result<SendRequest<Full<Bytes>>, String> {
+    async fn connect(&self) -> Result<SendRequest<Full<Bytes>>, ExportError> {
         let Target {
             host, port, is_secure, ..
         } = &self.target;
         let address = remoting::address::resolve(&format!("{host}:{port}")).await;
-        let address = address.map_err(|error| error.to_string())?;
+        let address = address.map_err(ExportError::Resolve)?;
         let outgoing = if *is_secure {
             remoting::tls::for_external_server(host, "h2")?
         } else {
@@ -155,31 +187,28 @@ impl Sender {
         };
         let stream = TcpStream::connect_with(address, outgoing)
             .await
-            .map_err(|error| error.to_string())?;
-        let (connection, work) = http2::handshake(HttpTasks, HttpStream::new(stream))
-            .await
-            .map_err(told)?;
-        // Its end is told to whoever sends next.
-        drop(runtime::spawn(work));
+            .map_err(|source| ExportError::Connect { address, source })?;
+        let (connection, driver) = http2::handshake(HttpTasks, HttpStream::new(stream)).await?;
+        // The next send notices if the connection has closed.
+        drop(runtime::spawn(driver));
         Ok(connection)
     }
 }
 
-/// gRPC's status, from the last lines of an answer.
-fn judge(trailers: &HeaderMap) -> Result<(), String> {
+fn check_grpc_status(trailers: &HeaderMap) -> Result<(), ExportError> {
     let text = |name| trailers.get(name).and_then(|value| value.to_str().ok());
     match text("grpc-status") {
         Some("0") => Ok(()),
-        Some(status) => Err(format!(
-            "it answers gRPC status {status}: {}",
-            text("grpc-message").unwrap_or_default()
-        )),
-        None => Err("it answers without a gRPC status; is it a collector's gRPC port?".to_owned()),
+        Some(status) => Err(ExportError::GrpcStatus {
+            status: status.to_owned(),
+            message: text("grpc-message").unwrap_or_default().to_owned(),
+        }),
+        None => Err(ExportError::MissingGrpcStatus),
     }
 }
 
-/// An error of hyper with its cause, which it keeps to itself.
-fn told(error: hyper::Error) -> String {
-    let cause = std::error::Error::source(&error).map(|cause| format!(": {cause}"));
+/// Formats a hyper error with its cause, which its `Display` omits.
+fn with_cause(error: &hyper::Error) -> String {
+    let cause = std::error::Error::source(error).map(|cause| format!(": {cause}"));
     format!("{error}{}", cause.unwrap_or_default())
 }

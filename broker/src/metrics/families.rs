@@ -1,11 +1,12 @@
-//! Every metric: its name, its labels and what it tells. Made on the thread of who has asked.
+//! The name, labels and help text of every metric. Runs on the thread that requested the metrics.
 //!
-//! The names are those of Apache RocketMQ 5.5.0 as its page for Prometheus has them, with their units behind them. Ours begin with `ringmq_`.
+//! Names match the Prometheus output of Apache RocketMQ 5.5.0, including unit suffixes. RingMQ's own metrics start with
+//! `ringmq_`.
 
 use crate::metrics::lag::Lag;
-use crate::metrics::page::{Form, Kind, Label, Page, Series};
+use crate::metrics::page::{Encoder, Kind, Label, Page, Series};
 use crate::metrics::text::Text;
-use crate::metrics::{Figures, Wanted};
+use crate::metrics::{Snapshot, Wanted};
 use protocol::model::names::{
     DLQ_PREFIX, RETRY_PREFIX, SCHEDULE_TOPIC, SYSTEM_GROUP_PREFIX, TIMER_TOPIC, TRANS_HALF_TOPIC, is_system_topic,
 };
@@ -18,24 +19,24 @@ use stats::stages::STAGE_BOUNDS_US;
 use std::collections::BTreeMap;
 
 const US_IN_MS: f64 = 1_000.0;
-/// As RocketMQ's page has these labels in each series of the store.
+/// RocketMQ adds these labels to every store series.
 const LOCAL: [Label<'static>; 2] = [("storage_medium", "disk"), ("storage_type", "local")];
 
-/// A metric's name, its help, and what its value is taken with.
-type Of<T> = (&'static str, &'static str, T);
-type OfGroup = Of<fn(&GroupCounters) -> u64>;
-type OfLag<'a> = Of<&'a dyn Fn(&Lag) -> i64>;
+/// A metric's name, its help text and the function that extracts its value.
+type Family<T> = (&'static str, &'static str, T);
+type GroupFamily = Family<fn(&GroupCounters) -> u64>;
+type LagFamily<'a> = Family<&'a dyn Fn(&Lag) -> i64>;
 
-impl Figures {
-    /// The page of the metrics that are wanted, as Prometheus reads it.
+impl Snapshot {
+    /// Renders the selected metrics in the Prometheus text format.
     #[must_use]
-    pub fn page(&self, wanted: &Wanted) -> String {
+    pub fn page(&self, filter: &Wanted) -> String {
         let mut text = Text::new(&self.common_labels());
-        self.write(&mut text, wanted);
+        self.write(&mut text, filter);
         text.finish()
     }
 
-    /// Labels of every series.
+    /// The labels that every series has.
     #[must_use]
     pub fn common_labels(&self) -> Vec<(String, String)> {
         let config = &self.settings.config;
@@ -45,15 +46,15 @@ impl Figures {
             label("node_id", &config.broker_name),
             label("node_type", "broker"),
         ];
-        // Checked when the configuration was read.
+        // Validated when the configuration was loaded.
         common.extend(config::parse_labels(&config.metrics_label).unwrap_or_default());
         common
     }
 
-    /// Writes the metrics that are wanted.
-    pub fn write(&self, form: &mut dyn Form, wanted: &Wanted) {
+    /// Writes the selected metrics to an encoder.
+    pub fn write(&self, encoder: &mut dyn Encoder, filter: &Wanted) {
         let config = &self.settings.config;
-        let mut page = Page::new(form, config.metrics_cardinality_max, wanted);
+        let mut page = Page::new(encoder, config.metrics_cardinality_max, filter);
         if config.enable_stats_metrics {
             self.stats(&mut page);
         }
@@ -70,20 +71,24 @@ impl Figures {
             self.transactions(&mut page);
         }
         if config.enable_remoting_metrics {
-            self.answers(&mut page);
+            self.rpc_latency(&mut page);
             self.stages(&mut page);
         }
         if config.enable_message_store_metrics {
             self.store(&mut page);
         }
-        self.own(&mut page);
+        self.ringmq_metrics(&mut page);
     }
 
     fn stats(&self, page: &mut Page<'_>) {
         let permission = self.settings.permission;
         page.gauge("rocketmq_broker_permission", "Broker permission", i64::from(permission));
-        page.gauge("rocketmq_topic_number", "Topics", self.topics);
-        page.gauge("rocketmq_consumer_group_number", "Consumer groups", self.groups);
+        page.gauge("rocketmq_topic_number", "Number of topics", self.topics);
+        page.gauge(
+            "rocketmq_consumer_group_number",
+            "Number of consumer groups",
+            self.groups,
+        );
     }
 
     fn message_type(&self, topic: &str) -> &str {
@@ -105,7 +110,7 @@ impl Figures {
                 let labels = [
                     ("topic", &**topic),
                     ("message_type", kind),
-                    ("is_system", of(is_system_topic(topic))),
+                    ("is_system", bool_label(is_system_topic(topic))),
                 ];
                 put(&labels, &counters.sizes);
             }
@@ -129,39 +134,46 @@ impl Figures {
         page.metric(
             "rocketmq_message_size",
             Kind::Histogram,
-            "Bytes of each message stored",
+            "Size of stored messages in bytes",
             |series| {
                 each_topic(&mut |labels, sizes| series.histogram(labels, &SIZE_BOUNDS, 1.0, sizes));
             },
         );
-        let got: [OfGroup; 2] = [
-            ("rocketmq_messages_out_total", "Messages given to consumers", |group| {
-                group.messages
-            }),
+        let delivered: [GroupFamily; 2] = [
+            (
+                "rocketmq_messages_out_total",
+                "Messages delivered to consumers",
+                |group| group.messages,
+            ),
             (
                 "rocketmq_throughput_out_total",
-                "Bytes of messages given to consumers",
+                "Bytes of messages delivered to consumers",
                 |group| group.bytes,
             ),
         ];
-        for (name, help, value) in got {
+        for (name, help, value) in delivered {
             page.metric(name, Kind::Counter, help, |series| self.by_group(series, value));
         }
         for (name, help, code) in [
             (
                 "rocketmq_topic_create_execution_time_milliseconds",
-                "Time to make or change a topic",
+                "Time to create or update a topic",
                 RequestCode::UPDATE_AND_CREATE_TOPIC,
             ),
             (
                 "rocketmq_consumer_group_create_execution_time_milliseconds",
-                "Time to make or change a consumer group",
+                "Time to create or update a consumer group",
                 RequestCode::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP,
             ),
         ] {
             page.metric(name, Kind::Histogram, help, |series| {
                 let mut by_status: BTreeMap<&str, Histogram<16>> = BTreeMap::new();
-                for (kind, latencies) in self.answers.sorted().iter().filter(|(kind, _)| kind.request == code) {
+                for (kind, latencies) in self
+                    .response_times
+                    .sorted()
+                    .iter()
+                    .filter(|(kind, _)| kind.request == code)
+                {
                     let status = if kind.response == ResponseCode::SUCCESS {
                         "success"
                     } else {
@@ -182,7 +194,7 @@ impl Figures {
             for (group, counters) in &counters.groups {
                 let value = value(counters);
                 if value > 0 {
-                    series.put(&of_group(topic, group), value);
+                    series.put(&group_labels(topic, group), value);
                 }
             }
         }
@@ -190,8 +202,8 @@ impl Figures {
 
     fn connections(&self, page: &mut Page<'_>) {
         for (name, help, of_consumers) in [
-            ("rocketmq_producer_connections", "Producers that are connected", false),
-            ("rocketmq_consumer_connections", "Consumers that are connected", true),
+            ("rocketmq_producer_connections", "Connected producers", false),
+            ("rocketmq_consumer_connections", "Connected consumers", true),
         ] {
             page.metric(name, Kind::Gauge, help, |series| {
                 for (kind, count) in self
@@ -212,7 +224,7 @@ impl Figures {
                         labels.extend([
                             ("consumer_group", group.as_str()),
                             ("consume_mode", kind.mode),
-                            ("is_system", of(is_system_group(group))),
+                            ("is_system", bool_label(is_system_group(group))),
                         ]);
                     }
                     series.put(&labels, *count);
@@ -224,54 +236,55 @@ impl Figures {
     fn lag(&self, page: &mut Page<'_>) {
         let mut all: BTreeMap<(&str, &str), Lag> = BTreeMap::new();
         for lag in &self.lag {
-            // Who has consumers and does not subscribe to a topic any more has left its offsets behind.
+            // Skip the leftover offsets of an online group that no longer subscribes to the topic.
             let subscribed = self.subscriptions.get(&lag.group);
             if subscribed.is_none_or(|topics| topics.contains(&lag.topic)) {
                 all.entry((&lag.topic, &lag.group)).or_default().merge(lag);
             }
         }
         let age = |since: Option<i64>| since.map_or(0, |since| self.now_ms.saturating_sub(since).max(0));
-        let metrics: [OfLag; 5] = [
-            ("rocketmq_consumer_lag_messages", "Messages not consumed yet", &|lag| {
+        let metrics: [LagFamily; 5] = [
+            ("rocketmq_consumer_lag_messages", "Messages not yet consumed", &|lag| {
                 lag.behind
             }),
             (
                 "rocketmq_consumer_lag_latency_milliseconds",
-                "Age of the oldest of them",
+                "Age of the oldest unconsumed message",
                 &|lag| age(lag.oldest_ms),
             ),
             (
                 "rocketmq_consumer_inflight_messages",
-                "Messages that consumers have and have not acknowledged",
-                &|lag| lag.in_hand,
+                "Messages delivered but not yet acknowledged",
+                &|lag| lag.in_flight,
             ),
             (
                 "rocketmq_consumer_queueing_latency_milliseconds",
-                "Age of the oldest message that no consumer was given",
+                "Age of the oldest message not yet delivered",
                 &|lag| age(lag.oldest_ready_ms),
             ),
             (
                 "rocketmq_consumer_ready_messages",
-                "Messages that no consumer was given",
-                &|lag| lag.behind - lag.in_hand,
+                "Messages not yet delivered",
+                &|lag| lag.behind - lag.in_flight,
             ),
         ];
         for (name, help, value) in metrics {
             page.metric(name, Kind::Gauge, help, |series| {
                 for ((topic, group), lag) in &all {
-                    series.put(&of_group(topic, group), value(lag));
+                    series.put(&group_labels(topic, group), value(lag));
                 }
             });
         }
         page.metric(
             "rocketmq_send_to_dlq_messages_total",
             Kind::Counter,
-            "Messages that a consumer group gave up",
+            "Messages sent to the dead-letter queue",
             |series| {
-                // From 0 on: Prometheus sees no increase to the value that a series begins with, and the first one is the one to be told of.
+                // Export zeros too. Prometheus sees no increase in the first sample of a series, so it would miss the
+                // first dead letter.
                 for (topic, counters) in &self.counters {
                     for (group, counters) in &counters.groups {
-                        series.put(&of_group(topic, group), counters.dead_letters);
+                        series.put(&group_labels(topic, group), counters.dead_letters);
                     }
                 }
             },
@@ -287,7 +300,7 @@ impl Figures {
         };
         page.gauge(
             "rocketmq_half_messages",
-            "Transactions that nobody has ended",
+            "Open transactions",
             self.store.open_transactions,
         );
         page.metric(
@@ -314,7 +327,7 @@ impl Figures {
                 });
             },
         );
-        // The name says milliseconds, the values are seconds: as RocketMQ has it.
+        // As in RocketMQ, the values are seconds although the name ends in milliseconds.
         let help = "Seconds from a half message to its commit";
         page.metric(
             "rocketmq_finish_message_latency_milliseconds",
@@ -330,10 +343,10 @@ impl Figures {
         );
     }
 
-    fn answers(&self, page: &mut Page<'_>) {
-        let help = "Time from a request to its answer";
+    fn rpc_latency(&self, page: &mut Page<'_>) {
+        let help = "Time from request to response";
         page.metric("rocketmq_rpc_latency_milliseconds", Kind::Histogram, help, |series| {
-            for (kind, latencies) in self.answers.sorted() {
+            for (kind, latencies) in self.response_times.sorted() {
                 let name =
                     |name: Option<&str>, code: i32| name.map_or_else(|| code.to_string(), str::to_ascii_lowercase);
                 let request = name(kind.request.name(), kind.request.0);
@@ -342,7 +355,7 @@ impl Figures {
                     ("protocol_type", "remoting"),
                     ("request_code", request.as_str()),
                     ("response_code", response.as_str()),
-                    ("is_long_polling", of(kind.held)),
+                    ("is_long_polling", bool_label(kind.held)),
                     ("result", if kind.oneway { "oneway" } else { "success" }),
                 ];
                 series.histogram(&labels, &ANSWER_BOUNDS_US, US_IN_MS, &latencies);
@@ -351,7 +364,7 @@ impl Figures {
     }
 
     fn stages(&self, page: &mut Page<'_>) {
-        let help = "What sends waited for";
+        let help = "Time that sends waited, by stage";
         page.metric("ringmq_send_wait_milliseconds", Kind::Histogram, help, |series| {
             for (stage, waits) in self.stages.iter() {
                 let waits = waits.histogram(&STAGE_BOUNDS_US);
@@ -367,19 +380,15 @@ impl Figures {
             .earliest_ms
             .map(|earliest| u64::try_from(self.now_ms - earliest).unwrap_or(0));
         for (name, help, value) in [
-            (
-                "rocketmq_storage_size_bytes",
-                "Bytes used of the commitlog's disk",
-                used,
-            ),
+            ("rocketmq_storage_size_bytes", "Bytes used on the commitlog disk", used),
             (
                 "rocketmq_storage_flush_behind_bytes",
-                "Bytes that are not durable yet",
+                "Commitlog bytes not yet flushed to disk",
                 Some(store.flush_behind),
             ),
             (
                 "rocketmq_storage_dispatch_behind_bytes",
-                "Bytes that are in no index yet",
+                "Commitlog bytes not yet indexed",
                 Some(store.dispatch_behind),
             ),
             (
@@ -400,7 +409,7 @@ impl Figures {
         page.metric(
             "rocketmq_timing_messages",
             Kind::Gauge,
-            "Messages that wait for their time, as far as they are in memory",
+            "Pending timer messages that are loaded in memory",
             |series| {
                 series.put(&LOCAL, store.timers);
             },
@@ -408,41 +417,41 @@ impl Figures {
         page.metric(
             "rocketmq_timer_dequeue_latency_milliseconds",
             Kind::Gauge,
-            "How late the next of them is",
+            "Time by which the next timer message is overdue",
             |series| {
                 series.put(&LOCAL, late);
             },
         );
-        let came = self.counters.iter().find(|(topic, _)| &**topic == TIMER_TOPIC);
+        let received = self.counters.iter().find(|(topic, _)| &**topic == TIMER_TOPIC);
         page.metric(
             "rocketmq_timer_enqueue_total",
             Kind::Counter,
-            "Messages that came with a time of their own",
+            "Timer messages received",
             |series| {
-                series.put(&LOCAL, came.map_or(0, |(_topic, counters)| counters.sizes.count()));
+                series.put(&LOCAL, received.map_or(0, |(_topic, counters)| counters.sizes.count()));
             },
         );
     }
 
-    /// What RocketMQ does not tell, and alerts need.
-    fn own(&self, page: &mut Page<'_>) {
+    /// Metrics that alerts need and RocketMQ does not export.
+    fn ringmq_metrics(&self, page: &mut Page<'_>) {
         let store = &self.store;
         if let Some(disk) = self.disk {
             page.gauge(
                 "ringmq_disk_used_ratio",
-                "Used share of the commitlog's disk",
+                "Usage of the commitlog disk, from 0 to 1",
                 disk.used_ratio(),
             );
         }
         page.gauge(
             "ringmq_shards_closed",
-            "Shards that take no messages: a failed write or sync, or a full disk",
+            "Shards that reject writes after a failed write or sync, or because the disk is full",
             store.closed_shards,
         );
         page.metric(
             "ringmq_messages_lost_total",
             Kind::Counter,
-            "Messages that could not be read when they were asked for",
+            "Requested messages that could not be read",
             |series| {
                 series.put(&[], store.lost);
             },
@@ -455,7 +464,7 @@ impl Figures {
                 series.put(&[], store.expired_pops);
             },
         );
-        page.gauge("ringmq_connections", "Connections", store.connections);
+        page.gauge("ringmq_connections", "Open connections", store.connections);
         page.metric(
             "ringmq_connections_refused_total",
             Kind::Counter,
@@ -471,22 +480,21 @@ impl Figures {
         page.metric(
             "ringmq_slave_behind_bytes",
             Kind::Gauge,
-            "Bytes of the log that a slave lacks",
+            "Replication lag of a slave in bytes",
             |series| {
-                for (number, bytes) in &self.slaves_behind {
+                for (number, bytes) in &self.slave_lag {
                     series.put(&[("broker_id", number)], *bytes);
                 }
             },
         );
-        page.metric("ringmq_build_info", Kind::Gauge, "Version", |series| {
+        page.metric("ringmq_build_info", Kind::Gauge, "RingMQ version", |series| {
             series.put(&[("version", env!("CARGO_PKG_VERSION"))], 1_i64);
         });
     }
 }
 
-/// A boolean as a label.
-fn of(is_so: bool) -> &'static str {
-    if is_so { "true" } else { "false" }
+fn bool_label(value: bool) -> &'static str {
+    if value { "true" } else { "false" }
 }
 
 fn is_system_group(group: &str) -> bool {
@@ -494,19 +502,23 @@ fn is_system_group(group: &str) -> bool {
     prefix.is_some_and(|prefix| prefix.eq_ignore_ascii_case(SYSTEM_GROUP_PREFIX))
 }
 
-fn of_group<'a>(topic: &'a str, group: &'a str) -> [Label<'a>; 4] {
+fn group_labels<'a>(topic: &'a str, group: &'a str) -> [Label<'a>; 4] {
     let is_retry = topic.starts_with(RETRY_PREFIX) || topic.starts_with(DLQ_PREFIX);
     [
         ("topic", topic),
         ("consumer_group", group),
-        ("is_retry", of(is_retry)),
-        ("is_system", of(is_system_topic(topic) || is_system_group(group))),
+        ("is_retry", bool_label(is_retry)),
+        (
+            "is_system",
+            bool_label(is_system_topic(topic) || is_system_group(group)),
+        ),
     ]
 }
 
 #[cfg(test)]
 mod tests {
-    /// What the classes of RocketMQ 5.5.0 name: broker, store, timers, RocksDB, pop, remoting, proxy, tiered store and controller.
+    /// The metric names in RocketMQ 5.5.0's source: broker, store, timers, RocksDB, pop, remoting, proxy, tiered store
+    /// and controller.
     const ROCKETMQ: &str = "
         rocketmq_processor_watermark rocketmq_broker_permission rocketmq_topic_number rocketmq_consumer_group_number
         rocketmq_messages_in_total rocketmq_messages_out_total rocketmq_throughput_in_total rocketmq_throughput_out_total rocketmq_message_size
@@ -522,20 +534,20 @@ mod tests {
         role dledger_disk_usage active_broker_num request_total dledger_op_total election_total request_latency dledger_op_latency";
 
     #[test]
-    fn every_metric_of_rocketmq_is_there_or_the_docs_say_why_not() {
+    fn the_docs_cover_every_rocketmq_metric() {
         let docs = include_str!("../../../docs/reference/metrics.md");
         for name in ROCKETMQ.split_whitespace() {
-            // Units stand behind the names of its page for Prometheus.
+            // Its Prometheus output appends the unit to the name.
             let forms = ["`", "_milliseconds`", "_bytes`", "_seconds`", "*`"].map(|end| format!("`{name}{end}"));
             assert!(forms.iter().any(|form| docs.contains(form)), "{name}");
         }
     }
 
-    /// A panel or an alert that asks for a metric that nobody exports is silent for ever.
+    /// A panel or alert that queries a metric that is not exported would fail silently.
     #[test]
-    fn the_board_and_the_alerts_ask_for_metrics_that_there_are() {
+    fn the_dashboard_and_alerts_query_only_exported_metrics() {
         let exported = include_str!("families.rs");
-        let mut asked = 0;
+        let mut queried = 0;
         for text in [
             include_str!("../../../xtask/src/dist/files/monitoring/grafana.json"),
             include_str!("../../../xtask/src/dist/files/monitoring/alerts.yml"),
@@ -548,9 +560,9 @@ mod tests {
             for word in words.filter(|word| word.starts_with("rocketmq_") || word.starts_with("ringmq_")) {
                 let name = word.trim_end_matches("_bucket").trim_end_matches("_count");
                 assert!(exported.contains(&format!("\"{name}\"")), "{word}");
-                asked += 1;
+                queried += 1;
             }
         }
-        assert!(asked > 60, "{asked}");
+        assert!(queried > 60, "{queried}");
     }
 }

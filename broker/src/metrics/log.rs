@@ -1,41 +1,45 @@
-//! Metrics as lines of the log: `metricsExporterType=LOG`.
+//! Exports metrics to the log: `metricsExporterType=LOG`.
 
 use crate::metrics::{Questions, Wanted};
 use config::{BrokerConfig, ExporterType};
-use runtime::beside::BackgroundService;
+use runtime::background::BackgroundService;
 use runtime::sync::{Either, race};
+use std::convert::Infallible;
 use std::time::Duration;
 
-/// Writes them again and again on a thread of its own, if the configuration says so.
+/// Starts a thread that logs the metrics periodically, if this exporter is configured.
 #[must_use]
-pub fn beside(config: &BrokerConfig, questions: &Questions) -> Option<BackgroundService> {
+#[deprecated = "RENAME start_in_background"]
+pub fn beside(config: &BrokerConfig, monitor: &Questions) -> Option<BackgroundService> {
     if config.metrics_exporter_type != ExporterType::Log {
         return None;
     }
     let interval = Duration::from_millis(config.metric_logging_interval_ms);
-    let questions = questions.clone();
-    let started = BackgroundService::start("metrics", move |life| async move {
-        match race(life.started(), write_for_ever(&questions, interval)).await {
-            Either::First(()) | Either::Second(()) => Ok(()),
+    let monitor = monitor.clone();
+    let started = BackgroundService::start("metrics", move |control| async move {
+        match race(control.started(), write_periodically(&monitor, interval)).await {
+            Either::First(()) | Either::Second(()) => Ok::<(), Infallible>(()),
         }
     });
     started
-        .inspect_err(|problem| tracing::error!(%problem, "no metrics are written into the log"))
+        .inspect_err(
+            |problem| tracing::error!(%problem, "failed to start the log exporter; metrics will not be logged"),
+        )
         .ok()
 }
 
-async fn write_for_ever(questions: &Questions, interval: Duration) {
+async fn write_periodically(monitor: &Questions, interval: Duration) {
     loop {
         runtime::sleep(interval).await;
-        write(questions).await;
+        write(monitor).await;
     }
 }
 
-/// A line for each series, without the lines that explain them.
-async fn write(questions: &Questions) {
-    let wanted = Wanted::default();
-    if let Some(figures) = questions.figures(wanted.clone()).await {
-        let page = figures.page(&wanted);
+/// Logs one line per series, without the HELP and TYPE lines.
+async fn write(monitor: &Questions) {
+    let filter = Wanted::default();
+    if let Some(snapshot) = monitor.figures(filter.clone()).await {
+        let page = snapshot.page(&filter);
         for line in page.lines().filter(|line| !line.starts_with('#')) {
             tracing::info!(target: "metrics", "{line}");
         }

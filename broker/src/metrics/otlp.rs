@@ -1,15 +1,15 @@
-//! OpenTelemetry's protocol (OTLP 1.x), as much of it as a page of metrics needs.
+//! The subset of the OpenTelemetry protocol (OTLP 1.x) that is needed to export metrics.
 //!
-//! Instruments have the names that RocketMQ's have there: units stand beside them, and collectors that write for Prometheus put them behind the
-//! names again.
+//! Instruments have the same names as in RocketMQ's OTLP export. The unit is a separate field, and collectors that
+//! export to Prometheus append it to the name.
 
-use crate::metrics::page::{Form, Kind, Label, Number, Sizes};
+use crate::metrics::page::{Buckets, Encoder, Kind, Label, Number};
 use bytes::Bytes;
 use proxy::grpc::framed;
 
-/// As RocketMQ's instruments are grouped.
+/// The instrumentation scope that RocketMQ uses.
 const SCOPE: &str = "broker-meter";
-/// A counter's value is that since the start.
+/// Cumulative temporality: a counter reports its total since the start.
 const CUMULATIVE: i32 = 2;
 
 #[derive(Clone, PartialEq, prost::Message)]
@@ -18,7 +18,6 @@ pub(super) struct ExportRequest {
     resources: Vec<ResourceMetrics>,
 }
 
-/// What a collector answers.
 #[derive(Clone, PartialEq, prost::Message)]
 pub(super) struct ExportResponse {
     #[prost(message, optional, tag = "1")]
@@ -30,7 +29,7 @@ pub(super) struct PartialSuccess {
     #[prost(int64, tag = "1")]
     pub(super) rejected: i64,
     #[prost(string, tag = "2")]
-    pub(super) why: String,
+    pub(super) error_message: String,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
@@ -129,7 +128,7 @@ struct HistogramPoint {
     count: u64,
     #[prost(double, optional, tag = "5")]
     sum: Option<f64>,
-    /// One more than there are bounds, each by itself.
+    /// Non-cumulative bucket counts. There is one more than there are bounds.
     #[prost(fixed64, repeated, tag = "6")]
     counts: Vec<u64>,
     #[prost(double, repeated, tag = "7")]
@@ -160,13 +159,13 @@ enum Any {
     Flag(bool),
 }
 
-/// A page as requests to a collector, each as it goes over the wire.
+/// Encodes metrics as gRPC-framed export requests.
 #[derive(Debug)]
 pub(super) struct Requests {
     common: Vec<Attribute>,
     start_ns: u64,
     time_ns: u64,
-    /// Series that one request may have.
+    /// The maximum number of series per request.
     points_max: usize,
     done: Vec<Bytes>,
     points: usize,
@@ -174,7 +173,7 @@ pub(super) struct Requests {
 }
 
 impl Requests {
-    /// None yet. Counters count from `start_ms` on, milliseconds since 1970.
+    /// Creates an empty encoder. Counters start at `start_ms`, in Unix milliseconds.
     pub(super) fn new(common: &[(String, String)], (start_ms, now_ms): (i64, i64), points_max: usize) -> Requests {
         let ns = |ms: i64| u64::try_from(ms).unwrap_or(0).saturating_mul(1_000_000);
         Requests {
@@ -188,7 +187,7 @@ impl Requests {
         }
     }
 
-    /// All of them.
+    /// Returns all encoded requests.
     pub(super) fn finish(mut self) -> Vec<Bytes> {
         self.close();
         self.done
@@ -211,8 +210,8 @@ impl Requests {
         own.chain(self.common.iter().cloned()).collect()
     }
 
-    /// Counts a series; one too many for this request begins another, with the same metric.
-    fn room(&mut self) {
+    /// Reserves room for one series. If the current request is full, starts another that continues the same metric.
+    fn reserve_series(&mut self) {
         if self.points == self.points_max {
             let next = self.metrics.last().map(|metric| Metric {
                 data: metric.data.as_ref().map(Data::emptied),
@@ -226,7 +225,7 @@ impl Requests {
     }
 }
 
-impl Form for Requests {
+impl Encoder for Requests {
     fn begin(&mut self, name: &str, kind: Kind, help: &str) {
         let (name, unit) = match name.strip_suffix("_milliseconds") {
             Some(name) => (name, "milliseconds"),
@@ -255,7 +254,7 @@ impl Form for Requests {
     }
 
     fn value(&mut self, labels: &[Label<'_>], value: Number) {
-        self.room();
+        self.reserve_series();
         let point = Point {
             start_ns: self.start_ns,
             time_ns: self.time_ns,
@@ -272,17 +271,17 @@ impl Form for Requests {
         }
     }
 
-    fn sizes(&mut self, labels: &[Label<'_>], sizes: Sizes<'_>) {
-        self.room();
-        let below = std::iter::once(&0).chain(sizes.up_to);
-        let up_to = sizes.up_to.iter().chain([&sizes.count]);
+    fn buckets(&mut self, labels: &[Label<'_>], buckets: Buckets<'_>) {
+        self.reserve_series();
+        let below = std::iter::once(&0).chain(buckets.up_to);
+        let up_to = buckets.up_to.iter().chain([&buckets.count]);
         let point = HistogramPoint {
             start_ns: self.start_ns,
             time_ns: self.time_ns,
-            count: sizes.count,
-            sum: Some(sizes.sum),
+            count: buckets.count,
+            sum: Some(buckets.sum),
             counts: up_to.zip(below).map(|(up_to, below)| up_to - below).collect(),
-            bounds: sizes.bounds.to_vec(),
+            bounds: buckets.bounds.to_vec(),
             labels: self.labels(labels),
         };
         if let Some(Data::Histogram(histogram)) = self.metrics.last_mut().and_then(|metric| metric.data.as_mut()) {
@@ -290,7 +289,7 @@ impl Form for Requests {
         }
     }
 
-    /// Without series nothing is sent.
+    /// Omits a metric that has no series.
     fn end(&mut self) {
         self.metrics.pop_if(|metric| metric.is_empty());
     }
@@ -317,7 +316,7 @@ impl Metric {
 }
 
 impl Data {
-    /// The same without its series.
+    /// A copy without data points.
     fn emptied(&self) -> Data {
         match self {
             Data::Gauge(_) => Data::Gauge(Gauge::default()),
@@ -333,7 +332,7 @@ impl Data {
     }
 }
 
-/// RocketMQ's yes and no are booleans here.
+/// Builds an attribute. As in RocketMQ, `is_*` labels are booleans.
 fn attribute(key: &str, value: &str) -> Attribute {
     let any = match (key.starts_with("is_"), value) {
         (true, "true") => Any::Flag(true),
@@ -360,10 +359,10 @@ mod tests {
     }
 
     #[test]
-    fn a_request_has_no_more_series_than_it_may_and_none_is_lost() {
-        let (wanted, common) = (Wanted::default(), [("cluster".to_owned(), "c".to_owned())]);
+    fn series_are_split_over_requests_without_loss() {
+        let (filter, common) = (Wanted::default(), [("cluster".to_owned(), "c".to_owned())]);
         let mut requests = Requests::new(&common, (1_000, 2_000), 2);
-        let mut page = Page::new(&mut requests, 100, &wanted);
+        let mut page = Page::new(&mut requests, 100, &filter);
         page.gauge("one_bytes", "", 1_i64);
         page.metric("none", Kind::Gauge, "", |_series| {});
         page.metric("m_total", Kind::Counter, "", |series| {
@@ -388,14 +387,14 @@ mod tests {
     }
 
     #[test]
-    fn a_histogram_has_its_unit_beside_its_name_and_each_count_by_itself() {
+    fn a_histogram_has_a_separate_unit_and_non_cumulative_counts() {
         let mut histogram = Counted::default();
         for value in [20, 600, 700, 9_999] {
             histogram.record(&[50, 1_000], value);
         }
-        let wanted = Wanted::default();
+        let filter = Wanted::default();
         let mut requests = Requests::new(&[], (0, 0), 10);
-        Page::new(&mut requests, 9, &wanted).metric("h_milliseconds", Kind::Histogram, "", |series| {
+        Page::new(&mut requests, 9, &filter).metric("h_milliseconds", Kind::Histogram, "", |series| {
             series.histogram(&[], &[50, 1_000], 1_000.0, &histogram);
         });
         let metrics = decoded(&requests.finish()[0]);

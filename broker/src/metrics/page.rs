@@ -1,40 +1,36 @@
-//! What a page of metrics holds, however it is written: the metrics that are asked for, and no more series of one than it may have.
+//! A format-independent page of metrics. Applies the name filter and the cardinality limit.
 
 use stats::histogram::Histogram;
 use std::fmt;
 
-/// Which metrics are asked for; all, if none is named.
+/// The names of the requested metrics. An empty list selects all.
 #[derive(Clone, Debug, Default)]
+#[deprecated = "RENAME MetricFilter"]
 pub struct Wanted(pub Vec<String>);
 
 impl Wanted {
-    /// Whether a metric is asked for whose name begins so. A histogram may be named by any of its series.
+    /// Whether a requested name starts with `prefix`. A histogram can be requested by the name of any of its series.
     #[must_use]
-    pub fn has(&self, beginning: &str) -> bool {
-        self.0.is_empty() || self.0.iter().any(|name| name.starts_with(beginning))
+    pub fn has(&self, prefix: &str) -> bool {
+        self.0.is_empty() || self.0.iter().any(|name| name.starts_with(prefix))
     }
 }
 
 /// A label: name and value.
 pub type Label<'a> = (&'a str, &'a str);
 
-/// What a metric's values are.
+/// The type of a metric.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
-    /// As they are now.
     Gauge,
-    /// Counted from the start on.
     Counter,
-    /// How many were of which size.
     Histogram,
 }
 
-/// A value.
+/// The value of a gauge or counter.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Number {
-    /// A count.
     Whole(i64),
-    /// A share.
     Real(f64),
 }
 
@@ -73,34 +69,31 @@ impl From<f64> for Number {
 
 /// The values of a histogram.
 #[derive(Clone, Copy, Debug)]
-pub struct Sizes<'a> {
+pub struct Buckets<'a> {
     /// Upper bounds, ascending.
     pub bounds: &'a [f64],
-    /// How many values did not exceed each.
+    /// The cumulative count for each bound.
     pub up_to: &'a [u64],
-    /// How many there were.
     pub count: u64,
-    /// What they come to.
     pub sum: f64,
 }
 
-/// What a page is written as. Each metric is begun and ended, with its series in between.
-pub trait Form {
-    /// A metric.
+/// An output format. Each metric is written as `begin`, its series, and `end`.
+pub trait Encoder {
     fn begin(&mut self, name: &str, kind: Kind, help: &str);
-    /// A series of it that is one value.
+    /// Writes a gauge or counter series.
     fn value(&mut self, labels: &[Label<'_>], value: Number);
-    /// A series of it that is a histogram.
-    fn sizes(&mut self, labels: &[Label<'_>], sizes: Sizes<'_>);
-    /// That was all of it, and may have been nothing.
+    /// Writes a histogram series.
+    fn buckets(&mut self, labels: &[Label<'_>], buckets: Buckets<'_>);
+    /// Ends the current metric, which may have had no series.
     fn end(&mut self);
 }
 
 /// A page that is being written.
 pub struct Page<'a> {
-    form: &'a mut dyn Form,
+    encoder: &'a mut dyn Encoder,
     series_max: usize,
-    wanted: &'a Wanted,
+    filter: &'a Wanted,
 }
 
 impl fmt::Debug for Page<'_> {
@@ -111,10 +104,10 @@ impl fmt::Debug for Page<'_> {
 
 /// The series of one metric.
 pub struct Series<'a> {
-    form: &'a mut dyn Form,
+    encoder: &'a mut dyn Encoder,
     left: usize,
-    /// Sum of the series that are one too many.
-    beyond: Option<Number>,
+    /// The sum of the series that exceed the cardinality limit.
+    overflow: Option<Number>,
 }
 
 impl fmt::Debug for Series<'_> {
@@ -124,45 +117,45 @@ impl fmt::Debug for Series<'_> {
 }
 
 impl<'a> Page<'a> {
-    /// An empty page.
-    pub fn new(form: &'a mut dyn Form, series_max: usize, wanted: &'a Wanted) -> Page<'a> {
+    /// Creates an empty page with at most `series_max` series per metric.
+    pub fn new(encoder: &'a mut dyn Encoder, series_max: usize, filter: &'a Wanted) -> Page<'a> {
         Page {
-            form,
+            encoder,
             series_max,
-            wanted,
+            filter,
         }
     }
 
-    /// A metric, unless it is not asked for.
+    /// Writes a metric if the filter selects it.
     pub fn metric(&mut self, name: &str, kind: Kind, help: &str, fill: impl FnOnce(&mut Series<'_>)) {
-        if !self.wanted.has(name) {
+        if !self.filter.has(name) {
             return;
         }
-        self.form.begin(name, kind, help);
+        self.encoder.begin(name, kind, help);
         let mut series = Series {
-            form: self.form,
+            encoder: self.encoder,
             left: self.series_max,
-            beyond: None,
+            overflow: None,
         };
         fill(&mut series);
-        if let Some(sum) = series.beyond {
-            self.form.value(&[("otel_metric_overflow", "true")], sum);
+        if let Some(sum) = series.overflow {
+            self.encoder.value(&[("otel_metric_overflow", "true")], sum);
         }
-        self.form.end();
+        self.encoder.end();
     }
 
-    /// A gauge with one series.
+    /// Writes a gauge with a single series.
     pub fn gauge(&mut self, name: &str, help: &str, value: impl Into<Number>) {
         self.metric(name, Kind::Gauge, help, |series| series.put(&[], value));
     }
 }
 
 impl Series<'_> {
-    /// One value.
+    /// Writes one series, or adds it to the overflow series if the cardinality limit is reached.
     pub fn put(&mut self, labels: &[Label<'_>], value: impl Into<Number>) {
         let value = value.into();
         if self.left == 0 {
-            self.beyond = Some(match (self.beyond, value) {
+            self.overflow = Some(match (self.overflow, value) {
                 (None, value) => value,
                 (Some(Number::Whole(sum)), Number::Whole(value)) => Number::Whole(sum.saturating_add(value)),
                 (Some(sum), value) => Number::Real(as_real(sum) + as_real(value)),
@@ -170,10 +163,11 @@ impl Series<'_> {
             return;
         }
         self.left -= 1;
-        self.form.value(labels, value);
+        self.encoder.value(labels, value);
     }
 
-    /// A histogram; its bounds are multiples of `unit`. Those beyond the most that a metric may have are left out: sums of them would lie.
+    /// Writes a histogram, dividing its bounds and sum by `unit`. Histograms over the cardinality limit are dropped,
+    /// because their sum would be misleading.
     pub fn histogram<const N: usize>(&mut self, labels: &[Label<'_>], bounds: &[u64; N], unit: f64, of: &Histogram<N>) {
         let Some(left) = self.left.checked_sub(1) else { return };
         self.left = left;
@@ -181,28 +175,22 @@ impl Series<'_> {
         for (own, count) in up_to.iter_mut().zip(of.up_to()) {
             *own = count;
         }
-        let sizes = Sizes {
+        let buckets = Buckets {
             bounds: &bounds.map(|bound| as_float(bound) / unit),
             up_to: &up_to,
             count: of.count(),
             sum: as_float(of.sum()) / unit,
         };
-        self.form.sizes(labels, sizes);
+        self.encoder.buckets(labels, buckets);
     }
 }
 
-#[expect(
-    clippy::cast_precision_loss,
-    reason = "metrics are floating point numbers where they end up"
-)]
+#[expect(clippy::cast_precision_loss, reason = "monitoring systems store metrics as floats")]
 fn as_float(number: u64) -> f64 {
     number as f64
 }
 
-#[expect(
-    clippy::cast_precision_loss,
-    reason = "metrics are floating point numbers where they end up"
-)]
+#[expect(clippy::cast_precision_loss, reason = "monitoring systems store metrics as floats")]
 fn as_real(number: Number) -> f64 {
     match number {
         Number::Whole(number) => number as f64,

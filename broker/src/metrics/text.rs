@@ -1,24 +1,24 @@
 //! Prometheus' text format, version 0.0.4.
 
-use crate::metrics::page::{Form, Kind, Label, Number, Sizes};
+use crate::metrics::page::{Buckets, Encoder, Kind, Label, Number};
 use std::fmt::{Display, Write as _};
 
-/// A page as text.
+/// Encodes a page as text.
 #[derive(Debug)]
 pub struct Text {
     out: String,
-    /// Labels of every series, as they are written.
+    /// The formatted labels that every series has.
     common: String,
-    /// The metric that is being written, where it begins, and where its first series does.
+    /// The current metric's name, its start position in `out`, and the position of its first series.
     name: String,
     start: usize,
     first: usize,
-    /// The bounds of the histogram before, and how they are written.
+    /// The previous histogram's bounds and their formatted text, cached for reuse.
     bounds: (Vec<f64>, Vec<String>),
 }
 
 impl Text {
-    /// Nothing yet; these labels are in each series.
+    /// Creates an empty encoder that adds the `common` labels to every series.
     #[must_use]
     pub fn new(common: &[(String, String)]) -> Text {
         let mut text = String::new();
@@ -35,7 +35,6 @@ impl Text {
         }
     }
 
-    /// The text.
     #[must_use]
     pub fn finish(self) -> String {
         self.out
@@ -64,7 +63,7 @@ impl Text {
     }
 }
 
-impl Form for Text {
+impl Encoder for Text {
     fn begin(&mut self, name: &str, kind: Kind, help: &str) {
         let kind = match kind {
             Kind::Gauge => "gauge",
@@ -81,21 +80,21 @@ impl Form for Text {
         self.write("", labels, None, value);
     }
 
-    fn sizes(&mut self, labels: &[Label<'_>], sizes: Sizes<'_>) {
+    fn buckets(&mut self, labels: &[Label<'_>], buckets: Buckets<'_>) {
         let (known, mut written) = std::mem::take(&mut self.bounds);
-        if known != sizes.bounds {
-            written = sizes.bounds.iter().map(|bound| format!("{bound:?}")).collect();
+        if known != buckets.bounds {
+            written = buckets.bounds.iter().map(|bound| format!("{bound:?}")).collect();
         }
-        for (bound, count) in written.iter().zip(sizes.up_to) {
+        for (bound, count) in written.iter().zip(buckets.up_to) {
             self.write("_bucket", labels, Some(bound), count);
         }
-        self.bounds = (sizes.bounds.to_vec(), written);
-        self.write("_bucket", labels, Some("+Inf"), sizes.count);
-        self.write("_count", labels, None, sizes.count);
-        self.write("_sum", labels, None, format_args!("{:?}", sizes.sum));
+        self.bounds = (buckets.bounds.to_vec(), written);
+        self.write("_bucket", labels, Some("+Inf"), buckets.count);
+        self.write("_count", labels, None, buckets.count);
+        self.write("_sum", labels, None, format_args!("{:?}", buckets.sum));
     }
 
-    /// Without series nothing is written.
+    /// Omits a metric that has no series.
     fn end(&mut self) {
         if self.out.len() == self.first {
             self.out.truncate(self.start);
@@ -123,10 +122,10 @@ mod tests {
     use super::*;
     use stats::histogram::Histogram;
 
-    fn page(series_max: usize, wanted: &[&str], fill: impl FnOnce(&mut Page<'_>)) -> String {
-        let wanted = Wanted(wanted.iter().map(|name| (*name).to_owned()).collect());
+    fn page(series_max: usize, filter: &[&str], fill: impl FnOnce(&mut Page<'_>)) -> String {
+        let filter = Wanted(filter.iter().map(|name| (*name).to_owned()).collect());
         let mut text = Text::new(&[("c".to_owned(), "a\"b\\\n".to_owned())]);
-        fill(&mut Page::new(&mut text, series_max, &wanted));
+        fill(&mut Page::new(&mut text, series_max, &filter));
         text.finish()
     }
 
@@ -140,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_beyond_the_limit_is_added_up() {
+    fn series_over_the_cardinality_limit_are_summed() {
         let text = page(1, &[], |page| {
             page.metric("m", Kind::Counter, "M.", |series| {
                 for value in [1_i64, 2, 3] {
@@ -171,13 +170,13 @@ mod tests {
             .skip(2)
             .map(|line| line.rsplit("\\n\"").next().unwrap())
             .collect();
-        let wanted = [
+        let expected = [
             ",le=\"0.05\"} 1",
             ",le=\"1.0\"} 2",
             ",le=\"+Inf\"} 3",
             "} 3",
             "} 10.619",
         ];
-        assert_eq!(values, wanted);
+        assert_eq!(values, expected);
     }
 }

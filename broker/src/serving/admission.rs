@@ -8,10 +8,10 @@ use protocol::access::{Access, Action};
 use shard::admission::decide;
 use shard::requests::{Parameters, Request};
 
-/// An audit line names no more resources than this.
+/// The maximum number of resources in one audit line.
 const AUDITED_MAX: usize = 20;
 
-/// Sets the request's principal. Permissions that depend on no field are checked at once.
+/// Sets the request's principal. Permissions that depend on no field are checked immediately.
 ///
 /// # Errors
 /// The request must not be served.
@@ -26,7 +26,7 @@ pub(super) fn admit(core: &Core, row: &Row, request: &mut Request, peer: Peer) -
     Ok(())
 }
 
-/// Logs who sent a request that changes what others rely on.
+/// Writes an audit line for a request that needs the Create, Update or Delete permission.
 pub(super) fn audit(row: &Row, request: &Request, parameters: &impl Parameters) {
     let fields: &[&str] = match row.access {
         Access::Topic(_, field) | Access::Group(_, field) | Access::GroupIfNamed(_, field) => &[field],

@@ -1,4 +1,4 @@
-//! A request from its connection to its home core, and there to its handler: what [`request_table`] says of its code.
+//! Routes a request from its connection to its home core and handler, as [`request_table`] specifies.
 
 use crate::core::Core;
 use crate::handlers::{self, static_topics};
@@ -20,17 +20,17 @@ use shard::requests::{Origin, Request};
 use std::cell::RefCell;
 use std::rc::Rc;
 
-/// Takes the requests of a core's connections.
+/// Receives the requests on a core's connections.
 #[derive(Debug)]
 pub(crate) struct Service {
     core: Rc<Core>,
     fast_port: bool,
-    /// The clients behind the connections that proxies have opened.
+    /// For each connection that a proxy has opened, the client that it relays.
     relayed: RefCell<HashMap<ConnectionId, Peer>>,
 }
 
 impl Service {
-    /// The service of one port.
+    /// Creates the service for one port.
     #[must_use]
     pub(crate) fn new(core: Rc<Core>, fast_port: bool) -> Rc<Service> {
         Rc::new(Service {
@@ -45,7 +45,8 @@ impl Service {
         relayed.unwrap_or_else(|| connection.peer().ip().into())
     }
 
-    /// Only the first announcement counts: a later one would be the client's own.
+    /// Records the client that a proxy relays. Only the first announcement counts: a later one could come from the
+    /// client itself.
     fn note_relay(&self, connection: &Connection, announcement: &Frame) {
         let (guard, rights) = (&self.core.settings().guard, &self.core.tables.borrow().rights);
         let peer = guard.relayed_peer(rights, announcement, connection.peer().ip().into());
@@ -106,7 +107,8 @@ impl Handler for Service {
     }
 }
 
-/// Runs a request at home, wherever that is.
+/// Routes a request to its home core and runs it there.
+#[deprecated = "RENAME route"]
 pub(crate) fn send_home(core: &Rc<Core>, request: Request) {
     match request_table::row_of(request.code()) {
         Some(row) => send_to(core, row, request),
@@ -116,8 +118,8 @@ pub(crate) fn send_home(core: &Rc<Core>, request: Request) {
 
 fn send_to(core: &Rc<Core>, row: &Row, mut request: Request) {
     if core.tables.borrow().has_static_topics() {
-        match static_topics::take(core, request, row.action(), row.check) {
-            Some(as_any_other) => request = as_any_other,
+        match static_topics::intercept(core, request, row.action(), row.check) {
+            Some(ordinary) => request = ordinary,
             None => return,
         }
     }
@@ -129,7 +131,8 @@ fn send_to(core: &Rc<Core>, row: &Row, mut request: Request) {
     }
 }
 
-/// The core on which a request runs. One that names no place of ours runs on the core with the control tables, which says so.
+/// The core on which a request runs. A request without a valid queue or offset runs on the control core, where its
+/// handler reports the error.
 fn home_core(core: &Core, row: &Row, request: &Request) -> usize {
     if core.map.cores() == 1 {
         // The handler decodes the header anyway; finding the queue here would decode it twice.
@@ -180,7 +183,7 @@ fn record_home(core: &Core, request: &Request, field: &str) -> Option<ShardId> {
         .shard_at(PhysicalOffset::from_wire(offset.to_cow().parse().ok()?)?)
 }
 
-/// Runs a request on this core, its home.
+/// Runs a request on this core, which is its home core.
 pub(crate) fn run_here(core: &Rc<Core>, request: Request) {
     match request_table::row_of(request.code()) {
         Some(row) => serve(core, row, request),
@@ -195,7 +198,7 @@ fn serve(core: &Rc<Core>, row: &Row, request: Request) {
         {
             return forwarding::forward(core, row, request, master);
         }
-        let error = Error::NotAvailable("this broker is a slave: its master's tables count; ask the master".to_owned());
+        let error = Error::NotAvailable("this broker is a slave; send this request to its master".to_owned());
         return core.refuse(&request.reply_to(), &error);
     }
     (row.serve)(core, request);

@@ -1,5 +1,5 @@
-//! Every request that the broker serves, one row each: what it needs the right to, where it runs, what a slave does with it, and
-//! who handles it. Dispatch, authorization and docs/reference/broker-requests.md read this table and no other.
+//! One row for every request that the broker serves: its required permission, home core, behaviour on a slave, and
+//! handler. This table is the only source for dispatch, authorization and docs/reference/broker-requests.md.
 
 use crate::core::Core;
 use crate::handlers::{
@@ -25,37 +25,35 @@ use std::rc::Rc;
 /// The core on which a request runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Home {
-    /// That of the queue which these two fields name.
+    /// The core of the queue named by these topic and queue ID fields.
     Queue(&'static str, &'static str),
-    /// That of the queue in the fields `topic` and `queueId`; if any queue will do, that of the topic's first one.
+    /// The core of the queue in the fields `topic` and `queueId`. For "any queue", the core of the topic's first queue.
     AnyQueue,
-    /// That of the first queue of the topic in this field.
+    /// The core of the first queue of the topic in this field.
     FirstQueue(&'static str),
-    /// The one that the request came by.
+    /// The core that received the request.
     Here,
-    /// That of the record at the physical offset in this field.
+    /// The core of the record at the physical offset in this field.
     Record(&'static str),
     /// Core 0, which has the control tables.
     Control,
 }
 
-/// One request code.
+/// How the broker serves one request code.
 #[derive(Clone, Copy, Debug)]
 pub struct Row {
-    /// The code.
     pub code: Code,
-    /// The right that its sender needs.
+    /// The permission that the sender needs.
     pub access: Access,
-    /// Where it runs.
     pub home: Home,
-    /// It changes what a slave has from its master, so a slave refuses it.
+    /// The request changes replicated state, so a slave forwards or rejects it.
     pub masters_only: bool,
-    /// It may be held until there is something to answer. It does not count against its connection's bound of requests under way,
-    /// and the fast port (listenPort - 2) does not serve it, as in RocketMQ.
+    /// The request may be held for long polling. It does not count against its connection's limit of in-flight requests
+    /// and, as in RocketMQ, the VIP channel (listenPort - 2) does not serve it.
     pub held: bool,
-    /// Decodes, authorizes and handles it, on its home core.
+    /// Decodes, authorizes and handles the request on its home core.
     pub(crate) serve: Serve,
-    /// Only decodes and authorizes it, before it is passed on in the broker's name.
+    /// Only decodes and authorizes the request, before the broker forwards it with its own credentials.
     pub(crate) check: Check,
 }
 
@@ -75,7 +73,7 @@ const fn row(code: Code, access: Access, home: Home, (serve, check): (Serve, Che
 }
 
 impl Row {
-    /// The action that its sender needs.
+    /// The action for which the sender needs permission.
     #[must_use]
     pub fn action(&self) -> Option<Action> {
         match self.access {
@@ -85,7 +83,8 @@ impl Row {
         }
     }
 
-    /// Whether the permission is needed on the topic of the record at an offset. The header's topic is ignored: older clients omit it.
+    /// Whether the permission is needed on the topic of the record at an offset. The header's topic is ignored: older
+    /// clients omit it.
     #[must_use]
     pub fn is_authorized_by_record(&self) -> bool {
         matches!((self.home, self.access), (Home::Record(_), Topic(..)))
@@ -103,7 +102,7 @@ impl Row {
     }
 }
 
-/// A handler that may wait.
+/// Wraps an async handler.
 macro_rules! task {
     ($handler:expr) => {
         (
@@ -120,7 +119,7 @@ macro_rules! pop_task {
     };
 }
 
-/// A handler that may wait and works with the control tables.
+/// Wraps an async handler that uses the control tables.
 macro_rules! control {
     ($handler:path) => {
         control!($handler, $handler)
@@ -128,7 +127,7 @@ macro_rules! control {
     ($handler:path, $wrapped:expr) => {
         (
             |core, request| {
-                let control = core.control().expect("Home::Control is the core with the tables");
+                let control = core.control().expect("Home::Control requests run on the control core");
                 let control = Rc::clone(control);
                 run(core, request, |core, call| ($wrapped)(core, control, call))
             },
@@ -137,14 +136,14 @@ macro_rules! control {
     };
 }
 
-/// A handler that changes the control tables.
+/// Wraps a handler that changes the control tables, and waits until the change is committed.
 macro_rules! change {
     ($handler:path) => {
         control!($handler, |core: Rc<Core>, control: Rc<Control>, call| async move {
             control.check_writable()?;
-            let answer = $handler(Rc::clone(&core), Rc::clone(&control), call).await?;
+            let response = $handler(Rc::clone(&core), Rc::clone(&control), call).await?;
             control.await_committed().await?;
-            Ok(answer)
+            Ok(response)
         })
     };
 }
@@ -169,7 +168,7 @@ const QUEUE: Home = Home::Queue("topic", "queueId");
 const SHORT_QUEUE: Home = Home::Queue("b", "e");
 const CONTROL: Home = Home::Control;
 
-/// The table, by code.
+/// All served requests, sorted by code.
 #[rustfmt::skip]
 pub const REQUESTS: &[Row] = &[
     row(Code::SEND_MESSAGE, Topic(Pub, "topic"), QUEUE, SEND),
@@ -245,7 +244,7 @@ pub const REQUESTS: &[Row] = &[
     row(Code::GET_BROKER_HA_STATUS, Cluster(Get), CONTROL, task!(ha::status)),
     row(Code::GET_BROKER_EPOCH_CACHE, Cluster(Get), CONTROL, task!(epochs::list)),
     row(Code::UPDATE_COLD_DATA_FLOW_CTR_CONFIG, Cluster(Update), CONTROL, change!(cold_reads::limit)).masters_only(),
-    row(Code::REMOVE_COLD_DATA_FLOW_CTR_CONFIG, Cluster(Update), CONTROL, change!(cold_reads::lift)).masters_only(),
+    row(Code::REMOVE_COLD_DATA_FLOW_CTR_CONFIG, Cluster(Update), CONTROL, change!(cold_reads::remove_limit)).masters_only(),
     row(Code::GET_COLD_DATA_FLOW_CTR_INFO, Cluster(Get), CONTROL, control!(cold_reads::info)),
     row(Code::SET_COMMITLOG_READ_MODE, Cluster(Update), CONTROL, task!(cold_reads::read_mode)),
     row(Code::AUTH_CREATE_USER, Cluster(Update), CONTROL, change!(access::create_user)).masters_only(),
@@ -277,7 +276,7 @@ pub const REQUESTS: &[Row] = &[
     row(Code::BATCH_ACK_MESSAGE, InBody(Sub), Home::Here, pop_task!(pop::acknowledge_batch)).masters_only(),
 ];
 
-/// Codes below this are found without a search: each send looks for its own.
+/// Codes below this are looked up by index, because every send needs a lookup.
 const INDEXED: usize = 1024;
 const ABSENT: u8 = u8::MAX;
 
@@ -287,7 +286,7 @@ const ABSENT: u8 = u8::MAX;
     reason = "both are checked just before"
 )]
 static INDEX: [u8; INDEXED] = {
-    assert!(REQUESTS.len() < ABSENT as usize, "an entry of the index is one byte");
+    assert!(REQUESTS.len() < ABSENT as usize, "a row number must fit in one byte");
     let mut index = [ABSENT; INDEXED];
     let mut number = 0;
     while number < REQUESTS.len() {
@@ -300,7 +299,7 @@ static INDEX: [u8; INDEXED] = {
     index
 };
 
-/// The row of a code; `None` for one that is not served.
+/// The row for a code, or `None` if the broker does not serve it.
 #[must_use]
 pub fn row_of(code: Code) -> Option<&'static Row> {
     match usize::try_from(code.0).ok().and_then(|code| INDEX.get(code)) {
@@ -309,7 +308,7 @@ pub fn row_of(code: Code) -> Option<&'static Row> {
     }
 }
 
-/// Runs a handler that may wait, and answers with what it comes to.
+/// Spawns an async handler and sends its result as the response.
 fn run<P, F>(core: &Rc<Core>, request: Request, handler: impl FnOnce(Rc<Core>, Call<P>) -> F)
 where
     P: Parameters,
@@ -325,7 +324,7 @@ where
     let core = Rc::clone(core);
     runtime::spawn(async move {
         match work.await {
-            Ok(answer) => answer.send(&core, &to),
+            Ok(response) => response.send(&core, &to),
             Err(error) => core.refuse(&to, &error),
         }
     });
@@ -363,16 +362,19 @@ fn check_for_control<P: Parameters, F>(
 }
 
 const HEAD: &str = "\
-# Requests that the broker serves
+# Broker request codes
 
-A code that is not here is answered REQUEST_CODE_NOT_SUPPORTED (3), with the reason where RocketMQ has such a request. \"Right\" is what its
-sender must be allowed to do where authorization is on. A slave forwards admin requests that are marked as its master's, and refuses the
-other marked requests unless controllers elect its master. A request that is held waits at the
-broker until there is something to answer; the fast port (listenPort - 2) does not serve those.
+Unlisted codes get the response REQUEST_CODE_NOT_SUPPORTED (3), with a reason if RocketMQ has such a request.
 
-This page is made by `mqbroker --requests-reference`.
+- \"Permission\" is the permission that the sender needs when authorization is enabled.
+- \"Master only\": a slave forwards such admin requests to its master. It forwards the other such requests in controller
+  mode, and otherwise rejects them.
+- \"Held\": the request can wait at the broker for messages (long polling). The VIP channel (listenPort - 2) does not
+  serve these requests.
 
-| code | name | right | on a slave | held |
+This page is generated by `mqbroker --requests-reference`.
+
+| code | name | permission | on a slave | held |
 |---|---|---|---|---|
 ";
 
@@ -382,7 +384,7 @@ pub fn reference() -> String {
     let mut page = HEAD.to_owned();
     for row in REQUESTS {
         let name = row.code.name().unwrap_or_default();
-        let slave = if row.masters_only { "the master's" } else { "served" };
+        let slave = if row.masters_only { "master only" } else { "served" };
         let held = if row.held { "yes" } else { "" };
         let access = match row.action() {
             Some(action) if row.is_authorized_by_record() => format!("{} on the topic of the message", action.name()),
@@ -414,7 +416,8 @@ mod tests {
 
     #[test]
     fn every_call_that_clients_send_to_brokers_is_served() {
-        // Producers, consumers and their admin parts in the 4.x clients for Java, C++, Go and Python, and in 5.x remoting ones.
+        // The codes sent by producers, consumers and their admin APIs in the 4.x Java, C++, Go and Python clients, and
+        // in the 5.x remoting clients.
         let own = (10..=12).chain([14, 15, 17]).chain(29..=38).chain([41, 42, 46]);
         let later = [
             310, 320, 324, 325, 361, 370, 400, 401, 200_050, 200_051, 200_053, 200_054, 200_151,
@@ -425,10 +428,10 @@ mod tests {
     }
 
     #[test]
-    fn the_reference_page_is_what_the_table_says() {
+    fn the_reference_page_is_up_to_date() {
         assert!(
             include_str!("../../../docs/reference/broker-requests.md") == reference(),
-            "docs/reference/broker-requests.md is old; fix: cargo run --bin mqbroker -- --requests-reference > docs/reference/broker-requests.md"
+            "docs/reference/broker-requests.md is out of date; fix: cargo run --bin mqbroker -- --requests-reference > docs/reference/broker-requests.md"
         );
     }
 }

@@ -1,7 +1,7 @@
-//! Admin requests for tests, and tests of those that a slave forwards or that clean up.
+//! Helpers for admin requests, and tests of admin requests that a slave forwards or that delete data.
 
-use crate::waiting::bodies;
-use crate::world::{Answer, World};
+use crate::pending_messages::bodies;
+use crate::world::{Response, World};
 use protocol::body::from_slice;
 use protocol::body::stats::KvTable;
 use protocol::request_code::RequestCode;
@@ -10,9 +10,9 @@ use remoting::{Connection, Connections, Handler, Limits};
 use std::rc::Rc;
 
 #[track_caller]
-pub(crate) fn ok(answer: Answer) -> Answer {
-    assert_eq!(answer.code(), ResponseCode::SUCCESS, "{}", answer.remark());
-    answer
+pub(crate) fn ok(response: Response) -> Response {
+    assert_eq!(response.code(), ResponseCode::SUCCESS, "{}", response.remark());
+    response
 }
 
 pub(crate) fn create_topic(world: &World, topic: &str, queues: u32, attributes: &str) {
@@ -27,44 +27,48 @@ pub(crate) fn create_topic(world: &World, topic: &str, queues: u32, attributes: 
         ("order", "false"),
         ("attributes", attributes),
     ];
-    ok(world.ask(RequestCode::UPDATE_AND_CREATE_TOPIC, &fields, b""));
+    ok(world.request(RequestCode::UPDATE_AND_CREATE_TOPIC, &fields, b""));
 }
 
 pub(crate) fn create_group(world: &World, group: &str) {
     let body = format!(r#"{{"groupName":"{group}"}}"#);
-    ok(world.ask(RequestCode::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP, &[], body.as_bytes()));
+    ok(world.request(RequestCode::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP, &[], body.as_bytes()));
 }
 
 pub(crate) fn delete_topic(world: &World, topic: &str) {
-    ok(world.ask(RequestCode::DELETE_TOPIC_IN_BROKER, &[("topic", topic)], b""));
+    ok(world.request(RequestCode::DELETE_TOPIC_IN_BROKER, &[("topic", topic)], b""));
 }
 
 pub(crate) fn delete_group(world: &World, group: &str) {
     let fields = [("groupName", group), ("cleanOffset", "true")];
-    ok(world.ask(RequestCode::DELETE_SUBSCRIPTIONGROUP, &fields, b""));
+    ok(world.request(RequestCode::DELETE_SUBSCRIPTIONGROUP, &fields, b""));
 }
 
 /// Whether the response to a request that lists a table contains `text`.
 pub(crate) fn lists(world: &World, code: RequestCode, text: &str) -> bool {
-    String::from_utf8_lossy(ok(world.ask(code, &[], b"")).0.body()).contains(text)
+    String::from_utf8_lossy(ok(world.request(code, &[], b"")).0.body()).contains(text)
 }
 
 pub(crate) fn runtime_info(world: &World, key: &str) -> String {
-    let answer = ok(world.ask(RequestCode::GET_BROKER_RUNTIME_INFO, &[], b""));
-    from_slice::<KvTable>(answer.0.body()).unwrap().table[key].clone()
+    let response = ok(world.request(RequestCode::GET_BROKER_RUNTIME_INFO, &[], b""));
+    from_slice::<KvTable>(response.0.body()).unwrap().table[key].clone()
 }
 
 pub(crate) fn min_offset(world: &World, topic: &str, queue_id: i32) -> i64 {
     let fields = [("topic", topic), ("queueId", &queue_id.to_string())];
-    world.ask(RequestCode::GET_MIN_OFFSET, &fields, b"").number("offset")
+    world
+        .request(RequestCode::GET_MIN_OFFSET, &fields, b"")
+        .number("offset")
 }
 
 pub(crate) fn max_offset(world: &World, topic: &str, queue_id: i32) -> i64 {
     let fields = [("topic", topic), ("queueId", &queue_id.to_string())];
-    world.ask(RequestCode::GET_MAX_OFFSET, &fields, b"").number("offset")
+    world
+        .request(RequestCode::GET_MAX_OFFSET, &fields, b"")
+        .number("offset")
 }
 
-/// Tells every broker that registers where the master is.
+/// A mock name server that returns the master's address to every broker that registers.
 struct NameServer;
 
 impl Handler for NameServer {
@@ -88,15 +92,15 @@ fn a_slave_forwards_changes_of_topics_and_groups_to_its_master() {
         remoting::serve(listener, Connections::new(Limits::default()), Rc::new(NameServer)).await;
     });
     world.run_for(40);
-    world.ask_slave();
+    world.use_slave();
     create_topic(&world, "orders", 2, "");
     create_group(&world, "billing");
-    world.ask_master();
+    world.use_master();
     assert!(lists(&world, RequestCode::GET_ALL_TOPIC_CONFIG, "orders"));
     assert!(lists(&world, RequestCode::GET_ALL_SUBSCRIPTIONGROUP_CONFIG, "billing"));
-    world.ask_slave();
+    world.use_slave();
     delete_topic(&world, "orders");
-    world.ask_master();
+    world.use_master();
     assert!(!lists(&world, RequestCode::GET_ALL_TOPIC_CONFIG, "orders"));
 }
 
@@ -108,7 +112,7 @@ fn cleaning_unused_topics_keeps_lmqs_while_they_are_disabled() {
     world.stop();
     world.configure("");
     world.restart();
-    ok(world.ask(RequestCode::CLEAN_UNUSED_TOPIC, &[], b""));
+    ok(world.request(RequestCode::CLEAN_UNUSED_TOPIC, &[], b""));
     world.stop();
     world.configure(lmq);
     world.restart();
@@ -120,7 +124,7 @@ fn topics_of_pending_messages_cannot_be_deleted_even_without_validation() {
     let world = World::new("validateSystemTopicWhenUpdateTopic=false\n", &[]);
     ok(world.send_delayed("T", 0, 2));
     let fields = [("topic", "SCHEDULE_TOPIC_XXXX")];
-    let refused = world.ask(RequestCode::DELETE_TOPIC_IN_BROKER, &fields, b"");
+    let refused = world.request(RequestCode::DELETE_TOPIC_IN_BROKER, &fields, b"");
     assert_eq!(refused.code(), ResponseCode::INVALID_PARAMETER);
     world.run_for(6);
     assert_eq!(bodies(&world, "T", 0), ["body"]);
@@ -136,13 +140,13 @@ fn a_refused_change_reaches_the_slave_when_it_is_repeated_with_free_space() {
     });
     world.run_for(11);
     let code = RequestCode::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP;
-    let refused = world.ask(code, &[], br#"{"groupName":"billing"}"#);
+    let refused = world.request(code, &[], br#"{"groupName":"billing"}"#);
     assert_eq!(refused.code(), ResponseCode::SERVICE_NOT_AVAILABLE);
     world.simulation.fill_disk(world.broker, u64::MAX);
     world.await_that("the change is accepted", |world| {
-        world.ask(code, &[], br#"{"groupName":"billing"}"#).code() == ResponseCode::SUCCESS
+        world.request(code, &[], br#"{"groupName":"billing"}"#).code() == ResponseCode::SUCCESS
     });
-    world.ask_slave();
+    world.use_slave();
     world.await_that("the slave has the group", |world| {
         lists(world, RequestCode::GET_ALL_SUBSCRIPTIONGROUP_CONFIG, "billing")
     });

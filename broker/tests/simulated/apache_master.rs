@@ -1,4 +1,4 @@
-//! A slave of an Apache master, which is played here by the bytes that it sends: name server, tables and HA port at one address.
+//! A slave of an Apache master. A mock serves the name server, the master's tables and its HA port from one address.
 
 use crate::world::{LIMIT, World};
 use bytes::{Bytes, BytesMut};
@@ -20,7 +20,7 @@ use std::time::Duration;
 const SLAVE: &str = "brokerRole=SLAVE\nbrokerId=1\nnamesrvAddr=10.0.0.3:10911\n";
 const MASTER: &str = "brokerRole=ASYNC_MASTER\nbrokerId=0\nnamesrvAddr=10.0.0.3:10911\n";
 const FILE_SIZE: usize = 16 << 10;
-/// Queues of topic T that get messages; the last one begins further up.
+/// The number of queues of topic T that get messages. The last one starts at a higher offset.
 const QUEUES: i32 = 4;
 const FIRST_OF_LAST: i64 = 100;
 
@@ -29,10 +29,10 @@ const TOPICS: &str = r#"{"dataVersion":{"counter":7,"stateVersion":0,"timestamp"
     "topicQueueMappingDetailMap":{},"topicQueueMappingInfoMap":{}}"#;
 const GROUPS: &str = r#"{"dataVersion":{"counter":3,"stateVersion":0,"timestamp":1700000000000},"forbiddenTable":{},"subscriptionGroupTable":{
     "g":{"groupName":"g","consumeEnable":true,"retryMaxTimes":5,"retryQueueNums":1}}}"#;
-/// Queue 5 is empty: its messages are deleted.
+/// Queue 5 is empty: its messages have been deleted.
 const STATS: &str = r#"{"offsetTable":{{"brokerName":"broker-a","queueId":5,"topic":"T"}:{"lastUpdateTimestamp":0,"maxOffset":50,"minOffset":50}},"topicPutTps":0.0}"#;
 
-/// What the master has and has heard.
+/// The state of the mock master.
 #[derive(Default)]
 struct Apache {
     log: RefCell<Vec<u8>>,
@@ -40,7 +40,7 @@ struct Apache {
     offsets: RefCell<String>,
     delays: RefCell<String>,
     config: RefCell<String>,
-    /// What it says of where its log begins.
+    /// The minimum commitlog offset that it reports.
     min: Cell<usize>,
     acknowledged: Cell<u64>,
     connections: Cell<u32>,
@@ -86,7 +86,7 @@ impl Apache {
         }
     }
 
-    /// Messages of topic T, to its queues in turn.
+    /// Appends messages to the queues of topic T, round-robin.
     fn put_some(&self, count: usize) {
         for _ in 0..count {
             let mut next = self.next.borrow_mut();
@@ -104,7 +104,7 @@ impl Apache {
         self.log.borrow().len() as u64
     }
 
-    fn answer(&self, code: RequestCode) -> (Vec<(&'static str, String)>, String) {
+    fn respond(&self, code: RequestCode) -> (Vec<(&'static str, String)>, String) {
         let body = match code {
             RequestCode::REGISTER_BROKER => {
                 let fields = vec![
@@ -134,7 +134,7 @@ struct Server(Rc<Apache>);
 
 impl Handler for Server {
     fn on_request(&self, connection: &Rc<Connection>, request: Frame) {
-        let (fields, body) = self.0.answer(request.request_code());
+        let (fields, body) = self.0.respond(request.request_code());
         let write = |out: &mut BytesMut| {
             let mut header = HeaderWriter::response(out, request.serialize(), ResponseCode::SUCCESS, request.opaque());
             for (name, value) in &fields {
@@ -160,35 +160,35 @@ async fn run(apache: Rc<Apache>) {
     remoting::serve(listener, connections, Rc::new(Server(apache))).await;
 }
 
-/// Apache's HA connection: what the slave says first is where it begins, except that 0 means the last file.
+/// Apache's HA connection. The slave's first report is the start position, except that 0 means the last file.
 async fn serve_slave(apache: Rc<Apache>, stream: TcpStream) {
     let number = apache.connections.get() + 1;
     apache.connections.set(number);
     let stream = Rc::new(stream);
-    let mut heard = BytesMut::new();
-    while heard.len() < 8 {
-        heard.reserve(64);
-        if stream.read(&mut heard).await.unwrap_or(0) == 0 {
+    let mut received = BytesMut::new();
+    while received.len() < 8 {
+        received.reserve(64);
+        if stream.read(&mut received).await.unwrap_or(0) == 0 {
             return;
         }
     }
-    let mut at = usize::try_from(u64::from_be_bytes(heard.split_to(8)[..].try_into().unwrap())).unwrap();
+    let mut at = usize::try_from(u64::from_be_bytes(received.split_to(8)[..].try_into().unwrap())).unwrap();
     if at == 0 {
         at = (apache.log.borrow().len() - 1) / FILE_SIZE * FILE_SIZE;
     }
-    let (listening, told) = (Rc::clone(&stream), Rc::clone(&apache));
+    let (listening, master) = (Rc::clone(&stream), Rc::clone(&apache));
     runtime::spawn(async move {
         let mut last = 0;
-        while listening.read(&mut heard).await.unwrap_or(0) > 0 {
-            while heard.len() >= 8 {
-                let position = u64::from_be_bytes(heard.split_to(8)[..].try_into().unwrap());
-                assert!(position >= last, "acknowledgements go forward");
+        while listening.read(&mut received).await.unwrap_or(0) > 0 {
+            while received.len() >= 8 {
+                let position = u64::from_be_bytes(received.split_to(8)[..].try_into().unwrap());
+                assert!(position >= last, "acknowledged positions must not decrease");
                 last = position;
-                if told.connections.get() == number {
-                    told.acknowledged.set(position);
+                if master.connections.get() == number {
+                    master.acknowledged.set(position);
                 }
             }
-            heard.reserve(64);
+            received.reserve(64);
         }
     });
     loop {
@@ -239,15 +239,15 @@ impl Pair {
         self.world.simulation.on(self.master, || self.apache.put_some(count));
     }
 
-    /// Until the slave has acknowledged all.
-    fn await_copy(&self) {
+    /// Waits until the slave has acknowledged the whole log.
+    fn await_replication(&self) {
         let apache = Rc::clone(&self.apache);
         let all = move || apache.acknowledged.get() == apache.end();
         self.world.simulation.run_until(all, LIMIT).unwrap();
     }
 
-    /// Each queue of T has what the master put there.
-    fn assert_copied(&self) {
+    /// Asserts that each queue of T has the messages that the master stored.
+    fn assert_replicated(&self) {
         for queue_id in 0..QUEUES {
             let first = if queue_id == 3 { FIRST_OF_LAST } else { 0 };
             let end = self.apache.next.borrow()[usize::try_from(queue_id).unwrap()];
@@ -268,32 +268,35 @@ impl Pair {
 }
 
 #[test]
-fn a_slave_of_an_apache_master_has_all_its_messages_tables_and_offsets_and_takes_over() {
+fn a_slave_replicates_an_apache_masters_messages_tables_and_offsets_and_takes_over() {
     let pair = Pair::new(300);
     let (world, apache) = (&pair.world, &pair.apache);
-    // Queue 1 is not as far as that.
+    // The offset in queue 1 is beyond the end of the queue.
     *apache.offsets.borrow_mut() = r#"{"offsetTable":{"T@g":{0:5,1:100000,3:110}}}"#.to_owned();
-    pair.await_copy();
-    let topics = world.ask(RequestCode::GET_ALL_TOPIC_CONFIG, &[], b"");
+    pair.await_replication();
+    let topics = world.request(RequestCode::GET_ALL_TOPIC_CONFIG, &[], b"");
     let topics = String::from_utf8_lossy(topics.0.body()).into_owned();
-    assert!(topics.contains("\"T\""), "the tables come before the log: {topics}");
+    assert!(
+        topics.contains("\"T\""),
+        "the tables are replicated before the log: {topics}"
+    );
     world.run_for(3);
-    pair.assert_copied();
+    pair.assert_replicated();
     let committed = |queue_id| world.committed("g", "T", queue_id).number("offset");
     assert_eq!((committed(0), committed(3)), (5, 110));
     assert_eq!(committed(1), apache.next.borrow()[1]);
     assert_ne!(world.send("T", 0, b"to a slave").code(), ResponseCode::SUCCESS);
-    // What the master says later moves offsets forward only.
+    // Later updates from the master only move offsets forward.
     *apache.offsets.borrow_mut() = r#"{"offsetTable":{"T@g":{0:9,3:104}}}"#.to_owned();
     pair.put_some(40);
-    pair.await_copy();
+    pair.await_replication();
     world.run_for(3);
     assert_eq!((committed(0), committed(3)), (9, 110));
     world.simulation.kill(pair.master);
     world.stop();
     world.configure(MASTER);
     world.restart();
-    pair.assert_copied();
+    pair.assert_replicated();
     assert_eq!((committed(0), committed(3)), (9, 110));
     for (queue_id, next) in [
         (0, apache.next.borrow()[0]),
@@ -304,22 +307,23 @@ fn a_slave_of_an_apache_master_has_all_its_messages_tables_and_offsets_and_takes
         let sent = world.send("T", queue_id, b"to the new master");
         assert_eq!((sent.code(), sent.number("queueOffset")), (ResponseCode::SUCCESS, next));
     }
-    // It is nobody's slave any more, least of all of Apache's.
+    // The store is no longer marked as a replica of an Apache master.
     assert!(world.file("copies-apache-master").is_none());
 }
 
-/// The master's tables are copied each second, its log at once: the log may know a topic that the tables do not.
+/// The master's tables are replicated once per second and its log continuously, so the log may contain a topic that the
+/// tables lack.
 #[test]
-fn a_topic_of_the_masters_last_moment_is_made_again_and_its_messages_can_be_read() {
+fn a_topic_missing_from_the_tables_is_recreated_at_takeover() {
     let pair = Pair::new(10);
     let world = &pair.world;
-    pair.await_copy();
-    // The master has messages of topics that it never told of.
+    pair.await_replication();
+    // The master has messages in topics that are missing from its tables.
     world.simulation.on(pair.master, || {
         pair.apache.put("fresh", 2, 0, "");
         pair.apache.put("%RETRY%g", 0, 0, "");
     });
-    pair.await_copy();
+    pair.await_replication();
     world.simulation.kill(pair.master);
     world.stop();
     world.configure(MASTER);
@@ -331,7 +335,7 @@ fn a_topic_of_the_masters_last_moment_is_made_again_and_its_messages_can_be_read
 }
 
 #[test]
-fn a_copy_that_is_killed_anywhere_goes_on_without_loss_or_repetition() {
+fn a_killed_slave_resumes_without_loss_or_duplicates() {
     let pair = Pair::new(50);
     for round in 0..12 {
         pair.put_some(40);
@@ -341,14 +345,14 @@ fn a_copy_that_is_killed_anywhere_goes_on_without_loss_or_repetition() {
         } else {
             pair.world.simulation.kill(pair.world.broker);
         }
-        // A power cut in async flush takes what was acknowledged and not synced: the master has it still.
+        // With async flush, a power loss drops data that was acknowledged but not synced. The master still has it.
         pair.apache.acknowledged.set(0);
         pair.apache.connections.set(pair.apache.connections.get() + 1);
         pair.world.restart();
     }
-    pair.await_copy();
+    pair.await_replication();
     pair.world.run_for(3);
-    pair.assert_copied();
+    pair.assert_replicated();
     assert!(
         pair.apache.connections.get() > 15,
         "{} connections",
@@ -356,10 +360,9 @@ fn a_copy_that_is_killed_anywhere_goes_on_without_loss_or_repetition() {
     );
 }
 
-/// Messages that are due together are read together and stored one behind the other: a read from the disk would let the
-/// next one overtake.
+/// Messages that are due together are read together and stored in order. Separate disk reads could reorder them.
 #[test]
-fn delayed_messages_go_on_waiting_and_only_what_was_not_delivered_comes() {
+fn only_undelivered_delayed_messages_are_delivered_after_takeover() {
     let pair = Pair::new(4);
     let (world, apache) = (&pair.world, &pair.apache);
     world.simulation.on(pair.master, || {
@@ -372,7 +375,7 @@ fn delayed_messages_go_on_waiting_and_only_what_was_not_delivered_comes() {
         }
     });
     *apache.delays.borrow_mut() = r#"{"offsetTable":{5:1}}"#.to_owned();
-    pair.await_copy();
+    pair.await_replication();
     world.run_for(3);
     world.simulation.kill(pair.master);
     world.stop();
@@ -389,9 +392,9 @@ fn delayed_messages_go_on_waiting_and_only_what_was_not_delivered_comes() {
 }
 
 #[test]
-fn a_master_that_has_lost_its_log_is_not_copied_again() {
+fn a_master_that_has_lost_its_log_is_not_replicated() {
     let pair = Pair::new(100);
-    pair.await_copy();
+    pair.await_replication();
     pair.world.simulation.kill(pair.world.broker);
     pair.apache.log.borrow_mut().clear();
     pair.apache.next.borrow_mut().clear();
@@ -404,7 +407,7 @@ fn a_master_that_has_lost_its_log_is_not_copied_again() {
 }
 
 #[test]
-fn a_master_with_state_in_rocksdb_is_not_copied_until_the_loss_is_accepted() {
+fn a_master_with_state_in_rocksdb_is_not_replicated_until_the_loss_is_accepted() {
     let pair = Pair::new(10);
     let world = &pair.world;
     world.stop();
@@ -419,11 +422,11 @@ fn a_master_with_state_in_rocksdb_is_not_copied_until_the_loss_is_accepted() {
     assert!(refused_takeover(world).contains("migrationAcceptLoss=rocksdb-transactions"));
     world.configure(&format!("{SLAVE}migrationAcceptLoss=rocksdb-transactions\n"));
     world.restart();
-    pair.await_copy();
+    pair.await_replication();
     world.stop();
     world.configure(MASTER);
     world.restart();
-    pair.assert_copied();
+    pair.assert_replicated();
 }
 
 #[test]
@@ -439,7 +442,7 @@ fn a_takeover_is_refused_while_popped_messages_are_unacknowledged() {
                 .put_body("rmq_sys_wheel_timer", (0, queue_offset), &properties, body.as_bytes())
         };
         world.simulation.on(pair.master, put);
-        pair.await_copy();
+        pair.await_replication();
     };
     log(
         0,
@@ -453,7 +456,7 @@ fn a_takeover_is_refused_while_popped_messages_are_unacknowledged() {
     world.stop();
     world.configure(MASTER);
     world.restart();
-    pair.assert_copied();
+    pair.assert_replicated();
 }
 
 fn refused_takeover(world: &World) -> String {

@@ -1,4 +1,4 @@
-//! Clients: who may commit, who is forgotten, what their heartbeats make.
+//! Clients: offset commits, heartbeat timeouts, and the groups and topics that heartbeats create.
 
 use crate::world::World;
 use protocol::body::heartbeat::{ConsumerData, HeartbeatData, ProducerData};
@@ -23,28 +23,28 @@ fn consumer(group: &str, topic: &str, expression: &str) -> ConsumerData {
 }
 
 #[test]
-fn a_commit_of_a_group_or_topic_that_nobody_knows_is_refused() {
+fn a_commit_for_an_unknown_group_or_topic_is_refused() {
     let world = World::new("", &[]);
     world.send("T", 0, b"one");
     let refused = world.commit("nobody", "T", 0, 1);
     assert_eq!(refused.code(), ResponseCode::SUBSCRIPTION_GROUP_NOT_EXIST);
     assert!(refused.remark().contains("nobody"));
-    // A pull makes the group, as autoCreateSubscriptionGroup is on.
+    // A pull creates the group, because autoCreateSubscriptionGroup is on.
     world.pull("g", "T", 0, 0);
     assert_eq!(world.commit("g", "T", 0, 1).code(), ResponseCode::SUCCESS);
     assert_eq!(world.commit("g", "nowhere", 0, 1).code(), ResponseCode::TOPIC_NOT_EXIST);
 }
 
 #[test]
-fn a_client_without_heartbeats_is_forgotten_and_others_keep_the_connection() {
+fn a_client_without_heartbeats_expires_but_its_connection_stays_open() {
     let world = World::new("", &[]);
     world.heartbeat(consumer("g", "T", "*"));
     let members = |world: &World| {
         world
-            .ask(RequestCode::GET_CONSUMER_LIST_BY_GROUP, &[("consumerGroup", "g")], b"")
+            .request(RequestCode::GET_CONSUMER_LIST_BY_GROUP, &[("consumerGroup", "g")], b"")
             .code()
     };
-    // It talks all the time, so that its connection is not idle.
+    // The client keeps sending requests, so its connection is never idle.
     for _ in 0..11 {
         world.run_for(10);
         assert_eq!(members(&world), ResponseCode::SUCCESS);
@@ -57,7 +57,7 @@ fn a_client_without_heartbeats_is_forgotten_and_others_keep_the_connection() {
 }
 
 #[test]
-fn a_retry_topic_follows_its_order_topic() {
+fn a_retry_topic_inherits_the_order_flag() {
     let world = World::new("", &[]);
     let fields = [
         ("topic", "ordered"),
@@ -69,13 +69,13 @@ fn a_retry_topic_follows_its_order_topic() {
         ("topicSysFlag", "0"),
         ("order", "true"),
     ];
-    let made = world.ask(RequestCode::UPDATE_AND_CREATE_TOPIC, &fields, b"");
-    assert_eq!(made.code(), ResponseCode::SUCCESS, "{}", made.remark());
+    let created = world.request(RequestCode::UPDATE_AND_CREATE_TOPIC, &fields, b"");
+    assert_eq!(created.code(), ResponseCode::SUCCESS, "{}", created.remark());
     world.heartbeat(consumer("g", "ordered", "*"));
     world.heartbeat(consumer("h", "other", "*"));
     let config = |topic: &str| -> TopicConfig {
-        let answer = world.ask(RequestCode::GET_TOPIC_CONFIG, &[("topic", topic)], b"");
-        protocol::body::from_slice(answer.0.body()).unwrap()
+        let response = world.request(RequestCode::GET_TOPIC_CONFIG, &[("topic", topic)], b"");
+        protocol::body::from_slice(response.0.body()).unwrap()
     };
     assert!(config("%RETRY%g").order && !config("%RETRY%h").order);
 }
@@ -91,7 +91,7 @@ fn blanks_in_a_tag_expression_do_not_hide_messages() {
         (ResponseCode::SUCCESS, ResponseCode::SUCCESS)
     );
     assert_eq!(pulled("c"), ResponseCode::PULL_RETRY_IMMEDIATELY);
-    // By heartbeat: a client that hashed the tag with its blanks, and one that says all with a blank.
+    // Registered by heartbeat: a client that hashed the tag with its spaces, and one that sends "*" with a space.
     for expression in [" a ", "* "] {
         let mut data = consumer("h", "T", "a");
         for mut subscription in std::mem::take(&mut data.subscription_data_set) {
@@ -110,13 +110,13 @@ fn blanks_in_a_tag_expression_do_not_hide_messages() {
 }
 
 #[test]
-fn the_members_of_a_group_are_asked_where_they_are() {
+fn consumer_status_queries_the_members_for_their_offsets() {
     let world = World::new("", &[]);
     let status = |group: &str, client: &str| {
         let fields = [("topic", "T"), ("group", group), ("clientAddr", client)];
-        let answer = world.ask(RequestCode::INVOKE_BROKER_TO_GET_CONSUMER_STATUS, &fields, b"");
-        let body = String::from_utf8_lossy(answer.0.body()).into_owned();
-        (answer.code(), [body, answer.remark()].concat())
+        let response = world.request(RequestCode::INVOKE_BROKER_TO_GET_CONSUMER_STATUS, &fields, b"");
+        let body = String::from_utf8_lossy(response.0.body()).into_owned();
+        (response.code(), [body, response.remark()].concat())
     };
     let (code, text) = status("g", "");
     assert_eq!(code, ResponseCode::SYSTEM_ERROR);
@@ -137,14 +137,14 @@ fn the_members_of_a_group_are_asked_where_they_are() {
 }
 
 #[test]
-fn a_group_that_may_not_be_made_leaves_the_others_of_its_client_alone() {
+fn a_rejected_group_does_not_affect_the_other_groups_of_a_heartbeat() {
     let world = World::new("autoCreateSubscriptionGroup=false\n", &[]);
-    let made = world.ask(
+    let created = world.request(
         RequestCode::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP,
         &[],
         b"{\"groupName\":\"there\",\"retryQueueNums\":1}",
     );
-    assert_eq!(made.code(), ResponseCode::SUCCESS, "{}", made.remark());
+    assert_eq!(created.code(), ResponseCode::SUCCESS, "{}", created.remark());
     let groups = ["absent", "no name", "there"].map(|group| consumer(group, "T", "*"));
     let producers = ["bad name", "p"].map(|group| ProducerData {
         group_name: group.to_owned(),
@@ -155,39 +155,39 @@ fn a_group_that_may_not_be_made_leaves_the_others_of_its_client_alone() {
         producer_data_set: producers.into_iter().collect(),
         ..HeartbeatData::default()
     };
-    let answer = world.ask(RequestCode::HEART_BEAT, &[], &to_java_json(&beat));
-    assert_eq!(answer.code(), ResponseCode::SUCCESS, "{}", answer.remark());
+    let response = world.request(RequestCode::HEART_BEAT, &[], &to_java_json(&beat));
+    assert_eq!(response.code(), ResponseCode::SUCCESS, "{}", response.remark());
     let list = RequestCode::GET_CONSUMER_LIST_BY_GROUP;
     assert_eq!(
-        world.ask(list, &[("consumerGroup", "there")], b"").code(),
+        world.request(list, &[("consumerGroup", "there")], b"").code(),
         ResponseCode::SUCCESS
     );
     assert_eq!(
-        world.ask(list, &[("consumerGroup", "absent")], b"").code(),
+        world.request(list, &[("consumerGroup", "absent")], b"").code(),
         ResponseCode::SYSTEM_ERROR
     );
     let producers = RequestCode::GET_PRODUCER_CONNECTION_LIST;
     assert_eq!(
-        world.ask(producers, &[("producerGroup", "p")], b"").code(),
+        world.request(producers, &[("producerGroup", "p")], b"").code(),
         ResponseCode::SUCCESS
     );
 }
 
 #[test]
-fn a_group_is_made_when_a_proxy_asks_for_its_settings() {
-    let ask = |world: &World| {
-        let answer = world.ask(RequestCode::GET_SUBSCRIPTIONGROUP_CONFIG, &[("group", "new")], b"");
-        (answer.code(), String::from_utf8_lossy(answer.0.body()).into_owned())
+fn a_group_is_created_when_a_proxy_requests_its_configuration() {
+    let request = |world: &World| {
+        let response = world.request(RequestCode::GET_SUBSCRIPTIONGROUP_CONFIG, &[("group", "new")], b"");
+        (response.code(), String::from_utf8_lossy(response.0.body()).into_owned())
     };
-    let (code, body) = ask(&World::new("", &[]));
+    let (code, body) = request(&World::new("", &[]));
     assert_eq!(code, ResponseCode::SUCCESS);
     assert!(body.contains("\"groupName\":\"new\""), "{body}");
-    let (code, _body) = ask(&World::new("autoCreateSubscriptionGroup=false\n", &[]));
+    let (code, _body) = request(&World::new("autoCreateSubscriptionGroup=false\n", &[]));
     assert_eq!(code, ResponseCode::SUBSCRIPTION_GROUP_NOT_EXIST);
 }
 
 #[test]
-fn messages_in_hand_are_counted_also_for_a_pull_consumer_without_subscriptions() {
+fn in_flight_messages_are_counted_for_a_pull_consumer_without_subscriptions() {
     let world = World::new("", &[]);
     for _message in 0..10 {
         world.send("T", 0, b"one");
@@ -199,37 +199,37 @@ fn messages_in_hand_are_counted_also_for_a_pull_consumer_without_subscriptions()
     world.heartbeat(idle);
     assert_eq!(world.pull("g", "T", 0, 0).code(), ResponseCode::SUCCESS);
     let fields = [("consumerGroup", "g"), ("topic", "T")];
-    let answer = world.ask(RequestCode::GET_CONSUME_STATS, &fields, b"");
-    let stats: ConsumeStats = protocol::body::lenient::from_slice(answer.0.body()).unwrap();
-    let given = stats
+    let response = world.request(RequestCode::GET_CONSUME_STATS, &fields, b"");
+    let stats: ConsumeStats = protocol::body::lenient::from_slice(response.0.body()).unwrap();
+    let offsets = stats
         .offset_table
         .values()
         .map(|queue| (queue.broker_offset, queue.consumer_offset, queue.pull_offset));
-    assert_eq!(given.max(), Some((10, 0, 10)));
+    assert_eq!(offsets.max(), Some((10, 0, 10)));
 }
 
 #[test]
-fn a_reply_that_nobody_waits_for_is_refused_and_not_stored() {
+fn a_reply_without_a_requester_is_refused_and_not_stored() {
     let world = World::new("", &[]);
     world.send("T", 0, b"a topic");
-    for (properties, told) in [
+    for (properties, expected) in [
         ("", "REPLY_TO_CLIENT"),
         ("REPLY_TO_CLIENT\u{1}nobody\u{2}", "channel of <nobody> not found"),
     ] {
-        let answer = world.send_as(RequestCode::SEND_REPLY_MESSAGE, "T", 0, properties, b"reply");
-        assert_eq!(answer.code(), ResponseCode::SYSTEM_ERROR);
-        assert!(answer.remark().contains(told), "{}", answer.remark());
+        let response = world.send_as(RequestCode::SEND_REPLY_MESSAGE, "T", 0, properties, b"reply");
+        assert_eq!(response.code(), ResponseCode::SYSTEM_ERROR);
+        assert!(response.remark().contains(expected), "{}", response.remark());
     }
     assert_eq!(world.pull("g", "T", 0, 0).number("maxOffset"), 1);
 }
 
 #[test]
-fn a_reply_whose_topic_is_made_for_it_is_handed_over_once() {
+fn a_reply_that_creates_its_topic_is_pushed_once() {
     let world = World::new("storeReplyMessageEnable=true\n", &[]);
     world.produce("asker");
     let properties = "REPLY_TO_CLIENT\u{1}10.0.0.2@1\u{2}";
-    let answer = world.send_as(RequestCode::SEND_REPLY_MESSAGE, "Replies", 0, properties, b"yes");
-    assert_eq!(answer.code(), ResponseCode::SUCCESS, "{}", answer.remark());
+    let response = world.send_as(RequestCode::SEND_REPLY_MESSAGE, "Replies", 0, properties, b"yes");
+    assert_eq!(response.code(), ResponseCode::SUCCESS, "{}", response.remark());
     assert_eq!(world.checks(), ["reply: yes"]);
     assert_eq!(world.pull("g", "Replies", 0, 0).number("maxOffset"), 1);
 }

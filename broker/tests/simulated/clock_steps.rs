@@ -1,8 +1,8 @@
-//! The wall clock steps back, repeatedly: nothing waits longer than it was meant to, and nothing is released early.
+//! The wall clock repeatedly steps back. Nothing may be delivered late or early.
 
 use crate::admin::ok;
+use crate::pending_messages::{bodies, half};
 use crate::pop::{acknowledge, pop};
-use crate::waiting::{bodies, half};
 use crate::world::World;
 use protocol::request_code::RequestCode;
 use protocol::response_code::ResponseCode;
@@ -97,7 +97,7 @@ fn an_acknowledgement_counts_although_an_offset_reset_lies_in_the_future() {
     ok(world.pull("g", "T", 0, 0));
     world.run_for(1);
     let reset = [("topic", "T"), ("group", "g"), ("timestamp", "0"), ("isForce", "true")];
-    ok(world.ask(RequestCode::INVOKE_BROKER_TO_RESET_OFFSET, &reset, b""));
+    ok(world.request(RequestCode::INVOKE_BROKER_TO_RESET_OFFSET, &reset, b""));
     assert_eq!(pop(&world, &[("invisibleTime", "1000")]).1.len(), 1);
     step_back(&world);
     let again = pop(&world, &[("pollTime", "5000")]).1;

@@ -1,4 +1,4 @@
-//! A deleted topic or group leaves no state behind, and nothing that was waiting brings it back.
+//! A deleted topic or group leaves no state, and no held request or pending message recreates it.
 
 use crate::admin::{create_group, create_topic, delete_group, delete_topic, lists, max_offset, ok};
 use crate::live_records::{SMALL_SEGMENTS, fill};
@@ -42,7 +42,7 @@ fn hold_pop(world: &World) {
 
 fn has_statistics(world: &World, name: &str, key: &str) -> bool {
     let fields = [("statsName", name), ("statsKey", key)];
-    world.ask(RequestCode::VIEW_BROKER_STATS_DATA, &fields, b"").code() == ResponseCode::SUCCESS
+    world.request(RequestCode::VIEW_BROKER_STATS_DATA, &fields, b"").code() == ResponseCode::SUCCESS
 }
 
 #[test]
@@ -68,7 +68,7 @@ fn deletion_removes_offsets_modes_and_statistics_on_master_and_slave() {
         ok(world.send("T", 0, b"m"));
         assert_eq!(pop(&world, &[]).1.len(), 1);
         let mode = br#"{"topic":"T","consumerGroup":"g","mode":"POP","popShareQueueNum":0}"#;
-        ok(world.ask(RequestCode::SET_MESSAGE_REQUEST_MODE, &[], mode));
+        ok(world.request(RequestCode::SET_MESSAGE_REQUEST_MODE, &[], mode));
         let state = |world: &World| {
             [
                 lists(world, RequestCode::GET_ALL_CONSUMER_OFFSET, "T@g"),
@@ -76,21 +76,21 @@ fn deletion_removes_offsets_modes_and_statistics_on_master_and_slave() {
                 has_statistics(world, "GROUP_GET_NUMS", "T@g"),
             ]
         };
-        world.ask_slave();
-        world.await_that("the slave has all of it", |world| {
+        world.use_slave();
+        world.await_that("the slave has the offsets, modes and statistics", |world| {
             world.pull("g", "T", 0, 0);
             state(world) == [true; 3]
         });
         // Counted, but not yet gathered when the deletion arrives.
         ok(world.pull("g", "T", 0, 0));
-        world.ask_master();
+        world.use_master();
         ok(world.pull("g", "T", 0, 0));
         delete(&world);
         world.run_for(12);
         assert_eq!(state(&world), [false; 3]);
-        world.ask_slave();
+        world.use_slave();
         assert_eq!(state(&world), [false; 3]);
-        world.ask_master();
+        world.use_master();
         world.simulation.kill(world.broker);
         world.restart();
         assert_eq!(state(&world), [false; 3]);
@@ -98,19 +98,19 @@ fn deletion_removes_offsets_modes_and_statistics_on_master_and_slave() {
 }
 
 #[test]
-fn a_recreated_group_is_not_forbidden_what_the_deleted_one_was() {
+fn a_recreated_group_does_not_inherit_forbidden_topics() {
     let world = World::new("", &[]);
     ok(world.send("T", 0, b"m"));
     create_group(&world, "g");
     let forbid = [("group", "g"), ("topic", "T"), ("readable", "false")];
-    ok(world.ask(RequestCode::UPDATE_AND_GET_GROUP_FORBIDDEN, &forbid, b""));
+    ok(world.request(RequestCode::UPDATE_AND_GET_GROUP_FORBIDDEN, &forbid, b""));
     assert_eq!(pop(&world, &[]).0.code(), ResponseCode::NO_PERMISSION);
     delete_group(&world, "g");
     assert_eq!(pop(&world, &[]).1.len(), 1);
 }
 
 #[test]
-fn a_topic_takes_its_pop_retry_topics_along_but_not_the_retry_topic_of_another_group() {
+fn deleting_a_topic_deletes_its_pop_retry_topics_but_not_another_groups_retry_topic() {
     let world = World::new("", &[]);
     ok(world.send("T", 0, b"m"));
     assert_eq!(pop(&world, &[]).1.len(), 1);

@@ -1,4 +1,4 @@
-//! A disk without a free byte.
+//! A completely full disk.
 
 use crate::world::{LIMIT, STORE, World};
 use protocol::request_code::RequestCode;
@@ -9,7 +9,7 @@ use std::path::Path;
 
 const BALLAST: &str = "/ballast";
 
-/// Somebody else takes all space that is left.
+/// Uses up all free space, as another process might.
 async fn fill_disk() {
     let free = file::disk_space(Path::new(STORE)).await.unwrap().available;
     let ballast = File::open(Path::new(BALLAST), OpenOptions::read_write()).await.unwrap();
@@ -37,7 +37,8 @@ fn a_broker_starts_and_stops_on_a_disk_without_a_free_byte() {
     world.stop();
     world.restart();
     assert_eq!(world.pull("g", "T", 0, sent - 1).code(), ResponseCode::SUCCESS);
-    // What the first segments have room for may still be sent or not; in the end it is refused for a reason that clients understand.
+    // Sends may succeed while the preallocated segments have room. Eventually they fail with a code that clients
+    // handle.
     world.run_for(11);
     let refused = world.send("T", 0, &[1; 1000]);
     assert_eq!(refused.code(), ResponseCode::SERVICE_NOT_AVAILABLE);
@@ -78,9 +79,9 @@ fn a_change_that_the_log_refuses_is_not_applied_and_not_confirmed_when_repeated(
     });
     for _attempt in 0..2 {
         let code = RequestCode::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP;
-        let refused = world.ask(code, &[], br#"{"groupName":"refused"}"#);
+        let refused = world.request(code, &[], br#"{"groupName":"refused"}"#);
         assert_eq!(refused.code(), ResponseCode::SERVICE_NOT_AVAILABLE);
     }
-    let groups = world.ask(RequestCode::GET_ALL_SUBSCRIPTIONGROUP_CONFIG, &[], b"");
+    let groups = world.request(RequestCode::GET_ALL_SUBSCRIPTIONGROUP_CONFIG, &[], b"");
     assert!(!String::from_utf8_lossy(groups.0.body()).contains("refused"));
 }

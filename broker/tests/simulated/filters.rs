@@ -1,6 +1,6 @@
-//! SQL92 filters: in pulls and by heartbeat, while a pull is held, for messages that are tried again; and what is refused.
+//! SQL92 filters: in the pull request, registered by heartbeat, for held pulls and for retries; and invalid filters.
 
-use crate::world::{Answer, World};
+use crate::world::{Response, World};
 use protocol::body::from_slice;
 use protocol::body::heartbeat::{CheckClientRequestBody, ConsumerData};
 use protocol::body::stats::QueryConsumeQueueResponseBody;
@@ -38,13 +38,13 @@ fn send_amounts(world: &World, topic: &str, amounts: &[&str]) {
     }
 }
 
-fn bodies(answer: &Answer) -> Vec<String> {
-    Records::new(answer.0.body())
+fn bodies(response: &Response) -> Vec<String> {
+    Records::new(response.0.body())
         .map(|record| String::from_utf8(record.unwrap().body.to_vec()).unwrap())
         .collect()
 }
 
-fn pull_sql(world: &World, expression: &str, offset: i64) -> Answer {
+fn pull_sql(world: &World, expression: &str, offset: i64) -> Response {
     let more = [
         ("sysFlag", "4"),
         ("subscription", expression),
@@ -54,7 +54,7 @@ fn pull_sql(world: &World, expression: &str, offset: i64) -> Answer {
 }
 
 #[test]
-fn a_pull_gets_what_its_expression_wants() {
+fn a_pull_returns_the_messages_that_match_its_expression() {
     let world = World::new(ON, &[]);
     send_amounts(&world, "T", &["5", "50", "500", "none"]);
     let found = pull_sql(&world, "amount > 10", 0);
@@ -73,12 +73,12 @@ fn a_pull_gets_what_its_expression_wants() {
         world.pull_with("h", "T", (0, 0), &more)
     };
     assert_eq!(bodies(&registered("1")), ["5", "50"]);
-    // Nobody looks again behind an SQL filter, so an old one is not used.
+    // Clients do not re-evaluate SQL filters, so an outdated one must not be used.
     assert_eq!(registered("2").code(), ResponseCode::SUBSCRIPTION_NOT_LATEST);
 }
 
 #[test]
-fn a_held_pull_is_woken_by_what_it_wants_alone() {
+fn a_held_pull_is_woken_only_by_a_matching_message() {
     let world = World::new(ON, &[]);
     send_amounts(&world, "T", &["1"]);
     for (level, amount) in [(1, "5"), (2, "50")] {
@@ -104,14 +104,14 @@ fn a_held_pull_is_woken_by_what_it_wants_alone() {
 }
 
 #[test]
-fn a_wrong_expression_is_refused_with_its_place_and_any_while_filters_are_off() {
+fn invalid_expressions_are_refused_with_a_position_and_all_are_refused_when_disabled() {
     let check = |world: &World, expression: &str| {
         let body = CheckClientRequestBody {
             subscription_data: Some(subscription("T", expression, 1)),
             ..CheckClientRequestBody::default()
         };
-        let answer = world.ask(RequestCode::CHECK_CLIENT_CONFIG, &[], &to_java_json(&body));
-        (answer.code(), answer.remark())
+        let response = world.request(RequestCode::CHECK_CLIENT_CONFIG, &[], &to_java_json(&body));
+        (response.code(), response.remark())
     };
     let world = World::new(ON, &[]);
     send_amounts(&world, "T", &["5"]);
@@ -144,7 +144,7 @@ fn a_wrong_expression_is_refused_with_its_place_and_any_while_filters_are_off() 
 }
 
 #[test]
-fn messages_that_are_tried_again_are_filtered_if_that_is_wanted() {
+fn retries_are_filtered_only_with_filter_support_retry() {
     for (lines, wanted) in [(ON, 2), ("enablePropertyFilter=true\nfilterSupportRetry=true\n", 1)] {
         let world = World::new(lines, &[]);
         let retries = SubscriptionData {
@@ -163,7 +163,7 @@ fn messages_that_are_tried_again_are_filtered_if_that_is_wanted() {
 }
 
 #[test]
-fn a_consume_queue_is_shown_with_what_a_group_wants_of_it() {
+fn a_consume_queue_query_evaluates_the_groups_filter() {
     let world = World::new(ON, &[]);
     send_amounts(&world, "T", &["5", "50"]);
     world.heartbeat(consumer("g", &[subscription("T", "amount > 10", 1)]));
@@ -175,9 +175,9 @@ fn a_consume_queue_is_shown_with_what_a_group_wants_of_it() {
             ("count", "10"),
             ("consumerGroup", group),
         ];
-        let answer = world.ask(RequestCode::QUERY_CONSUME_QUEUE, &fields, b"");
-        assert_eq!(answer.code(), ResponseCode::SUCCESS, "{}", answer.remark());
-        from_slice(answer.0.body()).unwrap()
+        let response = world.request(RequestCode::QUERY_CONSUME_QUEUE, &fields, b"");
+        assert_eq!(response.code(), ResponseCode::SUCCESS, "{}", response.remark());
+        from_slice(response.0.body()).unwrap()
     };
     let shown = show("g");
     assert_eq!(shown.subscription_data.unwrap().sub_string, "amount > 10");
@@ -189,7 +189,7 @@ fn a_consume_queue_is_shown_with_what_a_group_wants_of_it() {
 }
 
 #[test]
-fn a_pull_that_overtakes_its_heartbeat_gets_all_and_its_client_takes_its_tags() {
+fn a_tag_pull_that_overtakes_its_heartbeat_is_not_filtered() {
     let world = World::new("", &[]);
     world.send_tagged("T", 0, "a");
     let tags = SubscriptionData {
@@ -206,17 +206,17 @@ fn a_pull_that_overtakes_its_heartbeat_gets_all_and_its_client_takes_its_tags() 
 }
 
 #[test]
-fn a_held_pull_hears_that_its_group_wants_something_else() {
+fn a_held_pull_is_woken_by_a_subscription_change() {
     let world = World::new(ON, &[]);
     send_amounts(&world, "T", &["5"]);
     world.heartbeat(consumer("g", &[subscription("T", "amount > 10", 1)]));
     let held = world.hold_registered("g", "T", 1);
-    // The same again is no change.
+    // Registering the same expression again is not a change.
     world.heartbeat(consumer("g", &[subscription("T", "amount > 10", 2)]));
     world.run_for(1);
     assert!(held.borrow().is_none());
     world.heartbeat(consumer("g", &[subscription("T", "amount > 1", 3)]));
     world.run_for(1);
-    let answer = held.borrow_mut().take().unwrap();
-    assert_eq!(answer.code(), ResponseCode::PULL_NOT_FOUND);
+    let response = held.borrow_mut().take().unwrap();
+    assert_eq!(response.code(), ResponseCode::PULL_NOT_FOUND);
 }

@@ -1,7 +1,7 @@
 //! A slave that skips a corrupt range of its master's log must still end up with the master's queue offsets and tables.
 
 use crate::admin::{create_group, create_topic, delete_group, delete_topic, lists, max_offset};
-use crate::damage::find;
+use crate::corruption::find;
 use crate::replication::await_slave;
 use crate::world::{STORE, World};
 use protocol::request_code::RequestCode;
@@ -28,7 +28,7 @@ fn corrupt_last(world: &World, text: &str) {
     assert!(flipped > 0, "{text}");
 }
 
-/// Restarts the master so that both of its checkpoints lie after everything so far, and leaves it stopped.
+/// Restarts the master so that both of its checkpoints are after all existing records, and leaves it stopped.
 fn stop_with_checkpoints(world: &World) {
     world.stop();
     world.restart();
@@ -63,9 +63,9 @@ fn a_slave_learns_the_end_of_a_queue_whose_last_messages_are_corrupt() {
         corrupt_last(&world, body);
     }
     resume(&world);
-    world.ask_slave();
+    world.use_slave();
     assert_eq!((max_offset(&world, "Quiet", 0), max_offset(&world, "Young", 0)), (3, 1));
-    let stats = world.ask(RequestCode::GET_TOPIC_STATS_INFO, &[("topic", "Quiet")], b"");
+    let stats = world.request(RequestCode::GET_TOPIC_STATS_INFO, &[("topic", "Quiet")], b"");
     assert_eq!(stats.code(), ResponseCode::SUCCESS, "{}", stats.remark());
 }
 
@@ -96,17 +96,17 @@ fn a_slave_gets_the_table_changes_and_deletions_that_are_corrupt() {
         }
     }
     resume(&world);
-    world.ask_slave();
+    world.use_slave();
     let (topics, groups) = (
         RequestCode::GET_ALL_TOPIC_CONFIG,
         RequestCode::GET_ALL_SUBSCRIPTIONGROUP_CONFIG,
     );
     assert!(lists(&world, topics, "Orders") && !lists(&world, topics, "Doomed"));
     assert!(!lists(&world, groups, "leavers"));
-    world.ask_master();
+    world.use_master();
     assert_eq!(send(&world, "Doomed", "new-0"), 0);
     await_slave(&world);
-    world.ask_slave();
+    world.use_slave();
     assert_eq!(max_offset(&world, "Doomed", 0), 1);
 }
 
@@ -120,6 +120,6 @@ fn a_new_slave_replicates_a_log_whose_first_batch_is_corrupt() {
     let (path, _at) = find(&world, b"First");
     world.simulation.flip_bit(world.broker, &path, 40, 0).unwrap();
     resume(&world);
-    world.ask_slave();
+    world.use_slave();
     assert_eq!(world.pull("g", "First", 0, 0).code(), ResponseCode::SUCCESS);
 }

@@ -1,6 +1,6 @@
-//! Lite topics, as RocketMQ's proxy asks for them.
+//! Lite topics, with the requests that RocketMQ's proxy sends.
 
-use crate::world::{Answer, World};
+use crate::world::{Response, World};
 use protocol::body::from_slice;
 use protocol::body::lite::{GetLiteGroupInfoResponseBody, GetLiteTopicInfoResponseBody};
 use protocol::message::properties::{self, names};
@@ -19,11 +19,11 @@ struct Popped {
     receipt: String,
 }
 
-fn done(answer: &Answer) {
-    assert_eq!(answer.code(), ResponseCode::SUCCESS, "{}", answer.remark());
+fn assert_ok(response: &Response) {
+    assert_eq!(response.code(), ResponseCode::SUCCESS, "{}", response.remark());
 }
 
-/// A world with the parent P and the group g, which consumes its lite topics.
+/// A world with the parent topic P and the group g, which consumes its lite topics.
 fn world(lines: &str, topic_attributes: &str, group_attributes: &str) -> World {
     let world = World::new(lines, &[]);
     let attributes = format!("+message.type=LITE{topic_attributes}");
@@ -38,24 +38,24 @@ fn world(lines: &str, topic_attributes: &str, group_attributes: &str) -> World {
         ("order", "false"),
         ("attributes", &attributes),
     ];
-    done(&world.ask(RequestCode::UPDATE_AND_CREATE_TOPIC, &fields, b""));
+    assert_ok(&world.request(RequestCode::UPDATE_AND_CREATE_TOPIC, &fields, b""));
     let group = format!(r#"{{"groupName":"g","attributes":{{"+lite.bind.topic":"P"{group_attributes}}}}}"#);
     let code = RequestCode::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP;
-    done(&world.ask(code, &[], group.as_bytes()));
+    assert_ok(&world.request(code, &[], group.as_bytes()));
     world
 }
 
-fn send(world: &World, lite_topic: &str, body: &str) -> Answer {
+fn send(world: &World, lite_topic: &str, body: &str) -> Response {
     let mut text = String::new();
     properties::push(&mut text, names::LITE_TOPIC, lite_topic);
     world.send_with("P", 2, &text, body.as_bytes())
 }
 
-fn subscribe(world: &World, client_id: &str, action: &str, lite_topics: &str) -> Answer {
+fn subscribe(world: &World, client_id: &str, action: &str, lite_topics: &str) -> Response {
     let body = format!(
         r#"{{"subscriptionSet":[{{"action":"{action}","clientId":"{client_id}","group":"g","liteTopicSet":[{lite_topics}],"topic":"P","version":0}}]}}"#
     );
-    world.ask(RequestCode::LITE_SUBSCRIPTION_CTL, &[], body.as_bytes())
+    world.request(RequestCode::LITE_SUBSCRIPTION_CTL, &[], body.as_bytes())
 }
 
 fn pop(world: &World, client_id: &str, more: &[(&str, &str)]) -> (ResponseCode, Vec<Popped>) {
@@ -70,15 +70,15 @@ fn pop(world: &World, client_id: &str, more: &[(&str, &str)]) -> (ResponseCode, 
     ];
     fields.retain(|(known, _)| more.iter().all(|(name, _)| name != known));
     fields.extend_from_slice(more);
-    let answer = world.ask(RequestCode::POP_LITE_MESSAGE, &fields, b"");
-    let counts = answer
+    let response = world.request(RequestCode::POP_LITE_MESSAGE, &fields, b"");
+    let counts = response
         .0
         .ext()
         .get("orderCountInfo")
         .map(|text| text.to_cow().into_owned());
     let counts: Vec<String> = counts.unwrap_or_default().split(';').map(str::to_owned).collect();
     let mut popped = Vec::new();
-    for (record, count) in Records::new(answer.0.body()).zip(counts) {
+    for (record, count) in Records::new(response.0.body()).zip(counts) {
         let record = record.unwrap();
         let property = |name| record.property(name).unwrap().to_owned();
         let (lite_topic, queue_offset) = (property(names::LITE_TOPIC), property(names::INNER_MULTI_QUEUE_OFFSET));
@@ -87,9 +87,9 @@ fn pop(world: &World, client_id: &str, more: &[(&str, &str)]) -> (ResponseCode, 
         record.check_body().unwrap();
         let receipt = ReceiptHandle {
             start_offset: 0,
-            pop_time: answer.number("popTime"),
-            invisible_time: answer.number("invisibleTime"),
-            revive_queue_id: i32::try_from(answer.number("reviveQid")).unwrap(),
+            pop_time: response.number("popTime"),
+            invisible_time: response.number("invisibleTime"),
+            revive_queue_id: i32::try_from(response.number("reviveQid")).unwrap(),
             topic: PopTopic::Normal,
             broker_name: "broker-a".to_owned(),
             queue_id: 0,
@@ -104,7 +104,7 @@ fn pop(world: &World, client_id: &str, more: &[(&str, &str)]) -> (ResponseCode, 
             receipt: receipt.to_string(),
         });
     }
-    (answer.code(), popped)
+    (response.code(), popped)
 }
 
 fn texts(popped: &[Popped]) -> Vec<&str> {
@@ -121,7 +121,7 @@ fn of_receipt(world: &World, code: RequestCode, message: &Popped, more: &[(&str,
         ("liteTopic", &message.lite_topic),
     ];
     fields.extend_from_slice(more);
-    world.ask(code, &fields, b"").code()
+    world.request(code, &fields, b"").code()
 }
 
 fn acknowledge(world: &World, message: &Popped) {
@@ -131,37 +131,40 @@ fn acknowledge(world: &World, message: &Popped) {
 
 fn end_of(world: &World, lite_topic: &str) -> i64 {
     let fields = [("parentTopic", "P"), ("liteTopic", lite_topic)];
-    let answer = world.ask(RequestCode::GET_LITE_TOPIC_INFO, &fields, b"");
-    done(&answer);
-    let info: GetLiteTopicInfoResponseBody = from_slice(answer.0.body()).unwrap();
+    let response = world.request(RequestCode::GET_LITE_TOPIC_INFO, &fields, b"");
+    assert_ok(&response);
+    let info: GetLiteTopicInfoResponseBody = from_slice(response.0.body()).unwrap();
     info.topic_offset.unwrap().max_offset
 }
 
 #[test]
-fn each_lite_topic_is_given_in_order_and_holds_up_no_other() {
+fn each_lite_topic_is_delivered_in_order_and_blocks_no_other() {
     let world = world("", "", "");
-    done(&subscribe(&world, "c", "PARTIAL_ADD", r#""a","b""#));
+    assert_ok(&subscribe(&world, "c", "PARTIAL_ADD", r#""a","b""#));
     for (lite_topic, body) in [("a", "1"), ("b", "1"), ("x", "1")] {
-        done(&send(&world, lite_topic, body));
+        assert_ok(&send(&world, lite_topic, body));
     }
     let request = [("attemptId", "one")];
     assert_eq!(pop(&world, "c", &request).1.len(), 2);
-    // A request that is repeated gets the same.
+    // A repeated request returns the same messages.
     let (_, mut first) = pop(&world, "c", &request);
     first.sort_by(|one, other| one.text.cmp(&other.text));
     assert_eq!(texts(&first), ["a 1 0", "b 1 0"]);
 
-    done(&send(&world, "a", "2"));
-    done(&send(&world, "b", "2"));
-    assert!(pop(&world, "c", &[]).1.is_empty(), "both are in a hand");
+    assert_ok(&send(&world, "a", "2"));
+    assert_ok(&send(&world, "b", "2"));
+    assert!(
+        pop(&world, "c", &[]).1.is_empty(),
+        "both lite topics have a message in flight"
+    );
     acknowledge(&world, &first[1]);
     assert_eq!(texts(&pop(&world, "c", &[("pollTime", "3000")]).1), ["b 2 0"]);
-    // One that is not acknowledged comes again, with the next behind it.
+    // An unacknowledged message is redelivered, followed by the next one.
     let started = world.simulation.now();
     let (_, a) = pop(&world, "c", &[("pollTime", "20000")]);
     assert_eq!(texts(&a), ["a 1 1", "a 2 0"]);
     assert!(world.simulation.now() - started > Duration::from_secs(5));
-    // One that its consumer has left untried was no delivery.
+    // A message that is returned with `suspend` does not count as a delivery.
     let change = RequestCode::CHANGE_MESSAGE_INVISIBLETIME;
     for message in &a {
         let changed = of_receipt(&world, change, message, &[("invisibleTime", "0"), ("suspend", "true")]);
@@ -172,14 +175,14 @@ fn each_lite_topic_is_given_in_order_and_holds_up_no_other() {
 }
 
 #[test]
-fn a_client_that_waits_is_told_of_messages_and_one_that_leaves_makes_room() {
+fn a_held_pop_is_woken_and_another_client_takes_over_after_an_unsubscribe() {
     let world = world("", "", "");
-    done(&subscribe(&world, "c", "COMPLETE_ADD", r#""a""#));
-    done(&subscribe(&world, "d", "COMPLETE_ADD", r#""a""#));
+    assert_ok(&subscribe(&world, "c", "COMPLETE_ADD", r#""a""#));
+    assert_ok(&subscribe(&world, "d", "COMPLETE_ADD", r#""a""#));
     let mut later = String::new();
     properties::push(&mut later, names::LITE_TOPIC, "a");
     properties::push(&mut later, names::TIMER_DELAY_MS, "4000");
-    done(&world.send_with("P", 2, &later, b"later"));
+    assert_ok(&world.send_with("P", 2, &later, b"later"));
     let started = world.simulation.now();
     let (_, got) = pop(&world, "c", &[("pollTime", "20000"), ("invisibleTime", "600000")]);
     assert_eq!(texts(&got), ["a later 0"]);
@@ -189,38 +192,38 @@ fn a_client_that_waits_is_told_of_messages_and_one_that_leaves_makes_room() {
         "{took:?}"
     );
     acknowledge(&world, &got[0]);
-    done(&subscribe(&world, "c", "COMPLETE_REMOVE", ""));
-    done(&send(&world, "a", "next"));
+    assert_ok(&subscribe(&world, "c", "COMPLETE_REMOVE", ""));
+    assert_ok(&send(&world, "a", "next"));
     assert_eq!(pop(&world, "c", &[]).0, ResponseCode::POLLING_TIMEOUT);
     assert_eq!(texts(&pop(&world, "d", &[]).1), ["a next 0"]);
 }
 
 #[test]
-fn a_lite_topic_ends_so_long_after_its_last_message_and_may_begin_again() {
+fn an_idle_lite_topic_expires_and_can_be_recreated() {
     let lines = "minLiteTTl=60000\nliteTtlCheckInterval=10000\nliteSubscriptionCheckTimeoutMills=100000000\n";
     let world = world(lines, ",+lite.topic.expiration=5", "");
-    done(&subscribe(&world, "c", "COMPLETE_ADD", r#""a""#));
-    done(&send(&world, "a", "old"));
+    assert_ok(&subscribe(&world, "c", "COMPLETE_ADD", r#""a""#));
+    assert_ok(&send(&world, "a", "old"));
     let (_, got) = pop(&world, "c", &[]);
     acknowledge(&world, &got[0]);
     world.run_for(4 * 60);
     assert_eq!(end_of(&world, "a"), 1);
     world.run_for(90);
     assert_eq!(end_of(&world, "a"), 0);
-    done(&send(&world, "a", "new"));
+    assert_ok(&send(&world, "a", "new"));
     let (_, got) = pop(&world, "c", &[("pollTime", "5000")]);
-    assert_eq!(texts(&got), ["a new 0"], "who had subscribed to it still has it");
+    assert_eq!(texts(&got), ["a new 0"], "the subscription survives the expiration");
 }
 
 #[test]
-fn quotas_and_groups_that_are_not_bound_are_told_apart() {
+fn exceeded_quotas_and_unbound_groups_get_distinct_response_codes() {
     let lines = "maxLiteSubscriptionCount=2\nenableLmqQuota=true\nmaxLmqConsumeQueueNum=1\n";
     let world = world(lines, "", "");
-    done(&subscribe(&world, "c", "PARTIAL_ADD", r#""a","b""#));
+    assert_ok(&subscribe(&world, "c", "PARTIAL_ADD", r#""a","b""#));
     let refused = subscribe(&world, "d", "PARTIAL_ADD", r#""a""#);
     assert_eq!(refused.code(), ResponseCode::LITE_SUBSCRIPTION_QUOTA_EXCEEDED);
-    done(&send(&world, "a", "1"));
-    done(&send(&world, "a", "2"));
+    assert_ok(&send(&world, "a", "1"));
+    assert_ok(&send(&world, "a", "2"));
     assert_eq!(send(&world, "b", "1").code(), ResponseCode::LMQ_QUOTA_EXCEEDED);
     assert_eq!(send(&world, "a b", "1").code(), ResponseCode::MESSAGE_ILLEGAL);
     let (code, _) = pop(&world, "c", &[("consumerGroup", "h")]);
@@ -228,9 +231,9 @@ fn quotas_and_groups_that_are_not_bound_are_told_apart() {
 
     let (_, got) = pop(&world, "c", &[("maxMsgNum", "1")]);
     acknowledge(&world, &got[0]);
-    let answer = world.ask(RequestCode::GET_LITE_GROUP_INFO, &[("group", "g"), ("topK", "5")], b"");
-    done(&answer);
-    let info: GetLiteGroupInfoResponseBody = from_slice(answer.0.body()).unwrap();
+    let response = world.request(RequestCode::GET_LITE_GROUP_INFO, &[("group", "g"), ("topK", "5")], b"");
+    assert_ok(&response);
+    let info: GetLiteGroupInfoResponseBody = from_slice(response.0.body()).unwrap();
     let names: Vec<_> = info
         .lag_count_top_k
         .iter()

@@ -1,9 +1,9 @@
 //! Retention deletes segments, but never the live records in them.
 
 use crate::admin::{create_topic, min_offset, ok, runtime_info};
+use crate::pending_messages::{COMMIT, bodies, end, half};
 use crate::pop::{acknowledge, change_time, pop};
-use crate::waiting::{COMMIT, bodies, end, half};
-use crate::world::{Answer, World};
+use crate::world::{Response, World};
 use protocol::request_code::RequestCode;
 use protocol::response_code::ResponseCode;
 
@@ -19,7 +19,7 @@ pub(crate) fn fill(world: &World) {
 }
 
 /// Stores one live record of each kind, and returns the half message.
-fn store_live_records(world: &World) -> Answer {
+fn store_live_records(world: &World) -> Response {
     create_topic(world, "C", 1, "+cleanup.policy=COMPACTION");
     ok(world.send_with("C", 0, "KEYS\u{1}k\u{2}", b"value"));
     ok(world.send_with("timer", 0, "TIMER_DELAY_SEC\u{1}10800\u{2}", b"timer"));
@@ -30,8 +30,8 @@ fn store_live_records(world: &World) -> Answer {
 }
 
 fn compacted_values(world: &World) -> usize {
-    let answer = world.pull("reader", "C", 0, min_offset(world, "C", 0));
-    protocol::message::record::Records::new(answer.0.body()).count()
+    let response = world.pull("reader", "C", 0, min_offset(world, "C", 0));
+    protocol::message::record::Records::new(response.0.body()).count()
 }
 
 #[test]
@@ -47,7 +47,7 @@ fn forced_cleaning_deletes_no_live_record() {
     world.simulation.set_disk_capacity(world.broker, 1 << 30);
     world.simulation.kill(world.broker);
     world.restart();
-    // The first check reads the half message, and with it the offsets by which its producer knows it.
+    // The first transaction check reads the half message, and with it the original offsets that its producer uses.
     world.run_for(11);
     ok(end(&world, &half, "p", COMMIT));
     assert_eq!(bodies(&world, "transaction", 0), ["half"]);
@@ -69,7 +69,7 @@ fn lowering_the_retention_period_deletes_no_live_record() {
     fill(&world);
     world.run_for(2 * 3600);
     ok(end(&world, &half, "p", COMMIT));
-    ok(world.ask(RequestCode::UPDATE_BROKER_CONFIG, &[], b"fileReservedTime=1\n"));
+    ok(world.request(RequestCode::UPDATE_BROKER_CONFIG, &[], b"fileReservedTime=1\n"));
     world.run_for(300);
     assert_eq!(min_offset(&world, "T", 0), 1, "the original segment is deleted");
     world.run_for(2 * 3600);
@@ -134,13 +134,13 @@ fn a_message_that_is_popped_while_it_is_carried_stays_in_flight() {
     let world = World::new(&format!("{SMALL_SEGMENTS}flushDiskType=SYNC_FLUSH\n"), &[]);
     ok(world.send("T", 0, b"in flight"));
     let pop_briefly = || pop(&world, &[("invisibleTime", "1")]).1.len();
-    // A pop meets the short time between the copy's append and its commit only in some rounds.
+    // Only in some rounds does a pop hit the short window between the copy's append and its commit.
     for round in 0..12 {
-        ok(world.ask(RequestCode::UPDATE_BROKER_CONFIG, &[], b"fileReservedTime=72\n"));
+        ok(world.request(RequestCode::UPDATE_BROKER_CONFIG, &[], b"fileReservedTime=72\n"));
         fill(&world);
         world.run_for(3700);
         assert_eq!(pop_briefly(), 1, "round {round}");
-        ok(world.ask(RequestCode::UPDATE_BROKER_CONFIG, &[], b"fileReservedTime=1\n"));
+        ok(world.request(RequestCode::UPDATE_BROKER_CONFIG, &[], b"fileReservedTime=1\n"));
         for _pop in 0..40 {
             pop_briefly();
         }
@@ -176,11 +176,11 @@ fn a_slave_keeps_a_live_record_until_its_master_has_carried_it() {
     fill(&world);
     fill(&world);
     world.run_for(4000);
-    world.ask_slave();
+    world.use_slave();
     assert_eq!(min_offset(&world, "T", 0), 0, "the timer holds the segment");
-    world.ask_master();
-    ok(world.ask(RequestCode::UPDATE_BROKER_CONFIG, &[], b"fileReservedTime=1\n"));
+    world.use_master();
+    ok(world.request(RequestCode::UPDATE_BROKER_CONFIG, &[], b"fileReservedTime=1\n"));
     world.run_for(300);
-    world.ask_slave();
+    world.use_slave();
     assert_eq!(min_offset(&world, "T", 0), 1);
 }

@@ -1,25 +1,22 @@
-//! A whole broker in a simulated world: what takes minutes, a full disk or a damaged one, in milliseconds and the same every time.
-#![expect(
-    clippy::unwrap_used,
-    clippy::panic,
-    reason = "a test stops where something is not as it should be"
-)]
+//! Deterministic tests of a whole broker on the simulated runtime. Long waits, full disks and corruption take
+//! milliseconds.
+#![expect(clippy::unwrap_used, clippy::panic, reason = "tests fail by panicking")]
 
 mod admin;
 mod apache_master;
 mod clients;
 mod clock_steps;
-mod damage;
+mod controller_mode;
+mod corruption;
 mod deletion;
 mod disk_full;
-mod elected;
 mod filters;
 mod gaps;
 mod imported_transactions;
-mod kinds_of_topics;
 mod lite;
 mod live_records;
 mod overload;
+mod pending_messages;
 mod pop;
 mod pop_lifecycle;
 mod progress_repair;
@@ -28,6 +25,6 @@ mod settings;
 mod static_topics;
 mod store_editor;
 mod table_files;
+mod topic_types;
 mod unavailable_reads;
-mod waiting;
 mod world;

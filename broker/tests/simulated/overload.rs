@@ -1,11 +1,11 @@
-//! What is bounded is refused with a code on which clients wait and try again.
+//! A request that exceeds a limit is rejected with a code that makes clients back off and retry.
 
 use crate::world::World;
 use broker::config::resources::HELD_PULLS_MAX;
 use protocol::response_code::ResponseCode;
 
 #[test]
-fn a_core_holds_a_bounded_number_of_pulls_and_says_so_to_the_next() {
+fn a_pull_over_the_held_pull_limit_gets_system_busy() {
     let world = World::new("", &[]);
     world.send("T", 0, b"one");
     world.hold_pulls("g", "T", 0, 1, HELD_PULLS_MAX);
@@ -16,7 +16,7 @@ fn a_core_holds_a_bounded_number_of_pulls_and_says_so_to_the_next() {
         "{}",
         refused.remark()
     );
-    // A message lets them all go.
+    // A new message wakes all held pulls.
     world.send("T", 0, b"two");
     assert_eq!(world.pull("g", "T", 0, 1).code(), ResponseCode::SUCCESS);
     assert_eq!(world.pull_held("g", "T", 0, 2).code(), ResponseCode::PULL_NOT_FOUND);

@@ -1,6 +1,6 @@
-//! Pop consumers: what they are given, what comes again, and what does not, through kills and power cuts too.
+//! Pop consumption: delivery, acknowledgement and redelivery, including after kills and power losses.
 
-use crate::world::{Answer, World};
+use crate::world::{Response, World};
 use protocol::message::receipt::{PopTexts, ReceiptHandle};
 use protocol::message::record::Records;
 use protocol::request_code::RequestCode;
@@ -8,10 +8,8 @@ use protocol::response_code::ResponseCode;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// Fields of a request.
 type Fields = Vec<(&'static str, String)>;
 
-/// A message that was popped.
 #[derive(Clone, Debug)]
 pub(crate) struct Popped {
     pub(crate) body: String,
@@ -20,8 +18,8 @@ pub(crate) struct Popped {
     receipt: ReceiptHandle,
 }
 
-fn text(answer: &Answer, field: &str) -> String {
-    answer
+fn text(response: &Response, field: &str) -> String {
+    response
         .0
         .ext()
         .get(field)
@@ -29,8 +27,8 @@ fn text(answer: &Answer, field: &str) -> String {
         .unwrap_or_default()
 }
 
-/// Asks for messages of topic T, as Java's client does, and makes the receipts that it makes.
-pub(crate) fn pop(world: &World, more: &[(&str, &str)]) -> (Answer, Vec<Popped>) {
+/// Pops messages from topic T and builds their receipt handles, as Java's client does.
+pub(crate) fn pop(world: &World, more: &[(&str, &str)]) -> (Response, Vec<Popped>) {
     let born = "1";
     let mut fields = vec![
         ("consumerGroup", "g"),
@@ -46,14 +44,14 @@ pub(crate) fn pop(world: &World, more: &[(&str, &str)]) -> (Answer, Vec<Popped>)
         fields.retain(|(known, _)| *known != name);
         fields.push((name, value));
     }
-    let answer = world.ask(RequestCode::POP_MESSAGE, &fields, b"");
+    let response = world.request(RequestCode::POP_MESSAGE, &fields, b"");
     let texts = PopTexts {
-        start_offsets: text(&answer, "startOffsetInfo"),
-        offsets: text(&answer, "msgOffsetInfo"),
-        order_counts: text(&answer, "orderCountInfo"),
+        start_offsets: text(&response, "startOffsetInfo"),
+        offsets: text(&response, "msgOffsetInfo"),
+        order_counts: text(&response, "orderCountInfo"),
     };
     let queues = texts.read().unwrap();
-    let records = Records::new(answer.0.body()).map(|record| {
+    let records = Records::new(response.0.body()).map(|record| {
         let record = record.unwrap();
         let queue = queues
             .iter()
@@ -67,9 +65,9 @@ pub(crate) fn pop(world: &World, more: &[(&str, &str)]) -> (Answer, Vec<Popped>)
             queue_offset,
             receipt: ReceiptHandle {
                 start_offset: queue.start_offset,
-                pop_time: answer.number("popTime"),
-                invisible_time: answer.number("invisibleTime"),
-                revive_queue_id: i32::try_from(answer.number("reviveQid")).unwrap(),
+                pop_time: response.number("popTime"),
+                invisible_time: response.number("invisibleTime"),
+                revive_queue_id: i32::try_from(response.number("reviveQid")).unwrap(),
                 topic: queue.topic,
                 broker_name: "broker-a".to_owned(),
                 queue_id: queue.queue_id,
@@ -83,7 +81,7 @@ pub(crate) fn pop(world: &World, more: &[(&str, &str)]) -> (Answer, Vec<Popped>)
         popped.len(),
         queues.iter().map(|queue| queue.messages.len()).sum::<usize>()
     );
-    (answer, popped)
+    (response, popped)
 }
 
 fn receipt_fields(message: &Popped) -> Vec<(&'static str, String)> {
@@ -96,19 +94,19 @@ fn receipt_fields(message: &Popped) -> Vec<(&'static str, String)> {
     ]
 }
 
-fn ask(world: &World, code: RequestCode, fields: &[(&'static str, String)]) -> Answer {
+fn request(world: &World, code: RequestCode, fields: &[(&'static str, String)]) -> Response {
     let fields: Vec<(&str, &str)> = fields.iter().map(|(name, value)| (*name, value.as_str())).collect();
-    world.ask(code, &fields, b"")
+    world.request(code, &fields, b"")
 }
 
 pub(crate) fn acknowledge(world: &World, message: &Popped) -> ResponseCode {
-    ask(world, RequestCode::ACK_MESSAGE, &receipt_fields(message)).code()
+    request(world, RequestCode::ACK_MESSAGE, &receipt_fields(message)).code()
 }
 
-pub(crate) fn change_time(world: &World, message: &Popped, time_ms: u32) -> Answer {
+pub(crate) fn change_time(world: &World, message: &Popped, time_ms: u32) -> Response {
     let mut fields = receipt_fields(message);
     fields.push(("invisibleTime", time_ms.to_string()));
-    ask(world, RequestCode::CHANGE_MESSAGE_INVISIBLETIME, &fields)
+    request(world, RequestCode::CHANGE_MESSAGE_INVISIBLETIME, &fields)
 }
 
 pub(crate) fn bodies(popped: &[Popped]) -> Vec<&str> {
@@ -122,29 +120,29 @@ fn consumer_offset(world: &World, queue_id: i32) -> i64 {
 }
 
 #[test]
-fn messages_of_all_queues_are_given_once_and_again_when_their_time_is_over() {
+fn messages_are_delivered_once_and_redelivered_after_their_invisible_time() {
     let world = World::new("", &[]);
     for number in 0..8 {
         world.send("T", number % 4, format!("m{number}").as_bytes());
     }
-    let (answer, popped) = pop(&world, &[]);
-    assert_eq!(answer.code(), ResponseCode::SUCCESS, "{}", answer.remark());
+    let (response, popped) = pop(&world, &[]);
+    assert_eq!(response.code(), ResponseCode::SUCCESS, "{}", response.remark());
     assert_eq!(bodies(&popped), ["m0", "m1", "m2", "m3", "m4", "m5", "m6", "m7"]);
-    let (answer, nothing) = pop(&world, &[]);
-    assert_eq!((answer.code(), nothing.len()), (ResponseCode::POLLING_TIMEOUT, 0));
+    let (response, nothing) = pop(&world, &[]);
+    assert_eq!((response.code(), nothing.len()), (ResponseCode::POLLING_TIMEOUT, 0));
 
     let is_kept = |message: &&Popped| message.body == "m2";
     for message in popped.iter().filter(|message| !is_kept(message)) {
         assert_eq!(acknowledge(&world, message), ResponseCode::SUCCESS);
     }
     let offsets: Vec<i64> = (0..4).map(|queue_id| consumer_offset(&world, queue_id)).collect();
-    assert_eq!(offsets, [2, 2, 0, 2], "the first message that is not done");
+    assert_eq!(offsets, [2, 2, 0, 2], "each offset is the first unacknowledged message");
     world.run_for(59);
     assert!(pop(&world, &[]).1.is_empty());
     world.run_for(2);
     let (_, again) = pop(&world, &[]);
     assert_eq!((bodies(&again), again[0].reconsume_times), (vec!["m2"], 1));
-    // A late acknowledgement counts: whoever has consumed it has.
+    // A late acknowledgement is accepted, because the message has been consumed.
     let kept = popped.iter().find(is_kept).unwrap();
     assert_eq!(acknowledge(&world, kept), ResponseCode::SUCCESS);
     world.run_for(61);
@@ -153,7 +151,7 @@ fn messages_of_all_queues_are_given_once_and_again_when_their_time_is_over() {
 }
 
 #[test]
-fn a_pop_waits_for_a_message_and_for_the_end_of_anothers_time() {
+fn a_held_pop_is_woken_when_an_invisible_time_expires() {
     let world = World::new("", &[]);
     world.send("T", 1, b"first");
     let (_, first) = pop(&world, &[("invisibleTime", "5000")]);
@@ -165,7 +163,7 @@ fn a_pop_waits_for_a_message_and_for_the_end_of_anothers_time() {
         took > Duration::from_secs(4) && took < Duration::from_secs(6),
         "{took:?}"
     );
-    // The one who had it first may not keep it longer now; who has it may give it back at once.
+    // The first receipt can no longer change the invisible time. The current one can return the message immediately.
     assert_eq!(change_time(&world, &first[0], 1000).code(), ResponseCode::NO_MESSAGE);
     let changed = change_time(&world, &again[0], 0);
     assert_eq!(
@@ -176,9 +174,9 @@ fn a_pop_waits_for_a_message_and_for_the_end_of_anothers_time() {
     assert_eq!(third[0].reconsume_times, 2);
 
     let started = world.simulation.now();
-    let (answer, nothing) = pop(&world, &[("pollTime", "3000")]);
+    let (response, nothing) = pop(&world, &[("pollTime", "3000")]);
     let took = world.simulation.now() - started;
-    assert_eq!((answer.code(), nothing.len()), (ResponseCode::POLLING_TIMEOUT, 0));
+    assert_eq!((response.code(), nothing.len()), (ResponseCode::POLLING_TIMEOUT, 0));
     assert!(
         took >= Duration::from_secs(3) && took < Duration::from_secs(4),
         "{took:?}"
@@ -186,37 +184,39 @@ fn a_pop_waits_for_a_message_and_for_the_end_of_anothers_time() {
     assert_eq!(
         pop(&world, &[("consumerGroup", "h"), ("pollTime", "3000")]).1.len(),
         1,
-        "another group has its own"
+        "another group pops independently"
     );
 }
 
 #[test]
-fn who_waits_is_counted_and_one_too_many_is_told_so() {
+fn the_polling_limit_applies_and_notification_and_peek_consume_nothing() {
     let world = World::new("popPollingSize=0\n", &[]);
     world.send("T", 0, b"x");
     assert_eq!(pop(&world, &[]).1.len(), 1);
-    let (answer, _) = pop(&world, &[("pollTime", "3000")]);
-    assert_eq!(answer.code(), ResponseCode::POLLING_FULL);
-    let place = [("consumerGroup", "g"), ("topic", "T"), ("queueId", "-1")];
+    let (response, _) = pop(&world, &[("pollTime", "3000")]);
+    assert_eq!(response.code(), ResponseCode::POLLING_FULL);
+    let queue_fields = [("consumerGroup", "g"), ("topic", "T"), ("queueId", "-1")];
     assert_eq!(
-        world.ask(RequestCode::POLLING_INFO, &place, b"").number("pollingNum"),
+        world
+            .request(RequestCode::POLLING_INFO, &queue_fields, b"")
+            .number("pollingNum"),
         0
     );
-    let mut notification = place.to_vec();
+    let mut notification = queue_fields.to_vec();
     notification.extend([("pollTime", "0"), ("bornTime", "1")]);
     assert_eq!(
-        text(&world.ask(RequestCode::NOTIFICATION, &notification, b""), "hasMsg"),
+        text(&world.request(RequestCode::NOTIFICATION, &notification, b""), "hasMsg"),
         "false"
     );
     world.send("T", 3, b"y");
     assert_eq!(
-        text(&world.ask(RequestCode::NOTIFICATION, &notification, b""), "hasMsg"),
+        text(&world.request(RequestCode::NOTIFICATION, &notification, b""), "hasMsg"),
         "true"
     );
-    let mut peek = place.to_vec();
+    let mut peek = queue_fields.to_vec();
     peek.push(("maxMsgNums", "9"));
     for _ in 0..2 {
-        let peeked = world.ask(RequestCode::PEEK_MESSAGE, &peek, b"");
+        let peeked = world.request(RequestCode::PEEK_MESSAGE, &peek, b"");
         assert_eq!(
             (peeked.code(), Records::new(peeked.0.body()).count()),
             (ResponseCode::SUCCESS, 1)
@@ -226,7 +226,7 @@ fn who_waits_is_counted_and_one_too_many_is_told_so() {
 }
 
 #[test]
-fn a_group_in_order_has_one_hand_a_queue() {
+fn an_orderly_pop_blocks_its_queue_while_messages_are_in_flight() {
     let world = World::new("", &[]);
     for body in ["a", "b", "c"] {
         world.send("T", 1, body.as_bytes());
@@ -243,7 +243,10 @@ fn a_group_in_order_has_one_hand_a_queue() {
     };
     let first = ordered("one", "2");
     assert_eq!(bodies(&first), ["a", "b"]);
-    assert!(ordered("two", "2").is_empty(), "the queue waits for them");
+    assert!(
+        ordered("two", "2").is_empty(),
+        "the queue is blocked while messages are in flight"
+    );
     let repeated = ordered("one", "2");
     assert_eq!((bodies(&repeated), repeated[0].reconsume_times), (vec!["a", "b"], 0));
     assert_eq!(acknowledge(&world, &repeated[0]), ResponseCode::SUCCESS);
@@ -254,7 +257,7 @@ fn a_group_in_order_has_one_hand_a_queue() {
     assert_eq!(
         acknowledge(&world, &repeated[1]),
         ResponseCode::NO_MESSAGE,
-        "another one is at it now"
+        "the message was redelivered to another consumer"
     );
     for message in &again {
         assert_eq!(acknowledge(&world, message), ResponseCode::SUCCESS);
@@ -263,7 +266,7 @@ fn a_group_in_order_has_one_hand_a_queue() {
 }
 
 #[test]
-fn a_group_changes_between_pull_and_pop_and_loses_no_place() {
+fn a_group_keeps_its_offset_when_it_switches_between_pull_and_pop() {
     let world = World::new("", &[]);
     for number in 0..6 {
         world.send("T", 0, format!("m{number}").as_bytes());
@@ -274,19 +277,19 @@ fn a_group_changes_between_pull_and_pop_and_loses_no_place() {
     assert_eq!(bodies(&popped), ["m2", "m3"]);
     acknowledge(&world, &popped[1]);
     assert_eq!(consumer_offset(&world, 0), 2);
-    // A pull consumer takes over, and is done with all but the last.
+    // A pull consumer takes over, and commits all but the last message.
     world.commit("g", "T", 0, 5);
     let (_, popped) = pop(&world, &[]);
     assert_eq!(bodies(&popped), ["m5"]);
     acknowledge(&world, &popped[0]);
     assert_eq!(consumer_offset(&world, 0), 6);
-    // Sent back by an operator or by itself, it gets all again.
+    // After a rewind, by an operator or by the group itself, the messages are redelivered.
     world.commit("g", "T", 0, 4);
     assert_eq!(bodies(&pop(&world, &[]).1), ["m4", "m5"]);
 }
 
 #[test]
-fn what_a_filter_does_not_want_is_done() {
+fn filtered_messages_count_as_consumed() {
     let world = World::new("", &[]);
     for number in 0..2000 {
         world.send_tagged("T", 0, if number == 1500 { "b" } else { "a" });
@@ -302,7 +305,7 @@ fn what_a_filter_does_not_want_is_done() {
 }
 
 #[test]
-fn receipts_that_are_none_are_refused_and_harm_nobody() {
+fn invalid_receipts_are_refused_without_side_effects() {
     let world = World::new("", &[]);
     for _ in 0..3 {
         world.send("T", 0, b"x");
@@ -311,7 +314,7 @@ fn receipts_that_are_none_are_refused_and_harm_nobody() {
     let refused = |change: &dyn Fn(&mut Fields)| {
         let mut fields = receipt_fields(&popped[0]);
         change(&mut fields);
-        ask(&world, RequestCode::ACK_MESSAGE, &fields).code()
+        request(&world, RequestCode::ACK_MESSAGE, &fields).code()
     };
     assert_eq!(
         refused(&|fields| fields[3].1 = "no receipt".to_owned()),
@@ -342,13 +345,13 @@ fn receipts_that_are_none_are_refused_and_harm_nobody() {
         );
     }
     assert_eq!(acknowledge(&world, &popped[0]), ResponseCode::SUCCESS);
-    assert_eq!(pop(&world, &[]).1.len(), 2, "the others are still there");
+    assert_eq!(pop(&world, &[]).1.len(), 2, "the other messages are unaffected");
 }
 
-/// Small numbers that look random, the same for the same seed.
-struct Dice(u64);
+/// A seeded pseudo-random number generator.
+struct Rng(u64);
 
-impl Dice {
+impl Rng {
     fn below(&mut self, limit: u64) -> u64 {
         self.0 = self
             .0
@@ -358,62 +361,65 @@ impl Dice {
     }
 }
 
-/// Sends, pops, acknowledges and lets time pass while the broker dies now and then; then all that is left is consumed.
-fn survive(seed: u64, lines: &str, die: impl Fn(&World)) {
+/// Randomly sends, pops, acknowledges, advances time and kills the broker, then consumes all remaining messages.
+fn survive(seed: u64, lines: &str, kill: impl Fn(&World)) {
     let world = World::new(lines, &[]);
-    let mut dice = Dice(seed);
+    let mut rng = Rng(seed);
     let mut sent = BTreeSet::new();
-    let mut in_hand: Vec<Popped> = Vec::new();
+    let mut in_flight: Vec<Popped> = Vec::new();
     let mut done: BTreeMap<String, u32> = BTreeMap::new();
     let mut next = 0;
-    let take = |in_hand: &mut Vec<Popped>, done: &BTreeMap<String, u32>| {
+    let take = |in_flight: &mut Vec<Popped>, done: &BTreeMap<String, u32>| {
         let (_, popped) = pop(&world, &[("invisibleTime", "3000"), ("maxMsgNums", "5")]);
         for message in popped {
             assert!(
                 !done.contains_key(&message.body),
-                "{} came again after it was acknowledged: seed {seed}",
+                "{} was redelivered after it was acknowledged: seed {seed}",
                 message.body
             );
-            in_hand.push(message);
+            in_flight.push(message);
         }
     };
     for _step in 0..60 {
-        match dice.below(10) {
+        match rng.below(10) {
             0..=2 => {
                 let body = format!("m{next}");
                 next += 1;
-                let queue_id = i32::try_from(dice.below(4)).unwrap();
+                let queue_id = i32::try_from(rng.below(4)).unwrap();
                 if world.send("T", queue_id, body.as_bytes()).code() == ResponseCode::SUCCESS {
                     sent.insert(body);
                 }
             }
-            3..=5 => take(&mut in_hand, &done),
-            6 | 7 if !in_hand.is_empty() => {
-                let which = usize::try_from(dice.below(in_hand.len() as u64)).unwrap();
-                let message = in_hand.swap_remove(which);
+            3..=5 => take(&mut in_flight, &done),
+            6 | 7 if !in_flight.is_empty() => {
+                let which = usize::try_from(rng.below(in_flight.len() as u64)).unwrap();
+                let message = in_flight.swap_remove(which);
                 if acknowledge(&world, &message) == ResponseCode::SUCCESS {
                     *done.entry(message.body).or_default() += 1;
                 }
             }
-            8 => world.simulation.run_for(Duration::from_millis(dice.below(2500))),
-            9 => die(&world),
+            8 => world.simulation.run_for(Duration::from_millis(rng.below(2500))),
+            9 => kill(&world),
             _ => {}
         }
     }
     for _round in 0..40 {
         world.run_for(1);
-        take(&mut in_hand, &done);
-        for message in std::mem::take(&mut in_hand) {
+        take(&mut in_flight, &done);
+        for message in std::mem::take(&mut in_flight) {
             assert_eq!(acknowledge(&world, &message), ResponseCode::SUCCESS, "seed {seed}");
             *done.entry(message.body).or_default() += 1;
         }
     }
     let left: Vec<&String> = sent.iter().filter(|body| !done.contains_key(*body)).collect();
-    assert!(left.is_empty(), "never given, or never again: {left:?}, seed {seed}");
+    assert!(
+        left.is_empty(),
+        "never delivered or never redelivered: {left:?}, seed {seed}"
+    );
 }
 
 #[test]
-fn killed_again_and_again_nothing_is_lost_and_nothing_comes_after_its_acknowledgement() {
+fn repeated_kills_lose_no_message_and_redeliver_no_acknowledged_one() {
     for seed in 0..12 {
         survive(seed, "", |world| {
             world.simulation.kill(world.broker);
@@ -423,7 +429,7 @@ fn killed_again_and_again_nothing_is_lost_and_nothing_comes_after_its_acknowledg
 }
 
 #[test]
-fn the_same_holds_through_power_cuts_where_each_commit_is_synced() {
+fn power_losses_with_sync_flush_lose_no_message_and_redeliver_no_acknowledged_one() {
     for seed in 100..112 {
         survive(seed, "flushDiskType=SYNC_FLUSH\n", |world| {
             world.simulation.crash(world.broker);

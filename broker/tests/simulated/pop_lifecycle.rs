@@ -1,4 +1,4 @@
-//! Pop state at the edges of a queue's life: empty queues, shrunk topics, recreated topics and groups.
+//! Pop state in edge cases: empty queues, shrunk topics, and recreated topics and groups.
 
 use crate::admin::{create_group, create_topic, delete_group, delete_topic, ok};
 use crate::pop::{acknowledge, bodies, pop};
@@ -28,7 +28,7 @@ fn a_group_has_an_offset_in_queues_that_are_added_to_its_topic() {
     create_topic(&world, "T", 3, "");
     world.simulation.kill(world.broker);
     world.restart();
-    let offsets = ok(world.ask(protocol::request_code::RequestCode::GET_ALL_CONSUMER_OFFSET, &[], b""));
+    let offsets = ok(world.request(protocol::request_code::RequestCode::GET_ALL_CONSUMER_OFFSET, &[], b""));
     let offsets = String::from_utf8_lossy(offsets.0.body()).into_owned();
     assert!(offsets.contains(r#""T@g":{0:0,1:0,2:0}"#), "{offsets}");
 }

@@ -1,21 +1,21 @@
-//! Progress that lies beyond the end of its queue skips no message after a start.
+//! Progress beyond the end of its queue is rewound at startup, so that no message is skipped.
 
 use crate::admin::{create_group, ok};
+use crate::pending_messages::{bodies, half};
 use crate::pop::pop;
 use crate::store_editor::{Record, append};
-use crate::waiting::{bodies, half};
 use crate::world::World;
 use broker::metadata::meta::pop::{OutEvent, PopChange, PopEvent};
 use broker::metadata::meta::{DelayProgress, Meta};
 use protocol::message::waiting::Done;
 use protocol::model::{QueueId, ShardCount, home_shard, names};
 
-fn progress(figures: impl IntoIterator<Item = (i32, i64)>) -> Vec<Record> {
-    let figures = figures.into_iter().map(|(delay_level, queue_offset)| DelayProgress {
+fn progress(offsets: impl IntoIterator<Item = (i32, i64)>) -> Vec<Record> {
+    let offsets = offsets.into_iter().map(|(delay_level, queue_offset)| DelayProgress {
         delay_level,
         queue_offset,
     });
-    vec![Record::Metadata(Meta::DelayProgress(figures.collect()))]
+    vec![Record::Metadata(Meta::DelayProgress(offsets.collect()))]
 }
 
 #[test]

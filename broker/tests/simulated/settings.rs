@@ -1,19 +1,19 @@
 //! Changing the configuration of a running broker.
 
-use crate::world::{Answer, World};
+use crate::world::{Response, World};
 use protocol::request_code::RequestCode;
 use protocol::response_code::ResponseCode;
 
-fn update(world: &World, text: &str) -> Answer {
-    world.ask(RequestCode::UPDATE_BROKER_CONFIG, &[], text.as_bytes())
+fn update(world: &World, text: &str) -> Response {
+    world.request(RequestCode::UPDATE_BROKER_CONFIG, &[], text.as_bytes())
 }
 
-fn records(answer: &Answer) -> usize {
-    protocol::message::record::Records::new(answer.0.body()).count()
+fn records(response: &Response) -> usize {
+    protocol::message::record::Records::new(response.0.body()).count()
 }
 
 #[test]
-fn what_operators_change_holds_at_once() {
+fn configuration_changes_take_effect_immediately() {
     let world = World::new("", &[]);
     for _ in 0..5 {
         world.send("T", 0, b"body");
@@ -44,7 +44,7 @@ fn what_operators_change_holds_at_once() {
 }
 
 #[test]
-fn what_cannot_change_is_refused_by_name_and_nothing_of_it_is_done() {
+fn an_invalid_update_names_the_key_and_changes_nothing() {
     let world = World::new("", &[]);
     world.send("T", 0, b"body");
     for (text, named) in [
@@ -63,16 +63,16 @@ fn what_cannot_change_is_refused_by_name_and_nothing_of_it_is_done() {
 }
 
 #[test]
-fn a_request_that_is_not_served_says_why() {
+fn an_unsupported_request_is_refused_with_a_reason() {
     let world = World::new("", &[]);
-    let refused = world.ask(RequestCode::EXCHANGE_BROKER_HA_INFO, &[], b"");
+    let refused = world.request(RequestCode::EXCHANGE_BROKER_HA_INFO, &[], b"");
     assert_eq!(refused.code(), ResponseCode::REQUEST_CODE_NOT_SUPPORTED);
     assert_eq!(
         refused.remark(),
         " request type 906 not supported: slaves learn all of that when they connect to the HA port"
     );
     assert_eq!(
-        world.ask(RequestCode(31_337), &[], b"").remark(),
+        world.request(RequestCode(31_337), &[], b"").remark(),
         " request type 31337 not supported"
     );
 }

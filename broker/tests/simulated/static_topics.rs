@@ -1,6 +1,6 @@
-//! A static topic whose queue moves from one queue of the broker to another: what clients see of it, old ones too.
+//! A static topic whose logical queue moves between two queues of one broker, as seen by current and old clients.
 
-use crate::world::{Answer, World};
+use crate::world::{Response, World};
 use protocol::body::from_slice;
 use protocol::body::route::{LogicQueueItem, QueueMapping};
 use protocol::body::to_java_json;
@@ -11,8 +11,8 @@ use protocol::response_code::ResponseCode;
 
 const TOPIC: &str = "Static";
 
-/// Makes logical queue 0 of these parts: queue and logical offset, oldest first.
-fn map(world: &World, epoch: i64, parts: &[(i32, i64)]) -> Answer {
+/// Maps logical queue 0 to these parts, each a queue ID and a logical start offset, oldest first.
+fn map(world: &World, epoch: i64, parts: &[(i32, i64)]) -> Response {
     let chain = (0..).zip(parts);
     let chain =
         chain.map(|(generation, &(queue_id, offset))| LogicQueueItem::new(generation, "broker-a", queue_id, offset));
@@ -25,7 +25,7 @@ fn map(world: &World, epoch: i64, parts: &[(i32, i64)]) -> Answer {
         ..QueueMapping::default()
     };
     let queues = parts.len().to_string();
-    make(
+    update_topic(
         world,
         RequestCode::UPDATE_AND_CREATE_STATIC_TOPIC,
         &queues,
@@ -33,7 +33,7 @@ fn map(world: &World, epoch: i64, parts: &[(i32, i64)]) -> Answer {
     )
 }
 
-fn make(world: &World, code: RequestCode, queues: &str, body: &[u8]) -> Answer {
+fn update_topic(world: &World, code: RequestCode, queues: &str, body: &[u8]) -> Response {
     let fields = [
         ("topic", TOPIC),
         ("defaultTopic", "TBW102"),
@@ -43,11 +43,11 @@ fn make(world: &World, code: RequestCode, queues: &str, body: &[u8]) -> Answer {
         ("topicFilterType", "SINGLE_TAG"),
         ("order", "false"),
     ];
-    world.ask(code, &fields, body)
+    world.request(code, &fields, body)
 }
 
-/// Sends as a client that knows logical queues.
-fn send(world: &World, properties: &str, body: &str) -> Answer {
+/// Sends as a client that supports logical queues.
+fn send(world: &World, properties: &str, body: &str) -> Response {
     let fields = [
         ("producerGroup", "p"),
         ("topic", TOPIC),
@@ -60,34 +60,34 @@ fn send(world: &World, properties: &str, body: &str) -> Answer {
         ("properties", properties),
         ("bname", "broker-a"),
     ];
-    let answer = world.ask(RequestCode::SEND_MESSAGE, &fields, body.as_bytes());
-    assert_eq!(answer.code(), ResponseCode::SUCCESS, "{}", answer.remark());
-    answer
+    let response = world.request(RequestCode::SEND_MESSAGE, &fields, body.as_bytes());
+    assert_eq!(response.code(), ResponseCode::SUCCESS, "{}", response.remark());
+    response
 }
 
-fn pull(world: &World, offset: i64) -> Answer {
+fn pull(world: &World, offset: i64) -> Response {
     let more = [("sysFlag", "4"), ("subscription", "*"), ("bname", "__syslo__global__")];
     world.pull_with("g", TOPIC, (0, offset), &more)
 }
 
-/// Logical offset and body of all messages, as a consumer reads them that goes on where it is told to.
+/// The logical offset and body of every message, read by following `nextBeginOffset`.
 fn read_all(world: &World) -> Vec<(i64, String)> {
     let (mut got, mut next) = (Vec::new(), 0);
     loop {
-        let answer = pull(world, next);
-        for record in Records::new(answer.0.body()) {
+        let response = pull(world, next);
+        for record in Records::new(response.0.body()) {
             let record = record.unwrap();
-            let offset = record.queue_offset.0 + answer.number("offsetDelta");
+            let offset = record.queue_offset.0 + response.number("offsetDelta");
             got.push((offset, String::from_utf8(record.body.to_vec()).unwrap()));
         }
-        if answer.number("nextBeginOffset") == next {
+        if response.number("nextBeginOffset") == next {
             return got;
         }
-        next = answer.number("nextBeginOffset");
+        next = response.number("nextBeginOffset");
     }
 }
 
-fn ask(world: &World, code: RequestCode, more: &[(&str, &str)]) -> Answer {
+fn request(world: &World, code: RequestCode, more: &[(&str, &str)]) -> Response {
     let mut fields = vec![
         ("topic", TOPIC),
         ("queueId", "0"),
@@ -95,12 +95,12 @@ fn ask(world: &World, code: RequestCode, more: &[(&str, &str)]) -> Answer {
         ("bname", "broker-a"),
     ];
     fields.extend_from_slice(more);
-    let answer = world.ask(code, &fields, b"");
-    assert_eq!(answer.code(), ResponseCode::SUCCESS, "{}", answer.remark());
-    answer
+    let response = world.request(code, &fields, b"");
+    assert_eq!(response.code(), ResponseCode::SUCCESS, "{}", response.remark());
+    response
 }
 
-fn has(got: &[(i64, String)], wanted: &[(i64, &str)]) {
+fn assert_messages(got: &[(i64, String)], wanted: &[(i64, &str)]) {
     let got: Vec<(i64, &str)> = got.iter().map(|(offset, body)| (*offset, &**body)).collect();
     assert_eq!(got, wanted);
 }
@@ -110,26 +110,29 @@ fn a_queue_keeps_number_offsets_and_messages_when_it_is_moved() {
     let world = World::on_cores(2, "", &[]);
     assert_eq!(map(&world, 1, &[(0, 0)]).code(), ResponseCode::SUCCESS);
     for (offset, body) in (0..).zip(["a", "b", "c"]) {
-        let answer = send(&world, "", body);
-        assert_eq!((answer.number("queueId"), answer.number("queueOffset")), (0, offset));
+        let response = send(&world, "", body);
+        assert_eq!(
+            (response.number("queueId"), response.number("queueOffset")),
+            (0, offset)
+        );
     }
     send(&world, "TIMER_DELAY_MS\u{1}5000\u{2}", "late");
 
-    // The first step of a move: the new queue takes messages, and nobody can say yet where they stand.
-    let answer = map(&world, 2, &[(0, 0), (1, -1)]);
-    assert_eq!(answer.code(), ResponseCode::SUCCESS, "{}", answer.remark());
+    // The first step of a move: the new queue accepts messages, but their logical offsets are not decided yet.
+    let response = map(&world, 2, &[(0, 0), (1, -1)]);
+    assert_eq!(response.code(), ResponseCode::SUCCESS, "{}", response.remark());
     assert_eq!(send(&world, "", "d").number("queueOffset"), -1);
     let waits = pull(&world, 3);
     assert_eq!(
         (waits.code(), waits.number("nextBeginOffset")),
         (ResponseCode::PULL_NOT_FOUND, 3)
     );
-    let config = ask(&world, RequestCode::GET_TOPIC_CONFIG, &[("lo", "true")]);
+    let config = request(&world, RequestCode::GET_TOPIC_CONFIG, &[("lo", "true")]);
     let config: TopicConfigAndQueueMapping = from_slice(config.0.body()).unwrap();
     assert_eq!(config.config.write_queue_nums, 2);
     assert_eq!(config.mapping_detail.unwrap().parts(0).unwrap()[0].end_offset, 3);
 
-    // The last one.
+    // The last step decides the new part's start offset.
     assert_eq!(map(&world, 2, &[(0, 0), (1, 10)]).code(), ResponseCode::SUCCESS);
     let moves_on = pull(&world, 3);
     assert_eq!(
@@ -138,15 +141,15 @@ fn a_queue_keeps_number_offsets_and_messages_when_it_is_moved() {
     );
     assert_eq!(send(&world, "", "e").number("queueOffset"), 11);
     let so_far = [(0, "a"), (1, "b"), (2, "c"), (10, "d"), (11, "e")];
-    has(&read_all(&world), &so_far);
+    assert_messages(&read_all(&world), &so_far);
     world.run_for(8);
     let all = [&so_far[..], &[(12, "late")]].concat();
-    has(&read_all(&world), &all);
+    assert_messages(&read_all(&world), &all);
 
     world.simulation.kill(world.broker);
     world.restart();
-    has(&read_all(&world), &all);
-    let number = |code, more: &[(&str, &str)]| ask(&world, code, more).number("offset");
+    assert_messages(&read_all(&world), &all);
+    let number = |code, more: &[(&str, &str)]| request(&world, code, more).number("offset");
     assert_eq!(number(RequestCode::GET_MIN_OFFSET, &[]), 0);
     assert_eq!(number(RequestCode::GET_MAX_OFFSET, &[]), 13);
     assert_eq!(
@@ -154,16 +157,16 @@ fn a_queue_keeps_number_offsets_and_messages_when_it_is_moved() {
         0
     );
     for offset in ["2", "11", "1"] {
-        ask(&world, RequestCode::UPDATE_CONSUMER_OFFSET, &[("commitOffset", offset)]);
-        let told = number(RequestCode::QUERY_CONSUMER_OFFSET, &[]);
-        assert_eq!(told.to_string(), offset, "back too");
+        request(&world, RequestCode::UPDATE_CONSUMER_OFFSET, &[("commitOffset", offset)]);
+        let committed = number(RequestCode::QUERY_CONSUMER_OFFSET, &[]);
+        assert_eq!(committed.to_string(), offset, "offsets can move in both directions");
     }
 
-    // A client of 4.x sees the queues of the broker, and what it sends to the old one comes to the new one.
+    // A 4.x client sees the physical queues, and its sends to the old queue are stored in the new one.
     assert_eq!(world.pull("old", TOPIC, 0, 0).number("maxOffset"), 3);
     assert_eq!(world.pull("old", TOPIC, 1, 0).number("maxOffset"), 3);
     assert_eq!(world.send(TOPIC, 0, b"f").code(), ResponseCode::SUCCESS);
-    has(&read_all(&world)[6..], &[(13, "f")]);
+    assert_messages(&read_all(&world)[6..], &[(13, "f")]);
 }
 
 #[test]
@@ -172,22 +175,22 @@ fn queues_that_would_lose_messages_are_refused() {
     assert_eq!(map(&world, 5, &[(0, 0)]).code(), ResponseCode::SUCCESS);
     send(&world, "", "a");
     for (epoch, parts) in [(4, &[(0, 0)][..]), (6, &[(1, 0)]), (6, &[(0, 7)]), (6, &[])] {
-        let answer = map(&world, epoch, parts);
+        let response = map(&world, epoch, parts);
         assert_eq!(
-            answer.code(),
+            response.code(),
             ResponseCode::INVALID_PARAMETER,
             "{epoch} {parts:?}: {}",
-            answer.remark()
+            response.remark()
         );
     }
-    let more = make(&world, RequestCode::UPDATE_AND_CREATE_TOPIC, "8", b"");
+    let more = update_topic(&world, RequestCode::UPDATE_AND_CREATE_TOPIC, "8", b"");
     assert_eq!(more.code(), ResponseCode::INVALID_PARAMETER);
     assert!(more.remark().contains("remappingStaticTopic"), "{}", more.remark());
-    has(&read_all(&world), &[(0, "a")]);
+    assert_messages(&read_all(&world), &[(0, "a")]);
 }
 
 #[test]
-fn a_part_without_messages_is_forgotten_so_that_its_broker_may_go() {
+fn an_expired_part_is_removed_from_the_mapping() {
     let world = World::new(
         "fileReservedTime=1\ndeleteWhen=0;1;2;3;4;5;6;7;8;9;10;11;12;13;14;15;16;17;18;19;20;21;22;23\n\
          mappedFileSizeCommitLog=1048576\nmaxMessageSize=500000\n",
@@ -202,9 +205,9 @@ fn a_part_without_messages_is_forgotten_so_that_its_broker_may_go() {
         }
         world.run_for(3600);
     }
-    let config = ask(&world, RequestCode::GET_TOPIC_CONFIG, &[("lo", "true")]);
+    let config = request(&world, RequestCode::GET_TOPIC_CONFIG, &[("lo", "true")]);
     let config: TopicConfigAndQueueMapping = from_slice(config.0.body()).unwrap();
     assert_eq!(config.mapping_detail.unwrap().parts(0).unwrap().len(), 1);
     send(&world, "", "new");
-    has(&read_all(&world), &[(10, "new")]);
+    assert_messages(&read_all(&world), &[(10, "new")]);
 }

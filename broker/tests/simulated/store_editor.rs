@@ -1,11 +1,11 @@
-//! Writes into the store of a stopped broker what only an import or an earlier release would write.
+//! Edits the store of a stopped broker, to add records that only an import or an earlier release would write.
 
 use crate::world::{LIMIT, STORE, World};
 use broker::metadata::meta::Meta;
 use engine::{Hooks, NewMessage, Shard, StoreOptions};
 use protocol::model::{PhysicalOffset, QueueId, ShardCount, home_shard};
 
-/// What to append to the home shard of a queue.
+/// A record to append to the home shard of a queue.
 pub(crate) enum Record {
     Message { properties: String, body: String },
     Metadata(Meta),

@@ -1,4 +1,4 @@
-//! `config/*.json`: written for people and tools, taken into a store that is empty.
+//! The `config/*.json` files: exported for operators and tools, and imported into an empty store.
 
 use crate::world::World;
 use protocol::response_code::ResponseCode;
@@ -19,7 +19,7 @@ const APACHES: &[(&str, &str)] = &[
 ];
 
 #[test]
-fn the_files_follow_the_tables_and_a_clean_stop_leaves_none_behind() {
+fn the_files_track_the_tables_and_are_current_after_a_clean_stop() {
     let world = World::new("", &[]);
     world.send("T", 0, b"one");
     world.pull("g", "T", 0, 0);
@@ -42,7 +42,7 @@ fn the_files_follow_the_tables_and_a_clean_stop_leaves_none_behind() {
 }
 
 #[test]
-fn an_empty_store_takes_apaches_files_and_no_group_misses_a_message() {
+fn an_empty_store_imports_apaches_files_and_no_group_misses_a_message() {
     let world = World::new(
         "autoCreateTopicEnable=false\nautoCreateSubscriptionGroup=false\n",
         APACHES,
@@ -70,18 +70,18 @@ fn an_empty_store_takes_apaches_files_and_no_group_misses_a_message() {
 }
 
 #[test]
-fn a_store_that_holds_something_takes_no_files() {
+fn a_non_empty_store_imports_no_files() {
     let world = World::new("", APACHES);
     world.send("orders", 0, b"one");
     assert_eq!(world.commit("billing", "orders", 0, 1).code(), ResponseCode::SUCCESS);
     world.simulation.kill(world.broker);
     world.restart();
-    // The files still say 1000 at most: they were not taken again.
+    // The files may still contain offset 1000, but they were not imported again.
     assert_eq!(world.committed("billing", "orders", 0).number("offset"), 1);
 }
 
 #[test]
-fn a_file_that_cannot_be_read_stops_the_start_and_says_where() {
+fn an_invalid_file_fails_startup_with_its_location() {
     let world = World::new(
         "",
         &[("/store/config/consumerOffset.json", "{\"offsetTable\":{\"T@g\":{0:}}}")],
@@ -106,7 +106,7 @@ fn a_file_that_cannot_be_read_stops_the_start_and_says_where() {
 }
 
 #[test]
-fn a_crash_while_files_are_taken_takes_them_again() {
+fn an_import_is_repeated_after_a_crash() {
     for milliseconds in [1, 3, 5, 8, 12, 20] {
         let world = World::new(
             "autoCreateTopicEnable=false\nautoCreateSubscriptionGroup=false\n",

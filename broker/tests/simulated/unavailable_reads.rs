@@ -1,8 +1,8 @@
 //! A read that fails with a system error delays delivery, and skips nothing.
 
 use crate::admin::{create_topic, ok, runtime_info};
+use crate::pending_messages::{bodies, half};
 use crate::pop::pop;
-use crate::waiting::{bodies, half};
 use crate::world::World;
 use protocol::response_code::ResponseCode;
 use runtime::sim::{MILLION, Transient};

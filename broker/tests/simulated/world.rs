@@ -1,4 +1,4 @@
-//! A broker of one core and two shards, and a client beside it, in a simulated world.
+//! The test fixture: a simulated broker, by default with one core and two shards, and a client.
 
 use broker::config::plan;
 use broker::config::settings::Settings;
@@ -32,14 +32,15 @@ const SLAVE_ADDRESS: &str = "10.0.0.3:10911";
 const SLAVE_CONF: &str = "brokerIP1=10.0.0.3\nbrokerIP2=10.0.0.3\nbindAddress=10.0.0.3\nbrokerName=broker-a\nbrokerId=1\nbrokerRole=SLAVE\n\
                           haMasterAddress=10.0.0.1:10912\nstorePathRootDir=/store\n";
 const CONF_FILE: &str = "/conf/broker.conf";
-/// Virtual time for anything that is waited for.
+/// The timeout of every wait, in virtual time.
 pub(crate) const LIMIT: Duration = Duration::from_secs(60);
-const ANSWER_LIMIT: Duration = Duration::from_secs(30);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// A consumer of queue 2 of topic T that has come to offset 7, when the broker asks it; and a producer that says nothing of its transactions.
+/// Handles the broker's requests to the client. It acts as a consumer at offset 7 in queue 2 of topic T, and as a
+/// producer that never responds to transaction checks.
 #[derive(Default)]
 struct ClientSide {
-    /// Topic and body of the transactions that it was asked about, and of replies that it was given.
+    /// The transaction checks (topic and body) and replies that the client has received.
     checks: Rc<RefCell<Vec<String>>>,
 }
 
@@ -72,11 +73,10 @@ impl Handler for ClientSide {
     }
 }
 
-/// What an answer says.
 #[derive(Debug)]
-pub(crate) struct Answer(pub(crate) Frame);
+pub(crate) struct Response(pub(crate) Frame);
 
-impl Answer {
+impl Response {
     pub(crate) fn code(&self) -> ResponseCode {
         self.0.response_code()
     }
@@ -97,57 +97,57 @@ pub(crate) struct World {
     pub(crate) simulation: Simulation,
     pub(crate) broker: NodeId,
     pub(crate) client: NodeId,
-    /// There after [`World::with_slave`].
+    /// Set by [`World::with_slave`].
     pub(crate) slave: Option<NodeId>,
-    /// The slave has ended to be started again.
-    slave_again: Rc<Cell<bool>>,
-    /// Whom the client asks.
+    /// The slave has exited in order to be restarted.
+    slave_restart: Rc<Cell<bool>>,
+    /// The address to which the client sends requests.
     address: Cell<&'static str>,
-    /// How the last run of the broker ended, if it has: the text of the error.
+    /// The result of the broker's last run, once it has exited.
     pub(crate) ended: Rc<RefCell<Option<Result<(), String>>>>,
-    /// What the next start of the broker reads.
+    /// The configuration for the broker's next start.
     conf: Rc<RefCell<String>>,
-    /// There until the end.
+    /// `None` only during drop.
     rpc: Option<(Connections, RpcClient)>,
     checks: Rc<RefCell<Vec<String>>>,
 }
 
 impl Drop for World {
     fn drop(&mut self) {
-        // Sockets of a simulation end in it.
+        // Simulated sockets must be dropped inside the simulation.
         let rpc = self.rpc.take();
         self.simulation.on(self.client, || drop(rpc));
     }
 }
 
-/// What the cores of a broker share.
+/// The state that the cores share during one run of a broker.
 #[derive(Default)]
-struct Life {
+struct RunState {
     broker: OnceCell<Arc<Broker>>,
     prepared: Notify,
 }
 
-/// Runs a broker of one core until it is asked to stop. Says whether it wants to be started again.
+/// Runs a single-core broker until it stops. Returns whether it requests a restart.
 async fn run_broker(conf: &str, files: &[(&str, &str)]) -> Result<bool, String> {
     run_core((0, 1), Rc::default(), conf, files).await
 }
 
-/// Runs one core of so many; the first one prepares the store.
+/// Runs one of a broker's cores. Core 0 prepares the store.
 async fn run_core(
     (core, cores): (usize, usize),
-    life: Rc<Life>,
+    state: Rc<RunState>,
     conf: &str,
     files: &[(&str, &str)],
 ) -> Result<bool, String> {
     if core == 0 {
         let broker = prepare(cores, conf, files).await?;
         runtime::spawn(start::stop_on_signal(Arc::clone(&broker)));
-        assert!(life.broker.set(broker).is_ok(), "core 0 prepares the store once");
-        life.prepared.notify_waiters();
-    } else if life.broker.get().is_none() {
-        life.prepared.notified().await;
+        assert!(state.broker.set(broker).is_ok(), "core 0 prepares the store once");
+        state.prepared.notify_waiters();
+    } else if state.broker.get().is_none() {
+        state.prepared.notified().await;
     }
-    let broker = Arc::clone(life.broker.get().unwrap());
+    let broker = Arc::clone(state.broker.get().unwrap());
     Arc::clone(&broker)
         .run_core(core)
         .await
@@ -180,18 +180,20 @@ async fn prepare(cores: usize, conf: &str, files: &[(&str, &str)]) -> Result<Arc
         }
     }
     let mut store = plan::store_options(&config, cores);
-    let settings = Settings::new(config)?;
-    let (layout, origin) = start::open_store(&settings, &mut store).await?;
+    let settings = Settings::new(config).map_err(|error| error.to_string())?;
+    let (layout, origin) = start::open_store(&settings, &mut store)
+        .await
+        .map_err(|error| error.to_string())?;
     Ok(Broker::with_origin(settings, layout, cores, origin))
 }
 
-/// `RINGMQ_TEST_SEED` plays the same tests with other delays and in another order of events.
+/// `RINGMQ_TEST_SEED` runs the same tests with different delays and a different order of events.
 pub(crate) fn seed() -> u64 {
     std::env::var("RINGMQ_TEST_SEED").map_or(1, |seed| seed.parse().expect("RINGMQ_TEST_SEED is a number"))
 }
 
 impl World {
-    /// A broker with these lines added to its configuration, on a machine that has these files, and a client.
+    /// Starts a client, and a broker with `lines` added to its configuration and `files` on its disk.
     pub(crate) fn new(lines: &str, files: &'static [(&'static str, &'static str)]) -> World {
         World::with_options(lines, files, Options::default())
     }
@@ -200,7 +202,7 @@ impl World {
         World::build(1, lines, files, options)
     }
 
-    /// The same with a broker of so many cores.
+    /// As [`World::new`], with a broker that has `cores` cores.
     pub(crate) fn on_cores(cores: usize, lines: &str, files: &'static [(&'static str, &'static str)]) -> World {
         World::build(cores, lines, files, Options::default())
     }
@@ -210,17 +212,17 @@ impl World {
         let broker = simulation.node("broker", IpAddr::from([10, 0, 0, 1]));
         let client = simulation.node("client", IpAddr::from([10, 0, 0, 2]));
         let conf = Rc::new(RefCell::new([CONF, lines].concat()));
-        let given = Rc::clone(&conf);
+        let next_conf = Rc::clone(&conf);
         let ended: Rc<RefCell<Option<Result<(), String>>>> = Rc::default();
         let outcome = Rc::clone(&ended);
         simulation.start_cores(broker, cores, move || {
             let (conf, outcome) = (conf.borrow().clone(), Rc::clone(&outcome));
             *outcome.borrow_mut() = None;
-            let life = Rc::<Life>::default();
+            let state = Rc::<RunState>::default();
             move |core| {
-                let (conf, outcome, life) = (conf.clone(), Rc::clone(&outcome), Rc::clone(&life));
+                let (conf, outcome, state) = (conf.clone(), Rc::clone(&outcome), Rc::clone(&state));
                 async move {
-                    let end = run_core((core, cores), life, &conf, files).await;
+                    let end = run_core((core, cores), state, &conf, files).await;
                     if core == 0 {
                         *outcome.borrow_mut() = Some(end.map(drop));
                     }
@@ -240,21 +242,21 @@ impl World {
             broker,
             client,
             slave: None,
-            slave_again: Rc::default(),
+            slave_restart: Rc::default(),
             address: Cell::new(ADDRESS),
             ended,
-            conf: given,
+            conf: next_conf,
             rpc: Some(rpc),
             checks,
         }
     }
 
-    /// A master and a slave of it, each with these lines added to its configuration.
+    /// Starts a master and a slave, each with its lines added to its configuration.
     pub(crate) fn with_slave(lines: &str, slave_lines: &str) -> World {
         let mut world = World::new(lines, &[]);
         let slave = world.simulation.node("slave", IpAddr::from([10, 0, 0, 3]));
         let conf = Rc::new([SLAVE_CONF, slave_lines].concat());
-        let again = Rc::clone(&world.slave_again);
+        let again = Rc::clone(&world.slave_restart);
         world.simulation.start(slave, move || {
             let (conf, again) = (Rc::clone(&conf), Rc::clone(&again));
             async move {
@@ -265,24 +267,24 @@ impl World {
         world
     }
 
-    /// From now on the client asks the slave.
-    pub(crate) fn ask_slave(&self) {
+    /// Directs the client's further requests to the slave.
+    pub(crate) fn use_slave(&self) {
         self.address.set(SLAVE_ADDRESS);
     }
 
-    /// From now on the client asks the master.
-    pub(crate) fn ask_master(&self) {
+    /// Directs the client's further requests to the master.
+    pub(crate) fn use_master(&self) {
         self.address.set(ADDRESS);
     }
 
-    /// Asks again until it is so.
+    /// Polls until the condition holds, for up to 30 s.
     pub(crate) fn await_that(&self, what: &str, holds: impl Fn(&World) -> bool) {
         for _try in 0..300 {
             if holds(self) {
                 return;
             }
             self.simulation.run_for(Duration::from_millis(100));
-            if let Some(slave) = self.slave.filter(|_slave| self.slave_again.take()) {
+            if let Some(slave) = self.slave.filter(|_slave| self.slave_restart.take()) {
                 self.simulation.restart(slave);
             }
         }
@@ -295,7 +297,7 @@ impl World {
         self.ended.borrow().clone().unwrap()
     }
 
-    /// Asks the broker to stop, and waits until it has, in good order.
+    /// Stops the broker and waits for a clean exit.
     pub(crate) fn stop(&self) {
         self.simulation.stop(self.broker);
         assert_eq!(self.await_end(), Ok(()));
@@ -305,7 +307,7 @@ impl World {
         self.simulation.restart(self.broker);
     }
 
-    /// The next start has these lines in its configuration.
+    /// Replaces the added configuration lines for the next start.
     pub(crate) fn configure(&self, lines: &str) {
         *self.conf.borrow_mut() = [CONF, lines].concat();
     }
@@ -326,20 +328,20 @@ impl World {
         Some(String::from_utf8(bytes).unwrap())
     }
 
-    /// Asks the broker, again while nobody listens there yet.
-    pub(crate) fn ask(&self, code: RequestCode, fields: &[(&str, &str)], body: &[u8]) -> Answer {
+    /// Sends a request to the broker, retrying until it responds.
+    pub(crate) fn request(&self, code: RequestCode, fields: &[(&str, &str)], body: &[u8]) -> Response {
         let fields: Vec<(String, String)> = fields.iter().map(|(k, v)| ((*k).to_owned(), (*v).to_owned())).collect();
         let (rpc, body) = (self.rpc.clone().unwrap().1, Bytes::copy_from_slice(body));
         let address = self.address.get();
-        let asked = async move {
+        let call = async move {
             loop {
                 let fill = |out: &mut HeaderWriter<'_>| {
                     for (key, value) in &fields {
                         out.put(key, value);
                     }
                 };
-                match rpc.invoke(address, code, fill, body.clone(), ANSWER_LIMIT).await {
-                    Ok(answer) => return Answer(answer),
+                match rpc.invoke(address, code, fill, body.clone(), RESPONSE_TIMEOUT).await {
+                    Ok(response) => return Response(response),
                     Err(_not_there) => {
                         rpc.disconnect(address);
                         runtime::sleep(Duration::from_millis(50)).await;
@@ -347,29 +349,29 @@ impl World {
                 }
             }
         };
-        match self.simulation.block_on(self.client, asked, LIMIT) {
-            Ok(answer) => answer,
+        match self.simulation.block_on(self.client, call, LIMIT) {
+            Ok(response) => response,
             Err(stopped) => panic!(
-                "{code} was not answered: {stopped}; the broker ended: {:?}",
+                "no response to {code}: {stopped}; broker exit result: {:?}",
                 self.ended.borrow()
             ),
         }
     }
 
-    pub(crate) fn send(&self, topic: &str, queue_id: i32, body: &[u8]) -> Answer {
+    pub(crate) fn send(&self, topic: &str, queue_id: i32, body: &[u8]) -> Response {
         self.send_with(topic, queue_id, "", body)
     }
 
-    pub(crate) fn send_tagged(&self, topic: &str, queue_id: i32, tag: &str) -> Answer {
+    pub(crate) fn send_tagged(&self, topic: &str, queue_id: i32, tag: &str) -> Response {
         self.send_with(topic, queue_id, &format!("TAGS\u{1}{tag}\u{2}"), b"body")
     }
 
-    pub(crate) fn send_delayed(&self, topic: &str, queue_id: i32, level: i32) -> Answer {
+    pub(crate) fn send_delayed(&self, topic: &str, queue_id: i32, level: i32) -> Response {
         self.send_with(topic, queue_id, &format!("DELAY\u{1}{level}\u{2}"), b"body")
     }
 
-    /// With properties as the wire has them: name, 0x01, value, 0x02.
-    pub(crate) fn send_with(&self, topic: &str, queue_id: i32, properties: &str, body: &[u8]) -> Answer {
+    /// Sends with properties in wire format: name, 0x01, value, 0x02.
+    pub(crate) fn send_with(&self, topic: &str, queue_id: i32, properties: &str, body: &[u8]) -> Response {
         self.send_as(RequestCode::SEND_MESSAGE, topic, queue_id, properties, body)
     }
 
@@ -380,7 +382,7 @@ impl World {
         queue_id: i32,
         properties: &str,
         body: &[u8],
-    ) -> Answer {
+    ) -> Response {
         let properties = [properties, "WAIT\u{1}true\u{2}"].concat();
         let queue_id = queue_id.to_string();
         let fields = [
@@ -397,15 +399,15 @@ impl World {
             ("unitMode", "false"),
             ("batch", "false"),
         ];
-        self.ask(code, &fields, body)
+        self.request(code, &fields, body)
     }
 
-    /// A pull of all tags that is not held.
-    pub(crate) fn pull(&self, group: &str, topic: &str, queue_id: i32, offset: i64) -> Answer {
+    /// Pulls all tags, without long polling.
+    pub(crate) fn pull(&self, group: &str, topic: &str, queue_id: i32, offset: i64) -> Response {
         self.pull_tags(group, topic, queue_id, offset, "*")
     }
 
-    pub(crate) fn pull_tags(&self, group: &str, topic: &str, queue_id: i32, offset: i64, tags: &str) -> Answer {
+    pub(crate) fn pull_tags(&self, group: &str, topic: &str, queue_id: i32, offset: i64, tags: &str) -> Response {
         // The pull carries its subscription: bit 2.
         self.pull_with(
             group,
@@ -415,13 +417,13 @@ impl World {
         )
     }
 
-    /// A pull that wants what its group has registered by heartbeat.
-    pub(crate) fn pull_registered(&self, group: &str, topic: &str, queue_id: i32, offset: i64) -> Answer {
+    /// Pulls with the subscription that the group has registered by heartbeat.
+    pub(crate) fn pull_registered(&self, group: &str, topic: &str, queue_id: i32, offset: i64) -> Response {
         self.pull_with(group, topic, (queue_id, offset), &[("sysFlag", "0")])
     }
 
-    /// A pull that may be held for a minute, and is waited for.
-    pub(crate) fn pull_held(&self, group: &str, topic: &str, queue_id: i32, offset: i64) -> Answer {
+    /// Pulls with long polling for up to 20 s, and waits for the response.
+    pub(crate) fn pull_held(&self, group: &str, topic: &str, queue_id: i32, offset: i64) -> Response {
         let more = [
             ("sysFlag", "6"),
             ("subscription", "*"),
@@ -430,7 +432,7 @@ impl World {
         self.pull_with(group, topic, (queue_id, offset), &more)
     }
 
-    /// So many pulls that are held, whose answers nobody waits for.
+    /// Sends `count` long-polling pulls without waiting for their responses.
     pub(crate) fn hold_pulls(&self, group: &str, topic: &str, queue_id: i32, offset: i64, count: usize) {
         let rpc = self.rpc.clone().unwrap().1;
         let fields = [
@@ -456,7 +458,7 @@ impl World {
                     .await
                     .unwrap();
                 if sent % 64 == 0 {
-                    // The network takes its time.
+                    // Let the simulated network drain.
                     runtime::sleep(Duration::from_millis(3)).await;
                 }
             }
@@ -465,8 +467,8 @@ impl World {
         self.simulation.block_on(self.client, send_all, LIMIT).unwrap();
     }
 
-    pub(crate) fn pull_with(&self, group: &str, topic: &str, place: (i32, i64), more: &[(&str, &str)]) -> Answer {
-        let (queue_id, offset) = (place.0.to_string(), place.1.to_string());
+    pub(crate) fn pull_with(&self, group: &str, topic: &str, position: (i32, i64), more: &[(&str, &str)]) -> Response {
+        let (queue_id, offset) = (position.0.to_string(), position.1.to_string());
         let mut fields = vec![
             ("consumerGroup", group),
             ("topic", topic),
@@ -480,13 +482,14 @@ impl World {
         ];
         fields.retain(|(name, _value)| more.iter().all(|(other, _value)| other != name));
         fields.extend_from_slice(more);
-        self.ask(RequestCode::PULL_MESSAGE, &fields, b"")
+        self.request(RequestCode::PULL_MESSAGE, &fields, b"")
     }
 
-    /// A pull of what its group has registered, held for up to an hour; its answer when it has come.
-    pub(crate) fn hold_registered(&self, group: &str, topic: &str, offset: i64) -> Rc<RefCell<Option<Answer>>> {
-        let answer: Rc<RefCell<Option<Answer>>> = Rc::default();
-        let (rpc, kept) = (self.rpc.clone().unwrap().1, Rc::clone(&answer));
+    /// Starts a pull with the group's registered subscription, held for up to an hour. The returned cell receives the
+    /// response.
+    pub(crate) fn hold_registered(&self, group: &str, topic: &str, offset: i64) -> Rc<RefCell<Option<Response>>> {
+        let response: Rc<RefCell<Option<Response>>> = Rc::default();
+        let (rpc, kept) = (self.rpc.clone().unwrap().1, Rc::clone(&response));
         let fields = [
             ("consumerGroup", group.to_owned()),
             ("topic", topic.to_owned()),
@@ -502,15 +505,15 @@ impl World {
             drop(runtime::spawn(async move {
                 let fill = |out: &mut HeaderWriter<'_>| fields.iter().for_each(|(key, value)| out.put(key, value));
                 let hour = Duration::from_secs(3600);
-                let answer = rpc.invoke(ADDRESS, RequestCode::PULL_MESSAGE, fill, Bytes::new(), hour);
-                *kept.borrow_mut() = answer.await.ok().map(Answer);
+                let response = rpc.invoke(ADDRESS, RequestCode::PULL_MESSAGE, fill, Bytes::new(), hour);
+                *kept.borrow_mut() = response.await.ok().map(Response);
             }));
         });
         self.run_for(1);
-        answer
+        response
     }
 
-    pub(crate) fn commit(&self, group: &str, topic: &str, queue_id: i32, offset: i64) -> Answer {
+    pub(crate) fn commit(&self, group: &str, topic: &str, queue_id: i32, offset: i64) -> Response {
         let (queue_id, offset) = (queue_id.to_string(), offset.to_string());
         let fields = [
             ("consumerGroup", group),
@@ -518,10 +521,10 @@ impl World {
             ("queueId", &queue_id),
             ("commitOffset", &offset),
         ];
-        self.ask(RequestCode::UPDATE_CONSUMER_OFFSET, &fields, b"")
+        self.request(RequestCode::UPDATE_CONSUMER_OFFSET, &fields, b"")
     }
 
-    pub(crate) fn committed(&self, group: &str, topic: &str, queue_id: i32) -> Answer {
+    pub(crate) fn committed(&self, group: &str, topic: &str, queue_id: i32) -> Response {
         let queue_id = queue_id.to_string();
         let fields = [
             ("consumerGroup", group),
@@ -529,10 +532,10 @@ impl World {
             ("queueId", queue_id.as_str()),
             ("setZeroIfNotFound", "false"),
         ];
-        self.ask(RequestCode::QUERY_CONSUMER_OFFSET, &fields, b"")
+        self.request(RequestCode::QUERY_CONSUMER_OFFSET, &fields, b"")
     }
 
-    /// A heartbeat of the client as a producer of that group.
+    /// Sends a heartbeat as a producer of this group.
     pub(crate) fn produce(&self, group: &str) {
         let producer = ProducerData {
             group_name: group.to_owned(),
@@ -542,22 +545,22 @@ impl World {
             producer_data_set: vec![producer],
             ..HeartbeatData::default()
         };
-        let answer = self.ask(RequestCode::HEART_BEAT, &[], &to_java_json(&beat));
-        assert_eq!(answer.code(), ResponseCode::SUCCESS);
+        let response = self.request(RequestCode::HEART_BEAT, &[], &to_java_json(&beat));
+        assert_eq!(response.code(), ResponseCode::SUCCESS);
     }
 
-    /// Topic and body of the transactions that the client was asked about, and of replies that it was given.
+    /// The transaction checks (topic and body) and replies that the client has received.
     pub(crate) fn checks(&self) -> Vec<String> {
         self.checks.borrow().clone()
     }
 
-    /// A heartbeat of the client as a consumer of that group.
-    pub(crate) fn heartbeat(&self, data: ConsumerData) -> Answer {
+    /// Sends a heartbeat as a consumer.
+    pub(crate) fn heartbeat(&self, data: ConsumerData) -> Response {
         let beat = HeartbeatData {
             client_id: "10.0.0.2@1".to_owned(),
             consumer_data_set: vec![data].into_iter().collect(),
             ..HeartbeatData::default()
         };
-        self.ask(RequestCode::HEART_BEAT, &[], &to_java_json(&beat))
+        self.request(RequestCode::HEART_BEAT, &[], &to_java_json(&beat))
     }
 }

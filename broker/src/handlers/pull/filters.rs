@@ -1,4 +1,4 @@
-//! Which messages a pull wants: by its own expression, or by the one that its group registered with a heartbeat.
+//! Selects a pull's filter: the expression in the request, or the subscription that its group registered by heartbeat.
 
 use crate::core::Core;
 use crate::handlers::pull::{Forbidden, Refused};
@@ -45,8 +45,9 @@ pub(super) fn of_pull(core: &Core, header: &PullHeader<'_>, group: &Subscription
         return Err(Error::SubscriptionNotExist(header.consumer_group.to_string()).into());
     };
     if subscription.version < header.sub_version {
-        // Its heartbeat is on its way; if the client was sending another one at that moment, it comes half a minute later. Until then
-        // the client gets all messages and takes those with its tags, as it does anyhow. Nobody looks again behind an SQL filter.
+        // The heartbeat with the new subscription is in flight, or follows 30 s later if the client was busy sending
+        // another one. Until then the client gets all messages and filters by tag itself, as it always does. Clients do
+        // not re-evaluate SQL filters, so those pulls are rejected.
         if is_tag_type(expression_type) {
             return Ok(Arc::new(Filter::All));
         }
@@ -59,7 +60,8 @@ pub(super) fn of_pull(core: &Core, header: &PullHeader<'_>, group: &Subscription
     Ok(filter)
 }
 
-/// Messages that are tried again are wanted by the group's filter for the topic they came from; `None` if none of them reads properties.
+/// The filter for a retry topic: each message is matched against the group's filter for its original topic. `None` if
+/// none of those filters reads properties.
 fn of_retries(registered: &Subscriptions) -> Option<Arc<Filter>> {
     let topics: Vec<_> = registered
         .topics

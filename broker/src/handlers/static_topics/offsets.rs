@@ -1,8 +1,9 @@
-//! Questions about offsets of a logical queue that this broker leads: its parts are asked, here and on other brokers, and their answers put together.
+//! Offset requests for a logical queue that this broker leads. Queries the queue's parts, on this broker and others,
+//! and combines their responses.
 
 use crate::core::Core;
 use crate::handlers::offset;
-use crate::handlers::static_topics::{LIMIT, finish, into_frame};
+use crate::handlers::static_topics::{TIMEOUT, finish, into_frame};
 use auth::Principal;
 use bytes::{Bytes, BytesMut};
 use metadata::error::Error;
@@ -30,8 +31,8 @@ use std::future::Future;
 use std::rc::Rc;
 use std::sync::Arc;
 
-/// A question about offsets of a logical queue that this broker leads.
-pub(super) struct Question {
+/// An offset request for a logical queue that this broker leads.
+pub(super) struct OffsetRequest {
     core: Rc<Core>,
     origin: Origin,
     principal: Principal,
@@ -42,9 +43,9 @@ pub(super) struct Question {
     queue: i32,
 }
 
-impl Question {
-    pub(super) fn new(core: &Rc<Core>, request: &Request, topic: &Arc<StaticTopic>, queue: i32) -> Question {
-        Question {
+impl OffsetRequest {
+    pub(super) fn new(core: &Rc<Core>, request: &Request, topic: &Arc<StaticTopic>, queue: i32) -> OffsetRequest {
+        OffsetRequest {
             core: Rc::clone(core),
             origin: request.origin,
             principal: request.principal.clone(),
@@ -56,13 +57,13 @@ impl Question {
         }
     }
 
-    /// The parts whose place in the queue is decided, oldest first.
+    /// The parts whose logical start offset is decided, oldest first.
     fn parts(&self) -> Vec<&LogicQueueItem> {
         let parts = self.topic.mapping.parts(self.queue).unwrap_or_default();
         parts.iter().filter(|part| part.is_decided()).collect()
     }
 
-    pub(super) async fn answer(&self, ext: ExtFields<'_>) -> Outcome {
+    pub(super) async fn respond(&self, ext: ExtFields<'_>) -> Outcome {
         match self.code {
             Code::GET_MAX_OFFSET => self.max(GetMaxOffsetRequest::decode(ext)?).await,
             Code::GET_MIN_OFFSET => self.min(&GetMinOffsetRequest::decode(ext)?).await,
@@ -74,8 +75,8 @@ impl Question {
         }
     }
 
-    /// Asks the broker of a part about it, which may be this one.
-    async fn ask(&self, part: &LogicQueueItem, code: Code, header: &dyn Header) -> Result<Frame, Error> {
+    /// Sends a request about a part to its broker, which may be this one.
+    async fn call_part(&self, part: &LogicQueueItem, code: Code, header: &dyn Header) -> Result<Frame, Error> {
         let topic = &self.topic.mapping.topic;
         let fill = |out: &mut HeaderWriter<'_>| {
             header.encode(out);
@@ -83,11 +84,11 @@ impl Question {
             out.put("bname", &part.bname);
         };
         if part.bname != self.topic.mapping.bname {
-            let place = (&*part.bname, &**topic);
+            let destination = (&*part.bname, &**topic);
             return self
                 .core
                 .other_brokers
-                .request(place, code, fill, Bytes::new(), LIMIT)
+                .request(destination, code, fill, Bytes::new(), TIMEOUT)
                 .await;
         }
         let mut out = BytesMut::new();
@@ -107,15 +108,15 @@ impl Question {
         };
         let queue_id = QueueId::from_wire(part.queue_id).unwrap_or(QueueId::ZERO);
         let home = self.core.map.core_of(self.core.map.home(topic, queue_id));
-        let answer = self.core.call(home, move |core| answer_here(core, request));
-        answer.await.unwrap_or_else(|| Err(Error::stopping()))
+        let response = self.core.call(home, move |core| serve_locally(core, request));
+        response.await.unwrap_or_else(|| Err(Error::stopping()))
     }
 
-    /// The same for questions that have an answer.
-    async fn ask_for<A: Header>(&self, part: &LogicQueueItem, header: &dyn Header) -> Result<A, Error> {
-        let answer = self.ask(part, self.code, header).await?;
-        expect_success(&answer)?;
-        Ok(A::decode(answer.ext())?)
+    /// Sends this request's code to a part and decodes the response header. Fails unless the response is SUCCESS.
+    async fn query_part<A: Header>(&self, part: &LogicQueueItem, header: &dyn Header) -> Result<A, Error> {
+        let response = self.call_part(part, self.code, header).await?;
+        expect_success(&response)?;
+        Ok(A::decode(response.ext())?)
     }
 
     async fn max(&self, header: GetMaxOffsetRequest) -> Outcome {
@@ -125,19 +126,19 @@ impl Question {
             queue_id: last.queue_id,
             ..header
         };
-        let found: GetMaxOffsetResponse = self.ask_for(last, &header).await?;
+        let found: GetMaxOffsetResponse = self.query_part(last, &header).await?;
         let offset = last.to_logical(found.offset);
         Ok(Answer::header(GetMaxOffsetResponse { offset }))
     }
 
-    /// The first part that has messages says it.
+    /// The minimum offset of the first part that has messages.
     async fn min(&self, header: &GetMinOffsetRequest) -> Outcome {
         let parts = self.parts();
         let mut offset = 0;
-        for (place, part) in parts.iter().enumerate() {
+        for (index, part) in parts.iter().enumerate() {
             let (min, max) = self.bounds(part, &header.topic).await?;
             offset = part.to_logical(min);
-            if min < max || place + 1 == parts.len() {
+            if min < max || index + 1 == parts.len() {
                 break;
             }
         }
@@ -150,31 +151,31 @@ impl Question {
             topic: topic.clone(),
             queue_id,
         };
-        let answer = self.ask(part, Code::GET_MIN_OFFSET, &header).await?;
-        expect_success(&answer)?;
-        let min = GetMinOffsetResponse::decode(answer.ext())?.offset;
+        let response = self.call_part(part, Code::GET_MIN_OFFSET, &header).await?;
+        expect_success(&response)?;
+        let min = GetMinOffsetResponse::decode(response.ext())?.offset;
         let header = GetMaxOffsetRequest {
             topic,
             queue_id,
             committed: true,
         };
-        let answer = self.ask(part, Code::GET_MAX_OFFSET, &header).await?;
-        expect_success(&answer)?;
-        Ok((min, GetMaxOffsetResponse::decode(answer.ext())?.offset))
+        let response = self.call_part(part, Code::GET_MAX_OFFSET, &header).await?;
+        expect_success(&response)?;
+        Ok((min, GetMaxOffsetResponse::decode(response.ext())?.offset))
     }
 
-    /// The first part that has a message of that time says it.
+    /// The result from the first part that has a message at or after the timestamp.
     async fn search(&self, header: SearchOffsetRequest) -> Outcome {
         let parts = self.parts();
         let mut offset = 0;
-        for (place, part) in parts.iter().enumerate() {
+        for (index, part) in parts.iter().enumerate() {
             let header = SearchOffsetRequest {
                 queue_id: part.queue_id,
                 ..header.clone()
             };
-            let found: SearchOffsetResponse = self.ask_for(part, &header).await?;
+            let found: SearchOffsetResponse = self.query_part(part, &header).await?;
             offset = part.to_logical(found.offset);
-            if place + 1 == parts.len() || found.offset < self.bounds(part, &header.topic).await?.1 {
+            if index + 1 == parts.len() || found.offset < self.bounds(part, &header.topic).await?.1 {
                 break;
             }
         }
@@ -189,7 +190,7 @@ impl Question {
                 ..header.clone()
             };
             timestamp = self
-                .ask_for::<GetEarliestMsgStoretimeResponse>(part, &header)
+                .query_part::<GetEarliestMsgStoretimeResponse>(part, &header)
                 .await?
                 .timestamp;
             if timestamp >= 0 {
@@ -199,7 +200,7 @@ impl Question {
         Ok(Answer::header(GetEarliestMsgStoretimeResponse { timestamp }))
     }
 
-    /// The newest part in which the group has been says it.
+    /// The group's offset in the newest part in which it has one.
     async fn query_offset(&self, header: QueryConsumerOffsetRequest) -> Outcome {
         let parts = self.parts();
         let never_moved = parts.len() == 1;
@@ -213,24 +214,25 @@ impl Question {
                 },
                 ..header.clone()
             };
-            let answer = self.ask(part, Code::QUERY_CONSUMER_OFFSET, &header).await?;
-            if answer.response_code() == ResponseCode::QUERY_NOT_FOUND {
+            let response = self.call_part(part, Code::QUERY_CONSUMER_OFFSET, &header).await?;
+            if response.response_code() == ResponseCode::QUERY_NOT_FOUND {
                 continue;
             }
-            expect_success(&answer)?;
-            let offset = part.to_logical(QueryConsumerOffsetResponse::decode(answer.ext())?.offset);
+            expect_success(&response)?;
+            let offset = part.to_logical(QueryConsumerOffsetResponse::decode(response.ext())?.offset);
             return Ok(Answer::header(QueryConsumerOffsetResponse { offset }));
         }
         let remark = "Not found, maybe this consumer group boots first";
         Ok(Answer::done().with_code(ResponseCode::QUERY_NOT_FOUND, remark))
     }
 
-    /// Saved where the message is. What later parts say of the group is over then: it has gone back, or they were never read.
+    /// Commits the offset in the part that contains it, and clears the group's offsets in later parts: the group has
+    /// either rewound or never read them.
     pub(super) async fn update_offset(&self, header: UpdateConsumerOffsetRequest) -> Outcome {
         let parts = self.topic.mapping.parts(self.queue).unwrap_or_default();
-        let place = part_at(parts, header.commit_offset).ok_or_else(Error::stopping)?;
-        for (later, part) in parts.iter().enumerate().skip(place) {
-            let commit_offset = if later == place {
+        let index = part_at(parts, header.commit_offset).ok_or_else(Error::stopping)?;
+        for (later, part) in parts.iter().enumerate().skip(index) {
+            let commit_offset = if later == index {
                 part.to_physical(header.commit_offset).max(0)
             } else if self.knows_group(part, &header).await? {
                 -1
@@ -242,7 +244,7 @@ impl Question {
                 commit_offset,
                 ..header.clone()
             };
-            expect_success(&self.ask(part, Code::UPDATE_CONSUMER_OFFSET, &header).await?)?;
+            expect_success(&self.call_part(part, Code::UPDATE_CONSUMER_OFFSET, &header).await?)?;
         }
         Ok(Answer::done())
     }
@@ -254,21 +256,21 @@ impl Question {
             queue_id: part.queue_id,
             set_zero_if_not_found: Some(false),
         };
-        let answer = self.ask(part, Code::QUERY_CONSUMER_OFFSET, &query).await?;
-        Ok(answer.response_code() == ResponseCode::SUCCESS)
+        let response = self.call_part(part, Code::QUERY_CONSUMER_OFFSET, &query).await?;
+        Ok(response.response_code() == ResponseCode::SUCCESS)
     }
 }
 
-fn expect_success(answer: &Frame) -> Result<(), Error> {
-    if answer.response_code() == ResponseCode::SUCCESS {
+fn expect_success(response: &Frame) -> Result<(), Error> {
+    if response.response_code() == ResponseCode::SUCCESS {
         return Ok(());
     }
-    let remark = answer.remark().unwrap_or_default();
-    Err(Error::System(format!("{}: {remark}", answer.response_code())))
+    let remark = response.remark().unwrap_or_default();
+    Err(Error::System(format!("{}: {remark}", response.response_code())))
 }
 
-/// Answers a question about a queue of this core.
-async fn answer_here(core: Rc<Core>, request: Request) -> Result<Frame, Error> {
+/// Serves an offset request for a physical queue on this core.
+async fn serve_locally(core: Rc<Core>, request: Request) -> Result<Frame, Error> {
     let outcome = match request.code() {
         Code::GET_MAX_OFFSET => call(core, request, offset::max).await,
         Code::GET_MIN_OFFSET => call(core, request, offset::min).await,

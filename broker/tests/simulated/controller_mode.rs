@@ -1,6 +1,6 @@
-//! A group of brokers with a controller, and what operators do to it: reconfigure, clone, move and restore.
+//! A replica group in controller mode, and operator actions on it: reconfigure, clone, move and restore.
 
-use crate::world::{Answer, LIMIT};
+use crate::world::{LIMIT, Response};
 use broker::config::plan;
 use broker::config::settings::Settings;
 use broker::config::{BrokerConfig, Machine, Sources};
@@ -39,7 +39,7 @@ impl Member {
     }
 }
 
-/// The group as its controller describes it.
+/// The group's state according to its controller.
 #[derive(Debug, Default, PartialEq)]
 struct State {
     master: Option<String>,
@@ -53,7 +53,7 @@ struct Group {
     client: NodeId,
     /// Brokers that have exited in order to be restarted.
     restarts: Rc<RefCell<Vec<NodeId>>>,
-    /// Why brokers have failed to start.
+    /// The errors of brokers that failed to start.
     failures: Rc<RefCell<Vec<String>>>,
 }
 
@@ -77,9 +77,13 @@ async fn run_broker(conf: String) -> Result<bool, String> {
     };
     let (config, _findings) = BrokerConfig::load(&sources).unwrap();
     let mut store = plan::store_options(&config, 1);
-    let mut settings = Settings::new(config)?;
-    broker::replication::enlist(&mut settings).await?;
-    let (layout, origin) = start::open_store(&settings, &mut store).await?;
+    let mut settings = Settings::new(config).map_err(|error| error.to_string())?;
+    broker::replication::enlist(&mut settings)
+        .await
+        .map_err(|error| error.to_string())?;
+    let (layout, origin) = start::open_store(&settings, &mut store)
+        .await
+        .map_err(|error| error.to_string())?;
     let broker = Broker::with_origin(settings, layout, 1, origin);
     let ended = Arc::clone(&broker).run_core(0).await;
     ended.map_err(|error| error.to_string())?;
@@ -167,12 +171,18 @@ impl Group {
     #[track_caller]
     fn await_master(&self, member: Member) {
         self.await_that("the broker is master", || {
-            let status = self.ask(&member.address(), RequestCode::GET_BROKER_HA_STATUS, &[], b"");
+            let status = self.request(&member.address(), RequestCode::GET_BROKER_HA_STATUS, &[], b"");
             status.is_some_and(|status| String::from_utf8_lossy(status.0.body()).contains("\"master\":true"))
         });
     }
 
-    fn ask(&self, address: &str, code: RequestCode, fields: &[(&'static str, &str)], body: &[u8]) -> Option<Answer> {
+    fn request(
+        &self,
+        address: &str,
+        code: RequestCode,
+        fields: &[(&'static str, &str)],
+        body: &[u8],
+    ) -> Option<Response> {
         let fields: Vec<_> = fields.iter().map(|(key, value)| (*key, (*value).to_owned())).collect();
         let (address, body) = (address.to_owned(), Bytes::copy_from_slice(body));
         let request = async move {
@@ -180,20 +190,20 @@ impl Group {
             let fill = |out: &mut HeaderWriter<'_>| fields.iter().for_each(|(key, value)| out.put(key, value));
             let response = rpc.invoke(&address, code, fill, body, Duration::from_secs(10)).await;
             rpc.disconnect(&address);
-            response.ok().map(Answer)
+            response.ok().map(Response)
         };
         self.simulation.block_on(self.client, request, LIMIT).unwrap()
     }
 
     /// The response code of the controller to a request about this group.
     fn command(&self, code: RequestCode, field: (&'static str, &str)) -> ResponseCode {
-        self.ask(CONTROLLER, code, &[("brokerName", "a"), field], b"")
+        self.request(CONTROLLER, code, &[("brokerName", "a"), field], b"")
             .unwrap()
             .code()
     }
 
     fn state(&self) -> State {
-        let response = self.ask(
+        let response = self.request(
             CONTROLLER,
             RequestCode::CONTROLLER_GET_REPLICA_INFO,
             &[("brokerName", "a")],
@@ -230,7 +240,7 @@ impl Group {
             ("flag", "0"),
             ("properties", properties),
         ];
-        let response = self.ask(&to.address(), RequestCode::SEND_MESSAGE, &fields, body);
+        let response = self.request(&to.address(), RequestCode::SEND_MESSAGE, &fields, body);
         response.map(|response| response.code())
     }
 
@@ -255,7 +265,7 @@ impl Group {
             ("subVersion", "0"),
             ("expressionType", "TAG"),
         ];
-        let response = self.ask(&at.address(), RequestCode::PULL_MESSAGE, &fields, b"");
+        let response = self.request(&at.address(), RequestCode::PULL_MESSAGE, &fields, b"");
         response.map_or(0, |response| Records::new(response.0.body()).count())
     }
 
@@ -284,9 +294,9 @@ impl Group {
 }
 
 #[test]
-fn a_configuration_change_leaves_a_slave_its_id_and_its_forwarding() {
+fn a_slave_keeps_its_id_and_forwarding_after_a_configuration_change() {
     let (group, master, slave) = Group::pair("");
-    let update = group.ask(
+    let update = group.request(
         &slave.address(),
         RequestCode::UPDATE_BROKER_CONFIG,
         &[],
@@ -410,10 +420,10 @@ fn a_slave_keeps_a_timer_while_its_delivery_may_still_be_truncated() {
     }
     let min_offset = || {
         let fields = [("topic", "T"), ("queueId", "0")];
-        let response = group.ask(&slave.address(), RequestCode::GET_MIN_OFFSET, &fields, b"");
+        let response = group.request(&slave.address(), RequestCode::GET_MIN_OFFSET, &fields, b"");
         response.map(|response| response.number("offset"))
     };
-    // The master and this slave continue by themselves, while the other slave is elected.
+    // The master and this slave are partitioned together, while the other slave is elected.
     for cut_off in [master, slave] {
         group.simulation.partition(cut_off.node, other.node);
         group.simulation.partition(cut_off.node, group.controller);
@@ -429,7 +439,7 @@ fn a_slave_keeps_a_timer_while_its_delivery_may_still_be_truncated() {
 }
 
 #[test]
-fn a_master_whose_log_cannot_lead_yet_confirms_no_change() {
+fn a_new_master_confirms_no_change_until_its_log_is_writable() {
     let (group, master, slave) = Group::pair("");
     group.send_ok(master, 1);
     group.run_for(2);
@@ -442,7 +452,7 @@ fn a_master_whose_log_cannot_lead_yet_confirms_no_change() {
     let code = RequestCode::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP;
     let create = || {
         group
-            .ask(&slave.address(), code, &[], br#"{"groupName":"new"}"#)
+            .request(&slave.address(), code, &[], br#"{"groupName":"new"}"#)
             .unwrap()
     };
     assert_eq!(create().code(), ResponseCode::SERVICE_NOT_AVAILABLE);

@@ -1,6 +1,6 @@
-//! Topics that do more than keep what they are sent: light queues, priorities, the newest message of each key; and bounds for who reads old ones.
+//! LMQs, priority topics, compacted topics, and cold read limits.
 
-use crate::world::{Answer, World};
+use crate::world::{Response, World};
 use protocol::body::from_slice;
 use protocol::body::stats::ColdReadInfo;
 use protocol::message::id::OffsetMessageId;
@@ -12,7 +12,7 @@ use runtime::Instant;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-fn make_topic(world: &World, topic: &str, queues: &str, attributes: &str) {
+fn create_topic(world: &World, topic: &str, queues: &str, attributes: &str) {
     let fields = [
         ("topic", topic),
         ("defaultTopic", "TBW102"),
@@ -24,33 +24,33 @@ fn make_topic(world: &World, topic: &str, queues: &str, attributes: &str) {
         ("order", "false"),
         ("attributes", attributes),
     ];
-    let made = world.ask(RequestCode::UPDATE_AND_CREATE_TOPIC, &fields, b"");
-    assert_eq!(made.code(), ResponseCode::SUCCESS, "{}", made.remark());
+    let created = world.request(RequestCode::UPDATE_AND_CREATE_TOPIC, &fields, b"");
+    assert_eq!(created.code(), ResponseCode::SUCCESS, "{}", created.remark());
 }
 
-fn sent(answer: &Answer) {
-    assert_eq!(answer.code(), ResponseCode::SUCCESS, "{}", answer.remark());
+fn assert_ok(response: &Response) {
+    assert_eq!(response.code(), ResponseCode::SUCCESS, "{}", response.remark());
 }
 
 /// Keys and bodies of all messages of a queue.
 fn all(world: &World, topic: &str, queue_id: i32) -> Vec<(String, String)> {
     let (mut got, mut next) = (Vec::new(), 0);
     loop {
-        let answer = world.pull("g", topic, queue_id, next);
+        let response = world.pull("g", topic, queue_id, next);
         let before = got.len();
-        for record in Records::new(answer.0.body()) {
+        for record in Records::new(response.0.body()) {
             let record = record.unwrap();
             let key = record.property(names::KEYS).unwrap_or_default().to_owned();
             got.push((key, String::from_utf8(record.body.to_vec()).unwrap()));
         }
-        match answer.code() {
+        match response.code() {
             ResponseCode::SUCCESS | ResponseCode::PULL_OFFSET_MOVED | ResponseCode::PULL_RETRY_IMMEDIATELY => {
-                let asked = std::mem::replace(&mut next, answer.number("nextBeginOffset"));
-                assert_ne!(next, asked, "{}", answer.remark());
+                let requested = std::mem::replace(&mut next, response.number("nextBeginOffset"));
+                assert_ne!(next, requested, "{}", response.remark());
             }
             _ => return got,
         }
-        if got.len() == before && answer.number("minOffset") == answer.number("maxOffset") {
+        if got.len() == before && response.number("minOffset") == response.number("maxOffset") {
             return got;
         }
     }
@@ -63,21 +63,21 @@ fn bodies(world: &World, topic: &str, queue_id: i32) -> Vec<String> {
         .collect()
 }
 
-const LIGHT: &str = "enableLmq=true\nenableMultiDispatch=true\n";
+const LMQ_ENABLED: &str = "enableLmq=true\nenableMultiDispatch=true\n";
 
 #[test]
-fn a_message_is_in_each_light_queue_that_it_names_and_in_its_own() {
-    let world = World::new(LIGHT, &[]);
+fn a_message_is_stored_in_its_own_queue_and_each_named_lmq() {
+    let world = World::new(LMQ_ENABLED, &[]);
     let to_two = "INNER_MULTI_DISPATCH\u{1}%LMQ%a,%LMQ%home%x.y\u{2}";
-    sent(&world.send_with("T", 1, to_two, b"at once"));
-    sent(&world.send_with(
+    assert_ok(&world.send_with("T", 1, to_two, b"at once"));
+    assert_ok(&world.send_with(
         "T",
         2,
         &[to_two, "TIMER_DELAY_MS\u{1}500\u{2}"].concat(),
         b"by its time",
     ));
-    sent(&world.send_with("T", 3, &[to_two, "DELAY\u{1}1\u{2}"].concat(), b"by its level"));
-    sent(&world.send("%LMQ%a", 0, b"sent there itself"));
+    assert_ok(&world.send_with("T", 3, &[to_two, "DELAY\u{1}1\u{2}"].concat(), b"by its level"));
+    assert_ok(&world.send("%LMQ%a", 0, b"sent there itself"));
     world.run_for(2);
     let everywhere = ["at once", "by its time", "by its level"];
     assert_eq!(bodies(&world, "%LMQ%home%x.y", 0), everywhere);
@@ -85,22 +85,26 @@ fn a_message_is_in_each_light_queue_that_it_names_and_in_its_own() {
     for (queue_id, body) in [1, 2, 3].into_iter().zip(everywhere) {
         assert_eq!(bodies(&world, "T", queue_id), [body]);
     }
-    // They are as safe as others, and so is how far their readers are.
-    sent(&world.commit("%LMQ%client-7", "%LMQ%a", 0, 3));
+    // LMQ messages and their consumer offsets survive a kill like any others.
+    assert_ok(&world.commit("%LMQ%client-7", "%LMQ%a", 0, 3));
     world.run_for(10);
     world.simulation.kill(world.broker);
     world.restart();
     assert_eq!(bodies(&world, "%LMQ%a", 0).len(), 4);
     assert_eq!(world.committed("%LMQ%client-7", "%LMQ%a", 0).number("offset"), 3);
-    let unused = world.ask(RequestCode::CLEAN_UNUSED_TOPIC, &[], b"");
-    sent(&unused);
-    assert_eq!(bodies(&world, "%LMQ%a", 0).len(), 4, "they are no topics that are gone");
+    let unused = world.request(RequestCode::CLEAN_UNUSED_TOPIC, &[], b"");
+    assert_ok(&unused);
+    assert_eq!(
+        bodies(&world, "%LMQ%a", 0).len(),
+        4,
+        "LMQs are not cleaned as unused topics"
+    );
 }
 
 #[test]
-fn light_queues_that_cannot_be_are_refused_and_nothing_is_stored() {
-    let world = World::new(LIGHT, &[]);
-    sent(&world.send("T", 0, b"first"));
+fn invalid_lmq_names_are_refused_and_nothing_is_stored() {
+    let world = World::new(LMQ_ENABLED, &[]);
+    assert_ok(&world.send("T", 0, b"first"));
     for names in ["orders", "%LMQ%a,orders", "%LMQ%a,"] {
         let refused = world.send_with("T", 0, &format!("INNER_MULTI_DISPATCH\u{1}{names}\u{2}"), b"never");
         assert_eq!(refused.code(), ResponseCode::MESSAGE_ILLEGAL, "{names}");
@@ -110,9 +114,9 @@ fn light_queues_that_cannot_be_are_refused_and_nothing_is_stored() {
 }
 
 #[test]
-fn without_enable_lmq_there_is_no_light_queue_and_the_message_has_its_own_alone() {
+fn without_enable_lmq_a_message_is_stored_only_in_its_own_queue() {
     let world = World::new("", &[]);
-    sent(&world.send_with("T", 0, "INNER_MULTI_DISPATCH\u{1}%LMQ%a\u{2}", b"body"));
+    assert_ok(&world.send_with("T", 0, "INNER_MULTI_DISPATCH\u{1}%LMQ%a\u{2}", b"body"));
     assert_eq!(bodies(&world, "T", 0), ["body"]);
     assert_eq!(world.pull("g", "%LMQ%a", 0, 0).code(), ResponseCode::TOPIC_NOT_EXIST);
 }
@@ -128,31 +132,31 @@ fn pop_one(world: &World, group: &str) -> String {
         ("bornTime", "1"),
         ("initMode", "0"),
     ];
-    let answer = world.ask(RequestCode::POP_MESSAGE, &fields, b"");
-    let record = Records::new(answer.0.body()).next();
+    let response = world.request(RequestCode::POP_MESSAGE, &fields, b"");
+    let record = Records::new(response.0.body()).next();
     record.map_or(String::new(), |record| {
         String::from_utf8(record.unwrap().body.to_vec()).unwrap()
     })
 }
 
 #[test]
-fn the_most_urgent_message_is_popped_first() {
+fn the_highest_priority_is_popped_first() {
     let world = World::new("", &[]);
-    make_topic(&world, "P", "4", "+message.type=PRIORITY");
+    create_topic(&world, "P", "4", "+message.type=PRIORITY");
     for priority in [1, 9, 0, 2] {
         let properties = format!("_SYS_MSG_PRIORITY_\u{1}{priority}\u{2}");
-        let answer = world.send_with("P", 1, &properties, priority.to_string().as_bytes());
-        sent(&answer);
+        let response = world.send_with("P", 1, &properties, priority.to_string().as_bytes());
+        assert_ok(&response);
         assert_eq!(
-            answer.number("queueId"),
+            response.number("queueId"),
             priority.min(3),
-            "the queue says how urgent it is"
+            "the priority selects the queue"
         );
     }
     let popped: Vec<String> = (0..5).map(|_pop| pop_one(&world, "g")).collect();
     assert_eq!(popped, ["9", "2", "1", "0", ""]);
-    let changed = world.ask(RequestCode::UPDATE_BROKER_CONFIG, &[], b"priorityOrderAsc=false");
-    sent(&changed);
+    let changed = world.request(RequestCode::UPDATE_BROKER_CONFIG, &[], b"priorityOrderAsc=false");
+    assert_ok(&changed);
     let popped: Vec<String> = (0..4).map(|_pop| pop_one(&world, "h")).collect();
     assert_eq!(popped, ["0", "1", "2", "9"]);
 }
@@ -163,11 +167,11 @@ const SHORT: &str = "fileReservedTime=1\ndeleteWhen=0;1;2;3;4;5;6;7;8;9;10;11;12
 
 fn fill_a_segment(world: &World) {
     for number in 0..8 {
-        sent(&world.send("filling", number % 4, &[7; 400_000]));
+        assert_ok(&world.send("filling", number % 4, &[7; 400_000]));
     }
 }
 
-/// What a reader of the whole queue knows in the end.
+/// The latest value of each key, as seen by a consumer that reads the whole queue.
 fn state(world: &World, topic: &str) -> BTreeMap<String, String> {
     let mut state = BTreeMap::new();
     for (key, value) in all(world, topic, 0) {
@@ -181,9 +185,9 @@ fn state(world: &World, topic: &str) -> BTreeMap<String, String> {
 }
 
 #[test]
-fn the_newest_message_of_each_key_stays_for_ever() {
+fn compaction_keeps_the_newest_message_of_each_key() {
     let world = World::new(SHORT, &[]);
-    make_topic(&world, "C", "1", "+cleanup.policy=COMPACTION");
+    create_topic(&world, "C", "1", "+cleanup.policy=COMPACTION");
     let put = |key: &str, value: &str| world.send_with("C", 0, &format!("KEYS\u{1}{key}\u{2}"), value.as_bytes());
     let keyless = world.send("C", 0, b"whose?");
     assert_eq!(keyless.code(), ResponseCode::MESSAGE_ILLEGAL);
@@ -193,41 +197,41 @@ fn the_newest_message_of_each_key_stays_for_ever() {
         keyless.remark()
     );
     for number in 0..300 {
-        // More than are looked at together, and most of them old values.
-        sent(&put(&format!("k{}", number % 40), &format!("v{number}")));
+        // More messages than one compaction step scans, most of them superseded.
+        assert_ok(&put(&format!("k{}", number % 40), &format!("v{number}")));
     }
-    sent(&put("gone", "soon"));
+    assert_ok(&put("gone", "soon"));
     let first = put("gone", "");
-    sent(&first);
-    let mut wanted: BTreeMap<String, String> = (260..300)
+    assert_ok(&first);
+    let mut expected: BTreeMap<String, String> = (260..300)
         .map(|number| (format!("k{}", number % 40), format!("v{number}")))
         .collect();
     for round in 0..12 {
         fill_a_segment(&world);
-        // One changes all the time, also while the old ones are looked at.
-        sent(&put("k7", &format!("round {round}")));
-        wanted.insert("k7".to_owned(), format!("round {round}"));
+        // One key keeps changing, also while the old messages are being scanned.
+        assert_ok(&put("k7", &format!("round {round}")));
+        expected.insert("k7".to_owned(), format!("round {round}"));
         if round % 5 == 3 {
             world.simulation.kill(world.broker);
             world.restart();
         }
         world.run_for(1800);
-        assert_eq!(state(&world, "C"), wanted, "round {round}");
+        assert_eq!(state(&world, "C"), expected, "round {round}");
     }
     let begin = world.pull("g", "C", 0, 0).number("minOffset");
     assert!(begin > 302, "nothing was deleted: the queue begins at {begin}");
-    let place = |answer: &Answer| {
-        let id = answer.0.ext().get("msgId").unwrap().to_cow().into_owned();
+    let physical_offset = |response: &Response| {
+        let id = response.0.ext().get("msgId").unwrap().to_cow().into_owned();
         OffsetMessageId::decode(&id)
             .unwrap()
             .physical_offset
             .to_wire()
             .to_string()
     };
-    let offset = place(&first);
+    let offset = physical_offset(&first);
     let old = [("topic", "C"), ("offset", &*offset)];
     assert_ne!(
-        world.ask(RequestCode::VIEW_MESSAGE_BY_ID, &old, b"").code(),
+        world.request(RequestCode::VIEW_MESSAGE_BY_ID, &old, b"").code(),
         ResponseCode::SUCCESS
     );
 }
@@ -235,23 +239,23 @@ fn the_newest_message_of_each_key_stays_for_ever() {
 #[test]
 fn a_consumer_that_is_up_to_date_does_not_get_the_newest_values_again() {
     let world = World::new(SHORT, &[]);
-    make_topic(&world, "C", "1", "+cleanup.policy=COMPACTION");
-    sent(&world.send_with("C", 0, "KEYS\u{1}k\u{2}KEPT_FROM\u{1}7\u{2}", b"value"));
+    create_topic(&world, "C", "1", "+cleanup.policy=COMPACTION");
+    assert_ok(&world.send_with("C", 0, "KEYS\u{1}k\u{2}KEPT_FROM\u{1}7\u{2}", b"value"));
     let mut next = 0;
     let mut got = Vec::new();
     for _round in 0..12 {
         fill_a_segment(&world);
         world.run_for(600);
         loop {
-            let answer = world.pull("g", "C", 0, next);
-            got.extend(Records::new(answer.0.body()).map(|record| record.unwrap().queue_offset.0));
-            if answer.number("nextBeginOffset") <= next {
+            let response = world.pull("g", "C", 0, next);
+            got.extend(Records::new(response.0.body()).map(|record| record.unwrap().queue_offset.0));
+            if response.number("nextBeginOffset") <= next {
                 break;
             }
-            next = answer.number("nextBeginOffset");
+            next = response.number("nextBeginOffset");
         }
     }
-    assert!(next > 1, "the value was never stored again");
+    assert!(next > 1, "the value was never carried forward");
     assert_eq!(got, [0]);
     world.run_for(3600);
     assert_eq!(
@@ -261,12 +265,12 @@ fn a_consumer_that_is_up_to_date_does_not_get_the_newest_values_again() {
 }
 
 #[test]
-fn what_must_last_outlives_a_broker_that_was_away_for_longer_than_messages_are_kept() {
+fn live_records_survive_downtime_longer_than_the_retention_period() {
     let eight_hours = SHORT.replace("fileReservedTime=1\n", "fileReservedTime=8\n");
     let world = World::new(&eight_hours, &[]);
-    make_topic(&world, "C", "1", "+cleanup.policy=COMPACTION");
-    sent(&world.send_with("C", 0, "KEYS\u{1}k\u{2}", b"value"));
-    sent(&world.send_with("T", 1, "TIMER_DELAY_SEC\u{1}129600\u{2}", b"in 36 hours"));
+    create_topic(&world, "C", "1", "+cleanup.policy=COMPACTION");
+    assert_ok(&world.send_with("C", 0, "KEYS\u{1}k\u{2}", b"value"));
+    assert_ok(&world.send_with("T", 1, "TIMER_DELAY_SEC\u{1}129600\u{2}", b"in 36 hours"));
     fill_a_segment(&world);
     fill_a_segment(&world);
     world.run_for(60);
@@ -286,46 +290,46 @@ fn what_must_last_outlives_a_broker_that_was_away_for_longer_than_messages_are_k
 }
 
 #[test]
-fn a_group_reads_no_more_of_old_messages_than_it_may() {
-    // One queue is on one core, and the limit is that of the broker.
+fn cold_reads_are_throttled_to_the_groups_limit() {
+    // The queue is on one core, but the limit applies to the whole broker.
     let world = World::on_cores(2, "", &[]);
     for _message in 0..40 {
-        sent(&world.send("T", 0, &[7; 60_000]));
+        assert_ok(&world.send("T", 0, &[7; 60_000]));
     }
-    // What a start finds is read from the disk.
+    // After a restart, the messages are read from disk.
     world.stop();
     world.restart();
     let read_all = |group: &str| {
         let began = world.simulation.on(world.client, Instant::now);
         let mut next = 0;
         while next < 40 {
-            let answer = world.pull(group, "T", 0, next);
-            assert_eq!(answer.code(), ResponseCode::SUCCESS, "{}", answer.remark());
-            next = answer.number("nextBeginOffset");
+            let response = world.pull(group, "T", 0, next);
+            assert_eq!(response.code(), ResponseCode::SUCCESS, "{}", response.remark());
+            next = response.number("nextBeginOffset");
         }
         world.simulation.on(world.client, Instant::now) - began
     };
     assert!(read_all("free") < Duration::from_secs(2));
-    // 2.4 MB, and 600,000 bytes in five seconds.
-    sent(&world.ask(RequestCode::UPDATE_COLD_DATA_FLOW_CTR_CONFIG, &[], b"slow=600000\n"));
+    // 2.4 MB at 600,000 bytes per five seconds.
+    assert_ok(&world.request(RequestCode::UPDATE_COLD_DATA_FLOW_CTR_CONFIG, &[], b"slow=600000\n"));
     let took = read_all("slow");
     assert!(
         (Duration::from_secs(15)..Duration::from_secs(25)).contains(&took),
         "{took:?}"
     );
-    let info = world.ask(RequestCode::GET_COLD_DATA_FLOW_CTR_INFO, &[], b"");
+    let info = world.request(RequestCode::GET_COLD_DATA_FLOW_CTR_INFO, &[], b"");
     let info: ColdReadInfo = from_slice(info.0.body()).unwrap();
     assert_eq!(info.config_table["slow"], 600_000);
     assert!(info.runtime_table["slow"].cold_acc > 0);
-    // It lasts, until it is lifted.
+    // The limit survives a restart, and applies until it is removed.
     world.simulation.kill(world.broker);
     world.restart();
     assert!(read_all("slow") > Duration::from_secs(15));
-    sent(&world.ask(RequestCode::REMOVE_COLD_DATA_FLOW_CTR_CONFIG, &[], b"slow"));
+    assert_ok(&world.request(RequestCode::REMOVE_COLD_DATA_FLOW_CTR_CONFIG, &[], b"slow"));
     world.run_for(10);
     assert!(read_all("slow") < Duration::from_secs(2));
     for wrong in ["slow=-1", "slow=many", "slow=0", ""] {
-        let refused = world.ask(RequestCode::UPDATE_COLD_DATA_FLOW_CTR_CONFIG, &[], wrong.as_bytes());
+        let refused = world.request(RequestCode::UPDATE_COLD_DATA_FLOW_CTR_CONFIG, &[], wrong.as_bytes());
         assert_eq!(refused.code(), ResponseCode::INVALID_PARAMETER, "{wrong}");
     }
 }

@@ -1,11 +1,11 @@
-//! A disk that gives back other bytes than were written.
+//! Corrupt data on disk.
 
 use crate::world::{STORE, World};
 use protocol::request_code::RequestCode;
 use protocol::response_code::ResponseCode;
 use std::path::{Path, PathBuf};
 
-/// The segment that holds these bytes, and where.
+/// The segment that contains these bytes, and their position in it.
 pub(crate) fn find(world: &World, wanted: &[u8]) -> (PathBuf, usize) {
     let segments =
         ["shard-00", "shard-01"].map(|shard| Path::new(STORE).join(shard).join("commitlog/00000000000000000000"));
@@ -18,7 +18,7 @@ pub(crate) fn find(world: &World, wanted: &[u8]) -> (PathBuf, usize) {
 }
 
 #[test]
-fn a_consumer_is_led_past_a_damaged_message_and_the_operator_told() {
+fn a_corrupt_message_is_skipped_and_counted() {
     let world = World::new("", &[]);
     for body in ["message-0", "message-1", "message-2"] {
         assert_eq!(world.send("T", 0, body.as_bytes()).code(), ResponseCode::SUCCESS);
@@ -32,7 +32,11 @@ fn a_consumer_is_led_past_a_damaged_message_and_the_operator_told() {
     while offset < 3 {
         let pulled = world.pull("g", "T", 0, offset);
         let next = pulled.number("nextBeginOffset");
-        assert!(next > offset, "{:?} leads from {offset} to {next}", pulled.code());
+        assert!(
+            next > offset,
+            "{:?} moves the offset from {offset} to {next}",
+            pulled.code()
+        );
         if pulled.code() == ResponseCode::SUCCESS {
             let records = protocol::message::record::Records::new(pulled.0.body());
             bodies.extend(records.map(|record| String::from_utf8(record.unwrap().body.to_vec()).unwrap()));
@@ -46,15 +50,15 @@ fn a_consumer_is_led_past_a_damaged_message_and_the_operator_told() {
         pulls += 1;
     }
     assert_eq!((bodies.join(" ").as_str(), pulls), ("message-0 message-2", 3));
-    // Each group that meets it is led past it, and it is counted once.
+    // Every group skips the corrupt message, but it is counted only once.
     assert_eq!(world.pull("h", "T", 0, 1).number("nextBeginOffset"), 2);
-    let info = world.ask(RequestCode::GET_BROKER_RUNTIME_INFO, &[], b"");
+    let info = world.request(RequestCode::GET_BROKER_RUNTIME_INFO, &[], b"");
     assert!(String::from_utf8_lossy(info.0.body()).contains("\"lostMessages\":\"1\""));
 }
 
-/// After a failed sync the page cache may show other bytes than the disk has: the next start may find the message.
+/// After a failed sync the page cache may differ from the disk, so the message may be readable after a restart.
 #[test]
-fn a_consumer_waits_at_a_message_that_cannot_be_read_as_long_as_it_is_not_durable() {
+fn a_corrupt_message_is_not_skipped_until_it_is_durable() {
     let world = World::new(
         "tailCacheBytes=1048576\nwritePath=buffered\nflushIntervalCommitLog=5000\n",
         &[],
@@ -62,7 +66,7 @@ fn a_consumer_waits_at_a_message_that_cannot_be_read_as_long_as_it_is_not_durabl
     for body in ["message-0", "message-1", "message-2"] {
         assert_eq!(world.send("T", 0, body.as_bytes()).code(), ResponseCode::SUCCESS);
     }
-    // So many that the first ones are in no cache.
+    // Enough messages to evict the first ones from the cache.
     for _later in 0..50 {
         assert_eq!(world.send("T", 0, &[b'x'; 100_000]).code(), ResponseCode::SUCCESS);
     }

@@ -1,4 +1,4 @@
-//! What a broker knows of itself, put together on core 0 for one page of metrics.
+//! A snapshot of the broker's state, gathered on core 0 for one metrics export.
 
 use crate::core::Core;
 use crate::handlers::{admin, ha};
@@ -19,84 +19,76 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;
 
-/// Topics or groups that are copied in one go.
-const COPIED_AT_ONCE: usize = 64;
+/// The number of topics that are copied between two yields.
+const COPY_CHUNK: usize = 64;
 
-/// Clients of one kind.
+/// The labels by which connected clients are counted.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ClientKind {
-    /// Of consumers.
+    /// The consumer group; `None` for producers.
     pub group: Option<String>,
-    /// What they are written in.
     pub language: &'static str,
-    /// Their RocketMQ version.
     pub version: Version,
     /// `push`, `pull` or `pop`; empty for producers.
     pub mode: &'static str,
 }
 
-/// Everything that a page is made of.
+/// All data for one metrics export.
 #[derive(Debug)]
-pub struct Figures {
-    /// The configuration that holds.
+pub struct Snapshot {
     pub settings: Arc<Settings>,
-    /// Now, milliseconds since 1970.
+    /// The time of the snapshot, in Unix milliseconds.
     pub now_ms: i64,
-    /// How many topics there are.
     pub topics: usize,
-    /// How many consumer groups.
     pub groups: usize,
-    /// By topic, since the start.
+    /// Counters by topic, since the broker started.
     pub counters: Vec<(Arc<str>, TopicCounters)>,
-    /// `message.type` of topics that have one.
+    /// The `message.type` attribute of each topic that has one.
     pub message_types: BTreeMap<String, String>,
-    /// Clients that are connected.
+    /// The number of connected clients of each kind.
     pub clients: BTreeMap<ClientKind, u64>,
-    /// What groups subscribe to that have a consumer.
+    /// The subscribed topics of each online group.
     pub subscriptions: BTreeMap<String, BTreeSet<String>>,
-    /// How far groups are behind, core by core.
+    /// Consumer lag, with separate entries for each shard.
     pub lag: Vec<Lag>,
-    /// How long answers took.
-    pub answers: Answers,
-    /// What sends waited for.
+    pub response_times: Answers,
+    /// The time that sends waited in each stage.
     pub stages: Stages,
-    /// The disk of the commitlog.
+    /// Space on the commitlog disk.
     pub disk: Option<DiskSpace>,
-    /// Of all shards.
-    pub store: StoreFigures,
-    /// Bytes that slaves are behind, by their number; of a slave, its own.
-    pub slaves_behind: Vec<(String, u64)>,
+    /// Summed over all shards.
+    pub store: StoreStats,
+    /// Replication lag in bytes, by broker ID. A slave reports its own lag.
+    pub slave_lag: Vec<(String, u64)>,
 }
 
-/// What the shards of some cores say together.
+/// Store statistics, summed over shards.
 #[derive(Clone, Debug, Default)]
-pub struct StoreFigures {
-    /// Bytes that are not durable yet.
+pub struct StoreStats {
+    /// Bytes not yet flushed to disk.
     pub flush_behind: u64,
-    /// Bytes that the indexes do not hold yet.
+    /// Bytes not yet indexed.
     pub dispatch_behind: u64,
-    /// When the oldest message was stored, milliseconds since 1970.
+    /// Store time of the oldest message, in Unix milliseconds.
     pub earliest_ms: Option<i64>,
-    /// Shards that take no messages.
+    /// Shards that reject writes.
     pub closed_shards: u64,
     /// Messages that could not be read.
     pub lost: u64,
     /// Popped messages that expired without an acknowledgement.
     pub expired_pops: u64,
-    /// Connections.
     pub connections: usize,
-    /// Messages that wait for their time, as far as they are held in memory.
+    /// Pending timer messages that are loaded in memory.
     pub timers: usize,
-    /// When the next of them is due, milliseconds since 1970.
+    /// Due time of the next timer message, in Unix milliseconds.
     pub next_due_ms: Option<i64>,
-    /// Transactions that nobody has ended.
     pub open_transactions: usize,
 }
 
-pub(super) async fn gather(core: &Rc<Core>, control: &Control, wanted: &Wanted) -> Figures {
+pub(super) async fn gather(core: &Rc<Core>, control: &Control, filter: &Wanted) -> Snapshot {
     admin::gather_stats(core, control).await;
     let settings = core.settings();
-    let mut figures = Figures {
+    let mut snapshot = Snapshot {
         now_ms: runtime::wall_clock_ms(),
         topics: control.topics.borrow().len(),
         groups: control.subscription_groups.borrow().len(),
@@ -105,14 +97,14 @@ pub(super) async fn gather(core: &Rc<Core>, control: &Control, wanted: &Wanted) 
         clients: BTreeMap::new(),
         subscriptions: BTreeMap::new(),
         lag: Vec::new(),
-        answers: Answers::default(),
+        response_times: Answers::default(),
         stages: control.stats.borrow().stages.clone(),
         disk: None,
-        store: StoreFigures::default(),
-        slaves_behind: Vec::new(),
+        store: StoreStats::default(),
+        slave_lag: Vec::new(),
         settings,
     };
-    let of_topics = [
+    let topic_prefixes = [
         "rocketmq_me",
         "rocketmq_th",
         "rocketmq_se",
@@ -121,30 +113,30 @@ pub(super) async fn gather(core: &Rc<Core>, control: &Control, wanted: &Wanted) 
         "rocketmq_fi",
         "rocketmq_ti",
     ];
-    if of_topics.iter().any(|beginning| wanted.has(beginning)) {
-        figures.copy_topics(control).await;
+    if topic_prefixes.iter().any(|prefix| filter.has(prefix)) {
+        snapshot.copy_topics(control).await;
     }
-    let of_consumers = wanted.has("rocketmq_consumer_");
-    if of_consumers || wanted.has("rocketmq_producer_") {
-        figures.copy_clients(control).await;
+    let needs_consumers = filter.has("rocketmq_consumer_");
+    if needs_consumers || filter.has("rocketmq_producer_") {
+        snapshot.copy_clients(control).await;
     }
-    if of_consumers && figures.settings.config.enable_lag_and_dlq_metrics {
+    if needs_consumers && snapshot.settings.config.enable_lag_and_dlq_metrics {
         let topics = every_topic(control).await;
         let found = core.call_all(move |core| lag::of_core(core, Arc::clone(&topics))).await;
-        figures.lag = found.into_iter().flatten().collect();
+        snapshot.lag = found.into_iter().flatten().collect();
     }
-    for answers in core.call_all(|core| async move { core.stats.answers() }).await {
-        figures.answers.merge(&answers);
+    for response_times in core.call_all(|core| async move { core.stats.answers() }).await {
+        snapshot.response_times.merge(&response_times);
     }
-    let config = &figures.settings.config;
+    let config = &snapshot.settings.config;
     let directory = config.commitlog_directory();
     let directory = directory.unwrap_or_else(|| config.store_path_root_dir.clone());
-    figures.disk = runtime::file::disk_space(&directory).await.ok();
-    for store in core.call_all(of_stores).await {
-        figures.store.add(&store);
+    snapshot.disk = runtime::file::disk_space(&directory).await.ok();
+    for store in core.call_all(store_stats).await {
+        snapshot.store.add(&store);
     }
     let mut table = BTreeMap::new();
-    ha::put_figures(core, &mut table).await;
+    ha::put_runtime_info(core, &mut table).await;
     for (key, bytes) in table {
         if let Some(number) = key
             .strip_prefix("slave")
@@ -155,14 +147,14 @@ pub(super) async fn gather(core: &Rc<Core>, control: &Control, wanted: &Wanted) 
             } else {
                 number.to_owned()
             };
-            figures.slaves_behind.push((number, bytes.parse().unwrap_or(0)));
+            snapshot.slave_lag.push((number, bytes.parse().unwrap_or(0)));
         }
     }
-    figures
+    snapshot
 }
 
-impl Figures {
-    /// Copies what is counted by topic, some topics at a time.
+impl Snapshot {
+    /// Copies the per-topic counters in chunks, yielding between them.
     async fn copy_topics(&mut self, control: &Control) {
         let types = |topic: &Arc<str>| {
             let topics = control.topics.borrow();
@@ -171,7 +163,7 @@ impl Figures {
         };
         loop {
             let last = self.counters.last().map(|(topic, _counters)| Arc::clone(topic));
-            let more = control.stats.borrow().counters.behind(last.as_ref(), COPIED_AT_ONCE);
+            let more = control.stats.borrow().counters.behind(last.as_ref(), COPY_CHUNK);
             if more.is_empty() {
                 return;
             }
@@ -189,7 +181,7 @@ impl Figures {
             let connection = control.consumer_groups.borrow().connection(&name);
             let Some(connection) = connection else { continue };
             slices
-                .did(1 + connection.connection_set.len() + connection.subscription_table.len())
+                .advance(1 + connection.connection_set.len() + connection.subscription_table.len())
                 .await;
             let mode = match connection.consume_type {
                 ConsumeType::Actively => "pull",
@@ -220,11 +212,11 @@ impl Figures {
     }
 }
 
-/// All topics, copied some at a time.
+/// Copies all topics in chunks, yielding between them.
 async fn every_topic(control: &Control) -> Arc<Vec<Arc<TopicConfig>>> {
     let mut topics: Vec<Arc<TopicConfig>> = Vec::new();
     loop {
-        let more = control.topics.borrow().behind(topics.last(), COPIED_AT_ONCE);
+        let more = control.topics.borrow().behind(topics.last(), COPY_CHUNK);
         if more.is_empty() {
             return Arc::new(topics);
         }
@@ -233,14 +225,14 @@ async fn every_topic(control: &Control) -> Arc<Vec<Arc<TopicConfig>>> {
     }
 }
 
-async fn of_stores(core: Rc<Core>) -> StoreFigures {
-    let mut sum = StoreFigures {
+async fn store_stats(core: Rc<Core>) -> StoreStats {
+    let mut sum = StoreStats {
         connections: core.connections.count(),
-        ..StoreFigures::default()
+        ..StoreStats::default()
     };
     for shard in core.own_shards() {
         let stats = shard.stats();
-        sum.add(&StoreFigures {
+        sum.add(&StoreStats {
             flush_behind: stats.end.saturating_sub(stats.flushed),
             dispatch_behind: stats.dispatch_behind,
             earliest_ms: shard.engine.earliest_store_time().await.ok().flatten(),
@@ -256,8 +248,8 @@ async fn of_stores(core: Rc<Core>) -> StoreFigures {
     sum
 }
 
-impl StoreFigures {
-    fn add(&mut self, other: &StoreFigures) {
+impl StoreStats {
+    fn add(&mut self, other: &StoreStats) {
         self.flush_behind += other.flush_behind;
         self.dispatch_behind += other.dispatch_behind;
         self.closed_shards += other.closed_shards;

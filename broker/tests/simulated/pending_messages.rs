@@ -1,6 +1,6 @@
-//! Messages that wait: timers are delivered in time and once, transactions end once, whatever happens to the broker meanwhile.
+//! Pending messages: timers are delivered once and on time, and transactions end once, despite broker failures.
 
-use crate::world::{Answer, World};
+use crate::world::{Response, World};
 use protocol::message::id::OffsetMessageId;
 use protocol::message::properties::names;
 use protocol::message::record::Records;
@@ -13,29 +13,29 @@ pub(crate) const COMMIT: &str = "8";
 const ROLLBACK: &str = "12";
 
 fn send_until_ok(world: &World, topic: &str) {
-    world.await_that("a send is answered OK", |world| {
+    world.await_that("a send succeeds", |world| {
         world.send(topic, 0, b"first").code() == ResponseCode::SUCCESS
     });
 }
 
-/// A message as a consumer gets it.
+/// A message as a consumer receives it.
 #[derive(Clone, Debug)]
-struct Got {
+struct Received {
     body: String,
     store_ms: i64,
     properties: BTreeMap<String, String>,
 }
 
 /// All messages of a queue.
-fn all(world: &World, topic: &str, queue_id: i32) -> Vec<Got> {
+fn all(world: &World, topic: &str, queue_id: i32) -> Vec<Received> {
     let mut got = Vec::new();
     loop {
-        let answer = world.pull("g", topic, queue_id, i64::try_from(got.len()).unwrap());
+        let response = world.pull("g", topic, queue_id, i64::try_from(got.len()).unwrap());
         let before = got.len();
-        for record in Records::new(answer.0.body()) {
+        for record in Records::new(response.0.body()) {
             let record = record.unwrap();
             let properties = record.each_property();
-            got.push(Got {
+            got.push(Received {
                 body: String::from_utf8(record.body.to_vec()).unwrap(),
                 store_ms: record.store_timestamp,
                 properties: properties
@@ -56,42 +56,47 @@ pub(crate) fn bodies(world: &World, topic: &str, queue_id: i32) -> Vec<String> {
         .collect()
 }
 
-fn text(answer: &Answer, field: &str) -> String {
-    let value = answer.0.ext().get(field).map(|text| text.to_cow().into_owned());
-    value.unwrap_or_else(|| panic!("no {field}: {}", answer.remark()))
+fn text(response: &Response, field: &str) -> String {
+    let value = response.0.ext().get(field).map(|text| text.to_cow().into_owned());
+    value.unwrap_or_else(|| panic!("no {field}: {}", response.remark()))
 }
 
-pub(crate) fn half(world: &World, topic: &str, queue_id: i32, more: &str, body: &str) -> Answer {
+pub(crate) fn half(world: &World, topic: &str, queue_id: i32, more: &str, body: &str) -> Response {
     let properties = format!("TRAN_MSG\u{1}true\u{2}PGROUP\u{1}p\u{2}{more}");
-    let answer = world.send_with(topic, queue_id, &properties, body.as_bytes());
-    assert_eq!(answer.code(), ResponseCode::SUCCESS, "{}", answer.remark());
-    answer
+    let response = world.send_with(topic, queue_id, &properties, body.as_bytes());
+    assert_eq!(response.code(), ResponseCode::SUCCESS, "{}", response.remark());
+    response
 }
 
-pub(crate) fn end(world: &World, half: &Answer, group: &str, what: &str) -> Answer {
-    let place = OffsetMessageId::decode(&text(half, "msgId")).unwrap().physical_offset;
+pub(crate) fn end(world: &World, half: &Response, group: &str, outcome: &str) -> Response {
+    let physical_offset = OffsetMessageId::decode(&text(half, "msgId")).unwrap().physical_offset;
     end_at(
         world,
-        (&place.to_wire().to_string(), &text(half, "queueOffset")),
+        (&physical_offset.to_wire().to_string(), &text(half, "queueOffset")),
         group,
-        what,
+        outcome,
     )
 }
 
-pub(crate) fn end_at(world: &World, (place, queue_offset): (&str, &str), group: &str, what: &str) -> Answer {
+pub(crate) fn end_at(
+    world: &World,
+    (physical_offset, queue_offset): (&str, &str),
+    group: &str,
+    outcome: &str,
+) -> Response {
     let fields = [
         ("producerGroup", group),
         ("tranStateTableOffset", queue_offset),
-        ("commitLogOffset", place),
-        ("commitOrRollback", what),
+        ("commitLogOffset", physical_offset),
+        ("commitOrRollback", outcome),
         ("fromTransactionCheck", "false"),
         ("msgId", "m"),
     ];
-    world.ask(RequestCode::END_TRANSACTION, &fields, b"")
+    world.request(RequestCode::END_TRANSACTION, &fields, b"")
 }
 
 #[test]
-fn a_timer_is_delivered_at_its_millisecond_and_keeps_what_it_said() {
+fn a_timer_is_delivered_on_time_with_its_properties() {
     let world = World::new("", &[]);
     send_until_ok(&world, "T");
     let sent = world.send_with(
@@ -101,7 +106,7 @@ fn a_timer_is_delivered_at_its_millisecond_and_keeps_what_it_said() {
         b"later",
     );
     assert_eq!(sent.code(), ResponseCode::SUCCESS);
-    assert_eq!(sent.number("queueId"), 1, "the queue it is for");
+    assert_eq!(sent.number("queueId"), 1, "the response names the target queue");
     world.simulation.run_for(Duration::from_millis(1400));
     assert_eq!(bodies(&world, "T", 1), [""; 0]);
     world.simulation.run_for(Duration::from_millis(150));
@@ -110,24 +115,24 @@ fn a_timer_is_delivered_at_its_millisecond_and_keeps_what_it_said() {
     let due_ms: i64 = got[0].properties[names::TIMER_OUT_MS].parse().unwrap();
     assert!((due_ms..due_ms + 5).contains(&got[0].store_ms), "{due_ms}: {got:?}");
     assert_eq!(got[0].properties["TAGS"], "a");
-    // A time that is over is no reason to wait.
+    // A message whose time has passed is delivered immediately.
     world.send_with("T", 1, "TIMER_DELIVER_MS\u{1}1000\u{2}", b"at once");
     assert_eq!(bodies(&world, "T", 1), ["later", "at once"]);
 }
 
 #[test]
-fn timers_are_delivered_once_and_never_early_by_a_broker_that_is_killed_again_and_again() {
+fn timers_are_delivered_once_and_never_early_despite_repeated_kills() {
     let world = World::new("flushDiskType=SYNC_FLUSH\n", &[]);
     send_until_ok(&world, "T");
     let mut sent = Vec::new();
     for round in 0..12_u32 {
         for number in 0..20_u32 {
             let body = format!("{round}-{number}");
-            // Some wait past several kills, some fall due in the midst of one.
+            // Some timers outlast several kills, and some become due while the broker is down.
             let delay_ms = (number * 137 + round * 31) % 9_000;
             let property = format!("TIMER_DELAY_MS\u{1}{delay_ms}\u{2}");
-            let answer = world.send_with("T", i32::try_from(number % 4).unwrap(), &property, body.as_bytes());
-            assert_eq!(answer.code(), ResponseCode::SUCCESS, "{}", answer.remark());
+            let response = world.send_with("T", i32::try_from(number % 4).unwrap(), &property, body.as_bytes());
+            assert_eq!(response.code(), ResponseCode::SUCCESS, "{}", response.remark());
             sent.push(body);
         }
         world
@@ -158,14 +163,14 @@ fn timers_are_delivered_once_and_never_early_by_a_broker_that_is_killed_again_an
 }
 
 #[test]
-fn a_message_is_called_back_by_its_handle_and_not_by_another() {
+fn a_message_is_recalled_only_by_its_own_handle() {
     let world = World::new("recallMessageEnable=true\n", &[]);
     send_until_ok(&world, "T");
     let sent = world.send_with("T", 1, "TIMER_DELAY_SEC\u{1}3\u{2}", b"not wanted");
     let kept = world.send_with("T", 1, "TIMER_DELAY_SEC\u{1}3\u{2}", b"wanted");
     let recall = |handle: &str| {
         let fields = [("topic", "T"), ("recallHandle", handle), ("producerGroup", "p")];
-        world.ask(RequestCode::RECALL_MESSAGE, &fields, b"")
+        world.request(RequestCode::RECALL_MESSAGE, &fields, b"")
     };
     let handle = text(&sent, "recallHandle");
     assert_ne!(handle, text(&kept, "recallHandle"));
@@ -175,10 +180,12 @@ fn a_message_is_called_back_by_its_handle_and_not_by_another() {
     for rubbish in ["", "rubbish", "djEgVCBicm9rZXItYSA5OTk5OTk5OTk5OTk5IFUgMA=="] {
         assert_eq!(recall(rubbish).code(), ResponseCode::ILLEGAL_OPERATION, "{rubbish}");
     }
-    // The recall lasts.
+    // The recall survives a kill.
     world.simulation.kill(world.broker);
     world.restart();
-    world.await_that("the other one comes", |world| !bodies(world, "T", 1).is_empty());
+    world.await_that("the other message is delivered", |world| {
+        !bodies(world, "T", 1).is_empty()
+    });
     world.run_for(3);
     assert_eq!(bodies(&world, "T", 1), ["wanted"]);
     assert_eq!(
@@ -189,7 +196,7 @@ fn a_message_is_called_back_by_its_handle_and_not_by_another() {
 }
 
 #[test]
-fn a_time_beyond_the_bound_is_refused_with_its_key() {
+fn a_delay_over_the_limit_is_refused_and_the_remark_names_the_key() {
     let world = World::new("timerMaxDelaySec=100\n", &[]);
     send_until_ok(&world, "T");
     for property in [
@@ -211,26 +218,30 @@ fn a_time_beyond_the_bound_is_refused_with_its_key() {
 }
 
 #[test]
-fn a_transaction_ends_once_whoever_ends_it_again() {
+fn ending_a_transaction_is_idempotent() {
     let world = World::new("", &[]);
     send_until_ok(&world, "T");
     let committed = half(&world, "T", 1, "", "committed");
     let rolled_back = half(&world, "T", 1, "", "rolled back");
-    assert_eq!(bodies(&world, "T", 1), [""; 0], "nobody sees a half message");
+    assert_eq!(
+        bodies(&world, "T", 1),
+        [""; 0],
+        "a half message is invisible to consumers"
+    );
     assert_eq!(
         end(&world, &committed, "other", COMMIT).code(),
         ResponseCode::SYSTEM_ERROR
     );
-    let place = OffsetMessageId::decode(&text(&committed, "msgId"))
+    let physical_offset = OffsetMessageId::decode(&text(&committed, "msgId"))
         .unwrap()
         .physical_offset
         .to_wire();
-    for made_up in [place + 1, place + 1_000_000, -1, i64::MAX] {
+    for made_up in [physical_offset + 1, physical_offset + 1_000_000, -1, i64::MAX] {
         let refused = end_at(&world, (&made_up.to_string(), "0"), "p", COMMIT);
         assert_eq!(refused.code(), ResponseCode::SYSTEM_ERROR, "{made_up}");
     }
     assert_eq!(
-        end_at(&world, (&place.to_string(), "77"), "p", COMMIT).code(),
+        end_at(&world, (&physical_offset.to_string(), "77"), "p", COMMIT).code(),
         ResponseCode::SYSTEM_ERROR
     );
     assert_eq!(bodies(&world, "T", 1), [""; 0]);
@@ -238,9 +249,9 @@ fn a_transaction_ends_once_whoever_ends_it_again() {
     assert_eq!(end(&world, &committed, "p", COMMIT).code(), ResponseCode::SUCCESS);
     assert_eq!(end(&world, &rolled_back, "p", ROLLBACK).code(), ResponseCode::SUCCESS);
     let again = |world: &World| {
-        for what in [COMMIT, ROLLBACK, "0"] {
-            assert_eq!(end(world, &committed, "p", what).code(), ResponseCode::SUCCESS);
-            assert_eq!(end(world, &rolled_back, "p", what).code(), ResponseCode::SUCCESS);
+        for outcome in [COMMIT, ROLLBACK, "0"] {
+            assert_eq!(end(world, &committed, "p", outcome).code(), ResponseCode::SUCCESS);
+            assert_eq!(end(world, &rolled_back, "p", outcome).code(), ResponseCode::SUCCESS);
         }
         assert_eq!(bodies(world, "T", 1), ["committed"]);
     };
@@ -254,7 +265,7 @@ fn a_transaction_ends_once_whoever_ends_it_again() {
 }
 
 #[test]
-fn a_transaction_that_waits_for_its_time_does_so_from_its_commit_on() {
+fn the_delay_of_a_transactional_message_starts_at_its_commit() {
     let world = World::new("", &[]);
     send_until_ok(&world, "T");
     let half = half(&world, "T", 1, "TIMER_DELAY_MS\u{1}2000\u{2}", "later");
@@ -267,7 +278,7 @@ fn a_transaction_that_waits_for_its_time_does_so_from_its_commit_on() {
 }
 
 #[test]
-fn a_producer_is_asked_about_what_it_left_open_until_the_message_is_given_up() {
+fn an_open_transaction_is_checked_until_the_check_limit() {
     let world = World::new("transactionCheckMax=2\ntransactionCheckInterval=5000\n", &[]);
     send_until_ok(&world, "T");
     let open = half(&world, "T", 1, "", "left open");
@@ -277,14 +288,18 @@ fn a_producer_is_asked_about_what_it_left_open_until_the_message_is_given_up() {
     assert_eq!(world.checks(), [""; 0], "transactionTimeOut is 6 s");
     world.run_for(2);
     assert_eq!(world.checks(), ["T: left open"]);
-    // Nobody answers. A restart asks again.
+    // The producer does not respond. After a restart, the broker checks again.
     world.simulation.kill(world.broker);
     world.restart();
     send_until_ok(&world, "T");
     world.produce("p");
     world.run_for(7);
-    assert_eq!(world.checks(), ["T: left open"; 2], "the other one asked for more time");
-    world.await_that("it is given up", |world| {
+    assert_eq!(
+        world.checks(),
+        ["T: left open"; 2],
+        "the other transaction has a longer immunity time"
+    );
+    world.await_that("the transaction exceeds its check limit", |world| {
         bodies(world, "TRANS_CHECK_MAX_TIME_TOPIC", 0).contains(&"left open".to_owned())
     });
     assert_eq!(end(&world, &open, "p", COMMIT).code(), ResponseCode::SUCCESS);
@@ -292,31 +307,31 @@ fn a_producer_is_asked_about_what_it_left_open_until_the_message_is_given_up() {
     assert_eq!(
         late.code(),
         ResponseCode::ILLEGAL_OPERATION,
-        "it was born in 1970: {}",
+        "its bornTimestamp is in 1970: {}",
         late.remark()
     );
     assert_eq!(bodies(&world, "T", 1), [""; 0]);
 
-    // An operator has it asked about again.
-    let given_up = world.pull("g", "TRANS_CHECK_MAX_TIME_TOPIC", 0, 0);
-    let record = Records::new(given_up.0.body()).next().unwrap().unwrap();
+    // An operator resumes the checks.
+    let exceeded = world.pull("g", "TRANS_CHECK_MAX_TIME_TOPIC", 0, 0);
+    let record = Records::new(exceeded.0.body()).next().unwrap().unwrap();
     let id = OffsetMessageId {
         store_host: record.store_host,
         physical_offset: record.physical_offset,
     };
-    let asked = world.checks().len();
-    let resumed = world.ask(
+    let checks_before = world.checks().len();
+    let resumed = world.request(
         RequestCode::RESUME_CHECK_HALF_MESSAGE,
         &[("msgId", &id.to_string())],
         b"",
     );
     assert_eq!(resumed.code(), ResponseCode::SUCCESS, "{}", resumed.remark());
     world.run_for(7);
-    assert_eq!(world.checks().len(), asked + 1);
+    assert_eq!(world.checks().len(), checks_before + 1);
 }
 
 #[test]
-fn what_still_waits_outlives_the_segment_that_it_was_stored_in() {
+fn a_pending_message_outlives_its_original_segment() {
     let lines = "fileReservedTime=1\ndeleteWhen=0;1;2;3;4;5;6;7;8;9;10;11;12;13;14;15;16;17;18;19;20;21;22;23\n\
                  mappedFileSizeCommitLog=1048576\nmaxMessageSize=500000\n";
     let world = World::new(lines, &[]);
@@ -330,10 +345,10 @@ fn what_still_waits_outlives_the_segment_that_it_was_stored_in() {
         }
         world.run_for(1800);
     }
-    let place = OffsetMessageId::decode(&text(&sent, "msgId")).unwrap().physical_offset;
-    let old = world.ask(
+    let physical_offset = OffsetMessageId::decode(&text(&sent, "msgId")).unwrap().physical_offset;
+    let old = world.request(
         RequestCode::VIEW_MESSAGE_BY_ID,
-        &[("topic", "T"), ("offset", &place.to_wire().to_string())],
+        &[("topic", "T"), ("offset", &physical_offset.to_wire().to_string())],
         b"",
     );
     assert_ne!(old.code(), ResponseCode::SUCCESS, "its segment is deleted");

@@ -1,0 +1,201 @@
+//! Lets other threads query a running broker for its health and metrics, and check sign-ins.
+//!
+//! The handle outlives the broker. After an in-process restart, the new broker serves the queries.
+
+use crate::core::Core;
+use crate::metrics::{Snapshot, Wanted, snapshot};
+use auth::{Credentials, Refusal};
+use protocol::access::Access;
+use runtime::sync::{Semaphore, mpsc, oneshot};
+use shard::context::PerCore;
+use shard::control::Control;
+use std::fmt;
+use std::net::IpAddr;
+use std::rc::Rc;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+/// The capacity of the query queue. Further callers wait.
+const QUEUE_CAPACITY: usize = 8;
+/// A core that does not respond within this time is reported as stalled.
+const STALL_TIMEOUT: Duration = Duration::from_secs(5);
+
+enum Query {
+    Health(oneshot::Sender<Health>),
+    Snapshot(Wanted, oneshot::Sender<Snapshot>),
+    SignIn(
+        Box<Credentials>,
+        IpAddr,
+        Option<Access>,
+        oneshot::Sender<Result<(), SignInError>>,
+    ),
+}
+
+/// The reason why a sign-in failed.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum SignInError {
+    #[error("the broker is not serving yet")]
+    NotServing,
+    #[error("there is no enabled user with this name and password")]
+    InvalidCredentials,
+    /// The user lacks the required permission.
+    #[error(transparent)]
+    Denied(#[from] Refusal),
+}
+
+/// The result of a health check.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Health {
+    /// The broker is opening its store, waiting for its master, or stopping.
+    #[deprecated = "RENAME NotServing"]
+    Away,
+    /// The broker is serving. Lists any problems that keep it from accepting or delivering messages.
+    #[deprecated = "RENAME Serving"]
+    Serves(Vec<String>),
+    /// A core does not respond. The text names the core.
+    #[deprecated = "RENAME Stalled"]
+    StandsStill(String),
+}
+
+/// A handle for querying a broker from any thread.
+#[derive(Clone, Default)]
+#[deprecated = "RENAME Monitor"]
+pub struct Questions(Arc<Mutex<Option<mpsc::Sender<Query>>>>);
+
+impl fmt::Debug for Questions {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Monitor")
+    }
+}
+
+impl Questions {
+    /// Checks the health of every core.
+    pub async fn health(&self) -> Health {
+        match runtime::timeout(2 * STALL_TIMEOUT, self.query(Query::Health)).await {
+            Ok(Some(health)) => health,
+            Ok(None) => Health::Away,
+            Err(_late) => Health::StandsStill(format!(
+                "core 0 has not responded for {} s",
+                2 * STALL_TIMEOUT.as_secs()
+            )),
+        }
+    }
+
+    /// Gathers the data for the selected metrics. `None` while the broker is not serving.
+    #[deprecated = "RENAME snapshot"]
+    pub async fn figures(&self, filter: Wanted) -> Option<Snapshot> {
+        self.query(|reply| Query::Snapshot(filter, reply)).await
+    }
+
+    /// Checks that a user may sign in from `peer` with these credentials, and has the permission `access`.
+    ///
+    /// # Errors
+    /// The credentials are invalid, the permission is denied, or the broker is not serving.
+    pub async fn sign_in(
+        &self,
+        credentials: Credentials,
+        peer: IpAddr,
+        access: Option<Access>,
+    ) -> Result<(), SignInError> {
+        let result = self
+            .query(|reply| Query::SignIn(Box::new(credentials), peer, access, reply))
+            .await;
+        result.unwrap_or(Err(SignInError::NotServing))
+    }
+
+    async fn query<T>(&self, query: impl FnOnce(oneshot::Sender<T>) -> Query) -> Option<T> {
+        let (reply, response) = oneshot::channel();
+        let sender = self.0.lock().unwrap_or_else(PoisonError::into_inner).clone()?;
+        sender.send(query(reply)).await.ok()?;
+        drop(sender);
+        response.await.ok()
+    }
+
+    /// Serves queries on core 0 for as long as the broker runs.
+    #[deprecated = "RENAME serve"]
+    pub(crate) async fn answer(self, core: Rc<Core>, control: Rc<Control>) {
+        let (sender, mut queries) = mpsc::channel(QUEUE_CAPACITY);
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(sender);
+        // Gather one snapshot at a time, so that concurrent scrapes put no more load on the cores than one.
+        let gather_lock = Rc::new(Semaphore::new(1));
+        while let Some(query) = queries.recv().await {
+            let (core, control, gather_lock) = (Rc::clone(&core), Rc::clone(&control), Rc::clone(&gather_lock));
+            runtime::spawn(async move {
+                match query {
+                    // The caller may have stopped waiting.
+                    Query::Health(reply) => drop(reply.send(health(&core).await)),
+                    Query::SignIn(credentials, peer, access, reply) => {
+                        drop(reply.send(sign_in(&core, &credentials, peer, access)))
+                    }
+                    Query::Snapshot(filter, reply) => {
+                        let _permit = gather_lock.acquire().await;
+                        if !reply.is_closed() {
+                            drop(reply.send(snapshot::gather(&core, &control, &filter).await));
+                        }
+                    }
+                }
+            });
+        }
+    }
+}
+
+/// Queries every core, and reports the first one that has stalled.
+async fn health(core: &Rc<Core>) -> Health {
+    let queries: Vec<_> = (0..core.map.cores())
+        .map(|other| {
+            let core = Rc::clone(core);
+            runtime::spawn(async move {
+                let result = core.call(other, |core| async move { problems_of(&core) });
+                runtime::timeout(STALL_TIMEOUT, result).await
+            })
+        })
+        .collect();
+    let mut problems = Vec::new();
+    for (other, result) in queries.into_iter().enumerate() {
+        match result.await {
+            Some(Ok(Some(found))) => problems.extend(found),
+            Some(Ok(None)) => return Health::Away,
+            _ => {
+                return Health::StandsStill(format!(
+                    "core {other} has not responded for {} s",
+                    STALL_TIMEOUT.as_secs()
+                ));
+            }
+        }
+    }
+    Health::Serves(problems)
+}
+
+fn problems_of(core: &Core) -> Vec<String> {
+    let mut problems = Vec::new();
+    if core.index == 0 && core.replica.is_fenced() {
+        problems.push("this broker is fenced: another live broker has its identity".to_owned());
+    }
+    for shard in core.own_shards() {
+        if shard.copying.conflicts.get() {
+            problems.push(format!(
+                "shard {} has stopped replicating: it refuses to truncate its log",
+                shard.id.get()
+            ));
+        }
+        let stalls = shard.stalls.report().into_iter();
+        problems.extend(stalls.map(|stall| format!("shard {}: {stall}", shard.id.get())));
+        let stats = shard.stats();
+        if let Some(reason) = stats.fenced {
+            problems.push(format!("shard {} rejects writes: {reason}", shard.id.get()));
+        } else if let Some(error) = shard.engine.unavailable() {
+            problems.push(format!("shard {} is unavailable: {error}", shard.id.get()));
+        } else if stats.disk_full {
+            problems.push(format!("shard {} rejects writes: its disk is full", shard.id.get()));
+        }
+    }
+    problems
+}
+
+fn sign_in(core: &Core, credentials: &Credentials, peer: IpAddr, access: Option<Access>) -> Result<(), SignInError> {
+    let (guard, rights) = (&core.settings().guard, &core.tables.borrow().rights);
+    let principal = guard.sign_in(rights, credentials, peer);
+    let principal = principal.map_err(|_refusal| SignInError::InvalidCredentials)?;
+    let allowed = guard.authorize(rights, &principal, access.unwrap_or(Access::Open), &());
+    allowed.map_err(SignInError::Denied)
+}
