@@ -1,10 +1,13 @@
-//! The life of a broker process, from its command line to its shutdown.
+//! The life cycle of a broker process, from its command line to its shutdown.
 
 pub mod broker;
 mod dledger;
+mod error;
 mod plain_acl;
 pub mod program;
 pub mod start;
+
+pub use error::StartError;
 
 #[cfg(test)]
 mod idle_tests;

@@ -1,20 +1,25 @@
-//! A running master of Apache RocketMQ is copied, so that this broker can take its place: brokerRole=SLAVE beside such a master.
+//! Live migration: with brokerRole=SLAVE, this broker replicates a running Apache RocketMQ master in order to replace
+//! it.
 //!
-//! Its one commitlog comes by Apache's HA protocol ([`ha`], [`copy`]): records keep topic, queue, queue offset and every other byte, and
-//! go to the home shard of their queue, at physical offsets of this store. Topics, groups, consumer offsets and the progress of delay levels are
-//! asked for again and again, as Apache's own slaves do ([`tables`]); and once how far the queues are that have no messages left
-//! ([`empty_queues`]).
+//! The master's single commitlog arrives over Apache's HA protocol ([`ha`], [`commitlog`]). Records keep their topic,
+//! queue, queue offset and all other bytes, and are stored in the home shard of their queue, at physical offsets of
+//! this store. Topics, groups, consumer offsets and the progress of delay levels are polled, as Apache's own slaves do
+//! ([`tables`]). The end offsets of queues whose messages have all expired are fetched once ([`empty_queues`]).
 //!
-//! Unlike a slave of a RingMQ master, whose log is that master's, this one writes a log of its own from the first day. To take over is
-//! to start on the same store with brokerRole=ASYNC_MASTER and brokerId=0, once Apache's master has been stopped for good. The file
-//! [`COPIES_APACHE`] in the store says that this has not happened yet; from then on no Apache master is copied into this store again.
+//! A slave of a RingMQ master stores that master's log, but this slave writes its own from the start. To take over,
+//! stop the Apache master permanently and restart on the same store with brokerRole=ASYNC_MASTER and brokerId=0. The
+//! file [`MARKER_FILE`] marks a store that has not taken over yet. After the takeover, the store never replicates an
+//! Apache master again.
 
-pub mod copy;
+pub mod commitlog;
 mod empty_queues;
+mod error;
 mod ha;
 mod losses;
 pub mod tables;
 pub mod takeover;
+
+pub use error::{Error, ScanError};
 
 use bytes::Bytes;
 use protocol::body::lenient;
@@ -23,59 +28,78 @@ use protocol::request_code::RequestCode;
 use protocol::response_code::ResponseCode;
 use remoting::RpcClient;
 use runtime::file;
+use serde::de::DeserializeOwned;
 use std::io;
 use std::path::Path;
 use std::time::Duration;
 
-/// Stands in the store while it is made from an Apache master's.
-const COPIES_APACHE: &str = "copies-apache-master";
-const NOTE: &str = "This store is made from the log of a running master of Apache RocketMQ. The file goes when the broker is started as a master.\n";
-/// What only a RingMQ broker says of itself, among its figures.
+/// The marker file of a store that replicates an Apache master.
+const MARKER_FILE: &str = "copies-apache-master";
+const NOTE: &str =
+    "This store replicates an Apache RocketMQ master. This file is deleted when the broker starts as a master.\n";
+/// A key that only a RingMQ broker has in its runtime information.
 pub const VERSION_KEY: &str = "ringmqVersion";
-/// How long a master may take for an answer.
-const ANSWER_LIMIT: Duration = Duration::from_secs(10);
+/// Timeout of a request to the master.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Whether the broker at this address is Apache's.
+/// Whether the broker at this address is an Apache broker.
 ///
 /// # Errors
-/// It does not answer, or not so.
-pub(crate) async fn is_apache(rpc: &RpcClient, master: &str) -> Result<bool, String> {
-    let figures = figures_of(rpc, master).await?;
-    Ok(!figures.table.contains_key(VERSION_KEY))
+/// The request fails, or the response is invalid.
+pub(crate) async fn is_apache(rpc: &RpcClient, master: &str) -> Result<bool, Error> {
+    let info = runtime_info(rpc, master).await?;
+    Ok(!info.table.contains_key(VERSION_KEY))
 }
 
-async fn figures_of(rpc: &RpcClient, master: &str) -> Result<KvTable, String> {
-    let body = ask(rpc, master, RequestCode::GET_BROKER_RUNTIME_INFO).await?;
-    lenient::from_slice(&body).map_err(|error| format!("the figures of {master} cannot be read: {error}"))
+async fn runtime_info(rpc: &RpcClient, master: &str) -> Result<KvTable, Error> {
+    fetch_json(rpc, master, RequestCode::GET_BROKER_RUNTIME_INFO).await
 }
 
-/// Asks the master something that needs no fields; the body of its answer.
-async fn ask(rpc: &RpcClient, master: &str, code: RequestCode) -> Result<Bytes, String> {
-    let answer = rpc.invoke(master, code, |_none| {}, Bytes::new(), ANSWER_LIMIT).await;
-    let answer = answer.map_err(|error| format!("the master at {master} does not answer {code}: {error}"))?;
-    if answer.response_code() == ResponseCode::SUCCESS {
-        return Ok(answer.body().clone());
+/// As [`fetch`], and parses the body.
+async fn fetch_json<T: DeserializeOwned>(rpc: &RpcClient, master: &str, code: RequestCode) -> Result<T, Error> {
+    let body = fetch(rpc, master, code).await?;
+    lenient::from_slice(&body).map_err(|source| Error::InvalidBody {
+        master: master.to_owned(),
+        code,
+        source,
+    })
+}
+
+/// Sends a request without header fields to the master, and returns the body of the response.
+async fn fetch(rpc: &RpcClient, master: &str, code: RequestCode) -> Result<Bytes, Error> {
+    let response = rpc
+        .invoke(master, code, |_none| {}, Bytes::new(), REQUEST_TIMEOUT)
+        .await;
+    let response = response.map_err(|source| Error::NoResponse {
+        master: master.to_owned(),
+        code,
+        source,
+    })?;
+    if response.response_code() == ResponseCode::SUCCESS {
+        return Ok(response.body().clone());
     }
-    let remark = answer.remark().unwrap_or_default().into_owned();
-    Err(format!(
-        "the master at {master} answers {code} with {}: {remark}",
-        answer.response_code()
-    ))
+    let remark = response.remark().unwrap_or_default().into_owned();
+    Err(Error::Rejected {
+        master: master.to_owned(),
+        code,
+        response_code: response.response_code(),
+        remark,
+    })
 }
 
-/// Notes that the store is made from an Apache master's log, before it is there.
+/// Marks the directory as a replica of an Apache master. Call this before the store is created.
 ///
 /// # Errors
-/// The file system's.
+/// An I/O error.
 pub async fn mark(root: &Path) -> io::Result<()> {
     file::create_directory(root).await?;
-    file::replace(&root.join(COPIES_APACHE), NOTE.as_bytes().to_vec()).await
+    file::replace(&root.join(MARKER_FILE), NOTE.as_bytes().to_vec()).await
 }
 
-/// Whether the store is a copy of an Apache master's that has not taken over yet.
+/// Whether the store replicates an Apache master and has not taken over yet.
 ///
 /// # Errors
-/// The file system's.
+/// An I/O error.
 pub async fn is_marked(root: &Path) -> io::Result<bool> {
-    file::try_exists(&root.join(COPIES_APACHE)).await
+    file::try_exists(&root.join(MARKER_FILE)).await
 }

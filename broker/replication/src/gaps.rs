@@ -1,7 +1,7 @@
 //! Replicating the effects of a corrupt range of the master's log, whose records a slave cannot get.
 //!
-//! After skipping such a range, the slave reconnects and requests the master's metadata. With it come the queue offsets and
-//! deletions that the range held. Earlier releases ignore those records.
+//! After skipping such a range, the slave reconnects and requests the master's metadata, which includes the queue
+//! offsets and deletions that the range held. Earlier releases ignore those records.
 
 use engine::{MetaRecord, Shard};
 use metadata::meta::{Gone, Meta};
@@ -27,7 +27,8 @@ enum Table {
     Accounts,
 }
 
-/// The slave's topics, groups and accounts that the master's snapshot has not named so far, each with the record that deletes it.
+/// The slave's topics, groups and accounts that the master's snapshot has not named so far, each with the record that
+/// deletes it.
 ///
 /// A snapshot only adds and updates, so it does not replace a deletion that was lost in a gap.
 #[derive(Debug, Default)]

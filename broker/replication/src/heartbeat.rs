@@ -1,8 +1,8 @@
 //! The requests by which a broker registers with its controllers and reports to them.
 
-use crate::controllers::{Controllers, Failure, GroupState};
-use crate::last_word::LastWord;
-use crate::{identity, known_controllers};
+use crate::controller_client::{ControllerClient, ControllerError, GroupState};
+use crate::persisted_sync_state::PersistedSyncState;
+use crate::{Error, identity, known_controllers};
 use bytes::Bytes;
 use config::settings::{Enlisted, Settings};
 use controller::incarnation::{INCARNATION, Report, Ruling};
@@ -13,9 +13,8 @@ use protocol::header_writer::HeaderWriter;
 use protocol::request_code::RequestCode;
 use protocol::response_code::ResponseCode;
 
-/// One heartbeat.
 pub(crate) struct Heartbeat {
-    /// The latest epoch that the broker knows of.
+    /// The latest epoch that the broker knows.
     pub(crate) epoch: i32,
     /// The length of its log, summed over the shards.
     pub(crate) end: u64,
@@ -27,8 +26,8 @@ impl Heartbeat {
     pub(crate) async fn send(
         &self,
         settings: &Settings,
-        controllers: &Controllers,
-    ) -> Result<(GroupState, Ruling), Failure> {
+        controllers: &ControllerClient,
+    ) -> Result<(GroupState, Ruling), ControllerError> {
         let config = &settings.config;
         let header = BrokerHeartbeatRequest {
             cluster_name: config.broker_cluster_name.clone(),
@@ -47,36 +46,39 @@ impl Heartbeat {
             self.report.encode(out);
         };
         let response = controllers
-            .ask(RequestCode::BROKER_HEARTBEAT, fill, Bytes::new())
+            .request(RequestCode::BROKER_HEARTBEAT, fill, Bytes::new())
             .await?;
         Ok((GroupState::read(&response)?, Ruling::decode(&response)))
     }
 }
 
 /// The report of an incarnation that claims nothing about its log.
-pub(crate) fn report(settings: &Settings, enlisted: &Enlisted) -> Report {
+pub(crate) fn report(settings: &Settings, identity: &Enlisted) -> Report {
     Report {
-        incarnation: enlisted.incarnation,
+        incarnation: identity.incarnation,
         address: settings.broker_address.clone(),
         ha_address: settings.ha_address.clone(),
         ..Report::default()
     }
 }
 
-/// Asks who is master of a group in which this broker has no store.
+/// Requests the group's state on behalf of a broker that has no store.
 ///
 /// # Errors
-/// Why the broker cannot create its store yet.
-pub(crate) async fn ask_without_store(settings: &Settings, controllers: &Controllers) -> Result<GroupState, String> {
-    let enlisted = settings.enlisted.as_ref().ok_or("enableControllerMode is not set")?;
-    // An empty log must not take the place of one that was deleted.
-    let had_store = !LastWord::read(settings).await?.in_sync.is_empty();
+/// The broker cannot create its store yet.
+pub(crate) async fn group_without_store(
+    settings: &Settings,
+    controllers: &ControllerClient,
+) -> Result<GroupState, Error> {
+    let identity = settings.enlisted.as_ref().ok_or(Error::ControllerModeDisabled)?;
+    // An empty log must not replace one that was deleted.
+    let had_store = !PersistedSyncState::read(settings).await?.in_sync.is_empty();
     let ineligible = had_store || settings.is_learner();
     let heartbeat = Heartbeat {
         epoch: 0,
         end: 0,
         more: ControllerHeartbeat {
-            may_be_first: enlisted.first_with_new_store && !ineligible,
+            may_be_first: identity.first_with_new_store && !ineligible,
             hands_over: ineligible,
             lost_messages: had_store,
             last_in_sync: String::new(),
@@ -85,57 +87,55 @@ pub(crate) async fn ask_without_store(settings: &Settings, controllers: &Control
         },
         report: Report {
             ineligible,
-            ..report(settings, enlisted)
+            ..report(settings, identity)
         },
     };
     let exchange = async {
-        register(settings, enlisted, controllers).await?;
+        register(settings, identity, controllers).await?;
         heartbeat.send(settings, controllers).await
     };
-    let (state, ruling) = exchange.await.map_err(|failure| failure.to_string())?;
-    if had_store && state.master == Some(enlisted.broker_id) {
+    let (state, ruling) = exchange.await?;
+    if had_store && state.master == Some(identity.broker_id) {
         let controller = known_controllers::current_controller(&settings.config).await;
-        return Err(format!(
-            "the log in {} is gone and no other replica has it; fix: restore the store; or accept the loss by emptying the \
-             directory and running mqadmin cleanBrokerMetadata -a {} -bn {} -l",
-            settings.config.store_path_root_dir.display(),
+        return Err(Error::LogLost {
+            root: settings.config.store_path_root_dir.clone(),
             controller,
-            settings.config.broker_name
-        ));
+            broker_name: settings.config.broker_name.clone(),
+        });
     }
     match ruling.obstacle {
-        Some(obstacle) => Err(format!("the controllers cannot elect a master: {obstacle}")),
-        None if ruling.awaits_election => Err("the controllers have elected none yet".to_owned()),
+        Some(obstacle) => Err(Error::ElectionBlocked { obstacle }),
+        None if ruling.awaits_election => Err(Error::NoMasterElected),
         None => Ok(state),
     }
 }
 
-/// Registers the broker. One that the controllers have forgotten applies for its id again.
+/// Registers the broker. If the controllers have lost its id, it applies for the same id again.
 pub(crate) async fn register(
     settings: &Settings,
-    enlisted: &Enlisted,
-    controllers: &Controllers,
-) -> Result<(), Failure> {
+    identity: &Enlisted,
+    controllers: &ControllerClient,
+) -> Result<(), ControllerError> {
     let header = RegisterBrokerToControllerRequest {
         cluster_name: settings.config.broker_cluster_name.clone(),
         broker_name: settings.config.broker_name.clone(),
-        broker_id: enlisted.broker_id,
+        broker_id: identity.broker_id,
         broker_address: settings.broker_address.clone(),
         ha_address: Some(settings.ha_address.clone()),
     };
     let fill = |out: &mut HeaderWriter<'_>| {
         header.encode(out);
-        out.put_i64(INCARNATION, enlisted.incarnation);
+        out.put_i64(INCARNATION, identity.incarnation);
     };
     let code = RequestCode::CONTROLLER_REGISTER_BROKER;
     let forgotten = [
         ResponseCode::CONTROLLER_BROKER_NEED_TO_BE_REGISTERED,
         ResponseCode::CONTROLLER_BROKER_METADATA_NOT_EXIST,
     ];
-    match controllers.ask(code, fill, Bytes::new()).await {
-        Err(Failure::Refused { code, .. }) if forgotten.contains(&code) => {}
+    match controllers.request(code, fill, Bytes::new()).await {
+        Err(ControllerError::Rejected { code, .. }) if forgotten.contains(&code) => {}
         registered => return registered.map(drop),
     }
-    identity::apply_for(settings, controllers, enlisted.broker_id, &enlisted.check_code).await?;
-    controllers.ask(code, fill, Bytes::new()).await.map(drop)
+    identity::apply_for(settings, controllers, identity.broker_id, &identity.check_code).await?;
+    controllers.request(code, fill, Bytes::new()).await.map(drop)
 }

@@ -1,7 +1,7 @@
-//! The id by which controllers know a broker: given once, and kept beside the store.
+//! The id by which the controllers know a broker. It is assigned once and persisted in the store directory.
 
-use crate::controllers::{Controllers, Failure};
-use crate::state_files;
+use crate::controller_client::{ControllerClient, ControllerError};
+use crate::{Error, state_files};
 use bytes::Bytes;
 use config::BrokerRole;
 use config::settings::{Enlisted, Settings};
@@ -17,9 +17,8 @@ use std::io;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// Pause before the next try.
-const PAUSE: Duration = Duration::from_millis(300);
-/// How long a refused broker keeps running. In a DLedger group the others need its vote to get their own verdicts.
+const RETRY_DELAY: Duration = Duration::from_millis(300);
+/// How long a rejected broker keeps running. In a DLedger group, the others need its vote to get their own responses.
 const REFUSED_LINGER: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -30,30 +29,34 @@ struct Identity {
     register_check_code: String,
 }
 
-/// A broker with a controller starts as a slave that has its id; who is master comes later. Changes nothing without enableControllerMode.
-/// Waits for the controllers when it has no id yet.
+/// In controller mode, loads the broker's id, or waits for the controllers to assign one. The broker then starts as a
+/// slave and learns its role later. Does nothing without enableControllerMode.
 ///
 /// # Errors
-/// A folder that cannot be used; controllers that refuse the configuration.
-pub async fn enlist(settings: &mut Settings) -> Result<(), String> {
+/// The store directory is unusable, or the controllers reject the configuration.
+#[deprecated = "RENAME register_identity"]
+pub async fn enlist(settings: &mut Settings) -> Result<(), Error> {
     if !settings.config.enable_controller_mode {
         return Ok(());
     }
     let root = settings.config.store_path_root_dir.clone();
     let path = root.join("brokerIdentity.json");
-    let cannot = |error: io::Error| format!("{}: {error}", path.display());
-    let kept: Option<Identity> = state_files::read(&path).await.map_err(cannot)?;
-    let identity = match kept {
+    let file_error = |source: io::Error| Error::IdentityFile {
+        path: path.clone(),
+        source,
+    };
+    let stored: Option<Identity> = state_files::read(&path).await.map_err(file_error)?;
+    let identity = match stored {
         Some(identity) if identity.broker_name == settings.config.broker_name => identity,
         _ => {
             state_files::retry(|| file::create_directory(&root))
                 .await
-                .map_err(cannot)?;
-            let identity = ask(settings).await?;
-            let text = serde_json::to_vec(&identity).map_err(|error| cannot(io::Error::other(error)))?;
+                .map_err(file_error)?;
+            let identity = acquire(settings).await?;
+            let text = serde_json::to_vec(&identity).map_err(|error| file_error(io::Error::other(error)))?;
             state_files::retry(|| file::replace(&path, text.clone()))
                 .await
-                .map_err(cannot)?;
+                .map_err(file_error)?;
             identity
         }
     };
@@ -63,24 +66,24 @@ pub async fn enlist(settings: &mut Settings) -> Result<(), String> {
         incarnation: (runtime::rng::random_u64() >> 1).cast_signed().max(1),
         check_code: identity.register_check_code,
         first_with_new_store: configured_as_master || settings.config.broker_id == -1,
-        // Of several stores with messages nobody but the configuration says which one counts.
+        // If several stores have messages, only the configuration can decide which one is authoritative.
         first_with_messages: configured_as_master,
     });
     Ok(())
 }
 
-async fn ask(settings: &Settings) -> Result<Identity, String> {
+async fn acquire(settings: &Settings) -> Result<Identity, ControllerError> {
     let connections = Connections::new(Limits::default()).signing(settings.credentials.clone());
     let rpc = RpcClient::new(connections, Rc::new(NoRequests));
-    let controllers = Controllers::of(&settings.config, rpc).await;
+    let controllers = ControllerClient::new(&settings.config, rpc).await;
     let register_check_code = format!(
         "{};{:016x}",
         settings.config.broker_address(),
         runtime::rng::random_u64()
     );
-    let mut said = String::new();
+    let mut last_logged = String::new();
     loop {
-        match take_next(settings, &controllers, &register_check_code).await {
+        match acquire_next_id(settings, &controllers, &register_check_code).await {
             Ok(broker_id) => {
                 return Ok(Identity {
                     broker_name: settings.config.broker_name.clone(),
@@ -88,43 +91,49 @@ async fn ask(settings: &Settings) -> Result<Identity, String> {
                     register_check_code,
                 });
             }
-            Err(Failure::Refused { code, remark }) if code == ResponseCode::CONTROLLER_INVALID_REQUEST => {
-                tracing::error!("the controllers refuse this broker, which exits shortly: {remark}");
+            Err(ControllerError::Rejected { code, remark }) if code == ResponseCode::CONTROLLER_INVALID_REQUEST => {
+                tracing::error!("the controllers rejected this broker, which will exit shortly: {remark}");
                 runtime::sleep(REFUSED_LINGER).await;
-                return Err(remark);
+                return Err(ControllerError::Rejected { code, remark });
             }
             Err(failure) => {
                 let problem = failure.to_string();
-                // Told once, not at every try.
-                if problem != said {
-                    tracing::warn!(problem, "no controller gives this broker an id yet");
-                    said = problem;
+                // Log a repeated error only once.
+                if problem != last_logged {
+                    tracing::warn!(problem, "failed to get a broker id from the controllers; will retry");
+                    last_logged = problem;
                 }
             }
         }
-        runtime::sleep(PAUSE).await;
+        runtime::sleep(RETRY_DELAY).await;
     }
 }
 
-async fn take_next(settings: &Settings, controllers: &Controllers, check_code: &str) -> Result<i64, Failure> {
+async fn acquire_next_id(
+    settings: &Settings,
+    controllers: &ControllerClient,
+    check_code: &str,
+) -> Result<i64, ControllerError> {
     let header = GroupRequest {
         cluster_name: settings.config.broker_cluster_name.clone(),
         broker_name: settings.config.broker_name.clone(),
     };
     let code = RequestCode::CONTROLLER_GET_NEXT_BROKER_ID;
-    let next = controllers.ask(code, |out| header.encode(out), Bytes::new()).await?;
-    let next = NextBrokerIdResponse::decode(next.ext()).map_err(|error| Failure::Nobody(error.to_string()))?;
+    let next = controllers
+        .request(code, |out| header.encode(out), Bytes::new())
+        .await?;
+    let next = NextBrokerIdResponse::decode(next.ext())?;
     apply_for(settings, controllers, next.next_broker_id, check_code).await?;
     Ok(next.next_broker_id)
 }
 
-/// Asks the controllers for an id.
+/// Applies to the controllers for a specific id.
 pub(crate) async fn apply_for(
     settings: &Settings,
-    controllers: &Controllers,
+    controllers: &ControllerClient,
     id: i64,
     check_code: &str,
-) -> Result<(), Failure> {
+) -> Result<(), ControllerError> {
     let config = &settings.config;
     let header = ApplyBrokerIdRequest {
         cluster_name: config.broker_cluster_name.clone(),
@@ -139,5 +148,5 @@ pub(crate) async fn apply_for(
         }
     };
     let code = RequestCode::CONTROLLER_APPLY_BROKER_ID;
-    controllers.ask(code, fill, Bytes::new()).await.map(drop)
+    controllers.request(code, fill, Bytes::new()).await.map(drop)
 }

@@ -1,9 +1,9 @@
-//! How a slave finds its master: by haMasterAddress, or by asking the name servers; and which store it is to copy.
+//! Finds a slave's master, through haMasterAddress, the name servers or the controllers, and identifies its store.
 
-use crate::connection::{connect, greet};
-use crate::controllers::{Controllers, GroupState};
-use crate::wire::{Hello, Purpose, Verdict};
-use crate::{apache, heartbeat, registration};
+use crate::connection::{connect, exchange_handshake};
+use crate::controller_client::{ControllerClient, GroupState};
+use crate::wire::{Handshake, HandshakeStatus, Purpose};
+use crate::{Error, apache, heartbeat, registration};
 use auth::Credentials;
 use config::settings::Settings;
 use engine::{LogPosition, StoreIdentity};
@@ -12,135 +12,133 @@ use std::io;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// Pause before the next try.
-const PAUSE: Duration = Duration::from_millis(500);
+const RETRY_DELAY: Duration = Duration::from_millis(500);
 
-/// What a new slave is to copy.
+/// The source from which a new slave replicates.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Original {
+pub enum ReplicationSource {
     /// The log of a RingMQ master.
     Store(StoreIdentity),
     /// The messages of an Apache master.
     Apache,
-    /// Nothing: controllers have made it the first master.
-    Nothing,
+    /// No source: the controllers have elected this broker as the first master.
+    Elected,
 }
 
-/// Waits for the master, and says what a new slave is to copy.
+/// Waits for the master, and returns the source from which a new slave replicates.
 ///
 /// # Errors
-/// A configuration without any way to a master.
-pub async fn join(settings: &Settings) -> Result<Original, String> {
+/// The configuration has no way to find a master.
+pub async fn join(settings: &Settings) -> Result<ReplicationSource, Error> {
     let config = &settings.config;
     if settings.enlisted.is_none() && config.ha_master_address.is_none() && config.name_servers().is_empty() {
-        return Err("brokerRole=SLAVE has no way to its master; fix: set namesrvAddr, or haMasterAddress".to_owned());
+        return Err(Error::MasterNotConfigured);
     }
     let rpc = RpcClient::new(
         Connections::new(Limits::default()).signing(settings.credentials.clone()),
         Rc::new(NoRequests),
     );
-    let mut said = String::new();
+    let mut last_logged = String::new();
     loop {
-        match original(settings, &rpc).await {
-            Ok(original) => return Ok(original),
-            // Told once, not at every try.
-            Err(problem) if problem != said => {
+        match find_source(settings, &rpc).await.map_err(|error| error.to_string()) {
+            Ok(source) => return Ok(source),
+            // Log a repeated error only once.
+            Err(problem) if problem != last_logged => {
                 tracing::warn!("waiting for the master of {}: {problem}", config.broker_name);
-                said = problem;
+                last_logged = problem;
             }
             Err(_same) => {}
         }
-        runtime::sleep(PAUSE).await;
+        runtime::sleep(RETRY_DELAY).await;
     }
 }
 
-async fn original(settings: &Settings, rpc: &RpcClient) -> Result<Original, String> {
+async fn find_source(settings: &Settings, rpc: &RpcClient) -> Result<ReplicationSource, Error> {
     if settings.enlisted.is_some() {
-        return elected(settings, rpc).await;
+        return elected_source(settings, rpc).await;
     }
-    let found = find(settings, rpc).await?;
+    let found = find_master(settings, rpc).await?;
     if let Some(broker) = found.broker
         && apache::is_apache(rpc, &broker).await?
     {
-        return Ok(Original::Apache);
+        return Ok(ReplicationSource::Apache);
     }
     let described = describe(&found.ha, settings.credentials.as_ref()).await;
-    described.map(Original::Store).map_err(|error| error.to_string())
+    described.map(ReplicationSource::Store).map_err(Error::Handshake)
 }
 
-/// What the master is that controllers have elected, if it is not this broker.
-async fn elected(settings: &Settings, rpc: &RpcClient) -> Result<Original, String> {
-    let controllers = Controllers::of(&settings.config, rpc.clone()).await;
-    let group = heartbeat::ask_without_store(settings, &controllers).await;
-    let group = group?;
+/// In controller mode: identifies the store of the elected master, unless that is this broker.
+async fn elected_source(settings: &Settings, rpc: &RpcClient) -> Result<ReplicationSource, Error> {
+    let controllers = ControllerClient::new(&settings.config, rpc.clone()).await;
+    let group = heartbeat::group_without_store(settings, &controllers).await?;
     match group.master {
-        Some(id) if id == settings.broker_id() => Ok(Original::Nothing),
+        Some(id) if id == settings.broker_id() => Ok(ReplicationSource::Elected),
         Some(_other) => {
             let described = describe(&group.master_ha_address, settings.credentials.as_ref()).await;
-            described.map(Original::Store).map_err(|error| error.to_string())
+            described.map(ReplicationSource::Store).map_err(Error::Handshake)
         }
-        None => Err("the controllers have elected none yet".to_owned()),
+        None => Err(Error::NoMasterElected),
     }
 }
 
-/// Where a master is.
+/// The addresses of a master.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Found {
-    /// Its HA port.
+pub struct MasterLocation {
+    /// The address of its HA port.
     pub ha: String,
-    /// Its broker's port, if a name server has said it.
+    /// The address of its client port, if a name server or the controllers reported it.
     pub broker: Option<String>,
-    /// Its group, if controllers have elected it.
+    /// Its replica group, in controller mode.
     pub group: Option<GroupState>,
 }
 
-/// Where the master is, by the configuration or by what name servers say now.
+/// Looks up the current master in the configuration, or at the name servers or controllers.
 ///
 /// # Errors
-/// Why nobody knows.
-pub async fn find(settings: &Settings, rpc: &RpcClient) -> Result<Found, String> {
+/// No master is known, or the lookup fails.
+pub async fn find_master(settings: &Settings, rpc: &RpcClient) -> Result<MasterLocation, Error> {
     if settings.enlisted.is_some() {
         let config = &settings.config;
-        let controllers = Controllers::of(config, rpc.clone()).await;
+        let controllers = ControllerClient::new(config, rpc.clone()).await;
         let group = controllers
             .group(&config.broker_cluster_name, &config.broker_name)
-            .await;
-        let group = group.map_err(|error| error.to_string())?;
+            .await?;
         return match group.master {
-            Some(id) if id != settings.broker_id() => Ok(Found {
+            Some(id) if id != settings.broker_id() => Ok(MasterLocation {
                 ha: group.master_ha_address.clone(),
                 broker: Some(group.master_address.clone()),
                 group: Some(group),
             }),
-            _ => Err("the controllers know no other broker that is master".to_owned()),
+            _ => Err(Error::NoOtherMaster),
         };
     }
     let configured = settings.configured_master();
     if let Some(ha) = &configured
         && settings.config.name_servers().is_empty()
     {
-        return Ok(Found {
+        return Ok(MasterLocation {
             ha: ha.clone(),
             broker: None,
             group: None,
         });
     }
-    let mut problem = String::new();
+    let mut problem = Error::MasterNotConfigured;
     for address in settings.config.name_servers() {
-        match registration::ask_for_master(settings, rpc, &address).await {
+        let registered = registration::lookup_master(settings, rpc, &address).await;
+        match registered {
             Ok(Some(master)) => {
-                return Ok(Found {
+                return Ok(MasterLocation {
                     ha: configured.unwrap_or(master.ha),
                     broker: master.broker,
                     group: None,
                 });
             }
-            Ok(None) => problem = format!("name server {address} knows no master of this brokerName"),
-            Err(error) => problem = format!("name server {address}: {error}"),
+            Ok(None) => problem = Error::MasterUnknown { name_server: address },
+            Err(source) => problem = Error::NameServer { address, source },
         }
     }
     match configured {
-        Some(ha) => Ok(Found {
+        Some(ha) => Ok(MasterLocation {
             ha,
             broker: None,
             group: None,
@@ -149,9 +147,9 @@ pub async fn find(settings: &Settings, rpc: &RpcClient) -> Result<Found, String>
     }
 }
 
-async fn describe(address: &str, own: Option<&Credentials>) -> io::Result<StoreIdentity> {
-    let mut line = connect(address, own).await?;
-    let hello = Hello {
+async fn describe(address: &str, credentials: Option<&Credentials>) -> io::Result<StoreIdentity> {
+    let mut conn = connect(address, credentials).await?;
+    let handshake = Handshake {
         store_format: StoreIdentity::FORMAT,
         purpose: Purpose::Describe,
         shard: 0,
@@ -160,11 +158,13 @@ async fn describe(address: &str, own: Option<&Credentials>) -> io::Result<StoreI
         broker_id: 0,
         ha_port: 0,
         learner: false,
-        takes_unverified: false,
+        accepts_unverified: false,
     };
-    let answer = greet(&mut line, &hello).await?;
-    match answer.verdict {
-        Verdict::Welcome => Ok(answer.store),
-        Verdict::Refused | Verdict::Diverged | Verdict::Prove => Err(io::Error::other(answer.remark)),
+    let response = exchange_handshake(&mut conn, &handshake).await?;
+    match response.status {
+        HandshakeStatus::Accepted => Ok(response.store),
+        HandshakeStatus::Rejected | HandshakeStatus::Diverged | HandshakeStatus::AuthRequired => {
+            Err(io::Error::other(response.remark))
+        }
     }
 }

@@ -1,5 +1,5 @@
-//! Where the controllers are: those of controllerAddr, and the others that these name. The others are kept beside the store, so a broker whose
-//! configuration names one controller goes on without it, and starts without it too.
+//! The addresses of the controllers: those in controllerAddr, and the peers that they report. The peers are persisted
+//! in the store directory, so a broker configured with one controller can run and restart without it.
 
 use crate::state_files;
 use config::BrokerConfig;
@@ -10,43 +10,46 @@ use std::cell::RefCell;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
-/// What is in the file.
+/// The content of `controllers.json`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct Kept {
-    /// As it was then: other controllers have other peers.
+struct Stored {
+    /// The configured value when the file was written. The peers are valid only for that value.
     controller_addr: String,
     peers: Vec<String>,
 }
 
-/// The addresses of all controllers that are known.
+/// The addresses of all known controllers.
 #[derive(Debug)]
 pub(crate) struct KnownControllers {
     configured: Vec<String>,
-    kept: RefCell<Kept>,
+    stored: RefCell<Stored>,
     path: PathBuf,
 }
 
-/// The address to print in a command for the operator. The configured list may still name controllers that were removed.
+/// The address to print in a command for the operator. The configured list may still name removed controllers.
 pub(crate) async fn current_controller(config: &BrokerConfig) -> String {
     let known = KnownControllers::read(config).await;
-    let members = known.kept.into_inner().peers.into_iter();
+    let members = known.stored.into_inner().peers.into_iter();
     members.chain(known.configured).next().unwrap_or_default()
 }
 
 impl KnownControllers {
-    /// Those of a configuration, and what an earlier start has learned.
+    /// Loads the configured controllers and the peers that an earlier run persisted.
     pub(crate) async fn read(config: &BrokerConfig) -> KnownControllers {
         let path = config.store_path_root_dir.join("controllers.json");
-        // Only a cache: without it the configured controllers name their peers again.
-        let kept = state_files::read(&path).await.unwrap_or_else(|error| {
-            tracing::warn!(path = %path.display(), %error, "failed to read the known controllers; using controllerAddr");
+        // The file is only a cache: the configured controllers report their peers again.
+        let stored = state_files::read(&path).await.unwrap_or_else(|error| {
+            tracing::warn!(
+                path = %path.display(), %error,
+                "failed to read the known controllers; using controllerAddr"
+            );
             None
         });
-        let kept = kept.filter(|kept: &Kept| kept.controller_addr == config.controllers());
+        let stored = stored.filter(|stored: &Stored| stored.controller_addr == config.controllers());
         KnownControllers {
             configured: split_addresses(config.controllers()),
-            kept: RefCell::new(kept.unwrap_or_else(|| Kept {
+            stored: RefCell::new(stored.unwrap_or_else(|| Stored {
                 controller_addr: config.controllers().to_owned(),
                 peers: Vec::new(),
             })),
@@ -54,24 +57,24 @@ impl KnownControllers {
         }
     }
 
-    /// All of them, in the order in which they are asked.
+    /// All addresses, in the order in which they are tried.
     pub(crate) fn all(&self) -> Vec<String> {
         let mut all = self.configured.clone();
-        let kept = self.kept.borrow();
-        // A configuration may list the same controllers under other host names, and none should be tried twice. Once one entry matches, the
-        // spelling is the same and the others are different controllers.
-        let same_spelling = kept.peers.iter().any(|peer| all.contains(peer));
+        let stored = self.stored.borrow();
+        // A configuration may list the same controllers under other host names, and none should be tried twice. Once
+        // one entry matches, the spelling is the same and the others are different controllers.
+        let same_spelling = stored.peers.iter().any(|peer| all.contains(peer));
         if same_spelling
-            || kept.peers.len() > all.len()
+            || stored.peers.len() > all.len()
             || all.iter().all(|address| address.parse::<SocketAddr>().is_ok())
         {
-            let others = kept.peers.iter().filter(|peer| !self.configured.contains(peer));
+            let others = stored.peers.iter().filter(|peer| !self.configured.contains(peer));
             all.extend(others.cloned());
         }
         all
     }
 
-    /// The controller at `from` has named all of them, as controllerDLegerPeers does.
+    /// Records the peer list that the controller at `from` reported, in the format of controllerDLegerPeers.
     pub(crate) fn learn(&self, from: &str, peers: &str) {
         let peers: Vec<String> = split_addresses(peers)
             .iter()
@@ -80,22 +83,22 @@ impl KnownControllers {
             .map(|(_name, address)| address.to_owned())
             .filter(|address| is_reachable(from, address))
             .collect();
-        if peers.is_empty() || self.kept.borrow().peers == peers {
+        if peers.is_empty() || self.stored.borrow().peers == peers {
             return;
         }
-        self.kept.borrow_mut().peers = peers;
-        let (path, kept) = (self.path.clone(), self.kept.borrow().clone());
-        // A disk that stands still must not hold up what the controllers are asked.
+        self.stored.borrow_mut().peers = peers;
+        let (path, stored) = (self.path.clone(), self.stored.borrow().clone());
+        // A stalled disk must not delay requests to the controllers.
         runtime::spawn(async move {
-            let text = serde_json::to_vec(&kept).expect("a list of addresses is JSON");
+            let text = serde_json::to_vec(&stored).expect("a list of addresses is JSON");
             if let Err(error) = file::replace(&path, text).await {
-                tracing::warn!(path = %path.display(), %error, "the controllers' addresses are not kept over a restart");
+                tracing::warn!(path = %path.display(), %error, "failed to persist the controllers' addresses");
             }
         });
     }
 }
 
-/// Whether an address that the controller at `from` gives can be its: 127.0.0.1 of another machine is somebody else here.
+/// Whether an address reported by the controller at `from` is usable here. Another machine's loopback address is not.
 pub(crate) fn is_reachable(from: &str, address: &str) -> bool {
     let is_own = |address: &str| {
         let known = address.parse::<SocketAddr>();
@@ -111,7 +114,7 @@ mod tests {
     fn known(configured: &str) -> KnownControllers {
         KnownControllers {
             configured: split_addresses(configured),
-            kept: RefCell::default(),
+            stored: RefCell::default(),
             path: "/store/controllers.json".into(),
         }
     }
@@ -128,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn one_that_is_named_names_the_others() {
+    fn peers_are_learned_from_a_configured_controller() {
         let all = ["c1:9878", "c2:9878", "c3:9878"];
         let ours = "n0-c1:9878;n1-c2:9878;n2-c3:9878";
         assert_eq!(learned("c1:9878", "c1:9878", ours), all);
@@ -136,17 +139,17 @@ mod tests {
         assert_eq!(
             learned("10.0.0.1:1;10.0.0.2:1", "10.0.0.1:1", "n0-10.0.0.1:1;n1-10.0.0.5:1"),
             ["10.0.0.1:1", "10.0.0.2:1", "10.0.0.5:1"],
-            "one has moved"
+            "one controller has moved"
         );
         let replaced = learned("c1:9878;c2:9878;c3:9878", "c1:9878", "n0-c1:9878;n1-c2:9878;n3-c4:9878");
         assert_eq!(replaced, ["c1:9878", "c2:9878", "c3:9878", "c4:9878"]);
-        // By other names, but all of them.
+        // All controllers are already configured, under other names.
         let by_name = "a:9878;b:9878;c:9878";
         assert_eq!(learned(by_name, "a:9878", ours), ["a:9878", "b:9878", "c:9878"]);
     }
 
     #[test]
-    fn what_another_machine_calls_itself_is_not_asked_here() {
+    fn loopback_addresses_of_another_machine_are_ignored() {
         let peers = "n0-127.0.0.1:9878;n1-127.0.0.1:9868";
         assert_eq!(learned("10.0.0.2:9878", "10.0.0.2:9878", peers), ["10.0.0.2:9878"]);
         assert_eq!(learned("127.0.0.1:9878", "127.0.0.1:9878", peers).len(), 2);

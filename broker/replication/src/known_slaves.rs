@@ -1,5 +1,5 @@
-//! The slaves of a master, and where each serves its log: kept in `slaves.json` of the store, since a master that lost power must find
-//! them before anybody else tells it of them.
+//! The HA addresses of a master's slaves. They are persisted in `slaves.json`, because a master that lost power must
+//! contact its slaves before it can learn about them in any other way.
 
 use crate::state_files;
 use runtime::file;
@@ -10,48 +10,48 @@ use std::io;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
-/// By brokerId.
+/// HA addresses by brokerId.
 type Addresses = BTreeMap<u32, SocketAddr>;
 
-/// What a master keeps of its slaves. On core 0.
+/// The persisted list of slaves. Used only on core 0.
 #[derive(Debug)]
 pub(crate) struct KnownSlaves {
     path: PathBuf,
-    /// As the file says; `None` until it was read.
-    kept: RefCell<Option<Addresses>>,
-    /// One change at a time.
-    turn: Semaphore,
+    /// The content of the file; `None` until it is read.
+    stored: RefCell<Option<Addresses>>,
+    /// Serializes changes.
+    lock: Semaphore,
 }
 
 impl KnownSlaves {
-    /// Those of the store in this directory.
+    /// Creates the list for the store in this directory.
     #[must_use]
     pub(crate) fn new(store: &Path) -> KnownSlaves {
         KnownSlaves {
             path: path(store),
-            kept: RefCell::default(),
-            turn: Semaphore::new(1),
+            stored: RefCell::default(),
+            lock: Semaphore::new(1),
         }
     }
 
-    /// Keeps where a slave serves its log. It is durable when this returns.
+    /// Durably records the HA address of a slave.
     ///
     /// # Errors
-    /// The file system's; it is tried again when the slave connects again.
-    pub(crate) async fn note(&self, broker_id: u32, address: SocketAddr) -> io::Result<()> {
-        let _turn = self.turn.acquire().await;
-        let read = self.kept.borrow().clone();
+    /// An I/O error. The write is retried when the slave reconnects.
+    pub(crate) async fn record(&self, broker_id: u32, address: SocketAddr) -> io::Result<()> {
+        let _permit = self.lock.acquire().await;
+        let read = self.stored.borrow().clone();
         let mut all = match read {
             Some(all) => all,
             None => read_file(&self.path).await?,
         };
         if all.insert(broker_id, address) == Some(address) {
-            *self.kept.borrow_mut() = Some(all);
+            *self.stored.borrow_mut() = Some(all);
             return Ok(());
         }
         let text = serde_json::to_vec(&all).map_err(io::Error::other)?;
         file::replace(&self.path, text).await?;
-        *self.kept.borrow_mut() = Some(all);
+        *self.stored.borrow_mut() = Some(all);
         Ok(())
     }
 }
@@ -60,7 +60,7 @@ fn path(store: &Path) -> PathBuf {
     store.join("slaves.json")
 }
 
-/// The slaves of the master whose store is in this directory.
+/// Reads the slaves of the store in this directory. Also returns the path of the file.
 pub(crate) async fn of_store(store: &Path) -> (io::Result<Addresses>, PathBuf) {
     let path = path(store);
     (read_file(&path).await, path)
@@ -89,7 +89,7 @@ mod tests {
     }
 
     #[test]
-    fn slaves_are_kept_by_their_id_and_a_damaged_file_is_written_anew() {
+    fn slaves_are_persisted_by_id_and_a_corrupt_file_is_rewritten() {
         let simulation = Simulation::new(1, Options::default());
         let node = simulation.node("master", IpAddr::from([10, 0, 0, 1]));
         simulation.start(node, std::future::pending::<()>);
@@ -97,18 +97,18 @@ mod tests {
             let store = Path::new("/store");
             file::create_directory(store).await.unwrap();
             let known = KnownSlaves::new(store);
-            known.note(1, address("10.0.0.2:10912")).await.unwrap();
-            known.note(2, address("10.0.0.3:10912")).await.unwrap();
-            known.note(1, address("10.0.0.4:20912")).await.unwrap();
-            let kept = Addresses::from([(1, address("10.0.0.4:20912")), (2, address("10.0.0.3:10912"))]);
-            assert_eq!(of_store(store).await.0.unwrap(), kept);
+            known.record(1, address("10.0.0.2:10912")).await.unwrap();
+            known.record(2, address("10.0.0.3:10912")).await.unwrap();
+            known.record(1, address("10.0.0.4:20912")).await.unwrap();
+            let stored = Addresses::from([(1, address("10.0.0.4:20912")), (2, address("10.0.0.3:10912"))]);
+            assert_eq!(of_store(store).await.0.unwrap(), stored);
             let again = KnownSlaves::new(store);
-            again.note(3, address("[::1]:9")).await.unwrap();
+            again.record(3, address("[::1]:9")).await.unwrap();
             assert_eq!(of_store(store).await.0.unwrap().len(), 3);
             file::replace(&path(store), b"{\"1\":".to_vec()).await.unwrap();
             assert!(of_store(store).await.0.unwrap().is_empty());
             KnownSlaves::new(store)
-                .note(2, address("10.0.0.3:10912"))
+                .record(2, address("10.0.0.3:10912"))
                 .await
                 .unwrap();
             assert_eq!(of_store(store).await.0.unwrap().len(), 1);

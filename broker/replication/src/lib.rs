@@ -1,39 +1,43 @@
-//! Slaves and their master: the log of each shard is copied, byte for byte, from the master's shard to the slave's.
+//! Master-slave replication: each shard's log is replicated byte for byte from the master to the slave.
 //!
-//! A slave opens one connection per shard to its master's HA port. The master sends new batches from the buffers that it wrote them
-//! from, and splices older ones from the page cache. The slave checks each batch against its seal and the end of its own log, writes
-//! it through the same writer, and reports its progress. After a reconnection replication continues where the slave's log ends.
+//! A slave opens one connection per shard to its master's HA port. The master sends new batches from its write buffers,
+//! and splices older ones from the page cache. The slave verifies each batch against its seal and the end of its own
+//! log, appends it through the normal writer, and reports its progress. After a reconnection, replication resumes at
+//! the end of the slave's log.
 //!
-//! Metadata travels in the same logs. A slave whose log begins later than its master's first segment, since that is gone, gets what the
-//! older ones said as records of its own before the first batch.
+//! Metadata travels in the same logs. If the master has deleted its oldest segments, a new slave receives a snapshot of
+//! the metadata before the first batch.
 //!
-//! The master may also be Apache's: see [`apache`].
+//! The master may also be an Apache broker: see [`apache`].
 
-pub mod agree;
 pub mod apache;
 mod connection;
-mod controllers;
-pub mod duty;
-pub mod follower;
+mod controller_client;
+pub mod controller_session;
+pub mod divergence;
+mod error;
 mod gaps;
 mod heartbeat;
 mod identity;
 mod join;
 mod known_controllers;
 mod known_slaves;
-mod last_word;
-pub mod leader;
+pub mod master;
+mod persisted_sync_state;
 mod queue_floors;
 mod reassembly;
-pub mod reclaim;
 pub mod registration;
 pub mod replica;
 pub mod replica_state;
+pub mod slave;
 pub mod slave_offsets;
 mod state_files;
 pub mod stop;
 pub mod table_files;
+pub mod tail_recovery;
 mod wire;
 
+pub use controller_client::ControllerError;
+pub use error::Error;
 pub use identity::enlist;
-pub use join::{Original, find, join};
+pub use join::{ReplicationSource, find_master, join};

@@ -1,6 +1,7 @@
-//! Cuts the unverified bytes that a master splices from its segment files into whole batches.
+//! Reassembles whole batches from the unverified bytes that a master splices from its segment files.
 //!
-//! The master does not read those bytes, so a part may end anywhere, and unused space follows the last batch of a segment.
+//! The master does not read those bytes, so a frame may end anywhere, and unused space follows the last batch of a
+//! segment.
 
 use bytes::{Bytes, BytesMut};
 use engine::complete_batches;
@@ -18,7 +19,7 @@ pub(crate) struct Reassembly {
 pub(crate) struct NoBatch(pub(crate) u64);
 
 impl Reassembly {
-    /// Adds the bytes at `position`, and returns the batches that are complete now. `log_end` is where the slave's log ends.
+    /// Adds the bytes at `position`, and returns the completed batches. `log_end` is the end of the slave's log.
     pub(crate) fn add(&mut self, log_end: u64, position: u64, bytes: Bytes) -> Result<Bytes, NoBatch> {
         let expected = log_end + self.pending.len() as u64;
         if self.pending.is_empty() && position + bytes.len() as u64 <= log_end {
@@ -46,7 +47,7 @@ impl Reassembly {
         Ok(joined.slice(..size))
     }
 
-    /// Checks that no batch is incomplete. The master sends other parts only between batches.
+    /// Checks that no batch is incomplete. The master sends other frames only between batches.
     pub(crate) fn finish(&self, log_end: u64) -> Result<(), NoBatch> {
         match self.pending.is_empty() {
             true => Ok(()),

@@ -1,11 +1,11 @@
-//! Tells every name server that this broker is there, and with which topics.
+//! Registers this broker and its topics with every name server.
 //!
-//! Registered in full every registerNameServerPeriod and whenever a topic has changed (changes of one moment share a
-//! registration). That also keeps the route alive: a name server drops a broker after four such periods of silence, or when its
-//! connection breaks. A connection that breaks is seen here too, and its name server is tried every brokerHeartbeatInterval until it has
-//! taken the registration; while all is well there is no timer but that of the period. With enableSlaveActingMaster there are
-//! heartbeats in between, as RocketMQ's, so that a master that hangs is replaced after brokerNotActiveTimeoutMillis too. Name servers are
-//! equals: each is told on its own, and one that does not answer delays no other.
+//! A full registration is sent every registerNameServerPeriod and whenever a topic changes; simultaneous changes share
+//! one. This also keeps the route alive: a name server drops a broker after four missed periods, or when its connection
+//! breaks. The broker detects a broken connection too, and retries every brokerHeartbeatInterval until the registration
+//! succeeds. Otherwise the period is the only timer. With enableSlaveActingMaster the broker also sends heartbeats, as
+//! RocketMQ does, so that a stalled master is replaced after brokerNotActiveTimeoutMillis. Name servers are
+//! independent: an unresponsive one does not delay the others.
 
 use crate::replica::Replica;
 use bytes::Bytes;
@@ -13,13 +13,13 @@ use config::BrokerConfig;
 use config::settings::Settings;
 use protocol::body::register::{RegisterBrokerBody, body_crc32};
 use protocol::frame::Frame;
-use protocol::header::Header;
 use protocol::header::name_server::{
     BrokerHeartbeatRequest, RegisterBrokerRequest, RegisterBrokerResponse, UnregisterBrokerRequest,
 };
+use protocol::header::{Header, HeaderError};
 use protocol::request_code::RequestCode;
 use protocol::response_code::ResponseCode;
-use remoting::{CloseReason, Connection, Handler, NoRequests, RpcClient};
+use remoting::{CloseReason, Connection, Handler, NoRequests, RequestError, RpcClient};
 use runtime::sync::Notify;
 use shard::context::{PerCore, Role};
 use shard::control::Control;
@@ -31,34 +31,45 @@ use std::time::Duration;
 /// RocketMQ's bounds of registerNameServerPeriod.
 const PERIOD_MIN: Duration = Duration::from_secs(10);
 const PERIOD_MAX: Duration = Duration::from_secs(60);
-/// How often a slave asks while no name server knows its master.
+/// The registration period of a slave while no name server knows its master.
 const MASTER_PERIOD: Duration = Duration::from_secs(1);
-/// How long leaving may take: a broker that stops does not wait for a name server that is gone.
-const LEAVE_LIMIT: Duration = Duration::from_secs(1);
-/// How long a registration waits for name servers that do not answer before it may be made again.
-const ROUND_LIMIT: Duration = Duration::from_secs(1);
-/// How long the first round may delay "boot success" when a name server does not answer.
-const FIRST_ROUND_LIMIT: Duration = Duration::from_secs(3);
+/// Timeout for unregistering, so that an unreachable name server does not delay the shutdown.
+const UNREGISTER_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long a round of registrations waits for unresponsive name servers before the next round may start.
+const ROUND_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long the first round may delay "boot success" when a name server does not respond.
+const FIRST_ROUND_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The registration of a broker; lives on core 0.
+/// A failed registration with one name server.
+#[derive(Debug, thiserror::Error)]
+pub enum RegistrationError {
+    #[error(transparent)]
+    Request(#[from] RequestError),
+    #[error("{code}: {}", remark.as_deref().unwrap_or("no remark"))]
+    Rejected { code: ResponseCode, remark: Option<String> },
+    #[error(transparent)]
+    InvalidResponse(#[from] HeaderError),
+}
+
+/// The broker's registration with its name servers. Runs on core 0.
 #[derive(Debug)]
 pub struct Registration {
     replica: Rc<Replica>,
     control: Rc<Control>,
     rpc: RpcClient,
-    /// By name server: whether the last registration went well.
+    /// Whether the last registration succeeded, by name server.
     registered: RefCell<BTreeMap<String, bool>>,
     first: Notify,
-    /// A name server may have to be told again.
+    /// Notified when a registration may have to be repeated.
     lost: Rc<Notify>,
 }
 
-/// The broker's end of its connections to name servers.
-struct NameServerEnd {
+/// Detects closed connections to name servers.
+struct DisconnectHandler {
     lost: Rc<Notify>,
 }
 
-impl Handler for NameServerEnd {
+impl Handler for DisconnectHandler {
     fn on_request(&self, connection: &Rc<Connection>, request: Frame) {
         NoRequests.on_request(connection, request);
     }
@@ -68,37 +79,37 @@ impl Handler for NameServerEnd {
     }
 }
 
-/// Starts to register, and goes on until [`Registration::leave`].
+/// Starts the tasks that keep the broker registered.
 #[must_use]
 pub fn start(replica: &Rc<Replica>, control: &Rc<Control>) -> Rc<Registration> {
     let lost = Rc::new(Notify::new());
-    let end = NameServerEnd { lost: Rc::clone(&lost) };
+    let handler = DisconnectHandler { lost: Rc::clone(&lost) };
     let registration = Rc::new(Registration {
         replica: Rc::clone(replica),
         control: Rc::clone(control),
-        rpc: RpcClient::new(replica.connections.clone(), Rc::new(end)),
+        rpc: RpcClient::new(replica.connections.clone(), Rc::new(handler)),
         registered: RefCell::default(),
         first: Notify::new(),
         lost,
     });
     runtime::spawn(Rc::clone(&registration).run());
-    runtime::spawn(Rc::clone(&registration).mend());
+    runtime::spawn(Rc::clone(&registration).retry_failed());
     if replica.settings().config.enable_slave_acting_master {
-        runtime::spawn(Rc::clone(&registration).beat());
+        runtime::spawn(Rc::clone(&registration).send_heartbeats());
     }
     registration
 }
 
 impl Registration {
-    /// Waits until every name server was told once, or has had its time.
+    /// Waits until the first registration with every name server has completed or timed out.
     pub async fn first_round(&self) {
-        let _late = runtime::timeout(FIRST_ROUND_LIMIT, self.first.notified()).await;
+        let _elapsed = runtime::timeout(FIRST_ROUND_TIMEOUT, self.first.notified()).await;
     }
 
-    /// Leaves all name servers, so that clients go to other brokers.
-    pub async fn leave(&self) {
+    /// Unregisters from all name servers, so that clients switch to other brokers.
+    pub async fn unregister(&self) {
         let settings = self.replica.settings();
-        let leave = settings.config.name_servers().into_iter().map(|address| {
+        let unregister = settings.config.name_servers().into_iter().map(|address| {
             let rpc = self.rpc.clone();
             let header = UnregisterBrokerRequest {
                 broker_name: settings.config.broker_name.clone(),
@@ -108,32 +119,32 @@ impl Registration {
             };
             runtime::spawn(async move {
                 let fill = |out: &mut protocol::header_writer::HeaderWriter<'_>| header.encode(out);
-                let left = rpc
+                let outcome = rpc
                     .invoke(
                         &address,
                         RequestCode::UNREGISTER_BROKER,
                         fill,
                         Bytes::new(),
-                        LEAVE_LIMIT,
+                        UNREGISTER_TIMEOUT,
                     )
                     .await;
-                if let Err(error) = left {
-                    tracing::warn!(name_server = address, %error, "could not leave");
+                if let Err(error) = outcome {
+                    tracing::warn!(name_server = address, %error, "failed to unregister from the name server");
                 }
             })
         });
-        let leaving: Vec<_> = leave.collect();
-        for one in leaving {
+        let tasks: Vec<_> = unregister.collect();
+        for one in tasks {
             let _ended = one.await;
         }
     }
 
     async fn run(self: Rc<Self>) {
         loop {
-            let news = self.control.news.read();
-            // One that does not answer keeps no news from the others.
-            let _late = runtime::timeout(ROUND_LIMIT, self.register_everywhere()).await;
-            self.control.news.are_told(news);
+            let pending = self.control.news.read();
+            // An unresponsive name server must not delay updates to the others.
+            let _elapsed = runtime::timeout(ROUND_TIMEOUT, self.register_with_all()).await;
+            self.control.news.are_told(pending);
             self.first.notify_one();
             let settings = self.replica.settings();
             let period = if self.replica.is_slave() && self.replica.master_ha_address().is_none() {
@@ -145,22 +156,22 @@ impl Registration {
         }
     }
 
-    /// Registers with every name server at the same time.
-    async fn register_everywhere(self: &Rc<Self>) {
+    /// Registers with all name servers concurrently.
+    async fn register_with_all(self: &Rc<Self>) {
         let settings = self.replica.settings();
         let body = Bytes::from(self.body(&settings));
-        self.tell(settings.config.name_servers(), &body).await;
+        self.register_with(settings.config.name_servers(), &body).await;
     }
 
-    async fn tell(self: &Rc<Self>, addresses: Vec<String>, body: &Bytes) {
-        let told: Vec<_> = addresses
+    async fn register_with(self: &Rc<Self>, addresses: Vec<String>, body: &Bytes) {
+        let sent: Vec<_> = addresses
             .into_iter()
             .map(|address| {
                 let (this, body) = (Rc::clone(self), body.clone());
                 runtime::spawn(async move { this.register(address, body).await })
             })
             .collect();
-        for one in told {
+        for one in sent {
             let _ended = one.await;
         }
     }
@@ -170,7 +181,7 @@ impl Registration {
         if let Role::Master { epoch } = self.replica.role()
             && epoch > 0
         {
-            // By this name servers know the newer one of two masters.
+            // Name servers use this to tell which of two masters is newer.
             topics.data_version.state_version = epoch.into();
         }
         let body = RegisterBrokerBody {
@@ -182,43 +193,45 @@ impl Registration {
 
     async fn register(&self, address: String, body: Bytes) {
         if self.replica.is_fenced() {
-            // It would take the place of the broker whose identity it shares.
+            // Registering would replace the broker that has the same identity.
             return;
         }
         let settings = self.replica.settings();
         let outcome = register_once(&settings, self.replica.shown_id(), &self.rpc, &address, body).await;
         let before = self.registered.borrow_mut().insert(address.clone(), outcome.is_ok());
         if outcome.is_err() {
-            // Whatever does not answer is not used again: the connection may be half open.
+            // The connection may be half open, so do not reuse it.
             self.rpc.disconnect(&address);
             self.lost.notify_one();
         }
         match outcome {
-            Ok(answer) => {
+            Ok(response) => {
                 if before != Some(true) {
-                    tracing::info!(name_server = address, "registered");
+                    tracing::info!(name_server = address, "registered with the name server");
                 }
                 if self.replica.is_slave() && settings.enlisted.is_none() {
-                    self.note_master(answer);
+                    self.record_master(response);
                 }
             }
-            Err(error) if before != Some(false) => tracing::warn!(name_server = address, error, "not registered"),
+            Err(error) if before != Some(false) => {
+                tracing::warn!(name_server = address, %error, "failed to register with the name server; will retry");
+            }
             Err(_again) => {}
         }
     }
 
-    /// Tells every core where the master is, when that is news.
-    fn note_master(&self, answer: RegisterBrokerResponse) {
-        if let Some(address) = answer.master_addr.filter(|address| !address.is_empty()) {
+    /// Records the master's addresses, and sends its HA address to every core if it has changed.
+    fn record_master(&self, response: RegisterBrokerResponse) {
+        if let Some(address) = response.master_addr.filter(|address| !address.is_empty()) {
             self.replica.set_master_broker_address(address);
         }
-        let Some(address) = answer.ha_server_addr.filter(|address| !address.is_empty()) else {
+        let Some(address) = response.ha_server_addr.filter(|address| !address.is_empty()) else {
             return;
         };
         if self.replica.master_ha_address().as_ref() == Some(&address) {
             return;
         }
-        tracing::info!(master = address, "the name servers know the master");
+        tracing::info!(master = address, "a name server reported a new master");
         for replica in 0..self.replica.map.cores() {
             let address = address.clone();
             self.replica
@@ -226,8 +239,8 @@ impl Registration {
         }
     }
 
-    /// Tells the name servers all the time that this broker lives.
-    async fn beat(self: Rc<Self>) {
+    /// Sends periodic heartbeats to the name servers.
+    async fn send_heartbeats(self: Rc<Self>) {
         loop {
             let settings = self.replica.settings();
             let config = &settings.config;
@@ -237,50 +250,50 @@ impl Registration {
                 broker_addr: settings.broker_address.clone(),
                 broker_name: config.broker_name.clone(),
                 broker_id: Some(self.replica.shown_id()),
-                heartbeat_timeout_mills: Some(silence_ms(config)),
+                heartbeat_timeout_mills: Some(heartbeat_timeout_ms(config)),
                 epoch: None,
                 max_offset: None,
                 confirm_offset: None,
                 election_priority: None,
             };
             for address in config.name_servers() {
-                // One that has no connection is told by the registration that makes one.
+                // Without a connection, the next registration opens one and serves as the heartbeat.
                 if self.rpc.open_connection(&address).is_some() {
                     let fill = |out: &mut protocol::header_writer::HeaderWriter<'_>| header.encode(out);
-                    let told = self
+                    let sent = self
                         .rpc
                         .notify(&address, RequestCode::BROKER_HEARTBEAT, fill, Bytes::new())
                         .await;
-                    if let Err(error) = told {
-                        tracing::debug!(name_server = address, %error, "no heartbeat");
+                    if let Err(error) = sent {
+                        tracing::debug!(name_server = address, %error, "failed to send a heartbeat");
                     }
                 }
             }
         }
     }
 
-    /// Registers again with name servers that were restarted or could not be reached. It waits without a timer while there is none.
-    async fn mend(self: Rc<Self>) {
+    /// Registers again with name servers that restarted or were unreachable. Uses no timer while there are none.
+    async fn retry_failed(self: Rc<Self>) {
         loop {
             self.lost.notified().await;
-            let mut lacking = self.lacking();
-            while !lacking.is_empty() {
+            let mut unregistered = self.unregistered();
+            while !unregistered.is_empty() {
                 let settings = self.replica.settings();
                 runtime::sleep(Duration::from_millis(settings.config.broker_heartbeat_interval_ms)).await;
                 let body = Bytes::from(self.body(&settings));
-                self.tell(self.lacking(), &body).await;
-                lacking = self.lacking();
+                self.register_with(self.unregistered(), &body).await;
+                unregistered = self.unregistered();
             }
         }
     }
 
-    /// The name servers that do not know this broker, or have lost the connection that its registration belongs to.
-    fn lacking(&self) -> Vec<String> {
+    /// The name servers whose last registration failed, or whose connection has closed since.
+    fn unregistered(&self) -> Vec<String> {
         let registered = self.registered.borrow();
         let mut addresses = self.replica.settings().config.name_servers();
         addresses.retain(|address| {
             let known = registered.get(address).copied();
-            // Not yet in the table: the round that tells it first is on its way.
+            // A name server without an entry has its first registration in flight.
             known == Some(false) || (known == Some(true) && self.rpc.open_connection(address).is_none())
         });
         addresses
@@ -293,59 +306,61 @@ async fn register_once(
     rpc: &RpcClient,
     address: &str,
     body: Bytes,
-) -> Result<RegisterBrokerResponse, String> {
+) -> Result<RegisterBrokerResponse, RegistrationError> {
     let header = register_header(settings, broker_id, &body);
     let limit = Duration::from_millis(settings.config.register_broker_timeout_ms);
     let fill = |out: &mut protocol::header_writer::HeaderWriter<'_>| header.encode(out);
-    let answer = rpc
+    let response = rpc
         .invoke(address, RequestCode::REGISTER_BROKER, fill, body, limit)
         .await;
-    let frame = answer.map_err(|error| error.to_string())?;
+    let frame = response?;
     if frame.response_code() != ResponseCode::SUCCESS {
-        let remark = frame.remark();
-        return Err(format!(
-            "{}: {}",
-            frame.response_code(),
-            remark.as_deref().unwrap_or("no remark")
-        ));
+        return Err(RegistrationError::Rejected {
+            code: frame.response_code(),
+            remark: frame.remark().map(|remark| remark.into_owned()),
+        });
     }
-    RegisterBrokerResponse::decode(frame.ext()).map_err(|error| error.to_string())
+    Ok(RegisterBrokerResponse::decode(frame.ext())?)
 }
 
-/// Registers a slave that has nothing yet, to learn from the answer where the HA port of its master is.
+/// Registers a slave without topics, to learn its master's HA address from the response.
 ///
 /// # Errors
-/// What the name server says.
-pub async fn ask_for_master(settings: &Settings, rpc: &RpcClient, address: &str) -> Result<Option<Master>, String> {
+/// The registration fails.
+pub async fn lookup_master(
+    settings: &Settings,
+    rpc: &RpcClient,
+    address: &str,
+) -> Result<Option<Master>, RegistrationError> {
     let body = Bytes::from(RegisterBrokerBody::default().encode(settings.config.compressed_register));
-    let answer = register_once(settings, settings.broker_id(), rpc, address, body).await?;
-    let ha = answer.ha_server_addr.filter(|address| !address.is_empty());
+    let response = register_once(settings, settings.broker_id(), rpc, address, body).await?;
+    let ha = response.ha_server_addr.filter(|address| !address.is_empty());
     Ok(ha.map(|ha| Master {
         ha,
-        broker: answer.master_addr.filter(|address| !address.is_empty()),
+        broker: response.master_addr.filter(|address| !address.is_empty()),
     }))
 }
 
-/// Where a name server says that the master of a slave is.
+/// The addresses of a master, as a name server reports them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Master {
-    /// Its HA port.
+    /// The address of its HA port.
     pub ha: String,
-    /// Its broker's port.
+    /// The address of its client port.
     pub broker: Option<String>,
 }
 
-/// How long name servers are to wait for a sign of life: not less than four registrations, so that a late one does no harm. With
-/// RocketMQ's period of 30 s that is its name server's own limit, 120 s.
-fn silence_ms(config: &BrokerConfig) -> i64 {
-    let asked = Duration::from_millis(config.broker_not_active_timeout_ms);
-    let silence = if config.enable_slave_acting_master {
-        // There are heartbeats in between.
-        asked
+/// The heartbeat timeout for name servers: at least four registration periods, so that a late registration is harmless.
+/// With RocketMQ's period of 30 s, this equals its name server's own timeout of 120 s.
+fn heartbeat_timeout_ms(config: &BrokerConfig) -> i64 {
+    let configured = Duration::from_millis(config.broker_not_active_timeout_ms);
+    let timeout = if config.enable_slave_acting_master {
+        // Heartbeats are sent between registrations.
+        configured
     } else {
-        asked.max(4 * period(config))
+        configured.max(4 * period(config))
     };
-    i64::try_from(silence.as_millis()).unwrap_or(i64::MAX)
+    i64::try_from(timeout.as_millis()).unwrap_or(i64::MAX)
 }
 
 fn period(config: &BrokerConfig) -> Duration {
@@ -360,7 +375,7 @@ fn register_header(settings: &Settings, broker_id: i64, body: &[u8]) -> Register
         cluster_name: config.broker_cluster_name.clone(),
         ha_server_addr: settings.ha_address.clone(),
         broker_id,
-        heartbeat_timeout_millis: Some(silence_ms(config)),
+        heartbeat_timeout_millis: Some(heartbeat_timeout_ms(config)),
         enable_acting_master: Some(config.enable_slave_acting_master),
         compressed: config.compressed_register,
         body_crc32: body_crc32(body),

@@ -1,14 +1,14 @@
-//! What this broker is: master or slave, since which epoch, and who must have a message before it is acknowledged.
+//! The broker's role (master or slave), its epoch, and the replicas that must have a message before it is acknowledged.
 //!
-//! Without a controller the configuration says it, once and for all. With enableControllerMode the controllers do, and it changes while the
-//! broker runs ([`crate::duty`]): a slave that is elected goes on as master at once, with its clients, tables and logs; a master that is not master
-//! any more starts again within its process, since the end of its log may have to be cut.
+//! Without controllers, the configuration fixes the role. With enableControllerMode, the controllers change it at
+//! runtime ([`crate::controller_session`]). An elected slave becomes master immediately and keeps its clients, tables
+//! and logs. A demoted master restarts within its process, because its log may have to be truncated.
 //!
-//! Nothing that was acknowledged is lost by an election, whatever clocks say: a message is acknowledged when the whole set in sync has it,
-//! only a broker of that set is elected, and who is elected takes nothing more from the old master. While the set changes, the old and the
-//! new one both count.
+//! An election loses no acknowledged message, regardless of clocks: a message is acknowledged when the whole
+//! SyncStateSet has it, only a member of that set is elected, and the new master accepts nothing more from the old one.
+//! While the set changes, both the old and the new set apply.
 
-use crate::controllers::GroupState;
+use crate::controller_client::GroupState;
 use crate::known_slaves::KnownSlaves;
 use crate::stop::StopSignal;
 use delivery::Delivery;
@@ -22,8 +22,8 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Pause before a log that could not begin its epoch tries again.
-const LEAD_AGAIN: Duration = Duration::from_millis(250);
+/// Delay before a shard retries starting its epoch.
+const PROMOTION_RETRY_DELAY: Duration = Duration::from_millis(250);
 
 /// The replication state of one core.
 #[derive(Debug)]
@@ -36,7 +36,7 @@ pub struct Replica {
     /// The controllers have admitted another incarnation with this broker's id.
     fenced: Cell<bool>,
     /// Notified when the master changes or is gone.
-    pub(crate) master_moved: Notify,
+    pub(crate) master_changed: Notify,
     /// On core 0: notified when a slave connects or disconnects.
     pub(crate) slaves_changed: Notify,
     /// On core 0: the replica group as the controllers last reported it.
@@ -72,7 +72,7 @@ impl Replica {
             stop: Arc::clone(stop),
             promoting: Cell::new(false),
             fenced: Cell::new(false),
-            master_moved: Notify::new(),
+            master_changed: Notify::new(),
             slaves_changed: Notify::new(),
             group: RefCell::default(),
             known_slaves: KnownSlaves::new(&store.settings().config.store_path_root_dir),
@@ -82,18 +82,19 @@ impl Replica {
         .register()
     }
 
-    /// Whether this broker is to replicate a master's log.
-    pub(crate) fn copies(&self) -> bool {
+    /// Whether this broker should replicate a master's log.
+    pub(crate) fn should_replicate(&self) -> bool {
         self.is_slave() && !self.promoting.get()
     }
 
-    /// Whether another broker has this one's identity. A fenced broker neither replicates nor registers with name servers.
+    /// Whether another broker has this one's identity. A fenced broker neither replicates nor registers with name
+    /// servers.
     #[must_use]
     pub fn is_fenced(&self) -> bool {
         self.fenced.get()
     }
 
-    /// On a slave: where its master's HA port is, `host:port`.
+    /// On a slave: the address of the master's HA port, as `host:port`.
     #[must_use]
     pub fn master_ha_address(&self) -> Option<String> {
         self.settings()
@@ -101,64 +102,65 @@ impl Replica {
             .or_else(|| self.master.borrow().clone())
     }
 
-    /// The name servers have said where the master is.
+    /// Records the HA address that a name server or the controllers reported.
     pub fn set_master_ha_address(&self, address: String) {
         *self.master.borrow_mut() = Some(address);
     }
 
-    /// On core 0 of a slave: where its master's broker port is, as the name servers said last.
+    /// On core 0 of a slave: the last reported address of the master's client port.
     #[must_use]
     pub fn master_broker_address(&self) -> Option<String> {
         self.master_broker.borrow().clone()
     }
 
-    /// The name servers have said where the master's broker port is.
+    /// Records the client address that a name server or the controllers reported.
     pub fn set_master_broker_address(&self, address: String) {
         *self.master_broker.borrow_mut() = Some(address);
     }
 }
 
-/// Makes the logs of this core take messages, behind all that was copied; `others` must have what is acknowledged.
-pub(crate) async fn lead(replica: &Rc<Replica>, epoch: i32, others: &[u32]) {
+/// Promotes this core to master: its shards accept messages after all replicated data. `others` are the slaves that
+/// must have a message before it is acknowledged.
+pub(crate) async fn promote(replica: &Rc<Replica>, epoch: i32, others: &[u32]) {
     assert!(
         replica.role() == Role::Slave && !replica.is_fenced(),
         "only a slave that is not fenced becomes master"
     );
     replica.promoting.set(true);
-    replica.master_moved.notify_waiters();
+    replica.master_changed.notify_waiters();
     for shard in replica.own_shards() {
         shard.copying.ended().await;
     }
-    // Before the first message comes.
+    // Set this before the first message is accepted.
     replica.set_in_sync(others);
     for shard in replica.own_shards() {
-        // Controllers that have lost what they knew count from 1 again; a log does not.
+        // Controllers that have lost their state count from 1 again, but the epoch of a log never decreases.
         let epoch = u32::try_from(epoch).unwrap_or(0).max(shard.engine.epoch());
-        lead_shard(shard, epoch).await;
+        promote_shard(shard, epoch).await;
     }
     replica.set_role(Role::Master { epoch });
 }
 
 /// Lets a shard accept appends, now or as soon as its disk works again.
-pub(crate) async fn lead_shard(shard: &Rc<CoreShard>, epoch: u32) {
+pub(crate) async fn promote_shard(shard: &Rc<CoreShard>, epoch: u32) {
     if let Err(error) = shard.engine.lead(epoch).await {
-        tracing::error!(shard = shard.id.get(), %error, "this shard takes no messages, though its broker is master; trying again");
-        runtime::spawn(lead_later(Rc::clone(shard), epoch));
+        tracing::error!(shard = shard.id.get(), %error, "failed to make the shard writable on the master; will retry");
+        runtime::spawn(retry_promotion(Rc::clone(shard), epoch));
     }
 }
 
-/// The disk may come to itself before a slave is in sync that could take over.
-async fn lead_later(shard: Rc<CoreShard>, epoch: u32) {
+/// Retries the promotion of a shard: the disk may recover before an in-sync slave can take over.
+async fn retry_promotion(shard: Rc<CoreShard>, epoch: u32) {
     loop {
-        runtime::sleep(LEAD_AGAIN).await;
+        runtime::sleep(PROMOTION_RETRY_DELAY).await;
         if shard.engine.is_stopping() || shard.engine.lead(epoch).await.is_ok() {
             return;
         }
     }
 }
 
-/// It stays master in another epoch.
-pub(crate) fn note_epoch(replica: &Replica, epoch: i32) {
+/// Moves a re-elected master to its new epoch.
+pub(crate) fn advance_epoch(replica: &Replica, epoch: i32) {
     let before = replica.set_role(Role::Master { epoch });
     assert!(
         matches!(before, Role::Master { epoch: before } if before < epoch),
@@ -172,5 +174,5 @@ pub(crate) fn set_fenced(replica: &Replica, fenced: bool) {
     replica
         .own_shards()
         .for_each(|shard| shard.copying.caught_up.set(false));
-    replica.master_moved.notify_waiters();
+    replica.master_changed.notify_waiters();
 }

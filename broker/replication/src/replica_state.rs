@@ -1,8 +1,10 @@
-//! What a broker remembers about its own log across restarts, in `replicaState.json`: how much of it is known to be
+//! The state of a broker's log that survives restarts, in `replicaState.json`: how much of the log is known to be
 //! acknowledged, and whether it may be out of date.
 //!
-//! The positions are lower bounds, written once a second off the send path. They forbid truncation and never permit it.
+//! The positions are lower bounds, written once per second off the send path. They can forbid a truncation, but never
+//! permit one.
 
+use crate::Error;
 use crate::replica::Replica;
 use crate::state_files;
 use config::settings::Settings;
@@ -31,7 +33,7 @@ struct Stored {
     lost_tail: bool,
 }
 
-/// The state of this replica. Every core reads it at the start; core 0 maintains it.
+/// The state of this replica. Every core reads it at startup; core 0 maintains it.
 #[derive(Debug)]
 pub struct ReplicaState {
     path: PathBuf,
@@ -47,19 +49,22 @@ impl ReplicaState {
     /// Reads the state of an existing store.
     ///
     /// # Errors
-    /// A file that is corrupt or stays unreadable.
-    pub async fn read(settings: &Settings) -> Result<ReplicaState, String> {
+    /// The file is corrupt or remains unreadable.
+    pub async fn read(settings: &Settings) -> Result<ReplicaState, Error> {
         let root = &settings.config.store_path_root_dir;
         let (path, store_json) = (root.join("replicaState.json"), root.join("store.json"));
-        let stored: Option<Stored> = state_files::read(&path).await.map_err(|error| {
-            format!(
-                "failed to read {}: {error}; fix: repair the disk, or delete the file if it is corrupt",
-                path.display()
-            )
-        })?;
+        let stored: Option<Stored> = state_files::read(&path)
+            .await
+            .map_err(|source| Error::ReplicaStateFile {
+                path: path.clone(),
+                source,
+            })?;
         let stored = stored.unwrap_or_default();
         let store_file = state_files::retry(|| runtime::file_identity::of(&store_json)).await;
-        let store_file = store_file.map_err(|error| format!("failed to inspect {}: {error}", store_json.display()))?;
+        let store_file = store_file.map_err(|source| Error::StoreFile {
+            path: store_json,
+            source,
+        })?;
         Ok(ReplicaState {
             path,
             restored: Cell::new(stored.store_file.as_ref().is_some_and(|before| *before != store_file)),
@@ -94,7 +99,7 @@ impl ReplicaState {
         self.lost_tail.get()
     }
 
-    /// Whether a restart would still know that.
+    /// Whether the lost tail is also persisted, so that it is still known after a restart.
     #[must_use]
     pub fn has_recorded_lost_tail(&self) -> bool {
         self.lost_tail.get() && self.stored.borrow().lost_tail
@@ -104,8 +109,8 @@ impl ReplicaState {
         self.lost_tail.set(lost);
     }
 
-    /// Saves the state now and, for a broker that `replicates`, whenever it has changed. A master without controllers is
-    /// never asked to truncate, so it does not pay for that.
+    /// Saves the state now and, for a broker that `replicates`, whenever it has changed. A master without controllers
+    /// never truncates its log, so it skips the periodic writes.
     pub fn start(self: &Rc<Self>, replica: &Rc<Replica>, replicates: bool) {
         let (this, replica) = (Rc::clone(self), Rc::clone(replica));
         runtime::spawn(async move {
@@ -117,9 +122,9 @@ impl ReplicaState {
         });
     }
 
-    /// As [`ReplicaState::save`]; a stalled disk does not hold up the exit.
+    /// As [`ReplicaState::save`]; a stalled disk does not delay the exit.
     pub async fn save_before_exit(&self, replica: &Replica) {
-        let _late = runtime::timeout(SAVE_INTERVAL, self.save(replica)).await;
+        let _elapsed = runtime::timeout(SAVE_INTERVAL, self.save(replica)).await;
     }
 
     /// Saves the state if it has changed. A failure is logged; the earlier content stays valid.
@@ -163,7 +168,7 @@ impl ReplicaState {
     }
 }
 
-/// Whether the logs of a core are the master's, or have caught up with the master's since the start.
+/// Whether this broker is the master, or the logs of this core have caught up with the master's since startup.
 pub(crate) fn is_current(replica: &Replica) -> bool {
     !replica.is_slave() || replica.own_shards().all(|shard| shard.copying.caught_up.get())
 }

@@ -1,23 +1,34 @@
 //! Consumer offsets that were committed at a slave and have yet to reach its master.
 
 use config::settings::Settings;
-use metadata::meta::Meta;
+use metadata::meta::{Meta, MetaError};
 use protocol::model::{QueueId, ShardId};
 use shard::core_shard::CoreShard;
 use std::io;
 use std::path::PathBuf;
 
-/// Takes over where consumers are that went to a slave while this master was away: never further back than they are here. Returns when
-/// that lasts.
+/// A failure to merge the consumer offsets that a slave reported.
+#[derive(Debug, thiserror::Error)]
+pub enum MergeError {
+    #[error(transparent)]
+    Decode(#[from] MetaError),
+    #[error("a slave sent another kind of record instead of consumer offsets")]
+    WrongKind,
+    #[error(transparent)]
+    Save(#[from] metadata::error::Error),
+}
+
+/// Merges the offsets that consumers committed at a slave while this master was unavailable. Offsets only advance.
+/// Returns when they are committed to the log.
 ///
 /// # Errors
-/// What is no record of consumer offsets, or a log that takes none.
-pub async fn merge_offsets(shard: &CoreShard, payload: &[u8]) -> Result<(), String> {
-    let meta = Meta::decode(metadata::meta::OFFSETS_KIND, payload).map_err(|error| error.to_string())?;
+/// The payload is not a record of consumer offsets, or the log rejects the write.
+pub async fn merge_offsets(shard: &CoreShard, payload: &[u8]) -> Result<(), MergeError> {
+    let meta = Meta::decode(metadata::meta::OFFSETS_KIND, payload)?;
     let Meta::ConsumerOffsets(mut changes) = meta else {
-        return Err("a slave's consumer offsets are a record of another kind".to_owned());
+        return Err(MergeError::WrongKind);
     };
-    // An offset beyond its queue's end belongs to a topic that was deleted meanwhile, and would skip messages of a new one.
+    // An offset beyond the end of its queue belongs to a deleted topic, and would skip messages of a recreated one.
     for group in &mut changes.groups {
         group.offsets.retain(|change| {
             let queue = shard.engine.find_queue(&group.topic, change.queue_id.get());
@@ -25,20 +36,20 @@ pub async fn merge_offsets(shard: &CoreShard, payload: &[u8]) -> Result<(), Stri
         });
     }
     shard.consumer_offsets.borrow_mut().merge(&changes);
-    shard.save_consumer_offsets().await.map_err(|error| error.to_string())
+    Ok(shard.save_consumer_offsets().await?)
 }
 
-/// Where a slave that stops keeps what consumers have told it and its master does not know yet.
-fn told_offsets_file(settings: &Settings, shard: ShardId) -> PathBuf {
+/// The file in which a stopping slave saves the consumer offsets that its master has not received.
+fn pending_offsets_file(settings: &Settings, shard: ShardId) -> PathBuf {
     let name = format!("offsetsForMaster-{:02}", shard.get());
     settings.config.store_path_root_dir.join("config").join(name)
 }
 
-/// Keeps, when a slave stops, what consumers have told it and its master does not know yet.
+/// At shutdown, saves the consumer offsets that the master has not received.
 ///
 /// # Errors
-/// The file system's.
-pub async fn keep_told_offsets(settings: &Settings, shard: &CoreShard) -> io::Result<()> {
+/// An I/O error.
+pub async fn save_pending_offsets(settings: &Settings, shard: &CoreShard) -> io::Result<()> {
     let changes = shard.consumer_offsets.borrow().pending_changes();
     if changes.is_empty() {
         return Ok(());
@@ -49,14 +60,14 @@ pub async fn keep_told_offsets(settings: &Settings, shard: &CoreShard) -> io::Re
         bytes.extend_from_slice(&u32::try_from(record.payload.len()).unwrap_or(0).to_be_bytes());
         bytes.extend_from_slice(&record.payload);
     }
-    let path = told_offsets_file(settings, shard.id);
+    let path = pending_offsets_file(settings, shard.id);
     runtime::file::create_directory(path.parent().unwrap_or(&path)).await?;
     runtime::file::replace(&path, bytes).await
 }
 
-/// Takes that back at a start. An offset never lies beyond the end of its queue here, which may have been cut.
-pub async fn take_told_offsets(settings: &Settings, shard: &CoreShard) {
-    let path = told_offsets_file(settings, shard.id);
+/// At startup, restores the saved offsets. Each is capped at the end of its queue, which may have been truncated.
+pub async fn restore_pending_offsets(settings: &Settings, shard: &CoreShard) {
+    let path = pending_offsets_file(settings, shard.id);
     let bytes = match runtime::file::read(&path).await {
         Ok(bytes) => bytes,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return,
@@ -73,7 +84,7 @@ pub async fn take_told_offsets(settings: &Settings, shard: &CoreShard) {
         };
         rest = after;
         let Ok(Meta::ConsumerOffsets(changes)) = Meta::decode(metadata::meta::OFFSETS_KIND, payload) else {
-            tracing::warn!(path = %path.display(), "a record of consumer offsets cannot be read and is left out");
+            tracing::warn!(path = %path.display(), "skipped a corrupt record of consumer offsets");
             continue;
         };
         let end_of = |topic: &str, queue_id: QueueId| {
@@ -82,8 +93,8 @@ pub async fn take_told_offsets(settings: &Settings, shard: &CoreShard) {
         };
         shard.consumer_offsets.borrow_mut().merge(&changes.clamped(end_of));
     }
-    // They count once: later the master may know better.
+    // Apply them only once: the master may have newer offsets later.
     if let Err(error) = runtime::file::remove(&path).await {
-        tracing::warn!(path = %path.display(), %error, "consumer offsets that were taken back cannot be forgotten");
+        tracing::warn!(path = %path.display(), %error, "failed to delete the file of restored consumer offsets");
     }
 }

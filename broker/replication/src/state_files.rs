@@ -1,4 +1,4 @@
-//! Reads the small JSON files in which a broker keeps its identity and what it knows of its group.
+//! Reads the small JSON files in which a broker persists its identity and the state of its replica group.
 
 use runtime::file;
 use serde::de::DeserializeOwned;
@@ -7,13 +7,13 @@ use std::path::Path;
 use std::time::Duration;
 
 const FIRST_PAUSE: Duration = Duration::from_millis(20);
-/// The pauses double up to this one, about 10 s in all.
+/// The delay doubles up to this limit, for about 10 s in total.
 const LAST_PAUSE: Duration = Duration::from_secs(6);
 
 /// The content of a file; `None` only if the file does not exist.
 ///
 /// # Errors
-/// `InvalidData` if it is corrupt; a system error that has outlasted the retries.
+/// `InvalidData` if the file is corrupt, or a system error that persists after the retries.
 pub(crate) async fn read<T: DeserializeOwned>(path: &Path) -> io::Result<Option<T>> {
     match retry(|| file::read(path)).await {
         Ok(bytes) => match serde_json::from_slice(&bytes) {

@@ -15,7 +15,7 @@ impl StopSignal {
         self.requested.notify_one();
     }
 
-    /// Stops the broker and starts it again. Only a start can truncate the log or turn a master into a slave.
+    /// Restarts the broker. The log can be truncated, and a master can become a slave, only during startup.
     pub fn restart(&self) {
         self.restart.store(true, Ordering::Release);
         self.stop();

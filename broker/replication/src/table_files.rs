@@ -1,13 +1,13 @@
-//! The broker's tables as files, in the names and layout of Apache's broker: `topics.json`, `subscriptionGroup.json`,
-//! `consumerOffset.json` and `delayOffset.json` in the folder `config` of the store.
+//! Exports the broker's metadata with the file names and formats of Apache's broker: `topics.json`,
+//! `subscriptionGroup.json`, `consumerOffset.json` and `delayOffset.json` in the store's `config` directory.
 //!
-//! They are for people, for tools, and for the way back to Apache's broker. The truth is in the logs: at a start the files are
-//! read only into a store that is empty ([`import`]). They are written when a table has changed, at most once in
-//! [`EXPORT_INTERVAL`], and when the broker stops; each is replaced as a whole. A file that cannot be written (the disk is
-//! full) is tried again later, and nothing else depends on it.
+//! The files serve operators, tools, and a migration back to Apache. The logs are authoritative: the files are imported
+//! only into an empty store ([`import`]). A changed table is written at most once per [`EXPORT_INTERVAL`], and at
+//! shutdown; each file is replaced as a whole. A failed write, for example on a full disk, is retried later and affects
+//! nothing else.
 //!
-//! Handing the tables over takes the cores a moment for each thousand of entries, with other tasks in between; the text is made
-//! and written by the pool.
+//! The cores collect the entries in chunks and yield to other tasks in between. The blocking pool serializes and writes
+//! the files.
 
 pub mod import;
 
@@ -26,40 +26,38 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::time::Duration;
 
-/// Topics.
 pub const TOPICS: &str = "topics.json";
-/// Queues of static topics.
+/// The queue mappings of static topics.
 pub const TOPIC_QUEUES: &str = "topicQueueMapping.json";
-/// Subscription groups, and which topics they may not use.
+/// Subscription groups, and the topics that are forbidden to them.
 pub const GROUPS: &str = "subscriptionGroup.json";
-/// How far consumer groups are.
 pub const CONSUMER_OFFSETS: &str = "consumerOffset.json";
-/// How far delay levels are.
+/// The progress of delay levels.
 pub const DELAY_OFFSETS: &str = "delayOffset.json";
 
-/// Shortest time between two writes of a file: Apache's flushConsumerOffsetInterval.
+/// The minimum time between two writes of a file: Apache's flushConsumerOffsetInterval.
 const EXPORT_INTERVAL: Duration = Duration::from_secs(5);
-/// Entries that a core hands over before its other tasks run.
-const ENTRIES_AT_ONCE: usize = 4096;
+/// The number of entries that a core collects before it yields.
+const ENTRIES_PER_CHUNK: usize = 4096;
 
-/// The folder of the files.
+/// The directory of the files.
 #[must_use]
 pub fn folder(store_path_root_dir: &Path) -> PathBuf {
     store_path_root_dir.join("config")
 }
 
-/// `delayOffset.json`, and the answer to 45.
+/// The content of `delayOffset.json`, and the response body of `GET_ALL_DELAY_OFFSET`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct DelayOffsetsFile {
-    /// RocketMQ's counter of changes; here it counts deliveries.
+    /// RocketMQ's change counter. Here it counts deliveries.
     pub data_version: DataVersion,
-    /// Level to the next queue offset to deliver.
+    /// The next queue offset to deliver, by level.
     pub offset_table: BTreeMap<i32, i64>,
 }
 
 impl DelayOffsetsFile {
-    /// How far every level of every core is.
+    /// Collects the progress of all delay levels from all cores.
     pub async fn gather(replica: &Replica) -> DelayOffsetsFile {
         let levels = replica.delivery.delay_backlog().await;
         let offset_table: BTreeMap<i32, i64> = levels
@@ -77,19 +75,19 @@ impl DelayOffsetsFile {
     }
 }
 
-/// What the files say now.
+/// The versions that were last written.
 #[derive(Debug, Default)]
 struct Written {
     topics: Option<DataVersion>,
     groups: Option<DataVersion>,
-    /// Sum of the revisions of all shards' offsets.
+    /// The sum of the revisions of all shards' offsets.
     offsets: Option<u64>,
     delays: Option<DelayOffsetsFile>,
-    /// The last write failed: said once.
+    /// The last write failed, and the failure was logged.
     failed: bool,
 }
 
-/// Keeps the files; on core 0.
+/// Keeps the files up to date. Runs on core 0.
 #[derive(Debug)]
 pub struct TableFiles {
     replica: Rc<Replica>,
@@ -99,7 +97,7 @@ pub struct TableFiles {
 }
 
 impl TableFiles {
-    /// Keeps the files of a broker. Nothing is written yet.
+    /// Creates the exporter without writing anything.
     #[must_use]
     pub fn new(replica: &Rc<Replica>, control: &Rc<Control>) -> Rc<TableFiles> {
         Rc::new(TableFiles {
@@ -110,16 +108,15 @@ impl TableFiles {
         })
     }
 
-    /// Writes what has changed, again and again, for ever.
-    pub async fn keep(self: Rc<Self>) {
+    /// Periodically writes the changed tables, forever.
+    pub async fn run(self: Rc<Self>) {
         loop {
             runtime::sleep(EXPORT_INTERVAL).await;
             self.write_changed().await;
         }
     }
 
-    /// Writes what has changed since it was written last. What cannot be written is said in the log and tried again by the
-    /// next call.
+    /// Writes the tables that have changed since the last write. A failure is logged, and retried by the next call.
     pub async fn write_changed(&self) {
         let outcome = self.try_write_changed().await;
         let failed_before = std::mem::replace(&mut self.written.borrow_mut().failed, outcome.is_err());
@@ -127,7 +124,7 @@ impl TableFiles {
             && !failed_before
         {
             let folder = self.folder.display();
-            tracing::warn!(%folder, %error, "the tables' files are behind: they cannot be written; trying again");
+            tracing::warn!(%folder, %error, "failed to export the metadata files; will retry");
         }
     }
 
@@ -187,7 +184,7 @@ impl TableFiles {
             .call_all(|replica| async move {
                 let mut file = OffsetsFile::default();
                 for shard in replica.own_shards() {
-                    add_with_pauses(&shard.consumer_offsets, &mut file).await;
+                    add_in_chunks(&shard.consumer_offsets, &mut file).await;
                 }
                 file
             })
@@ -200,16 +197,16 @@ impl TableFiles {
     }
 }
 
-/// Adds the offsets of a shard to a file; the core's other tasks run in between. What changes meanwhile is in it or not: the
-/// revision taken before says that the file is behind.
-async fn add_with_pauses(offsets: &RefCell<ConsumerOffsets>, file: &mut OffsetsFile) {
+/// Adds the offsets of a shard to a file, yielding to other tasks in between. A concurrent change may be missed, but
+/// the revision was read earlier, so the next export includes it.
+async fn add_in_chunks(offsets: &RefCell<ConsumerOffsets>, file: &mut OffsetsFile) {
     file.add_version(&offsets.borrow());
     let topics: Vec<String> = offsets.borrow().topics().map(str::to_owned).collect();
-    let mut since_pause = 0;
+    let mut since_yield = 0;
     for topic in topics {
-        since_pause += offsets.borrow().export_topic_into(&topic, &mut file.offset_table);
-        if since_pause >= ENTRIES_AT_ONCE {
-            since_pause = 0;
+        since_yield += offsets.borrow().export_topic_into(&topic, &mut file.offset_table);
+        if since_yield >= ENTRIES_PER_CHUNK {
+            since_yield = 0;
             runtime::yield_now().await;
         }
     }

@@ -1,12 +1,14 @@
-//! What master and slave tell each other. Numbers are big-endian; every message but a batch itself ends with the CRC-32 of what is
-//! before it, since a batch has its seal.
+//! The wire format of the HA protocol. Numbers are big-endian. Every message ends with a CRC-32 of the preceding bytes,
+//! except for batches, which are protected by their seals.
 //!
-//! The layouts below say what lies where; a part is followed by its content, as a word is, whose content ends with a CRC of its own.
+//! The layout structs define the headers. A data frame or a report is followed by its content; the content of a report
+//! ends with its own CRC.
 //!
-//! Where the cluster is closed a question comes before the answer to the hello: an answer of verdict 3 whose remark is new each time. The slave
-//! sends its proof: the size of a text as u16, and the text, its name and what `auth::Credentials::proof` makes of the question, separated by a blank.
+//! If authentication is enabled, a challenge precedes the handshake response: a response with status 3 whose remark is
+//! a nonce. The slave replies with a u16 length and a text: its access key, a space, and the result of
+//! `auth::Credentials::proof` for the nonce.
 //!
-//! Apache's slaves begin with an offset of 8 bytes, which no magic is.
+//! Apache's slaves start with an 8-byte offset, which never matches the magic.
 
 use auth::Credentials;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
@@ -20,35 +22,35 @@ use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 const MAGIC: u32 = u32::from_be_bytes(*b"RQha");
 const VERSION: u8 = 3;
-/// Of the checksum behind each layout.
+/// The size of the checksum after each layout.
 const CRC_SIZE: usize = size_of::<u32>();
-const HELLO_SIZE: usize = size_of::<HelloLayout>() + CRC_SIZE;
-const ANSWER_SIZE: usize = size_of::<AnswerLayout>() + CRC_SIZE;
-const PART_SIZE: usize = size_of::<PartLayout>() + CRC_SIZE;
-const WORD_SIZE: usize = size_of::<WordLayout>() + CRC_SIZE;
+const HANDSHAKE_SIZE: usize = size_of::<HandshakeLayout>() + CRC_SIZE;
+const RESPONSE_SIZE: usize = size_of::<ResponseLayout>() + CRC_SIZE;
+const FRAME_HEADER_SIZE: usize = size_of::<FrameLayout>() + CRC_SIZE;
+const REPORT_HEADER_SIZE: usize = size_of::<ReportLayout>() + CRC_SIZE;
 const _: () = assert!(
-    HELLO_SIZE == 40 && ANSWER_SIZE == 44 && PART_SIZE == 24 && WORD_SIZE == 28,
-    "masters and slaves of every version know these sizes"
+    HANDSHAKE_SIZE == 40 && RESPONSE_SIZE == 44 && FRAME_HEADER_SIZE == 24 && REPORT_HEADER_SIZE == 28,
+    "these sizes are fixed by the wire format"
 );
-/// No record of consumer offsets is larger.
+/// The maximum size of a record of consumer offsets.
 const OFFSETS_MAX: usize = 16 << 20;
-/// No batch and no metadata record is larger: the engine's largest record, and as much again.
+/// The maximum size of a batch or a metadata record: twice the engine's largest record.
 const CONTENT_MAX: usize = 128 << 20;
-/// Longest name and proof in bytes.
+/// The maximum size of an access key with its proof, in bytes.
 const PROOF_MAX: usize = 512;
-/// Longest remark in bytes.
+/// The maximum size of a remark, in bytes.
 const REMARK_MAX: usize = 4096;
-/// Size of the buffer into which heads and small parts are read.
+/// The size of the read buffer for headers and small frames.
 const READ_SIZE: usize = 64 << 10;
-/// In the flags of a hello: the slave has asyncLearner set.
+/// Handshake flag: the slave has asyncLearner set.
 const LEARNER: u16 = 1;
-/// In the flags of a hello: the slave accepts [`Part::Unverified`].
-const TAKES_UNVERIFIED: u16 = 2;
+/// Handshake flag: the slave accepts [`DataFrame::Unverified`].
+const ACCEPTS_UNVERIFIED: u16 = 2;
 
 /// Slave to master.
 #[derive(FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned)]
 #[repr(C)]
-struct HelloLayout {
+struct HandshakeLayout {
     magic: U32,
     version: u8,
     /// A [`Purpose`].
@@ -68,11 +70,11 @@ struct HelloLayout {
 /// Master to slave, before the remark.
 #[derive(FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned)]
 #[repr(C)]
-struct AnswerLayout {
+struct ResponseLayout {
     magic: U32,
     version: u8,
-    /// 0: welcome; 1: refused; 2: the logs differ.
-    verdict: u8,
+    /// 0: accepted; 1: rejected; 2: diverged; 3: authentication required.
+    status: u8,
     shards: u8,
     /// See [`format_byte`].
     store_format: u8,
@@ -86,146 +88,146 @@ struct AnswerLayout {
 /// Master to slave, before the content.
 #[derive(FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned)]
 #[repr(C)]
-struct PartLayout {
-    /// 0: nothing, the line is alive; 1: batches; 2: a metadata record: kind u16, payload; 3: consumer offsets were taken over, up to those of
-    /// this number u64; 4: the log goes on at position u64 after seal u32, what is before is lost; 5: position u64, unverified bytes.
+struct FrameLayout {
+    /// 0: heartbeat; 1: batches; 2: metadata record (kind u16, payload); 3: acknowledgement of consumer offsets (report
+    /// number u64); 4: gap (position u64 at which the log continues, seal u32); 5: position u64, unverified bytes.
     kind: u8,
     zero: [u8; 3],
     content_size: U32,
     confirm_offset: U64,
-    /// One more than the bytes by which the acknowledged position trails the confirm offset. Zero if unknown, which earlier
-    /// releases always send.
+    /// One more than the bytes by which the acknowledged position trails the confirm offset. Zero if unknown, which
+    /// earlier releases always send.
     unacknowledged: U32,
 }
 
 /// Slave to master, before the content.
 #[derive(FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned)]
 #[repr(C)]
-struct WordLayout {
-    /// 0: how far it is; 1: consumer offsets that it was told while its master was away.
+struct ReportLayout {
+    /// 0: progress; 1: consumer offsets that were committed at the slave while its master was unavailable.
     kind: u8,
     zero: [u8; 3],
     content_size: U32,
-    /// What is committed, or the number of the offsets.
+    /// The committed position, or the number of the offset report.
     first: U64,
-    /// What is synced, or zero.
+    /// The synced position, or zero.
     second: U64,
 }
 
-/// What a slave wants of the master.
+/// The purpose of a slave's connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub(crate) enum Purpose {
-    /// To know which store it would copy.
+    /// Get the identity of the master's store.
     Describe = 0,
-    /// To copy.
-    Copy = 1,
-    /// To copy, and all metadata first.
-    CopyWithMetadata = 2,
-    /// To know whether the log is the same before its position.
+    /// Replicate the log.
+    Replicate = 1,
+    /// Replicate the log, after a snapshot of all metadata.
+    ReplicateWithMetadata = 2,
+    /// Check whether both logs are identical up to the given position.
     Compare = 3,
 }
 
-/// What a slave asks for.
+/// The handshake request of a slave.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Hello {
+pub(crate) struct Handshake {
     pub(crate) purpose: Purpose,
     pub(crate) shard: u8,
-    /// 0 for one that describes.
+    /// 0 for [`Purpose::Describe`].
     pub(crate) store_id: u64,
-    /// Where its log ends.
+    /// The end of the slave's log.
     pub(crate) end: LogPosition,
     pub(crate) broker_id: u32,
-    /// Where it serves its own log; 0 if it does not.
+    /// The port on which the slave serves its own log; 0 if it does not.
     pub(crate) ha_port: u16,
-    /// The latest format of stores that it can have.
+    /// The latest store format that the slave supports.
     pub(crate) store_format: u32,
-    /// It must stay out of the SyncStateSet.
+    /// The slave must stay out of the SyncStateSet.
     pub(crate) learner: bool,
-    /// It accepts [`Part::Unverified`].
-    pub(crate) takes_unverified: bool,
+    /// The slave accepts [`DataFrame::Unverified`].
+    pub(crate) accepts_unverified: bool,
 }
 
-/// What the master makes of a [`Hello`].
+/// The result of a [`Handshake`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Verdict {
-    /// It is described, or batches follow.
-    Welcome,
-    /// It cannot be had, and the remark says why.
-    Refused,
-    /// The logs differ before that place.
+pub(crate) enum HandshakeStatus {
+    /// Batches follow if the purpose is to replicate.
+    Accepted,
+    /// The remark has the reason.
+    Rejected,
+    /// The logs differ before the requested position.
     Diverged,
-    /// Nothing yet: who asks is to prove who it is.
-    Prove,
+    /// The slave must authenticate first. The remark is the challenge.
+    AuthRequired,
 }
 
-/// The answer to a [`Hello`].
+/// The response to a [`Handshake`].
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Answer {
-    pub(crate) verdict: Verdict,
+pub(crate) struct HandshakeResponse {
+    pub(crate) status: HandshakeStatus,
     pub(crate) store: StoreIdentity,
-    /// From where batches follow.
+    /// The position of the first batch that follows.
     pub(crate) begin: LogPosition,
     pub(crate) remark: String,
 }
 
-/// What a master sends.
+/// A message from the master to a slave.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Part {
-    Alive,
+pub(crate) enum DataFrame {
+    Heartbeat,
     Batches(Bytes),
     Metadata {
         kind: u16,
         payload: Bytes,
     },
-    /// Consumer offsets are in the master's log, up to those of this number.
-    OffsetsTaken(u64),
-    /// The log goes on there: the master has lost what is before.
-    Hole(LogPosition),
-    /// Bytes of a segment file as they are, which may begin and end within a batch.
+    /// The master's log has the consumer offsets of all reports up to this number.
+    OffsetsAck(u64),
+    /// The log continues at this position; the range before it is corrupt at the master.
+    Gap(LogPosition),
+    /// Raw bytes of a segment file, which may start and end within a batch.
     Unverified {
         position: u64,
         bytes: Bytes,
     },
 }
 
-/// The master's positions, sent with every part.
+/// The master's positions, sent with every frame.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Marks {
-    /// Its log is committed up to here.
+pub(crate) struct MasterPositions {
+    /// The master's log is committed up to here.
     pub(crate) committed: u64,
     /// Everything below is known to be acknowledged; 0 if nothing is known.
     pub(crate) acknowledged: u64,
 }
 
-/// What a slave sends.
+/// A message from a slave to the master.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Word {
+pub(crate) enum SlaveReport {
     Progress(Progress),
-    /// Where consumers are that came here, as a record of the slave's own; the number grows by one each.
+    /// A record of consumer offsets that were committed at the slave. The number increases by one with each report.
     Offsets {
         number: u64,
         payload: Bytes,
     },
 }
 
-/// A connection, with what has arrived and was not taken yet.
+/// A connection and its read buffer.
 #[derive(Debug)]
-pub(crate) struct Line {
+pub(crate) struct HaConnection {
     stream: TcpStream,
-    arrived: BytesMut,
-    /// Who this side is to the other.
+    buffer: BytesMut,
+    /// The credentials with which this side authenticates.
     credentials: Option<Credentials>,
 }
 
-fn broken(what: &str) -> io::Error {
+fn protocol_error(what: &str) -> io::Error {
     io::Error::new(
         io::ErrorKind::InvalidData,
-        format!("the other side is no master or slave of this version: {what}"),
+        format!("the peer does not speak this version of the HA protocol: invalid {what}"),
     )
 }
 
-/// Release 6702b96 had a zero here, and stores of format 1.
+/// Release 6702b96 sends zero here, and its stores have format 1.
 fn format_byte(format: u32) -> u8 {
     u8::try_from(format).ok().filter(|format| *format > 1).unwrap_or(0)
 }
@@ -234,162 +236,165 @@ fn format_of(byte: u8) -> u32 {
     u32::from(byte.max(1))
 }
 
-/// Puts the CRC of what was written since `from` behind it.
-fn seal(out: &mut BytesMut, from: usize) {
+/// Appends the CRC of the bytes written since `from`.
+fn append_crc(out: &mut BytesMut, from: usize) {
     let crc = crc32fast::hash(out.get(from..).unwrap_or_default());
     out.put_u32(crc);
 }
 
-/// Puts a layout, and its CRC behind it.
+/// Appends a layout and its CRC.
 fn put<L: IntoBytes + Immutable>(out: &mut BytesMut, layout: &L) {
     let from = out.len();
     out.put_slice(layout.as_bytes());
-    seal(out, from);
+    append_crc(out, from);
 }
 
-/// The layout that a message of its size holds.
+/// Verifies the CRC of a header and returns its layout.
 fn read<'a, L: FromBytes + Immutable + KnownLayout + Unaligned>(bytes: &'a [u8], what: &str) -> io::Result<&'a L> {
-    L::ref_from_bytes(unseal(bytes, what)?).map_err(|_wrong_size| broken(what))
+    L::ref_from_bytes(verify_crc(bytes, what)?).map_err(|_wrong_size| protocol_error(what))
 }
 
-/// What is before the CRC of a message of fixed size, if the CRC is right.
-fn unseal<'a>(bytes: &'a [u8], what: &str) -> io::Result<&'a [u8]> {
-    let (content, crc) = bytes.split_last_chunk::<4>().ok_or_else(|| broken(what))?;
+/// Verifies the trailing CRC and returns the bytes before it.
+fn verify_crc<'a>(bytes: &'a [u8], what: &str) -> io::Result<&'a [u8]> {
+    let (content, crc) = bytes.split_last_chunk::<4>().ok_or_else(|| protocol_error(what))?;
     if crc32fast::hash(content) == u32::from_be_bytes(*crc) {
         Ok(content)
     } else {
-        Err(broken(what))
+        Err(protocol_error(what))
     }
 }
 
-impl Line {
-    pub(crate) fn new(stream: TcpStream) -> Line {
-        Line {
+impl HaConnection {
+    pub(crate) fn new(stream: TcpStream) -> HaConnection {
+        HaConnection {
             stream,
-            arrived: BytesMut::new(),
+            buffer: BytesMut::new(),
             credentials: None,
         }
     }
 
-    /// The same, with a name to give when the other side asks for one.
-    pub(crate) fn of(self, credentials: Option<&Credentials>) -> Line {
-        Line {
+    /// Sets the credentials to use if the peer requires authentication.
+    pub(crate) fn with_credentials(self, credentials: Option<&Credentials>) -> HaConnection {
+        HaConnection {
             credentials: credentials.cloned(),
             ..self
         }
     }
 
-    /// Gives the connection to another core. Nothing may have arrived that was not taken.
+    /// Detaches the connection for transfer to another core. The read buffer must be empty.
     pub(crate) fn detach(self) -> io::Result<runtime::Detached> {
-        if self.arrived.is_empty() {
+        if self.buffer.is_empty() {
             self.stream.detach()
         } else {
-            Err(broken("it sends before it is answered"))
+            Err(protocol_error("data before the handshake response"))
         }
     }
 
-    async fn take(&mut self, size: usize) -> io::Result<BytesMut> {
-        take(&self.stream, &mut self.arrived, size).await
+    async fn read_exact(&mut self, size: usize) -> io::Result<BytesMut> {
+        read_exact(&self.stream, &mut self.buffer, size).await
     }
 
-    pub(crate) async fn say_hello(&mut self, hello: &Hello) -> io::Result<Answer> {
-        let mut out = BytesMut::with_capacity(HELLO_SIZE);
-        let layout = HelloLayout {
+    pub(crate) async fn send_handshake(&mut self, handshake: &Handshake) -> io::Result<HandshakeResponse> {
+        let mut out = BytesMut::with_capacity(HANDSHAKE_SIZE);
+        let layout = HandshakeLayout {
             magic: U32::new(MAGIC),
             version: VERSION,
-            purpose: hello.purpose as u8,
-            shard: hello.shard,
-            store_format: format_byte(hello.store_format),
-            store_id: U64::new(hello.store_id),
-            position: U64::new(hello.end.position),
-            chain: U32::new(hello.end.chain),
-            broker_id: U32::new(hello.broker_id),
-            ha_port: U16::new(hello.ha_port),
-            flags: U16::new(u16::from(hello.learner) * LEARNER + u16::from(hello.takes_unverified) * TAKES_UNVERIFIED),
+            purpose: handshake.purpose as u8,
+            shard: handshake.shard,
+            store_format: format_byte(handshake.store_format),
+            store_id: U64::new(handshake.store_id),
+            position: U64::new(handshake.end.position),
+            chain: U32::new(handshake.end.chain),
+            broker_id: U32::new(handshake.broker_id),
+            ha_port: U16::new(handshake.ha_port),
+            flags: U16::new(
+                u16::from(handshake.learner) * LEARNER + u16::from(handshake.accepts_unverified) * ACCEPTS_UNVERIFIED,
+            ),
         };
         put(&mut out, &layout);
         write_all(&self.stream, &[&out]).await?;
-        let answer = self.hear_answer().await?;
-        if answer.verdict != Verdict::Prove {
-            return Ok(answer);
+        let response = self.read_response().await?;
+        if response.status != HandshakeStatus::AuthRequired {
+            return Ok(response);
         }
         let Some(own) = &self.credentials else {
-            let text = "the other broker is closed and this one has no name; fix: set innerClientAuthenticationCredentials as there";
+            let text = "the other broker requires authentication and this one has no credentials; fix: set the same \
+                        innerClientAuthenticationCredentials on both brokers";
             return Err(io::Error::new(io::ErrorKind::PermissionDenied, text));
         };
-        let proof = format!("{} {}", own.access_key(), own.proof(answer.remark.as_bytes()));
-        let length = u16::try_from(proof.len()).map_err(|_too_long| broken("a name of 64 KiB"))?;
+        let proof = format!("{} {}", own.access_key(), own.proof(response.remark.as_bytes()));
+        let length = u16::try_from(proof.len()).map_err(|_too_long| protocol_error("access key of 64 KiB or more"))?;
         write_all(&self.stream, &[&length.to_be_bytes(), proof.as_bytes()]).await?;
-        self.hear_answer().await
+        self.read_response().await
     }
 
-    /// Asks who the other side is: its name, and the proof for `question`.
-    pub(crate) async fn ask_who(&mut self, store: StoreIdentity, question: &str) -> io::Result<(String, String)> {
-        let ask = Answer {
-            verdict: Verdict::Prove,
+    /// Sends a challenge, and returns the peer's access key and its proof.
+    pub(crate) async fn challenge(&mut self, store: StoreIdentity, nonce: &str) -> io::Result<(String, String)> {
+        let request = HandshakeResponse {
+            status: HandshakeStatus::AuthRequired,
             store,
             begin: LogPosition::default(),
-            remark: question.to_owned(),
+            remark: nonce.to_owned(),
         };
-        self.answer(&ask).await?;
-        let length = self.take(2).await?.get_u16();
+        self.send_response(&request).await?;
+        let length = self.read_exact(2).await?.get_u16();
         if usize::from(length) > PROOF_MAX {
-            return Err(broken("its proof"));
+            return Err(protocol_error("proof"));
         }
-        let text = self.take(usize::from(length)).await?;
+        let text = self.read_exact(usize::from(length)).await?;
         let text = String::from_utf8_lossy(&text);
-        let (name, proof) = text.split_once(' ').ok_or_else(|| broken("its proof"))?;
+        let (name, proof) = text.split_once(' ').ok_or_else(|| protocol_error("proof"))?;
         Ok((name.to_owned(), proof.to_owned()))
     }
 
-    pub(crate) async fn hear_hello(&mut self) -> io::Result<Hello> {
-        let bytes = self.take(HELLO_SIZE).await?;
-        let hello: &HelloLayout = read(&bytes, "its hello")?;
-        if hello.magic.get() != MAGIC || hello.version != VERSION {
-            return Err(broken("its hello"));
+    pub(crate) async fn read_handshake(&mut self) -> io::Result<Handshake> {
+        let bytes = self.read_exact(HANDSHAKE_SIZE).await?;
+        let handshake: &HandshakeLayout = read(&bytes, "handshake request")?;
+        if handshake.magic.get() != MAGIC || handshake.version != VERSION {
+            return Err(protocol_error("handshake request"));
         }
-        let purpose = match hello.purpose {
+        let purpose = match handshake.purpose {
             0 => Purpose::Describe,
-            1 => Purpose::Copy,
-            2 => Purpose::CopyWithMetadata,
+            1 => Purpose::Replicate,
+            2 => Purpose::ReplicateWithMetadata,
             3 => Purpose::Compare,
-            _ => return Err(broken("its hello")),
+            _ => return Err(protocol_error("handshake request")),
         };
-        Ok(Hello {
+        Ok(Handshake {
             purpose,
-            shard: hello.shard,
-            store_id: hello.store_id.get(),
+            shard: handshake.shard,
+            store_id: handshake.store_id.get(),
             end: LogPosition {
-                position: hello.position.get(),
-                chain: hello.chain.get(),
+                position: handshake.position.get(),
+                chain: handshake.chain.get(),
             },
-            broker_id: hello.broker_id.get(),
-            ha_port: hello.ha_port.get(),
-            store_format: format_of(hello.store_format),
-            learner: hello.flags.get() & LEARNER != 0,
-            takes_unverified: hello.flags.get() & TAKES_UNVERIFIED != 0,
+            broker_id: handshake.broker_id.get(),
+            ha_port: handshake.ha_port.get(),
+            store_format: format_of(handshake.store_format),
+            learner: handshake.flags.get() & LEARNER != 0,
+            accepts_unverified: handshake.flags.get() & ACCEPTS_UNVERIFIED != 0,
         })
     }
 
-    pub(crate) async fn answer(&mut self, answer: &Answer) -> io::Result<()> {
-        let remark = answer.remark.as_bytes();
+    pub(crate) async fn send_response(&mut self, response: &HandshakeResponse) -> io::Result<()> {
+        let remark = response.remark.as_bytes();
         let remark = remark.get(..REMARK_MAX).unwrap_or(remark);
-        let mut out = BytesMut::with_capacity(ANSWER_SIZE);
-        let layout = AnswerLayout {
+        let mut out = BytesMut::with_capacity(RESPONSE_SIZE);
+        let layout = ResponseLayout {
             magic: U32::new(MAGIC),
             version: VERSION,
-            verdict: match answer.verdict {
-                Verdict::Welcome => 0,
-                Verdict::Refused => 1,
-                Verdict::Diverged => 2,
-                Verdict::Prove => 3,
+            status: match response.status {
+                HandshakeStatus::Accepted => 0,
+                HandshakeStatus::Rejected => 1,
+                HandshakeStatus::Diverged => 2,
+                HandshakeStatus::AuthRequired => 3,
             },
-            shards: answer.store.shards,
-            store_format: format_byte(answer.store.format),
-            store_id: U64::new(answer.store.store_id),
-            segment_size: U64::new(answer.store.segment_size),
-            position: U64::new(answer.begin.position),
-            chain: U32::new(answer.begin.chain),
+            shards: response.store.shards,
+            store_format: format_byte(response.store.format),
+            store_id: U64::new(response.store.store_id),
+            segment_size: U64::new(response.store.segment_size),
+            position: U64::new(response.begin.position),
+            chain: U32::new(response.begin.chain),
             // At most REMARK_MAX.
             remark_size: U32::new(u32::try_from(remark.len()).unwrap_or(0)),
         };
@@ -397,153 +402,158 @@ impl Line {
         write_all(&self.stream, &[&out, remark]).await
     }
 
-    async fn hear_answer(&mut self) -> io::Result<Answer> {
-        let bytes = self.take(ANSWER_SIZE).await?;
-        let answer: &AnswerLayout = read(&bytes, "its answer")?;
-        if answer.magic.get() != MAGIC || answer.version != VERSION {
-            return Err(broken("its answer"));
+    async fn read_response(&mut self) -> io::Result<HandshakeResponse> {
+        let bytes = self.read_exact(RESPONSE_SIZE).await?;
+        let response: &ResponseLayout = read(&bytes, "handshake response")?;
+        if response.magic.get() != MAGIC || response.version != VERSION {
+            return Err(protocol_error("handshake response"));
         }
-        let verdict = match answer.verdict {
-            0 => Verdict::Welcome,
-            1 => Verdict::Refused,
-            2 => Verdict::Diverged,
-            3 => Verdict::Prove,
-            _ => return Err(broken("its answer")),
+        let status = match response.status {
+            0 => HandshakeStatus::Accepted,
+            1 => HandshakeStatus::Rejected,
+            2 => HandshakeStatus::Diverged,
+            3 => HandshakeStatus::AuthRequired,
+            _ => return Err(protocol_error("handshake response")),
         };
-        let length = usize::try_from(answer.remark_size.get()).unwrap_or(usize::MAX);
+        let length = usize::try_from(response.remark_size.get()).unwrap_or(usize::MAX);
         if length > REMARK_MAX {
-            return Err(broken("its answer"));
+            return Err(protocol_error("handshake response"));
         }
-        let remark = self.take(length).await?;
-        Ok(Answer {
-            verdict,
+        let remark = self.read_exact(length).await?;
+        Ok(HandshakeResponse {
+            status,
             store: StoreIdentity {
-                format: format_of(answer.store_format),
-                store_id: answer.store_id.get(),
-                shards: answer.shards,
-                segment_size: answer.segment_size.get(),
+                format: format_of(response.store_format),
+                store_id: response.store_id.get(),
+                shards: response.shards,
+                segment_size: response.segment_size.get(),
             },
             begin: LogPosition {
-                position: answer.position.get(),
-                chain: answer.chain.get(),
+                position: response.position.get(),
+                chain: response.chain.get(),
             },
             remark: String::from_utf8_lossy(&remark).into_owned(),
         })
     }
 
-    /// Both directions, to be used at the same time.
+    /// Splits the connection, so that both directions can be used concurrently.
     pub(crate) fn split(&mut self) -> (Receiver<'_>, Sender<'_>) {
         let receiver = Receiver {
             stream: &self.stream,
-            arrived: &mut self.arrived,
+            buffer: &mut self.buffer,
         };
         (receiver, Sender { stream: &self.stream })
     }
 }
 
-/// The direction towards us.
+/// The read half of a connection.
 pub(crate) struct Receiver<'a> {
     stream: &'a TcpStream,
-    arrived: &'a mut BytesMut,
+    buffer: &'a mut BytesMut,
 }
 
-/// The direction away from us.
+/// The write half of a connection.
 #[derive(Clone, Copy)]
 pub(crate) struct Sender<'a> {
     stream: &'a TcpStream,
 }
 
 impl Receiver<'_> {
-    /// The next part of the log, and the master's positions.
-    pub(crate) async fn part(&mut self) -> io::Result<(Part, Marks)> {
-        let bytes = take(self.stream, self.arrived, PART_SIZE).await?;
-        let head: &PartLayout = read(&bytes, "the head of a part")?;
+    /// Reads the next data frame and the master's positions.
+    pub(crate) async fn read_frame(&mut self) -> io::Result<(DataFrame, MasterPositions)> {
+        let bytes = read_exact(self.stream, self.buffer, FRAME_HEADER_SIZE).await?;
+        let head: &FrameLayout = read(&bytes, "frame header")?;
         let (kind, committed) = (head.kind, head.confirm_offset.get());
         let unacknowledged = head.unacknowledged.get().checked_sub(1);
         let acknowledged = unacknowledged.map_or(0, |bytes| committed.saturating_sub(bytes.into()));
         let length = usize::try_from(head.content_size.get()).unwrap_or(usize::MAX);
         if length > CONTENT_MAX {
-            return Err(broken("the head of a part"));
+            return Err(protocol_error("frame header"));
         }
-        let mut body = take_owned(self.stream, self.arrived, length).await?;
-        let part = match kind {
-            0 if length == 0 => Part::Alive,
-            1 => Part::Batches(body.freeze()),
-            2 if length >= 2 => Part::Metadata {
+        let mut body = read_owned(self.stream, self.buffer, length).await?;
+        let frame = match kind {
+            0 if length == 0 => DataFrame::Heartbeat,
+            1 => DataFrame::Batches(body.freeze()),
+            2 if length >= 2 => DataFrame::Metadata {
                 kind: body.get_u16(),
                 payload: body.freeze(),
             },
-            3 if length == 8 => Part::OffsetsTaken(body.get_u64()),
-            4 if length == 12 => Part::Hole(LogPosition {
+            3 if length == 8 => DataFrame::OffsetsAck(body.get_u64()),
+            4 if length == 12 => DataFrame::Gap(LogPosition {
                 position: body.get_u64(),
                 chain: body.get_u32(),
             }),
-            5 if length >= 8 => Part::Unverified {
+            5 if length >= 8 => DataFrame::Unverified {
                 position: body.get_u64(),
                 bytes: body.freeze(),
             },
-            _ => return Err(broken("the head of a part")),
+            _ => return Err(protocol_error("frame header")),
         };
         Ok((
-            part,
-            Marks {
+            frame,
+            MasterPositions {
                 committed,
                 acknowledged,
             },
         ))
     }
 
-    /// The next word of a slave.
-    pub(crate) async fn word(&mut self) -> io::Result<Word> {
-        let bytes = take(self.stream, self.arrived, WORD_SIZE).await?;
-        let head: &WordLayout = read(&bytes, "the head of a word")?;
+    /// Reads the next report of a slave.
+    pub(crate) async fn read_report(&mut self) -> io::Result<SlaveReport> {
+        let bytes = read_exact(self.stream, self.buffer, REPORT_HEADER_SIZE).await?;
+        let head: &ReportLayout = read(&bytes, "report header")?;
         let (kind, first, second) = (head.kind, head.first.get(), head.second.get());
         let length = usize::try_from(head.content_size.get()).unwrap_or(usize::MAX);
         match kind {
-            0 if length == 0 => Ok(Word::Progress(Progress {
+            0 if length == 0 => Ok(SlaveReport::Progress(Progress {
                 committed: first,
                 synced: second,
             })),
             1 if length <= OFFSETS_MAX => {
-                let body = take(self.stream, self.arrived, length).await?.freeze();
-                let payload = unseal(&body, "its consumer offsets")?.len();
-                Ok(Word::Offsets {
+                let body = read_exact(self.stream, self.buffer, length).await?.freeze();
+                let payload = verify_crc(&body, "consumer offsets")?.len();
+                Ok(SlaveReport::Offsets {
                     number: first,
                     payload: body.slice(..payload),
                 })
             }
-            _ => Err(broken("the head of a word")),
+            _ => Err(protocol_error("report header")),
         }
     }
 }
 
 impl Sender<'_> {
-    pub(crate) async fn part(&self, part: &Part, marks: Marks) -> io::Result<()> {
+    pub(crate) async fn send_frame(&self, frame: &DataFrame, positions: MasterPositions) -> io::Result<()> {
         let number;
         let chain;
-        let (kind, head, body): (u8, &[u8], &[u8]) = match part {
-            Part::Alive => (0, &[], &[]),
-            Part::Batches(batches) => (1, &[], batches),
-            Part::Metadata { kind, payload } => (2, &kind.to_be_bytes(), payload),
-            Part::OffsetsTaken(up_to) => {
+        let (kind, head, body): (u8, &[u8], &[u8]) = match frame {
+            DataFrame::Heartbeat => (0, &[], &[]),
+            DataFrame::Batches(batches) => (1, &[], batches),
+            DataFrame::Metadata { kind, payload } => (2, &kind.to_be_bytes(), payload),
+            DataFrame::OffsetsAck(up_to) => {
                 number = up_to.to_be_bytes();
                 (3, &number, &[])
             }
-            Part::Hole(to) => {
+            DataFrame::Gap(to) => {
                 number = to.position.to_be_bytes();
                 chain = to.chain.to_be_bytes();
                 (4, &number, &chain)
             }
-            Part::Unverified { position, bytes } => {
+            DataFrame::Unverified { position, bytes } => {
                 number = position.to_be_bytes();
                 (5, &number, bytes)
             }
         };
-        self.part_with(kind, [head, body], 0, marks).await
+        self.send_frame_start(kind, [head, body], 0, positions).await
     }
 
-    /// Sends a span of the log as [`Part::Unverified`], from the page cache to the socket.
-    pub(crate) async fn span(&self, span: &LogSpan, mut position: u64, marks: impl Fn() -> Marks) -> io::Result<()> {
+    /// Sends a span of the log as [`DataFrame::Unverified`], from the page cache to the socket.
+    pub(crate) async fn send_span(
+        &self,
+        span: &LogSpan,
+        mut position: u64,
+        positions: impl Fn() -> MasterPositions,
+    ) -> io::Result<()> {
         let mut splice = Splice::new(self.stream);
         while position < span.end {
             let size = usize::try_from(span.end - position).unwrap_or(usize::MAX);
@@ -552,7 +562,7 @@ impl Sender<'_> {
                 0 => return Err(io::Error::other(format!("{} ends early", span.file.path().display()))),
                 count => count,
             };
-            self.part_with(5, [&position.to_be_bytes(), &[]], count, marks())
+            self.send_frame_start(5, [&position.to_be_bytes(), &[]], count, positions())
                 .await?;
             splice.send().await?;
             position += count as u64;
@@ -560,41 +570,50 @@ impl Sender<'_> {
         Ok(())
     }
 
-    /// Whether bytes can go to the socket without passing through memory.
+    /// Whether bytes can be sent without passing through user space.
     pub(crate) fn can_splice(&self) -> bool {
         !self.stream.is_encrypted()
     }
 
-    /// Sends the start of a part; the caller sends the `following` bytes.
-    async fn part_with(&self, kind: u8, [head, body]: [&[u8]; 2], following: usize, marks: Marks) -> io::Result<()> {
+    /// Sends the start of a frame; the caller sends the `following` bytes.
+    async fn send_frame_start(
+        &self,
+        kind: u8,
+        [head, body]: [&[u8]; 2],
+        following: usize,
+        positions: MasterPositions,
+    ) -> io::Result<()> {
         let length = u32::try_from(head.len() + body.len() + following)
-            .map_err(|_too_long| broken("a part of more than 4 GiB"))?;
-        let unacknowledged = marks.committed.saturating_sub(marks.acknowledged).saturating_add(1);
-        let mut out = BytesMut::with_capacity(PART_SIZE);
-        let layout = PartLayout {
+            .map_err(|_too_long| protocol_error("frame of more than 4 GiB"))?;
+        let unacknowledged = positions
+            .committed
+            .saturating_sub(positions.acknowledged)
+            .saturating_add(1);
+        let mut out = BytesMut::with_capacity(FRAME_HEADER_SIZE);
+        let layout = FrameLayout {
             kind,
             zero: [0; 3],
             content_size: U32::new(length),
-            confirm_offset: U64::new(marks.committed),
+            confirm_offset: U64::new(positions.committed),
             unacknowledged: U32::new(u32::try_from(unacknowledged).unwrap_or(0)),
         };
         put(&mut out, &layout);
         write_all(self.stream, &[&out, head, body]).await
     }
 
-    pub(crate) async fn word(&self, word: &Word) -> io::Result<()> {
-        let (kind, first, second, payload): (u8, u64, u64, &[u8]) = match word {
-            Word::Progress(progress) => (0, progress.committed, progress.synced, &[]),
-            Word::Offsets { number, payload } => (1, *number, 0, payload),
+    pub(crate) async fn send_report(&self, report: &SlaveReport) -> io::Result<()> {
+        let (kind, first, second, payload): (u8, u64, u64, &[u8]) = match report {
+            SlaveReport::Progress(progress) => (0, progress.committed, progress.synced, &[]),
+            SlaveReport::Offsets { number, payload } => (1, *number, 0, payload),
         };
         let mut content = BytesMut::new();
         if kind == 1 {
             content.put_slice(payload);
-            seal(&mut content, 0);
+            append_crc(&mut content, 0);
         }
-        let length = u32::try_from(content.len()).map_err(|_too_long| broken("offsets of more than 4 GiB"))?;
-        let mut out = BytesMut::with_capacity(WORD_SIZE);
-        let layout = WordLayout {
+        let length = u32::try_from(content.len()).map_err(|_too_long| protocol_error("offsets of more than 4 GiB"))?;
+        let mut out = BytesMut::with_capacity(REPORT_HEADER_SIZE);
+        let layout = ReportLayout {
             kind,
             zero: [0; 3],
             content_size: U32::new(length),
@@ -606,39 +625,39 @@ impl Sender<'_> {
     }
 }
 
-async fn take(stream: &TcpStream, arrived: &mut BytesMut, size: usize) -> io::Result<BytesMut> {
-    while arrived.len() < size {
-        arrived.reserve((size - arrived.len()).max(READ_SIZE));
-        if stream.read(arrived).await? == 0 {
+async fn read_exact(stream: &TcpStream, buffer: &mut BytesMut, size: usize) -> io::Result<BytesMut> {
+    while buffer.len() < size {
+        buffer.reserve((size - buffer.len()).max(READ_SIZE));
+        if stream.read(buffer).await? == 0 {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
     }
-    Ok(arrived.split_to(size))
+    Ok(buffer.split_to(size))
 }
 
-/// As [`take`], into an allocation of exactly `size` bytes. The tail cache keeps batches and counts their length, so a slice
-/// of the read buffer would pin far more than is counted.
-async fn take_owned(stream: &TcpStream, arrived: &mut BytesMut, size: usize) -> io::Result<BytesMut> {
+/// As [`read_exact`], into an allocation of exactly `size` bytes. The tail cache keeps batches and counts their length,
+/// so a slice of the read buffer would pin far more memory than is counted.
+async fn read_owned(stream: &TcpStream, buffer: &mut BytesMut, size: usize) -> io::Result<BytesMut> {
     let mut content = BytesMut::with_capacity(size);
-    content.extend_from_slice(&arrived.split_to(size.min(arrived.len())));
+    content.extend_from_slice(&buffer.split_to(size.min(buffer.len())));
     while content.len() < size {
         if stream.read(&mut content).await? == 0 {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
     }
     if content.len() > size {
-        // A TLS session hands over all that it has decrypted, and grows the buffer for it.
+        // A TLS session returns all bytes that it has decrypted, and grows the buffer to fit them.
         let (own, next) = content.split_at(size);
-        arrived.extend_from_slice(next);
+        buffer.extend_from_slice(next);
         return Ok(BytesMut::from(own));
     }
     Ok(content)
 }
 
-pub(crate) async fn write_all(stream: &TcpStream, parts: &[&[u8]]) -> io::Result<()> {
-    let mut slices: Vec<IoSlice<'_>> = parts.iter().map(|part| IoSlice::new(part)).collect();
+pub(crate) async fn write_all(stream: &TcpStream, buffers: &[&[u8]]) -> io::Result<()> {
+    let mut slices: Vec<IoSlice<'_>> = buffers.iter().map(|buffer| IoSlice::new(buffer)).collect();
     let mut rest = &mut slices[..];
-    // Empty ones at the front are not taken away by an advance of 0 bytes alone.
+    // Skip leading empty slices, so that input without any bytes causes no write.
     IoSlice::advance_slices(&mut rest, 0);
     while !rest.is_empty() {
         match stream.try_write(rest) {
@@ -663,7 +682,7 @@ mod tests {
         segment_size: 1 << 30,
     };
 
-    const MARKS: Marks = Marks {
+    const POSITIONS: MasterPositions = MasterPositions {
         committed: 99,
         acknowledged: 40,
     };
@@ -672,16 +691,16 @@ mod tests {
         runtime::core::run_here(&IoPath::Blocking(Refusal::Configured), test).unwrap()
     }
 
-    async fn lines() -> (Line, Line) {
+    async fn connection_pair() -> (HaConnection, HaConnection) {
         let listener = TcpListener::bind("127.0.0.1:0".parse().unwrap(), false).unwrap();
         let slave = TcpStream::connect(listener.local_address().unwrap()).await.unwrap();
         let (master, _peer) = listener.accept().await.unwrap();
-        (Line::new(slave), Line::new(master))
+        (HaConnection::new(slave), HaConnection::new(master))
     }
 
-    fn hello() -> Hello {
-        Hello {
-            purpose: Purpose::Copy,
+    fn handshake() -> Handshake {
+        Handshake {
+            purpose: Purpose::Replicate,
             shard: 2,
             store_id: STORE.store_id,
             end: LogPosition {
@@ -692,72 +711,72 @@ mod tests {
             ha_port: 10_912,
             store_format: 1,
             learner: true,
-            takes_unverified: true,
+            accepts_unverified: true,
         }
     }
 
     #[test]
-    fn what_one_side_says_the_other_hears() {
+    fn every_message_round_trips() {
         run(async {
-            let (mut slave, mut master) = lines().await;
-            let answer = Answer {
-                verdict: Verdict::Refused,
+            let (mut slave, mut master) = connection_pair().await;
+            let response = HandshakeResponse {
+                status: HandshakeStatus::Rejected,
                 store: STORE,
-                begin: hello().end,
-                remark: "not so".to_owned(),
+                begin: handshake().end,
+                remark: "rejected".to_owned(),
             };
-            let heard = runtime::spawn({
-                let answer = answer.clone();
+            let received = runtime::spawn({
+                let response = response.clone();
                 async move {
-                    assert_eq!(master.hear_hello().await.unwrap(), hello());
-                    master.answer(&answer).await.unwrap();
+                    assert_eq!(master.read_handshake().await.unwrap(), handshake());
+                    master.send_response(&response).await.unwrap();
                     master
                 }
             });
-            assert_eq!(slave.say_hello(&hello()).await.unwrap(), answer);
-            let mut master = heard.await.unwrap();
+            assert_eq!(slave.send_handshake(&handshake()).await.unwrap(), response);
+            let mut master = received.await.unwrap();
             let (mut from_master, to_master) = slave.split();
             let (mut from_slave, to_slave) = master.split();
-            let parts = [
-                Part::Alive,
-                Part::Batches(Bytes::from(vec![7; 300_000])),
-                Part::Batches(Bytes::new()),
-                Part::Metadata {
+            let frames = [
+                DataFrame::Heartbeat,
+                DataFrame::Batches(Bytes::from(vec![7; 300_000])),
+                DataFrame::Batches(Bytes::new()),
+                DataFrame::Metadata {
                     kind: 0xfeff,
                     payload: Bytes::from_static(b"topic"),
                 },
-                Part::Metadata {
+                DataFrame::Metadata {
                     kind: 1,
                     payload: Bytes::new(),
                 },
-                Part::OffsetsTaken(u64::MAX - 1),
-                Part::Hole(hello().end),
+                DataFrame::OffsetsAck(u64::MAX - 1),
+                DataFrame::Gap(handshake().end),
             ];
             let send = async {
-                for part in &parts {
-                    to_slave.part(part, MARKS).await.unwrap();
+                for frame in &frames {
+                    to_slave.send_frame(frame, POSITIONS).await.unwrap();
                 }
                 std::future::pending::<()>().await;
             };
-            let hear = async {
-                for part in &parts {
-                    assert_eq!(from_master.part().await.unwrap(), (part.clone(), MARKS));
+            let receive = async {
+                for frame in &frames {
+                    assert_eq!(from_master.read_frame().await.unwrap(), (frame.clone(), POSITIONS));
                 }
             };
-            runtime::sync::race(send, hear).await;
-            let words = [
-                Word::Progress(Progress {
+            runtime::sync::race(send, receive).await;
+            let reports = [
+                SlaveReport::Progress(Progress {
                     committed: u64::MAX,
                     synced: 3,
                 }),
-                Word::Offsets {
+                SlaveReport::Offsets {
                     number: 7,
-                    payload: Bytes::from_static(b"where they are"),
+                    payload: Bytes::from_static(b"offsets"),
                 },
             ];
-            for word in &words {
-                to_master.word(word).await.unwrap();
-                assert_eq!(from_slave.word().await.unwrap(), *word);
+            for report in &reports {
+                to_master.send_report(report).await.unwrap();
+                assert_eq!(from_slave.read_report().await.unwrap(), *report);
             }
         });
     }
@@ -765,13 +784,13 @@ mod tests {
     #[test]
     fn a_small_batch_owns_an_allocation_of_its_own_size() {
         run(async {
-            let (mut slave, mut master) = lines().await;
+            let (mut slave, mut master) = connection_pair().await;
             for _batch in 0..3 {
-                let part = Part::Batches(Bytes::from(vec![7; 200]));
-                master.split().1.part(&part, MARKS).await.unwrap();
+                let frame = DataFrame::Batches(Bytes::from(vec![7; 200]));
+                master.split().1.send_frame(&frame, POSITIONS).await.unwrap();
             }
             for _batch in 0..3 {
-                let (Part::Batches(batches), _marks) = slave.split().0.part().await.unwrap() else {
+                let (DataFrame::Batches(batches), _marks) = slave.split().0.read_frame().await.unwrap() else {
                     panic!("batches were sent");
                 };
                 assert_eq!(batches.try_into_mut().map(|owned| owned.capacity()), Ok(200));
@@ -780,44 +799,45 @@ mod tests {
     }
 
     #[test]
-    fn a_flipped_bit_anywhere_in_a_hello_and_any_rubbish_are_refused() {
+    fn a_corrupt_or_foreign_handshake_is_rejected() {
         run(async {
             let mut sent = BytesMut::new();
-            let (mut slave, master) = lines().await;
-            let heard = runtime::spawn(async move {
-                let mut arrived = BytesMut::new();
-                take(&master.stream, &mut arrived, HELLO_SIZE).await.unwrap()
+            let (mut slave, master) = connection_pair().await;
+            let received = runtime::spawn(async move {
+                let mut buffer = BytesMut::new();
+                read_exact(&master.stream, &mut buffer, HANDSHAKE_SIZE).await.unwrap()
             });
-            let _unanswered = runtime::timeout(std::time::Duration::from_millis(1), slave.say_hello(&hello())).await;
-            sent.extend_from_slice(&heard.await.unwrap());
-            for bit in 0..HELLO_SIZE * 8 {
-                let (slave, mut master) = lines().await;
-                let mut damaged = sent.clone();
-                damaged[bit / 8] ^= 1 << (bit % 8);
-                write_all(&slave.stream, &[&damaged]).await.unwrap();
-                assert!(master.hear_hello().await.is_err(), "bit {bit}");
+            let _unanswered =
+                runtime::timeout(std::time::Duration::from_millis(1), slave.send_handshake(&handshake())).await;
+            sent.extend_from_slice(&received.await.unwrap());
+            for bit in 0..HANDSHAKE_SIZE * 8 {
+                let (slave, mut master) = connection_pair().await;
+                let mut corrupt = sent.clone();
+                corrupt[bit / 8] ^= 1 << (bit % 8);
+                write_all(&slave.stream, &[&corrupt]).await.unwrap();
+                assert!(master.read_handshake().await.is_err(), "bit {bit}");
             }
-            // What a slave of Apache's begins with, and then leaves.
-            let (slave, mut master) = lines().await;
+            // An Apache slave sends its offset, and then disconnects.
+            let (slave, mut master) = connection_pair().await;
             write_all(&slave.stream, &[&0_u64.to_be_bytes()]).await.unwrap();
             drop(slave);
-            assert!(master.hear_hello().await.is_err());
+            assert!(master.read_handshake().await.is_err());
         });
     }
 
     #[test]
-    fn a_part_that_claims_to_be_huge_is_refused_before_it_is_waited_for() {
+    fn an_oversized_frame_is_rejected_before_its_content_is_read() {
         run(async {
-            let (mut slave, master) = lines().await;
+            let (mut slave, master) = connection_pair().await;
             let mut out = BytesMut::new();
             out.put_u32(1 << 24);
             out.put_u32(u32::MAX);
             out.put_u64(0);
             out.put_u32(0);
-            seal(&mut out, 0);
+            append_crc(&mut out, 0);
             write_all(&master.stream, &[&out]).await.unwrap();
             let (mut receiver, _) = slave.split();
-            assert!(receiver.part().await.is_err());
+            assert!(receiver.read_frame().await.is_err());
         });
     }
 }

@@ -1,32 +1,34 @@
-//! One broker: what it is made of, in the order in which it starts and stops.
+//! The components of one broker, and the order in which they start and stop.
 //!
-//! Start: the store is locked; every core opens its shards and takes its own metadata back; core 0 takes the control
-//! tables back (an empty store takes those of Apache's files) and gives every core its replica; every core listens; core 0 registers with the name servers.
-//! Stop: core 0 leaves the name servers, so that clients go elsewhere; every core stops listening, lets the requests that
-//! are under way end, and closes its shards with a clean checkpoint.
+//! Startup: the store is locked; every core opens its shards and recovers their metadata; core 0 recovers the control
+//! tables (an empty store imports Apache's files) and publishes them to all cores; every core listens; core 0 registers
+//! with the name servers.
+//!
+//! Shutdown: core 0 unregisters from the name servers, so that clients switch to other brokers; every core stops
+//! listening, completes the in-flight requests, and closes its shards with a clean checkpoint.
 
 use crate::core::Core;
 use crate::handlers::{admin, clients, pull};
 use crate::metrics::Questions;
 use crate::serving::dispatch::{self, Service};
-use crate::startup::plain_acl;
+use crate::startup::{StartError, plain_acl};
 use config::settings::Settings;
 use config::{FlushDiskType, plan};
 use engine::{Hooks, LogPosition, Recovered, Shard, StoreLayout};
 use protocol::model::ShardId;
 use remoting::{Connections, Limits, NoRequests, RpcClient};
-use replication::agree::{Comparison, NotTruncated};
-use replication::reclaim::{EndedBadly, reclaim};
+use replication::divergence::{Comparison, NotTruncated};
 use replication::replica_state::ReplicaState;
 use replication::stop::StopSignal;
 use replication::table_files::{TableFiles, import};
-use replication::{apache, duty, follower, leader, registration, slave_offsets};
+use replication::tail_recovery::{UncleanShard, recover_tails};
+use replication::{apache, controller_session, master, registration, slave, slave_offsets};
 use runtime::TcpListener;
 use runtime::mailbox::Mailboxes;
 use runtime::sync::Notify;
 use shard::context::{Context, CoreMessage, PerCore};
 use shard::control::Control;
-use shard::core_shard::{CoreShard, RecoverError};
+use shard::core_shard::CoreShard;
 use shard::feature::Feature;
 use shard::map::ShardMap;
 use shard::{orphan_queues, retention};
@@ -37,88 +39,50 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-/// Requests that one core may be behind with before others answer its clients `[OVERLOAD]`.
+/// The number of requests that can queue for one core before the others respond with `[OVERLOAD]`.
 const MAILBOX_CAPACITY: usize = 65_536;
-/// How long a start may take to compare a slave's log with its master's.
-const COMPARE_LIMIT: Duration = Duration::from_secs(10);
-/// How long connections get to take their last answers when the broker stops.
-const DRAIN_LIMIT: Duration = Duration::from_secs(3);
-/// How long a core that cannot start waits for the others to find the same.
-const REFUSED_LIMIT: Duration = Duration::from_secs(1);
+/// Timeout for comparing a slave's log with its master's during startup.
+const COMPARE_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long connections may take to flush their last responses at shutdown.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(3);
+/// How long a core that failed to start waits for the others to fail too.
+const FAILED_START_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Why a broker does not start.
-#[derive(Debug, thiserror::Error)]
-pub enum StartError {
-    /// The configuration.
-    #[error("{0}")]
-    Config(String),
-    /// The store.
-    #[error(transparent)]
-    Store(#[from] engine::Error),
-    /// What the store's metadata says cannot be read.
-    #[error("the metadata of shard {shard} cannot be read: {cause}")]
-    Metadata {
-        /// The shard.
-        shard: ShardId,
-        /// What is wrong.
-        cause: RecoverError,
-    },
-    /// The end of the log lies with slaves, and cannot be had now.
-    #[error(
-        "slaves may have messages that this broker lost with its power, and it cannot take them back: {0}; fix: mend the disk and start it again"
-    )]
-    Reclaim(String),
-    /// Files of another broker that were to be taken into an empty store.
-    #[error("{0}")]
-    Import(#[from] import::ImportError),
-    /// An Apache master's place could not be taken.
-    #[error("this broker cannot take over from the Apache master: {0}")]
-    TakeOver(String),
-    /// A port.
-    #[error("cannot listen on {address}: {source}; is another broker running? listenPort={} and the port two below are needed", address.port())]
-    Listen {
-        /// The address.
-        address: SocketAddr,
-        /// What the system said.
-        source: std::io::Error,
-    },
-}
-
-/// All that the cores of one broker share: it crosses threads, nothing else of the broker does.
+/// The state that the cores of one broker share. No other broker state is shared between threads.
 #[derive(Debug)]
 pub struct Broker {
     settings: Arc<Settings>,
     layout: StoreLayout,
     map: ShardMap,
     mailboxes: Mailboxes<CoreMessage>,
-    /// Cores that have opened their shards; cores that listen; cores that have stopped.
-    opened: Steps,
-    listening: Steps,
-    stopped: Steps,
-    /// Cores that have compared their shards with the master's.
-    compared: Steps,
+    /// Barriers: all cores have opened their shards, are ready to listen, and have stopped.
+    opened: Barrier,
+    listening: Barrier,
+    stopped: Barrier,
+    /// Barrier: all cores have compared their shards with the master's.
+    compared: Barrier,
     /// A shard has acknowledged messages that the master lacks, so no shard is truncated.
     conflicts: AtomicBool,
     stop: Arc<StopSignal>,
-    /// A start could not ask the master, and does not try again for each shard.
-    master_away: AtomicBool,
+    /// The master was unreachable during startup, so the remaining shards skip the comparison.
+    master_unreachable: AtomicBool,
     ready: Notify,
     /// Whether any shard's log holds anything.
     has_history: AtomicBool,
-    /// The last end of this machine took messages that may have been acknowledged.
+    /// The last shutdown of this machine may have lost acknowledged messages.
     lost_messages: AtomicBool,
     origin: Origin,
-    /// What others ask of its figures, if anybody does.
-    questions: OnceLock<Questions>,
+    /// The source of metrics requests, if any.
+    metrics_requests: OnceLock<Questions>,
 }
 
-/// A core's shards, each at its number, and those of them that did not end in good order.
-type OpenedShards = (Vec<Option<Rc<CoreShard>>>, Vec<EndedBadly>);
+/// A core's shards, indexed by shard id, and those that may have lost their tail.
+type OpenedShards = (Vec<Option<Rc<CoreShard>>>, Vec<UncleanShard>);
 
-/// What the comparison of a slave's shard with its master's found.
+/// The result of comparing a slave's shard with its master's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Compared {
-    /// There was nothing to compare, or the master could not be asked.
+    /// There was nothing to compare, or the master was unreachable.
     Unknown,
     /// The log is a prefix of the master's.
     Prefix,
@@ -128,19 +92,19 @@ enum Compared {
     Conflict,
 }
 
-/// Where a broker's messages come from.
+/// The source of a broker's messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Origin {
-    /// From clients: it is a master.
+    /// The broker is a master.
     Clients,
-    /// From the log of its master.
+    /// The broker replicates a RingMQ master.
     Master,
-    /// From an Apache master, whose place it is to take.
+    /// The broker replicates an Apache master in order to replace it.
     ApacheMaster,
 }
 
 impl Broker {
-    /// A broker on a store that has been prepared, to run on `cores` cores.
+    /// Creates a broker on a prepared store, to run on `cores` cores.
     #[must_use]
     pub fn new(settings: Settings, layout: StoreLayout, cores: usize) -> Arc<Broker> {
         let origin = if settings.starts_as_slave() {
@@ -151,7 +115,7 @@ impl Broker {
         Broker::with_origin(settings, layout, cores, origin)
     }
 
-    /// The same, of a slave whose master may be Apache's.
+    /// As [`Broker::new`], with an explicit origin, which may be an Apache master.
     #[must_use]
     pub fn with_origin(settings: Settings, layout: StoreLayout, cores: usize, origin: Origin) -> Arc<Broker> {
         let map = ShardMap::new(layout.shards(), cores, layout.offset_form());
@@ -160,48 +124,49 @@ impl Broker {
             layout,
             map,
             mailboxes: Mailboxes::new(cores, MAILBOX_CAPACITY),
-            opened: Steps::default(),
-            listening: Steps::default(),
-            stopped: Steps::default(),
-            compared: Steps::default(),
+            opened: Barrier::default(),
+            listening: Barrier::default(),
+            stopped: Barrier::default(),
+            compared: Barrier::default(),
             conflicts: AtomicBool::new(false),
             stop: Arc::default(),
-            master_away: AtomicBool::new(false),
+            master_unreachable: AtomicBool::new(false),
             ready: Notify::new(),
             has_history: AtomicBool::new(false),
             lost_messages: AtomicBool::new(false),
             origin,
-            questions: OnceLock::new(),
+            metrics_requests: OnceLock::new(),
         })
     }
 
-    /// Answers these as soon as it serves; said before it runs.
-    pub fn answer(&self, questions: Questions) {
-        // The first who ask are those who have started it.
-        let _others = self.questions.set(questions);
+    /// Sets the source of metrics requests, which the broker handles once it is running. Call this before it runs.
+    #[deprecated = "RENAME serve_metrics"]
+    pub fn answer(&self, metrics_requests: Questions) {
+        // Only the first call has an effect.
+        let _others = self.metrics_requests.set(metrics_requests);
     }
 
-    /// Asks the broker to stop; [`Broker::run_core`] then returns on every core.
+    /// Requests a shutdown; [`Broker::run_core`] then returns on every core.
     pub fn stop(&self) {
         self.stop.stop();
     }
 
-    /// Whether it has stopped to be run once more.
+    /// Whether the broker stopped in order to restart.
     #[must_use]
+    #[deprecated = "RENAME restart_requested"]
     pub fn starts_again(&self) -> bool {
         self.stop.is_restart()
     }
 
-    /// Waits until the broker serves and has told the name servers so. For one waiter.
+    /// Waits until the broker serves clients and has registered with the name servers. Only one task may wait.
     pub async fn ready(&self) {
         self.ready.notified().await;
     }
 
-    /// Runs one core until the broker stops. All cores must run, each on an event loop of its own.
+    /// Runs one core until the broker stops. All cores must run, each on its own event loop.
     ///
     /// # Errors
-    /// When the shards cannot be opened or the ports are taken: the other cores then wait for ever, so the process must
-    /// end.
+    /// The shards cannot be opened, or a port is in use. The other cores then wait forever, so the process must exit.
     pub async fn run_core(self: Arc<Self>, index: usize) -> Result<(), StartError> {
         let connections = Connections::new(self.limits()).signing(self.settings.credentials.clone());
         let post = self.mailboxes.post(index);
@@ -210,47 +175,44 @@ impl Broker {
         let (control, serving) = (core.control().cloned(), Rc::clone(&core));
         runtime::spawn(Rc::clone(&context).run_outbox());
         runtime::spawn(context.run_inbox(move |request| dispatch::run_here(&serving, request)));
-        let replica_state = Rc::new(ReplicaState::read(&self.settings).await.map_err(StartError::Config)?);
-        let (shards, ended_badly) = self.open_shards(&core, &replica_state).await?;
+        let replica_state = Rc::new(ReplicaState::read(&self.settings).await?);
+        let (shards, unclean) = self.open_shards(&core, &replica_state).await?;
         core.set_shards(shards);
-        if let Err(error) = Arc::clone(&self)
-            .serve(&core, control, ended_badly, &replica_state)
-            .await
-        {
-            if matches!(error, StartError::Reclaim(_)) {
-                // Closed in good order it would not ask them at the next start.
+        if let Err(error) = Arc::clone(&self).serve(&core, control, unclean, &replica_state).await {
+            if matches!(error, StartError::TailRecovery(_)) {
+                // After a clean close, the next start would skip tail recovery.
                 return Err(error);
             }
-            // Nobody was served. Memory that outlives the process would stay until the machine is started again, as nothing else may
-            // ever start here.
+            // No client was served. Close the shards to release the memory that outlives the process. It would
+            // otherwise stay allocated until a reboot, since no broker may ever start here again.
             let _second_error = close(&core).await;
-            let others = self.stopped.done(self.map.cores());
-            let _they_go_on = runtime::timeout(REFUSED_LIMIT, others).await;
+            let others = self.stopped.wait(self.map.cores());
+            let _elapsed = runtime::timeout(FAILED_START_TIMEOUT, others).await;
             return Err(error);
         }
-        self.stopped.done(self.map.cores()).await;
+        self.stopped.wait(self.map.cores()).await;
         close(&core).await
     }
 
-    /// All between the opening of the shards and their closing.
+    /// Runs everything between opening the shards and closing them.
     async fn serve(
         self: Arc<Self>,
         core: &Rc<Core>,
         control: Option<Rc<Control>>,
-        ended_badly: Vec<EndedBadly>,
+        unclean: Vec<UncleanShard>,
         replica_state: &Rc<ReplicaState>,
     ) -> Result<(), StartError> {
         if self.origin == Origin::Clients {
-            reclaim(&self.settings, self.layout.identity().store_id, &ended_badly)
+            recover_tails(&self.settings, self.layout.identity().store_id, &unclean)
                 .await
-                .map_err(StartError::Reclaim)?;
+                .map_err(StartError::TailRecovery)?;
             if core.own_shards().any(|shard| shard.engine.log_end().position > 0) {
                 self.has_history.store(true, Ordering::Release);
             }
         }
-        self.opened.done(self.map.cores()).await;
+        self.opened.wait(self.map.cores()).await;
         if let Some(control) = &control {
-            // A slave takes everything from its master.
+            // A slave gets all metadata from its master.
             let empty = !self.has_history.load(Ordering::Acquire) && !self.settings.starts_as_slave();
             import::into_empty_store(&core.replica, control, empty).await?;
             if self.origin == Origin::Clients {
@@ -259,13 +221,13 @@ impl Broker {
                     .map_err(StartError::TakeOver)?;
             }
             control.publish_all();
-            // Retention and delivery consult the tables as soon as the cores go on, so every core must have applied them.
+            // Retention and delivery read the tables as soon as the cores continue, so all must have applied them.
             core.call_all(|_core| std::future::ready(())).await;
             runtime::spawn(remoting::tls::watch(self.settings.config.tls()));
-            plain_acl::start(control).await.map_err(StartError::Config)?;
+            plain_acl::start(control).await?;
         }
-        // Deltas of the control tables are ahead of this in every mailbox.
-        self.listening.done(self.map.cores()).await;
+        // In every mailbox, the updates of the control tables precede this point.
+        self.listening.wait(self.map.cores()).await;
         self.listen(core)?;
         core.delivery.start();
         for shard in core.own_shards() {
@@ -275,24 +237,25 @@ impl Broker {
         retention::start(&core.store);
         if let Some(control) = control {
             let files = TableFiles::new(&core.replica, &control);
-            runtime::spawn(Rc::clone(&files).keep());
+            runtime::spawn(Rc::clone(&files).run());
             self.run_control(core, &control, replica_state).await;
             files.write_changed().await;
         }
         Ok(())
     }
 
-    /// A slave copies its master; a master lets slaves in, delivers what is due, and keeps what its consumers say.
+    /// Starts the tasks of the role. A slave replicates its master. A master accepts slaves, delivers due messages and
+    /// persists consumer offsets.
     fn start_role(&self, core: &Rc<Core>) -> Result<(), StartError> {
         match self.origin {
             Origin::Master => {
                 let store_id = self.layout.identity().store_id;
                 for shard in core.own_shards() {
-                    runtime::spawn(follower::follow(Rc::clone(&core.replica), Rc::clone(shard), store_id));
+                    runtime::spawn(slave::replicate(Rc::clone(&core.replica), Rc::clone(shard), store_id));
                 }
-                // Its master wants the log, should that come back without the end of its own.
+                // The master fetches the log from here if it loses its own tail.
                 if let Err(error) = self.serve_log(core) {
-                    tracing::warn!(%error, "a master that loses the end of its log cannot have it from this slave");
+                    tracing::warn!(%error, "failed to serve the HA port; the master cannot recover its log from here");
                 }
                 return Ok(());
             }
@@ -301,8 +264,8 @@ impl Broker {
                     runtime::spawn(Rc::clone(shard).keep_consumer_offsets());
                 }
                 if let Some(control) = core.control() {
-                    runtime::spawn(apache::copy::follow(Rc::clone(&core.replica)));
-                    runtime::spawn(apache::tables::keep(Rc::clone(&core.replica), Rc::clone(control)));
+                    runtime::spawn(apache::commitlog::replicate(Rc::clone(&core.replica)));
+                    runtime::spawn(apache::tables::poll(Rc::clone(&core.replica), Rc::clone(control)));
                 }
                 return Ok(());
             }
@@ -313,11 +276,11 @@ impl Broker {
         Ok(())
     }
 
-    /// Lets others copy the log, on the HA port.
+    /// Serves the log on the HA port.
     fn serve_log(&self, core: &Rc<Core>) -> Result<(), StartError> {
         let config = &self.settings.config;
         let listener = bind(&config.bind_address, config.ha_listen_port)?.for_cluster();
-        runtime::spawn(leader::serve(
+        runtime::spawn(master::serve(
             Rc::clone(&core.replica),
             listener,
             self.layout.identity(),
@@ -329,27 +292,27 @@ impl Broker {
         let lost_tail = replica_state.has_lost_tail() || self.lost_messages.load(Ordering::Acquire);
         replica_state.set_lost_tail(lost_tail && self.settings.enlisted.is_some());
         replica_state.start(&core.replica, self.origin == Origin::Master);
-        let duty = duty::begin(&core.replica, control, replica_state).await;
+        let session = controller_session::start(&core.replica, control, replica_state).await;
         let registration = registration::start(&core.replica, control);
         runtime::spawn(Rc::clone(control).log_refused_changes());
         runtime::spawn(clients::expire(Rc::clone(core), Rc::clone(control)));
         runtime::spawn(admin::sample_stats(Rc::clone(core), Rc::clone(control)));
-        if let Some(questions) = self.questions.get() {
-            runtime::spawn(questions.clone().answer(Rc::clone(core), Rc::clone(control)));
+        if let Some(metrics_requests) = self.metrics_requests.get() {
+            runtime::spawn(metrics_requests.clone().answer(Rc::clone(core), Rc::clone(control)));
         }
         registration.first_round().await;
         self.ready.notify_one();
         self.stop.requested().await;
-        if let Some(duty) = duty.filter(|_duty| !self.starts_again()) {
-            duty.hand_over().await;
+        if let Some(session) = session.filter(|_session| !self.starts_again()) {
+            session.hand_over().await;
         }
-        registration.leave().await;
+        registration.unregister().await;
         replica_state.save_before_exit(&core.replica).await;
     }
 
-    /// Opens the shards of a core and takes back what their metadata says.
+    /// Opens the shards of a core and recovers their metadata.
     async fn open_shards(&self, core: &Rc<Core>, replica_state: &ReplicaState) -> Result<OpenedShards, StartError> {
-        let mut ended_badly = Vec::new();
+        let mut unclean = Vec::new();
         let mut shards: Vec<Option<Rc<CoreShard>>> = self.map.shards().shards().map(|_shard| None).collect();
         let mut engines = Vec::new();
         for id in self.map.shards_of(core.index) {
@@ -361,7 +324,7 @@ impl Broker {
         }
         if self.origin == Origin::Master {
             // One shard's conflict shows that the master is outdated, and the others' tails may be acknowledged too.
-            self.compared.done(self.map.cores()).await;
+            self.compared.wait(self.map.cores()).await;
         }
         for (id, opened, engine, recovered, compared) in engines {
             let (engine, recovered, is_compared) = match compared {
@@ -396,7 +359,7 @@ impl Broker {
                 Origin::Clients => {}
                 Origin::Master => {
                     if self.settings.enlisted.is_some() && !is_compared {
-                        // The last master may have gone on without the end of this log.
+                        // The current master may not have the tail of this log.
                         shard.engine.hide_end(recovered.shown).await;
                     } else {
                         shard.engine.hide_from(None);
@@ -406,33 +369,37 @@ impl Broker {
                 Origin::ApacheMaster => shard.engine.set_importing(true),
             }
             for damage in &recovered.damage {
-                tracing::error!(shard = id.get(), from = %damage.from, to = %damage.to, reason = damage.reason, "the store is damaged");
+                tracing::error!(
+                    shard = id.get(), from = %damage.from, to = %damage.to, reason = damage.reason,
+                    "the store is corrupt"
+                );
             }
             if self.origin == Origin::Master {
-                slave_offsets::take_told_offsets(&self.settings, &shard).await;
+                slave_offsets::restore_pending_offsets(&self.settings, &shard).await;
             }
             let lost_end = !recovered.clean
                 && !recovered.same_boot
                 && self.settings.config.flush_disk_type == FlushDiskType::AsyncFlush;
-            // Without its metadata it would be a master that knows no topics.
+            // Without its metadata, it would become a master that has no topics.
             if lost_end || shard.engine.metadata_wanted().await {
                 self.lost_messages.store(true, Ordering::Release);
             }
             let first = opened.set(Rc::downgrade(&shard));
             assert!(first.is_ok(), "shard {id} was opened twice");
-            ended_badly.extend(EndedBadly::if_so(&shard, &recovered, replica_state.is_restored()));
+            unclean.extend(UncleanShard::detect(&shard, &recovered, replica_state.is_restored()));
             if let Some(place) = shards.get_mut(id.index()) {
                 *place = Some(shard);
             }
         }
-        Ok((shards, ended_badly))
+        Ok((shards, unclean))
     }
 
     async fn open_shard(&self, id: ShardId, hooks: Hooks) -> Result<(Shard, Recovered), StartError> {
         let (shard, recovered) =
             Shard::open_with_holders(&self.layout, id, hooks, &delivery::WATERMARK_HOLDERS).await?;
         if self.settings.enlisted.is_some() {
-            // Before anything is awaited: a checkpoint would say that readers have seen all of the log, and the next start would show it.
+            // Do this before any await: a checkpoint would record the whole log as visible, and the next start would
+            // expose it to consumers.
             shard.hide_from(Some(recovered.shown));
         }
         Ok((shard, recovered))
@@ -449,24 +416,24 @@ impl Broker {
             position = at.position,
             bytes = cut.bytes,
             kept_in = %cut.kept_in.display(),
-            "the end of the log was cut: the master has lost it and gone on; messages in it are in that file alone"
+            "truncated the log where it diverged from the master's; the removed messages exist only in the saved file"
         );
         Ok(())
     }
 
     /// Compares the log of a slave with its master's.
     async fn compare(&self, shard: &Shard, acknowledged: u64) -> Compared {
-        let away = self.master_away.load(Ordering::Acquire);
-        if self.origin != Origin::Master || away || shard.log_end() == LogPosition::default() {
+        let unreachable = self.master_unreachable.load(Ordering::Acquire);
+        if self.origin != Origin::Master || unreachable || shard.log_end() == LogPosition::default() {
             return Compared::Unknown;
         }
-        let ask = async {
+        let compare = async {
             let rpc = RpcClient::new(
                 Connections::new(self.limits()).signing(self.settings.credentials.clone()),
                 Rc::new(NoRequests),
             );
-            let found = replication::find(&self.settings, &rpc).await;
-            let master = found.inspect_err(|_unknown| self.master_away.store(true, Ordering::Release));
+            let found = replication::find_master(&self.settings, &rpc).await;
+            let master = found.inspect_err(|_unknown| self.master_unreachable.store(true, Ordering::Release));
             let master = master.map_err(std::io::Error::other)?;
             let comparison = Comparison {
                 master: &master.ha,
@@ -475,9 +442,9 @@ impl Broker {
                 group: master.group.as_ref(),
                 acknowledged: acknowledged.min(shard.committed_position()),
             };
-            comparison.where_to_cut(shard).await
+            comparison.truncation_point(shard).await
         };
-        match runtime::timeout(COMPARE_LIMIT, ask).await {
+        match runtime::timeout(COMPARE_TIMEOUT, compare).await {
             Ok(Ok(at)) => at.map_or(Compared::Prefix, Compared::Diverged),
             Ok(Err(refusal @ NotTruncated::Conflict(_))) => {
                 runtime::mark!("truncation refused");
@@ -486,11 +453,14 @@ impl Broker {
                 Compared::Conflict
             }
             Ok(Err(NotTruncated::Unavailable(problem))) => {
-                tracing::info!(shard = shard.id().get(), %problem, "not compared with the master yet");
+                tracing::info!(
+                    shard = shard.id().get(), %problem,
+                    "failed to compare the log with the master's; will retry"
+                );
                 Compared::Unknown
             }
-            Err(_late) => {
-                self.master_away.store(true, Ordering::Release);
+            Err(_elapsed) => {
+                self.master_unreachable.store(true, Ordering::Release);
                 Compared::Unknown
             }
         }
@@ -516,25 +486,26 @@ impl Broker {
     }
 }
 
-/// A port that every core listens on.
+/// Binds a port that all cores share.
 fn bind(host: &str, port: u16) -> Result<TcpListener, StartError> {
-    let ip: IpAddr = host
-        .parse()
-        .map_err(|error| StartError::Config(format!("bindAddress={host}: {error}")))?;
+    let ip: IpAddr = host.parse().map_err(|source| StartError::BindAddress {
+        host: host.to_owned(),
+        source,
+    })?;
     let address = SocketAddr::new(ip, port);
     TcpListener::bind(address, true).map_err(|source| StartError::Listen { address, source })
 }
 
-/// Cores that wait for each other.
+/// A single-use barrier for the cores.
 #[derive(Debug, Default)]
-struct Steps {
+struct Barrier {
     cores: AtomicUsize,
     all: Notify,
 }
 
-impl Steps {
-    /// This core is here; returns when all are. The last one wakes the others through their mailboxes' order.
-    async fn done(&self, cores: usize) {
+impl Barrier {
+    /// Waits until all cores have arrived. The last one wakes the others.
+    async fn wait(&self, cores: usize) {
         let waiting = self.all.notified();
         if self.cores.fetch_add(1, Ordering::AcqRel) + 1 == cores {
             self.all.notify_waiters();
@@ -544,7 +515,8 @@ impl Steps {
     }
 }
 
-/// Connects the engine's events to a shard, which exists only once the engine is open. The shard owns the engine, so the references are weak.
+/// Connects the engine's events to a shard, which exists only once the engine is open. The shard owns the engine, so
+/// the references are weak.
 fn hooks(opened: &Rc<OnceCell<Weak<CoreShard>>>, settings: &Arc<Settings>) -> Hooks {
     let [for_commit, for_written, for_copied, for_snapshot] = std::array::from_fn(|_hook| Rc::clone(opened));
     let settings = Arc::clone(settings);
@@ -581,22 +553,24 @@ fn upgraded(opened: &OnceCell<Weak<CoreShard>>) -> Option<Rc<CoreShard>> {
 async fn close(core: &Rc<Core>) -> Result<(), StartError> {
     for shard in core.own_shards() {
         if shard.engine.follows()
-            && let Err(error) = slave_offsets::keep_told_offsets(&core.settings(), shard).await
+            && let Err(error) = slave_offsets::save_pending_offsets(&core.settings(), shard).await
         {
-            tracing::warn!(shard = shard.id.get(), %error, "what consumers have told this slave is not kept");
+            tracing::warn!(shard = shard.id.get(), %error, "failed to save the offsets committed at this slave");
         }
-        // What the last commits of consumers said must last too.
+        // Persist the consumers' last commits too.
         if let Err(error) = shard.save_consumer_offsets().await {
-            tracing::warn!(shard = shard.id.get(), %error, "consumer offsets were not saved at the end");
+            tracing::warn!(shard = shard.id.get(), %error, "failed to save consumer offsets at shutdown");
         }
     }
     for shard in core.own_shards() {
-        // Sends under way get their answers.
+        // Complete the in-flight sends, so that they get their responses.
         if let Err(error) = shard.engine.flush().await {
-            tracing::warn!(shard = shard.id.get(), %error, "the last messages were not made durable");
+            tracing::warn!(shard = shard.id.get(), %error, "failed to sync the last messages at shutdown");
         }
     }
-    core.connections.close_all("the broker stops", DRAIN_LIMIT).await;
+    core.connections
+        .close_all("the broker is stopping", DRAIN_TIMEOUT)
+        .await;
     for shard in core.own_shards() {
         shard.log_consumer_offsets();
         shard.engine.close().await?;

@@ -1,39 +1,56 @@
-//! The keys of Apache's DLedger groups: `enableDLegerCommitLog`, `dLegerGroup`, `dLegerPeers`, `dLegerSelfId`. The brokers of such a group are
-//! their own controllers, each on its port of dLegerPeers, and elect one of themselves without anything beside them.
+//! Supports the keys of Apache's DLedger groups: `enableDLegerCommitLog`, `dLegerGroup`, `dLegerPeers` and
+//! `dLegerSelfId`. Each broker of such a group runs an embedded controller on its port in dLegerPeers, so the group
+//! elects its master without external controllers.
 
+use crate::startup::StartError;
 use config::dledger::peers;
 use config::{BrokerConfig, access};
 use controller::{Options, PeerAuthentication, Service};
 use remoting::PersistedSettings;
 use remoting::access::Gate;
 use remoting::config_file::OVERRIDES_FILE;
-use remoting::config_table::{ConfigTable, Key, Kind, Origin, Settings};
-use runtime::beside::BackgroundService;
+use remoting::config_table::{ConfigError, ConfigTable, Key, Kind, Origin, Settings};
+use runtime::background::BackgroundService;
+use std::net::AddrParseError;
 use std::rc::Rc;
 
-/// What mqadmin getControllerConfig shows of such a controller.
+/// The keys that mqadmin getControllerConfig shows for an embedded controller.
 const TABLE: ConfigTable = ConfigTable {
     program: "mqbroker",
     keys: &[
-        Key::used("dLegerGroup", Kind::Text, "", "The group."),
-        Key::used("dLegerPeers", Kind::Text, "", "Its brokers."),
-        Key::used("dLegerSelfId", Kind::Text, "", "This one."),
+        Key::used("dLegerGroup", Kind::Text, "", "The group name."),
+        Key::used("dLegerPeers", Kind::Text, "", "The brokers of the group."),
+        Key::used("dLegerSelfId", Kind::Text, "", "The id of this broker."),
     ],
     obsolete: &[],
 };
 
-/// Starts the controller of this broker, if it is to have one, on a thread of its own: a core that is busy with messages must not keep it from
-/// voting, and it goes on when the broker starts again as a slave.
+/// A failure to start the embedded controller.
+#[derive(Debug, thiserror::Error)]
+enum Error {
+    #[error(transparent)]
+    Settings(#[from] ConfigError),
+    #[error(transparent)]
+    Access(#[from] config::Error),
+    #[error("bindAddress={host}: {source}")]
+    BindAddress { host: String, source: AddrParseError },
+    /// The text names the broker's keys instead of the controller's.
+    #[error("{}", .0.to_string().replace("controllerDLeger", "dLeger"))]
+    Start(#[from] controller::StartError),
+}
+
+/// Starts the embedded controller, if the broker is configured with one. It has its own thread, so that a busy core
+/// cannot delay its votes, and it keeps running when the broker restarts as a slave.
 ///
 /// # Errors
-/// A port that is taken, a folder that cannot be used.
-pub(super) fn controller_beside(config: &BrokerConfig) -> Result<Option<BackgroundService>, String> {
+/// The configuration is invalid, the port is in use, or the directory is unusable.
+pub(super) fn start_embedded_controller(config: &BrokerConfig) -> Result<Option<BackgroundService>, StartError> {
     if !config.enable_dledger_commit_log {
         return Ok(None);
     }
     let (config, peers) = (config.clone(), peers(config)?);
-    let started = BackgroundService::start("controller", |life| async move {
-        let settings = settings(&config).map_err(|error| error.to_string())?;
+    let started = BackgroundService::start("controller", |control| async move {
+        let settings = settings(&config)?;
         let bind_address = config.bind_address.parse();
         let file = config.broker_config_path.clone();
         let file = file.unwrap_or_else(|| config.store_path_root_dir.join("controller/settings"));
@@ -43,22 +60,24 @@ pub(super) fn controller_beside(config: &BrokerConfig) -> Result<Option<Backgrou
             peers_key: "dLegerPeers",
             gate: Rc::new(gate(&config)?),
             peer_authentication: PeerAuthentication::named(&config.controller_peer_authentication),
-            bind_address: bind_address.map_err(|error| format!("bindAddress={}: {error}", config.bind_address))?,
+            bind_address: bind_address.map_err(|source| Error::BindAddress {
+                host: config.bind_address.clone(),
+                source,
+            })?,
             directory: config.store_path_root_dir.join("controller"),
             settings: Rc::new(
                 PersistedSettings::new(settings, file).with_overrides(config.store_path_root_dir.join(OVERRIDES_FILE)),
             ),
         };
-        let controller = Service::start(options).await;
-        let controller = controller.map_err(|error| error.to_string().replace("controllerDLeger", "dLeger"))?;
-        life.started().await;
+        let controller = Service::start(options).await?;
+        control.started().await;
         controller.stop().await;
-        Ok(())
+        Ok::<(), Error>(())
     });
-    started.map(Some)
+    Ok(Some(started?))
 }
 
-fn gate(config: &BrokerConfig) -> Result<Gate, String> {
+fn gate(config: &BrokerConfig) -> Result<Gate, config::Error> {
     let accounts = access::operators(config)?;
     let is_secured = !access::guard(config)?.is_open();
     if is_secured && accounts.is_empty() {
@@ -67,7 +86,7 @@ fn gate(config: &BrokerConfig) -> Result<Gate, String> {
     Ok(Gate::new(is_secured && !accounts.is_empty(), &accounts))
 }
 
-fn settings(config: &BrokerConfig) -> Result<Settings, remoting::config_table::ConfigError> {
+fn settings(config: &BrokerConfig) -> Result<Settings, ConfigError> {
     let mut settings = TABLE.defaults();
     for (key, value) in [
         ("dLegerGroup", &config.dledger_group),

@@ -1,4 +1,4 @@
-//! An idle broker beside a name server, in a simulated world: how seldom it wakes, and how soon it is back after a break.
+//! Simulates an idle broker and a name server, to check how rarely the broker wakes and how fast it re-registers.
 
 use crate::core::Core;
 use config::settings::Settings;
@@ -21,12 +21,12 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Says yes to everything, and counts.
-struct Agreeable {
+/// Counts requests and responds to each with success.
+struct MockNameServer {
     requests: Rc<Cell<u32>>,
 }
 
-impl Handler for Agreeable {
+impl Handler for MockNameServer {
     fn on_request(&self, connection: &Rc<Connection>, request: Frame) {
         self.requests.set(self.requests.get() + 1);
         if !request.is_oneway() {
@@ -45,11 +45,11 @@ fn ip(last: u8) -> IpAddr {
 
 async fn name_server(requests: Rc<Cell<u32>>) {
     let listener = TcpListener::bind(SocketAddr::new(ip(1), 9876), false).unwrap();
-    let handler = Rc::new(Agreeable { requests });
+    let handler = Rc::new(MockNameServer { requests });
     let _never = remoting::serve(listener, Connections::new(Limits::default()), handler).await;
 }
 
-/// What of a broker with one core has timers of its own while nobody uses it, without its shards.
+/// Runs the parts of an idle single-core broker that have timers, without its shards.
 async fn broker() {
     let sources = Sources {
         file: Some((Path::new("broker.conf"), b"namesrvAddr=10.0.0.1:9876")),
@@ -77,7 +77,7 @@ async fn broker() {
     std::future::pending::<()>().await;
 }
 
-/// The world, the name server, the broker, and how many requests the name server has had.
+/// Returns the simulation, the name server, the broker, and the name server's request count.
 fn world() -> (Simulation, NodeId, NodeId, Rc<Cell<u32>>) {
     let simulation = Simulation::new(7, Options::default());
     let (server, client) = (simulation.node("namesrv", ip(1)), simulation.node("broker", ip(2)));
@@ -91,34 +91,34 @@ fn world() -> (Simulation, NodeId, NodeId, Rc<Cell<u32>>) {
 }
 
 #[test]
-fn an_idle_broker_and_its_name_server_are_woken_less_than_twice_a_second() {
+fn an_idle_broker_and_its_name_server_are_woken_less_than_twice_per_second() {
     const SECONDS: u64 = 600;
     let (simulation, _server, _client, requests) = world();
-    let (polls, told) = (simulation.report().polls, requests.get());
+    let (polls, count) = (simulation.report().polls, requests.get());
     simulation.run_for(Duration::from_secs(SECONDS));
-    let (polls, told) = (simulation.report().polls - polls, requests.get() - told);
-    assert!((19..=21).contains(&told), "{told} requests, not one each 30 s");
+    let (polls, count) = (simulation.report().polls - polls, requests.get() - count);
+    assert!((19..=21).contains(&count), "{count} requests, expected one every 30 s");
     assert!(polls < 2 * SECONDS, "{polls} polls of tasks in {SECONDS} s");
 }
 
 #[test]
-fn a_connection_that_breaks_is_mended_at_once_and_a_server_that_comes_back_is_told() {
+fn the_broker_registers_again_after_a_broken_connection_or_a_name_server_restart() {
     let (simulation, server, client, requests) = world();
-    // Just after a registration, so that the period brings none for 30 s.
-    let told = requests.get();
+    // Start just after a registration, so that no periodic one occurs for 30 s.
+    let count = requests.get();
     simulation
-        .run_until(|| requests.get() > told, Duration::from_secs(40))
+        .run_until(|| requests.get() > count, Duration::from_secs(40))
         .unwrap();
-    let told = requests.get();
+    let count = requests.get();
     simulation.run_for(Duration::from_secs(1));
     simulation.reset_connections(server, client);
     simulation.run_for(Duration::from_secs(3));
-    assert_eq!(requests.get(), told + 1, "within a brokerHeartbeatInterval");
+    assert_eq!(requests.get(), count + 1, "within a brokerHeartbeatInterval");
     simulation.kill(server);
     simulation.run_for(Duration::from_secs(90));
-    let told = requests.get();
+    let count = requests.get();
     simulation.restart(server);
     simulation
-        .run_until(|| requests.get() > told, Duration::from_secs(20))
+        .run_until(|| requests.get() > count, Duration::from_secs(20))
         .unwrap();
 }

@@ -1,5 +1,7 @@
-//! Applies the files of ACL 1.0, and reloads them when they change. An invalid file then changes nothing.
+//! Applies the ACL 1.0 files, and reloads them when they change. An invalid reload changes nothing.
 
+use crate::startup::StartError;
+use auth::Invalid;
 use auth::plain::PlainAcl;
 use config::plain_acl::{files, read, read_files};
 use metadata::copies::TableUpdate;
@@ -9,14 +11,15 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How often the files are looked at.
+/// How often the files are polled.
 const PERIOD: Duration = Duration::from_secs(2);
 
-/// Gives every core the accounts of the files, and again when they change. With `migrateAuthFromV1Enabled` they go into the log once instead.
+/// Publishes the accounts in the files to every core, and again whenever they change. With `migrateAuthFromV1Enabled`,
+/// they are written to the log once instead.
 ///
 /// # Errors
-/// What is wrong with the files.
-pub(super) async fn start(control: &Rc<Control>) -> Result<(), String> {
+/// The files are unreadable or invalid, or the log rejects the write.
+pub(super) async fn start(control: &Rc<Control>) -> Result<(), StartError> {
     let settings = control.store.settings();
     let config = &settings.config;
     if config.migrate_auth_from_v1_enabled && !control.store.is_slave() {
@@ -30,62 +33,59 @@ pub(super) async fn start(control: &Rc<Control>) -> Result<(), String> {
         runtime::file::deny_others(path).await;
     }
     let acl = read_files(&files).await?;
-    tell(control, &acl)?;
+    publish(control, &acl)?;
     runtime::spawn(watch(Rc::clone(control), acl));
     Ok(())
 }
 
-fn tell(control: &Control, acl: &PlainAcl) -> Result<(), String> {
-    let mut rights = acl.compile().map_err(|error| error.to_string())?;
-    // The broker's own name must be good among its like.
+fn publish(control: &Control, acl: &PlainAcl) -> Result<(), Invalid> {
+    let mut acl_table = acl.compile()?;
+    // The brokers' own credentials must remain valid between brokers.
     for account in &control.store.settings().operators {
-        rights.set(account).map_err(|error| error.to_string())?;
+        acl_table.set(account)?;
     }
-    control.store.publish(&TableUpdate::Rights(Arc::new(rights)));
+    control.store.publish(&TableUpdate::Rights(Arc::new(acl_table)));
     control.accounts.borrow_mut().set_in_files(&acl.accounts);
     Ok(())
 }
 
 async fn watch(control: Rc<Control>, mut known: PlainAcl) {
-    let mut told = String::new();
+    let mut last_logged = String::new();
     loop {
         runtime::sleep(PERIOD).await;
-        match read(&control.store.settings().config).await {
-            Ok(acl) if acl == known => told.clear(),
+        match read(&control.store.settings().config)
+            .await
+            .map_err(|error| error.to_string())
+        {
+            Ok(acl) if acl == known => last_logged.clear(),
             Ok(acl) => {
-                if let Err(error) = tell(&control, &acl) {
-                    tracing::error!(
-                        error,
-                        "the files of accounts were changed and cannot be used; what they said before holds"
-                    );
+                if let Err(error) = publish(&control, &acl) {
+                    tracing::error!(%error, "failed to reload the ACL files; keeping the previous rules");
                     continue;
                 }
-                tracing::info!(accounts = acl.accounts.len(), "the files of accounts were read again");
+                tracing::info!(accounts = acl.accounts.len(), "reloaded the ACL files");
                 known = acl;
             }
-            Err(error) if error != told => {
-                tracing::error!(
-                    error,
-                    "the files of accounts were changed and cannot be used; what they said before holds"
-                );
-                told = error;
+            Err(error) if error != last_logged => {
+                tracing::error!(error, "failed to reload the ACL files; keeping the previous rules");
+                last_logged = error;
             }
             Err(_same) => {}
         }
     }
 }
 
-/// Accounts that are not there yet are written into the log.
-async fn migrate(control: &Rc<Control>, acl: PlainAcl) -> Result<(), String> {
+/// Writes the accounts that do not exist yet to the log.
+async fn migrate(control: &Rc<Control>, acl: PlainAcl) -> Result<(), StartError> {
     for account in acl.accounts {
         if control.accounts.borrow().get(&account.username).is_ok() {
             continue;
         }
-        tracing::info!(user = account.username, "a user of plain_acl.yml is taken over");
+        tracing::info!(user = account.username, "migrating a user from plain_acl.yml");
         let account = Arc::new(account);
         control.accounts.borrow_mut().apply(&account);
         let recorded = control.record_and_wait(&Meta::Account(account)).await;
-        recorded.map_err(|error| error.to_string())?;
+        recorded.map_err(StartError::MigrateAccount)?;
     }
     Ok(())
 }

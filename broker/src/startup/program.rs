@@ -1,8 +1,8 @@
-//! The program `mqbroker` up to the start of the broker: arguments, configuration, preflight, and what is printed.
+//! The `mqbroker` program before the broker starts: arguments, configuration, preflight checks and printed output.
 //!
-//! Options are those of RocketMQ's mqbroker, and `--check` and `--config-reference`. Exit codes: 0 after a stop and for what
-//! only prints; 2 for arguments that do not parse; 253 for a configuration or machine with which no broker should start; 255
-//! when a start fails later. RocketMQ's are -3 and -1 for the last two, which shells show so. All programs have the same.
+//! The options are those of RocketMQ's mqbroker, plus `--check` and `--config-reference`. Exit codes: 0 after a
+//! shutdown and for options that only print; 2 for invalid arguments; 253 for an unusable configuration or machine; 255
+//! if startup fails later. RocketMQ uses -3 and -1, which shells show as 253 and 255. All programs use these codes.
 
 use clap::{CommandFactory as _, Parser};
 use config::resources::{Host, ResourcePlan, StoreShape};
@@ -12,45 +12,45 @@ use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// Arguments that do not parse.
+/// Exit code for invalid arguments.
 pub const BAD_ARGUMENTS: u8 = 2;
-/// A configuration or machine with which no broker should start.
+/// Exit code for a configuration or machine on which a broker must not start.
 pub const BAD_CONFIGURATION: u8 = 253;
-/// A start that failed.
+/// Exit code for a failed startup.
 pub const START_FAILED: u8 = 255;
 
-/// A message broker that RocketMQ's clients and tools use as they are.
+/// A message broker that works with unmodified RocketMQ clients and tools.
 #[derive(Debug, Parser)]
 #[command(name = "mqbroker", version, about, after_help = EXAMPLES)]
 struct Arguments {
-    /// Name servers, host:port, several separated by ;
+    /// Name server addresses (host:port), separated by semicolons
     #[arg(short = 'n', long = "namesrvAddr", value_name = "ADDRESSES")]
     namesrv_addr: Option<String>,
-    /// Configuration: a properties file with RocketMQ's keys
+    /// Configuration file in properties format, with RocketMQ's keys
     #[arg(short = 'c', long = "configFile", value_name = "FILE")]
     config_file: Option<PathBuf>,
-    /// Print every key with the value that holds, and start nothing
+    /// Print every key with its effective value, and exit
     #[arg(short = 'p', long = "printConfigItem")]
     print_all: bool,
-    /// Print the important keys with the values that hold, and start nothing
+    /// Print the important keys with their effective values, and exit
     #[arg(short = 'm', long = "printImportantConfig")]
     print_important: bool,
-    /// Say what is wrong with the configuration and the machine, and start nothing
+    /// Check the configuration and the machine, and exit
     #[arg(long)]
     check: bool,
-    /// Print the reference of all keys as Markdown, and start nothing
+    /// Print the configuration reference as Markdown, and exit
     #[arg(long)]
     config_reference: bool,
-    /// Print the table of requests as Markdown, and start nothing
+    /// Print the table of request codes as Markdown, and exit
     #[arg(long, hide = true)]
     requests_reference: bool,
-    /// Serve clients that speak gRPC too, on port 8081
+    /// Also serve gRPC clients, on port 8081
     #[arg(long)]
     enable_proxy: bool,
-    /// Configuration of that, rmq-proxy.json
+    /// Configuration file of the gRPC proxy (rmq-proxy.json)
     #[arg(long, value_name = "FILE", requires = "enable_proxy")]
     proxy_config_path: Option<PathBuf>,
-    /// KEY=VALUE without an option, as start scripts have it for RocketMQ's broker, which passes it over too
+    /// Positional KEY=VALUE arguments from start scripts; ignored, as in RocketMQ's broker
     #[arg(hide = true, value_parser = remoting::properties_file::key_and_value)]
     passed_over: Vec<String>,
 }
@@ -63,29 +63,28 @@ Examples:
 
 Shards, caches, segments and open files are sized to the host; --check prints the plan, and the broker logs it at start.";
 
-/// The command line, for its man page.
+/// The command-line definition, for the man page.
 #[must_use]
 pub fn command_line() -> clap::Command {
     Arguments::command()
 }
 
-/// What the program is to do.
+/// The action that the arguments request.
 #[derive(Debug)]
 pub enum Task {
-    /// Print something and end.
+    /// Print something and exit.
     End(Ending),
-    /// Start a broker, after these notices and warnings have been logged; with the gRPC service beside it if it has options.
+    /// Log these notices and warnings, and start a broker. If proxy options are present, also start the gRPC proxy.
     Start(Box<BrokerConfig>, Vec<Finding>, Option<Box<proxy::Options>>),
 }
 
-/// The last words of a program that starts nothing.
+/// The output and exit code of a run that starts no broker.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Ending {
     /// For standard output.
     pub output: String,
     /// For standard error.
     pub errors: String,
-    /// Exit code.
     pub code: u8,
 }
 
@@ -106,8 +105,8 @@ impl Ending {
     }
 }
 
-/// Finds out what to do from the arguments (the first is the program's name) and the machine. `starting` is called as soon
-/// as it is known that a broker is to run, before the checks that may wait.
+/// Determines the action from the arguments (the first is the program's name) and the machine. `starting` is called as
+/// soon as it is known that a broker will run, before the checks that may wait.
 pub fn task(arguments: impl IntoIterator<Item = OsString>, machine: &Machine, starting: impl FnOnce()) -> Task {
     let arguments = match Arguments::try_parse_from(arguments) {
         Ok(arguments) => arguments,
@@ -124,23 +123,24 @@ pub fn task(arguments: impl IntoIterator<Item = OsString>, machine: &Machine, st
         .namesrv_addr
         .as_deref()
         .map(|addresses| ("-n", "namesrvAddr", addresses));
-    let look = if arguments.print_all || arguments.print_important {
-        Look::Not
+    let mode = if arguments.print_all || arguments.print_important {
+        Preflight::Skip
     } else if arguments.check {
-        Look::AtOnce
+        Preflight::Immediate
     } else {
         starting();
-        Look::Patiently
+        Preflight::Wait
     };
-    let mut configured = configure(arguments.config_file.as_deref(), option.as_slice(), machine, look);
+    let mut configured = configure(arguments.config_file.as_deref(), option.as_slice(), machine, mode);
     let (Ok((_, findings)) | Err(findings)) = &mut configured;
-    findings.extend(arguments.passed_over.iter().map(|word| {
-        let text =
-            format_args!("argument {word} has no effect, as with RocketMQ's broker; fix: write it into the file of -c");
+    findings.extend(arguments.passed_over.iter().map(|argument| {
+        let text = format_args!(
+            "argument {argument} has no effect, as with RocketMQ's broker; fix: set it in the configuration file (-c)"
+        );
         Finding::new(Severity::Notice, text)
     }));
     if arguments.check {
-        return checked(configured);
+        return check_report(configured);
     }
     match configured {
         Ok((config, _findings)) if arguments.print_all => Ending::output(config.effective_text()),
@@ -157,55 +157,67 @@ pub fn task(arguments: impl IntoIterator<Item = OsString>, machine: &Machine, st
     }
 }
 
-/// The options of the proxy in this process.
-fn proxy_options(file: Option<&Path>, config: &BrokerConfig) -> Result<proxy::Options, String> {
+/// A failure to configure the embedded proxy.
+#[derive(Debug, thiserror::Error)]
+enum ProxyOptionsError {
+    #[error(transparent)]
+    Config(#[from] config::Error),
+    #[error(transparent)]
+    EventLoop(std::io::Error),
+    #[error(transparent)]
+    Proxy(#[from] proxy::Error),
+    #[error("the proxy needs an account to look up users; fix: set innerClientAuthenticationCredentials")]
+    NoCredentials,
+}
+
+/// The options of the embedded proxy.
+fn proxy_options(file: Option<&Path>, config: &BrokerConfig) -> Result<proxy::Options, ProxyOptionsError> {
     let guard = access::guard(config)?;
     let mut administrator = None;
     if config.acl_enable && guard.server.is_none() {
         let acl = runtime::core::run_here(&IoPath::Blocking(Refusal::Configured), plain_acl::read(config));
-        administrator = acl.map_err(|error| error.to_string())??.administrator();
+        administrator = acl.map_err(ProxyOptionsError::EventLoop)??.administrator();
     }
     let options = proxy::Options::read_for_broker(file, config.name_servers().join(";"), guard, administrator)?;
     if !options.guard.is_open() && options.credentials.is_none() {
-        let text = "the proxy needs an account to read the users with; fix: set innerClientAuthenticationCredentials";
-        return Err(text.to_owned());
+        return Err(ProxyOptionsError::NoCredentials);
     }
     Ok(options)
 }
 
-/// A configuration with the notices and warnings about it, or what keeps a broker from starting with it.
+/// A configuration with its notices and warnings, or the findings that prevent a start.
 pub type Configured = Result<(BrokerConfig, Vec<Finding>), Vec<Finding>>;
 
-/// Whether the machine is looked at, too.
+/// Whether and how the preflight checks inspect the machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Look {
-    /// Only the configuration is.
-    Not,
-    /// As it is.
-    AtOnce,
-    /// As it is when those who are just ending have ended: for a start.
-    Patiently,
+pub enum Preflight {
+    /// Check only the configuration.
+    Skip,
+    /// Check the machine without waiting.
+    Immediate,
+    /// For a start: wait for an exiting process to release its resources, such as ports.
+    Wait,
 }
 
-impl Look {
-    fn patience(self) -> Option<Duration> {
+impl Preflight {
+    fn timeout(self) -> Option<Duration> {
         match self {
-            Look::Not => None,
-            Look::AtOnce => Some(Duration::ZERO),
-            Look::Patiently => Some(runtime::machine::PORT_WAIT),
+            Preflight::Skip => None,
+            Preflight::Immediate => Some(Duration::ZERO),
+            Preflight::Wait => Some(runtime::machine::PORT_WAIT),
         }
     }
 }
 
-/// Reads a configuration and, if asked to, has a look at the machine. Opens nothing.
+/// Reads a configuration and optionally checks the machine. Does not open the store.
 ///
 /// # Errors
-/// Everything that would keep a broker from starting, and the notices and warnings.
+/// All findings that prevent a start, together with the notices and warnings.
 pub fn configure(
     file: Option<&Path>,
     options: &[(&'static str, &'static str, &str)],
     machine: &Machine,
-    look: Look,
+    mode: Preflight,
 ) -> Configured {
     let blocking = IoPath::Blocking(Refusal::Configured);
     let work = async {
@@ -221,10 +233,10 @@ pub fn configure(
         let (mut config, mut findings) = BrokerConfig::load_with_overrides(&Sources { file, options, machine }).await?;
         findings.extend(config::access::exposure(&config));
         if let Err(problem) = remoting::tls::apply(&config.tls()).await {
-            findings.push(Finding::new(Severity::Stop, problem));
+            findings.push(Finding::new(Severity::Stop, problem.to_string()));
         }
-        if let Some(patience) = look.patience() {
-            findings.extend(preflight::check(&config, patience).await);
+        if let Some(timeout) = mode.timeout() {
+            findings.extend(preflight::check(&config, timeout).await);
             findings.extend(preflight::resolve_name(&mut config));
         }
         if findings.iter().any(|finding| finding.severity == Severity::Stop) {
@@ -236,28 +248,29 @@ pub fn configure(
         Ok(configured) => configured,
         Err(error) => Err(vec![Finding::new(
             Severity::Stop,
-            format_args!("cannot make an event loop: {error}"),
+            format_args!("failed to create an event loop: {error}"),
         )]),
     }
 }
 
 fn unreadable(path: &Path, error: &std::io::Error) -> Finding {
     let text = format!(
-        "{} cannot be read: {error}; fix: give -c the path of a properties file",
+        "failed to read {}: {error}; fix: pass the path of a properties file to -c",
         path.display()
     );
     Finding::new(Severity::Stop, text)
 }
 
-/// What stops a start, a line each.
+/// Formats the findings that prevent a start, one per line.
 #[must_use]
+#[deprecated = "RENAME format_errors"]
 pub fn complaint(program: &str, findings: &[Finding]) -> String {
     let stops = findings.iter().filter(|finding| finding.severity == Severity::Stop);
     stops.map(|finding| format!("{program}: {finding}\n")).collect()
 }
 
-/// What `--check` says.
-fn checked(configured: Configured) -> Task {
+/// The output of `--check`.
+fn check_report(configured: Configured) -> Task {
     let plan = configured
         .as_ref()
         .map(|(config, _findings)| plan_lines(config))
@@ -287,20 +300,21 @@ fn checked(configured: Configured) -> Task {
     })
 }
 
-/// The resource plan for this host, a line each.
+/// The resource plan for this host, one item per line.
 fn plan_lines(config: &BrokerConfig) -> String {
     let plan = async {
         let shape = StoreShape::read(config).await?;
-        Ok(ResourcePlan::new(config, Host::detect(config).await, shape))
+        Ok::<_, config::Error>(ResourcePlan::new(config, Host::detect(config).await, shape))
     };
     let planned = runtime::core::run_here(&IoPath::Blocking(Refusal::Configured), plan);
-    match planned.map_err(|error| error.to_string()).flatten() {
-        Ok(plan) => plan.lines().join("\n") + "\n",
+    match planned {
+        Ok(Ok(plan)) => plan.lines().join("\n") + "\n",
+        Ok(Err(problem)) => format!("no resource plan: {problem}\n"),
         Err(problem) => format!("no resource plan: {problem}\n"),
     }
 }
 
-/// Logs what need not stop a start.
+/// Logs the findings that do not prevent a start.
 pub fn log(findings: &[Finding]) {
     for finding in findings {
         match finding.severity {
@@ -315,7 +329,7 @@ pub fn log(findings: &[Finding]) {
     }
 }
 
-/// The line that RocketMQ's broker prints when it serves, and that scripts wait for.
+/// The line that RocketMQ's broker prints when it is ready, and that scripts wait for.
 #[must_use]
 pub fn boot_line(config: &BrokerConfig) -> String {
     let line = format!(
@@ -342,7 +356,7 @@ mod tests {
             Folder(path)
         }
 
-        /// A file with these lines, for a broker on the loopback with its data in this folder.
+        /// Writes a configuration with these lines, for a broker on the loopback address with its store in this folder.
         fn file(&self, lines: &str) -> String {
             let path = self.0.join("broker.conf");
             let root = self.0.join("store");
@@ -388,7 +402,7 @@ mod tests {
     }
 
     #[test]
-    fn help_and_printing_end_with_0() {
+    fn help_and_printing_exit_with_0() {
         assert!(ends(&["-h"]).output.contains("-c, --configFile <FILE>"));
         let all = ends(&["-p", "-n", "127.0.0.1:9876"]);
         assert_eq!((all.code, all.errors.as_str()), (0, ""));
@@ -404,7 +418,7 @@ mod tests {
     }
 
     #[test]
-    fn what_many_start_scripts_say_behind_the_options_has_no_effect_and_is_told() {
+    fn positional_settings_are_ignored_with_a_notice() {
         let folder = Folder::new("words");
         let arguments = ["--check", "-c", &folder.file(""), "autoCreateTopicEnable=false"];
         let checked = ends(&arguments);
@@ -422,7 +436,7 @@ mod tests {
     }
 
     #[test]
-    fn arguments_that_do_not_parse_end_with_2() {
+    fn invalid_arguments_exit_with_2() {
         assert_eq!(ends(&["-x"]).code, BAD_ARGUMENTS);
         assert_eq!(ends(&["-c"]).code, BAD_ARGUMENTS);
         let forgotten = ends(&["broker.conf"]);
@@ -434,7 +448,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bad_configuration_ends_with_253_and_a_line_for_each_problem() {
+    fn a_bad_configuration_exits_with_253_and_a_line_for_each_problem() {
         let folder = Folder::new("bad");
         let file = folder.file("brokerIp1=10.0.0.1\nfileReservedTime=48h");
         let ending = ends(&["-c", &file]);
@@ -454,12 +468,12 @@ mod tests {
         assert_eq!(ends(&["-c", &file, "-p"]).code, BAD_CONFIGURATION);
         let missing = ends(&["-c", "/nowhere/broker.conf"]);
         assert_eq!(missing.code, BAD_CONFIGURATION);
-        assert!(missing.errors.contains("/nowhere/broker.conf cannot be read"));
+        assert!(missing.errors.contains("failed to read /nowhere/broker.conf"));
         assert_eq!(ends(&["-n", "nonsense"]).code, BAD_CONFIGURATION);
     }
 
     #[test]
-    fn a_check_says_all_there_is_and_starts_nothing() {
+    fn a_check_reports_all_findings_and_starts_nothing() {
         let folder = Folder::new("check");
         let good = ends(&["--check", "-c", &folder.file("sendMessageThreadPoolNums=16")]);
         assert_eq!(good.code, 0, "{}", good.output);
@@ -480,10 +494,10 @@ mod tests {
         assert!(!folder.0.join("store").exists());
     }
 
-    /// Requests of io_uring hold a killed process's listening socket until the kernel has taken it apart, some tenths
-    /// of a second.
+    /// In-flight io_uring requests keep a killed process's listening socket open until the kernel has torn down the
+    /// ring, which takes a few hundred milliseconds.
     #[test]
-    fn a_start_waits_for_a_port_that_is_just_given_up_and_a_check_does_not() {
+    fn a_start_waits_for_a_port_that_is_being_released_and_a_check_does_not() {
         let folder = Folder::new("port");
         let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let port = taken.local_addr().unwrap().port();

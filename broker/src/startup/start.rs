@@ -1,20 +1,21 @@
-//! From a checked configuration to a broker that runs, and to its end.
+//! Runs a broker, from its checked configuration to its shutdown.
 
 use crate::metrics::{self, Questions};
 use crate::startup::broker::{Broker, Origin};
-use crate::startup::dledger;
 use crate::startup::program::{self, START_FAILED, Task};
+use crate::startup::{StartError, dledger};
 use config::resources::{Host, ResourcePlan, StoreShape};
 use config::settings::Settings;
 use config::{BrokerConfig, Finding, Machine, Severity, plan};
 use engine::{StoreIdentity, StoreLayout, StoreOptions};
 use logging::{handle_signals, log_to_standard_error};
-use replication::{Original, apache};
-use runtime::beside::BackgroundService;
+use replication::{ReplicationSource, apache};
+use runtime::background::BackgroundService;
 use runtime::core::CoreOptions;
 use runtime::probe::{IoPath, Refusal};
 use runtime::sync::{Either, race};
 use shard::map::CONTROL_CORE;
+use std::error::Error;
 use std::ffi::OsString;
 use std::future::Future;
 use std::io;
@@ -27,12 +28,12 @@ use std::time::Duration;
 /// How long a stop signal waits for a start to complete, so that the store can be closed cleanly.
 const START_GRACE: Duration = Duration::from_secs(3);
 
-/// Starts what answers over HTTP beside a broker, if its configuration wants that.
+/// Starts the broker's HTTP service, if the configuration enables it.
 pub type Http = fn(&BrokerConfig, Questions) -> Option<BackgroundService>;
 
 /// The program `mqbroker`, from its arguments (the first is its name) to its exit code.
 pub fn main(arguments: impl IntoIterator<Item = OsString>, http: Http) -> ExitCode {
-    // Before the preflight check, which may wait, and which logs the fallbacks that it meets.
+    // Runs before the preflight check, which may wait, and which logs the fallbacks that it detects.
     let starting = || {
         handle_signals();
         log_to_standard_error();
@@ -53,22 +54,27 @@ pub fn main(arguments: impl IntoIterator<Item = OsString>, http: Http) -> ExitCo
     }
 }
 
-fn serve(config: BrokerConfig, findings: &[Finding], proxy: Option<proxy::Options>, http: Http) -> Result<(), String> {
+fn serve(
+    config: BrokerConfig,
+    findings: &[Finding],
+    proxy: Option<proxy::Options>,
+    http: Http,
+) -> Result<(), Box<dyn Error>> {
     program::log(findings);
     activate_overrides(&config)?;
     let boot_line = program::boot_line(&config);
-    let controller = dledger::controller_beside(&config)?;
-    let questions = Questions::default();
-    // Before the store is opened, which may take its time: whoever looks is told so.
-    let onlookers = [
-        http(&config, questions.clone()),
-        metrics::log::beside(&config, &questions),
-        metrics::collector::beside(&config, &questions),
+    let controller = dledger::start_embedded_controller(&config)?;
+    let requests = Questions::default();
+    // Start these before opening the store, which can be slow, so that monitoring can see that the broker is starting.
+    let monitoring = [
+        http(&config, requests.clone()),
+        metrics::log::beside(&config, &requests),
+        metrics::collector::beside(&config, &requests),
     ];
     let prepared = prepare(config)?;
     let proxy = proxy.map(proxy::start_in_background).transpose()?;
     let ended = prepared.run(move |broker| {
-        broker.answer(questions.clone());
+        broker.answer(requests.clone());
         let boot_line = boot_line.clone();
         async move {
             ready_unless_stopped(&broker).await;
@@ -76,37 +82,41 @@ fn serve(config: BrokerConfig, findings: &[Finding], proxy: Option<proxy::Option
             runtime::service_manager::ready(boot_line.trim_end());
         }
     });
-    for service in proxy.into_iter().chain(onlookers.into_iter().flatten()) {
+    for service in proxy.into_iter().chain(monitoring.into_iter().flatten()) {
         if !service.stop() {
-            tracing::warn!("a service beside the broker did not end well");
+            tracing::warn!("a background service did not shut down cleanly");
         }
     }
     if controller.is_some_and(|controller| !controller.stop()) {
-        tracing::warn!("the controller of this broker did not end well");
+        tracing::warn!("the embedded controller did not shut down cleanly");
     }
-    ended
+    Ok(ended?)
 }
 
-fn activate_overrides(config: &BrokerConfig) -> Result<(), String> {
+fn activate_overrides(config: &BrokerConfig) -> io::Result<()> {
     let Some(file) = config.file() else { return Ok(()) };
     let blocking = IoPath::Blocking(Refusal::Configured);
     let activated = runtime::core::run_here(&blocking, file.activate_overrides()).flatten();
-    activated.map(drop).map_err(|error| error.to_string())
+    activated.map(drop)
 }
 
-/// Opens or creates the store of a broker on a simulated host, without a resource plan. A new slave waits for its master first, and learns what it is to copy.
+/// Opens or creates the store of a broker on a simulated host, without a resource plan. A new slave first waits for its
+/// master, to learn which store it replicates.
 ///
 /// # Errors
-/// A store that is in use, of another format, or in a directory that cannot be used.
-pub async fn open_store(settings: &Settings, store: &mut StoreOptions) -> Result<(StoreLayout, Origin), String> {
+/// The store is in use, has another format, or is in an unusable directory.
+pub async fn open_store(settings: &Settings, store: &mut StoreOptions) -> Result<(StoreLayout, Origin), StartError> {
     store.copy_of = join_master(settings, &store.root).await?;
-    let layout = engine::prepare_store(store).await.map_err(|error| error.to_string())?;
+    let layout = engine::prepare_store(store).await?;
     Ok((layout, origin_of(settings, &store.root).await?))
 }
 
 /// A slave without a store waits for its master, and returns the identity of the store that it will replicate.
-async fn join_master(settings: &Settings, root: &Path) -> Result<Option<StoreIdentity>, String> {
-    let failed = |error: io::Error| format!("{}: {error}", root.display());
+async fn join_master(settings: &Settings, root: &Path) -> Result<Option<StoreIdentity>, StartError> {
+    let failed = |source: io::Error| StartError::StoreDirectory {
+        path: root.to_owned(),
+        source,
+    };
     if !settings.starts_as_slave()
         || runtime::file::try_exists(&root.join("store.json"))
             .await
@@ -115,15 +125,15 @@ async fn join_master(settings: &Settings, root: &Path) -> Result<Option<StoreIde
         return Ok(None);
     }
     match replication::join(settings).await? {
-        Original::Store(identity) => return Ok(Some(identity)),
-        Original::Apache => apache::mark(root).await.map_err(failed)?,
-        Original::Nothing => {}
+        ReplicationSource::Store(identity) => return Ok(Some(identity)),
+        ReplicationSource::Apache => apache::mark(root).await.map_err(failed)?,
+        ReplicationSource::Elected => {}
     }
     Ok(None)
 }
 
 /// Plans this host's resources and opens the store accordingly.
-async fn open_planned_store(settings: &Settings) -> Result<(ResourcePlan, StoreLayout, Origin), String> {
+async fn open_planned_store(settings: &Settings) -> Result<(ResourcePlan, StoreLayout, Origin), StartError> {
     let (config, root) = (&settings.config, &settings.config.store_path_root_dir);
     let master = join_master(settings, root).await?;
     let fixed = match master {
@@ -135,7 +145,7 @@ async fn open_planned_store(settings: &Settings) -> Result<(ResourcePlan, StoreL
     let mut plan = ResourcePlan::new(config, Host::detect(config).await, fixed);
     let findings = plan.findings(config);
     if let Some(refusal) = findings.iter().find(|finding| finding.severity == Severity::Stop) {
-        return Err(refusal.to_string());
+        return Err(StartError::Resources(refusal.clone()));
     }
     if master.is_some() {
         // The preflight check did not know the master's shards.
@@ -146,23 +156,25 @@ async fn open_planned_store(settings: &Settings) -> Result<(ResourcePlan, StoreL
         tracing::warn!(
             shards = shape.shards,
             segment_size = shape.segment_size,
-            "the store keeps the number of shards and the segment size it was made with; the configured ones are not used"
+            "ignoring the configured number of shards and segment size; the store keeps those it was created with"
         );
     }
     runtime::descriptors::reserve(plan.reserve);
     plan.store.copy_of = master;
-    let layout = engine::prepare_store_with_limits(&plan.store, plan.limits).await;
-    let layout = layout.map_err(|error| error.to_string())?;
+    let layout = engine::prepare_store_with_limits(&plan.store, plan.limits).await?;
     Ok((plan, layout, origin_of(settings, root).await?))
 }
 
-/// Where the messages of a broker come from.
-async fn origin_of(settings: &Settings, root: &Path) -> Result<Origin, String> {
+/// Determines the source of a broker's messages.
+async fn origin_of(settings: &Settings, root: &Path) -> Result<Origin, StartError> {
     Ok(if !settings.starts_as_slave() {
         Origin::Clients
     } else if apache::is_marked(root)
         .await
-        .map_err(|error| format!("{}: {error}", root.display()))?
+        .map_err(|source| StartError::StoreDirectory {
+            path: root.to_owned(),
+            source,
+        })?
     {
         Origin::ApacheMaster
     } else {
@@ -170,7 +182,7 @@ async fn origin_of(settings: &Settings, root: &Path) -> Result<Origin, String> {
     })
 }
 
-/// A broker whose store is locked and whose cores do not run yet.
+/// A broker whose store is locked and whose cores are not running yet.
 #[derive(Debug)]
 pub struct Prepared {
     config: BrokerConfig,
@@ -181,10 +193,10 @@ pub struct Prepared {
 /// Opens the store of a broker.
 ///
 /// # Errors
-/// A store that is in use, of another format, or in a directory that cannot be used; an I/O path that cannot be had.
-pub fn prepare(config: BrokerConfig) -> Result<Prepared, String> {
+/// The store is in use, has another format, or is in an unusable directory; or the configured I/O path is unavailable.
+pub fn prepare(config: BrokerConfig) -> Result<Prepared, StartError> {
     if let Err(error) = runtime::machine::use_small_pages() {
-        tracing::warn!(%error, "cannot do without transparent huge pages: more memory may stay in use than is needed");
+        tracing::warn!(%error, "failed to disable transparent huge pages; memory usage may be higher");
     }
     if let Err(error) = runtime::machine::raise_open_files() {
         tracing::warn!(%error, "failed to raise RLIMIT_NOFILE");
@@ -197,7 +209,7 @@ pub fn prepare(config: BrokerConfig) -> Result<Prepared, String> {
     };
     let blocking = IoPath::Blocking(Refusal::Configured);
     let opened = runtime::core::run_here(&blocking, open);
-    let (resources, layout, origin) = opened.map_err(|error| format!("cannot make an event loop: {error}"))??;
+    let (resources, layout, origin) = opened.map_err(StartError::EventLoop)??;
     let cores = plan::core_options(&config, resources.cores)?;
     plan::log_io(&config).install();
     tracing::info!("{}", cores.io);
@@ -208,44 +220,44 @@ pub fn prepare(config: BrokerConfig) -> Result<Prepared, String> {
     })
 }
 
-/// What runs beside a broker.
+/// A task that runs alongside a broker.
 type Work = dyn Fn(Arc<Broker>) -> Pin<Box<dyn Future<Output = ()>>> + Send + Sync;
 
 impl Prepared {
-    /// Runs the broker, and again as often as it asks for that, until somebody calls [`Broker::stop`]; `beside` runs beside it, on the core that owns the control tables.
-    /// When a core fails the process ends, since the others cannot go on without it.
+    /// Runs the broker until [`Broker::stop`] is called, and restarts it whenever it requests that. `task` runs
+    /// alongside it on the control core. If a core fails, the process exits, because the others cannot continue.
     ///
     /// # Errors
-    /// When an event loop cannot be made.
-    pub fn run<F>(self, beside: impl Fn(Arc<Broker>) -> F + Send + Sync + 'static) -> Result<(), String>
+    /// An event loop cannot be created, or a restart fails to open the store.
+    pub fn run<F>(self, task: impl Fn(Arc<Broker>) -> F + Send + Sync + 'static) -> Result<(), StartError>
     where
         F: Future<Output = ()> + 'static,
     {
-        self.run_boxed(Arc::new(move |broker| Box::pin(beside(broker))))
+        self.run_boxed(Arc::new(move |broker| Box::pin(task(broker))))
     }
 
-    /// Not for any `beside`, so that the broker is compiled here and not again in each program that runs one.
-    fn run_boxed(self, beside: Arc<Work>) -> Result<(), String> {
+    /// Not generic, so that the broker is compiled here instead of in each program that runs one.
+    fn run_boxed(self, task: Arc<Work>) -> Result<(), StartError> {
         let mut prepared = self;
         loop {
             let config = prepared.config.clone();
-            if !prepared.run_once(&beside)? || runtime::signal::stop_requested() {
+            if !prepared.run_once(&task)? || runtime::signal::stop_requested() {
                 return Ok(());
             }
             prepared = prepare(config.latest())?;
         }
     }
 
-    /// Says whether it is to be run again.
-    fn run_once(self, beside: &Arc<Work>) -> Result<bool, String> {
+    /// Returns whether the broker requested a restart.
+    fn run_once(self, task: &Arc<Work>) -> Result<bool, StartError> {
         let Prepared { broker, cores, .. } = self;
-        let (beside, kept) = (Arc::clone(beside), Arc::clone(&broker));
+        let (task, handle) = (Arc::clone(task), Arc::clone(&broker));
         let work = move |core| {
             let broker = Arc::clone(&broker);
-            let beside = (core == CONTROL_CORE).then(|| beside(Arc::clone(&broker)));
+            let task = (core == CONTROL_CORE).then(|| task(Arc::clone(&broker)));
             async move {
-                if let Some(beside) = beside {
-                    runtime::spawn(beside);
+                if let Some(task) = task {
+                    runtime::spawn(task);
                 }
                 if let Err(error) = broker.run_core(core).await {
                     complain(&format!("mqbroker: core {core}: {error}\n"));
@@ -254,13 +266,14 @@ impl Prepared {
             }
         };
         let ended = runtime::core::run_cores(&cores, work);
-        ended.map_err(|error| format!("cannot make an event loop: {error}"))?;
-        Ok(kept.starts_again())
+        ended.map_err(StartError::EventLoop)?;
+        Ok(handle.starts_again())
     }
 }
 
-/// Waits until the broker is ready, and arranges for a signal to stop it. If the signal comes during a start that does not
-/// complete, such as a long recovery or a wait for a peer, the process exits; the next start recovers the store.
+/// Waits until the broker is ready, and arranges for a signal to stop it. If the signal arrives during a startup that
+/// does not complete, such as a long recovery or a wait for a peer, the process exits; the next start recovers the
+/// store.
 pub async fn ready_unless_stopped(broker: &Arc<Broker>) {
     let stopping = runtime::spawn(stop_on_signal(Arc::clone(broker)));
     let overdue = async {
@@ -271,20 +284,20 @@ pub async fn ready_unless_stopped(broker: &Arc<Broker>) {
         runtime::sleep(START_GRACE).await;
     };
     if let Either::Second(()) = race(broker.ready(), overdue).await {
-        tracing::info!("stopping before the start has completed");
+        tracing::info!("stopping before startup has completed");
         std::process::exit(0);
     }
 }
 
-/// Stops a broker when the process is asked to stop.
+/// Stops the broker when the process receives a termination signal.
 pub async fn stop_on_signal(broker: Arc<Broker>) {
     match runtime::signal::terminated().await {
         Ok(signal) => {
-            tracing::info!(signal, "the broker stops");
+            tracing::info!(signal, "stopping the broker");
             runtime::service_manager::stopping();
         }
         Err(error) => {
-            tracing::error!(%error, "cannot wait for signals: the broker can be ended by SIGKILL alone");
+            tracing::error!(%error, "failed to wait for signals; only SIGKILL can stop the broker");
             return;
         }
     }
@@ -292,11 +305,13 @@ pub async fn stop_on_signal(broker: Arc<Broker>) {
 }
 
 /// Writes to standard output.
+#[deprecated = "RENAME print_output"]
 pub fn say(text: &str) {
     runtime::output::print(text);
 }
 
 /// Writes to standard error.
+#[deprecated = "RENAME print_error"]
 pub fn complain(text: &str) {
     runtime::output::print_error(text);
 }

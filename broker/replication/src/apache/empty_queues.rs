@@ -1,11 +1,12 @@
-//! Queues of an Apache master whose messages are all deleted there: nothing in its log says how far they were, and a queue that began at 0 again
-//! would have offsets that its consumers have passed.
+//! Restores the end offsets of an Apache master's queues whose messages have all expired. The log does not mention
+//! them, and a queue that restarted at 0 would reuse offsets that its consumers have passed.
 //!
-//! So, once the copy has come to where the log ended when it began, the master is asked how far every queue is, and then where its log ends. When
-//! the copy is there, a queue that has no message here had none left at the master either, and goes on where the master said.
+//! After the initial catch-up, the slave requests the end offset of every queue, and then the end of the log. Once
+//! replication has reached that position, a queue that is empty here was empty at the master too, and continues at the
+//! reported offset.
 
-use crate::apache::copy::{Acknowledged, Bounds};
-use crate::apache::{ANSWER_LIMIT, ask};
+use crate::apache::commitlog::{Acknowledged, Bounds};
+use crate::apache::{Error, REQUEST_TIMEOUT, fetch_json};
 use crate::replica::Replica;
 use bytes::Bytes;
 use protocol::body::lenient;
@@ -21,7 +22,7 @@ use shard::context::PerCore;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-/// Where a queue of the master's ends.
+/// The end offset of a queue at the master.
 #[derive(Clone, Debug)]
 struct QueueEnd {
     topic: String,
@@ -29,14 +30,14 @@ struct QueueEnd {
     end: i64,
 }
 
-/// Lets queues that are empty here go on where they are at the master.
-pub(super) async fn go_on(
+/// Advances the locally empty queues to their end offsets at the master.
+pub(super) async fn restore_end_offsets(
     replica: &Rc<Replica>,
     rpc: &RpcClient,
     master: &str,
     acknowledged: &Acknowledged,
     log_end: u64,
-) -> Result<(), String> {
+) -> Result<(), Error> {
     acknowledged.reached(log_end).await;
     let ends = queue_ends(rpc, master).await?;
     let log_end = Bounds::of(rpc, master).await?.max;
@@ -48,15 +49,14 @@ pub(super) async fn go_on(
     }
     for (other, ends) in by_core {
         let begun = replica.call(other, move |replica| async move { begin_queues(&replica, &ends) });
-        begun.await.ok_or("the broker is stopping")??;
+        begun.await.ok_or(Error::Stopping)??;
     }
     Ok(())
 }
 
-async fn queue_ends(rpc: &RpcClient, master: &str) -> Result<Vec<QueueEnd>, String> {
-    let body = ask(rpc, master, RequestCode::GET_ALL_TOPIC_CONFIG).await?;
+async fn queue_ends(rpc: &RpcClient, master: &str) -> Result<Vec<QueueEnd>, Error> {
     let topics: TopicConfigAndMappingSerializeWrapper =
-        lenient::from_slice(&body).map_err(|error| format!("the topics of {master}: {error}"))?;
+        fetch_json(rpc, master, RequestCode::GET_ALL_TOPIC_CONFIG).await?;
     let mut ends = Vec::new();
     for topic in topics.topic_config_table.into_keys() {
         let Some(stats) = stats_of(rpc, master, &topic).await? else {
@@ -77,37 +77,48 @@ async fn queue_ends(rpc: &RpcClient, master: &str) -> Result<Vec<QueueEnd>, Stri
     Ok(ends)
 }
 
-/// `None` when the topic was deleted meanwhile.
-pub(super) async fn stats_of(rpc: &RpcClient, master: &str, topic: &str) -> Result<Option<TopicStatsTable>, String> {
+/// Returns `None` if the topic has been deleted.
+pub(super) async fn stats_of(rpc: &RpcClient, master: &str, topic: &str) -> Result<Option<TopicStatsTable>, Error> {
     let header = GetTopicStatsInfoRequest {
         topic: topic.to_owned(),
     };
     let fill = |out: &mut HeaderWriter<'_>| header.encode(out);
     let code = RequestCode::GET_TOPIC_STATS_INFO;
-    let answer = rpc.invoke(master, code, fill, Bytes::new(), ANSWER_LIMIT).await;
-    let answer = answer.map_err(|error| format!("the master at {master} does not answer {code}: {error}"))?;
-    match answer.response_code() {
-        ResponseCode::SUCCESS => lenient::from_slice(answer.body())
-            .map(Some)
-            .map_err(|error| format!("how far the queues of topic {topic} are: {error}")),
+    let response = rpc.invoke(master, code, fill, Bytes::new(), REQUEST_TIMEOUT).await;
+    let response = response.map_err(|source| Error::NoResponse {
+        master: master.to_owned(),
+        code,
+        source,
+    })?;
+    match response.response_code() {
+        ResponseCode::SUCCESS => {
+            lenient::from_slice(response.body())
+                .map(Some)
+                .map_err(|source| Error::InvalidTopicStats {
+                    topic: topic.to_owned(),
+                    source,
+                })
+        }
         ResponseCode::TOPIC_NOT_EXIST => Ok(None),
-        other => Err(format!(
-            "the master at {master} answers {code} for topic {topic} with {other}"
-        )),
+        response_code => Err(Error::TopicStatsRejected {
+            master: master.to_owned(),
+            topic: topic.to_owned(),
+            response_code,
+        }),
     }
 }
 
-fn begin_queues(replica: &Replica, ends: &[QueueEnd]) -> Result<(), String> {
+fn begin_queues(replica: &Replica, ends: &[QueueEnd]) -> Result<(), Error> {
     for QueueEnd { topic, queue_id, end } in ends {
         let home = replica.map.home(topic, *queue_id);
-        let shard = replica.shard(home).ok_or("the shard is on another core")?;
+        let shard = replica.shard(home).ok_or(Error::WrongCore)?;
         let begun = shard.engine.begin_queue(topic, queue_id.get(), QueueOffset(*end));
-        if begun.map_err(|error| error.to_string())?.is_some() {
+        if begun?.is_some() {
             tracing::info!(
                 topic,
                 queue_id = queue_id.get(),
                 end,
-                "a queue without messages goes on where it is at the master"
+                "advanced an empty queue to the master's end offset"
             );
         }
     }

@@ -1,11 +1,12 @@
-//! Apache's HA protocol, the slave's side. Numbers are big-endian.
+//! The slave's side of Apache's HA protocol. Numbers are big-endian.
 //!
 //! ```text
-//! slave to master, 8 bytes: how far the slave is. The first one says from where to send, the others acknowledge.
-//! master to slave: physical offset u64 | bytes u32, then so many bytes of the commitlog; none: the line is alive
+//! slave to master: offset u64. The first report sets the start position; later ones acknowledge.
+//! master to slave: physical offset u64 | size u32 | that many bytes of the commitlog. Size 0 is a heartbeat.
 //! ```
-//! A slave that asks from 0 is sent the last file alone. To have all, a copy that begins at 0 asks from 1: the missing byte is the highest of the
-//! first record's size, which is 0, since no record has 16 MiB.
+//! A slave that requests offset 0 receives only the last commitlog file. To get the whole log, this slave requests
+//! offset 1. The missing byte is the most significant byte of the first record's size, which is 0 because records are
+//! smaller than 16 MiB.
 
 use crate::wire;
 use bytes::{Buf as _, BytesMut};
@@ -15,25 +16,25 @@ use std::io;
 use std::time::Duration;
 
 const HEAD_SIZE: usize = 12;
-/// A master sends 32 KiB at most unless haTransferBatchSize says otherwise.
-const PART_MAX: usize = 64 << 20;
+/// A master sends at most haTransferBatchSize bytes at a time, 32 KiB by default.
+const CHUNK_MAX: usize = 64 << 20;
 const READ_SIZE: usize = 256 << 10;
-/// haHousekeepingInterval of a master, which says that it is alive every 5 s.
-const SILENCE_MAX: Duration = Duration::from_secs(20);
+/// Apache's haHousekeepingInterval. The master sends a heartbeat every 5 s.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// The stream that a master sends.
+/// The stream from the master.
 pub(super) struct Incoming {
-    arrived: BytesMut,
-    /// Bytes of the present part that have not come yet.
-    rest: usize,
-    /// Where the next byte of the log lies.
+    buffer: BytesMut,
+    /// Bytes of the current chunk that have not arrived yet.
+    remaining: usize,
+    /// The position of the next byte of the log.
     next: u64,
-    /// Its records.
+    /// Splits the received bytes into records.
     pub(super) log: CommitlogStream,
 }
 
-/// What to ask for, to have the log from `begin` on.
-pub(super) fn asked_for(begin: u64) -> u64 {
+/// The offset to request in order to receive the log from `begin`.
+pub(super) fn requested_offset(begin: u64) -> u64 {
     begin.max(1)
 }
 
@@ -44,22 +45,22 @@ impl Incoming {
             log.push(&[0]);
         }
         Incoming {
-            arrived: BytesMut::new(),
-            rest: 0,
-            next: asked_for(begin),
+            buffer: BytesMut::new(),
+            remaining: 0,
+            next: requested_offset(begin),
             log,
         }
     }
 
-    /// Reads what comes next into the log.
+    /// Reads the next bytes from the connection into `log`.
     pub(super) async fn read(&mut self, stream: &TcpStream) -> io::Result<()> {
-        self.arrived.reserve(READ_SIZE);
-        let read = runtime::timeout(SILENCE_MAX, stream.read(&mut self.arrived)).await;
-        let read = read.map_err(|_silent| io::Error::new(io::ErrorKind::TimedOut, "the master is silent"))??;
+        self.buffer.reserve(READ_SIZE);
+        let read = runtime::timeout(IDLE_TIMEOUT, stream.read(&mut self.buffer)).await;
+        let read = read.map_err(|_elapsed| io::Error::new(io::ErrorKind::TimedOut, "the master timed out"))??;
         if read == 0 {
             return Err(io::Error::new(
                 io::ErrorKind::UnexpectedEof,
-                "the master has closed the connection",
+                "the master closed the connection",
             ));
         }
         self.unpack()
@@ -67,37 +68,37 @@ impl Incoming {
 
     fn unpack(&mut self) -> io::Result<()> {
         loop {
-            let here = self.rest.min(self.arrived.len());
-            self.log.push(self.arrived.get(..here).unwrap_or_default());
-            self.arrived.advance(here);
-            self.rest -= here;
-            self.next += here as u64;
-            if self.rest > 0 || self.arrived.len() < HEAD_SIZE {
+            let available = self.remaining.min(self.buffer.len());
+            self.log.push(self.buffer.get(..available).unwrap_or_default());
+            self.buffer.advance(available);
+            self.remaining -= available;
+            self.next += available as u64;
+            if self.remaining > 0 || self.buffer.len() < HEAD_SIZE {
                 return Ok(());
             }
-            let (offset, size) = (self.arrived.get_u64(), self.arrived.get_u32());
+            let (offset, size) = (self.buffer.get_u64(), self.buffer.get_u32());
             if offset != self.next {
                 return Err(io::Error::new(
                     io::ErrorKind::InvalidData,
-                    format!("the master sends its log from {offset}, but {} comes next", self.next),
+                    format!("the master sent offset {offset}, expected {}", self.next),
                 ));
             }
-            self.rest = usize::try_from(size)
+            self.remaining = usize::try_from(size)
                 .ok()
-                .filter(|size| *size <= PART_MAX)
+                .filter(|size| *size <= CHUNK_MAX)
                 .ok_or_else(|| {
                     io::Error::new(
                         io::ErrorKind::InvalidData,
-                        format!("the master announces {size} bytes at once"),
+                        format!("the master announced an oversized chunk of {size} bytes"),
                     )
                 })?;
         }
     }
 }
 
-/// Says how far this slave is.
+/// Reports this slave's position.
 pub(super) async fn report(stream: &TcpStream, position: u64) -> io::Result<()> {
-    wire::write_all(stream, &[&asked_for(position).to_be_bytes()]).await
+    wire::write_all(stream, &[&requested_offset(position).to_be_bytes()]).await
 }
 
 #[cfg(test)]
@@ -112,28 +113,28 @@ mod tests {
     fn unpacked(begin: u64, sent: &[u8], piece: usize) -> io::Result<u64> {
         let mut incoming = Incoming::new(begin);
         for part in sent.chunks(piece) {
-            incoming.arrived.extend_from_slice(part);
+            incoming.buffer.extend_from_slice(part);
             incoming.unpack()?;
         }
         Ok(incoming.log.end())
     }
 
     #[test]
-    fn parts_are_joined_however_they_are_cut_and_a_copy_from_0_asks_from_1() {
+    fn chunks_are_reassembled_and_offset_0_is_requested_as_1() {
         let sent = [part(100, b"abc"), part(103, b""), part(103, &[7; 50_000])].concat();
         for piece in [1, 12, 13, 1000, 100_000] {
             assert_eq!(unpacked(100, &sent, piece).unwrap(), 50_103);
         }
-        assert_eq!(asked_for(0), 1);
+        assert_eq!(requested_offset(0), 1);
         assert_eq!(unpacked(0, &part(1, b"abc"), 100).unwrap(), 4);
     }
 
     #[test]
-    fn a_part_from_elsewhere_or_of_impossible_size_ends_the_connection() {
-        let elsewhere = unpacked(100, &part(101, b"abc"), 100).unwrap_err();
+    fn a_chunk_with_a_wrong_offset_or_size_closes_the_connection() {
+        let misplaced = unpacked(100, &part(101, b"abc"), 100).unwrap_err();
         assert!(
-            elsewhere.to_string().contains("from 101, but 100 comes next"),
-            "{elsewhere}"
+            misplaced.to_string().contains("offset 101, expected 100"),
+            "{misplaced}"
         );
         let mut huge = part(100, b"");
         huge[8..12].copy_from_slice(&(-1_i32).to_be_bytes());

@@ -1,13 +1,13 @@
-//! Refuses to copy an Apache master, or to take over from it, when that would lose state that `migrationAcceptLoss` does not name.
+//! Refuses to replicate an Apache master, or to take over from it, if that would lose state that `migrationAcceptLoss`
+//! does not name.
 //!
-//! The master's configuration and topics are checked before each connection. Pops are in flight as long as consumers run, so they are checked
-//! at the takeover, in the copied log.
+//! The master's configuration and topics are checked before each connection. Pops are in flight as long as consumers
+//! run, so they are checked at the takeover, in the replicated log.
 
-use crate::apache::{ask, empty_queues};
+use crate::apache::{Error, ScanError, empty_queues, fetch, fetch_json};
 use crate::replica::Replica;
 use bytes::Bytes;
 use engine::{ReadError, ReadRequest};
-use protocol::body::lenient;
 use protocol::body::topic::TopicConfigAndMappingSerializeWrapper;
 use protocol::message::properties::names;
 use protocol::message::record::{RecordView, Records};
@@ -25,13 +25,13 @@ use std::path::PathBuf;
 use std::rc::Rc;
 
 const KEY: &str = "migrationAcceptLoss=";
-/// Holds the reason while the copy is refused, so that a takeover does not start a master on an incomplete store.
+/// Holds the reason while replication is refused, so that a takeover does not start a master on an incomplete store.
 const REFUSED: &str = "apache-copy-refused";
-/// Apache's timer delivers in order of due time, but with several threads: a copy may overtake others by less than this.
+/// Apache's timer delivers in order of due time, but with several threads, which reorder messages by less than this.
 const TIMER_REORDERING_MS: i64 = 60_000;
 const MESSAGES_PER_READ: usize = 1024;
 
-/// Settings of the master that keep state where the copy cannot read it.
+/// Settings of the master that keep state where replication cannot read it.
 const SETTINGS: [(&str, &str, Loss); 5] = [
     ("storeType", "defaultRocksDB", Loss::RocksDbMetadata),
     ("configManagerVersion", "v2", Loss::RocksDbMetadata),
@@ -40,37 +40,40 @@ const SETTINGS: [(&str, &str, Loss); 5] = [
     ("popConsumerKVServiceEnable", "true", Loss::RocksDbPops),
 ];
 
-fn accepted(replica: &Replica) -> Result<Vec<Loss>, String> {
+fn accepted(replica: &Replica) -> Result<Vec<Loss>, Error> {
     let settings = replica.settings();
     let names = settings.config.migration_accept_loss.as_deref().unwrap_or_default();
-    Loss::parse_list(names).map_err(|problem| format!("{KEY}{names}: {problem}"))
+    Loss::parse_list(names).map_err(|problem| Error::InvalidAcceptLoss {
+        value: names.to_owned(),
+        problem,
+    })
 }
 
 fn refusal_file(replica: &Replica) -> PathBuf {
     replica.settings().config.store_path_root_dir.join(REFUSED)
 }
 
-/// Checks a master before its log is copied. `log_has_gap`: it has deleted a part of its log that is not here.
+/// Checks a master before its log is replicated. `log_has_gap`: it has deleted a range that this broker lacks.
 pub(super) async fn check_master(
     replica: &Replica,
     rpc: &RpcClient,
     master: &str,
     log_has_gap: bool,
-) -> Result<(), String> {
-    let config = ask(rpc, master, RequestCode::GET_BROKER_CONFIG).await?;
+) -> Result<(), Error> {
+    let config = fetch(rpc, master, RequestCode::GET_BROKER_CONFIG).await?;
     let mut found = losses_by_settings(&String::from_utf8_lossy(&config));
     if log_has_gap {
         found.extend(expired_compacted_topics(rpc, master).await?);
     }
-    let checked = accepted(replica)
-        .and_then(|accepted| Refusal::check(found, &accepted, KEY).map_err(|refusal| refusal.to_string()));
+    let checked =
+        accepted(replica).and_then(|accepted| Refusal::check(found, &accepted, KEY).map_err(Error::WouldLoseState));
     let path = refusal_file(replica);
     let recorded = match &checked {
-        Err(refusal) => file::replace(&path, refusal.clone().into_bytes()).await,
+        Err(refusal) => file::replace(&path, refusal.to_string().into_bytes()).await,
         Ok(()) => file::remove(&path).await,
     };
     match recorded {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(format!("{}: {error}", path.display())),
+        Err(source) if source.kind() != io::ErrorKind::NotFound => Err(Error::File { path, source }),
         _ => checked,
     }
 }
@@ -88,10 +91,9 @@ fn losses_by_settings(config: &str) -> Vec<(Loss, String)> {
     found.into_iter().collect()
 }
 
-async fn expired_compacted_topics(rpc: &RpcClient, master: &str) -> Result<Option<(Loss, String)>, String> {
-    let body = ask(rpc, master, RequestCode::GET_ALL_TOPIC_CONFIG).await?;
+async fn expired_compacted_topics(rpc: &RpcClient, master: &str) -> Result<Option<(Loss, String)>, Error> {
     let topics: TopicConfigAndMappingSerializeWrapper =
-        lenient::from_slice(&body).map_err(|error| format!("the topics of {master}: {error}"))?;
+        fetch_json(rpc, master, RequestCode::GET_ALL_TOPIC_CONFIG).await?;
     let mut expired = Vec::new();
     for (topic, config) in topics.topic_config_table {
         let policy = config.attributes.get("cleanup.policy");
@@ -113,26 +115,23 @@ async fn expired_compacted_topics(rpc: &RpcClient, master: &str) -> Result<Optio
 }
 
 /// Checks the store before this broker becomes master.
-pub(super) async fn check_takeover(replica: &Rc<Replica>) -> Result<(), String> {
+pub(super) async fn check_takeover(replica: &Rc<Replica>) -> Result<(), Error> {
     let path = refusal_file(replica);
-    match file::read(&path).await {
+    let stored = file::read(&path).await;
+    match stored {
         Ok(reason) => {
-            return Err(format!(
-                "this store is not a complete copy of the Apache master; fix: start it as a slave again and let it catch up, or delete {} \
-                 to take over with what it has. The copy had stopped with: {}",
-                path.display(),
-                String::from_utf8_lossy(&reason)
-            ));
+            let reason = String::from_utf8_lossy(&reason).into_owned();
+            return Err(Error::Incomplete { path, reason });
         }
         Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-        Err(error) => return Err(format!("{}: {error}", path.display())),
+        Err(source) => return Err(Error::File { path, source }),
     }
     let accepted = accepted(replica)?;
     if accepted.contains(&Loss::InFlightPops) {
         return Ok(());
     }
     let found = in_flight_pops(replica).await?.map(|found| (Loss::InFlightPops, found));
-    Refusal::check(found.into_iter().collect(), &accepted, KEY).map_err(|refusal| refusal.to_string())
+    Refusal::check(found.into_iter().collect(), &accepted, KEY).map_err(Error::WouldLoseState)
 }
 
 /// A queue of the timer topic or of a revive topic.
@@ -144,7 +143,7 @@ struct PopQueue {
     revived: Option<i64>,
 }
 
-async fn in_flight_pops(replica: &Rc<Replica>) -> Result<Option<String>, String> {
+async fn in_flight_pops(replica: &Rc<Replica>) -> Result<Option<String>, Error> {
     let (timers, revives): (Vec<_>, Vec<_>) = pop_queues(replica)
         .await
         .into_iter()
@@ -207,40 +206,37 @@ async fn scan(
     queue: &PopQueue,
     mut from: i64,
     mut visit: impl FnMut(&RecordView<'_>),
-) -> Result<(), String> {
+) -> Result<(), Error> {
     let home = replica.map.core_of(replica.map.home(&queue.topic, queue.id));
     while from < queue.offsets.end {
-        let failed = |cause: String| {
-            format!(
-                "failed to read {} at offset {from} to find in-flight pops: {cause}",
-                queue.topic
-            )
+        let failed = |source: ScanError| Error::PopScan {
+            topic: queue.topic.clone(),
+            offset: from,
+            source,
         };
         let wanted = queue.clone();
         let batch = replica
             .call(home, move |replica| async move { read(&replica, &wanted, from).await })
             .await;
-        let (parts, next) = batch.ok_or("the broker is stopping")?.map_err(failed)?;
+        let (parts, next) = batch.ok_or(Error::Stopping)?.map_err(failed)?;
         for record in parts.iter().flat_map(|part| Records::new(part)) {
-            visit(&record.map_err(|error| failed(error.to_string()))?);
+            visit(&record.map_err(|error| failed(error.into()))?);
         }
         if next <= from {
-            return Err(failed("the queue ends early".to_owned()));
+            return Err(failed(ScanError::EndsEarly));
         }
         from = next;
     }
     Ok(())
 }
 
-async fn read(replica: &Replica, queue: &PopQueue, from: i64) -> Result<(Vec<Bytes>, i64), String> {
-    let shard = replica
-        .home_shard(&queue.topic, queue.id)
-        .map_err(|error| error.to_string())?;
+async fn read(replica: &Replica, queue: &PopQueue, from: i64) -> Result<(Vec<Bytes>, i64), ScanError> {
+    let shard = replica.home_shard(&queue.topic, queue.id)?;
     let request = ReadRequest {
         queue: shard
             .engine
             .find_queue(&queue.topic, queue.id.get())
-            .ok_or("the queue was deleted")?,
+            .ok_or(ScanError::QueueDeleted)?,
         from: QueueOffset(from),
         max_messages: MESSAGES_PER_READ,
         max_bytes: None,
@@ -248,8 +244,8 @@ async fn read(replica: &Replica, queue: &PopQueue, from: i64) -> Result<(Vec<Byt
     };
     match shard.engine.unchecked().read(&request).await {
         Ok(read) => Ok((read.records, read.next.0)),
-        // A hole that the master's log had too.
+        // The master's log had this gap too.
         Err(ReadError::Lost { queue_offsets, .. }) => Ok((Vec::new(), queue_offsets.end)),
-        Err(error) => Err(error.to_string()),
+        Err(error) => Err(error.into()),
     }
 }

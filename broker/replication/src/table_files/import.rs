@@ -1,13 +1,14 @@
-//! Taking Apache's files over: an operator copies the folder `config` of an Apache broker into the directory of a new store
-//! and starts the broker on it.
+//! Imports Apache's metadata files: an operator copies the `config` directory of an Apache broker into the directory of
+//! a new store, and starts the broker on it.
 //!
-//! Only a store whose logs are empty takes them, whatever a log says is newer; and one that `mqstore import` has just filled with the messages. All files are read before anything of them is
-//! taken, and one that cannot be read stops the start. The file [`UNFINISHED`] stands in the folder while they are taken, so that a
-//! crash meanwhile is followed by taking them again: nobody is served before that is done.
+//! The files are imported only into a store with empty logs, because a log is always newer, or into one that
+//! `mqstore import` has just filled with messages. All files are read before any is applied, and an unreadable one
+//! aborts the startup. The marker [`UNFINISHED`] exists during the import, so that it is repeated after a crash. No
+//! client is served until it is complete.
 //!
-//! Offsets are taken no further than the end of each queue, those of delay levels too. Without the messages that they speak of, a group that stood
-//! at 1000 would miss the first thousand that come: so it begins at the begin of every queue that it had consumed, whatever it says
-//! itself, and misses none.
+//! Offsets, including those of delay levels, are capped at the end of each queue. Otherwise, in a store without the old
+//! messages, a group at offset 1000 would miss the first thousand new ones. It now starts at the beginning of every
+//! queue that it had consumed, regardless of its own start setting, and misses none.
 
 use crate::replica::Replica;
 use crate::table_files::{CONSUMER_OFFSETS, DELAY_OFFSETS, DelayOffsetsFile, GROUPS, TOPIC_QUEUES, TOPICS, folder};
@@ -23,54 +24,45 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
-/// Stands in the folder while its files are taken.
+/// The marker file of an import in progress.
 const UNFINISHED: &str = "import-unfinished";
-/// Records that are appended before their group commit is waited for.
-const RECORDS_AT_ONCE: usize = 256;
-/// Offsets that a core is given at once.
-const OFFSETS_AT_ONCE: usize = 16_384;
+/// The number of records to append before waiting for their group commit.
+const RECORDS_PER_COMMIT: usize = 256;
+/// The number of offsets to send to a core at a time.
+const OFFSETS_PER_CALL: usize = 16_384;
 
-/// Why files were not taken. The start stops then.
+/// A failed import, which aborts the startup.
 #[derive(Debug, thiserror::Error)]
 pub enum ImportError {
-    /// A file is there and cannot be read.
-    #[error("cannot read {}: {source}", path.display())]
-    Unreadable {
-        /// The file.
+    /// A file exists but is unreadable.
+    #[error("failed to read {}: {source}", path.display())]
+    Unreadable { path: PathBuf, source: io::Error },
+    /// A file has invalid content.
+    #[error("{}: {cause}; correct the file, or move it away to start without its content", path.display())]
+    Invalid { path: PathBuf, cause: String },
+    /// The marker file could not be written or removed.
+    #[error("failed to import the metadata files: failed to {action} {}: {source}", path.display())]
+    Marker {
+        action: &'static str,
         path: PathBuf,
-        /// What the file system said.
         source: io::Error,
     },
-    /// A file says what cannot be.
-    #[error("{}: {cause}; mend the file, or move it away to start without what it holds", path.display())]
-    Bad {
-        /// The file.
-        path: PathBuf,
-        /// What is wrong, and where.
-        cause: String,
-    },
-    /// The store did not take what the files say.
-    #[error("cannot take over the files in {}: {cause}", folder.display())]
-    NotStored {
-        /// Their folder.
-        folder: PathBuf,
-        /// Why.
-        cause: String,
-    },
+    /// The store rejected the imported metadata.
+    #[error("failed to import the files in {}: {source}", folder.display())]
+    NotStored { folder: PathBuf, source: Error },
 }
 
-/// What counts where a group has an offset already.
+/// Selects the offset to keep when a group already has one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Kept {
-    /// The one that is imported.
+pub enum OnConflict {
     Imported,
-    /// The one that is further.
-    Furthest,
+    /// The greater of the two.
+    Greatest,
 }
 
-/// What the files hold. A file that is not there holds nothing.
+/// The content of the files. A missing file counts as empty.
 #[derive(Debug, Default)]
-struct Found {
+struct Contents {
     topics: Option<String>,
     topic_queues: Option<String>,
     groups: Option<String>,
@@ -79,10 +71,10 @@ struct Found {
     any: bool,
 }
 
-/// Takes the files in the store's folder `config`, if the store is empty or was when a start before began to take them.
+/// Imports the files in the store's `config` directory, if the store is empty or an earlier import was interrupted.
 ///
 /// # Errors
-/// A file that cannot be read or says what cannot be, or a log that takes no records.
+/// A file is unreadable or invalid, or the log rejects the writes.
 pub async fn into_empty_store(replica: &Rc<Replica>, control: &Control, empty: bool) -> Result<(), ImportError> {
     let folder = folder(&replica.settings().config.store_path_root_dir);
     let unfinished = folder.join(UNFINISHED);
@@ -93,71 +85,74 @@ pub async fn into_empty_store(replica: &Rc<Replica>, control: &Control, empty: b
     if !found.any {
         return Ok(());
     }
-    let not_stored = |cause: String| ImportError::NotStored {
+    let not_stored = |source: Error| ImportError::NotStored {
         folder: folder.clone(),
-        cause,
+        source,
+    };
+    let marker_failed = |action: &'static str, source: io::Error| ImportError::Marker {
+        action,
+        path: unfinished.clone(),
+        source,
     };
     let marked = file::replace(&unfinished, Vec::new()).await;
-    marked.map_err(|error| not_stored(format!("cannot write {}: {error}", unfinished.display())))?;
-    let changes = take_tables(control, &folder, &found)?;
+    marked.map_err(|error| marker_failed("write", error))?;
+    let changes = apply_tables(control, &folder, &found)?;
     let (topics, groups) = count(&changes);
-    store_tables(control, &changes)
-        .await
-        .map_err(|error| not_stored(error.to_string()))?;
+    store_tables(control, &changes).await.map_err(not_stored)?;
     let offsets = found.offsets.len();
     let groups_with_offsets: BTreeSet<String> = found.offsets.iter().map(|one| one.consumer_group.clone()).collect();
-    store_offsets(replica, found.offsets, Kept::Imported)
+    store_offsets(replica, found.offsets, OnConflict::Imported)
         .await
-        .map_err(|error| not_stored(error.to_string()))?;
+        .map_err(not_stored)?;
     replica.delivery.advance_delay_levels(found.delays).await;
     let removed = async {
         file::remove(&unfinished).await?;
         file::sync_directory(&folder).await
     };
-    removed
-        .await
-        .map_err(|error| not_stored(format!("cannot remove {}: {error}", unfinished.display())))?;
+    removed.await.map_err(|error| marker_failed("remove", error))?;
     tracing::info!(
         folder = %folder.display(),
         topics,
         groups,
         offsets,
         groups_with_offsets = groups_with_offsets.len(),
-        "tables were taken from files; consumer groups stand no further than the messages that are in this store"
+        "imported the metadata files; consumer offsets are capped at the end of each queue in this store"
     );
     Ok(())
 }
 
-async fn read_all(folder: &Path) -> Result<Found, ImportError> {
-    let mut found = Found {
+async fn read_all(folder: &Path) -> Result<Contents, ImportError> {
+    let mut found = Contents {
         topics: read(folder, TOPICS).await?,
         topic_queues: read(folder, TOPIC_QUEUES).await?,
         groups: read(folder, GROUPS).await?,
-        ..Found::default()
+        ..Contents::default()
     };
     found.any = found.topics.is_some() || found.groups.is_some();
     if let Some(text) = read(folder, CONSUMER_OFFSETS).await? {
         found.any = true;
-        let offsets = readable_offsets(text.as_bytes());
-        found.offsets = offsets.map_err(|error| bad(folder, CONSUMER_OFFSETS, &error))?;
+        let offsets = parse_offsets(text.as_bytes());
+        found.offsets = offsets.map_err(|error| invalid(folder, CONSUMER_OFFSETS, &error))?;
     }
     if let Some(text) = read(folder, DELAY_OFFSETS).await? {
         let file: Result<DelayOffsetsFile, _> = lenient::from_slice(text.as_bytes());
-        found.delays = file.map_err(|error| bad(folder, DELAY_OFFSETS, &error))?.offset_table;
+        found.delays = file
+            .map_err(|error| invalid(folder, DELAY_OFFSETS, &error))?
+            .offset_table;
     }
     Ok(found)
 }
 
-/// The offsets of a consumerOffset.json, without those that cannot be.
+/// Parses consumerOffset.json, skipping invalid entries.
 ///
 /// # Errors
-/// A text that is no such file.
-pub fn readable_offsets(text: &[u8]) -> Result<Vec<ImportedOffset>, Error> {
+/// The text is not a valid consumerOffset.json.
+pub fn parse_offsets(text: &[u8]) -> Result<Vec<ImportedOffset>, Error> {
     let (offsets, refused) = OffsetsFile::parse(text)?.offsets();
     for key in refused {
         tracing::warn!(
             key,
-            "consumerOffset.json names what cannot be a group in a topic; left out"
+            "skipped an entry of consumerOffset.json with an invalid topic or group"
         );
     }
     Ok(offsets)
@@ -174,36 +169,36 @@ async fn read(folder: &Path, name: &str) -> Result<Option<String>, ImportError> 
         Ok(text) => Ok(Some(text)),
         Err(error) => {
             let at = error.utf8_error().valid_up_to();
-            let cause = format!("it is no UTF-8 at byte {at}");
-            Err(ImportError::Bad { path, cause })
+            let cause = format!("invalid UTF-8 at byte {at}");
+            Err(ImportError::Invalid { path, cause })
         }
     }
 }
 
-fn bad(folder: &Path, name: &str, error: &impl std::fmt::Display) -> ImportError {
-    ImportError::Bad {
+fn invalid(folder: &Path, name: &str, error: &impl std::fmt::Display) -> ImportError {
+    ImportError::Invalid {
         path: folder.join(name),
         cause: error.to_string(),
     }
 }
 
-/// Takes topics and groups into the tables; gives what makes that last.
-fn take_tables(control: &Control, folder: &Path, found: &Found) -> Result<Vec<Meta>, ImportError> {
+/// Applies topics and groups to the tables, and returns the records that persist them.
+fn apply_tables(control: &Control, folder: &Path, found: &Contents) -> Result<Vec<Meta>, ImportError> {
     let now_ms = runtime::wall_clock_ms();
     let mut changes = Vec::new();
     if let Some(text) = &found.topics {
         let topics = control.topics.borrow_mut().import(text, now_ms);
-        let topics = topics.map_err(|error| bad(folder, TOPICS, &error))?;
+        let topics = topics.map_err(|error| invalid(folder, TOPICS, &error))?;
         changes.extend(topics.into_iter().map(Meta::Topic));
     }
     if let Some(text) = &found.topic_queues {
         let queues = control.topics.borrow_mut().import_mappings(text, now_ms);
-        let queues = queues.map_err(|error| bad(folder, TOPIC_QUEUES, &error))?;
+        let queues = queues.map_err(|error| invalid(folder, TOPIC_QUEUES, &error))?;
         changes.extend(queues.into_iter().map(Meta::QueueMapping));
     }
     if let Some(text) = &found.groups {
         let groups = control.subscription_groups.borrow_mut().import(text, now_ms);
-        changes.extend(groups.map_err(|error| bad(folder, GROUPS, &error))?);
+        changes.extend(groups.map_err(|error| invalid(folder, GROUPS, &error))?);
     }
     Ok(changes)
 }
@@ -217,8 +212,8 @@ fn count(changes: &[Meta]) -> (usize, usize) {
 }
 
 async fn store_tables(control: &Control, changes: &[Meta]) -> Result<(), Error> {
-    for some in changes.chunks(RECORDS_AT_ONCE) {
-        let Some((last, others)) = some.split_last() else {
+    for chunk in changes.chunks(RECORDS_PER_COMMIT) {
+        let Some((last, others)) = chunk.split_last() else {
             continue;
         };
         for change in others {
@@ -229,11 +224,15 @@ async fn store_tables(control: &Control, changes: &[Meta]) -> Result<(), Error> 
     Ok(())
 }
 
-/// Gives every offset to the home shard of its queue.
+/// Stores every offset in the home shard of its queue.
 ///
 /// # Errors
-/// A log that takes no records.
-pub async fn store_offsets(replica: &Replica, offsets: Vec<ImportedOffset>, kept: Kept) -> Result<(), Error> {
+/// A log rejects the write.
+pub async fn store_offsets(
+    replica: &Replica,
+    offsets: Vec<ImportedOffset>,
+    on_conflict: OnConflict,
+) -> Result<(), Error> {
     let mut by_core: Vec<Vec<ImportedOffset>> = (0..replica.map.cores()).map(|_replica| Vec::new()).collect();
     for offset in offsets {
         let home = replica.map.home(&offset.topic, offset.queue_id);
@@ -242,18 +241,18 @@ pub async fn store_offsets(replica: &Replica, offsets: Vec<ImportedOffset>, kept
         }
     }
     for (other, own) in by_core.into_iter().enumerate() {
-        for some in own.chunks(OFFSETS_AT_ONCE) {
-            let some = some.to_vec();
-            let taken = replica.call(other, move |replica| async move {
-                take_offsets(&replica, &some, kept).await
+        for chunk in own.chunks(OFFSETS_PER_CALL) {
+            let chunk = chunk.to_vec();
+            let applied = replica.call(other, move |replica| async move {
+                apply_offsets(&replica, &chunk, on_conflict).await
             });
-            taken.await.ok_or_else(Error::stopping)??;
+            applied.await.ok_or_else(Error::stopping)??;
         }
     }
     Ok(())
 }
 
-async fn take_offsets(replica: &Replica, offsets: &[ImportedOffset], kept: Kept) -> Result<(), Error> {
+async fn apply_offsets(replica: &Replica, offsets: &[ImportedOffset], on_conflict: OnConflict) -> Result<(), Error> {
     for offset in offsets {
         let ImportedOffset {
             topic,
@@ -267,8 +266,8 @@ async fn take_offsets(replica: &Replica, offsets: &[ImportedOffset], kept: Kept)
         let end = queue.map_or(0, |queue| shard.engine.bounds(queue).1.0);
         let queue_offset = (*queue_offset).min(end);
         let mut table = shard.consumer_offsets.borrow_mut();
-        let there = table.offset(topic, consumer_group, *queue_id);
-        if kept == Kept::Furthest && there.is_some_and(|there| there >= queue_offset) {
+        let existing = table.offset(topic, consumer_group, *queue_id);
+        if on_conflict == OnConflict::Greatest && existing.is_some_and(|existing| existing >= queue_offset) {
             continue;
         }
         table.commit(topic, consumer_group, *queue_id, queue_offset);

@@ -1,15 +1,15 @@
-//! What a broker owes its controllers: heartbeats, and to be what they say. One task, on core 0.
+//! The controller session: sends heartbeats and applies the role that the controllers assign. Runs on core 0.
 //!
-//! A heartbeat goes every 250 ms, and at once when a controller calls or its connection breaks. Its answer says who is master, so a
-//! notice that gets lost delays a change by one heartbeat.
+//! A heartbeat is sent every 250 ms, and immediately when a controller sends a notification or its connection breaks.
+//! The response names the master, so a lost notification delays a role change by only one heartbeat.
 
-mod in_sync;
+mod sync_state_set;
 
-use crate::controllers::{Controllers, Failure, GroupState};
+use crate::controller_client::{ControllerClient, ControllerError, GroupState};
 use crate::heartbeat::{self, Heartbeat};
 use crate::known_controllers;
-use crate::last_word::LastWord;
-use crate::replica::{Replica, lead, note_epoch, set_fenced};
+use crate::persisted_sync_state::PersistedSyncState;
+use crate::replica::{Replica, advance_epoch, promote, set_fenced};
 use crate::replica_state::{ReplicaState, is_current};
 use config::settings::{Enlisted, Settings};
 use controller::incarnation::{DUPLICATE, NOT_ADMITTED, Report};
@@ -28,23 +28,22 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Time between heartbeats.
-const BEAT: Duration = Duration::from_millis(250);
-/// Pause before the next try when no controller answers.
-const RETRY: Duration = Duration::from_millis(100);
-/// How long a start waits to learn what it is, before it tells name servers.
-const FIRST_WORD_LIMIT: Duration = Duration::from_secs(3);
-/// How long a master that stops waits for another one.
-const HAND_OVER_LIMIT: Duration = Duration::from_secs(2);
-/// A master whose disk has taken nothing for so long hands over, as one whose disk is full does: before clients give up (3 s).
-const STUCK: Duration = Duration::from_millis(1200);
+const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(250);
+/// Delay before a retry when no controller responds.
+const RETRY_DELAY: Duration = Duration::from_millis(100);
+/// How long startup waits for the broker's role before it registers with the name servers.
+const FIRST_RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
+/// How long a stopping master waits for the election of its successor.
+const HANDOVER_TIMEOUT: Duration = Duration::from_secs(2);
+/// A master whose disk stalls for this long hands over, as it does when the disk is full. Clients time out after 3 s.
+const STALL_TIMEOUT: Duration = Duration::from_millis(1200);
 
-/// The broker's end of its connections to controllers.
-struct ControllerEnd(Rc<Notify>);
+/// Triggers a heartbeat on a notification from a controller, or when a connection closes.
+struct NotificationHandler(Rc<Notify>);
 
-impl Handler for ControllerEnd {
+impl Handler for NotificationHandler {
     fn on_request(&self, connection: &Rc<Connection>, request: Frame) {
-        // A group has changed: the answer to a heartbeat says how.
+        // The next heartbeat response carries the new state.
         if request.request_code() == RequestCode::NOTIFY_BROKER_ROLE_CHANGED {
             self.0.notify_one();
         }
@@ -56,149 +55,149 @@ impl Handler for ControllerEnd {
     }
 }
 
-/// A broker's work for its controllers.
+/// A broker's session with its controllers.
 #[derive(Debug)]
-pub struct Duty {
+pub struct ControllerSession {
     replica: Rc<Replica>,
     control: Rc<Control>,
     settings: Arc<Settings>,
-    enlisted: Enlisted,
-    controllers: Controllers,
-    /// What they said last.
+    identity: Enlisted,
+    controllers: ControllerClient,
+    /// The group state that the controllers last reported.
     known: RefCell<GroupState>,
-    /// A set in sync that they may agree on any moment.
+    /// A proposed SyncStateSet, which the controllers may commit at any moment.
     proposed: RefCell<Option<BTreeSet<i64>>>,
-    /// What is kept of what they said.
-    last_word: RefCell<LastWord>,
-    /// The last try to write it has failed.
-    unwritten: Cell<bool>,
-    /// Held while that is written.
-    writing: Semaphore,
-    /// Rung for a heartbeat at once.
-    news: Rc<Notify>,
-    first_word: Notify,
+    persisted: RefCell<PersistedSyncState>,
+    /// The last write of the persisted state failed.
+    persist_failed: Cell<bool>,
+    /// Serializes writes of the persisted state.
+    persist_lock: Semaphore,
+    /// Triggers an immediate heartbeat.
+    heartbeat_due: Rc<Notify>,
+    first_response: Notify,
     replica_state: Rc<ReplicaState>,
     /// The store has missed an epoch in which this broker is in the SyncStateSet; unknown until the first response.
     outdated: Cell<Option<bool>>,
-    /// The controllers have seen this incarnation alive beside another.
+    /// The controllers have seen this incarnation running at the same time as another.
     duplicate: Cell<bool>,
-    /// Why the group has no master, as last logged.
+    /// The reason why the group has no master, as last logged.
     obstacle: RefCell<Option<String>>,
-    stops: Cell<bool>,
-    /// No controller answered last.
-    unheard: Cell<bool>,
+    stopping: Cell<bool>,
+    /// The last heartbeat failed.
+    heartbeat_failed: Cell<bool>,
 }
 
-/// Begins to serve controllers, if there are any, and waits a moment for what they say.
-pub async fn begin(replica: &Rc<Replica>, control: &Rc<Control>, replica_state: &Rc<ReplicaState>) -> Option<Rc<Duty>> {
+/// Starts the session in controller mode, and waits briefly for the broker's role.
+pub async fn start(
+    replica: &Rc<Replica>,
+    control: &Rc<Control>,
+    replica_state: &Rc<ReplicaState>,
+) -> Option<Rc<ControllerSession>> {
     let settings = replica.settings();
-    let enlisted = settings.enlisted.clone()?;
-    let news: Rc<Notify> = Rc::default();
+    let identity = settings.enlisted.clone()?;
+    let heartbeat_due: Rc<Notify> = Rc::default();
     let rpc = RpcClient::new(
         Connections::new(Limits::default()).signing(settings.credentials.clone()),
-        Rc::new(ControllerEnd(Rc::clone(&news))),
+        Rc::new(NotificationHandler(Rc::clone(&heartbeat_due))),
     );
-    let controllers = Controllers::of(&settings.config, rpc).await;
-    let duty = Rc::new(Duty {
+    let controllers = ControllerClient::new(&settings.config, rpc).await;
+    let session = Rc::new(ControllerSession {
         replica: Rc::clone(replica),
         control: Rc::clone(control),
         controllers,
         settings,
-        enlisted,
+        identity,
         known: RefCell::default(),
         proposed: RefCell::default(),
-        last_word: RefCell::default(),
-        unwritten: Cell::new(false),
-        writing: Semaphore::new(1),
-        news,
-        first_word: Notify::new(),
+        persisted: RefCell::default(),
+        persist_failed: Cell::new(false),
+        persist_lock: Semaphore::new(1),
+        heartbeat_due,
+        first_response: Notify::new(),
         replica_state: Rc::clone(replica_state),
         outdated: Cell::new(None),
         duplicate: Cell::new(false),
         obstacle: RefCell::default(),
-        stops: Cell::new(false),
-        unheard: Cell::new(false),
+        stopping: Cell::new(false),
+        heartbeat_failed: Cell::new(false),
     });
-    runtime::spawn(Rc::clone(&duty).run());
-    runtime::spawn(Rc::clone(&duty).keep_in_sync());
-    let _late = runtime::timeout(FIRST_WORD_LIMIT, duty.first_word.notified()).await;
-    Some(duty)
+    runtime::spawn(Rc::clone(&session).run());
+    runtime::spawn(Rc::clone(&session).maintain_sync_state_set());
+    let _elapsed = runtime::timeout(FIRST_RESPONSE_TIMEOUT, session.first_response.notified()).await;
+    Some(session)
 }
 
-impl Duty {
+impl ControllerSession {
     /// The id by which controllers know this broker.
     fn own_id(&self) -> i64 {
-        self.enlisted.broker_id
+        self.identity.broker_id
     }
 
-    /// Controllers hear nothing of this broker before it knows what they said last.
-    async fn read_last_word(&self) {
-        let mut read = LastWord::read(&self.settings).await;
+    /// Loads the persisted SyncStateSet, retrying until it succeeds. No heartbeat may be sent without it.
+    async fn load_persisted(&self) {
+        let mut read = PersistedSyncState::read(&self.settings).await;
         if let Err(problem) = &read {
-            tracing::error!(
-                problem,
-                "this broker waits: it does not know what the controllers said last"
-            );
+            tracing::error!(%problem, "failed to read the persisted SyncStateSet; retrying before the first heartbeat");
         }
         while read.is_err() {
-            runtime::sleep(BEAT).await;
-            read = LastWord::read(&self.settings).await;
+            runtime::sleep(HEARTBEAT_INTERVAL).await;
+            read = PersistedSyncState::read(&self.settings).await;
         }
-        self.last_word.replace(read.unwrap_or_default());
+        self.persisted.replace(read.unwrap_or_default());
     }
 
     async fn run(self: Rc<Self>) {
-        self.read_last_word().await;
+        self.load_persisted().await;
         if self.replica_state.has_lost_tail() {
-            // Until it is recorded, the controllers can only remember it by shrinking the SyncStateSet.
-            let _late = runtime::timeout(STUCK, self.replica_state.save(&self.replica)).await;
+            // Until the lost tail is persisted, the controllers can only remember it by shrinking the SyncStateSet.
+            let _elapsed = runtime::timeout(STALL_TIMEOUT, self.replica_state.save(&self.replica)).await;
         }
-        let (mut registered, mut said) = (false, String::new());
+        let (mut registered, mut last_logged) = (false, String::new());
         loop {
-            let told = async {
+            let outcome = async {
                 if !registered {
-                    heartbeat::register(&self.settings, &self.enlisted, &self.controllers).await?;
+                    heartbeat::register(&self.settings, &self.identity, &self.controllers).await?;
                     registered = true;
                 }
-                self.beat().await
+                self.send_heartbeat().await
             };
-            let told = told.await;
-            // Controllers that refuse may have forgotten it.
-            registered &= !matches!(told, Err(Failure::Refused { .. }));
-            self.unheard.set(told.is_err());
-            let pause = match told {
+            let outcome = outcome.await;
+            // A rejection may mean that the controllers have lost this broker's registration.
+            registered &= !matches!(outcome, Err(ControllerError::Rejected { .. }));
+            self.heartbeat_failed.set(outcome.is_err());
+            let pause = match outcome {
                 Ok((state, awaits_election)) => {
-                    said.clear();
+                    last_logged.clear();
                     self.set_fenced(false).await;
-                    self.take(state).await;
+                    self.apply(state).await;
                     if !awaits_election {
-                        self.first_word.notify_one();
+                        self.first_response.notify_one();
                     }
-                    BEAT
+                    HEARTBEAT_INTERVAL
                 }
-                Err(Failure::Refused { code, remark }) if code == DUPLICATE || code == NOT_ADMITTED => {
+                Err(ControllerError::Rejected { code, remark }) if code == DUPLICATE || code == NOT_ADMITTED => {
                     self.duplicate.update(|before| before || code == DUPLICATE);
-                    match said != remark {
+                    match last_logged != remark {
                         true if code == DUPLICATE => tracing::error!("this broker is fenced: {remark}"),
                         true => tracing::info!("{remark}"),
                         false => {}
                     }
-                    said = remark;
+                    last_logged = remark;
                     self.set_fenced(true).await;
                     self.step_down("another incarnation has this broker's identity");
-                    BEAT
+                    HEARTBEAT_INTERVAL
                 }
                 Err(failure) => {
                     let problem = failure.to_string();
-                    // Told once, not at every try.
-                    if problem != said {
+                    // Log a repeated error only once.
+                    if problem != last_logged {
                         tracing::warn!(problem, "controller heartbeat failed; keeping the current role");
-                        said = problem;
+                        last_logged = problem;
                     }
-                    RETRY
+                    RETRY_DELAY
                 }
             };
-            let _whichever = runtime::timeout(pause, self.news.notified()).await;
+            let _whichever = runtime::timeout(pause, self.heartbeat_due.notified()).await;
         }
     }
 
@@ -206,23 +205,23 @@ impl Duty {
         self.replica.call_all(|replica| async move { health(&replica) }).await
     }
 
-    /// Whether another broker is to be master rather than this one.
+    /// Whether another broker should become master instead of this one.
     fn hands_over(&self, health: &[Health]) -> bool {
-        self.stops.get() || health.iter().any(|logs| logs.stuck)
+        self.stopping.get() || health.iter().any(|logs| logs.stalled)
     }
 
     /// Sends a heartbeat. Returns the group, and whether its master is an earlier incarnation of this broker.
-    async fn beat(&self) -> Result<(GroupState, bool), Failure> {
+    async fn send_heartbeat(&self) -> Result<(GroupState, bool), ControllerError> {
         let heartbeat = self.heartbeat(&self.health().await);
         let (state, ruling) = heartbeat.send(&self.settings, &self.controllers).await?;
         let in_sync = state.in_sync.contains(&self.own_id());
-        // A member stays suspect until it is elected: that tells a power cut from a restored store.
+        // A member stays suspect until it is elected, which distinguishes a power cut from a restored store.
         if !in_sync {
             self.replica_state.set_lost_tail(false);
         }
         if self.outdated.get().is_none() {
-            let word = self.last_word.borrow();
-            let missed_epoch = word.history == state.history && word.master_epoch < state.master_epoch;
+            let stored = self.persisted.borrow();
+            let missed_epoch = stored.history == state.history && stored.master_epoch < state.master_epoch;
             self.outdated.set(Some(in_sync && missed_epoch));
         }
         if self.obstacle.replace(ruling.obstacle.clone()) != ruling.obstacle
@@ -230,30 +229,30 @@ impl Duty {
         {
             tracing::error!("the controllers cannot elect a master: {obstacle}");
         }
-        // The epoch of another incarnation is not this one's to use.
+        // This incarnation must not use the epoch of another.
         let master = state.master.filter(|_own| !ruling.awaits_election);
         Ok((GroupState { master, ..state }, ruling.awaits_election))
     }
 
     fn heartbeat(&self, cores: &[Health]) -> Heartbeat {
-        let last_word = self.last_word.borrow();
-        let ids: Vec<String> = last_word.in_sync.iter().map(ToString::to_string).collect();
+        let persisted = self.persisted.borrow();
+        let ids: Vec<String> = persisted.in_sync.iter().map(ToString::to_string).collect();
         let log_epoch = cores.iter().map(|logs| logs.epoch).max().unwrap_or(0);
         let verified = cores.iter().all(|logs| logs.current);
         let learner = self.settings.is_learner();
         let acknowledged: u64 = cores.iter().map(|logs| logs.acknowledged).sum();
         let conflicts = cores.iter().any(|logs| logs.conflicts);
         Heartbeat {
-            epoch: log_epoch.max(last_word.master_epoch),
+            epoch: log_epoch.max(persisted.master_epoch),
             end: cores.iter().map(|logs| logs.end).sum(),
             more: ControllerHeartbeat {
-                may_be_first: self.enlisted.first_with_messages && !learner,
-                // Controllers of earlier releases know no learners, and never choose a broker that hands over.
+                may_be_first: self.identity.first_with_messages && !learner,
+                // Controllers of earlier releases do not know learners, but never elect a broker that hands over.
                 hands_over: learner || self.hands_over(cores),
                 lost_messages: self.replica_state.has_lost_tail(),
                 last_in_sync: ids.join(";"),
-                last_master_epoch: last_word.master_epoch,
-                last_in_sync_epoch: last_word.in_sync_epoch,
+                last_master_epoch: persisted.master_epoch,
+                last_in_sync_epoch: persisted.in_sync_epoch,
             },
             report: Report {
                 held_epoch: match self.replica.role() {
@@ -261,8 +260,8 @@ impl Duty {
                     Role::Slave => 0,
                 },
                 log_epoch,
-                history: last_word.history.clone(),
-                // Positions in a log that has diverged say nothing about the other logs.
+                history: persisted.history.clone(),
+                // Positions in a diverged log are not comparable with those in the other logs.
                 acknowledged: if conflicts {
                     0
                 } else {
@@ -272,8 +271,8 @@ impl Duty {
                 lost_tail: self.replica_state.has_recorded_lost_tail(),
                 restored: !verified && (self.replica_state.is_restored() || self.outdated.get() == Some(true)),
                 duplicate: !verified && self.duplicate.get(),
-                ineligible: learner || self.stops.get(),
-                ..heartbeat::report(&self.settings, &self.enlisted)
+                ineligible: learner || self.stopping.get(),
+                ..heartbeat::report(&self.settings, &self.identity)
             },
         }
     }
@@ -286,9 +285,9 @@ impl Duty {
         }
     }
 
-    /// An outdated response usually comes from a deposed controller. If a linearizable read is outdated too, the controllers were
-    /// wiped or restored. The master then steps down if they would reject its SyncStateSet changes for the rest of the epoch, or
-    /// have elected another master.
+    /// Handles an outdated response, which usually comes from a deposed controller. If a linearizable read is outdated
+    /// too, the controllers were wiped or restored. The master then steps down if they would reject its SyncStateSet
+    /// changes for the rest of the epoch, or have elected another master.
     async fn check_for_rollback(&self, outdated: &GroupState) {
         let known = self.known.borrow().clone();
         if self.replica.is_slave() {
@@ -297,11 +296,11 @@ impl Duty {
         let same_epoch =
             |state: &GroupState| state.history == known.history && state.master_epoch == known.master_epoch;
         let other_master = |state: &GroupState| state.master.is_some_and(|master| master != self.own_id());
-        if self.stops.get() || !same_epoch(outdated) && !other_master(outdated) {
+        if self.stopping.get() || !same_epoch(outdated) && !other_master(outdated) {
             return;
         }
         let Some(current) = self
-            .ask_group()
+            .fetch_group()
             .await
             .filter(|current| current.epochs() < known.epochs())
         else {
@@ -311,8 +310,9 @@ impl Duty {
             let config = &self.settings.config;
             let controller = known_controllers::current_controller(config).await;
             tracing::error!(
-                "the controllers have lost their state and elected {} without hearing from this master; fix: to continue from this \
-                 broker's log, stop that one, move its store aside and run mqadmin cleanBrokerMetadata -a {} -bn {} -l",
+                "the controllers have lost their state and elected {} without a heartbeat from this master; fix: to \
+                 continue from this broker's log, stop that one, move its store aside and run mqadmin \
+                 cleanBrokerMetadata -a {} -bn {} -l",
                 current.master_address,
                 controller,
                 config.broker_name
@@ -323,43 +323,46 @@ impl Duty {
         }
     }
 
-    /// Wiped controllers that elect a master without hearing from this slave count epochs from the start. The slave would ignore
-    /// that master for ever, so it restarts, and then either replicates or logs why it cannot.
+    /// Wiped controllers that elect a master without a heartbeat from this slave count epochs from the start. The slave
+    /// would ignore that master forever, so it restarts, and then either replicates or logs why it cannot.
     async fn check_for_new_history(&self, outdated: &GroupState, known: &GroupState) {
         let is_new = |state: &GroupState| {
             state.history != known.history && state.master.is_some() && state.epochs() < known.epochs()
         };
-        if is_new(outdated) && self.ask_group().await.is_some_and(|state| is_new(&state)) && !self.stops.replace(true) {
-            tracing::warn!("the controllers have lost their state and elected a master; this slave restarts");
-            self.replica.stop.restart();
+        if is_new(outdated) && self.fetch_group().await.is_some_and(|state| is_new(&state)) && self.restart_once() {
+            tracing::warn!("the controllers have lost their state and elected a master; restarting this slave");
         }
     }
 
     /// Restarts a master as a slave, since its log may have to be truncated.
     fn step_down(&self, reason: &str) {
         if let Role::Master { epoch } = self.replica.role()
-            && !self.stops.replace(true)
+            && self.restart_once()
         {
-            tracing::warn!(
-                epoch,
-                reason,
-                "this broker is not master any more: it starts again as a slave"
-            );
-            self.replica.stop.restart();
+            tracing::warn!(epoch, reason, "this broker is no longer master; restarting as a slave");
         }
     }
 
-    /// Becomes what the controllers say.
-    async fn take(self: &Rc<Self>, state: GroupState) {
+    /// Requests a restart within the process. Returns false, and does nothing, if the broker is already stopping.
+    fn restart_once(&self) -> bool {
+        if self.stopping.replace(true) {
+            return false;
+        }
+        self.replica.stop.restart();
+        true
+    }
+
+    /// Applies the group state and the role that the controllers report.
+    async fn apply(self: &Rc<Self>, state: GroupState) {
         if state.epochs() < self.known.borrow().epochs() {
             return self.check_for_rollback(&state).await;
         }
         *self.replica.group.borrow_mut() = Some(state.clone());
         let before = self.known.replace(state.clone());
-        if before != state || !self.is_kept() {
+        if before != state || !self.is_persisted() {
             let this = Rc::clone(self);
-            // The disk may stand still, and the controllers must hear that.
-            runtime::spawn(async move { this.keep_last_word().await });
+            // A stalled disk must not block the heartbeats that report the stall.
+            runtime::spawn(async move { this.persist().await });
         }
         let role = self.replica.role();
         if state.master != Some(self.own_id()) {
@@ -371,10 +374,10 @@ impl Duty {
                 }
                 Role::Master { .. } => self.step_down("the controllers have ended its epoch"),
                 Role::Slave if state.master.is_some() => {
-                    let place =
+                    let endpoint =
                         |state: &GroupState| (state.master, state.master_epoch, state.master_ha_address.clone());
-                    if place(&state) != place(&before) {
-                        self.follow(&state);
+                    if endpoint(&state) != endpoint(&before) {
+                        self.switch_master(&state);
                     }
                 }
                 Role::Slave => {}
@@ -383,7 +386,7 @@ impl Duty {
         }
         let epoch = state.master_epoch;
         match role {
-            Role::Slave if self.stops.get() => return,
+            Role::Slave if self.stopping.get() => return,
             Role::Slave if self.settings.is_learner() => {
                 if before != state {
                     tracing::error!(
@@ -397,52 +400,52 @@ impl Duty {
                 tracing::warn!(epoch, "this broker is master now");
                 if self.replica_state.is_restored() && before.in_sync.len() < 2 {
                     tracing::warn!(
-                        "this store is a copy and no other replica could be compared with it: messages acknowledged after the copy \
-                         was made, if any, are lost"
+                        "this store is a copy and no other replica could be compared with it: messages acknowledged \
+                         after the copy was made, if any, are lost"
                     );
                 }
                 self.replica_state.set_lost_tail(false);
                 let others = self.others_in_sync();
-                let lead = move |replica: Rc<Replica>| {
+                let promote_core = move |replica: Rc<Replica>| {
                     let others = others.clone();
                     async move {
-                        lead(&replica, epoch, &others).await;
+                        promote(&replica, epoch, &others).await;
                         replica.start_as_master();
                     }
                 };
-                self.replica.call_all(lead).await;
+                self.replica.call_all(promote_core).await;
                 self.control.news.add();
             }
             Role::Master { epoch: before } if before != epoch => {
                 self.replica
-                    .call_all(move |replica| async move { note_epoch(&replica, epoch) })
+                    .call_all(move |replica| async move { advance_epoch(&replica, epoch) })
                     .await;
             }
             Role::Master { .. } => {}
         }
-        self.spread_in_sync().await;
+        self.publish_sync_state_set().await;
     }
 
-    fn follow(&self, state: &GroupState) {
+    fn switch_master(&self, state: &GroupState) {
         tracing::info!(
             master = state.master_ha_address,
             epoch = state.master_epoch,
-            "the controllers know the master"
+            "the controllers reported a new master"
         );
         for replica in 0..self.replica.map.cores() {
             let (address, for_clients) = (state.master_ha_address.clone(), state.master_address.clone());
             self.replica.run_on(replica, move |replica| {
                 replica.set_master_ha_address(address);
                 replica.set_master_broker_address(for_clients);
-                replica.master_moved.notify_waiters();
+                replica.master_changed.notify_waiters();
             });
         }
     }
 
-    /// Every core waits from now on for the set in sync, and for the one that is proposed.
-    async fn spread_in_sync(&self) {
+    /// Makes every core wait for the members of the current and the proposed SyncStateSet.
+    async fn publish_sync_state_set(&self) {
         if self.known.borrow().master != Some(self.own_id()) || self.settings.is_learner() {
-            // Another one's set: this broker acknowledges nothing by it.
+            // The set belongs to another master, so this broker must not acknowledge messages based on it.
             return;
         }
         let others = self.others_in_sync();
@@ -456,43 +459,43 @@ impl Duty {
         self.replica.call_all(set).await;
     }
 
-    /// What the controllers said last, with the set in sync that they may agree on next.
-    fn new_word(&self) -> LastWord {
+    /// The state to persist: the controllers' last report, plus the members of a pending proposal.
+    fn state_to_persist(&self) -> PersistedSyncState {
         let (known, proposed) = (self.known.borrow(), self.proposed.borrow());
-        self.last_word
+        self.persisted
             .borrow()
             .with_proposal(&known, self.own_id(), proposed.as_ref())
     }
 
-    /// Whether a set in sync that this broker has asked for, maybe before its start, can still be agreed on.
+    /// Whether the controllers can still commit a SyncStateSet that this broker proposed, possibly before a restart.
     fn has_open_proposal(&self) -> bool {
         let known = self.known.borrow();
-        known.master == Some(self.own_id()) && self.last_word.borrow().is_ahead_of(&known)
+        known.master == Some(self.own_id()) && self.persisted.borrow().is_ahead_of(&known)
     }
 
-    fn is_kept(&self) -> bool {
-        *self.last_word.borrow() == self.new_word()
+    fn is_persisted(&self) -> bool {
+        *self.persisted.borrow() == self.state_to_persist()
     }
 
-    /// Keeps that. False if it cannot be kept now.
-    async fn keep_last_word(&self) -> bool {
-        let _turn = self.writing.acquire().await;
-        let word = self.new_word();
-        if *self.last_word.borrow() == word {
+    /// Persists the state if it has changed. Returns false if the write fails.
+    async fn persist(&self) -> bool {
+        let _permit = self.persist_lock.acquire().await;
+        let stored = self.state_to_persist();
+        if *self.persisted.borrow() == stored {
             return true;
         }
-        let written = word.write(&self.settings).await;
-        let failed_before = self.unwritten.replace(written.is_err());
+        let written = stored.write(&self.settings).await;
+        let failed_before = self.persist_failed.replace(written.is_err());
         match written {
             Ok(()) => {
-                *self.last_word.borrow_mut() = word;
-                // Those that it does not name any more are not waited for.
-                self.spread_in_sync().await;
+                *self.persisted.borrow_mut() = stored;
+                // Stop waiting for the brokers that the file no longer names.
+                self.publish_sync_state_set().await;
                 true
             }
             Err(_again) if failed_before => false,
             Err(error) => {
-                tracing::warn!(%error, "what the controllers say is not kept beside the store");
+                tracing::warn!(%error, "failed to persist the SyncStateSet; will retry");
                 false
             }
         }
@@ -503,7 +506,7 @@ impl Duty {
         let proposed = self.proposed.borrow();
         if !planted::is(Bug::InSyncGrowsFirst) {
             ids.extend(proposed.iter().flatten());
-            ids.extend(&self.last_word.borrow().in_sync);
+            ids.extend(&self.persisted.borrow().in_sync);
         }
         if planted::is(Bug::LetsGoAlone)
             && let Some(proposed) = &*proposed
@@ -514,37 +517,37 @@ impl Duty {
         ids.into_iter().filter_map(|id| u32::try_from(id).ok()).collect()
     }
 
-    /// This broker stops: another one that has all messages is master before clients lose this one.
+    /// Before a shutdown, lets the controllers elect an in-sync slave, so that clients always have a master.
     pub async fn hand_over(&self) {
-        self.stops.set(true);
+        self.stopping.set(true);
         let handed = async {
-            while self.replica.role() != Role::Slave && !self.unheard.get() {
+            while self.replica.role() != Role::Slave && !self.heartbeat_failed.get() {
                 {
                     let known = self.known.borrow();
                     if known.master != Some(self.own_id()) || known.in_sync.len() < 2 {
                         return;
                     }
                 }
-                self.news.notify_one();
-                runtime::sleep(RETRY).await;
+                self.heartbeat_due.notify_one();
+                runtime::sleep(RETRY_DELAY).await;
             }
         };
-        if runtime::timeout(HAND_OVER_LIMIT, handed).await.is_err() {
-            tracing::warn!("no other broker has become master; clients wait for one");
+        if runtime::timeout(HANDOVER_TIMEOUT, handed).await.is_err() {
+            tracing::warn!("handover timed out; the group has no master until the next election");
         }
     }
 }
 
-/// The logs of a core.
+/// The state of one core's logs.
 #[derive(Default)]
 struct Health {
-    /// Where they end, in sum.
+    /// The sum of their end positions.
     end: u64,
-    /// The last epoch of any; 0 without messages.
+    /// Their highest epoch; 0 if all are empty.
     epoch: i32,
-    /// One of them takes nothing any more.
-    stuck: bool,
-    /// How much of them is known to be acknowledged, in sum.
+    /// One of them no longer accepts writes.
+    stalled: bool,
+    /// The sum of their positions that are known to be acknowledged.
     acknowledged: u64,
     /// See [`is_current`].
     current: bool,
@@ -568,9 +571,9 @@ fn health(replica: &Replica) -> Health {
                 .max(i32::try_from(shard.engine.epoch()).unwrap_or(i32::MAX));
         }
         let waits = shard.waits_for_disk_since();
-        let waits_long = waits.is_some_and(|since| Instant::now() - since > STUCK);
-        let cannot_lead = !replica.is_slave() && shard.engine.follows();
-        health.stuck |= cannot_lead || shard.engine.is_stopping() || waits_long || shard.engine.is_disk_full();
+        let waits_long = waits.is_some_and(|since| Instant::now() - since > STALL_TIMEOUT);
+        let not_writable = !replica.is_slave() && shard.engine.follows();
+        health.stalled |= not_writable || shard.engine.is_stopping() || waits_long || shard.engine.is_disk_full();
     }
     health
 }

@@ -1,36 +1,36 @@
-//! How a slave's log and its master's come to be the same again, when they have gone separate ways.
+//! Finds the point at which a slave's log diverged from its master's, and decides whether it may be truncated.
 //!
-//! The slave finds the last position at which both logs agree, by comparing the chains of seals, and truncates its own log
-//! there. It refuses, and keeps all data, if that would remove anything known to be acknowledged. Without controllers it
-//! also refuses if a seal shows that the master once had the part on disk: then the master has lost more than a power cut
-//! takes. With controllers it also refuses for a master whose election it cannot trust.
+//! The slave compares the chains of seals to find the last position at which both logs agree, and truncates its own
+//! log there. It refuses, and keeps all data, if that would remove anything known to be acknowledged. Without
+//! controllers it also refuses if a seal shows that the master once had the range on disk, because the master has then
+//! lost more than a power cut explains. With controllers it also refuses if it cannot trust the master's election.
 //!
-//! The cut is made while the shard is closed: at a start, before anything of it is used. A slave that finds out while it runs starts again.
+//! Truncation needs a closed shard, so it happens during startup. A running slave that detects divergence restarts.
 
-use crate::controllers::GroupState;
-use crate::last_word::LastWord;
-use crate::wire::{Hello, Purpose, Verdict};
+use crate::controller_client::GroupState;
+use crate::persisted_sync_state::PersistedSyncState;
+use crate::wire::{Handshake, HandshakeStatus, Purpose};
 use crate::{connection, known_controllers};
 use config::settings::Settings;
 use engine::{LogPosition, Shard, StoreIdentity};
 use std::io;
 
-/// Who compares with whom.
+/// The parameters for comparing a slave's log with its master's.
 #[derive(Clone, Debug)]
 pub struct Comparison<'a> {
-    /// The master's HA port.
+    /// The address of the master's HA port.
     pub master: &'a str,
-    /// Of both stores.
+    /// The store id, which master and slave share.
     pub store_id: u64,
-    /// The slave's.
+    /// The slave's settings.
     pub settings: &'a Settings,
-    /// With controllers: the group, as they last described it.
+    /// In controller mode: the replica group as the controllers last reported it.
     pub group: Option<&'a GroupState>,
     /// The slave's log below this position is known to be acknowledged.
     pub acknowledged: u64,
 }
 
-/// Why a log that differs from the master's is left as it is.
+/// The reason why a log that may differ from the master's was not truncated.
 #[derive(Debug, thiserror::Error)]
 pub enum NotTruncated {
     /// The comparison failed, and may succeed when it is retried.
@@ -42,72 +42,72 @@ pub enum NotTruncated {
 }
 
 impl Comparison<'_> {
-    /// Whether the master's log is the same before this place.
-    async fn same_at(&self, shard: &Shard, place: LogPosition) -> io::Result<bool> {
-        let mut line = connection::connect(self.master, self.settings.credentials.as_ref()).await?;
-        let hello = Hello {
+    /// Whether the master's log is identical up to this position.
+    async fn matches_at(&self, shard: &Shard, point: LogPosition) -> io::Result<bool> {
+        let mut conn = connection::connect(self.master, self.settings.credentials.as_ref()).await?;
+        let handshake = Handshake {
             store_format: StoreIdentity::FORMAT,
             purpose: Purpose::Compare,
             shard: shard.id().get(),
             store_id: self.store_id,
-            end: place,
+            end: point,
             broker_id: u32::try_from(self.settings.broker_id()).unwrap_or(u32::MAX),
             ha_port: 0,
             learner: false,
-            takes_unverified: false,
+            accepts_unverified: false,
         };
-        let answer = connection::greet(&mut line, &hello).await?;
-        match answer.verdict {
-            Verdict::Welcome => Ok(true),
-            Verdict::Diverged => Ok(false),
-            Verdict::Refused | Verdict::Prove => Err(io::Error::other(answer.remark)),
+        let response = connection::exchange_handshake(&mut conn, &handshake).await?;
+        match response.status {
+            HandshakeStatus::Accepted => Ok(true),
+            HandshakeStatus::Diverged => Ok(false),
+            HandshakeStatus::Rejected | HandshakeStatus::AuthRequired => Err(io::Error::other(response.remark)),
         }
     }
 
-    /// The last of these places, which are in order, where both logs are the same.
-    async fn last_same(&self, shard: &Shard, places: &[LogPosition]) -> io::Result<Option<LogPosition>> {
-        // All below `low` are the same; from `high` on none is.
-        let (mut low, mut high) = (0, places.len());
+    /// The last of these sorted positions up to which both logs are identical.
+    async fn last_match(&self, shard: &Shard, points: &[LogPosition]) -> io::Result<Option<LogPosition>> {
+        // All positions below `low` match; none from `high` on does.
+        let (mut low, mut high) = (0, points.len());
         while low < high {
             let middle = low + (high - low) / 2;
-            let Some(place) = places.get(middle) else { break };
-            if self.same_at(shard, *place).await? {
+            let Some(point) = points.get(middle) else { break };
+            if self.matches_at(shard, *point).await? {
                 low = middle + 1;
             } else {
                 high = middle;
             }
         }
-        Ok(low.checked_sub(1).and_then(|last| places.get(last).copied()))
+        Ok(low.checked_sub(1).and_then(|last| points.get(last).copied()))
     }
 
-    /// Where this log must be cut to go on as the master's does; `None` if it need not be.
+    /// The position at which this log must be truncated to match the master's; `None` if it already matches.
     ///
     /// # Errors
-    /// A master that cannot be asked; or why it must not be cut.
-    pub async fn where_to_cut(&self, shard: &Shard) -> Result<Option<LogPosition>, NotTruncated> {
+    /// The master is unavailable, or truncation is not safe.
+    pub async fn truncation_point(&self, shard: &Shard) -> Result<Option<LogPosition>, NotTruncated> {
         let end = LogPosition {
             position: shard.committed_position(),
             chain: shard.log_end().chain,
         };
-        if end == LogPosition::default() || self.same_at(shard, end).await? {
+        if end == LogPosition::default() || self.matches_at(shard, end).await? {
             return Ok(None);
         }
         let mut coarse = Vec::new();
-        for place in shard.places_to_compare() {
-            if let Some(chain) = shard.chain_at(place).await.map_err(io::Error::other)? {
-                coarse.push(LogPosition { position: place, chain });
+        for point in shard.places_to_compare() {
+            if let Some(chain) = shard.chain_at(point).await.map_err(io::Error::other)? {
+                coarse.push(LogPosition { position: point, chain });
             }
         }
-        let Some(near) = self.last_same(shard, &coarse).await? else {
+        let Some(near) = self.last_match(shard, &coarse).await? else {
             return Err(self.conflict("it has nothing in common with the master's").await);
         };
-        let next = coarse.iter().find(|place| place.position > near.position);
-        let next = next.map_or(end.position, |place| place.position);
+        let next = coarse.iter().find(|point| point.position > near.position);
+        let next = next.map_or(end.position, |point| point.position);
         let fine = shard
             .batch_begins(near.position, next)
             .await
             .map_err(io::Error::other)?;
-        let at = self.last_same(shard, &fine).await?.unwrap_or(near);
+        let at = self.last_match(shard, &fine).await?.unwrap_or(near);
         self.check_truncation(shard, at.position).await?;
         assert!(
             (self.acknowledged..=end.position).contains(&at.position),
@@ -140,25 +140,27 @@ impl Comparison<'_> {
         let group = self
             .group
             .filter(|group| group.master_ha_address == self.master && group.master.is_some());
-        let group = group.ok_or_else(|| io::Error::other("the controllers do not name that broker as master"))?;
-        let persisted = LastWord::read(self.settings).await.map_err(io::Error::other)?;
+        let group = group.ok_or_else(|| io::Error::other("the controllers do not report that broker as master"))?;
+        let persisted = PersistedSyncState::read(self.settings)
+            .await
+            .map_err(io::Error::other)?;
         let log_epoch = i32::try_from(shard.epoch()).unwrap_or(i32::MAX);
         let trusted = persisted.check_truncation(group, log_epoch);
         match trusted {
             Ok(()) => Ok(()),
-            Err(cause) => Err(self.conflict(&cause).await),
+            Err(cause) => Err(self.conflict(&cause.to_string()).await),
         }
     }
 
-    /// The cause, and how to keep either log.
+    /// Builds the error from the cause and the instructions for keeping either log.
     async fn conflict(&self, cause: &str) -> NotTruncated {
         let config = &self.settings.config;
         let (name, id) = (&config.broker_name, self.settings.broker_id());
         let keep_own = if self.settings.enlisted.is_some() {
             let controller = known_controllers::current_controller(config).await;
             format!(
-                "run mqadmin cleanBrokerMetadata -a {controller} -bn {name} -l, wait until this broker has registered again, then \
-                 mqadmin electMaster -a {controller} -c {} -bn {name} -b {id}",
+                "run mqadmin cleanBrokerMetadata -a {controller} -bn {name} -l, wait until this broker has registered \
+                 again, then mqadmin electMaster -a {controller} -c {} -bn {name} -b {id}",
                 config.broker_cluster_name
             )
         } else {
@@ -171,8 +173,9 @@ impl Comparison<'_> {
             .map(|path| format!("mv {0} {0}.diverged", path.display()))
             .collect();
         NotTruncated::Conflict(format!(
-            "{cause}; all data is kept and replication has stopped; fix: to keep this broker's log, stop the master at {}, move its \
-             store aside and {keep_own}; to keep the master's, stop this broker, run {} and start it again",
+            "{cause}; all data is kept and replication has stopped; fix: to keep this broker's log, stop the master at \
+             {}, move its store aside and {keep_own}; to keep the master's, stop this broker, run {} and start it \
+             again",
             self.master,
             moves.join(" && ")
         ))

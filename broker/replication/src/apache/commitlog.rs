@@ -1,0 +1,439 @@
+//! Replicates an Apache master's commitlog: routes each record to the home shard of its queue, and acknowledges a
+//! position when all shards have committed it.
+//!
+//! Runs on core 0. Each shard stores its position in the master's log together with the records
+//! ([`engine::Shard::source_position`]). Replication resumes at the lowest of these positions, and skips the records
+//! that a shard already has. There is no other state.
+
+use crate::apache::ha::{self, Incoming};
+use crate::apache::{Error, empty_queues, losses, runtime_info};
+use crate::connection;
+use crate::replica::Replica;
+use bytes::Bytes;
+use engine::{AppendError, BatchId, ImportError};
+use protocol::message::commitlog::without_property_crc;
+use protocol::message::light_copies::light_copies;
+use protocol::message::record::RecordView;
+use protocol::message::sys_flag;
+use protocol::model::{QueueId, ShardId};
+use remoting::{NoRequests, RpcClient};
+use runtime::sync::{Either, Notify, race};
+use runtime::{Instant, TcpStream};
+use shard::context::PerCore;
+use shard::control::Control;
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::io;
+use std::ops::Range;
+use std::rc::Rc;
+use std::time::Duration;
+
+const RETRY_DELAY: Duration = Duration::from_secs(1);
+/// Delay before retrying an append that failed because the store is busy or the disk is full.
+const BUSY_DELAY: Duration = Duration::from_millis(1);
+/// haSendHeartbeatInterval: how often an idle slave reports to the master.
+const REPORT_INTERVAL: Duration = Duration::from_secs(5);
+/// How often progress is logged while catching up.
+const PROGRESS_LOG_INTERVAL: Duration = Duration::from_secs(10);
+
+/// One shard's share of a range of the master's log.
+struct Part {
+    shard: ShardId,
+    /// The range, excluding the positions that the shard already has.
+    positions: Range<u64>,
+    /// In log order.
+    records: Vec<Bytes>,
+}
+
+/// Replicates the master until the broker stops.
+pub async fn replicate(replica: Rc<Replica>) {
+    let rpc = RpcClient::new(replica.connections.clone(), Rc::new(NoRequests));
+    // The first name server registration returns the master's address.
+    for _try in 0..25 {
+        if replica.master_broker_address().is_some() {
+            break;
+        }
+        runtime::sleep(RETRY_DELAY / 10).await;
+    }
+    let mut last_logged = String::new();
+    while !is_stopping(&replica) {
+        if let Err(problem) = run_connection(&replica, &rpc).await.map_err(|error| error.to_string())
+            && problem != last_logged
+        {
+            // Log a repeated error only once.
+            tracing::warn!(problem, "failed to replicate the Apache master; will retry");
+            last_logged = problem;
+        }
+        runtime::sleep(RETRY_DELAY).await;
+    }
+}
+
+fn is_stopping(replica: &Replica) -> bool {
+    replica.own_shards().any(|shard| shard.engine.is_stopping())
+}
+
+async fn run_connection(replica: &Rc<Replica>, rpc: &RpcClient) -> Result<(), Error> {
+    let address = replica.master_ha_address().ok_or(Error::MasterUnknown)?;
+    let master = replica.master_broker_address().ok_or(Error::MasterUnknown)?;
+    // Fetch the metadata first: an operator may stop the master as soon as the log has caught up.
+    if let Some(control) = replica.local::<Control>() {
+        super::tables::sync_once(replica, &control, rpc, &master).await?;
+    }
+    let bounds = Bounds::of(rpc, &master).await?;
+    let positions = positions(replica).await?;
+    let begin = start_position(&positions, bounds)?;
+    let log_has_gap = positions.iter().any(|(_shard, at)| at.unwrap_or(0) < bounds.min);
+    losses::check_master(replica, rpc, &master, log_has_gap).await?;
+    record_start(replica, &positions, begin).await?;
+    let stream = connection::open(&address).await.map_err(Error::Connection)?;
+    tracing::info!(master, begin, end = bounds.max, "replicating the Apache master");
+    let replicator = Replicator {
+        replica: Rc::clone(replica),
+        initial_positions: positions
+            .iter()
+            .map(|(shard, at)| (*shard, at.unwrap_or(0).max(begin)))
+            .collect(),
+        acknowledged: Rc::new(Acknowledged {
+            position: Cell::new(begin),
+            changed: Notify::new(),
+            grown: Notify::new(),
+        }),
+        progress_log: RefCell::new(ProgressLog::new(bounds.max)),
+    };
+    let working = race(replicator.receive(&stream, begin), replicator.report(&stream));
+    let restore_queues = async {
+        while let Err(problem) =
+            empty_queues::restore_end_offsets(replica, rpc, &master, &replicator.acknowledged, bounds.max).await
+        {
+            tracing::warn!(%problem, "failed to fetch the end offsets of empty queues; will retry");
+            runtime::sleep(RETRY_DELAY).await;
+        }
+        std::future::pending::<()>().await;
+    };
+    match race(working, restore_queues).await {
+        Either::First(Either::First(ended)) => ended,
+        Either::First(Either::Second(ended)) => ended.map_err(|source| Error::Report { address, source }),
+        Either::Second(()) => Ok(()),
+    }
+}
+
+/// The minimum and maximum offsets of the master's commitlog.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Bounds {
+    min: u64,
+    pub(super) max: u64,
+}
+
+impl Bounds {
+    pub(super) async fn of(rpc: &RpcClient, master: &str) -> Result<Bounds, Error> {
+        let info = runtime_info(rpc, master).await?;
+        let offset = |key: &'static str| {
+            let text = info.table.get(key).map_or("", String::as_str);
+            // An empty log may report -1.
+            let number = text.parse::<i64>().map(|number| u64::try_from(number).unwrap_or(0));
+            number.map_err(|_invalid| Error::InvalidOffset {
+                master: master.to_owned(),
+                key,
+                value: text.to_owned(),
+            })
+        };
+        Ok(Bounds {
+            min: offset("commitLogMinOffset")?,
+            max: offset("commitLogMaxOffset")?,
+        })
+    }
+}
+
+/// Each shard's position in the master's log, once its pending appends are committed.
+async fn positions(replica: &Replica) -> Result<Vec<(ShardId, Option<u64>)>, Error> {
+    let per_core = replica.call_all(|replica| async move {
+        let mut found = Vec::new();
+        for shard in replica.own_shards() {
+            let end = shard.engine.log_end().position;
+            while shard.engine.committed_position() < end {
+                if shard.engine.is_stopping() {
+                    return None;
+                }
+                shard.engine.grown_beyond(shard.engine.committed_position()).await;
+            }
+            found.push((shard.id, shard.engine.source_position()));
+        }
+        Some(found)
+    });
+    let found: Option<Vec<_>> = per_core.await.into_iter().collect();
+    Ok(found.ok_or(Error::StoreClosed)?.into_iter().flatten().collect())
+}
+
+/// The position at which replication starts.
+fn start_position(positions: &[(ShardId, Option<u64>)], bounds: Bounds) -> Result<u64, Error> {
+    let highest = positions.iter().filter_map(|(_shard, at)| *at).max();
+    if let Some(highest) = highest.filter(|highest| *highest > bounds.max) {
+        return Err(Error::LogTooShort {
+            end: bounds.max,
+            replicated: highest,
+        });
+    }
+    let lowest = positions.iter().map(|(_shard, at)| at.unwrap_or(0)).min().unwrap_or(0);
+    if highest.is_some() && lowest < bounds.min {
+        tracing::error!(
+            from = lowest,
+            to = bounds.min,
+            "the master deleted a part of its log before it was replicated; those messages are missing here"
+        );
+    }
+    Ok(lowest.max(bounds.min))
+}
+
+/// Records the start position in the shards that have not reached it, so that a restart resumes from there.
+async fn record_start(replica: &Rc<Replica>, positions: &[(ShardId, Option<u64>)], begin: u64) -> Result<(), Error> {
+    let behind = positions.iter().filter(|(_shard, at)| at.is_none_or(|at| at < begin));
+    let parts = behind.map(|(shard, at)| Part {
+        shard: *shard,
+        positions: at.unwrap_or(0)..begin,
+        records: Vec::new(),
+    });
+    let batches = append_parts(replica, parts.collect()).await?;
+    await_commits(replica, batches).await
+}
+
+/// The position up to which all shards have committed the master's log.
+pub(super) struct Acknowledged {
+    position: Cell<u64>,
+    /// Wakes the task that reports to the master.
+    changed: Notify,
+    /// Wakes all other waiters.
+    grown: Notify,
+}
+
+impl Acknowledged {
+    /// Waits until all shards have committed the master's log up to `position`.
+    pub(super) async fn reached(&self, position: u64) {
+        loop {
+            let grown = self.grown.notified();
+            if self.position.get() >= position {
+                return;
+            }
+            grown.await;
+        }
+    }
+}
+
+struct Replicator {
+    replica: Rc<Replica>,
+    /// Each shard's position when the connection was opened. Records below it are skipped.
+    initial_positions: BTreeMap<ShardId, u64>,
+    acknowledged: Rc<Acknowledged>,
+    progress_log: RefCell<ProgressLog>,
+}
+
+impl Replicator {
+    async fn receive(&self, stream: &TcpStream, begin: u64) -> Result<(), Error> {
+        let mut incoming = Incoming::new(begin);
+        let mut from = begin;
+        loop {
+            incoming.read(stream).await.map_err(Error::Connection)?;
+            let mut records: BTreeMap<ShardId, Vec<Bytes>> = BTreeMap::new();
+            while let Some((position, bytes)) = incoming.log.next_record()? {
+                self.route_record(position, bytes, &mut records)?;
+            }
+            let to = incoming.log.position();
+            if to == from {
+                continue;
+            }
+            let new = self.initial_positions.iter().filter(|(_shard, has)| **has < to);
+            let parts = new.map(|(shard, has)| Part {
+                shard: *shard,
+                positions: from.max(*has)..to,
+                records: records.remove(shard).unwrap_or_default(),
+            });
+            let batches = append_parts(&self.replica, parts.collect()).await?;
+            self.acknowledge_when_committed(batches, to);
+            self.progress_log.borrow_mut().update(to);
+            from = to;
+        }
+    }
+
+    /// Routes a record to the home shard of its queue, and its LMQ copies to theirs.
+    fn route_record(
+        &self,
+        position: u64,
+        bytes: Bytes,
+        records: &mut BTreeMap<ShardId, Vec<Bytes>>,
+    ) -> Result<(), Error> {
+        let invalid = |source| Error::InvalidRecord { position, source };
+        let view = RecordView::decode(&bytes).map_err(invalid)?;
+        if view.sys_flag & (sys_flag::INNER_BATCH | sys_flag::NEED_UNWRAP) != 0 {
+            tracing::error!(
+                topic = view.topic,
+                queue_id = view.queue_id.get(),
+                position,
+                "skipped an inner batch or a multi-queue message: this broker does not support such queues"
+            );
+            return Ok(());
+        }
+        if let Err(error) = view.check_body() {
+            tracing::error!(
+                topic = view.topic, position, %error,
+                "a message in the master's log is corrupt; replicating it unchanged"
+            );
+        }
+        let mut route_to = |home: ShardId, record: Bytes| {
+            if position >= self.initial_positions.get(&home).copied().unwrap_or(0) {
+                records.entry(home).or_default().push(record);
+            }
+        };
+        let home = self.replica.map.home(view.topic, view.queue_id);
+        for copy in light_copies(&view).map_err(invalid)? {
+            let topic = RecordView::decode(&copy).map_err(invalid)?.topic;
+            route_to(self.replica.map.home(topic, QueueId::ZERO), copy.clone());
+        }
+        let stripped = without_property_crc(&view).map_err(invalid)?;
+        route_to(home, stripped.unwrap_or(bytes));
+        Ok(())
+    }
+
+    fn acknowledge_when_committed(&self, batches: Vec<(ShardId, BatchId)>, to: u64) {
+        let (replica, acknowledged) = (Rc::clone(&self.replica), Rc::clone(&self.acknowledged));
+        runtime::spawn(async move {
+            match await_commits(&replica, batches).await {
+                Ok(()) => {
+                    // A shard commits in order, but the waiting tasks may wake in any order.
+                    acknowledged.position.set(acknowledged.position.get().max(to));
+                    acknowledged.changed.notify_one();
+                    acknowledged.grown.notify_waiters();
+                }
+                Err(problem) => tracing::error!(%problem, "failed to store records from the Apache master"),
+            }
+        });
+    }
+
+    async fn report(&self, stream: &TcpStream) -> io::Result<()> {
+        loop {
+            ha::report(stream, self.acknowledged.position.get()).await?;
+            let _whichever = runtime::timeout(REPORT_INTERVAL, self.acknowledged.changed.notified()).await;
+        }
+    }
+}
+
+/// Appends each part on the core of its shard.
+async fn append_parts(replica: &Rc<Replica>, parts: Vec<Part>) -> Result<Vec<(ShardId, BatchId)>, Error> {
+    let mut by_core: BTreeMap<usize, Vec<Part>> = BTreeMap::new();
+    for part in parts {
+        by_core.entry(replica.map.core_of(part.shard)).or_default().push(part);
+    }
+    let mut batches = Vec::new();
+    for (other, parts) in by_core {
+        let appended = replica.call(other, move |replica| async move { append(&replica, &parts).await });
+        batches.extend(appended.await.ok_or(Error::Stopping)??);
+    }
+    Ok(batches)
+}
+
+async fn append(replica: &Replica, parts: &[Part]) -> Result<Vec<(ShardId, BatchId)>, Error> {
+    let mut batches = Vec::new();
+    for part in parts {
+        let shard = replica.shard(part.shard).ok_or(Error::WrongCore)?;
+        let records: Vec<&[u8]> = part.records.iter().map(|record| &record[..]).collect();
+        let done = loop {
+            match shard.engine.append_imported(&records, part.positions.clone()) {
+                Err(ImportError::Refused(AppendError::Busy { .. } | AppendError::DiskFull { .. })) => {
+                    runtime::sleep(BUSY_DELAY).await;
+                }
+                other => break other?,
+            }
+        };
+        if done.missing > 0 || done.passed > 0 {
+            tracing::warn!(
+                shard = part.shard.get(),
+                missing = done.missing,
+                left_out = done.passed,
+                "the master's log has gaps in its queues, or duplicate queue offsets, which were skipped"
+            );
+        }
+        batches.push((part.shard, done.batch));
+    }
+    Ok(batches)
+}
+
+async fn await_commits(replica: &Replica, batches: Vec<(ShardId, BatchId)>) -> Result<(), Error> {
+    let mut by_core: BTreeMap<usize, Vec<(ShardId, BatchId)>> = BTreeMap::new();
+    for batch in batches {
+        by_core.entry(replica.map.core_of(batch.0)).or_default().push(batch);
+    }
+    for (other, batches) in by_core {
+        let committed = replica.call(other, move |replica| async move {
+            for (id, batch) in batches {
+                let shard = replica.shard(id).ok_or(Error::WrongCore)?;
+                shard.engine.committed(batch).await?;
+            }
+            Ok::<(), Error>(())
+        });
+        committed.await.ok_or(Error::Stopping)??;
+    }
+    Ok(())
+}
+
+/// Logs the progress of the initial catch-up.
+struct ProgressLog {
+    /// The end of the master's log when the connection was opened.
+    target: u64,
+    caught_up: bool,
+    last: Instant,
+}
+
+impl ProgressLog {
+    fn new(target: u64) -> ProgressLog {
+        ProgressLog {
+            target,
+            caught_up: false,
+            last: Instant::now(),
+        }
+    }
+
+    fn update(&mut self, position: u64) {
+        if self.caught_up {
+            return;
+        }
+        if position >= self.target {
+            self.caught_up = true;
+            tracing::info!(
+                position,
+                "caught up with the Apache master's log as of the start of replication"
+            );
+        } else if self.last.elapsed() >= PROGRESS_LOG_INTERVAL {
+            self.last = Instant::now();
+            tracing::info!(position, target = self.target, "replicating the Apache master");
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn at(positions: &[Option<u64>], min: u64, max: u64) -> Result<u64, String> {
+        let positions: Vec<_> = (0..)
+            .map(|id| ShardId::new(id).unwrap())
+            .zip(positions.iter().copied())
+            .collect();
+        start_position(&positions, Bounds { min, max }).map_err(|error| error.to_string())
+    }
+
+    #[test]
+    fn replication_starts_at_the_lowest_shard_position_within_the_masters_log() {
+        assert_eq!(at(&[None, None], 0, 100), Ok(0));
+        assert_eq!(at(&[None, None], 50, 100), Ok(50));
+        assert_eq!(at(&[Some(70), Some(60)], 50, 100), Ok(60));
+        // A crash occurred before the second shard recorded its start position.
+        assert_eq!(at(&[Some(50), None], 50, 100), Ok(50));
+        // The master's retention overtook replication.
+        assert_eq!(at(&[Some(70), Some(60)], 65, 100), Ok(65));
+    }
+
+    #[test]
+    fn a_master_whose_log_is_shorter_than_the_replica_is_refused() {
+        assert_eq!(at(&[Some(100), Some(90)], 0, 100), Ok(90));
+        let refused = at(&[Some(101), Some(90)], 0, 100).unwrap_err();
+        assert!(refused.contains("ends at 100, before 101"), "{refused}");
+    }
+}

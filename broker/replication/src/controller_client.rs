@@ -1,0 +1,229 @@
+//! The broker's client for the controllers. It finds the leader by following redirects, or by trying each controller.
+
+use crate::known_controllers::{KnownControllers, is_reachable};
+use bytes::Bytes;
+use config::BrokerConfig;
+use protocol::body::controller::SyncStateSet;
+use protocol::body::{BodyError, from_slice};
+use protocol::frame::Frame;
+use protocol::header::controller::{ControllerMetadataResponse, GroupRequest, GroupStateHeader};
+use protocol::header::{Header, HeaderError};
+use protocol::header_writer::HeaderWriter;
+use protocol::request_code::RequestCode;
+use protocol::response_code::ResponseCode;
+use remoting::{RequestError, RpcClient};
+use runtime::Instant;
+use std::cell::RefCell;
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+/// Timeout of a request to one controller. A state change must reach the disks of a majority.
+const REQUEST_TIMEOUT: Duration = Duration::from_millis(800);
+/// Timeout for a controller that has just timed out. The others name it as leader until they elect a new one, which
+/// then gives the brokers less than [`REQUEST_TIMEOUT`] to send a heartbeat.
+const SHORT_TIMEOUT: Duration = Duration::from_millis(150);
+/// How long the shorter timeout applies. The controllers have elected a new leader by then.
+const SHORT_TIMEOUT_PERIOD: Duration = Duration::from_secs(2);
+
+/// Sends requests to the leader of the controllers.
+#[derive(Debug)]
+pub(crate) struct ControllerClient {
+    known: KnownControllers,
+    rpc: RpcClient,
+    /// The controller that responded last, or the leader that another one has named since.
+    leader: RefCell<Option<String>>,
+    /// The controller that last reported the peer list.
+    peers_source: RefCell<Option<String>>,
+    /// The controller that last timed out, and when.
+    timed_out: RefCell<Option<(String, Instant)>>,
+}
+
+/// A failed request to the controllers.
+#[derive(Debug, thiserror::Error)]
+pub enum ControllerError {
+    #[error("controllerAddr is empty")]
+    NotConfigured,
+    /// No leader was found, and the last controller that was tried did not respond.
+    #[error("controller {address}: {source}")]
+    Unreachable { address: String, source: RequestError },
+    /// No leader was found, and the last controller that was tried is not the leader.
+    #[error("{remark}")]
+    NotLeader { remark: String },
+    /// The leader rejected the request.
+    #[error("{remark}")]
+    Rejected { code: ResponseCode, remark: String },
+    #[error("failed to parse a controller's response: {0}")]
+    InvalidHeader(#[from] HeaderError),
+    #[error("failed to parse a controller's response: {0}")]
+    InvalidBody(#[from] BodyError),
+}
+
+/// The state of a replica group, as the controllers report it.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct GroupState {
+    /// The master's broker id.
+    pub master: Option<i64>,
+    /// The master's address for clients.
+    pub master_address: String,
+    pub master_ha_address: String,
+    pub master_epoch: i32,
+    /// The SyncStateSet.
+    pub in_sync: BTreeSet<i64>,
+    /// Increases with each change of the SyncStateSet.
+    pub in_sync_epoch: i32,
+    /// Changes when the controllers recreate the group. Controllers of earlier releases leave it empty.
+    pub history: String,
+}
+
+impl GroupState {
+    /// Parses a response or a notification.
+    ///
+    /// # Errors
+    /// The header or the body is invalid.
+    pub fn read(frame: &Frame) -> Result<GroupState, ControllerError> {
+        let header = GroupStateHeader::decode(frame.ext())?;
+        let body: SyncStateSet = from_slice(frame.body())?;
+        Ok(GroupState {
+            master: header.master_broker_id.filter(|id| *id > 0),
+            master_address: header.master_address.unwrap_or_default(),
+            master_ha_address: header.master_ha_address.unwrap_or_default(),
+            master_epoch: header.master_epoch.unwrap_or(0),
+            in_sync: body.sync_state_set,
+            in_sync_epoch: body.sync_state_set_epoch,
+            history: header.group_history.unwrap_or_default(),
+        })
+    }
+
+    /// The epochs of the master and the SyncStateSet. A newer state compares greater.
+    #[must_use]
+    pub fn epochs(&self) -> (i32, i32) {
+        (self.master_epoch, self.in_sync_epoch)
+    }
+}
+
+impl ControllerClient {
+    /// Creates a client for the configured controllers and the peers that they reported earlier.
+    pub(crate) async fn new(config: &BrokerConfig, rpc: RpcClient) -> ControllerClient {
+        ControllerClient {
+            known: KnownControllers::read(config).await,
+            rpc,
+            leader: RefCell::default(),
+            peers_source: RefCell::default(),
+            timed_out: RefCell::default(),
+        }
+    }
+
+    /// Sends a request to the leader.
+    ///
+    /// # Errors
+    /// No leader was found, or the leader rejected the request.
+    pub(crate) async fn request(
+        &self,
+        code: RequestCode,
+        header: impl Fn(&mut HeaderWriter<'_>),
+        body: Bytes,
+    ) -> Result<Frame, ControllerError> {
+        let mut last_error = ControllerError::NotConfigured;
+        let mut tried = Vec::new();
+        while let Some(address) = self.next(&tried) {
+            match self.invoke(&address, code, &header, body.clone()).await {
+                Ok(frame) if frame.response_code() == ResponseCode::CONTROLLER_NOT_LEADER => {
+                    last_error = ControllerError::NotLeader {
+                        remark: frame.remark().unwrap_or_default().into_owned(),
+                    };
+                    let leader = self.fetch_peers(&address).await;
+                    self.leader.replace(leader);
+                }
+                Ok(frame) => {
+                    self.leader.replace(Some(address.clone()));
+                    if let Some(peers) = frame.ext().get("peers") {
+                        self.known.learn(&address, &peers.to_cow());
+                    } else if self.peers_source.borrow().as_ref() != Some(&address) {
+                        let _itself = self.fetch_peers(&address).await;
+                    }
+                    if frame.response_code() == ResponseCode::SUCCESS {
+                        return Ok(frame);
+                    }
+                    return Err(ControllerError::Rejected {
+                        code: frame.response_code(),
+                        remark: frame.remark().unwrap_or_default().into_owned(),
+                    });
+                }
+                Err(source) => {
+                    // The connection may be stalled, so the next request opens a new one.
+                    self.rpc.disconnect(&address);
+                    last_error = ControllerError::Unreachable {
+                        address: address.clone(),
+                        source,
+                    };
+                }
+            }
+            tried.push(address);
+        }
+        Err(last_error)
+    }
+
+    async fn invoke(
+        &self,
+        address: &str,
+        code: RequestCode,
+        header: &dyn Fn(&mut HeaderWriter<'_>),
+        body: Bytes,
+    ) -> Result<Frame, RequestError> {
+        let is_recent =
+            |(timed_out, at): &(String, Instant)| timed_out == address && at.elapsed() < SHORT_TIMEOUT_PERIOD;
+        let timed_out_recently = self.timed_out.borrow().as_ref().is_some_and(is_recent);
+        let limit = if timed_out_recently {
+            SHORT_TIMEOUT
+        } else {
+            REQUEST_TIMEOUT
+        };
+        let response = self.rpc.invoke(address, code, header, body, limit).await;
+        match response {
+            Err(RequestError::TimedOut { .. }) if !timed_out_recently => {
+                *self.timed_out.borrow_mut() = Some((address.to_owned(), Instant::now()));
+            }
+            Ok(_) if timed_out_recently => *self.timed_out.borrow_mut() = None,
+            _ => {}
+        }
+        response
+    }
+
+    /// The next controller to try.
+    fn next(&self, tried: &[String]) -> Option<String> {
+        let first = self.leader.borrow().clone();
+        let mut all = first.into_iter().chain(self.known.all());
+        all.find(|address| !tried.contains(address))
+    }
+
+    /// Fetches the peer list from a controller, and returns the leader that it knows.
+    async fn fetch_peers(&self, address: &str) -> Option<String> {
+        let code = RequestCode::CONTROLLER_GET_METADATA_INFO;
+        let response = self
+            .rpc
+            .invoke(address, code, |_none| {}, Bytes::new(), REQUEST_TIMEOUT)
+            .await;
+        let metadata = ControllerMetadataResponse::decode(response.ok()?.ext()).ok()?;
+        self.known.learn(address, &metadata.peers.unwrap_or_default());
+        self.peers_source.replace(Some(address.to_owned()));
+        let leader = metadata.controller_leader_address;
+        leader.filter(|leader| is_reachable(address, leader))
+    }
+
+    /// Fetches the state of a replica group.
+    ///
+    /// # Errors
+    /// The request fails, or the response is invalid.
+    pub(crate) async fn group(&self, cluster_name: &str, broker_name: &str) -> Result<GroupState, ControllerError> {
+        let header = GroupRequest {
+            cluster_name: cluster_name.to_owned(),
+            broker_name: broker_name.to_owned(),
+        };
+        let response = self.request(
+            RequestCode::CONTROLLER_GET_REPLICA_INFO,
+            |out| header.encode(out),
+            Bytes::new(),
+        );
+        GroupState::read(&response.await?)
+    }
+}

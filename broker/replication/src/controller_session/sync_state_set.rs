@@ -1,0 +1,264 @@
+//! The master's maintenance of the SyncStateSet: the replicas that have all acknowledged messages.
+//!
+//! A slave that disconnects or lags is removed by a change that the controllers commit; until then, sends wait for it.
+//! A slave that has caught up is added in three steps: sends start to wait for it, the master verifies that it has
+//! everything committed earlier, and then proposes the change. Every member of the controllers' set therefore has all
+//! acknowledged messages at all times.
+//!
+//! A master that is handing over never shrinks the set. Its slaves disconnect or lag only because it has nothing to
+//! send, and they are the candidates for the election.
+
+use crate::controller_client::{ControllerError, GroupState};
+use crate::controller_session::ControllerSession;
+use crate::replica::Replica;
+use bytes::Bytes;
+use protocol::body::controller::SyncStateSet;
+use protocol::body::to_java_json;
+use protocol::header::Header;
+use protocol::header::controller::AlterSyncStateSetRequest;
+use protocol::request_code::RequestCode;
+use runtime::Instant;
+use runtime::planted::{self, Bug};
+use shard::context::{PerCore, Role};
+use shard::core_shard::CoreShard;
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+use std::time::Duration;
+
+/// How often the slaves' progress is checked when none connects or disconnects.
+const CHECK_INTERVAL: Duration = Duration::from_millis(250);
+/// A slave lags if, for this long, it has not reached the position that was committed at the previous check.
+const LAG_MAX: Duration = Duration::from_millis(1500);
+/// How long sends may wait for a slave that is about to join the set.
+const JOIN_TIMEOUT: Duration = Duration::from_secs(1);
+/// Delay before a change is proposed again.
+const RETRY_DELAY: Duration = Duration::from_millis(100);
+
+/// The progress of the master and its slaves in one shard.
+#[derive(Clone, Debug)]
+struct ShardProgress {
+    shard: u8,
+    committed: u64,
+    /// The committed position of each slave, by broker id.
+    slaves: BTreeMap<i64, u64>,
+}
+
+fn shard_progress(replica: &Replica) -> Vec<ShardProgress> {
+    let of = |shard: &Rc<CoreShard>| ShardProgress {
+        shard: shard.id.get(),
+        committed: shard.engine.committed_position(),
+        slaves: shard
+            .followers
+            .list()
+            .iter()
+            .filter(|slave| !slave.learner)
+            .map(|slave| (i64::from(slave.broker_id), slave.progress.committed))
+            .collect(),
+    };
+    replica.own_shards().map(of).collect()
+}
+
+/// Tracks which slaves keep up, from periodic samples.
+#[derive(Debug, Default)]
+struct LagTracker {
+    /// The committed position at the previous sample, by shard.
+    before: BTreeMap<u8, u64>,
+    /// When each slave last reached those positions.
+    last_caught_up: BTreeMap<i64, Instant>,
+}
+
+impl LagTracker {
+    /// Takes a sample, and returns the slaves that replicate every shard and do not lag.
+    fn sample(&mut self, shards: &[ShardProgress], now: Instant) -> BTreeSet<i64> {
+        let mut connected: Option<BTreeSet<i64>> = None;
+        for shard in shards {
+            let here: BTreeSet<i64> = shard.slaves.keys().copied().collect();
+            connected = Some(match connected {
+                None => here,
+                Some(before) => before.intersection(&here).copied().collect(),
+            });
+        }
+        let connected = connected.unwrap_or_default();
+        for id in &connected {
+            let has_all = shards.iter().all(|shard| {
+                let due = self.before.get(&shard.shard).copied().unwrap_or(shard.committed);
+                shard.slaves.get(id).is_some_and(|progress| *progress >= due)
+            });
+            if has_all {
+                self.last_caught_up.insert(*id, now);
+            }
+        }
+        self.last_caught_up.retain(|id, _at| connected.contains(id));
+        self.before = shards.iter().map(|shard| (shard.shard, shard.committed)).collect();
+        let keeps_up = |(id, at): (&i64, &Instant)| (now - *at < LAG_MAX).then_some(*id);
+        self.last_caught_up.iter().filter_map(keeps_up).collect()
+    }
+}
+
+impl ControllerSession {
+    async fn shard_progress(&self) -> Vec<ShardProgress> {
+        let shards = self.replica.call_all(|replica| async move { shard_progress(&replica) });
+        shards.await.into_iter().flatten().collect()
+    }
+
+    /// Expands and shrinks the SyncStateSet while this broker is master.
+    pub(super) async fn maintain_sync_state_set(self: Rc<Self>) {
+        let mut tracker = LagTracker::default();
+        loop {
+            let _whichever = runtime::timeout(CHECK_INTERVAL, self.replica.slaves_changed.notified()).await;
+            if self.replica.role() == Role::Slave {
+                tracker = LagTracker::default();
+                continue;
+            }
+            let caught_up = tracker.sample(&self.shard_progress().await, Instant::now());
+            // Check health after sampling the slaves, so that a local failure that made them disconnect is visible.
+            let hands_over = self.hands_over(&self.health().await);
+            let (own, now) = (self.own_id(), self.known.borrow().in_sync.clone());
+            let remaining: BTreeSet<i64> = now
+                .iter()
+                .copied()
+                .filter(|id| *id == own || caught_up.contains(id))
+                .collect();
+            if self.has_open_proposal() {
+                // Sends wait for all members of the open proposal until this one withdraws it.
+                self.propose(now).await;
+                continue;
+            }
+            if remaining != now && !hands_over {
+                self.propose(remaining).await;
+                continue;
+            }
+            let mut with_new = now.clone();
+            with_new.extend(&caught_up);
+            if with_new != now {
+                self.expand(with_new).await;
+            }
+        }
+    }
+
+    /// Adds slaves to the SyncStateSet.
+    async fn expand(&self, in_sync: BTreeSet<i64>) {
+        *self.proposed.borrow_mut() = Some(in_sync.clone());
+        // From now on, no message is acknowledged before the new members have it.
+        self.publish_sync_state_set().await;
+        let due = self.shard_progress().await;
+        let others = in_sync.iter().filter(|id| **id != self.own_id());
+        let others: Vec<i64> = others.copied().collect();
+        let all_caught_up = async {
+            loop {
+                let shards = self.shard_progress().await;
+                let has_all = |id: &i64| {
+                    let mut pairs = due.iter().zip(&shards);
+                    pairs.all(|(due, now)| now.slaves.get(id).is_some_and(|progress| *progress >= due.committed))
+                };
+                if others.iter().all(has_all) {
+                    return;
+                }
+                runtime::sleep(Duration::from_millis(5)).await;
+            }
+        };
+        if planted::is(Bug::ComesInEarly) || runtime::timeout(JOIN_TIMEOUT, all_caught_up).await.is_ok() {
+            self.propose(in_sync).await;
+        } else {
+            // The change was never proposed, so the controllers cannot rely on the new members.
+            *self.proposed.borrow_mut() = None;
+            self.publish_sync_state_set().await;
+        }
+    }
+
+    /// Proposes a SyncStateSet to the controllers. Both sets apply until they accept or reject it.
+    async fn propose(&self, in_sync: BTreeSet<i64>) {
+        assert!(
+            self.replica.role() != Role::Slave,
+            "only a master changes the SyncStateSet"
+        );
+        *self.proposed.borrow_mut() = Some(in_sync.clone());
+        // Persist the new members before they become eligible for election.
+        if !in_sync.is_subset(&self.known.borrow().in_sync) && !self.persist().await {
+            *self.proposed.borrow_mut() = None;
+            return self.publish_sync_state_set().await;
+        }
+        let (master_epoch, in_sync_epoch) = self.known.borrow().epochs();
+        let header = AlterSyncStateSetRequest {
+            broker_name: self.replica.settings().config.broker_name.clone(),
+            master_broker_id: self.own_id(),
+            master_epoch,
+        };
+        let body = Bytes::from(to_java_json(&SyncStateSet {
+            sync_state_set: in_sync.clone(),
+            sync_state_set_epoch: in_sync_epoch,
+        }));
+        let code = RequestCode::CONTROLLER_ALTER_SYNC_STATE_SET;
+        let same_epoch = || self.known.borrow().master_epoch == master_epoch;
+        // A response may be lost, and repeating the change is harmless.
+        while same_epoch() {
+            match self
+                .controllers
+                .request(code, |out| header.encode(out), body.clone())
+                .await
+            {
+                Ok(_agreed) => {
+                    tracing::info!(?in_sync, "changed the SyncStateSet");
+                    break;
+                }
+                Err(ControllerError::Rejected { remark, .. }) => {
+                    tracing::info!(?in_sync, remark, "controller rejected the SyncStateSet change");
+                    break;
+                }
+                Err(_no_leader) => runtime::sleep(RETRY_DELAY).await,
+            }
+        }
+        // Read the resulting state instead of inferring it from the response.
+        while same_epoch() {
+            match self.fetch_group().await {
+                Some(state) => {
+                    if state.epochs() >= self.known.borrow().epochs() && state.master_epoch == master_epoch {
+                        *self.known.borrow_mut() = state;
+                    }
+                    break;
+                }
+                None => runtime::sleep(RETRY_DELAY).await,
+            }
+        }
+        *self.proposed.borrow_mut() = None;
+        self.publish_sync_state_set().await;
+    }
+
+    pub(super) async fn fetch_group(&self) -> Option<GroupState> {
+        let settings = self.replica.settings();
+        let config = &settings.config;
+        let state = self.controllers.group(&config.broker_cluster_name, &config.broker_name);
+        state.await.ok()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn samples(committed: u64, slaves: &[(i64, u64)]) -> Vec<ShardProgress> {
+        vec![ShardProgress {
+            shard: 0,
+            committed,
+            slaves: slaves.iter().copied().collect(),
+        }]
+    }
+
+    #[test]
+    fn a_slave_keeps_up_while_it_reaches_the_previously_committed_position() {
+        let simulation = runtime::sim::Simulation::new(1, runtime::sim::Options::default());
+        let start = simulation.now();
+        let at = |ms| start + Duration::from_millis(ms);
+        let mut tracker = LagTracker::default();
+        let both = BTreeSet::from([2, 3]);
+        assert_eq!(tracker.sample(&samples(10, &[(2, 10), (3, 10)]), at(0)), both);
+        // Slave 3 stalls while the master advances.
+        assert_eq!(tracker.sample(&samples(20, &[(2, 15), (3, 10)]), at(1000)), both);
+        assert_eq!(
+            tracker.sample(&samples(30, &[(2, 25), (3, 10)]), at(2600)),
+            BTreeSet::from([2])
+        );
+        // A disconnected slave is dropped immediately.
+        assert!(tracker.sample(&samples(30, &[(3, 10)]), at(2601)).is_empty());
+    }
+}

@@ -1,0 +1,473 @@
+//! The master's side of replication. Any core accepts a slave's connection and transfers it to the core of the shard.
+//! A slave serves its log in the same way, to a master that has lost its tail ([`crate::tail_recovery`]).
+
+use crate::replica::Replica;
+use crate::wire::{
+    DataFrame, HaConnection, Handshake, HandshakeResponse, HandshakeStatus, MasterPositions, Purpose, SlaveReport,
+};
+use crate::{gaps, queue_floors, slave_offsets};
+use bytes::Bytes;
+use engine::{LATER_META_KINDS, LogPosition, MetaRecord, ReadError, Renumbering, StoreIdentity};
+use protocol::model::ShardId;
+use runtime::planted::{self, Bug};
+use runtime::sync::{Notify, race};
+use runtime::{Detached, TcpListener};
+use shard::context::PerCore;
+use shard::core_shard::CoreShard;
+use shard::followers::Follower;
+use shard::map::CONTROL_CORE;
+use std::cell::Cell;
+use std::io;
+use std::net::SocketAddr;
+use std::rc::Rc;
+use std::time::Duration;
+
+/// Timeout for the handshake request of a new connection, and for its authentication.
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
+/// The approximate number of log bytes that are sent at a time.
+const FRAME_BYTES: usize = 256 << 10;
+/// The heartbeat interval of an idle connection. RocketMQ's haSendHeartbeatInterval.
+pub(crate) const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(5);
+/// A connection that receives nothing for this long is closed. RocketMQ's haHousekeepingInterval.
+pub(crate) const IDLE_TIMEOUT: Duration = Duration::from_secs(20);
+/// How soon an idle connection repeats the acknowledged position while it trails the data sent.
+const ACKNOWLEDGED_INTERVAL: Duration = Duration::from_millis(200);
+/// How long a broker that has not learned of its election yet keeps a slave waiting.
+const ELECTION_TIMEOUT: Duration = Duration::from_secs(1);
+/// Delay after a failed accept, for example when no file descriptors are left.
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
+
+/// Accepts slaves forever.
+pub async fn serve(replica: Rc<Replica>, listener: TcpListener, store: StoreIdentity) {
+    loop {
+        match listener.accept().await {
+            Ok((stream, peer)) => {
+                let (replica, conn) = (Rc::clone(&replica), HaConnection::new(stream));
+                runtime::spawn(async move {
+                    if let Err(error) = accept_slave(&replica, conn, peer, store).await {
+                        tracing::warn!(%peer, %error, "HA handshake failed; closing the connection");
+                    }
+                });
+            }
+            Err(error) => {
+                tracing::warn!(%error, "failed to accept a connection on the HA port; will retry");
+                runtime::sleep(ACCEPT_RETRY_DELAY).await;
+            }
+        }
+    }
+}
+
+async fn accept_slave(
+    replica: &Rc<Replica>,
+    mut conn: HaConnection,
+    peer: SocketAddr,
+    store: StoreIdentity,
+) -> io::Result<()> {
+    let handshake = runtime::timeout(HANDSHAKE_TIMEOUT, conn.read_handshake()).await;
+    let handshake = handshake.map_err(|_elapsed| io::Error::from(io::ErrorKind::TimedOut))??;
+    let known = runtime::timeout(HANDSHAKE_TIMEOUT, is_member(replica, &mut conn, store, peer)).await;
+    let known = known.map_err(|_elapsed| io::Error::from(io::ErrorKind::TimedOut))??;
+    let refusal = if !known {
+        tracing::warn!(target: "audit", %peer, "refused on the HA port: authentication failed");
+        let remark = "authentication failed: the credentials are not those of a server or super user of this cluster; \
+                      fix: set the same innerClientAuthenticationCredentials on both brokers";
+        Some((HandshakeStatus::Rejected, remark.to_owned()))
+    } else if handshake.purpose == Purpose::Describe {
+        Some((HandshakeStatus::Accepted, String::new()))
+    } else if handshake.store_id != store.store_id {
+        let remark = format!(
+            "this master's store is {:016x}, the slave's is {:016x}: they are different logs; fix: stop the broker \
+             whose log is to be discarded, move its store aside and start it again",
+            store.store_id, handshake.store_id
+        );
+        Some((HandshakeStatus::Rejected, remark))
+    } else if handshake.shard >= store.shards {
+        Some((
+            HandshakeStatus::Rejected,
+            format!(
+                "shard {} does not exist; the store has {} shards",
+                handshake.shard, store.shards
+            ),
+        ))
+    } else {
+        None
+    };
+    if let Some((status, remark)) = refusal {
+        let response = HandshakeResponse {
+            status,
+            store,
+            begin: LogPosition::default(),
+            remark,
+        };
+        return conn.send_response(&response).await;
+    }
+    let shard = ShardId::new(handshake.shard).unwrap_or(ShardId::ZERO);
+    let detached = conn.detach()?;
+    replica.run_on(replica.map.core_of(shard), move |home| {
+        let home = Rc::clone(home);
+        runtime::spawn(async move {
+            match serve_shard(&home, detached, &handshake, peer, store).await {
+                Ok(()) => tracing::info!(shard = handshake.shard, %peer, "slave disconnected"),
+                Err(error) => tracing::warn!(shard = handshake.shard, %peer, %error, "connection to a slave failed"),
+            }
+        });
+    });
+    Ok(())
+}
+
+/// Whether a slave may replicate the log: it needs the servers' secret, a super user's password, or an address on the
+/// global allow list.
+async fn is_member(
+    replica: &Replica,
+    conn: &mut HaConnection,
+    store: StoreIdentity,
+    peer: SocketAddr,
+) -> io::Result<bool> {
+    let guard = &replica.settings().guard;
+    if guard.is_open() || replica.tables.borrow().rights.trusts(peer.ip()) {
+        return Ok(true);
+    }
+    let nonce = runtime::rng::secure_token()?;
+    let (name, proof) = conn.challenge(store, &nonce).await?;
+    Ok(guard.is_member(&replica.tables.borrow().rights, &name, &proof, nonce.as_bytes()))
+}
+
+async fn serve_shard(
+    replica: &Rc<Replica>,
+    detached: Detached,
+    handshake: &Handshake,
+    peer: SocketAddr,
+    store: StoreIdentity,
+) -> io::Result<()> {
+    let mut conn = HaConnection::new(detached.attach()?);
+    let shard = ShardId::new(handshake.shard).and_then(|id| replica.shard(id)).cloned();
+    let shard = shard.ok_or_else(|| io::Error::other("the requested shard is not on this core"))?;
+    let begun = async {
+        check_elected(replica, handshake).await?;
+        let begin = start_position(&shard, handshake).await?;
+        if handshake.purpose != Purpose::Compare {
+            record_slave(replica, handshake, peer).await?;
+        }
+        Ok(begin)
+    };
+    let (status, begin, remark) = match begun.await {
+        Ok(begin) => (HandshakeStatus::Accepted, begin, String::new()),
+        Err((status, remark)) => (status, LogPosition::default(), remark),
+    };
+    let response = HandshakeResponse {
+        status,
+        store,
+        begin,
+        remark,
+    };
+    conn.send_response(&response).await?;
+    if handshake.purpose == Purpose::Compare {
+        return Ok(());
+    }
+    if status != HandshakeStatus::Accepted {
+        tracing::warn!(
+            shard = handshake.shard, broker_id = handshake.broker_id, %peer, remark = response.remark,
+            "rejected a slave"
+        );
+        return Ok(());
+    }
+    tracing::info!(
+        shard = handshake.shard, broker_id = handshake.broker_id, %peer, position = begin.position,
+        "slave started replicating"
+    );
+    // The batches that follow lack the topics, groups and offsets that were recorded in older segments.
+    let mut metadata = if begin == handshake.end && handshake.purpose == Purpose::Replicate {
+        Vec::new()
+    } else {
+        let mut snapshot = committed_snapshot(&shard).await?;
+        snapshot.extend(gaps::records(&shard.engine, begin.position).await?);
+        snapshot
+    };
+    metadata.extend(queue_floors::records(&shard.engine).await);
+    let mut renumbering = None;
+    if handshake.store_format < StoreIdentity::FORMAT {
+        // Release 6702b96 does not need these records, and supports only its own physical offsets.
+        metadata.retain(|record| record.kind < LATER_META_KINDS);
+        renumbering = Renumbering::between(store, handshake.store_format);
+    }
+    let name = shard
+        .followers
+        .add(Follower::new(handshake.broker_id, peer, begin.position).with_learner(handshake.learner));
+    notify_slaves_changed(replica);
+    let start = Start {
+        position: begin.position,
+        metadata,
+        // Renumbering computes new checksums, so it must only get verified bytes.
+        accepts_unverified: handshake.accepts_unverified && handshake.store_format >= StoreIdentity::FORMAT,
+        renumbering,
+    };
+    let ended = stream(&shard, &mut conn, start, name).await;
+    shard.followers.remove(name);
+    notify_slaves_changed(replica);
+    ended
+}
+
+/// With controllers, only an elected master's log is authoritative: a slave would truncate its own to match any other.
+async fn check_elected(replica: &Replica, handshake: &Handshake) -> Result<(), (HandshakeStatus, String)> {
+    let deadline = runtime::Instant::now() + ELECTION_TIMEOUT;
+    while replica.settings().enlisted.is_some() && replica.is_slave() {
+        if handshake.purpose == Purpose::Compare || runtime::Instant::now() >= deadline {
+            return Err((
+                HandshakeStatus::Rejected,
+                "this broker has not been elected master".to_owned(),
+            ));
+        }
+        runtime::sleep(Duration::from_millis(10)).await;
+    }
+    Ok(())
+}
+
+/// Triggers a check of the SyncStateSet after a slave connects or disconnects.
+fn notify_slaves_changed(replica: &Replica) {
+    if replica.in_sync().is_some() {
+        replica.run_on(CONTROL_CORE, |replica| replica.slaves_changed.notify_one());
+    }
+}
+
+/// Persists the slave's HA address, before any send is acknowledged on the basis of its progress.
+async fn record_slave(
+    replica: &Rc<Replica>,
+    handshake: &Handshake,
+    peer: SocketAddr,
+) -> Result<(), (HandshakeStatus, String)> {
+    let (broker_id, address) = (handshake.broker_id, SocketAddr::new(peer.ip(), handshake.ha_port));
+    if handshake.ha_port == 0 || replica.settings().enlisted.is_some() {
+        return Ok(());
+    }
+    let noted = replica.call(CONTROL_CORE, move |replica| async move {
+        replica.known_slaves.record(broker_id, address).await
+    });
+    match noted.await {
+        // A master with a full disk acknowledges nothing new, and its slave must still get the existing data.
+        Some(Err(error)) if error.kind() == io::ErrorKind::StorageFull => {
+            tracing::warn!(
+                broker_id, %address, %error,
+                "failed to record the slave; it will not be consulted after a power cut"
+            );
+            Ok(())
+        }
+        Some(Err(error)) => Err((
+            HandshakeStatus::Rejected,
+            format!("failed to record the slave's address: {error}"),
+        )),
+        Some(Ok(())) | None => Ok(()),
+    }
+}
+
+/// The position from which to stream batches to this slave, or the reason to reject it.
+async fn start_position(shard: &CoreShard, handshake: &Handshake) -> Result<LogPosition, (HandshakeStatus, String)> {
+    let end = handshake.end;
+    let refused = |remark: String| (HandshakeStatus::Rejected, remark);
+    let (min, confirmed) = shard.engine.log_bounds();
+    let chain = |position| shard.engine.chain_at(position);
+    let unreadable = |error: engine::ReadError| refused(format!("the master failed to read its log: {error}"));
+    let is_new = end == LogPosition::default();
+    if (is_new || end.position == min) && handshake.purpose != Purpose::Compare {
+        let known = if min == 0 {
+            Some(0)
+        } else {
+            chain(min).await.map_err(unreadable)?
+        };
+        match known {
+            // A new slave starts at the beginning of the log.
+            Some(chain) if is_new => return Ok(LogPosition { position: min, chain }),
+            Some(_chain) => {}
+            // The slave skips the corrupt first batch, and gets the checksum with the end of the gap.
+            None if shard.engine.behind_damage(min).await.is_some() => return Ok(LogPosition { position: min, ..end }),
+            None => return Err(refused(format!("the master's log is unreadable at its start, {min}"))),
+        }
+    }
+    if end.position < min {
+        return Err(refused(format!(
+            "this slave's log ends at {}, but the master's now starts at {min}: the range between them was deleted; \
+             fix: stop the slave, move its store aside and start it again to replicate the remaining log",
+            end.position
+        )));
+    }
+    let diverged = |remark| {
+        if planted::is(Bug::NeverToldApart) {
+            return refused(remark);
+        }
+        (HandshakeStatus::Diverged, remark)
+    };
+    if end.position > confirmed {
+        return Err(diverged(format!(
+            "this slave's log ends at {}, but the master's at {confirmed}: the slave has data that the master has lost",
+            end.position
+        )));
+    }
+    match chain(end.position).await.map_err(unreadable)? {
+        Some(chain) if chain == end.chain => Ok(end),
+        _ => Err(diverged(format!(
+            "this slave's log and the master's differ before position {}: they have diverged",
+            end.position
+        ))),
+    }
+}
+
+/// The numbers of a slave's last consumer offset report that was stored, and of the last one that was acknowledged.
+#[derive(Debug, Default)]
+struct OffsetAcks {
+    stored: Cell<u64>,
+    acknowledged: Cell<u64>,
+    changed: Notify,
+}
+
+impl OffsetAcks {
+    fn record(&self, number: u64) {
+        self.stored.set(number);
+        self.changed.notify_one();
+    }
+
+    fn next_ack(&self) -> Option<u64> {
+        let stored = self.stored.get();
+        (self.acknowledged.replace(stored) != stored).then_some(stored)
+    }
+}
+
+/// The initial state of the stream to a slave.
+struct Start {
+    /// The position of the first batch.
+    position: u64,
+    /// The records to send before the first batch.
+    metadata: Vec<MetaRecord>,
+    /// Set if the slave's store has another format and the slave cannot convert from this one.
+    renumbering: Option<Renumbering>,
+    /// The slave verifies the log itself, so the master need not read it during catch-up.
+    accepts_unverified: bool,
+}
+
+/// The shard's metadata, once the log has everything that it reflects. Otherwise this slave would keep state that the
+/// master and the other slaves lose if the master fails now.
+async fn committed_snapshot(shard: &CoreShard) -> io::Result<Vec<MetaRecord>> {
+    shard.log_consumer_offsets();
+    let snapshot = shard.snapshot();
+    if let Some(last) = shard.engine.log_end().position.checked_sub(1) {
+        shard.engine.grown_beyond(last).await;
+    }
+    match shard.engine.is_stopping() {
+        true => Err(io::Error::other(
+            "the shard is fenced or closing, so its metadata is not sent",
+        )),
+        false => Ok(snapshot),
+    }
+}
+
+async fn stream(shard: &CoreShard, conn: &mut HaConnection, start: Start, name: u64) -> io::Result<()> {
+    let (mut receiver, sender) = conn.split();
+    let offsets = OffsetAcks::default();
+    let positions = || MasterPositions {
+        acknowledged: shard.acknowledged_position(),
+        committed: shard.engine.committed_position(),
+    };
+    let send = async {
+        // Report the master's positions immediately.
+        sender.send_frame(&DataFrame::Heartbeat, positions()).await?;
+        for record in start.metadata {
+            let frame = DataFrame::Metadata {
+                kind: record.kind,
+                payload: Bytes::from(record.payload),
+            };
+            sender
+                .send_frame(
+                    &frame,
+                    MasterPositions {
+                        committed: start.position,
+                        acknowledged: 0,
+                    },
+                )
+                .await?;
+        }
+        // This heartbeat marks the end of the metadata, which the slave persists before it reports progress.
+        sender.send_frame(&DataFrame::Heartbeat, positions()).await?;
+        let (mut position, mut announced) = (start.position, 0);
+        let splices = start.accepts_unverified && sender.can_splice();
+        loop {
+            if splices && let Some(span) = shard.engine.span_from(position).await {
+                runtime::mark!("log sent unverified");
+                shard.followers.note_sent(name, span.end);
+                sender.send_span(&span, position, positions).await?;
+                position = span.end;
+                continue;
+            }
+            let batches = match shard.engine.batches_from(position, FRAME_BYTES).await {
+                Ok(batches) => batches,
+                Err(error @ ReadError::Damaged { .. }) => {
+                    let gap_end = shard.engine.behind_damage(position).await;
+                    let gap_end = gap_end.ok_or_else(|| io::Error::other(error.to_string()))?;
+                    tracing::error!(
+                        shard = shard.id.get(),
+                        from = position,
+                        to = gap_end.position,
+                        "skipping a corrupt range of the log; the slave will not receive it"
+                    );
+                    shard.followers.note_sent(name, gap_end.position);
+                    sender.send_frame(&DataFrame::Gap(gap_end), positions()).await?;
+                    position = gap_end.position;
+                    continue;
+                }
+                Err(error) => return Err(io::Error::other(error)),
+            };
+            let now = positions();
+            for (frame, next) in batches {
+                // Record this before sending: the slave may acknowledge it before this task resumes.
+                shard.followers.note_sent(name, next);
+                let frame = match &start.renumbering {
+                    Some(renumbering) => renumbering.apply(&frame),
+                    None => frame,
+                };
+                sender.send_frame(&DataFrame::Batches(frame), now).await?;
+                announced = now.acknowledged;
+                position = next;
+            }
+            if position < shard.engine.committed_position() {
+                continue;
+            }
+            if shard.engine.is_stopping() {
+                return Ok(());
+            }
+            if let Some(number) = offsets.next_ack() {
+                sender.send_frame(&DataFrame::OffsetsAck(number), positions()).await?;
+                continue;
+            }
+            let wakeup = race(shard.engine.grown_beyond(position), offsets.changed.notified());
+            let interval = if announced < position {
+                ACKNOWLEDGED_INTERVAL
+            } else {
+                HEARTBEAT_INTERVAL
+            };
+            if runtime::timeout(interval, wakeup).await.is_err() {
+                let now = positions();
+                sender.send_frame(&DataFrame::Heartbeat, now).await?;
+                announced = now.acknowledged;
+            }
+        }
+    };
+    let receive = async {
+        loop {
+            let report = runtime::timeout(IDLE_TIMEOUT, receiver.read_report()).await;
+            let report = report.map_err(|_elapsed| io::Error::from(io::ErrorKind::TimedOut))??;
+            match report {
+                SlaveReport::Progress(progress) => {
+                    let noted = shard.followers.note_progress(name, progress);
+                    noted.map_err(|impossible| io::Error::new(io::ErrorKind::InvalidData, impossible))?;
+                    shard.on_slave_progress();
+                }
+                SlaveReport::Offsets { number, payload } => {
+                    slave_offsets::merge_offsets(shard, &payload)
+                        .await
+                        .map_err(io::Error::other)?;
+                    offsets.record(number);
+                }
+            }
+        }
+    };
+    match race(send, receive).await {
+        runtime::sync::Either::First(ended) | runtime::sync::Either::Second(ended) => ended,
+    }
+}
