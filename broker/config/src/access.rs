@@ -1,15 +1,16 @@
-//! What the configuration says of users: the operators it names, and who is let in.
+//! Access control settings: the configured super users and the request guard.
 
+use crate::error::Error;
 use crate::finding::{Finding, Severity};
 use crate::used_keys::BrokerConfig;
 use auth::{Credentials, Guard};
 use std::net::IpAddr;
 
-/// The accounts that the configuration names, the broker's own first.
+/// Returns the super users defined in the configuration. The first is the account that the broker itself uses.
 ///
 /// # Errors
-/// A value that is none, without its text: it has a password.
-pub fn operators(config: &BrokerConfig) -> Result<Vec<Credentials>, String> {
+/// A credentials value is invalid. The error omits the value, which contains a password.
+pub fn operators(config: &BrokerConfig) -> Result<Vec<Credentials>, Error> {
     let named = [
         (
             "innerClientAuthenticationCredentials",
@@ -20,9 +21,9 @@ pub fn operators(config: &BrokerConfig) -> Result<Vec<Credentials>, String> {
     let mut found: Vec<Credentials> = Vec::new();
     for (key, text) in named {
         let Some(text) = text else { continue };
-        let read = Credentials::from_json(text).map_err(|problem| format!("{key} cannot be used: {problem}"))?;
-        if !found.iter().any(|known| known.access_key() == read.access_key()) {
-            found.push(read);
+        let credentials = Credentials::parse_json(text).map_err(|cause| Error::InvalidCredentials { key, cause })?;
+        if !found.iter().any(|known| known.access_key() == credentials.access_key()) {
+            found.push(credentials);
         }
     }
     Ok(found)
@@ -46,7 +47,7 @@ pub async fn protect_secrets(config: &BrokerConfig) {
     }
 }
 
-/// A port that is open to others without asking who they are.
+/// Returns a warning if other hosts can reach the broker without authentication.
 #[must_use]
 pub fn exposure(config: &BrokerConfig) -> Option<Finding> {
     let is_local = config
@@ -59,17 +60,19 @@ pub fn exposure(config: &BrokerConfig) -> Option<Finding> {
             &config.settings,
             Severity::Warning,
             "bindAddress",
-            "lets others in, and nobody is asked who they are: whoever reaches this broker may read, delete and administer everything",
-            "set authenticationEnabled=true and authorizationEnabled=true (docs/operating/security.md), or bindAddress=127.0.0.1",
+            "accepts remote clients without authentication: anyone who can reach this broker can read, delete and \
+             administer everything",
+            "set authenticationEnabled=true and authorizationEnabled=true (docs/operating/security.md), or \
+             bindAddress=127.0.0.1",
         )
     })
 }
 
-/// Who is let in.
+/// Builds the guard that authenticates and authorizes requests.
 ///
 /// # Errors
-/// A white list with something that is no code.
-pub fn guard(config: &BrokerConfig) -> Result<Guard, String> {
+/// Credentials are invalid, or a whitelist entry is not a request code.
+pub fn guard(config: &BrokerConfig) -> Result<Guard, Error> {
     let operators = operators(config)?;
     Ok(Guard {
         server_is_dedicated: operators.len() > 1,
@@ -83,13 +86,13 @@ pub fn guard(config: &BrokerConfig) -> Result<Guard, String> {
     })
 }
 
-fn codes(key: &str, text: &str) -> Result<Vec<i32>, String> {
+fn codes(key: &'static str, text: &str) -> Result<Vec<i32>, Error> {
     let words = text.split(',').map(str::trim).filter(|word| !word.is_empty());
     let code = |word: &str| {
-        let problem = format!(
-            "{key} has {word:?}, which is no code of a request; fix: write numbers separated by commas, such as 105,34"
-        );
-        word.parse().map_err(|_error| problem)
+        word.parse::<i32>().map_err(|_error| Error::InvalidRequestCode {
+            key,
+            value: word.to_owned(),
+        })
     };
     words.map(code).collect()
 }

@@ -1,17 +1,17 @@
-//! Keys that RocketMQ reads for parts that can be added to its broker: tiered storage, a container of brokers.
+//! Keys of RocketMQ's optional components: tiered storage and the broker container.
 
-use crate::instead::CLIENTS;
+use crate::notes::CLIENTS;
 use remoting::config_table::{Key, Kind};
 
-const TIERED: &str = "Read only by tiered storage (messageStorePlugIn), which is not built yet.";
+const TIERED: &str = "Used only by tiered storage (messageStorePlugIn), which is not implemented.";
 
-/// Accepted and without effect.
+/// Keys that are accepted and ignored.
 pub(super) const ACCEPTED: &[Key] = &[
     Key::accepted(
         "inBrokerContainer",
         Kind::Text,
         "",
-        "This is one broker in one process, not a container of brokers.",
+        "The broker container is not supported: each process runs one broker.",
     ),
     Key::accepted("scanAvailableNameSrv", Kind::Text, "", CLIENTS),
     Key::accepted("commitLogRollingInterval", Kind::Text, "", TIERED),

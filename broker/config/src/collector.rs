@@ -1,10 +1,10 @@
-//! The address and request headers of an OpenTelemetry collector, as the configuration gives them.
+//! Parses the configured address and request headers of an OpenTelemetry collector.
 
 use http::{HeaderMap, HeaderName, HeaderValue, Uri};
 
 const METHOD: &str = "/opentelemetry.proto.collector.metrics.v1.MetricsService/Export";
 
-/// Where a collector is.
+/// The address of a collector.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Target {
     pub uri: Uri,
@@ -14,10 +14,10 @@ pub struct Target {
 }
 
 impl Target {
-    /// `host:port` stands for `https://host:port`, as in RocketMQ; `http://` is without TLS.
+    /// Parses an address. As in RocketMQ, `host:port` means `https://host:port`; `http://` disables TLS.
     ///
     /// # Errors
-    /// What is wrong, to be put behind `key=value`.
+    /// The address is invalid. The text is worded to follow `key=value` in a finding.
     pub fn parse(text: &str) -> Result<Target, String> {
         let text = text.trim().trim_end_matches('/');
         let address = if text.contains("://") {
@@ -27,15 +27,15 @@ impl Target {
         };
         let uri: Uri = format!("{address}{METHOD}")
             .parse()
-            .map_err(|error| format!("is no address: {error}"))?;
+            .map_err(|error| format!("is not a valid address: {error}"))?;
         let is_secure = match uri.scheme_str() {
             Some("https") => true,
             Some("http") => false,
-            _ => return Err("is neither http:// nor https://".to_owned()),
+            _ => return Err("does not use http:// or https://".to_owned()),
         };
         let host = uri.host().unwrap_or_default().to_owned();
         if host.is_empty() || uri.path() != METHOD {
-            return Err("is no host and port".to_owned());
+            return Err("is not of the form host:port".to_owned());
         }
         let port = match uri.port_u16() {
             Some(port) => port,
@@ -43,7 +43,7 @@ impl Target {
                 .authority()
                 .is_none_or(|authority| !authority.as_str().ends_with(&host)) =>
             {
-                return Err("has no port from 1 to 65535".to_owned());
+                return Err("does not have a port from 1 to 65535".to_owned());
             }
             None if is_secure => 443,
             None => 80,
@@ -57,10 +57,10 @@ impl Target {
     }
 }
 
-/// The header lines of `name:value,name:value`.
+/// Parses headers of the form `name:value,name:value`.
 ///
 /// # Errors
-/// What is wrong, without the values: they may be secret.
+/// An entry is malformed. The text omits the values, which may be secret.
 pub fn parse_headers(text: &str) -> Result<HeaderMap, String> {
     let header = |part: &str| {
         let (name, value) = part.split_once(':')?;
@@ -69,9 +69,9 @@ pub fn parse_headers(text: &str) -> Result<HeaderMap, String> {
         Some((HeaderName::from_bytes(name.trim().as_bytes()).ok()?, value))
     };
     let parts = text.split(',').map(str::trim).filter(|part| !part.is_empty());
-    let headers = parts
-        .enumerate()
-        .map(|(number, part)| header(part).ok_or_else(|| format!("has no name:value in part {}", number + 1)));
+    let headers = parts.enumerate().map(|(number, part)| {
+        header(part).ok_or_else(|| format!("has an entry that is not name:value (entry {})", number + 1))
+    });
     headers.collect()
 }
 
@@ -80,7 +80,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_collector_is_named_as_in_rocketmq() {
+    fn collector_addresses_parse_as_in_rocketmq() {
         let of = |text| Target::parse(text).map(|target| (target.host, target.port, target.is_secure));
         assert_eq!(of("otel:4317"), Ok(("otel".to_owned(), 4317, true)));
         assert_eq!(of("http://127.0.0.1:4317/"), Ok(("127.0.0.1".to_owned(), 4317, false)));
@@ -91,12 +91,12 @@ mod tests {
     }
 
     #[test]
-    fn header_lines_are_parted_by_commas_and_a_wrong_one_is_not_told() {
+    fn headers_are_comma_separated_and_errors_omit_values() {
         let headers = parse_headers("Authorization:Bearer a:b, x-tenant: t").unwrap();
         assert_eq!(headers["authorization"], "Bearer a:b");
         assert_eq!(headers["x-tenant"], "t");
         assert!(parse_headers("").unwrap().is_empty());
         let problem = parse_headers("a:b,hush").unwrap_err();
-        assert!(problem.contains("part 2") && !problem.contains("hush"), "{problem}");
+        assert!(problem.contains("entry 2") && !problem.contains("hush"), "{problem}");
     }
 }

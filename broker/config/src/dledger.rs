@@ -1,14 +1,13 @@
 //! The members of a DLedger group, from `dLegerPeers` and `dLegerSelfId`.
 
 use crate::BrokerConfig;
+use crate::error::Error;
 use controller::Peers;
 
-/// The brokers of the group.
+/// Returns the brokers of the group.
 ///
 /// # Errors
-/// What is wrong with the keys, with the fix.
-pub fn peers(config: &BrokerConfig) -> Result<Peers, String> {
-    let peers = Peers::parse(&config.dledger_peers, &config.dledger_self_id);
-    // The same rules with other names.
-    peers.map_err(|problem| problem.replace("controllerDLeger", "dLeger"))
+/// `dLegerPeers` is invalid or does not contain `dLegerSelfId`.
+pub fn peers(config: &BrokerConfig) -> Result<Peers, Error> {
+    Peers::parse(&config.dledger_peers, &config.dledger_self_id).map_err(Error::InvalidDledgerPeers)
 }

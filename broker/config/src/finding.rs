@@ -1,16 +1,16 @@
-//! What is wrong with a configuration, and how to mend it: one line for each.
+//! Configuration problems and their fixes, reported as one line each.
 
 use remoting::config_table::{Origin, Settings};
 use std::fmt;
 
-/// Whether a broker may start in spite of a [`Finding`].
+/// How serious a [`Finding`] is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Severity {
-    /// It may; this is what holds.
+    /// For information only.
     Notice,
-    /// It may, but somebody should look.
+    /// The broker can start, but an operator should review the finding.
     Warning,
-    /// It must not.
+    /// The broker must not start.
     Stop,
 }
 
@@ -24,17 +24,16 @@ impl fmt::Display for Severity {
     }
 }
 
-/// One thing that is wrong, or worth knowing.
+/// A problem or notice about the configuration or the host.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Finding {
-    /// Whether a start is possible.
     pub severity: Severity,
-    /// One line: setting, where it was written, what is wrong, fix.
+    /// One line with the setting, its origin, the problem and the fix.
     pub text: String,
 }
 
 impl Finding {
-    /// A finding in these words.
+    /// Creates a finding, escaping control characters in `text`.
     #[must_use]
     pub fn new(severity: Severity, text: impl fmt::Display) -> Finding {
         Finding {
@@ -43,7 +42,8 @@ impl Finding {
         }
     }
 
-    /// A finding about one key: `what` goes on from `key=value in FILE line N`, `fix` says what to write instead.
+    /// Creates a finding about one key. `what` continues the sentence `key=value in FILE line N`, and `fix` is the
+    /// remedy.
     #[must_use]
     pub fn about(
         settings: &Settings,
@@ -68,7 +68,7 @@ impl fmt::Display for Finding {
     }
 }
 
-/// A value may hold line breaks and escape sequences (by `\n`, `\u001b`); a log line and a terminal must not.
+/// Escapes control characters. A value can contain them (`\n`, `\u001b`), but they must not reach a log or a terminal.
 fn one_line(text: &str) -> String {
     let mut line = String::with_capacity(text.len());
     for c in text.chars() {

@@ -1,14 +1,14 @@
-//! Types that the checked text of a value can be read as.
+//! Conversion of validated configuration values to field types.
 
 use std::path::PathBuf;
 
-/// Reads a value whose key has checked it already.
+/// Parses a value that has already been validated against its key's kind.
 pub(super) trait FromText: Sized {
-    /// The value; `None` when the text is none.
+    /// Returns `None` if the text does not fit the type.
     fn from_text(text: &str) -> Option<Self>;
 }
 
-macro_rules! by_parse {
+macro_rules! impl_with_parse {
     ($($type:ty),*) => { $(
         impl FromText for $type {
             fn from_text(text: &str) -> Option<$type> {
@@ -17,7 +17,7 @@ macro_rules! by_parse {
         }
     )* };
 }
-by_parse!(bool, u16, u32, i32, u64, i64, usize);
+impl_with_parse!(bool, u16, u32, i32, u64, i64, usize);
 
 impl FromText for String {
     fn from_text(text: &str) -> Option<String> {

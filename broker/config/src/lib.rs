@@ -1,23 +1,23 @@
 //! The broker's configuration: RocketMQ's keys, read from a properties file.
 //!
-//! A value comes from the command line, else the file, else the environment, else the default. A key that nobody knows, a
-//! value that does not parse and a feature that is not built yet each stop the start with file, line, key and fix. A key of
-//! RocketMQ that changes nothing here is accepted with a line that says what holds instead, so that a file written for
-//! RocketMQ loads.
+//! The order of precedence is command line, file, environment, default. An unknown key, an invalid value or an
+//! unimplemented feature prevents startup, and is reported with its file, line, key and fix. A RocketMQ key that has no
+//! effect here is accepted with a notice that describes the actual behaviour, so that files written for RocketMQ load.
 
 pub mod access;
 mod add_on_keys;
 mod broker_keys;
 pub mod collector;
-mod dead_keys;
 pub mod dledger;
+mod error;
 mod finding;
 mod from_text;
 mod history;
-mod instead;
 mod load;
 mod machine_defaults;
 mod network_keys;
+mod notes;
+mod obsolete_keys;
 pub mod plain_acl;
 pub mod plan;
 pub mod preflight;
@@ -29,6 +29,7 @@ mod store_keys;
 mod update;
 mod used_keys;
 
+pub use error::Error;
 pub use finding::{Finding, Severity};
 pub use load::Sources;
 pub use machine_defaults::Machine;
@@ -46,19 +47,19 @@ use std::fmt;
 use std::path::PathBuf;
 use std::sync::LazyLock;
 
-/// Every key there is.
+/// Returns the table of all keys.
 pub fn table() -> &'static ConfigTable {
     static TABLE: LazyLock<ConfigTable> = LazyLock::new(|| ConfigTable {
         program: "mqbroker",
-        // Made once and kept for the life of the process.
+        // Built once and kept for the life of the process.
         keys: Vec::leak(FAMILIES.iter().copied().flatten().map(|key| listed(*key)).collect()),
         obsolete: &[],
     });
     &TABLE
 }
 
-/// A key without effect may be set while the broker runs: scripts that do so for RocketMQ go on. Paths may not, as nobody
-/// should be able to put one into a file from afar that another program may read.
+/// Makes ignored keys updatable at runtime, so that scripts written for RocketMQ keep working. Paths are excluded: a
+/// remote client must not be able to write a path into a file that another program may read.
 fn listed(key: Key) -> Key {
     match key.status {
         Status::Accepted(_) if key.kind == Kind::Path => key,
@@ -67,35 +68,34 @@ fn listed(key: Key) -> Key {
     }
 }
 
-/// The tables of keys, in the order of the reference.
+/// The key tables, in the order of the reference page.
 const FAMILIES: [&[Key]; 11] = [
     used_keys::USED,
     broker_keys::REFUSED,
     store_keys::REFUSED,
     network_keys::REFUSED,
-    dead_keys::REFUSED,
+    obsolete_keys::REFUSED,
     broker_keys::ACCEPTED,
     store_keys::ACCEPTED,
     network_keys::ACCEPTED,
     network_keys::AUTH_ACCEPTED,
     add_on_keys::ACCEPTED,
-    dead_keys::DEAD,
+    obsolete_keys::OBSOLETE,
 ];
 
 impl BrokerConfig {
-    /// The port of clients with the VIP channel on.
+    /// The port for clients that use the VIP channel.
     #[must_use]
     pub fn vip_port(&self) -> u16 {
         self.listen_port.saturating_sub(2)
     }
 
-    /// The address by which routes name this broker, `host:port`.
+    /// The `host:port` address advertised in routes.
     #[must_use]
     pub fn broker_address(&self) -> String {
         address_text(&self.broker_ip1, self.listen_port)
     }
 
-    /// What it says of TLS.
     #[must_use]
     pub fn tls(&self) -> TlsOptions {
         TlsOptions {
@@ -106,19 +106,19 @@ impl BrokerConfig {
         }
     }
 
-    /// The address that is told to slaves, `host:port`.
+    /// The `host:port` address advertised to slaves.
     #[must_use]
     pub fn ha_server_address(&self) -> String {
         address_text(&self.broker_ip2, self.ha_listen_port)
     }
 
-    /// The controllers, as they are written.
+    /// The value of controllerAddr; empty if unset.
     #[must_use]
     pub fn controllers(&self) -> &str {
         self.controller_addr.as_deref().unwrap_or_default()
     }
 
-    /// The name servers, each `host:port`, without repetitions.
+    /// The `host:port` addresses of the name servers, without duplicates.
     #[must_use]
     pub fn name_servers(&self) -> Vec<String> {
         let mut servers: Vec<String> = Vec::new();
@@ -139,11 +139,11 @@ impl BrokerConfig {
     /// The hours of the day at which old segments are deleted.
     #[must_use]
     pub fn delete_hours(&self) -> Vec<u8> {
-        // Checked when the configuration was read.
+        // Validated when the configuration was loaded.
         parse_hours(&self.delete_when).unwrap_or_default()
     }
 
-    /// Where the commitlog lies if it is not inside the data directory at its usual place.
+    /// The commitlog directory, unless it is the default one inside the data directory.
     #[must_use]
     pub fn commitlog_directory(&self) -> Option<PathBuf> {
         self.store_path_commit_log
@@ -151,28 +151,29 @@ impl BrokerConfig {
             .filter(|path| *path != self.store_path_root_dir.join("commitlog"))
     }
 
-    /// Every key of RocketMQ and ours with its text, in the order of the names: what `-p` and a request for the configuration show.
+    /// Returns the effective keys and values, sorted by key, for `-p` and GET_BROKER_CONFIG. Obsolete keys and those of
+    /// optional components are omitted.
     #[must_use]
     pub fn effective(&self) -> Vec<(&'static str, &str)> {
-        let of_others = [dead_keys::DEAD, dead_keys::REFUSED, add_on_keys::ACCEPTED].concat();
-        let of_others = |name| of_others.iter().any(|key| key.name == name);
+        let omitted = [obsolete_keys::OBSOLETE, obsolete_keys::REFUSED, add_on_keys::ACCEPTED].concat();
+        let is_omitted = |name| omitted.iter().any(|key| key.name == name);
         let mut values: Vec<_> = self
             .settings
             .all()
-            .filter(|(key, _text)| !of_others(key.name))
+            .filter(|(key, _text)| !is_omitted(key.name))
             .map(|(key, text)| (key.name, text))
             .collect();
         values.sort_unstable();
         values
     }
 
-    /// The same as lines `key=value`.
+    /// Formats [`BrokerConfig::effective`] as `key=value` lines.
     #[must_use]
     pub fn effective_text(&self) -> String {
         remoting::properties_file::to_text(self.effective())
     }
 
-    /// The keys that `-m` shows, as lines `key=value`.
+    /// Formats the keys that `-m` prints as `key=value` lines.
     #[must_use]
     pub fn important_text(&self) -> String {
         self.settings.important_text()
@@ -180,7 +181,7 @@ impl BrokerConfig {
 }
 
 impl fmt::Debug for BrokerConfig {
-    /// All of it would be a hundred kilobytes, in every line of a log that shows something that holds it.
+    /// Prints only the name and address: the full configuration would add about 100 kB to a log line.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "BrokerConfig({} at {})", self.broker_name, self.broker_address())
     }

@@ -1,31 +1,31 @@
-//! Reading a configuration: defaults, environment, file, overrides, command line, in this order, so that the later ones hold.
+//! Loads a configuration from defaults, environment, file, overrides and command line. Later sources take precedence.
 
-use crate::dead_keys::DEAD;
 use crate::finding::{Finding, Severity};
 use crate::machine_defaults::Machine;
+use crate::obsolete_keys::OBSOLETE;
 use crate::used_keys::BrokerConfig;
 use crate::{rules, table};
 use remoting::config_file::Overrides;
 use remoting::config_table::{ConfigError, Key, Origin, Settings};
 use std::path::Path;
 
-/// Where the values come from.
+/// The sources of configuration values.
 #[derive(Clone, Copy, Debug)]
 pub struct Sources<'a> {
-    /// The file of `-c`: its path as given, and its bytes.
+    /// The path and contents of the `-c` file.
     pub file: Option<(&'a Path, &'a [u8])>,
-    /// Options of the command line that stand for keys: option, key, value.
+    /// Command-line options that set keys, as (option, key, value).
     pub options: &'a [(&'static str, &'static str, &'a str)],
-    /// What defaults depend on.
+    /// The host, on which some defaults depend.
     pub machine: &'a Machine,
 }
 
 impl BrokerConfig {
-    /// Reads and checks a configuration, as far as that can be done without looking at the machine (see `preflight`).
-    /// With it come the notices and warnings about what it says.
+    /// Loads and validates a configuration, and returns it with its notices and warnings. Checks that inspect the host
+    /// are in `preflight`.
     ///
     /// # Errors
-    /// Everything that stops the start, and the notices and warnings as well.
+    /// All findings, if at least one prevents startup.
     pub fn load(sources: &Sources<'_>) -> Result<(BrokerConfig, Vec<Finding>), Vec<Finding>> {
         BrokerConfig::load_overridden(sources, &Overrides::default())
     }
@@ -33,7 +33,7 @@ impl BrokerConfig {
     /// As [`BrokerConfig::load`], with the live changes that were saved in the store because the file was read-only.
     ///
     /// # Errors
-    /// As [`BrokerConfig::load`], and overrides that cannot be read.
+    /// As for [`BrokerConfig::load`], or the overrides cannot be read.
     pub async fn load_with_overrides(sources: &Sources<'_>) -> Result<(BrokerConfig, Vec<Finding>), Vec<Finding>> {
         // The file alone may break a rule that an override resolves, and is needed first to find the store.
         let located = read(sources, &Overrides::default(), &mut Vec::new());
@@ -91,21 +91,22 @@ fn read(sources: &Sources<'_>, overrides: &Overrides, findings: &mut Vec<Finding
     (!stops(findings)).then_some(settings)
 }
 
-/// Who sets a key that has no effect in RocketMQ either believes in something that is not so, such as paths of a slave of its own.
+/// Obsolete keys get a warning: the user relies on something that is false in RocketMQ too, such as separate paths for
+/// a slave.
 fn severity(notice: &str) -> Severity {
     let is_about = |key: &Key| {
         notice
             .strip_prefix(key.name)
             .is_some_and(|rest| rest.starts_with(" in "))
     };
-    if DEAD.iter().any(is_about) {
+    if OBSOLETE.iter().any(is_about) {
         Severity::Warning
     } else {
         Severity::Notice
     }
 }
 
-/// Fills in what follows from other keys, and checks what no key can be checked for alone.
+/// Fills in derived values and applies the rules that span several keys.
 fn finish(mut settings: Settings, findings: &mut Vec<Finding>) -> Option<BrokerConfig> {
     if settings.text("brokerIP2").is_empty() {
         let address = settings.text("brokerIP1").to_owned();
@@ -117,7 +118,7 @@ fn finish(mut settings: Settings, findings: &mut Vec<Finding>) -> Option<BrokerC
         findings.extend(settings.set("haListenPort", &port, Origin::Default).err().map(stop));
     }
     if settings.bool("enableDLegerCommitLog") {
-        findings.extend(elect_among_peers(&mut settings).err().map(stop));
+        findings.extend(apply_dledger_defaults(&mut settings).err().map(stop));
     }
     for key in ["storePathRootDir", "storePathCommitLog"] {
         findings.extend(expand_path(&mut settings, key).err().map(stop));
@@ -127,7 +128,7 @@ fn finish(mut settings: Settings, findings: &mut Vec<Finding>) -> Option<BrokerC
         Err(key) => {
             findings.push(Finding::new(
                 Severity::Stop,
-                format_args!("{key} has a kind that its field cannot hold"),
+                format_args!("{key} has a value that does not fit its field's type"),
             ));
             return None;
         }
@@ -136,8 +137,9 @@ fn finish(mut settings: Settings, findings: &mut Vec<Finding>) -> Option<BrokerC
     Some(config)
 }
 
-/// What enableDLegerCommitLog stands for. Ids are given by the group, and any of its brokers may be the first master.
-fn elect_among_peers(settings: &mut Settings) -> Result<(), ConfigError> {
+/// Sets the keys that enableDLegerCommitLog implies. The group assigns broker IDs, and any member can be the first
+/// master.
+fn apply_dledger_defaults(settings: &mut Settings) -> Result<(), ConfigError> {
     let addresses = settings.text("dLegerPeers").split(';');
     let addresses = addresses.filter_map(|peer| peer.trim().split_once('-'));
     let addresses: Vec<&str> = addresses.map(|(_name, address)| address).collect();
@@ -154,7 +156,7 @@ fn elect_among_peers(settings: &mut Settings) -> Result<(), ConfigError> {
     Ok(())
 }
 
-/// RocketMQ would make a directory of the name `~`; nobody means that.
+/// Expands `~` and variables in a path. RocketMQ would create a directory named `~`, which is never intended.
 fn expand_path(settings: &mut Settings, key: &str) -> Result<(), ConfigError> {
     if let Some(path) = settings.path(key, |name| std::env::var(name).ok())? {
         let origin = settings.origin(key).clone();
@@ -167,21 +169,24 @@ fn stop(error: ConfigError) -> Finding {
     Finding::new(Severity::Stop, error)
 }
 
-/// A file for a feature that is not built has several keys that speak of it; one line that begins with the chief one says
-/// more than five.
+/// Converts errors to findings. All keys of unimplemented features are merged into one finding, led by the key that
+/// enables the feature.
 fn combine(errors: Vec<ConfigError>) -> Vec<Finding> {
-    let (mut not_built, other): (Vec<ConfigError>, Vec<ConfigError>) = errors
+    let (mut unsupported, other): (Vec<ConfigError>, Vec<ConfigError>) = errors
         .into_iter()
         .partition(|error| matches!(error, ConfigError::Unsupported { .. }));
-    not_built.sort_by_key(|error| match error {
-        ConfigError::Unsupported { key, .. } => CHIEF.iter().position(|chief| chief == key).unwrap_or(CHIEF.len()),
-        _ => CHIEF.len(),
+    unsupported.sort_by_key(|error| match error {
+        ConfigError::Unsupported { key, .. } => PRIMARY_KEYS
+            .iter()
+            .position(|primary| primary == key)
+            .unwrap_or(PRIMARY_KEYS.len()),
+        _ => PRIMARY_KEYS.len(),
     });
-    let mut not_built = not_built.into_iter();
-    let Some(first) = not_built.next() else {
+    let mut unsupported = unsupported.into_iter();
+    let Some(first) = unsupported.next() else {
         return other.into_iter().map(stop).collect();
     };
-    let rest: Vec<String> = not_built
+    let rest: Vec<String> = unsupported
         .filter_map(|error| match error {
             ConfigError::Unsupported { key, value, origin, .. } => Some(format!("{key}={value} in {origin}")),
             _ => None,
@@ -189,7 +194,7 @@ fn combine(errors: Vec<ConfigError>) -> Vec<Finding> {
         .collect();
     let mut text = first.to_string();
     if !rest.is_empty() {
-        text.push_str("; nor can ");
+        text.push_str("; also unsupported: ");
         text.push_str(&rest.join(", "));
     }
     std::iter::once(Finding::new(Severity::Stop, text))
@@ -197,5 +202,5 @@ fn combine(errors: Vec<ConfigError>) -> Vec<Finding> {
         .collect()
 }
 
-/// The keys that switch a feature on, the ones that say most first.
-const CHIEF: [&str; 2] = ["brokerConfigPaths", "isBrokerContainer"];
+/// The keys that enable an unimplemented feature, the most informative first.
+const PRIMARY_KEYS: [&str; 2] = ["brokerConfigPaths", "isBrokerContainer"];

@@ -1,19 +1,18 @@
-//! Defaults that depend on the machine.
+//! Defaults that depend on the host.
 
 use remoting::config_table::{ConfigError, Origin, Settings};
 use std::net::IpAddr;
 use std::path::PathBuf;
 
-/// What defaults depend on.
+/// The properties of the host and the environment that defaults depend on.
 #[derive(Clone, Debug)]
 pub struct Machine {
-    /// CPUs that this process may use.
+    /// Number of CPUs available to this process.
     pub cpus: usize,
-    /// The host's name.
     pub host_name: String,
     /// The user's home directory.
     pub home: PathBuf,
-    /// The address that others reach this machine by, as far as one can tell from here.
+    /// The best guess at this host's externally reachable address.
     pub address: Option<IpAddr>,
     /// The environment's `NAMESRV_ADDR`.
     pub namesrv_addr: Option<String>,
@@ -22,7 +21,8 @@ pub struct Machine {
 }
 
 impl Machine {
-    /// The machine and the environment that this process runs in.
+    /// Inspects the current host and environment.
+    #[deprecated = "RENAME detect"]
     #[must_use]
     pub fn here() -> Machine {
         let variable = |name| std::env::var(name).ok().filter(|value| !value.trim().is_empty());
@@ -36,7 +36,7 @@ impl Machine {
         }
     }
 
-    /// Puts the defaults of this machine in place.
+    /// Sets the defaults that depend on this host.
     pub(super) fn set_defaults(&self, settings: &mut Settings) -> Result<(), ConfigError> {
         let address = self
             .address
@@ -59,7 +59,7 @@ impl Machine {
         Ok(())
     }
 
-    /// The host's name, as far as it can be the name of a broker: dots are replaced.
+    /// Derives a broker name from the host name, replacing dots and other special characters.
     fn broker_name(&self) -> String {
         let allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '_' | '-');
         let name = self.host_name.chars().map(|c| if allowed(c) { c } else { '_' });
@@ -74,7 +74,8 @@ impl Machine {
 
 type FromCpus = fn(usize) -> usize;
 
-/// How RocketMQ's BrokerConfig and NettyClientConfig size their thread pools from the number of CPUs. They are shown, not used.
+/// The default thread pool sizes of RocketMQ's BrokerConfig and NettyClientConfig, by CPU count. They are only
+/// displayed.
 const THREADS: [(&str, FromCpus); 9] = [
     ("sendMessageThreadPoolNums", |cpus| cpus.min(4)),
     ("putMessageFutureThreadPoolNums", |cpus| cpus.min(4)),

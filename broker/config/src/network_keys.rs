@@ -1,21 +1,22 @@
-//! Keys of RocketMQ's NettyServerConfig, NettyClientConfig and AuthConfig that change nothing here, or must keep their default.
+//! Keys of RocketMQ's NettyServerConfig, NettyClientConfig and AuthConfig that have no effect or must keep their
+//! default.
 
-use crate::instead::{AUTH, CLIENTS, POOL_QUEUES, SOCKETS};
+use crate::notes::{AUTH, CLIENTS, POOL_QUEUES, SOCKETS};
 use remoting::config_table::{Key, Kind};
 
-/// Every int of Java.
+/// The range of a Java `int`.
 const I32: Kind = Kind::Int {
     min: -2_147_483_648,
     max: 2_147_483_647,
 };
 
-/// Network: checked and without effect.
+/// Network keys that are validated and then ignored.
 pub(super) const ACCEPTED: &[Key] = &[
     Key::accepted(
         "connectTimeoutMillis",
         I32,
         "3000",
-        "Connections to name servers may take 3 seconds to be made, and are tried again with a growing pause.",
+        "Connecting to a name server times out after 3 s and is retried with backoff.",
     ),
     Key::accepted("serverWorkerThreads", I32, "8", SOCKETS),
     Key::accepted("serverCallbackExecutorThreads", I32, "0", SOCKETS),
@@ -33,13 +34,15 @@ pub(super) const ACCEPTED: &[Key] = &[
         "enableShutdownGracefully",
         Kind::Bool,
         "false",
-        "The process stops on SIGTERM as fast as it can flush: it unregisters, answers what it has, writes a checkpoint.",
+        "On SIGTERM the broker always unregisters, completes in-flight requests and writes a checkpoint before it \
+         exits.",
     ),
     Key::accepted(
         "shutdownWaitTimeSeconds",
         I32,
         "30",
-        "The process stops on SIGTERM as fast as it can flush: it unregisters, answers what it has, writes a checkpoint.",
+        "On SIGTERM the broker always unregisters, completes in-flight requests and writes a checkpoint before it \
+         exits.",
     ),
     Key::accepted("useEpollNativeSelector", Kind::Bool, "false", SOCKETS),
     Key::accepted("clientWorkerThreads", I32, "4", CLIENTS),
@@ -59,15 +62,15 @@ pub(super) const ACCEPTED: &[Key] = &[
     Key::accepted("enableReconnectForGoAway", Kind::Bool, "true", CLIENTS),
 ];
 
-/// Network: features that are not built yet.
+/// Network keys of unimplemented features, accepted only with their default value.
 pub(super) const REFUSED: &[Key] = &[Key::refused(
     "socksProxyConfig",
     Kind::Text,
     "{}",
-    "connections to name servers do not go through a SOCKS proxy",
+    "SOCKS proxies are not supported for name server connections",
 )];
 
-/// Access control: checked and without effect.
+/// Access control keys that are validated and then ignored.
 pub(super) const AUTH_ACCEPTED: &[Key] = &[
     Key::accepted("configName", Kind::Text, "", AUTH),
     Key::accepted("clusterName", Kind::Text, "", AUTH),

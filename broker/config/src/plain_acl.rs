@@ -1,11 +1,13 @@
-//! Reads the files of ACL 1.0: `plain_acl.yml` and `acl/*.yml` in `conf` under `rocketmqHome`, or next to the broker's configuration file.
+//! Reads the ACL 1.0 files, `plain_acl.yml` and `acl/*.yml`. They are in `conf` under `rocketmqHome`, or next to the
+//! broker's configuration file.
 
 use crate::BrokerConfig;
+use crate::error::Error;
 use auth::plain::PlainAcl;
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// The folder that the files are in.
+/// The directory that contains the ACL files.
 fn folder(config: &BrokerConfig) -> PathBuf {
     let beside = config.broker_config_path.as_deref().and_then(Path::parent);
     match (&config.rocketmq_home, beside) {
@@ -15,21 +17,26 @@ fn folder(config: &BrokerConfig) -> PathBuf {
     }
 }
 
-/// Reads the files.
+/// Reads all ACL 1.0 files.
 ///
 /// # Errors
-/// No file, or one that is wrong, with its name and the reason.
-pub async fn read(config: &BrokerConfig) -> Result<PlainAcl, String> {
+/// There is no ACL file, or one is unreadable or invalid.
+pub async fn read(config: &BrokerConfig) -> Result<PlainAcl, Error> {
     read_files(&files(config).await?).await
 }
 
-fn unreadable(path: &Path, error: io::Error) -> String {
-    format!("{} cannot be read: {error}", path.display())
+fn unreadable(path: &Path, cause: io::Error) -> Error {
+    let path = path.to_owned();
+    Error::Read { path, cause }
 }
 
-pub async fn files(config: &BrokerConfig) -> Result<Vec<PathBuf>, String> {
+/// Lists the ACL 1.0 files, `plain_acl.yml` first.
+///
+/// # Errors
+/// There is no ACL file, or a directory cannot be read.
+pub async fn files(config: &BrokerConfig) -> Result<Vec<PathBuf>, Error> {
     let folder = folder(config);
-    // A passing error must not look like deleted files: the reload would drop their accounts.
+    // A transient error must not look like deleted files: the reload would drop their accounts.
     let directory = folder.join("acl");
     let mut files = match runtime::file::list(&directory).await {
         Ok(files) => files,
@@ -38,31 +45,34 @@ pub async fn files(config: &BrokerConfig) -> Result<Vec<PathBuf>, String> {
     };
     files.retain(|path| path.extension().is_some_and(|kind| kind == "yml" || kind == "yaml"));
     files.sort();
-    let chief = folder.join("plain_acl.yml");
-    if runtime::file::try_exists(&chief)
+    let primary = folder.join("plain_acl.yml");
+    if runtime::file::try_exists(&primary)
         .await
-        .map_err(|error| unreadable(&chief, error))?
+        .map_err(|error| unreadable(&primary, error))?
     {
-        files.insert(0, chief.clone());
+        files.insert(0, primary.clone());
     }
     if files.is_empty() {
-        return Err(format!(
-            "there is no {}; fix: put the file there, or set rocketmqHome to the folder whose conf has it",
-            chief.display()
-        ));
+        return Err(Error::MissingAclFile { path: primary });
     }
     Ok(files)
 }
 
-pub async fn read_files(files: &[PathBuf]) -> Result<PlainAcl, String> {
+/// Reads and merges the given ACL 1.0 files.
+///
+/// # Errors
+/// A file is unreadable or invalid.
+pub async fn read_files(files: &[PathBuf]) -> Result<PlainAcl, Error> {
     let mut acl = PlainAcl::default();
     for path in files {
         let bytes = runtime::file::read(path)
             .await
             .map_err(|error| unreadable(path, error))?;
         let text = String::from_utf8_lossy(&bytes);
-        acl.read(&text)
-            .map_err(|error| format!("{}: {error}", path.display()))?;
+        acl.read(&text).map_err(|cause| Error::InvalidAclFile {
+            path: path.clone(),
+            cause,
+        })?;
     }
     Ok(acl)
 }

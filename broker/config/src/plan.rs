@@ -1,5 +1,6 @@
-//! What a configuration means for the engine and the event loops.
+//! Derives the options of the engine and the event loops from a configuration.
 
+use crate::error::Error;
 use crate::{BrokerConfig, BrokerRole, FlushDiskType, IoPathChoice, LogWriterChoice, WritePathChoice};
 use engine::{FlushMode, Retention, StoreOptions, TransferLimit, WritePath};
 use runtime::core::CoreOptions;
@@ -10,19 +11,19 @@ use std::time::Duration;
 /// Full size of the tail cache and of the cold cache, before they grow into free memory.
 pub(super) const CACHE_BYTES: usize = 32 << 20;
 
-/// A store has at most so many shards, a broker at most so many cores.
+/// Maximum number of shards in a store, and of cores in a broker.
 const SHARDS_MAX: usize = 64;
 
-/// How the event loops run.
+/// Returns the options of the event loops.
 ///
 /// # Errors
-/// When `ioPath=io_uring` and io_uring is refused: why, and the fix.
-pub fn core_options(config: &BrokerConfig, cores: usize) -> Result<CoreOptions, String> {
+/// `ioPath=io_uring` is set, but io_uring is unavailable.
+pub fn core_options(config: &BrokerConfig, cores: usize) -> Result<CoreOptions, Error> {
     let io = match config.io_path {
         IoPathChoice::Blocking => IoPath::Blocking(Refusal::Configured),
         IoPathChoice::Auto => runtime::probe::probe(),
         IoPathChoice::Ring => match runtime::probe::probe_rings(cores) {
-            IoPath::Blocking(refusal) => return Err(format!("ioPath=io_uring cannot be had: {refusal}")),
+            IoPath::Blocking(refusal) => return Err(Error::IoUringUnavailable { refusal }),
             IoPath::Ring => IoPath::Ring,
         },
     };
@@ -33,7 +34,7 @@ pub fn core_options(config: &BrokerConfig, cores: usize) -> Result<CoreOptions, 
     })
 }
 
-/// What performs writes to the commitlog.
+/// Returns the mechanism that writes the commitlog.
 #[must_use]
 pub fn log_io(config: &BrokerConfig) -> LogIo {
     match config.commit_log_writer {
@@ -43,12 +44,14 @@ pub fn log_io(config: &BrokerConfig) -> LogIo {
     }
 }
 
-/// How many cores serve requests on a machine that has so many CPUs for them.
+/// Returns the number of cores to run on a host with `cpus` available CPUs.
 ///
-/// One of two CPUs is left to the kernel, the disk's thread and the machine's other processes: on two, half of all requests
-/// change the core, which costs more than a second core brings. Measured with `mqbench` beside the broker, 64 connections, one
-/// core for two: CPU a message 0.83 and rate 1.13 with one message in flight on each, 0.86 and 1.06 with 64; with SYNC_FLUSH, where
-/// a commit of the one log holds more messages, 0.75 to 0.88 at 0.92 to 1.24 of the rate.
+/// With two CPUs, one is left for the kernel, the disk thread and other processes. With two cores, half of all requests
+/// would cross cores, which costs more than the second core gains.
+///
+/// Measured with `mqbench` on the same host and 64 connections, one core relative to two: 0.83 times the CPU per
+/// message at 1.13 times the throughput with one message in flight per connection, and 0.86 at 1.06 with 64 in flight.
+/// With SYNC_FLUSH, where a single log commits larger batches, it is 0.75 to 0.88 at 0.92 to 1.24.
 #[must_use]
 pub fn cores(config: &BrokerConfig, cpus: usize) -> usize {
     let wanted = match (usize::from(config.cores), cpus) {
@@ -108,15 +111,15 @@ pub(super) fn full_store_options(config: &BrokerConfig, shards: u8, memory: u64)
     }
 }
 
-/// What a shard may have written and not synced, with ASYNC_FLUSH. A quarter of it may wait for the disk: together a sixteenth of the memory, where
-/// the kernel begins to slow writers down at 15% of what is free.
+/// Limit on a shard's written but unsynced bytes with ASYNC_FLUSH. A quarter of it may be waiting for writeback, which
+/// over all shards is a sixteenth of the memory. The kernel starts throttling writers at 15% of free memory.
 fn unsynced_bytes_max(shards: u8, memory: u64) -> u64 {
     const MIN: u64 = 64 << 20;
     const MAX: u64 = 16 << 30;
     (memory / 4 / u64::from(shards)).clamp(MIN, MAX)
 }
 
-/// Limit of a pull of messages that count as in memory.
+/// Transfer limit of a pull served from memory.
 #[must_use]
 pub fn limit_in_memory(config: &BrokerConfig) -> TransferLimit {
     TransferLimit {
@@ -125,7 +128,7 @@ pub fn limit_in_memory(config: &BrokerConfig) -> TransferLimit {
     }
 }
 
-/// Limit of a pull of other messages.
+/// Transfer limit of a pull served from disk.
 #[must_use]
 pub fn limit_on_disk(config: &BrokerConfig) -> TransferLimit {
     TransferLimit {
@@ -134,7 +137,7 @@ pub fn limit_on_disk(config: &BrokerConfig) -> TransferLimit {
     }
 }
 
-/// When old segments go.
+/// Returns the policy for deleting old segments.
 #[must_use]
 pub fn retention(config: &BrokerConfig) -> Retention {
     let ratio = |percent: u32| f64::from(percent) / 100.0;
@@ -155,9 +158,9 @@ pub fn retention(config: &BrokerConfig) -> Retention {
 /// Limits on the connections of one of `cores` cores, lowered on a host with little `memory`.
 #[must_use]
 pub fn connection_limits(memory: u64, cores: usize) -> remoting::Limits {
-    /// Enough for a response of the largest size on top of what pauses a client's requests.
+    /// Enough for a maximum-size response on top of the backlog at which a client's requests are paused.
     const OUTPUT_MIN: usize = 64 << 20;
-    /// A frame larger than a core's room is still read, alone.
+    /// A frame larger than a core's budget is still read, but only one at a time.
     const FRAMES_MIN: usize = 4 << 20;
     let (full, memory) = (
         remoting::Limits::default(),
@@ -199,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn a_store_has_a_shard_for_each_core_unless_told_otherwise() {
+    fn a_store_has_one_shard_per_core_by_default() {
         assert_eq!(store_options(&config(""), 3).shards, 3);
         assert_eq!(store_options(&config("shards=8"), 3).shards, 8);
         assert_eq!(store_options(&config(""), 1000).shards, 64);
@@ -234,7 +237,7 @@ mod tests {
     }
 
     #[test]
-    fn the_write_path_is_what_was_chosen() {
+    fn the_write_path_follows_the_configuration() {
         let chosen = |text| store_options(&config(text), 1).write_path;
         assert_eq!(chosen(""), WritePath::Auto);
         assert_eq!(chosen("writePath=buffered"), WritePath::Buffered);
@@ -242,7 +245,7 @@ mod tests {
     }
 
     #[test]
-    fn the_io_path_is_what_was_chosen() {
+    fn the_io_path_follows_the_configuration() {
         let options = core_options(&config("ioPath=blocking\npinCores=true"), 3).unwrap();
         assert_eq!(
             (options.io, options.cores, options.pin),
@@ -252,7 +255,7 @@ mod tests {
     }
 
     #[test]
-    fn every_cpu_has_a_core_but_one_of_two() {
+    fn the_default_is_one_core_per_cpu_except_with_two_cpus() {
         let on_cpus = |text| [1, 2, 3, 4, 100].map(|cpus| cores(&config(text), cpus));
         assert_eq!(on_cpus(""), [1, 1, 3, 4, SHARDS_MAX]);
         assert_eq!(on_cpus("cores=2"), [2; 5]);

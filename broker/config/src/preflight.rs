@@ -1,9 +1,10 @@
-//! What would keep a broker from starting well, looked for before anything is opened: ports, directories, space, the address
-//! that clients are told, and what it stands on (`surroundings`).
+//! Startup checks that run before anything is opened: ports, directories, disk space, the advertised address and the
+//! environment (`environment`).
 //!
-//! [`look`] asks the machine and [`judge`] decides, so that every rule can be tried without a machine to match.
-//! Each finding names the setting, where it was written, and the fix.
+//! [`inspect`] collects facts about the host and [`evaluate`] applies the rules, so that each rule can be tested
+//! without a matching host. Every finding names the setting, its origin and the fix.
 
+use crate::error::Error;
 use crate::resources::{Host, ResourcePlan, StoreShape};
 use crate::{BrokerConfig, BrokerRole, Finding, Severity, plain_acl};
 use remoting::config_table::Origin;
@@ -14,48 +15,47 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// Below so much free space a broker could not make its first segments.
+/// A new store needs free space for this many segments per shard.
 const FREE_SEGMENTS: u64 = 2;
 
-/// Looks at the machine and judges. Ports that are in use are waited for as long as `patience`.
-pub async fn check(config: &BrokerConfig, patience: Duration) -> Vec<Finding> {
-    judge(config, &look(config, patience).await)
+/// Inspects the host and returns the findings. Waits up to `port_wait` for ports in use to become free.
+pub async fn check(config: &BrokerConfig, port_wait: Duration) -> Vec<Finding> {
+    evaluate(config, &inspect(config, port_wait).await)
 }
 
-/// What there is to know about the machine.
+/// Facts about the host.
 #[derive(Debug)]
 pub struct Facts {
-    /// For each port to be opened: the key it follows from, the port, and what bind(2) said.
+    /// For each port to open: the key it derives from, the port, and the result of bind(2).
     pub ports: Vec<(&'static str, u16, io::Result<()>)>,
-    /// For each directory to be used: its key, its path, what is there.
+    /// For each directory to use: its key, path and state.
     pub directories: Vec<(&'static str, PathBuf, DirectoryState)>,
     /// CPUs, memory, descriptors and the commitlog's volume.
     pub host: Host,
-    /// The shape of the store if it exists, or why that is unknown.
-    pub store: Result<Option<StoreShape>, String>,
-    /// What brokerIP1 is on this machine.
+    /// The shape of the store if it exists, or the error from reading it.
+    pub store: Result<Option<StoreShape>, Error>,
+    /// How brokerIP1 resolves on this host.
     pub advertised: Advertised,
-    /// What is wrong with the files of accounts, where they are to be read.
-    pub accounts: Option<String>,
-    /// Whether this is a container.
+    /// With aclEnable: the error from reading the ACL files, if any.
+    pub accounts: Option<Error>,
     pub in_container: bool,
     /// Kernel, clock and name servers.
-    pub surroundings: Surroundings,
+    pub environment: Environment,
 }
 
-/// The address that clients are told.
+/// The address advertised to clients.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Advertised {
-    /// The name is not known here.
+    /// The name does not resolve. Contains the reason.
     Unknown(String),
-    /// Addresses of this machine, and the interface of the first.
+    /// A local address, with its network interface.
     Own(IpAddr, Option<String>),
-    /// None of its addresses is of this machine.
+    /// None of the resolved addresses is local.
     Foreign(IpAddr),
 }
 
-/// Asks the machine. Opens nothing that stays, writes nothing.
-pub async fn look(config: &BrokerConfig, patience: Duration) -> Facts {
+/// Collects facts about the host. Leaves nothing open and writes nothing.
+pub async fn inspect(config: &BrokerConfig, port_wait: Duration) -> Facts {
     let root = config.store_path_root_dir.clone();
     let commitlog = config.commitlog_directory();
     let mut directories = vec![("storePathRootDir", root.clone(), machine::directory_state(&root))];
@@ -63,7 +63,7 @@ pub async fn look(config: &BrokerConfig, patience: Duration) -> Facts {
         directories.push(("storePathCommitLog", path.clone(), machine::directory_state(path)));
     }
     Facts {
-        ports: look_at_ports(config, patience).await,
+        ports: probe_ports(config, port_wait).await,
         directories,
         host: Host::detect(config).await,
         store: StoreShape::read(config).await,
@@ -73,20 +73,20 @@ pub async fn look(config: &BrokerConfig, patience: Duration) -> Facts {
             false => None,
         },
         in_container: machine::in_container(),
-        surroundings: surroundings::look(config).await,
+        environment: environment::inspect(config).await,
     }
 }
 
-async fn look_at_ports(config: &BrokerConfig, patience: Duration) -> Vec<(&'static str, u16, io::Result<()>)> {
+async fn probe_ports(config: &BrokerConfig, port_wait: Duration) -> Vec<(&'static str, u16, io::Result<()>)> {
     let bind: IpAddr = config.bind_address.parse().unwrap_or(IpAddr::from([0, 0, 0, 0]));
     let mut ports = vec![("listenPort", config.listen_port), ("listenPort", config.vip_port())];
     if config.broker_role != BrokerRole::Slave {
         ports.push(("haListenPort", config.ha_listen_port));
     }
-    let give_up = runtime::Instant::now() + patience;
+    let deadline = runtime::Instant::now() + port_wait;
     let mut outcomes = Vec::new();
     for (key, port) in ports {
-        let left = give_up - runtime::Instant::now();
+        let left = deadline - runtime::Instant::now();
         let outcome = machine::bind_with_retry(left, || machine::check_port(SocketAddr::new(bind, port))).await;
         outcomes.push((key, port, outcome));
     }
@@ -100,7 +100,7 @@ fn advertised(host: &str) -> Advertised {
     };
     let mut addresses = addresses.iter().map(SocketAddr::ip);
     let Some(first) = addresses.next() else {
-        return Advertised::Unknown("it has no address".to_owned());
+        return Advertised::Unknown("the name has no addresses".to_owned());
     };
     match std::iter::once(first)
         .chain(addresses)
@@ -111,8 +111,8 @@ fn advertised(host: &str) -> Advertised {
     }
 }
 
-/// Finds the address for a name in brokerIP1. Clients are told the name, as they may know another address by it; message ids
-/// and stored records hold an address.
+/// Resolves a host name in brokerIP1, because message IDs and stored records need an IP address. Clients still get the
+/// name, which may resolve differently for them.
 pub fn resolve_name(config: &mut BrokerConfig) -> Option<Finding> {
     let host = &config.broker_ip1;
     if host.parse::<IpAddr>().is_ok() {
@@ -124,39 +124,40 @@ pub fn resolve_name(config: &mut BrokerConfig) -> Option<Finding> {
     Some(match config.named_ip {
         Some(address) => Finding::new(
             Severity::Notice,
-            format_args!("brokerIP1={host} is told to clients as it is written; message ids have {address}"),
+            format_args!("brokerIP1={host} is advertised to clients as a host name; message IDs contain {address}"),
         ),
         None => about(
             config,
             Severity::Stop,
             "brokerIP1",
-            "is a name that is not known here",
-            "write the address itself",
+            "cannot be resolved",
+            "use an IP address",
         ),
     })
 }
 
-/// Decides what is wrong.
+/// Applies the preflight rules to `facts`.
 #[must_use]
-pub fn judge(config: &BrokerConfig, facts: &Facts) -> Vec<Finding> {
+pub fn evaluate(config: &BrokerConfig, facts: &Facts) -> Vec<Finding> {
     let mut found = Vec::new();
-    judge_ports(config, facts, &mut found);
+    check_ports(config, facts, &mut found);
     for (key, path, state) in &facts.directories {
-        judge_directory(config, key, path, state, &mut found);
+        check_directory(config, key, path, state, &mut found);
     }
-    judge_address(config, facts, &mut found);
-    if let Some(problem) = &facts.accounts {
-        let (what, fix) = problem.split_once("; fix: ").unwrap_or((problem, "correct the file"));
+    check_address(config, facts, &mut found);
+    if let Some(error) = &facts.accounts {
+        let problem = error.to_string();
+        let (what, fix) = problem.split_once("; fix: ").unwrap_or((&problem, "correct the file"));
         found.push(about(
             config,
             Severity::Stop,
             "aclEnable",
-            format_args!("takes users from files, and {what}"),
+            format_args!("requires valid ACL files: {what}"),
             fix,
         ));
     }
-    surroundings::judge(config, &facts.surroundings, &mut found);
-    judge_resources(config, facts, &mut found);
+    environment::evaluate(config, &facts.environment, &mut found);
+    check_resources(config, facts, &mut found);
     found
 }
 
@@ -164,10 +165,10 @@ fn about(config: &BrokerConfig, severity: Severity, key: &str, what: impl Displa
     Finding::about(&config.settings, severity, key, what, fix)
 }
 
-fn judge_ports(config: &BrokerConfig, facts: &Facts, found: &mut Vec<Finding>) {
+fn check_ports(config: &BrokerConfig, facts: &Facts, found: &mut Vec<Finding>) {
     for (key, port, outcome) in &facts.ports {
         let Err(error) = outcome else { continue };
-        // A broker takes three ports, so brokers side by side need some distance.
+        // A broker uses three ports, so the listenPorts of brokers on one host must be spaced apart.
         let whose = if *port == config.vip_port() {
             format!(" (listenPort - 2 = {port})")
         } else {
@@ -178,30 +179,31 @@ fn judge_ports(config: &BrokerConfig, facts: &Facts, found: &mut Vec<Finding>) {
                 config,
                 Severity::Stop,
                 key,
-                format_args!("is in use: somebody listens on port {port}{whose} already"),
+                format_args!("is in use: another process is listening on port {port}{whose}"),
                 format_args!(
-                    "stop it (ss -ltnp 'sport = :{port}' shows who), or set a listenPort that is at least 4 away from those of other brokers"
+                    "stop that process (find it with ss -ltnp 'sport = :{port}'), or set a listenPort that differs \
+                     from other brokers' by at least 4"
                 ),
             ),
             io::ErrorKind::PermissionDenied => about(
                 config,
                 Severity::Stop,
                 key,
-                format_args!("is reserved: this user may not listen on port {port}{whose}"),
+                format_args!("is reserved: this user is not permitted to listen on port {port}{whose}"),
                 "set listenPort to 1026 or more",
             ),
             io::ErrorKind::AddrNotAvailable => about(
                 config,
                 Severity::Stop,
                 "bindAddress",
-                "is no address of this machine",
-                "write an address of this machine, or 0.0.0.0 for all of them",
+                "is not an address of this host",
+                "use a local address, or 0.0.0.0 for all interfaces",
             ),
             _ => about(
                 config,
                 Severity::Stop,
                 key,
-                format_args!("cannot be listened on{whose}: {error}"),
+                format_args!("cannot be bound{whose}: {error}"),
                 "set another listenPort",
             ),
         };
@@ -211,33 +213,36 @@ fn judge_ports(config: &BrokerConfig, facts: &Facts, found: &mut Vec<Finding>) {
     }
 }
 
-fn judge_directory(config: &BrokerConfig, key: &str, path: &Path, state: &DirectoryState, found: &mut Vec<Finding>) {
+fn check_directory(config: &BrokerConfig, key: &str, path: &Path, state: &DirectoryState, found: &mut Vec<Finding>) {
     let stop = |what: String, fix: &str| about(config, Severity::Stop, key, what, fix);
     match state {
         DirectoryState::NotADirectory(at) => {
             found.push(stop(
-                format!("cannot be used: {} is no directory", at.display()),
-                "name another directory, or move that file away",
+                format!("cannot be used: {} is not a directory", at.display()),
+                "use another directory, or move that file",
             ));
         }
         DirectoryState::Refused(at, error) => {
-            let what = format!("cannot be used: no files can be made in {}: {error}", at.display());
+            let what = format!("cannot be used: failed to create files in {}: {error}", at.display());
             let fix = match error.kind() {
-                io::ErrorKind::ReadOnlyFilesystem => "mount it writable (mount -o remount,rw), or name another one",
-                _ => "give this user the directory (chown), or name another one",
+                io::ErrorKind::ReadOnlyFilesystem => {
+                    "mount it writable (mount -o remount,rw), or use another directory"
+                }
+                _ => "make this user the owner of the directory (chown), or use another directory",
             };
             found.push(stop(what, fix));
         }
-        // A mount that is not there looks like a directory that nobody has made yet, and the data would go to the wrong disk.
+        // A missing mount looks like a directory that has not been created yet, and the data would go to the wrong
+        // disk.
         DirectoryState::Missing(above) if misses_levels(path, above) => found.push(about(
             config,
             Severity::Warning,
             key,
             format_args!(
-                "will be made, with all directories below {}, the nearest that is there",
+                "will be created, along with all missing directories below {}",
                 above.display()
             ),
-            "look whether a disk should be mounted there",
+            "check whether a disk should be mounted there",
         )),
         DirectoryState::Missing(_) | DirectoryState::Usable => {}
     }
@@ -247,12 +252,12 @@ fn misses_levels(path: &Path, above: &Path) -> bool {
     path.strip_prefix(above).is_ok_and(|rest| rest.components().count() > 2)
 }
 
-fn judge_resources(config: &BrokerConfig, facts: &Facts, found: &mut Vec<Finding>) {
+fn check_resources(config: &BrokerConfig, facts: &Facts, found: &mut Vec<Finding>) {
     match &facts.store {
         Ok(shape) => {
             let plan = ResourcePlan::new(config, facts.host, *shape);
             found.extend(plan.findings(config));
-            judge_space(config, facts, &plan, found);
+            check_space(config, facts, &plan, found);
         }
         Err(problem) => found.push(about(
             config,
@@ -264,7 +269,7 @@ fn judge_resources(config: &BrokerConfig, facts: &Facts, found: &mut Vec<Finding
     }
 }
 
-fn judge_space(config: &BrokerConfig, facts: &Facts, plan: &ResourcePlan, found: &mut Vec<Finding>) {
+fn check_space(config: &BrokerConfig, facts: &Facts, plan: &ResourcePlan, found: &mut Vec<Finding>) {
     let Some(space) = facts.host.volume else { return };
     let key = if config.commitlog_directory().is_some() {
         "storePathCommitLog"
@@ -273,16 +278,16 @@ fn judge_space(config: &BrokerConfig, facts: &Facts, plan: &ResourcePlan, found:
     };
     let shards = u64::from(plan.store.shards);
     let needed = plan.store.segment_size.saturating_mul(FREE_SEGMENTS * shards);
-    if facts.store == Ok(None) && space.available < needed {
+    if matches!(facts.store, Ok(None)) && space.available < needed {
         found.push(about(
             config,
             Severity::Stop,
             key,
             format_args!(
-                "has {} bytes free, and {FREE_SEGMENTS} segments for each of {} shards take {needed}",
+                "has {} bytes free, but {FREE_SEGMENTS} segments for each of {} shards need {needed}",
                 space.available, shards
             ),
-            "free some space, name another disk, or make mappedFileSizeCommitLog smaller",
+            "free some space, use another disk, or lower mappedFileSizeCommitLog",
         ));
     }
     let used = space.used_ratio() * 100.0;
@@ -292,16 +297,16 @@ fn judge_space(config: &BrokerConfig, facts: &Facts, plan: &ResourcePlan, found:
             Severity::Warning,
             key,
             format_args!(
-                "is on a disk that is {used:.0}% full: sends are refused from diskSpaceWarningLevelRatio={} on",
+                "is on a disk that is {used:.0}% full: sends are rejected at or above diskSpaceWarningLevelRatio={}",
                 config.disk_space_warning_level_ratio
             ),
-            "free some space or name another disk",
+            "free some space or use another disk",
         ));
     }
 }
 
-fn judge_address(config: &BrokerConfig, facts: &Facts, found: &mut Vec<Finding>) {
-    let fix = "write brokerIP1=ADDRESS, the one that clients reach this machine by";
+fn check_address(config: &BrokerConfig, facts: &Facts, found: &mut Vec<Finding>) {
+    let fix = "set brokerIP1 to the address that clients use to reach this host";
     let mut warn = |what: String| found.push(about(config, Severity::Warning, "brokerIP1", what, fix));
     let chosen = *config.settings.origin("brokerIP1") != Origin::Default;
     match &facts.advertised {
@@ -310,7 +315,7 @@ fn judge_address(config: &BrokerConfig, facts: &Facts, found: &mut Vec<Finding>)
                 config,
                 Severity::Stop,
                 "brokerIP1",
-                format_args!("is not known here: {error}"),
+                format_args!("cannot be resolved: {error}"),
                 fix,
             ));
         }
@@ -321,17 +326,17 @@ fn judge_address(config: &BrokerConfig, facts: &Facts, found: &mut Vec<Finding>)
                 format!(" ({address})")
             };
             warn(
-                format!("{name} is no address of this machine: right if something forwards it here, wrong otherwise")
+                format!("{name} is not an address of this host: clients can connect only if it is forwarded here")
                     .trim_start()
                     .to_owned(),
             );
         }
         Advertised::Own(address, _) if address.is_loopback() => {
-            warn("can be reached from this machine alone".to_owned());
+            warn("is a loopback address: only clients on this host can connect".to_owned());
         }
         Advertised::Own(_, Some(interface)) if is_bridge(interface) => {
             warn(format!(
-                "is the address of {interface}, a bridge for containers of this machine: nobody else can reach it"
+                "is the address of {interface}, a local container bridge: other hosts cannot reach it"
             ));
         }
         Advertised::Own(..) if facts.in_container && !chosen => {
@@ -349,10 +354,10 @@ fn is_bridge(interface: &str) -> bool {
     .any(|kind| interface.starts_with(kind))
 }
 
-mod surroundings;
-mod together;
-pub use surroundings::{NameServerState, Surroundings};
-pub use together::judge_together;
+mod conflicts;
+mod environment;
+pub use conflicts::judge_together;
+pub use environment::{Environment, NameServerState};
 
 #[cfg(test)]
 mod tests;

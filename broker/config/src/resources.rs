@@ -1,8 +1,9 @@
 //! The resource plan: how a broker divides the host's memory, disk and file descriptors.
 //!
-//! Defaults shrink to fit. Explicit settings are never changed; those that cannot fit are refused. The shard count and segment
-//! size of an existing store, or of the master that a new slave replicates, are fixed and never refused.
+//! Defaults shrink to fit. Explicit settings are never changed; those that cannot fit are rejected. The shard count and
+//! segment size of an existing store, or of the master that a new slave replicates, are fixed and never rejected.
 
+use crate::error::Error;
 use crate::{BrokerConfig, Finding, Severity, plan};
 use engine::{ResourceLimits, StoreOptions};
 use remoting::config_table::Origin;
@@ -11,15 +12,15 @@ use runtime::file::{self, DiskSpace};
 use runtime::machine::{self, DirectoryState};
 use std::io;
 
-/// Pulls that one core holds at most, so that nobody fills its memory with pulls. A client that is refused one waits a few seconds
-/// and tries again.
+/// Maximum number of held pulls per core, so that clients cannot exhaust memory. A rejected client retries after a few
+/// seconds.
 pub const HELD_PULLS_MAX: usize = 65_536;
 
 const MIB: u64 = 1 << 20;
 
 /// Memory of the process apart from its cores and shards: code, tables, metrics.
 const PROCESS_MEMORY: u64 = 32 * MIB;
-/// Stacks, ring, mailboxes and write buffer of one core.
+/// Memory for the stacks, io_uring, mailboxes and write buffer of one core.
 const CORE_MEMORY: u64 = 2 * MIB;
 /// By default a core is started only if the host has this much memory for it.
 const HOST_MEMORY_PER_CORE: u64 = 64 * MIB;
@@ -38,10 +39,10 @@ const SEGMENTS_PER_SHARD: u64 = 16;
 const EXPLICIT_SEGMENTS_PER_SHARD: u64 = 4;
 /// At most this fraction of the volume is preallocated.
 const PREALLOCATED_FRACTION: u64 = 20;
-/// The engine allocates no less at a time.
+/// The engine's smallest preallocation step.
 const ALLOCATION_STEP_MIN: u64 = 8 * MIB;
 
-/// Event loop, ring and listeners of one core.
+/// Descriptors for the event loop, io_uring and listeners of one core.
 const CORE_DESCRIPTORS: u64 = 12;
 /// Name servers, controllers, configuration and table files.
 const PROCESS_DESCRIPTORS: u64 = 48;
@@ -54,7 +55,7 @@ const READ_CACHES: u64 = 3;
 const OPEN_FILES_MIN: u64 = 2;
 const SHARD_DESCRIPTORS_MIN: u64 = SHARD_WRITE_DESCRIPTORS + SHARD_CLUSTER_DESCRIPTORS + READ_CACHES * OPEN_FILES_MIN;
 
-/// What the host provides.
+/// The host's resources.
 #[derive(Clone, Copy, Debug)]
 pub struct Host {
     /// CPUs, within the affinity mask and the cgroup's quota.
@@ -67,12 +68,12 @@ pub struct Host {
     pub volume: Option<DiskSpace>,
 }
 
-/// What is fixed when a store is created.
+/// The parameters that are fixed when a store is created.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct StoreShape {
     /// Number of shards.
     pub shards: u8,
-    /// Bytes of a segment.
+    /// Segment size, in bytes.
     pub segment_size: u64,
 }
 
@@ -81,11 +82,10 @@ pub struct StoreShape {
 pub struct ResourcePlan {
     /// Number of event loops.
     pub cores: usize,
-    /// Options of the store.
     pub store: StoreOptions,
     /// Limits of each shard.
     pub limits: ResourceLimits,
-    /// Descriptors that clients cannot take.
+    /// Descriptors that client connections cannot use.
     pub reserve: Reserve,
     host: Host,
     /// The store exists, or replicates one that does.
@@ -124,24 +124,25 @@ impl StoreShape {
     /// The shape of the configured store; `None` if it has not been created.
     ///
     /// # Errors
-    /// When `store.json` cannot be read or is corrupt.
-    pub async fn read(config: &BrokerConfig) -> Result<Option<StoreShape>, String> {
+    /// `store.json` cannot be read or is corrupt.
+    pub async fn read(config: &BrokerConfig) -> Result<Option<StoreShape>, Error> {
         let path = config.store_path_root_dir.join("store.json");
-        let description = match file::read(&path).await {
-            Ok(text) => engine::inspect::Description::decode(&text),
+        let text = match file::read(&path).await {
+            Ok(text) => text,
             Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => {
                 return Ok(None);
             }
-            Err(error) => Err(error.to_string()),
+            Err(cause) => return Err(Error::Read { path, cause }),
         };
-        let description = description.map_err(|cause| format!("failed to read {}: {cause}", path.display()))?;
+        let description = engine::inspect::Description::decode(&text)
+            .map_err(|reason| Error::InvalidStoreDescription { path, reason })?;
         Ok(Some(StoreShape {
             shards: description.shards.get(),
             segment_size: description.segment_size,
         }))
     }
 
-    /// Whether `config` explicitly asks for another shape.
+    /// Whether `config` explicitly sets a different shape.
     #[must_use]
     pub fn contradicts(self, config: &BrokerConfig) -> bool {
         (config.shards > 0 && config.shards != u16::from(self.shards))
@@ -216,7 +217,8 @@ impl ResourcePlan {
         }
     }
 
-    /// What does not fit. It stops the start if a setting can resolve it, and is a warning otherwise.
+    /// Reports the resources that do not suffice. A finding prevents startup if a setting can resolve it, and is a
+    /// warning otherwise.
     #[must_use]
     pub fn findings(&self, config: &BrokerConfig) -> Vec<Finding> {
         let findings = [self.memory_finding(config), self.descriptor_finding(config)];
@@ -301,7 +303,8 @@ impl ResourcePlan {
                 }
             ),
             format!(
-                "memory: at most {} MiB for messages ({shards} shards of {} MiB) of {} MiB{growth}; {} MiB of unread responses per client; \
+                "memory: at most {} MiB for messages ({shards} shards of {} MiB) of {} MiB{growth}; \
+                 {} MiB of unread responses per client; \
                  {} MiB of incomplete requests and {} held pulls per core",
                 shards * mib(each),
                 mib(each),
@@ -316,7 +319,8 @@ impl ResourcePlan {
                 mib(preallocated)
             ),
             format!(
-                "descriptors: {reserved} of {} reserved for the store, replication and controllers; {} open segments per shard",
+                "descriptors: {reserved} of {} reserved for the store, replication and controllers; \
+                 {} open segments per shard",
                 host.open_files, self.limits.open_segments_max
             ),
         ]

@@ -1,4 +1,4 @@
-//! What no key can be checked for alone: names, addresses, and values that must fit each other. Nothing here looks at the machine.
+//! Validation beyond a key's type: names, addresses and consistency between keys. These rules do not inspect the host.
 
 use crate::collector::{Target, parse_headers};
 use crate::finding::{Finding, Severity};
@@ -10,12 +10,12 @@ use remoting::config_table::Origin;
 use std::net::IpAddr;
 use std::path::{Component, Path, PathBuf};
 
-/// RocketMQ's clients refuse frames above this, and so does every server.
+/// Maximum frame size accepted by RocketMQ's clients and by every server.
 const FRAME_MAX: u64 = 16 * 1024 * 1024;
-/// Headers and properties of a record beside its body, at most: 32 KiB of properties, a topic, the fixed fields.
+/// Maximum size of a record excluding its body: 32 KiB of properties, the topic and the fixed fields.
 const RECORD_OVERHEAD_MAX: u64 = 64 * 1024;
 
-/// Everything that is wrong with these values.
+/// Applies all rules and returns the findings.
 pub(super) fn check(config: &BrokerConfig) -> Vec<Finding> {
     let mut findings = Findings {
         config,
@@ -57,12 +57,13 @@ impl Findings<'_> {
             return;
         }
         if self.config.enable_controller_mode {
-            // brokerRole and brokerId only say who may be the first master.
+            // brokerRole and brokerId only determine which broker can be the first master.
             if self.config.controllers().is_empty() {
                 self.stop(
                     "enableControllerMode",
-                    "leaves it to controllers who is master, and controllerAddr is not set",
-                    "write all of controllerDLegerPeers, as in controllerAddr=host1:9878;host2:9878;host3:9878",
+                    "requires controllerAddr, which is not set",
+                    "list all addresses of controllerDLegerPeers, as in \
+                     controllerAddr=host1:9878;host2:9878;host3:9878",
                 );
             }
             return;
@@ -71,58 +72,58 @@ impl Findings<'_> {
         match self.config.broker_role {
             BrokerRole::Slave if id < 1 => self.stop(
                 "brokerId",
-                "is a master's, and this broker is a slave",
-                "set brokerId=1, or another number that no other slave of this brokerName has",
+                "is not valid for a slave",
+                "set brokerId=1, or another positive number that is unique in this replica group",
             ),
             BrokerRole::Slave => {}
             BrokerRole::AsyncMaster | BrokerRole::SyncMaster if id != 0 => self.stop(
                 "brokerId",
                 &format!(
-                    "does not fit brokerRole={}: a master has brokerId=0",
+                    "conflicts with brokerRole={}: a master must have brokerId=0",
                     self.config.broker_role
                 ),
-                "set brokerId=0 for a master, brokerRole=SLAVE for a slave",
+                "set brokerId=0 for a master, or brokerRole=SLAVE for a slave",
             ),
             BrokerRole::SyncMaster | BrokerRole::AsyncMaster => {}
         }
         self.replicas();
     }
 
-    /// RocketMQ takes these values and does nothing with them.
+    /// Checks replica settings, which RocketMQ silently ignores when they do not apply.
     fn replicas(&mut self) {
         let config = self.config;
         let waits = config.broker_role == BrokerRole::SyncMaster;
         if config.in_sync_replicas > 1 && !waits {
             self.warn(
                 "inSyncReplicas",
-                &format!("changes nothing with brokerRole={}", config.broker_role),
-                "set brokerRole=SYNC_MASTER for a master whose answers are to wait for slaves",
+                &format!("has no effect with brokerRole={}", config.broker_role),
+                "set brokerRole=SYNC_MASTER to make sends wait for slaves",
             );
         }
         if config.min_in_sync_replicas > 1 && !waits {
             self.warn(
                 "minInSyncReplicas",
-                &format!("changes nothing with brokerRole={}", config.broker_role),
+                &format!("has no effect with brokerRole={}", config.broker_role),
                 "set brokerRole=SYNC_MASTER or enableControllerMode=true",
             );
         }
         if config.async_learner {
             self.warn(
                 "asyncLearner",
-                "changes nothing without controllers",
+                "has no effect without controllers",
                 "set enableControllerMode=true, or remove the line",
             );
         }
-        let copies = if config.in_sync_replicas == 0 {
+        let replicas = if config.in_sync_replicas == 0 {
             2
         } else {
             config.in_sync_replicas
         };
-        if config.min_in_sync_replicas > copies {
+        if config.min_in_sync_replicas > replicas {
             self.stop(
                 "minInSyncReplicas",
-                &format!("is above inSyncReplicas, which is {copies}"),
-                "set it to that or less",
+                &format!("is above inSyncReplicas, which is {replicas}"),
+                "set minInSyncReplicas to at most inSyncReplicas",
             );
         }
     }
@@ -134,14 +135,14 @@ impl Findings<'_> {
             ("brokerName", &config.broker_name),
         ] {
             if let Err(what) = check_name(name) {
-                self.stop(key, &what, "use letters, digits and . % | _ - alone");
+                self.stop(key, &what, "use letters, digits and . % | _ - only");
             }
         }
         if let Err(error) = check_new_topic(&config.msg_trace_topic_name) {
             self.stop(
                 "msgTraceTopicName",
-                &format!("is no topic: {error}"),
-                "use letters, digits and % | _ - alone",
+                &format!("is not a valid topic name: {error}"),
+                "use letters, digits and % | _ - only",
             );
         }
     }
@@ -151,20 +152,20 @@ impl Findings<'_> {
         if port < 3 {
             self.stop(
                 "listenPort",
-                "leaves no room for the port two below it, which is served too",
+                "is too low: the broker also listens on listenPort - 2",
                 "set listenPort to 3 or more",
             );
         }
         if port == u16::MAX && ha == 0 {
             self.stop(
                 "listenPort",
-                "leaves no room for haListenPort one above it",
+                "is too high: haListenPort defaults to listenPort + 1",
                 "set listenPort to 65534 or less",
             );
         }
         if ha == port || ha == self.config.vip_port() {
             let what = format!(
-                "is a port of listenPort={port} too: that one and {} are opened for clients",
+                "conflicts with listenPort={port}: that port and {} are used for clients",
                 self.config.vip_port()
             );
             self.stop(
@@ -179,14 +180,14 @@ impl Findings<'_> {
         let config = self.config;
         for (key, host) in [("brokerIP1", &config.broker_ip1), ("brokerIP2", &config.broker_ip2)] {
             if *self.config.settings.origin(key) == Origin::Default && key == "brokerIP2" {
-                // It is brokerIP1 then, and one line about that is enough.
+                // The default is brokerIP1, which has already been checked.
                 continue;
             }
             if !is_host(host) {
                 self.stop(
                     key,
-                    "is neither an IP address nor the name of a host",
-                    "write the address that clients reach this machine by",
+                    "is neither an IP address nor a host name",
+                    "set the address that clients use to reach this host",
                 );
             } else if host
                 .parse::<IpAddr>()
@@ -194,27 +195,27 @@ impl Findings<'_> {
             {
                 self.stop(
                     key,
-                    "is no address that a client could connect to",
-                    "write the address that clients reach this machine by",
+                    "is not an address that clients can connect to",
+                    "set the address that clients use to reach this host",
                 );
             }
         }
         if config.bind_address.parse::<IpAddr>().is_err() {
             self.stop(
                 "bindAddress",
-                "is no IP address",
-                "write an address of this machine, or 0.0.0.0 for all of them",
+                "is not an IP address",
+                "use a local address, or 0.0.0.0 for all interfaces",
             );
         }
         let servers = config.name_servers();
         if let Some(bad) = servers.iter().find(|server| split_address(server).is_none()) {
-            let what = format!("has {bad:?}, which is not host:port");
-            self.stop("namesrvAddr", &what, "write host:port, several separated by ;");
+            let what = format!("contains {bad:?}, which is not host:port");
+            self.stop("namesrvAddr", &what, "use host:port entries separated by semicolons");
         }
         if servers.is_empty() {
             self.warn(
                 "namesrvAddr",
-                "names no name server, so no client will find this broker",
+                "lists no name server, so clients cannot discover this broker",
                 "add namesrvAddr=host:9876, or -n host:9876",
             );
         }
@@ -227,17 +228,17 @@ impl Findings<'_> {
                 .filter(|s| !s.trim().is_empty())
                 .count()
         {
-            self.warn("namesrvAddr", "names a name server twice", "write each once");
+            self.warn("namesrvAddr", "lists a name server twice", "remove the duplicate");
         }
     }
 
     fn paths(&mut self) {
-        let root = plain(&self.config.store_path_root_dir);
+        let root = normalize(&self.config.store_path_root_dir);
         if self.config.store_path_root_dir.as_os_str().is_empty() {
             self.stop(
                 "storePathRootDir",
-                "names no directory",
-                "write a directory for this broker alone, or remove the line",
+                "is empty",
+                "set a directory that only this broker uses, or remove the line",
             );
         }
         let Some(commitlog) = &self.config.store_path_commit_log else {
@@ -247,31 +248,35 @@ impl Findings<'_> {
         if text.contains(',') {
             self.stop(
                 "storePathCommitLog",
-                "names several directories, and a commitlog lies in one here",
-                "name one directory; several disks can be joined below the file system, or given to a broker each",
+                "lists several directories, but only one is supported",
+                "set one directory; to use several disks, combine them with RAID or LVM, or run one broker per disk",
             );
             return;
         }
-        let commitlog = plain(commitlog);
+        let commitlog = normalize(commitlog);
         if commitlog == root {
             self.stop(
                 "storePathCommitLog",
                 "is the same directory as storePathRootDir",
-                "write a directory inside it or elsewhere, or remove the line for its commitlog folder",
+                "use a subdirectory or a separate directory, or remove the line to use the default",
             );
         } else if root.starts_with(&commitlog) {
-            let what = format!("has storePathRootDir={} inside it", root.display());
+            let what = format!("contains storePathRootDir={}", root.display());
             self.stop(
                 "storePathCommitLog",
                 &what,
-                "write directories of which the second is not inside the first",
+                "move storePathRootDir out of storePathCommitLog",
             );
         } else if let Ok(inside) = commitlog.strip_prefix(&root)
             && let Some(Component::Normal(first)) = inside.components().next()
-            && is_taken(&first.to_string_lossy())
+            && is_reserved(&first.to_string_lossy())
         {
-            let what = format!("is the place of other files of storePathRootDir={}", root.display());
-            self.stop("storePathCommitLog", &what, "use its commitlog folder: remove the line");
+            let what = format!("conflicts with other files in storePathRootDir={}", root.display());
+            self.stop(
+                "storePathCommitLog",
+                &what,
+                "remove the line to use the default commitlog directory",
+            );
         }
     }
 
@@ -280,7 +285,7 @@ impl Findings<'_> {
         if message > FRAME_MAX {
             self.warn(
                 "maxMessageSize",
-                "is more than a frame of 16777216 bytes can carry, which is what clients and servers accept",
+                "exceeds the maximum frame size of clients and servers, 16777216 bytes",
                 "set maxMessageSize to 15 MiB or less",
             );
         }
@@ -289,7 +294,7 @@ impl Findings<'_> {
             self.stop(
                 "mappedFileSizeCommitLog",
                 &what,
-                "make segments larger (the default is 1073741824) or maxMessageSize smaller",
+                "raise mappedFileSizeCommitLog (the default is 1073741824) or lower maxMessageSize",
             );
         }
     }
@@ -299,18 +304,19 @@ impl Findings<'_> {
         if config.authorization_enabled && !config.authentication_enabled {
             self.stop(
                 "authorizationEnabled",
-                "would believe everybody to be who they say: authenticationEnabled is false",
+                "would trust unverified user names, because authenticationEnabled is false",
                 "set authenticationEnabled=true too",
             );
         }
         if config.acl_enable && config.authentication_enabled {
             self.stop(
                 "aclEnable",
-                "and authenticationEnabled are two ways to say who may do what",
-                "set one of them; to import the users of plain_acl.yml, replace aclEnable with authenticationEnabled=true, authorizationEnabled=true and migrateAuthFromV1Enabled=true",
+                "cannot be combined with authenticationEnabled",
+                "set only one of them; to import the users of plain_acl.yml, replace aclEnable with \
+                 authenticationEnabled=true, authorizationEnabled=true and migrateAuthFromV1Enabled=true",
             );
         }
-        // Their texts have passwords, so the values are not shown.
+        // The values contain passwords, so the finding must not quote them.
         if let Err(problem) = access::guard(config) {
             self.found.push(Finding::new(Severity::Stop, problem));
         }
@@ -329,14 +335,14 @@ impl Findings<'_> {
         if config.migrate_auth_from_v1_enabled && config.authentication_enabled && !config.authorization_enabled {
             self.warn(
                 "migrateAuthFromV1Enabled",
-                "imports rules that are not enforced, so every user may do everything",
+                "imports rules that are not enforced, so every user has all permissions",
                 "set authorizationEnabled=true too",
             );
         }
         if config.metrics_authentication_enabled && !config.authentication_enabled && !config.acl_enable {
             self.stop(
                 "metricsAuthenticationEnabled",
-                "needs users, and authentication is disabled",
+                "requires authentication, which is disabled",
                 "set authenticationEnabled=true too",
             );
         }
@@ -347,27 +353,27 @@ impl Findings<'_> {
         match &config.metrics_grpc_exporter_target {
             None if config.metrics_exporter_type == ExporterType::OtlpGrpc => self.warn(
                 "metricsExporterType",
-                "sends nothing: metricsGrpcExporterTarget is not set",
+                "exports nothing, because metricsGrpcExporterTarget is not set",
                 "set metricsGrpcExporterTarget=http://HOST:4317, the gRPC port of the collector",
             ),
             Some(target) if let Err(what) = Target::parse(target) => self.stop(
                 "metricsGrpcExporterTarget",
                 &what,
-                "write http://HOST:4317, or HOST:4317 for a collector with TLS",
+                "use http://HOST:4317, or HOST:4317 for a collector with TLS",
             ),
             _ => {}
         }
-        // A secret, so its text is not shown.
+        // The value is secret, so the finding must not quote it.
         if let Err(what) = parse_headers(&config.metrics_grpc_exporter_header) {
-            let text = format!("metricsGrpcExporterHeader {what}; fix: write name:value, several parted by commas");
+            let text = format!("metricsGrpcExporterHeader {what}; fix: use comma-separated name:value pairs");
             self.found.push(Finding::new(Severity::Stop, text));
         }
         let taken = [config.listen_port, config.vip_port(), config.ha_listen_port];
         if config.metrics_exporter_type == ExporterType::Prom && taken.contains(&config.metrics_prom_exporter_port) {
             self.stop(
                 "metricsPromExporterPort",
-                "is a port that clients or slaves are served at (listenPort, the one two below it, haListenPort)",
-                "set another, such as 5557",
+                "conflicts with a client or HA port (listenPort, listenPort - 2 or haListenPort)",
+                "use another port, such as 5557",
             );
         }
         if let Some(host) = &config.metrics_prom_exporter_host
@@ -375,18 +381,18 @@ impl Findings<'_> {
         {
             self.stop(
                 "metricsPromExporterHost",
-                "is no IP address",
-                "write an address of this machine, or 0.0.0.0 for all of them",
+                "is not an IP address",
+                "use a local address, or 0.0.0.0 for all interfaces",
             );
         }
         if let Err(what) = parse_labels(&config.metrics_label) {
-            self.stop("metricsLabel", &what, "write name:value, several parted by commas");
+            self.stop("metricsLabel", &what, "use comma-separated name:value pairs");
         }
     }
 
     fn retention(&mut self) {
         if let Err(what) = parse_hours(&self.config.delete_when) {
-            self.stop("deleteWhen", &what, "write hours from 00 to 23, several separated by ;");
+            self.stop("deleteWhen", &what, "list hours from 00 to 23, separated by semicolons");
         }
         if let Err(problem) = DelayLevels::parse(&self.config.message_delay_level) {
             self.stop(
@@ -404,53 +410,53 @@ impl Findings<'_> {
         if old > any {
             self.warn(
                 "diskMaxUsedSpaceRatio",
-                &format!("is above diskSpaceCleanForciblyRatio={any}, so young messages are deleted before old ones need to be"),
+                &format!("is above diskSpaceCleanForciblyRatio={any}, so forced deletion starts first"),
                 "keep diskMaxUsedSpaceRatio <= diskSpaceCleanForciblyRatio <= diskSpaceWarningLevelRatio",
             );
         }
         if any > stop {
             self.warn(
                 "diskSpaceCleanForciblyRatio",
-                &format!("is above diskSpaceWarningLevelRatio={stop}, so sends are refused before room is made"),
+                &format!("is above diskSpaceWarningLevelRatio={stop}, so sends are rejected before space is freed"),
                 "keep diskMaxUsedSpaceRatio <= diskSpaceCleanForciblyRatio <= diskSpaceWarningLevelRatio",
             );
         }
     }
 }
 
-/// What the store itself puts into its root, beside the commitlog folder.
-fn is_taken(name: &str) -> bool {
+/// Whether the store uses this name in its root directory. The commitlog directory does not count.
+fn is_reserved(name: &str) -> bool {
     name.starts_with("shard-") || matches!(name, "config" | "lock" | "store.json")
 }
 
-/// A path without `.` and `..`, as far as that can be told without looking.
-pub(crate) fn plain(path: &Path) -> PathBuf {
-    let mut plain = PathBuf::new();
+/// Removes `.` and `..` from a path lexically, without accessing the file system.
+pub(crate) fn normalize(path: &Path) -> PathBuf {
+    let mut normalized = PathBuf::new();
     for component in path.components() {
         match component {
             Component::CurDir => {}
             Component::ParentDir
-                if plain
+                if normalized
                     .components()
                     .next_back()
                     .is_some_and(|last| matches!(last, Component::Normal(_))) =>
             {
-                plain.pop();
+                normalized.pop();
             }
-            other => plain.push(other),
+            other => normalized.push(other),
         }
     }
-    plain
+    normalized
 }
 
-/// What clusters and brokers may be called. RocketMQ takes anything, and the host's name by default; columns of its tools and
-/// lists of names fall apart at blanks, commas and semicolons.
+/// Validates a cluster or broker name. RocketMQ accepts any text, but whitespace, commas and semicolons break its
+/// tools' columns and lists of names.
 fn check_name(text: &str) -> Result<(), String> {
     let refused = |c: &char| c.is_whitespace() || c.is_control() || matches!(c, ',' | ';' | '@');
     match text.chars().find(refused) {
-        Some(bad) => Err(format!("has the character {bad:?}")),
+        Some(bad) => Err(format!("contains the invalid character {bad:?}")),
         None if text.is_empty() || text.len() > GROUP_LENGTH_MAX => {
-            Err(format!("does not have 1 to {GROUP_LENGTH_MAX} bytes"))
+            Err(format!("must be 1 to {GROUP_LENGTH_MAX} bytes long"))
         }
         None => Ok(()),
     }
@@ -467,7 +473,7 @@ fn is_host(text: &str) -> bool {
     text.parse::<IpAddr>().is_ok() || (!mistyped_address && text.len() <= 253 && text.split('.').all(label))
 }
 
-/// `host:port` or `[v6]:port`, split; `None` when it is neither.
+/// Splits `host:port` or `[v6]:port`. Returns `None` for any other form.
 #[must_use]
 pub fn split_address(address: &str) -> Option<(&str, u16)> {
     let (host, port) = address.rsplit_once(':')?;
@@ -476,15 +482,15 @@ pub fn split_address(address: &str) -> Option<(&str, u16)> {
         .and_then(|rest| rest.strip_suffix(']'))
         .unwrap_or(host);
     let port: u16 = port.parse().ok().filter(|&port| port != 0)?;
-    // An IPv6 address without brackets cannot be told from its port.
+    // Without brackets, an IPv6 address cannot be distinguished from its port.
     let bracketed_as_needed = (bare == host) != bare.contains(':');
     (is_host(bare) && bracketed_as_needed).then_some((bare, port))
 }
 
-/// The labels of `zone:a,rack:7`.
+/// Parses labels such as `zone:a,rack:7`.
 ///
 /// # Errors
-/// What is wrong, to be put behind `key=value`.
+/// A label is malformed. The text is worded to follow `key=value` in a finding.
 pub fn parse_labels(text: &str) -> Result<Vec<(String, String)>, String> {
     let is_name = |name: &str| {
         let letter = |c: char| c.is_ascii_alphabetic() || c == '_';
@@ -492,7 +498,7 @@ pub fn parse_labels(text: &str) -> Result<Vec<(String, String)>, String> {
     };
     let label = |text: &str| match text.split_once(':') {
         Some((name, value)) if is_name(name.trim()) => Ok((name.trim().to_owned(), value.trim().to_owned())),
-        _ => Err(format!("has {text:?}, which is no label")),
+        _ => Err(format!("contains {text:?}, which is not a valid label")),
     };
     text.split(',')
         .filter(|part| !part.trim().is_empty())
@@ -500,16 +506,16 @@ pub fn parse_labels(text: &str) -> Result<Vec<(String, String)>, String> {
         .collect()
 }
 
-/// The hours of `04;16`.
+/// Parses hours such as `04;16`.
 ///
 /// # Errors
-/// What is wrong, to be put behind `key=value`.
+/// An entry is not an hour. The text is worded to follow `key=value` in a finding.
 pub fn parse_hours(text: &str) -> Result<Vec<u8>, String> {
     let hour = |text: &str| {
         text.parse::<u8>()
             .ok()
             .filter(|&hour| hour < 24)
-            .ok_or_else(|| format!("has {text:?}, which is no hour from 00 to 23"))
+            .ok_or_else(|| format!("contains {text:?}, which is not an hour from 00 to 23"))
     };
     text.split(';')
         .map(str::trim)
@@ -523,7 +529,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn addresses_want_a_host_and_a_port_each() {
+    fn addresses_need_a_host_and_a_port() {
         for good in ["127.0.0.1:9876", "b.example:65535", "[::1]:9876", "name_server-1:1"] {
             assert!(split_address(good).is_some(), "{good}");
         }
@@ -544,7 +550,7 @@ mod tests {
     }
 
     #[test]
-    fn hours_and_durations_are_read_or_refused() {
+    fn hours_are_parsed_or_rejected() {
         assert_eq!(parse_hours("04;16"), Ok(vec![4, 16]));
         for bad in ["24", "4am", "04,16", "-1"] {
             assert!(parse_hours(bad).is_err(), "{bad}");
@@ -564,8 +570,8 @@ mod tests {
     }
 
     #[test]
-    fn dots_in_paths_are_resolved_by_name() {
-        assert_eq!(plain(Path::new("/a/./b/../c/")), Path::new("/a/c"));
-        assert_eq!(plain(Path::new("../a")), Path::new("../a"));
+    fn paths_are_normalized_lexically() {
+        assert_eq!(normalize(Path::new("/a/./b/../c/")), Path::new("/a/c"));
+        assert_eq!(normalize(Path::new("../a")), Path::new("../a"));
     }
 }

@@ -1,5 +1,6 @@
-//! What handlers need of the configuration, worked out once. Replaced as a whole when the configuration changes.
+//! Values that handlers need, derived once from the configuration. They are replaced as a whole when it changes.
 
+use crate::error::Error;
 use crate::{BrokerConfig, BrokerRole, access};
 use auth::{Account, Credentials, Guard};
 use protocol::message::delay_levels::DelayLevels;
@@ -7,79 +8,81 @@ use protocol::message::properties::{self, names};
 use std::net::SocketAddr;
 use std::time::Duration;
 
-/// May be read: a bit of a topic's or broker's permission (RocketMQ's `PermName`).
+/// The read bit of a topic's or broker's permission (RocketMQ's `PermName`).
 pub const PERM_READ: i32 = 4;
 
-/// May be written.
+/// The write bit of a topic's or broker's permission.
 pub const PERM_WRITE: i32 = 2;
 
-/// What handlers need of the configuration.
+/// Values derived from the configuration, for request handlers.
 #[derive(Clone, Debug)]
 pub struct Settings {
-    /// Who is let in.
+    /// Authenticates and authorizes requests.
     pub guard: Guard,
-    /// Accounts that the configuration names; the first is the broker's own among its like.
+    /// The super users defined in the configuration. The broker uses the first for requests to other servers.
     pub operators: Vec<Account>,
-    /// With which the broker signs what it asks others.
+    /// The credentials that sign the broker's outgoing requests.
     pub credentials: Option<Credentials>,
-    /// The configuration itself.
     pub config: BrokerConfig,
-    /// brokerIP1 and listenPort as written: where clients reach this broker.
+    /// The address advertised to clients: brokerIP1, unresolved, and listenPort.
     pub broker_address: String,
-    /// brokerIP2 and haListenPort as written: where slaves do.
+    /// The address advertised to slaves: brokerIP2, unresolved, and haListenPort.
     pub ha_address: String,
-    /// The same as an address: part of every message id.
+    /// The resolved `broker_address`, which is part of every offset message ID.
     pub store_host: SocketAddr,
     /// brokerPermission.
     pub permission: i32,
     /// maxMessageSize, in bytes.
     pub max_message_size: usize,
-    /// What every stored message gets.
     pub added_properties: AddedProperties,
-    /// What every answer to a send has.
     pub send_reply: SendReplyFields,
     /// syncFlushTimeout.
     pub sync_flush_timeout: Duration,
-    /// What sends to a SYNC_MASTER wait for, beside its own disk.
+    /// The replication that a send must wait for, in addition to the local commit.
     pub slave_rule: Option<SlaveRule>,
     /// shortPollingTimeMills.
     pub short_polling_time: Duration,
     /// messageDelayLevel.
     pub delay_levels: DelayLevels,
-    /// defaultQueryMaxNum: most messages that a query by unique key gives.
+    /// defaultQueryMaxNum: maximum number of messages returned by a query by unique ID.
     pub query_max: usize,
-    /// maxMsgsNumBatch: most messages that a query by key gives.
+    /// maxMsgsNumBatch: maximum number of messages returned by a query by key.
     pub query_max_by_key: usize,
-    /// channelExpiredTimeout: a client that is silent for this long is gone.
+    /// channelExpiredTimeout: a client expires after this time without a heartbeat.
     pub client_expiry: Duration,
-    /// The identity assigned by the controllers (enableControllerMode). Not configuration: it is fixed at the start and
-    /// survives [`Settings::reconfigured`].
+    /// The identity assigned by the controllers (enableControllerMode). It is not configuration: it is fixed at startup
+    /// and survives [`Settings::reconfigured`].
+    #[deprecated = "RENAME assigned_identity"]
     pub enlisted: Option<Enlisted>,
 }
 
 /// The identity under which a broker is registered with its controllers.
+#[deprecated = "RENAME AssignedIdentity"]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Enlisted {
-    /// The id that the controllers assigned; unrelated to the `brokerId` key.
+    /// The ID that the controllers assigned; unrelated to the `brokerId` key.
     pub broker_id: i64,
     /// Distinguishes this start from every other start on this store or a copy of it.
     pub incarnation: i64,
-    /// By which its id is known to be its own.
+    /// The code that proves to the controllers that this broker owns its ID.
     pub check_code: String,
-    /// Without a store, it can be the first master of its group.
+    /// Whether the broker can become its group's first master if it has no store yet.
     pub first_with_new_store: bool,
-    /// With the store that it has, it can be the first master of its group.
+    /// Whether the broker can become its group's first master with its existing store.
     pub first_with_messages: bool,
 }
 
 impl Settings {
-    /// Works a configuration out.
+    /// Derives the settings from a configuration.
     ///
     /// # Errors
-    /// An address or a list of delay levels that is none; the configuration's own checks find that earlier.
-    pub fn new(config: BrokerConfig) -> Result<Settings, String> {
+    /// brokerIP1 is unresolved, or the credentials, whitelists or delay levels are invalid. Loading and preflight
+    /// normally report these first.
+    pub fn new(config: BrokerConfig) -> Result<Settings, Error> {
         let ip = config.named_ip.or_else(|| config.broker_ip1.parse().ok());
-        let ip = ip.ok_or_else(|| format!("brokerIP1={} stands for no address", config.broker_ip1))?;
+        let ip = ip.ok_or_else(|| Error::UnresolvedBrokerIp {
+            host: config.broker_ip1.clone(),
+        })?;
         let ms = Duration::from_millis;
         let count = |number: u32| usize::try_from(number).unwrap_or(usize::MAX);
         let own = access::operators(&config)?;
@@ -101,8 +104,12 @@ impl Settings {
             sync_flush_timeout: ms(config.sync_flush_timeout_ms),
             slave_rule: slave_rule(&config),
             short_polling_time: ms(config.short_polling_time_ms),
-            delay_levels: DelayLevels::parse(&config.message_delay_level)
-                .map_err(|error| format!("messageDelayLevel={}: {error}", config.message_delay_level))?,
+            delay_levels: DelayLevels::parse(&config.message_delay_level).map_err(|reason| {
+                Error::InvalidDelayLevels {
+                    value: config.message_delay_level.clone(),
+                    reason,
+                }
+            })?,
             query_max: count(config.default_query_max_num),
             query_max_by_key: count(config.max_msgs_num_batch),
             client_expiry: ms(config.channel_expired_timeout_ms),
@@ -115,14 +122,14 @@ impl Settings {
     ///
     /// # Errors
     /// As [`Settings::new`].
-    pub fn reconfigured(&self, config: BrokerConfig) -> Result<Settings, String> {
+    pub fn reconfigured(&self, config: BrokerConfig) -> Result<Settings, Error> {
         Ok(Settings {
             enlisted: self.enlisted.clone(),
             ..Settings::new(config)?
         })
     }
 
-    /// This broker's id within its group: assigned by the controllers, or else configured.
+    /// This broker's ID within its group: assigned by the controllers, or else configured.
     #[must_use]
     pub fn broker_id(&self) -> i64 {
         self.enlisted
@@ -142,19 +149,19 @@ impl Settings {
         self.enlisted.is_some() || self.config.broker_role == BrokerRole::Slave
     }
 
-    /// Whether this broker takes messages (brokerPermission).
+    /// Whether brokerPermission allows sends.
     #[must_use]
     pub fn writable(&self) -> bool {
         self.permission & PERM_WRITE != 0
     }
 
-    /// Whether this broker gives messages (brokerPermission).
+    /// Whether brokerPermission allows reads.
     #[must_use]
     pub fn readable(&self) -> bool {
         self.permission & PERM_READ != 0
     }
 
-    /// haMasterAddress, if it is set. With controllers only they name the master.
+    /// Returns haMasterAddress, if it is set. It is ignored with controllers, which choose the master.
     pub fn configured_master(&self) -> Option<String> {
         let address = self.config.ha_master_address.clone();
         address.filter(|address| !address.is_empty() && !self.config.enable_controller_mode)
@@ -168,8 +175,9 @@ impl Settings {
     }
 }
 
-/// inSyncReplicas and its kin. RocketMQ's own default waits for no slave, whatever the role is called; here SYNC_MASTER waits for one.
-/// With controllers the whole SyncStateSet is waited for, and the keys say how small it may be.
+/// Derives the rule from inSyncReplicas and related keys. By default RocketMQ waits for no slave in any role; here
+/// SYNC_MASTER waits for one. With controllers, sends wait for the whole SyncStateSet, and the keys set its minimum
+/// size.
 fn slave_rule(config: &BrokerConfig) -> Option<SlaveRule> {
     if config.enable_controller_mode {
         return Some(SlaveRule {
@@ -177,7 +185,7 @@ fn slave_rule(config: &BrokerConfig) -> Option<SlaveRule> {
             required: sync_state_set_min(config),
             timeout: Duration::from_millis(config.slave_timeout_ms),
             refuses: false,
-            copies_min: None,
+            replicas_min: None,
             gap: config.ha_max_gap_not_in_sync,
         });
     }
@@ -193,7 +201,7 @@ fn slave_rule(config: &BrokerConfig) -> Option<SlaveRule> {
         required: config.min_in_sync_replicas,
         timeout: Duration::from_millis(config.slave_timeout_ms),
         refuses: config.enable_slave_acting_master,
-        copies_min: config
+        replicas_min: config
             .enable_auto_in_sync_replicas
             .then_some(config.min_in_sync_replicas),
         gap: config.ha_max_gap_not_in_sync,
@@ -216,60 +224,62 @@ fn sync_state_set_min(config: &BrokerConfig) -> usize {
     config.min_in_sync_replicas.max(majority).max(copies)
 }
 
-/// The rule of SYNC_MASTER, as Apache's.
+/// How many replicas a send waits for. For SYNC_MASTER the rule matches Apache's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SlaveRule {
-    /// Copies that are to be there, this broker's included.
+    /// Number of replicas to wait for, including this broker.
+    #[deprecated = "RENAME replicas"]
     pub copies: usize,
-    /// Nothing is acknowledged with fewer copies than this, whatever happens to the slaves while it waits.
+    /// Minimum number of replicas for any acknowledgement, even if slaves fail while a send waits.
     pub required: usize,
     /// slaveTimeout.
     pub timeout: Duration,
-    /// With enableSlaveActingMaster: sends are refused while fewer slaves keep up than are needed.
+    /// With enableSlaveActingMaster: sends are rejected while too few slaves are in sync.
+    #[deprecated = "RENAME rejects_out_of_sync"]
     pub refuses: bool,
-    /// With enableAutoInSyncReplicas: fewer copies will do while slaves are behind, but not fewer than this.
-    pub copies_min: Option<usize>,
-    /// haMaxGapNotInSync: a slave that is so many bytes behind does not keep up.
+    /// With enableAutoInSyncReplicas: the lowest replica count to fall back to while slaves lag.
+    pub replicas_min: Option<usize>,
+    /// haMaxGapNotInSync: the lag in bytes at which a slave is out of sync.
     pub gap: u64,
 }
 
 impl SlaveRule {
-    /// How long a send may wait, from when it came. Clients give up after the same time unless they are told otherwise, and send again what is
-    /// stored: the answer must be there before that.
+    /// How long a send may wait, counted from its arrival. By default clients time out after slaveTimeout and resend a
+    /// message that is already stored, so the response must arrive earlier.
+    #[deprecated = "RENAME max_wait"]
     #[must_use]
     pub fn patience(&self) -> Duration {
         self.timeout - self.timeout / 6
     }
 
-    /// How many slaves a send waits for while so many keep up; `None` if it is to be refused.
+    /// Returns how many slaves a send waits for while `in_sync` slaves are in sync, or `None` if it must be rejected.
     #[must_use]
     pub fn slaves(&self, in_sync: usize) -> Option<usize> {
         if !self.refuses {
             return Some(self.copies.saturating_sub(1));
         }
-        let there = in_sync + 1;
+        let available = in_sync + 1;
         let copies = self
-            .copies_min
-            .map_or(self.copies, |min| self.copies.min(there).max(min));
-        (copies <= there).then(|| copies.saturating_sub(1))
+            .replicas_min
+            .map_or(self.copies, |min| self.copies.min(available).max(min));
+        (copies <= available).then(|| copies.saturating_sub(1))
     }
 }
 
-/// What all answers to sends of one broker share.
+/// Fields that are the same in all send responses of a broker.
 #[derive(Clone, Debug)]
 pub struct SendReplyFields {
-    /// `regionId`: Java's client wants `MSG_REGION` in every answer.
+    /// `regionId`. The Java client requires `MSG_REGION` in every send response.
     pub region: String,
     /// `traceOn`.
     pub trace_on: bool,
 }
 
-/// What is added to every message of one broker.
+/// The encoded properties that a broker appends to every message.
 #[derive(Clone, Debug)]
 pub struct AddedProperties(String);
 
 impl AddedProperties {
-    /// The properties of a broker with this region, trace switch and cluster.
     #[must_use]
     pub fn new(region: &str, trace_on: bool, cluster: &str) -> AddedProperties {
         let mut text = String::new();
@@ -296,15 +306,15 @@ mod tests {
             required: 1,
             timeout: Duration::from_secs(3),
             refuses: false,
-            copies_min: None,
+            replicas_min: None,
             gap: 1,
         };
-        assert_eq!(plain.slaves(0), Some(2), "it waits, and its time runs out");
+        assert_eq!(plain.slaves(0), Some(2), "the send waits and times out");
         let refusing = SlaveRule { refuses: true, ..plain };
         assert_eq!(refusing.slaves(1), None);
         assert_eq!(refusing.slaves(2), Some(2));
         let fewer = SlaveRule {
-            copies_min: Some(2),
+            replicas_min: Some(2),
             ..refusing
         };
         assert_eq!(
@@ -312,9 +322,9 @@ mod tests {
             (Some(2), Some(1), None)
         );
         let alone = SlaveRule {
-            copies_min: Some(1),
+            replicas_min: Some(1),
             ..refusing
         };
-        assert_eq!(alone.slaves(0), Some(0), "nobody is waited for");
+        assert_eq!(alone.slaves(0), Some(0), "the send waits for no slave");
     }
 }

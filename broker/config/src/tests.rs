@@ -1,4 +1,4 @@
-//! The configuration table against RocketMQ's keys, its samples, and updates of a running broker.
+//! Tests of the configuration table against RocketMQ's keys and sample files, and of runtime updates.
 
 use super::*;
 use remoting::config_table::Origin;
@@ -30,7 +30,7 @@ pub(crate) fn load(text: &str) -> (BrokerConfig, Vec<Finding>) {
     }
 }
 
-/// What stops the start.
+/// Returns the findings that prevent startup.
 fn stops(text: &str) -> Vec<String> {
     let findings = load_on(&machine(), text).expect_err(text);
     findings
@@ -47,7 +47,7 @@ fn stops_once(text: &str, words: &[&str]) {
     for word in words {
         assert!(
             found[0].contains(word),
-            "{text:?}: {:?} does not say {word:?}",
+            "{text:?}: {:?} does not contain {word:?}",
             found[0]
         );
     }
@@ -72,34 +72,37 @@ fn the_table_has_no_mistakes() {
 
 #[test]
 fn every_key_of_rocketmq_5_5_is_in_the_table_with_its_default() {
-    // Lines of class, key, type and default, printed by reflection over the classes of 5.5.0 on a machine of 2 CPUs.
+    // Each line has a class, key, type and default, obtained by reflection from RocketMQ 5.5.0 on a host with 2 CPUs.
     let apache = include_str!("testdata/rocketmq-5.5.0-keys.tsv");
     let differing = [
-        ("listenPort", "the class has 6888 and 0, the start sets 10911"),
-        ("haListenPort", "the class has 10912, the start sets listenPort + 1"),
         (
-            "inSyncReplicas",
-            "SYNC_MASTER waits for a slave unless the file says otherwise",
+            "listenPort",
+            "the classes default to 6888 and 0, but startup sets 10911",
         ),
         (
+            "haListenPort",
+            "the class defaults to 10912, but startup sets listenPort + 1",
+        ),
+        ("inSyncReplicas", "SYNC_MASTER waits for a slave by default"),
+        (
             "maxTransferBytesOnMessageInMemory",
-            "a pull gets what it asks for: 8 messages an answer from the disk made who is behind stay behind",
+            "with Apache's limit of 8 messages per response from disk, a lagging consumer never catches up",
         ),
         (
             "maxTransferCountOnMessageInMemory",
-            "a pull gets what it asks for: 8 messages an answer from the disk made who is behind stay behind",
+            "with Apache's limit of 8 messages per response from disk, a lagging consumer never catches up",
         ),
         (
             "maxTransferBytesOnMessageInDisk",
-            "a pull gets what it asks for: 8 messages an answer from the disk made who is behind stay behind",
+            "with Apache's limit of 8 messages per response from disk, a lagging consumer never catches up",
         ),
         (
             "maxTransferCountOnMessageInDisk",
-            "a pull gets what it asks for: 8 messages an answer from the disk made who is behind stay behind",
+            "with Apache's limit of 8 messages per response from disk, a lagging consumer never catches up",
         ),
         (
             "controllerHeartBeatTimeoutMills",
-            "a broker that hangs is replaced before its clients give up",
+            "a hung broker is replaced before its clients time out",
         ),
     ];
     let machine = Machine {
@@ -133,8 +136,8 @@ fn every_key_of_rocketmq_5_5_is_in_the_table_with_its_default() {
 
 #[test]
 fn every_setter_of_every_version_is_known() {
-    // Class, key, type, default, first and last version: what the classes of 3.2.6 to 5.5.0 on Maven Central can be set,
-    // and those of tiered storage, less the keys of the other file.
+    // Each line has a class, key, type, default, and first and last version. The file lists the setters of the classes
+    // of 3.2.6 to 5.5.0 on Maven Central and of tiered storage, except the keys in the 5.5.0 file.
     let others = include_str!("testdata/rocketmq-other-keys.tsv");
     for line in others.lines() {
         let name = line.split('\t').nth(1).unwrap();
@@ -147,11 +150,11 @@ fn every_setter_of_every_version_is_known() {
 }
 
 #[test]
-fn the_reference_page_is_what_the_table_says() {
+fn the_reference_page_matches_the_table() {
     let page = include_str!("../../../docs/reference/broker-config.md");
     assert!(
         page == reference(),
-        "docs/reference/broker-config.md is old; fix: cargo run --bin mqbroker -- --config-reference > docs/reference/broker-config.md"
+        "docs/reference/broker-config.md is out of date; fix: cargo run --bin mqbroker -- --config-reference > docs/reference/broker-config.md"
     );
     for key in table().keys {
         assert!(
@@ -163,15 +166,15 @@ fn the_reference_page_is_what_the_table_says() {
 }
 
 #[test]
-fn the_reference_page_of_the_name_server_is_what_its_table_says() {
+fn the_name_server_reference_page_matches_its_table() {
     let page = include_str!("../../../docs/reference/namesrv-config.md");
     assert!(
         page == namesrv::config::TABLE.reference(),
-        "docs/reference/namesrv-config.md is old; fix: cargo run --bin mqnamesrv -- --config-reference > docs/reference/namesrv-config.md"
+        "docs/reference/namesrv-config.md is out of date; fix: cargo run --bin mqnamesrv -- --config-reference > docs/reference/namesrv-config.md"
     );
 }
 
-/// All source text of the broker but that of the configuration's own tables and tests.
+/// Appends the broker's source code to `text`, except the key table and tests.
 fn source_text(folder: &Path, text: &mut String) {
     for entry in std::fs::read_dir(folder).unwrap() {
         let path = entry.unwrap().path();
@@ -188,12 +191,12 @@ fn source_text(folder: &Path, text: &mut String) {
 }
 
 #[test]
-fn every_key_that_does_something_is_asked_for_by_somebody() {
+fn every_used_key_is_read_by_some_code() {
     let mut text = String::new();
     source_text(&Path::new(env!("CARGO_MANIFEST_DIR")).join(".."), &mut text);
-    // The HTTP port is opened where the console is put together.
+    // The HTTP port is opened in the crate that assembles the console.
     text.push_str(include_str!("../../../ringmq/src/http.rs"));
-    let asked_for = |field: &str| {
+    let is_read = |field: &str| {
         text.match_indices(&format!(".{field}")).any(|(at, found)| {
             let next = text[at + found.len()..].chars().next();
             !next.is_some_and(|c| c.is_alphanumeric() || c == '_')
@@ -201,16 +204,17 @@ fn every_key_that_does_something_is_asked_for_by_somebody() {
     };
     for (key, field) in used_keys::FIELDS {
         assert!(
-            asked_for(field),
-            "{key} is in the table as used, and nothing reads BrokerConfig::{field}"
+            is_read(field),
+            "{key} is listed as used, but no code reads BrokerConfig::{field}"
         );
     }
-    assert!(!asked_for("listen_por"), "the search takes parts of names");
+    assert!(!is_read("listen_por"), "the search must match whole names only");
 }
 
 #[test]
-fn every_key_that_does_something_is_read_into_its_field() {
-    // The macro makes field and key from one line; what is left to go wrong is a kind that its field cannot hold.
+fn every_used_key_fits_its_field() {
+    // The macro generates field and key from one line, so the only possible mistake is a kind that does not fit the
+    // field.
     let mut settings = table().defaults();
     machine().set_defaults(&mut settings).unwrap();
     for key in used_keys::USED {
@@ -254,16 +258,16 @@ fn a_value_that_does_not_parse_stops_the_start_with_file_and_line() {
     assert_eq!(load("namesrvAddr=a：1,b:2").0.name_servers(), ["a:1", "b:2"]);
     stops_once("namesrvAddr=300.0.0.1:9876", &["namesrvAddr", "host:port"]);
     stops_once("brokerIP1=10.0.0.256", &["brokerIP1", "neither an IP address"]);
-    stops_once("brokerIP1=0.0.0.0", &["no address that a client could connect to"]);
-    stops_once("bindAddress=localhost", &["bindAddress", "no IP address"]);
-    stops_once("deleteWhen=4am", &["deleteWhen", "no hour"]);
+    stops_once("brokerIP1=0.0.0.0", &["not an address that clients can connect to"]);
+    stops_once("bindAddress=localhost", &["bindAddress", "not an IP address"]);
+    stops_once("deleteWhen=4am", &["deleteWhen", "not an hour"]);
     stops_once("messageDelayLevel=1s 5x", &["messageDelayLevel", "\"5x\""]);
     stops_once("messageDelayLevel=", &["is empty"]);
     stops_once("brokerPermission=9", &["brokerPermission"]);
 }
 
 #[test]
-fn blanks_after_a_value_are_dropped() {
+fn trailing_whitespace_is_trimmed() {
     let (config, _notices) = load("listenPort = 10921 \t\nbrokerName=broker-a   \n");
     assert_eq!((config.listen_port, config.broker_name.as_str()), (10_921, "broker-a"));
 }
@@ -289,7 +293,7 @@ fn an_unknown_key_stops_the_start_and_names_the_nearest() {
 }
 
 #[test]
-fn all_that_is_wrong_is_said_at_once() {
+fn all_errors_are_reported_at_once() {
     assert_eq!(
         stops("listenPort=x\nnobody=1\ndeleteWhen=04\nenablePropertyFilter=maybe").len(),
         3
@@ -297,7 +301,7 @@ fn all_that_is_wrong_is_said_at_once() {
 }
 
 #[test]
-fn the_last_of_two_equal_keys_holds_and_both_lines_are_named() {
+fn the_last_duplicate_key_wins_and_both_lines_are_reported() {
     let (config, findings) = load("listenPort=10921\nlistenPort=10931");
     assert_eq!(config.listen_port, 10_931);
     assert!(
@@ -308,7 +312,7 @@ fn the_last_of_two_equal_keys_holds_and_both_lines_are_named() {
 }
 
 #[test]
-fn a_key_without_effect_is_accepted_with_what_holds_instead() {
+fn an_ignored_key_is_accepted_with_a_note() {
     for (line, word) in [
         ("sendMessageThreadPoolNums=16", "no thread pools"),
         ("transientStorePoolEnable=true", "ioPath"),
@@ -325,7 +329,7 @@ fn a_key_without_effect_is_accepted_with_what_holds_instead() {
     ] {
         let (_config, findings) = load(&format!("namesrvAddr=a:1\n{line}"));
         assert_eq!(findings.len(), 1, "{line}: {findings:#?}");
-        // Who sets what has no effect in RocketMQ either believes in something that is not so.
+        // Keys that RocketMQ also ignores get a warning.
         let severity = match findings[0].text.contains("RocketMQ ignores it") {
             true => Severity::Warning,
             false => Severity::Notice,
@@ -334,12 +338,12 @@ fn a_key_without_effect_is_accepted_with_what_holds_instead() {
         assert!(findings[0].text.contains("b.conf line 2"), "{findings:?}");
         assert!(findings[0].text.contains(word), "{findings:?}");
     }
-    // Its value is checked all the same.
+    // The value is still validated.
     stops_once("sendMessageThreadPoolNums=many", &["is not a number"]);
 }
 
 #[test]
-fn a_feature_that_is_not_built_stops_the_start_and_its_default_does_not() {
+fn an_unimplemented_feature_prevents_startup_unless_left_at_its_default() {
     for line in [
         "messageStorePlugIn=org.apache.rocketmq.tieredstore.TieredMessageStore",
         "fetchNamesrvAddrByAddressServer=true",
@@ -351,7 +355,7 @@ fn a_feature_that_is_not_built_stops_the_start_and_its_default_does_not() {
 }
 
 #[test]
-fn what_would_let_everybody_in_or_nobody_stops_the_start_and_tells_no_secret() {
+fn invalid_access_settings_prevent_startup_without_leaking_secrets() {
     stops_once(
         "authorizationEnabled=true",
         &["authorizationEnabled=true", "authenticationEnabled"],
@@ -384,7 +388,7 @@ fn ids_and_roles_must_fit() {
 
 #[test]
 fn ports_leave_room_for_their_neighbours() {
-    stops_once("listenPort=2", &["two below"]);
+    stops_once("listenPort=2", &["listenPort - 2"]);
     stops_once("listenPort=65535", &["haListenPort"]);
     stops_once(
         "listenPort=10911\nhaListenPort=10909",
@@ -397,7 +401,7 @@ fn ports_leave_room_for_their_neighbours() {
 }
 
 #[test]
-fn names_in_paths_stand_for_what_was_meant() {
+fn variables_in_paths_are_expanded() {
     let (config, _notices) =
         load("storePathCommitLog=${storePathRootDir}/log\nstorePathRootDir=/data/${brokerName}\nbrokerName=a");
     assert_eq!(config.store_path_root_dir, Path::new("/data/a"));
@@ -424,7 +428,7 @@ fn paths_must_be_one_directory_each_and_not_inside_each_other() {
     );
     stops_once(
         &format!("{root}storePathCommitLog=/data"),
-        &["storePathRootDir=/data/a inside"],
+        &["contains storePathRootDir=/data/a"],
     );
     stops_once(&format!("{root}storePathCommitLog=/data/a/shard-00"), &["other files"]);
     stops_once(&format!("{root}storePathCommitLog=/data/a/config/x"), &["other files"]);
@@ -432,7 +436,7 @@ fn paths_must_be_one_directory_each_and_not_inside_each_other() {
         &format!("{root}storePathCommitLog=/d1/log,/d2/log"),
         &["several directories"],
     );
-    stops_once("storePathRootDir=", &["names no directory"]);
+    stops_once("storePathRootDir=", &["is empty"]);
     let (config, _notices) = load(&format!("{root}storePathCommitLog=/data/a/commitlog"));
     assert_eq!(config.commitlog_directory(), None);
     let (config, _notices) = load(&format!("{root}storePathCommitLog=/fast/a"));
@@ -440,7 +444,7 @@ fn paths_must_be_one_directory_each_and_not_inside_each_other() {
 }
 
 #[test]
-fn sizes_and_ratios_that_do_not_fit_are_told() {
+fn inconsistent_sizes_and_ratios_are_reported() {
     stops_once("mappedFileSizeCommitLog=2097152", &["maxMessageSize=4194304", "fix:"]);
     load("mappedFileSizeCommitLog=2097152\nmaxMessageSize=65536");
     warns("maxMessageSize=67108864", &["maxMessageSize", "16777216"]);
@@ -507,7 +511,7 @@ fn defaults_follow_from_the_machine_and_from_other_keys() {
 }
 
 #[test]
-fn what_is_in_effect_is_shown_in_rocketmqs_form() {
+fn effective_values_are_shown_in_rocketmqs_format() {
     let (config, _notices) = load("brokerName=broker-a\nstorePathIndex=/x\nautoCreateTopicEnable=FALSE");
     let text = config.effective_text();
     for line in [
@@ -564,7 +568,7 @@ mod updates {
         );
         assert_eq!(
             config.max_message_size, 65_536,
-            "the running configuration is not touched"
+            "the running configuration is unchanged"
         );
         assert_eq!(
             updated.changes,
@@ -576,7 +580,7 @@ mod updates {
     }
 
     #[test]
-    fn what_needs_a_restart_or_is_unknown_or_unfit_changes_nothing() {
+    fn restart_only_unknown_and_invalid_updates_are_rejected() {
         let (config, _notices) = load("");
         for (text, word) in [
             ("listenPort=10921", "cannot be changed while mqbroker runs"),
@@ -619,7 +623,7 @@ mod updates {
     }
 
     #[test]
-    fn a_key_without_effect_may_be_set_and_says_so() {
+    fn an_ignored_key_can_be_updated_and_returns_a_notice() {
         let (config, _notices) = load("");
         let updated = config.update("sendMessageThreadPoolNums=64").unwrap();
         assert_eq!(updated.notices.len(), 1);
@@ -665,7 +669,7 @@ mod samples {
         assert_eq!((config.broker_role, config.broker_id), (BrokerRole::Slave, 1));
         stops_once(
             &plain("broker-a", 0, "SLAVE"),
-            &["brokerId=0 in b.conf line", "is a master's"],
+            &["brokerId=0 in b.conf line", "is not valid for a slave"],
         );
     }
 
@@ -673,11 +677,11 @@ mod samples {
     fn a_broker_that_apache_puts_into_a_container_runs_on_its_own() {
         let (config, _findings) = load(include_str!("testdata/broker-a-in-container1.conf"));
         let rule = crate::settings::Settings::new(config).unwrap().slave_rule.unwrap();
-        assert_eq!((rule.copies, rule.copies_min, rule.refuses), (2, Some(1), true));
+        assert_eq!((rule.copies, rule.replicas_min, rule.refuses), (2, Some(1), true));
     }
 
     #[test]
-    fn a_synchronous_master_waits_for_one_slave_unless_its_file_says_otherwise() {
+    fn a_sync_master_waits_for_one_slave_by_default() {
         let copies = |text: &str| {
             let settings = crate::settings::Settings::new(load(text).0).unwrap();
             settings.slave_rule.map(|rule| rule.slaves(0))
@@ -729,7 +733,7 @@ mod samples {
     }
 
     #[test]
-    fn a_container_stops_with_one_line() {
+    fn a_broker_container_file_is_rejected_with_one_finding() {
         stops_once(
             include_str!("testdata/broker-container1.conf"),
             &["brokerConfigPaths=", "start one process for each"],

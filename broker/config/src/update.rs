@@ -1,4 +1,4 @@
-//! Changing the configuration of a running broker: RocketMQ's request to update it, by an allow-list.
+//! Runtime configuration updates (UPDATE_BROKER_CONFIG), restricted to an allow-list of keys.
 
 use crate::finding::{Finding, Severity};
 use crate::rules;
@@ -8,31 +8,28 @@ use remoting::config_table::{ConfigError, Origin, Settings};
 use std::io;
 use std::sync::{Arc, PoisonError};
 
-/// Why a change was not made. Nothing of it was.
+/// The reason why an update was rejected. No part of it was applied.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum UpdateError {
-    /// A key that is unknown or cannot change, or a value that is none.
+    /// A key is unknown or cannot be updated, or a value is invalid.
     #[error("{0}")]
     Refused(#[from] ConfigError),
-    /// A key that the configuration itself protects.
-    #[error("{key} is protected by configBlackList; change it in the configuration file and start again")]
-    Protected {
-        /// The key.
-        key: &'static str,
-    },
-    /// Values that do not fit each other.
+    /// A key is listed in configBlackList.
+    #[error("{key} is protected by configBlackList; change it in the configuration file and restart")]
+    Protected { key: &'static str },
+    /// The updated configuration fails validation.
     #[error("{0}")]
     Unfit(String),
 }
 
-/// A change that may be made.
+/// A validated update.
 #[derive(Clone, Debug)]
 pub struct Updated {
-    /// The configuration after it.
+    /// The configuration after the update.
     pub config: BrokerConfig,
-    /// What changes: keys with their new texts. Empty when all are as they were.
+    /// The changed keys with their new values. Empty if nothing changes.
     pub changes: Vec<(&'static str, String)>,
-    /// Which of them have no effect, and what holds instead.
+    /// A notice for each changed key that has no effect.
     pub notices: Vec<String>,
 }
 
@@ -53,7 +50,7 @@ impl Updated {
 }
 
 impl BrokerConfig {
-    /// The file that the broker was started with, and the place of its overrides in the store.
+    /// The file that the broker was started with, and the path of its overrides in the store.
     #[must_use]
     pub fn file(&self) -> Option<ConfigFile> {
         Some(ConfigFile {
@@ -97,17 +94,17 @@ impl BrokerConfig {
         })
     }
 
-    /// What the configuration would be after a change, given as the text of a properties file. The change is made by putting
-    /// the new configuration in place of this one, and lasts after [`Updated::save`].
+    /// Validates an update, given in properties format, and returns the resulting configuration. The caller applies it
+    /// by replacing this configuration, and persists it with [`Updated::save`].
     ///
     /// # Errors
-    /// When any key of it may not be changed while the broker runs, or has a value that cannot be used.
+    /// A key cannot be changed at runtime, or a value is invalid.
     pub fn update(&self, text: &str) -> Result<Updated, UpdateError> {
         let mut settings = self.settings.clone();
         let (mut changes, mut notices) = (Vec::new(), Vec::new());
         for (key, value) in settings.check_update(text)? {
             if key.secret && value.bytes().all(|byte| byte == b'*') {
-                // As it was shown: a whole configuration that is sent back does not change what nobody could see.
+                // A masked secret is skipped, so that sending back a displayed configuration does not overwrite it.
                 continue;
             }
             if self
@@ -122,7 +119,7 @@ impl BrokerConfig {
         }
         let config = self
             .successor(settings)
-            .map_err(|key| UpdateError::Unfit(format!("{key} has a value that its field cannot hold")))?;
+            .map_err(|key| UpdateError::Unfit(format!("{key} has a value that does not fit its field's type")))?;
         match rules::check(&config)
             .into_iter()
             .find(|finding| finding.severity == Severity::Stop)

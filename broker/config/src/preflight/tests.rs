@@ -1,4 +1,4 @@
-//! What a look before the start finds wrong, and what it lets through.
+//! Tests of the preflight checks.
 
 use super::*;
 use crate::{Machine, Sources};
@@ -49,7 +49,7 @@ fn good(config: &BrokerConfig) -> Facts {
         advertised: Advertised::Own(IpAddr::from([192, 0, 2, 10]), Some("eth0".to_owned())),
         accounts: None,
         in_container: false,
-        surroundings: Surroundings {
+        environment: Environment {
             io: Some(IoPath::Ring),
             kernel: "6.1.0".to_owned(),
             open_files: 655_350,
@@ -60,19 +60,19 @@ fn good(config: &BrokerConfig) -> Facts {
     }
 }
 
-/// Tries one machine; gives severity and text of the only finding.
+/// Applies `spoil` to a healthy host and checks the severity and text of the only finding.
 #[track_caller]
 fn finds(text: &str, spoil: impl FnOnce(&mut Facts), severity: Severity, words: &[&str]) {
     let config = config(text);
     let mut facts = good(&config);
     spoil(&mut facts);
-    let found = judge(&config, &facts);
+    let found = evaluate(&config, &facts);
     assert_eq!(found.len(), 1, "{found:#?}");
     assert_eq!(found[0].severity, severity, "{found:#?}");
     for word in words {
         assert!(
             found[0].text.contains(word),
-            "{:?} does not say {word:?}",
+            "{:?} does not contain {word:?}",
             found[0].text
         );
     }
@@ -81,7 +81,7 @@ fn finds(text: &str, spoil: impl FnOnce(&mut Facts), severity: Severity, words: 
 #[test]
 fn a_good_machine_has_no_findings() {
     let config = config("");
-    assert_eq!(judge(&config, &good(&config)), []);
+    assert_eq!(evaluate(&config, &good(&config)), []);
 }
 
 #[test]
@@ -110,7 +110,7 @@ fn a_port_in_use_is_named_with_its_line() {
         "bindAddress=192.0.2.9",
         elsewhere,
         Severity::Stop,
-        &["bindAddress=192.0.2.9 in b.conf line 1 is no address of this machine"],
+        &["bindAddress=192.0.2.9 in b.conf line 1 is not an address of this host"],
     );
 }
 
@@ -122,7 +122,7 @@ fn a_directory_that_cannot_be_used_is_named() {
         "storePathRootDir=/data/a",
         is(DirectoryState::NotADirectory(path.clone())),
         Severity::Stop,
-        &["line 1", "/data/a is no directory"],
+        &["line 1", "/data/a is not a directory"],
     );
     let refused = DirectoryState::Refused(path, io::ErrorKind::PermissionDenied.into());
     finds(
@@ -140,11 +140,11 @@ fn a_directory_that_cannot_be_used_is_named() {
     let config = config("storePathRootDir=/mnt/disk/mq/a");
     let mut facts = good(&config);
     facts.directories[0].2 = DirectoryState::Missing("/mnt/disk".into());
-    assert_eq!(judge(&config, &facts), []);
+    assert_eq!(evaluate(&config, &facts), []);
 }
 
 #[test]
-fn a_new_store_wants_room_for_two_segments_and_an_old_one_has_it() {
+fn only_a_new_store_needs_space_for_two_segments() {
     let small = |facts: &mut Facts| {
         facts.host.volume = Some(DiskSpace {
             total: 4 << 30,
@@ -160,13 +160,13 @@ fn a_new_store_wants_room_for_two_segments_and_an_old_one_has_it() {
     );
     let mut facts = good(&config(""));
     small(&mut facts);
-    assert_eq!(judge(&config(""), &facts), [], "default segments shrink to fit");
+    assert_eq!(evaluate(&config(""), &facts), [], "default segments shrink to fit");
     let config = config(explicit);
     facts.store = Ok(Some(StoreShape {
         shards: 1,
         segment_size: 1 << 30,
     }));
-    assert_eq!(judge(&config, &facts), []);
+    assert_eq!(evaluate(&config, &facts), []);
     let full = |facts: &mut Facts| {
         facts.host.volume = Some(DiskSpace {
             total: 1 << 40,
@@ -183,61 +183,61 @@ fn a_new_store_wants_room_for_two_segments_and_an_old_one_has_it() {
 
 #[test]
 fn an_unsupported_kernel_is_reported() {
-    let old = |facts: &mut Facts| facts.surroundings.kernel = "3.10.0-1160.el7.x86_64".to_owned();
+    let old = |facts: &mut Facts| facts.environment.kernel = "3.10.0-1160.el7.x86_64".to_owned();
     finds("", old, Severity::Warning, &["kernel 3.10.0", "Linux 4.18 or later"]);
 }
 
 #[test]
-fn an_address_that_clients_cannot_use_is_told() {
+fn an_address_that_clients_cannot_use_is_reported() {
     let ip = |text: &str| text.parse::<IpAddr>().unwrap();
     let is = |advertised: Advertised| move |facts: &mut Facts| facts.advertised = advertised;
     finds(
         "brokerIP1=203.0.113.9",
         is(Advertised::Foreign(ip("203.0.113.9"))),
         Severity::Warning,
-        &["brokerIP1=203.0.113.9 in b.conf line 1 is no address of this machine"],
+        &["brokerIP1=203.0.113.9 in b.conf line 1 is not an address of this host"],
     );
     finds(
         "brokerIP1=mq.example",
         is(Advertised::Foreign(ip("203.0.113.9"))),
         Severity::Warning,
-        &["(203.0.113.9) is no address"],
+        &["(203.0.113.9) is not an address"],
     );
     finds(
         "brokerIP1=mq.example",
         is(Advertised::Unknown("no such name".to_owned())),
         Severity::Stop,
-        &["not known here: no such name"],
+        &["cannot be resolved: no such name"],
     );
     finds(
         "brokerIP1=127.0.0.1",
         is(Advertised::Own(ip("127.0.0.1"), None)),
         Severity::Warning,
-        &["this machine alone"],
+        &["is a loopback address"],
     );
     finds(
         "brokerIP1=172.17.0.1",
         is(Advertised::Own(ip("172.17.0.1"), Some("docker0".to_owned()))),
         Severity::Warning,
-        &["docker0, a bridge"],
+        &["docker0, a local container bridge"],
     );
     let contained = |facts: &mut Facts| facts.in_container = true;
     finds("", contained, Severity::Warning, &["address of this container"]);
     let config = config("brokerIP1=192.0.2.10");
     let mut facts = good(&config);
     facts.in_container = true;
-    assert_eq!(judge(&config, &facts), [], "who wrote it knows");
+    assert_eq!(evaluate(&config, &facts), [], "an explicit address is trusted");
 }
 
 #[test]
-fn a_kernel_that_refuses_what_was_asked_for_is_told_with_the_cause_and_its_fix() {
-    let refused = |refusal: Refusal| move |facts: &mut Facts| facts.surroundings.io = Some(IoPath::Blocking(refusal));
+fn kernel_limits_are_reported_with_cause_and_fix() {
+    let refused = |refusal: Refusal| move |facts: &mut Facts| facts.environment.io = Some(IoPath::Blocking(refusal));
     finds(
         "",
         refused(Refusal::Memlock(65_536)),
         Severity::Warning,
         &[
-            "ioPath=auto (the default) means blocking threads here: RLIMIT_MEMLOCK of 65536 bytes",
+            "ioPath=auto (the default) falls back to blocking threads: RLIMIT_MEMLOCK of 65536 bytes",
             "fix: LimitMEMLOCK=infinity",
         ],
     );
@@ -246,19 +246,24 @@ fn a_kernel_that_refuses_what_was_asked_for_is_told_with_the_cause_and_its_fix()
         refused(Refusal::Sysctl("2".to_owned())),
         Severity::Stop,
         &[
-            "ioPath=io_uring in b.conf line 2 cannot be had",
+            "ioPath=io_uring in b.conf line 2 is not available",
             "fix: sysctl -w kernel.io_uring_disabled=0",
         ],
     );
-    let few = |facts: &mut Facts| facts.surroundings.open_files = 1024;
-    finds("", few, Severity::Warning, &["RLIMIT_NOFILE=1024", "fix: LimitNOFILE="]);
+    let few = |facts: &mut Facts| facts.environment.open_files = 1024;
+    finds(
+        "",
+        few,
+        Severity::Warning,
+        &["RLIMIT_NOFILE=1024", "fix: set LimitNOFILE="],
+    );
 }
 
 #[test]
-fn a_clock_that_cannot_be_right_is_told() {
+fn an_implausible_clock_is_reported() {
     let past = |facts: &mut Facts| {
-        facts.surroundings.now_ms = 0;
-        facts.surroundings.newest_change_ms = None;
+        facts.environment.now_ms = 0;
+        facts.environment.newest_change_ms = None;
     };
     finds(
         "",
@@ -266,85 +271,88 @@ fn a_clock_that_cannot_be_right_is_told() {
         Severity::Warning,
         &["20454 days before 2026", "fix: set the clock"],
     );
-    let set_back = |facts: &mut Facts| facts.surroundings.newest_change_ms = Some(1_800_003_600_000);
+    let set_back = |facts: &mut Facts| facts.environment.newest_change_ms = Some(1_800_003_600_000);
     finds(
         "storePathRootDir=/data/a",
         set_back,
         Severity::Warning,
         &[
-            "storePathRootDir=/data/a in b.conf line 1 was changed 3600 s later",
+            "storePathRootDir=/data/a in b.conf line 1 was modified 3600 s in the future",
             "fix: set the clock",
         ],
     );
 }
 
-/// What a name server says that knows one broker.
-fn knows(name: &str, id: i64, address: &str) -> NameServerState {
+/// The response of a name server with one registered broker.
+fn registered(name: &str, id: i64, address: &str) -> NameServerState {
     let mut group = BrokerData::default();
     group.broker_addrs.insert(id, address.to_owned());
     let mut known = ClusterInfo::default();
     known.broker_addr_table.insert(name.to_owned(), group);
-    NameServerState::Knows(known)
+    NameServerState::Responded(known)
 }
 
 #[test]
-fn a_name_server_that_is_none_or_knows_another_one_is_told() {
-    let says = |state: NameServerState| {
-        move |facts: &mut Facts| facts.surroundings.name_servers = vec![("192.0.2.1:9876".to_owned(), state)]
+fn bad_name_servers_and_conflicting_registrations_are_reported() {
+    let responds = |state: NameServerState| {
+        move |facts: &mut Facts| facts.environment.name_servers = vec![("192.0.2.1:9876".to_owned(), state)]
     };
     let text = "brokerName=broker-a\nnamesrvAddr=192.0.2.1:9876";
     for (state, word) in [
         (
-            NameServerState::Silent("connection refused".to_owned()),
-            "does not answer (connection refused)",
+            NameServerState::Unreachable("connection refused".to_owned()),
+            "is unreachable (connection refused)",
         ),
         (
-            NameServerState::Other("code 3".to_owned()),
-            "not as a name server does (code 3)",
+            NameServerState::InvalidResponse("code 3".to_owned()),
+            "is not a name server (code 3)",
         ),
     ] {
-        let words = ["namesrvAddr=192.0.2.1:9876 in b.conf line 2 has 192.0.2.1:9876", word];
-        finds(text, says(state), Severity::Warning, &words);
+        let words = [
+            "namesrvAddr=192.0.2.1:9876 in b.conf line 2 contains 192.0.2.1:9876",
+            word,
+        ];
+        finds(text, responds(state), Severity::Warning, &words);
     }
     finds(
         text,
-        says(knows("broker-a", 0, "192.0.2.7:10911")),
+        responds(registered("broker-a", 0, "192.0.2.7:10911")),
         Severity::Warning,
         &[
-            "brokerName=broker-a in b.conf line 1 with brokerId=0 is 192.0.2.7:10911",
-            "this broker is 192.0.2.10:10911",
+            "brokerName=broker-a in b.conf line 1 with brokerId=0 is already registered as 192.0.2.7:10911",
+            "this broker (192.0.2.10:10911)",
         ],
     );
     let slave = format!("{text}\nbrokerId=1\nbrokerRole=SLAVE");
     finds(
         &slave,
-        says(knows("broker-b", 0, "192.0.2.7:10911")),
+        responds(registered("broker-b", 0, "192.0.2.7:10911")),
         Severity::Warning,
-        &["has no master that a name server knows"],
+        &["has no master registered"],
     );
     let synchronous = format!("{text}\nbrokerRole=SYNC_MASTER");
     finds(
         &synchronous,
-        says(knows("broker-a", 0, "192.0.2.10:10911")),
+        responds(registered("broker-a", 0, "192.0.2.10:10911")),
         Severity::Warning,
-        &["has no slave that a name server knows", "inSyncReplicas=1"],
+        &["has no slave registered", "inSyncReplicas=1"],
     );
     let alone = format!("{synchronous}\ninSyncReplicas=1");
     for (text, state) in [
-        (text, knows("broker-a", 0, "192.0.2.10:10911")),
-        (&alone, knows("broker-a", 0, "192.0.2.10:10911")),
-        (&synchronous, knows("broker-a", 1, "192.0.2.7:10911")),
-        (&slave, knows("broker-a", 0, "192.0.2.7:1")),
+        (text, registered("broker-a", 0, "192.0.2.10:10911")),
+        (&alone, registered("broker-a", 0, "192.0.2.10:10911")),
+        (&synchronous, registered("broker-a", 1, "192.0.2.7:10911")),
+        (&slave, registered("broker-a", 0, "192.0.2.7:1")),
     ] {
         let config = config(text);
         let mut facts = good(&config);
-        says(state)(&mut facts);
-        assert_eq!(judge(&config, &facts), []);
+        responds(state)(&mut facts);
+        assert_eq!(evaluate(&config, &facts), []);
     }
 }
 
 #[test]
-fn a_name_is_told_to_clients_as_written_and_must_be_known_for_message_ids() {
+fn a_host_name_is_advertised_as_is_and_resolved_for_message_ids() {
     let mut named = config("brokerIP1=localhost");
     assert_eq!(resolve_name(&mut named).unwrap().severity, Severity::Notice);
     let settings = |config: &BrokerConfig| crate::settings::Settings::new(config.clone()).unwrap();
@@ -354,7 +362,7 @@ fn a_name_is_told_to_clients_as_written_and_must_be_known_for_message_ids() {
         ("localhost:10911", "localhost:10912")
     );
     assert_eq!(before.store_host, "127.0.0.1:10911".parse().unwrap());
-    // A change while it runs keeps what the start has found.
+    // A runtime update keeps the address resolved at startup.
     let changed = named.update("traceOn=false").unwrap().config;
     assert_eq!(settings(&changed).store_host, before.store_host);
     assert_eq!(resolve_name(&mut config("brokerIP1=192.0.2.9")), None);
@@ -374,7 +382,7 @@ fn a_listener_on_this_machine_is_found() {
     };
     let io = runtime::probe::IoPath::Blocking(runtime::probe::Refusal::Configured);
     let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-    // The listener has the port two below listenPort.
+    // The listener occupies listenPort - 2.
     let config = config(&text(listener.local_addr().unwrap().port() + 2));
     let found = runtime::core::run_here(&io, check(&config, Duration::ZERO)).unwrap();
     let stops: Vec<_> = found
@@ -383,6 +391,6 @@ fn a_listener_on_this_machine_is_found() {
         .collect();
     assert_eq!(stops.len(), 1, "{found:#?}");
     assert!(stops[0].text.contains("listenPort - 2"), "{stops:?}");
-    assert!(!folder.join("store").exists(), "a look must not make anything");
+    assert!(!folder.join("store").exists(), "the check must not create anything");
     std::fs::remove_dir_all(&folder).unwrap();
 }

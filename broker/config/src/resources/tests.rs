@@ -59,7 +59,7 @@ fn a_large_host_gets_a_shard_per_cpu_with_full_buffers() {
 }
 
 #[test]
-fn many_cpus_with_little_else_get_few_shards_and_small_segments() {
+fn many_cpus_with_little_memory_and_disk_get_few_shards_and_small_segments() {
     let (plan, _) = planned("", host(128, GIB / 2, 2 * GIB, 1024), None);
     assert_eq!(
         (plan.cores, plan.store.shards, plan.store.segment_size),

@@ -1,56 +1,60 @@
-//! Keys that tutorials and old versions have, and RocketMQ 5.5 has no setter for, so that it passes over them in silence.
+//! Obsolete keys from old versions and tutorials. RocketMQ 5.5 has no setter for them and ignores them silently.
 
 use remoting::config_table::{Key, Kind};
 
-/// Each with what holds instead.
-pub(super) const DEAD: &[Key] = &[
+/// Obsolete keys, each with a note on the actual behaviour.
+pub(super) const OBSOLETE: &[Key] = &[
     Key::accepted(
         "storePathConsumeQueue",
         Kind::Text,
         "",
-        "RocketMQ ignores it too. The consume queues lie below storePathRootDir: give each broker a root of its own.",
+        "RocketMQ ignores it too. Consume queues are always in storePathRootDir; use a separate storePathRootDir \
+         for each broker.",
     ),
     Key::accepted(
         "storePathIndex",
         Kind::Text,
         "",
-        "RocketMQ ignores it too. The key index lies below storePathRootDir: give each broker a root of its own.",
+        "RocketMQ ignores it too. The key index is always in storePathRootDir; use a separate storePathRootDir for \
+         each broker.",
     ),
     Key::accepted(
         "storeCheckpoint",
         Kind::Text,
         "",
-        "RocketMQ ignores it too. The checkpoint lies below storePathRootDir: give each broker a root of its own.",
+        "RocketMQ ignores it too. The checkpoint is always in storePathRootDir; use a separate storePathRootDir for \
+         each broker.",
     ),
     Key::accepted(
         "abortFile",
         Kind::Text,
         "",
-        "RocketMQ ignores it too. Whether the last exit was clean is recorded below storePathRootDir: give each broker a root of its own.",
+        "RocketMQ ignores it too. A clean shutdown is recorded in storePathRootDir; use a separate storePathRootDir \
+         for each broker.",
     ),
     Key::accepted(
         "storePathAbortFile",
         Kind::Text,
         "",
-        "RocketMQ ignores it too. Whether the last exit was clean is recorded below storePathRootDir.",
+        "RocketMQ ignores it too. A clean shutdown is recorded in storePathRootDir.",
     ),
     Key::accepted(
         "mapedFileSizeCommitLog",
         Kind::Text,
         "",
-        "RocketMQ ignores it since 4.4. The key is mappedFileSizeCommitLog.",
+        "RocketMQ ignores it since 4.4. Use mappedFileSizeCommitLog.",
     ),
     Key::accepted(
         "mapedFileSizeConsumeQueue",
         Kind::Text,
         "",
-        "RocketMQ ignores it since 4.4, and here consume queues have no files of their own.",
+        "RocketMQ ignores it since 4.4. RingMQ does not store consume queues in per-queue files.",
     ),
     Key::accepted(
         "checkTransactionMessageEnable",
         Kind::Text,
         "",
-        "RocketMQ ignores it since 4.3. Whether transactions are taken is said by rejectTransactionMessage.",
+        "RocketMQ ignores it since 4.3. Use rejectTransactionMessage to disable transactions.",
     ),
     Key::accepted(
         "filterServerNums",
@@ -62,67 +66,67 @@ pub(super) const DEAD: &[Key] = &[
         "defaultReadQueueNums",
         Kind::Text,
         "",
-        "RocketMQ ignores it too. The key is defaultTopicQueueNums.",
+        "RocketMQ ignores it too. Use defaultTopicQueueNums.",
     ),
     Key::accepted(
         "defaultWriteQueueNums",
         Kind::Text,
         "",
-        "RocketMQ ignores it too. The key is defaultTopicQueueNums.",
+        "RocketMQ ignores it too. Use defaultTopicQueueNums.",
     ),
     Key::accepted(
         "commercialEnable",
         Kind::Text,
         "",
-        "RocketMQ ignores it too. The billing counters of the cloud product are not kept.",
+        "RocketMQ ignores it too. Commercial billing counters are not collected.",
     ),
     Key::accepted(
         "commercialTimerCount",
         Kind::Text,
         "",
-        "RocketMQ ignores it since 5.0. The billing counters of the cloud product are not kept.",
+        "RocketMQ ignores it since 5.0. Commercial billing counters are not collected.",
     ),
     Key::accepted(
         "commercialTransCount",
         Kind::Text,
         "",
-        "RocketMQ ignores it since 5.0. The billing counters of the cloud product are not kept.",
+        "RocketMQ ignores it since 5.0. Commercial billing counters are not collected.",
     ),
     Key::accepted(
         "commercialBigCount",
         Kind::Text,
         "",
-        "RocketMQ ignores it since 5.0. The billing counters of the cloud product are not kept.",
+        "RocketMQ ignores it since 5.0. Commercial billing counters are not collected.",
     ),
     Key::accepted(
         "autoDeleteUnusedTopic",
         Kind::Text,
         "",
-        "RocketMQ ignores it too. Topics stay until they are deleted.",
+        "RocketMQ ignores it too. Unused topics are not deleted automatically.",
     ),
     Key::accepted(
         "haSlaveFallbehindMax",
         Kind::Text,
         "",
-        "RocketMQ ignores it since 5.0. The key is haMaxGapNotInSync.",
+        "RocketMQ ignores it since 5.0. Use haMaxGapNotInSync.",
     ),
     Key::accepted(
         "serverLoadBalancerEnabled",
         Kind::Text,
         "",
-        "RocketMQ ignores it since 5.0. The key is serverLoadBalancerEnable.",
+        "RocketMQ ignores it since 5.0. It was renamed to serverLoadBalancerEnable.",
     ),
     Key::accepted(
         "maxDelayTime",
         Kind::Text,
         "",
-        "RocketMQ ignores it since 5.1.1. The delay levels are in messageDelayLevel.",
+        "RocketMQ ignores it since 5.1.1. Set the delay levels with messageDelayLevel.",
     ),
     Key::accepted(
         "enableTransparentRetry",
         Kind::Text,
         "",
-        "RocketMQ ignores it since 5.3.2. Requests to name servers are tried again with a growing pause.",
+        "RocketMQ ignores it since 5.3.2. Requests to name servers are retried with backoff.",
     ),
     Key::accepted("memTableFlushInterval", Kind::Text, "", OLD_ROCKSDB),
     Key::accepted("batchWriteKvCqSize", Kind::Text, "", OLD_ROCKSDB),
@@ -130,17 +134,18 @@ pub(super) const DEAD: &[Key] = &[
     Key::accepted("transferOffsetJsonToRocksdb", Kind::Text, "", OLD_ROCKSDB),
 ];
 
-const OLD_ROCKSDB: &str = "RocketMQ ignores it since 5.3.2. There is no RocksDB here.";
+const OLD_ROCKSDB: &str = "RocketMQ ignores it since 5.3.2. RingMQ does not use RocksDB.";
 
-/// Keys by which people ask for something that a broker never reads from this file, and would believe to have.
+/// Keys that a broker never reads from this file. They are rejected, so that the user does not assume that the feature
+/// is enabled.
 pub(super) const REFUSED: &[Key] = &[
     Key::refused(
         "brokerConfigPaths",
         Kind::Text,
         "",
-        "this is one broker in one process, not a container of brokers: start one process for each of those files",
+        "the broker container is not supported, so start one process for each of those files",
     ),
-    Key::refused("tls.enable", Kind::Bool, "false", "in this file the key is useTLS"),
+    Key::refused("tls.enable", Kind::Bool, "false", "the broker's key for this is useTLS"),
     Key::refused("tls.server.keyPath", Kind::Text, "", TLS),
     Key::refused("tls.server.certPath", Kind::Text, "", TLS),
     Key::refused("tls.server.trustCertPath", Kind::Text, "", TLS),
@@ -152,4 +157,4 @@ pub(super) const REFUSED: &[Key] = &[
     ),
 ];
 
-const TLS: &str = "certificates and keys stand in the file that tls.config.file names, where RocketMQ reads them too";
+const TLS: &str = "as in RocketMQ, certificates and keys are configured in the file named by tls.config.file";

@@ -1,14 +1,15 @@
-//! Brokers that are to run beside each other on one machine: what they would take from each other.
+//! Conflicts between brokers that run on the same host: names, ports and directories.
 //!
-//! RocketMQ's sample files of a master and a slave set neither a port nor a path, so that two of them on one machine open
-//! the same ports and write into the same directory.
+//! RocketMQ's sample master and slave files set neither a port nor a path, so two such brokers on one host would open
+//! the same ports and write to the same directory.
 
-use crate::rules::plain;
+use crate::rules::normalize;
 use crate::{BrokerConfig, Finding, Severity};
 use std::fmt::Display;
 use std::path::{Path, PathBuf};
 
-/// What is wrong between any two of these brokers, each with the file that it was read from.
+/// Returns the conflicts between every pair of brokers. Each broker is given with its configuration file.
+#[deprecated = "RENAME find_conflicts"]
 #[must_use]
 pub fn judge_together(brokers: &[(&Path, &BrokerConfig)]) -> Vec<Finding> {
     let mut found = Vec::new();
@@ -34,13 +35,13 @@ struct Pair<'a> {
 }
 
 impl Pair<'_> {
-    /// A finding about a key of the second file.
+    /// Creates a fatal finding about a key of the second file.
     fn stop(&self, key: &str, what: impl Display, fix: &str) -> Finding {
         let (first, second) = self.files;
         let finding = Finding::about(&self.second.settings, Severity::Stop, key, what, fix);
         Finding::new(
             Severity::Stop,
-            format_args!("{} beside {}: {finding}", second.display(), first.display()),
+            format_args!("{} conflicts with {}: {finding}", second.display(), first.display()),
         )
     }
 
@@ -55,22 +56,22 @@ impl Pair<'_> {
         let ids_given = self.first.enable_controller_mode && self.second.enable_controller_mode;
         if name(self.first) == name(self.second) && !ids_given {
             let what = format_args!(
-                "with brokerId={} is the other one's name too: name servers would know only one of them",
+                "with brokerId={} is used by both brokers: the name servers would keep only one of them",
                 self.second.broker_id
             );
-            found.push(self.stop("brokerName", what, "give every master a brokerName of its own"));
+            found.push(self.stop("brokerName", what, "use a unique brokerName for each master"));
         }
     }
 
     fn ports(&self, found: &mut Vec<Finding>) {
         let taken = [
-            (self.first.listen_port, "its listenPort"),
-            (self.first.vip_port(), "its listenPort - 2"),
-            (self.first.ha_listen_port, "its haListenPort"),
+            (self.first.listen_port, "the other broker's listenPort"),
+            (self.first.vip_port(), "the other broker's listenPort - 2"),
+            (self.first.ha_listen_port, "the other broker's haListenPort"),
         ];
         let wanted = [
             ("listenPort", self.second.listen_port, ""),
-            ("listenPort", self.second.vip_port(), " for the port two below it"),
+            ("listenPort", self.second.vip_port(), " (listenPort - 2)"),
             ("haListenPort", self.second.ha_listen_port, ""),
         ];
         for (port, whose) in taken {
@@ -79,7 +80,7 @@ impl Pair<'_> {
                     found.push(self.stop(
                         key,
                         format_args!("needs port {port}{why}, which is {whose}"),
-                        "set listenPorts that are at least 4 apart, and leave haListenPort out",
+                        "set listenPorts that are at least 4 apart, and leave haListenPort unset",
                     ));
                 }
             }
@@ -91,30 +92,30 @@ impl Pair<'_> {
         for (taken_by, taken) in directories(self.first) {
             for (key, wanted) in directories(self.second) {
                 let what = if wanted == taken {
-                    format!("is its {taken_by} too")
+                    format!("is also the other broker's {taken_by}")
                 } else if wanted.starts_with(&taken) {
-                    format!("lies inside its {taken_by}={}", taken.display())
+                    format!("is inside the other broker's {taken_by}={}", taken.display())
                 } else if taken.starts_with(&wanted) {
-                    format!("has its {taken_by}={} inside it", taken.display())
+                    format!("contains the other broker's {taken_by}={}", taken.display())
                 } else {
                     continue;
                 };
-                // A commitlog inside its own root would say the same once more.
+                // A commitlog inside a root that was already reported would repeat the finding.
                 if shown.iter().any(|(_key, path)| wanted.starts_with(path)) {
                     continue;
                 }
-                found.push(self.stop(key, what, "give every broker directories of its own"));
+                found.push(self.stop(key, what, "use separate directories for each broker"));
                 shown.push((key, wanted));
             }
         }
     }
 }
 
-/// The directories that a broker writes into.
+/// The directories that a broker writes to.
 fn directories(config: &BrokerConfig) -> Vec<(&'static str, PathBuf)> {
-    let mut directories = vec![("storePathRootDir", plain(&config.store_path_root_dir))];
+    let mut directories = vec![("storePathRootDir", normalize(&config.store_path_root_dir))];
     if let Some(commitlog) = config.commitlog_directory() {
-        directories.push(("storePathCommitLog", plain(&commitlog)));
+        directories.push(("storePathCommitLog", normalize(&commitlog)));
     }
     directories
 }
@@ -154,55 +155,59 @@ mod tests {
     const A: &str = "brokerName=broker-a\nlistenPort=10911\nstorePathRootDir=/data/a";
 
     #[test]
-    fn brokers_with_names_ports_and_directories_of_their_own_get_on() {
+    fn distinct_names_ports_and_directories_do_not_conflict() {
         assert!(found(A, "brokerName=broker-b\nlistenPort=10921\nstorePathRootDir=/data/b").is_empty());
         assert!(found(A, "brokerName=broker-b\nlistenPort=10915\nstorePathRootDir=/data/ab").is_empty());
     }
 
     #[test]
-    fn sample_files_that_set_neither_port_nor_path_meet_in_both() {
+    fn sample_files_conflict_in_ports_and_paths() {
         let found = found("brokerName=broker-a", "brokerName=broker-b");
         assert_eq!(found.len(), 4, "{found:?}");
         assert!(
-            found[0].starts_with("b.properties beside a.properties: listenPort=10911 (the default) needs port 10911"),
+            found[0].starts_with(
+                "b.properties conflicts with a.properties: listenPort=10911 (the default) needs port 10911"
+            ),
             "{found:?}"
         );
         assert!(
-            found[3].contains("storePathRootDir=/home/mq/store (the default) is its storePathRootDir too; fix: "),
+            found[3].contains(
+                "storePathRootDir=/home/mq/store (the default) is also the other broker's storePathRootDir; fix: "
+            ),
             "{found:?}"
         );
     }
 
     #[test]
-    fn what_two_brokers_take_from_each_other_is_named_with_line_and_key() {
+    fn conflicts_are_reported_with_line_and_key() {
         for (second, wanted) in [
             (
                 "listenPort=10913\nstorePathRootDir=/b",
-                "listenPort=10913 in x.properties line 2 needs port 10911 for the port two below",
+                "listenPort=10913 in x.properties line 2 needs port 10911 (listenPort - 2)",
             ),
             (
                 "listenPort=10914\nstorePathRootDir=/b",
-                "listenPort=10914 in x.properties line 2 needs port 10912 for the port two below it, which is its haListenPort",
+                "line 2 needs port 10912 (listenPort - 2), which is the other broker's haListenPort",
             ),
             (
                 "listenPort=10909\nstorePathRootDir=/b",
-                "needs port 10909, which is its listenPort - 2",
+                "needs port 10909, which is the other broker's listenPort - 2",
             ),
             (
                 "listenPort=20911\nstorePathRootDir=/data/a/slave",
-                "line 3 lies inside its storePathRootDir=/data/a;",
+                "line 3 is inside the other broker's storePathRootDir=/data/a;",
             ),
             (
                 "listenPort=20911\nstorePathRootDir=/data",
-                "has its storePathRootDir=/data/a inside it",
+                "contains the other broker's storePathRootDir=/data/a;",
             ),
             (
                 "listenPort=20911\nstorePathRootDir=/data/b/../a",
-                "is its storePathRootDir too",
+                "is also the other broker's storePathRootDir",
             ),
             (
                 "listenPort=20911\nstorePathRootDir=/b\nstorePathCommitLog=/data/a/commitlog",
-                "storePathCommitLog=/data/a/commitlog in x.properties line 4 lies inside its storePathRootDir",
+                "storePathCommitLog=/data/a/commitlog in x.properties line 4 is inside the other broker's",
             ),
         ] {
             let found = found(A, &format!("brokerName=broker-b\n{second}"));

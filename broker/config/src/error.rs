@@ -1,0 +1,52 @@
+//! Errors from deriving settings, and from reading the files that a configuration refers to.
+
+use auth::CredentialsError;
+use controller::PeersError;
+use runtime::probe::Refusal;
+use std::io;
+use std::path::PathBuf;
+
+/// The reason why a loaded configuration cannot be used.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    /// The value is omitted, because it contains a password.
+    #[error("{key} is invalid: {cause}")]
+    InvalidCredentials {
+        key: &'static str,
+        #[source]
+        cause: CredentialsError,
+    },
+    #[error("{key} contains {value:?}, which is not a request code; fix: use comma-separated numbers, such as 105,34")]
+    InvalidRequestCode { key: &'static str, value: String },
+    /// brokerIP1 is a host name that has not been resolved.
+    #[error("brokerIP1={host} does not resolve to an address")]
+    UnresolvedBrokerIp { host: String },
+    #[error("messageDelayLevel={value}: {reason}")]
+    InvalidDelayLevels { value: String, reason: String },
+    /// The controller's rules apply, but the message must name the broker's keys.
+    #[error("{}", .0.to_string().replace("controllerDLeger", "dLeger"))]
+    InvalidDledgerPeers(PeersError),
+    #[error("ioPath=io_uring is not available: {refusal}")]
+    IoUringUnavailable { refusal: Refusal },
+    #[error("failed to read {}: {cause}", .path.display())]
+    Read {
+        path: PathBuf,
+        #[source]
+        cause: io::Error,
+    },
+    /// Neither `plain_acl.yml` nor a file in `acl/` exists.
+    #[error(
+        "cannot find {}; fix: put the file there, or set rocketmqHome to the parent of its conf directory",
+        .path.display()
+    )]
+    MissingAclFile { path: PathBuf },
+    #[error("{}: {cause}", .path.display())]
+    InvalidAclFile {
+        path: PathBuf,
+        #[source]
+        cause: auth::Invalid,
+    },
+    /// `store.json` is corrupt or has an unsupported format.
+    #[error("failed to read {}: {reason}", .path.display())]
+    InvalidStoreDescription { path: PathBuf, reason: String },
+}

@@ -1,0 +1,47 @@
+//! Notes shared by groups of ignored keys. Each describes what the broker does instead.
+
+pub(super) const POOLS: &str =
+    "There are no thread pools: each core runs its requests to completion. `cores` sets the number of cores.";
+pub(super) const POOL_QUEUES: &str =
+    "Requests do not queue for threads. In-flight requests per connection and unwritten data per shard are bounded.";
+pub(super) const QUEUE_WAITS: &str =
+    "Requests do not wait in a queue. An overloaded core or shard responds with SYSTEM_BUSY immediately.";
+pub(super) const MAPPED_FILES: &str = "Files are not memory-mapped, so there is nothing to warm, lock, swap or unmap.";
+pub(super) const ROCKSDB: &str = "RingMQ does not use RocksDB: queues, indexes and tables have their own formats.";
+pub(super) const POP: &str =
+    "In-flight pop messages are tracked by commitlog records, without a revive topic, merge buffer or RocksDB.";
+pub(super) const LITE: &str = "Subscribers of a lite topic are notified of new messages immediately. There are no \
+    event queues, intervals or logs to configure.";
+pub(super) const TIMERS: &str = "Timer messages are stored in the commitlog and delivered with millisecond precision. \
+    There is no timer wheel or thread pool to configure.";
+pub(super) const TRANSACTIONS: &str =
+    "Open transactions are tracked in the commitlog. There are no op batches, threads or RocksDB to configure.";
+pub(super) const CONTROLLER: &str =
+    "Brokers and controllers exchange changes immediately, and keep their state next to the store.";
+pub(super) const REPLICATION: &str = "Slaves replicate the commitlog continuously. Replication needs no tuning.";
+pub(super) const DLEDGER: &str = "A DLedger group uses ordinary master-slave replication. Elections prefer the broker \
+    with the lowest brokerElectionPriority.";
+pub(super) const CUMULATIVE: &str =
+    "Counters are always cumulative from the start of the broker, as Prometheus expects.";
+pub(super) const STATS: &str = "Topic and consumer group statistics are always collected.";
+pub(super) const AUTH: &str =
+    "Every core keeps all users and permissions in memory. A custom provider or strategy class prevents startup.";
+pub(super) const COMPACTION: &str = "The latest messages of a compacted topic stay in the commitlog, and are carried \
+    forward before their segment is deleted.";
+pub(super) const COLD_READS: &str =
+    "Cold reads use a bounded cache and never block a core. coldDataFlowControlEnable limits them per group.";
+pub(super) const SQL_FILTERS: &str =
+    "SQL92 filters are evaluated when messages are read; nothing is precomputed. See enablePropertyFilter.";
+pub(super) const CLIENTS: &str =
+    "The few name server connections need no tuning: each has a bounded output buffer and reconnects with backoff.";
+pub(super) const SOCKETS: &str =
+    "The kernel sizes socket buffers, and each core's event loop serves its own connections.";
+pub(super) const COMMITS: &str = "A shard batches all records that arrive during its previous write. There is no page \
+    count, timer or lock to configure.";
+pub(super) const QUEUE_FILES: &str =
+    "The consume queues of a shard share one log of 4 KiB pages. Pages are written when full and at each checkpoint.";
+pub(super) const KEY_INDEX: &str =
+    "The key index is a set of sorted files that grows as needed. See messageIndexEnable.";
+pub(super) const RECOVERY: &str =
+    "Recovery replays the commitlog from the last checkpoint and verifies every record and seal.";
+pub(super) const RETENTION: &str = "Whole segments are deleted in one step, in the background.";
