@@ -1,8 +1,8 @@
-//! Users and their rights, on core 0. Each core has a copy that is made for questions ([`auth::Rights`]).
+//! Users and their permissions, on core 0. Each core has a copy that is optimized for lookups ([`auth::AclTable`]).
 //!
-//! The accounts of the configuration (`initAuthenticationUser`, `innerClientAuthenticationCredentials`) are there from the start and hold until
-//! the log says otherwise; those of the log are written as metadata records, so slaves have them. With `aclEnable` the files of ACL 1.0
-//! count instead (`plain_acl`).
+//! The accounts in the configuration (`initAuthenticationUser`, `innerClientAuthenticationCredentials`) exist from
+//! startup and apply until the log overrides them. Other accounts are stored as metadata records, so slaves replicate
+//! them. With `aclEnable`, the ACL 1.0 files apply instead (`config::plain_acl`).
 
 use crate::copies::TableUpdate;
 use crate::error::Error;
@@ -12,118 +12,122 @@ use config::settings::Settings;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// Accounts at most: every core has a copy of each.
+/// Maximum number of accounts. Every core has a copy of each.
 const ACCOUNTS_MAX: usize = 100_000;
 
-/// Every account.
+/// The table of accounts.
 #[derive(Debug, Default)]
 pub struct Accounts {
-    accounts: BTreeMap<String, Kept>,
-    /// The files of ACL 1.0 say who there is.
-    of_files: bool,
-    /// What they say.
-    in_files: Vec<Account>,
+    accounts: BTreeMap<String, Entry>,
+    /// Whether the ACL 1.0 files define the users (aclEnable).
+    uses_files: bool,
+    /// The accounts in the ACL 1.0 files.
+    file_accounts: Vec<Account>,
 }
 
 #[derive(Debug)]
-struct Kept {
+struct Entry {
     account: Arc<Account>,
-    /// It is in the log, not only in the configuration.
-    lasts: bool,
+    /// Whether the account is in the log, and not only in the configuration.
+    is_persisted: bool,
 }
 
 impl Accounts {
-    /// Those that the configuration names.
+    /// Creates the table with the accounts in the configuration.
     #[must_use]
     pub fn new(settings: &Settings) -> Accounts {
         let named = settings.operators.iter().map(|account| {
-            let kept = Kept {
+            let entry = Entry {
                 account: Arc::new(account.clone()),
-                lasts: false,
+                is_persisted: false,
             };
-            (account.username.clone(), kept)
+            (account.username.clone(), entry)
         });
         Accounts {
             accounts: named.collect(),
-            of_files: settings.config.acl_enable,
-            in_files: Vec::new(),
+            uses_files: settings.config.acl_enable,
+            file_accounts: Vec::new(),
         }
     }
 
-    /// One account.
+    /// Returns the account with this name.
     ///
     /// # Errors
-    /// When there is none of that name.
+    /// The user does not exist.
     pub fn get(&self, username: &str) -> Result<&Arc<Account>, Error> {
-        let found = self.accounts.get(username).map(|kept| &kept.account);
+        let found = self.accounts.get(username).map(|entry| &entry.account);
         found.ok_or_else(|| Error::UserNotExist(username.to_owned()))
     }
 
-    /// Takes the accounts of ACL 1.0's files over, which hold in place of the others as long as those files are asked.
+    /// Sets the accounts of the ACL 1.0 files, which take precedence over the others while aclEnable is set.
+    #[deprecated = "RENAME set_file_accounts"]
     pub fn set_in_files(&mut self, accounts: &[Account]) {
-        self.in_files = accounts.to_vec();
+        self.file_accounts = accounts.to_vec();
     }
 
-    /// The account by which a user is judged.
+    /// Returns the account that applies to a user: the one in the ACL 1.0 files, or else the one in this table.
+    #[deprecated = "RENAME effective"]
     #[must_use]
     pub fn that_holds(&self, username: &str) -> Option<&Account> {
-        let in_files = self.in_files.iter().find(|account| account.username == username);
-        in_files.or_else(|| self.accounts.get(username).map(|kept| &*kept.account))
+        let file_accounts = self.file_accounts.iter().find(|account| account.username == username);
+        file_accounts.or_else(|| self.accounts.get(username).map(|entry| &*entry.account))
     }
 
-    /// All accounts, by name.
+    /// Returns all accounts, sorted by name.
     pub fn all(&self) -> impl Iterator<Item = &Arc<Account>> {
-        self.accounts.values().map(|kept| &kept.account)
+        self.accounts.values().map(|entry| &entry.account)
     }
 
-    /// Whether accounts may be changed here, and one more is possible.
+    /// Checks that accounts can be changed and that there is room for another one.
     ///
     /// # Errors
-    /// When files say who there is, or there are too many.
+    /// The ACL 1.0 files define the users, or the limit is reached.
     pub fn check_change(&self) -> Result<(), Error> {
-        if self.of_files {
-            let text = "aclEnable=true: users are those of conf/plain_acl.yml and conf/acl/*.yml; change them there";
+        if self.uses_files {
+            let text = "aclEnable=true: users are defined in conf/plain_acl.yml and conf/acl/*.yml; edit those files";
             return Err(Error::NoPermission(text.to_owned()));
         }
         if self.accounts.len() >= ACCOUNTS_MAX {
             return Err(Error::Busy(format!(
-                "there are {ACCOUNTS_MAX} users, the most that there may be"
+                "the limit of {ACCOUNTS_MAX} users has been reached"
             )));
         }
         Ok(())
     }
 
-    /// An account was made or changed.
+    /// Applies the creation or update of an account.
     pub fn apply(&mut self, account: &Arc<Account>) {
-        let kept = Kept {
+        let entry = Entry {
             account: Arc::clone(account),
-            lasts: true,
+            is_persisted: true,
         };
-        self.accounts.insert(account.username.clone(), kept);
+        self.accounts.insert(account.username.clone(), entry);
     }
 
-    /// An account was deleted.
+    /// Applies the deletion of an account.
+    #[deprecated = "RENAME apply_deletion"]
     pub fn apply_gone(&mut self, username: &str) {
         self.accounts.remove(username);
     }
 
-    /// What must last, for a checkpoint.
+    /// Returns the persisted accounts as records, for a checkpoint.
     pub fn snapshot(&self) -> impl Iterator<Item = Meta> {
-        let lasting = self.accounts.values().filter(|kept| kept.lasts);
-        lasting.map(|kept| Meta::Account(Arc::clone(&kept.account)))
+        let persisted = self.accounts.values().filter(|entry| entry.is_persisted);
+        persisted.map(|entry| Meta::Account(Arc::clone(&entry.account)))
     }
 
-    /// What every core must know.
+    /// Returns the updates that initialize a core's copy of the table.
     pub fn updates(&self) -> impl Iterator<Item = TableUpdate> {
-        let told = self.all().filter(|_account| !self.of_files);
-        told.map(|account| TableUpdate::Account(Arc::clone(account)))
+        let accounts = self.all().filter(|_account| !self.uses_files);
+        accounts.map(|account| TableUpdate::Account(Arc::clone(account)))
     }
 
-    /// What a change is to every core; nothing, where files say who there is.
+    /// Converts a change to an update for the cores. Returns `None` for other records, or if the ACL 1.0 files define
+    /// the users.
     #[must_use]
     pub fn update_of(&self, change: &Meta) -> Option<TableUpdate> {
         match change {
-            _ if self.of_files => None,
+            _ if self.uses_files => None,
             Meta::Account(account) => Some(TableUpdate::Account(Arc::clone(account))),
             Meta::AccountGone(username) => Some(TableUpdate::AccountGone(username.as_str().into())),
             _ => None,

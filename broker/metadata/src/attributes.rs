@@ -1,44 +1,42 @@
-//! Attributes of topics and subscription groups: which there are, and how edits change them.
+//! The supported attributes of topics and subscription groups, and the rules for editing them.
 //!
-//! An edit is `+key=value` (add or change) or `-key` (drop); a request joins them by commas. The rules are those of RocketMQ's
-//! `AttributeParser` and `AttributeUtil`: a new topic may only add, an attribute that is fixed may only be given to a new
-//! one, no key may come twice.
+//! An edit is `+key=value` (add or change) or `-key` (remove), and a request separates edits with commas. The rules are
+//! those of RocketMQ's `AttributeParser` and `AttributeUtil`: a new topic can only add attributes, an immutable
+//! attribute can only be set at creation, and no key may appear twice.
 
 use crate::error::Error;
 use protocol::model::check_new_topic;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Attributes, or edits of attributes, whose keys begin with a sign.
+/// Attributes, or attribute edits. The key of an edit begins with `+` or `-`.
 pub type Attributes = BTreeMap<String, String>;
 
-/// An attribute that there is.
+/// The definition of a supported attribute.
 #[derive(Debug)]
 pub struct Attribute {
-    /// Its key.
     pub key: &'static str,
-    /// Whether it may change after its topic was made.
+    /// Whether the value can change after the topic is created.
     pub changeable: bool,
-    /// Values that it may have.
     pub values: Values,
 }
 
-/// The values that an attribute may have.
+/// The valid values of an attribute.
 #[derive(Debug)]
 pub enum Values {
     /// One of these words.
     Words(&'static [&'static str]),
-    /// The same; and words that RocketMQ knows and this broker does not serve, so that nobody relies on what does not happen.
-    WordsBut(&'static [&'static str], &'static [&'static str]),
-    /// A whole number between these.
+    /// One of the first list. The second has values that RocketMQ supports and this broker rejects as unimplemented.
+    PartlySupported(&'static [&'static str], &'static [&'static str]),
+    /// An integer in this inclusive range.
     Numbers(i64, i64),
     /// The name of a topic.
     Topic,
 }
 
-const YES_OR_NO: Values = Values::Words(&["true", "false"]);
+const BOOLEAN: Values = Values::Words(&["true", "false"]);
 
 /// Attributes of topics.
-pub const OF_TOPICS: &[Attribute] = &[
+pub const TOPIC_ATTRIBUTES: &[Attribute] = &[
     Attribute {
         key: "message.type",
         changeable: true,
@@ -56,7 +54,7 @@ pub const OF_TOPICS: &[Attribute] = &[
     Attribute {
         key: "queue.type",
         changeable: false,
-        values: Values::WordsBut(&["SimpleCQ"], &["BatchCQ"]),
+        values: Values::PartlySupported(&["SimpleCQ"], &["BatchCQ"]),
     },
     Attribute {
         key: "cleanup.policy",
@@ -69,33 +67,33 @@ pub const OF_TOPICS: &[Attribute] = &[
         values: Values::Numbers(-1, 30 * 24 * 60),
     },
 ];
-/// Minutes after its last message at which a lite topic is deleted; -1: never.
+/// Minutes after its last message until a lite topic is deleted. -1 means never.
 pub const LITE_EXPIRATION: &str = "lite.topic.expiration";
 
 /// Attributes of subscription groups.
-pub const OF_GROUPS: &[Attribute] = &[
+pub const GROUP_ATTRIBUTES: &[Attribute] = &[
     changeable(PRIORITY_FACTOR, Values::Numbers(0, 100)),
     changeable(LITE_BIND_TOPIC, Values::Topic),
     changeable(LITE_SUB_MODEL, Values::Words(&["Shared", "Exclusive"])),
-    changeable(LITE_RESET_EXCLUSIVE, YES_OR_NO),
-    changeable(LITE_RESET_UNSUBSCRIBE, YES_OR_NO),
+    changeable(LITE_RESET_EXCLUSIVE, BOOLEAN),
+    changeable(LITE_RESET_UNSUBSCRIBE, BOOLEAN),
     changeable(LITE_CLIENT_QUOTA, Values::Numbers(-1, i64::MAX)),
     changeable("lite.sub.client.max.event.cnt", Values::Numbers(10, i64::MAX)),
-    changeable(LITE_WILDCARD, YES_OR_NO),
+    changeable(LITE_WILDCARD, BOOLEAN),
 ];
-/// Of 100 pops of a topic with priorities so many begin with the most urgent messages.
+/// Percentage of pops on a priority topic that start with the highest priority.
 pub const PRIORITY_FACTOR: &str = "priority.factor";
 /// The parent whose lite topics the group consumes.
 pub const LITE_BIND_TOPIC: &str = "lite.bind.topic";
-/// Exclusive: a lite topic belongs to the client that has subscribed to it last.
+/// If `Exclusive`, a lite topic belongs to the client that subscribed to it last.
 pub const LITE_SUB_MODEL: &str = "lite.sub.model";
-/// With Exclusive: that one gets it from its first message on.
+/// With `Exclusive`, a client that takes over a lite topic consumes it from the first message.
 pub const LITE_RESET_EXCLUSIVE: &str = "lite.sub.reset.offset.exclusive";
-/// Who subscribes after somebody has unsubscribed gets the lite topic from its first message on.
+/// After a client unsubscribes, the next subscriber consumes the lite topic from the first message.
 pub const LITE_RESET_UNSUBSCRIBE: &str = "lite.sub.reset.offset.unsubscribe";
-/// Lite topics that one client may have.
+/// Maximum number of lite topics per client.
 pub const LITE_CLIENT_QUOTA: &str = "lite.sub.client.quota";
-/// The group gets all lite topics of its parent.
+/// The group consumes all lite topics of its parent.
 pub const LITE_WILDCARD: &str = "lite.sub.wildcard";
 
 const fn changeable(key: &'static str, values: Values) -> Attribute {
@@ -106,29 +104,29 @@ const fn changeable(key: &'static str, values: Values) -> Attribute {
     }
 }
 
-/// Takes a request's text apart.
+/// Parses the comma-separated edits of a request.
 ///
 /// # Errors
-/// A part that is no edit, or a key that comes twice.
+/// An edit is malformed, or a key appears twice.
 pub fn parse_edits(text: &str) -> Result<Attributes, Error> {
     let mut edits = Attributes::new();
     for part in text.split(',').filter(|part| !part.is_empty()) {
         let (key, value) = part.split_once('=').unwrap_or((part, ""));
         let sign = if part.contains('=') { '+' } else { '-' };
         if !key.starts_with(sign) {
-            return Err(refused(part, "is no edit; write +key=value or -key"));
+            return Err(refused(part, "is malformed; use +key=value or -key"));
         }
         if edits.insert(key.to_owned(), value.to_owned()).is_some() {
-            return Err(refused(key, "comes twice"));
+            return Err(refused(key, "appears twice"));
         }
     }
     Ok(edits)
 }
 
-/// What the attributes are after the edits. `current` is `None` for a topic or group that is new.
+/// Returns the attributes with the edits applied. `current` is `None` for a new topic or group.
 ///
 /// # Errors
-/// An edit that breaks a rule; then none of them counts.
+/// An edit is invalid. No edit is applied then.
 pub fn edited(known: &[Attribute], current: Option<&Attributes>, edits: &Attributes) -> Result<Attributes, Error> {
     let mut after = current.cloned().unwrap_or_default();
     let mut seen = BTreeSet::new();
@@ -136,24 +134,27 @@ pub fn edited(known: &[Attribute], current: Option<&Attributes>, edits: &Attribu
         let (adds, key) = match (edit.strip_prefix('+'), edit.strip_prefix('-')) {
             (Some(key), _) => (true, key),
             (_, Some(key)) => (false, key),
-            _ => return Err(refused(edit, "has no sign; write +key=value or -key")),
+            _ => return Err(refused(edit, "has no sign; use +key=value or -key")),
         };
         if !seen.insert(key) {
-            return Err(refused(key, "comes twice"));
+            return Err(refused(key, "appears twice"));
         }
         let attribute = known.iter().find(|attribute| attribute.key == key);
         let attribute = attribute.ok_or_else(|| {
             let keys: Vec<&str> = known.iter().map(|attribute| attribute.key).collect();
-            refused(key, &format!("is not supported; there are [{}]", keys.join(", ")))
+            refused(
+                key,
+                &format!("is not supported; supported attributes: [{}]", keys.join(", ")),
+            )
         })?;
         if current.is_some() && !attribute.changeable {
-            return Err(refused(key, "is fixed when its topic is made"));
+            return Err(refused(key, "cannot be changed after the topic is created"));
         }
         if adds {
             attribute.check(value)?;
             after.insert(key.to_owned(), value.clone());
         } else if after.remove(key).is_none() {
-            return Err(refused(key, "is not there to be dropped"));
+            return Err(refused(key, "is not set, so it cannot be removed"));
         }
     }
     Ok(after)
@@ -161,30 +162,36 @@ pub fn edited(known: &[Attribute], current: Option<&Attributes>, edits: &Attribu
 
 impl Attribute {
     fn check(&self, value: &str) -> Result<(), Error> {
-        let (words, not_served) = match self.values {
+        let (words, unsupported) = match self.values {
             Values::Words(words) => (words, &[][..]),
-            Values::WordsBut(words, not_served) => (words, not_served),
+            Values::PartlySupported(words, unsupported) => (words, unsupported),
             Values::Numbers(min, max) => {
                 let is_one = value.parse().is_ok_and(|number| (min..=max).contains(&number));
-                let problem = || refused(self.key, &format!("has the value {value:?}; it may be {min} to {max}"));
+                let problem = || {
+                    refused(
+                        self.key,
+                        &format!("has the value {value:?}; it must be from {min} to {max}"),
+                    )
+                };
                 return is_one.then_some(()).ok_or_else(problem);
             }
             Values::Topic => {
-                return check_new_topic(value).map_err(|error| refused(self.key, &format!("names no topic: {error}")));
+                return check_new_topic(value)
+                    .map_err(|error| refused(self.key, &format!("is not a valid topic name: {error}")));
             }
         };
         if words.contains(&value) {
             return Ok(());
         }
-        let problem = if not_served.contains(&value) {
-            "is not served by this version"
+        let problem = if unsupported.contains(&value) {
+            "is not supported by this version"
         } else {
             "is unknown"
         };
         Err(refused(
             self.key,
             &format!(
-                "has the value {value:?}, which {problem}; it may be [{}]",
+                "has the value {value:?}, which {problem}; valid values: [{}]",
                 words.join(", ")
             ),
         ))
@@ -209,7 +216,7 @@ mod tests {
                 .map(|(key, value)| (key.to_owned(), value.to_owned()))
                 .collect::<Attributes>()
         };
-        let after = edited(OF_TOPICS, current.map(list).as_ref(), &parse_edits(edits)?)?;
+        let after = edited(TOPIC_ATTRIBUTES, current.map(list).as_ref(), &parse_edits(edits)?)?;
         Ok(after
             .iter()
             .map(|(key, value)| format!("{key}={value}"))
@@ -218,7 +225,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_topic_gets_what_is_added() {
+    fn a_new_topic_gets_the_added_attributes() {
         assert_eq!(edit(None, "").unwrap(), "");
         assert_eq!(
             edit(None, "+message.type=FIFO,+queue.type=SimpleCQ").unwrap(),
@@ -238,23 +245,23 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_is_refused_with_its_name() {
+    fn invalid_edits_are_rejected_by_name() {
         for (current, edits, named) in [
-            (Some(""), "-message.type", "message.type is not there"),
-            (Some(""), "+cleanup.policy=DELETE", "cleanup.policy is fixed"),
+            (Some(""), "-message.type", "message.type is not set"),
+            (Some(""), "+cleanup.policy=DELETE", "cleanup.policy cannot be changed"),
             (None, "+message.type=Fifo", "\"Fifo\""),
-            (None, "+queue.type=BatchCQ", "not served"),
+            (None, "+queue.type=BatchCQ", "not supported by this version"),
             (None, "+color=red", "color is not supported"),
-            (None, "message.type=FIFO", "is no edit"),
-            (None, "+message.type", "is no edit"),
-            (None, "+message.type=FIFO,+message.type=DELAY", "comes twice"),
+            (None, "message.type=FIFO", "is malformed"),
+            (None, "+message.type", "is malformed"),
+            (None, "+message.type=FIFO,+message.type=DELAY", "appears twice"),
             (
                 Some("message.type=FIFO"),
                 "+message.type=FIFO,-message.type",
-                "comes twice",
+                "appears twice",
             ),
             (None, "+=x", " is not supported"),
-            (None, "+,", "is no edit"),
+            (None, "+,", "is malformed"),
         ] {
             let error = edit(current, edits).unwrap_err().to_string();
             assert!(error.contains(named), "{edits}: {error}");
@@ -265,7 +272,7 @@ mod tests {
     fn edits_in_a_body_need_a_sign() {
         let edits = Attributes::from([("message.type".to_owned(), "FIFO".to_owned())]);
         assert!(
-            edited(OF_TOPICS, None, &edits)
+            edited(TOPIC_ATTRIBUTES, None, &edits)
                 .unwrap_err()
                 .to_string()
                 .contains("no sign")

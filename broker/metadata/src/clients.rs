@@ -1,4 +1,4 @@
-//! Clients as the group tables know them: who they are, and by which connection they can be reached.
+//! Clients as the group tables store them: their identity and their connection.
 
 pub mod assignment;
 pub mod consumer_groups;
@@ -17,39 +17,35 @@ use std::hash::Hash;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-/// A client's connection: the core that owns it and its name there.
+/// Identifies a client connection across cores.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Channel {
-    /// The core.
+    /// The core that owns the connection.
     pub core: usize,
-    /// The connection's name in that core.
+    /// The connection's ID on that core.
     pub connection: ConnectionId,
 }
 
-/// What the tables want of a name of a connection: a [`Channel`], or a number in tests.
+/// A connection identifier: a [`Channel`], or a number in tests.
 pub trait ChannelName: Copy + Eq + Hash + Debug {}
 
 impl<C: Copy + Eq + Hash + Debug> ChannelName for C {}
 
-/// A client at one connection.
+/// A client on one connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Client<C = Channel> {
-    /// How it is reached.
     pub channel: C,
-    /// Its id, mostly `ip@pid#nanos`. Two connections may claim the same: a client that has just reconnected.
+    /// Usually `ip@pid#nanos`. Two connections can have the same ID after a client reconnects.
     pub client_id: Arc<str>,
-    /// Who registered it. What is pushed to it needs this principal's permission.
+    /// The principal that registered the client. Pushes to the client are authorized against it.
     pub principal: Principal,
-    /// Where it comes from.
     pub address: SocketAddr,
-    /// What it is written in.
     pub language: Language,
-    /// Its RocketMQ version.
     pub version: Version,
 }
 
 impl<C> Client<C> {
-    /// As lists of connections show it.
+    /// Converts the client to an entry of a connection list.
     #[must_use]
     pub fn to_connection(&self) -> Connection {
         Connection {
@@ -69,33 +65,34 @@ pub(crate) struct Member<C> {
     pub(crate) last_seen: Instant,
 }
 
-/// How many ended connections are remembered: far more than end while one heartbeat waits for the log.
-const ENDED_MAX: usize = 4096;
+/// Number of closed connections to remember: far more than can close while one heartbeat waits for the log.
+const CLOSED_MAX: usize = 4096;
 
-/// Connections that have ended lately. A heartbeat may wait for the log, to make a group or a topic, and its connection may
-/// end meanwhile; without this its client would count as a member until it expired, and hold queues that nobody consumes.
+/// Recently closed connections. A heartbeat that creates a group or topic waits for the log, and its connection can
+/// close meanwhile. Without this set, its client would remain a member until it expired, holding queues that it does
+/// not consume.
 #[derive(Debug)]
-pub(crate) struct EndedChannels<C> {
+pub(crate) struct ClosedChannels<C> {
     set: HashSet<C>,
     oldest_first: VecDeque<C>,
 }
 
-impl<C: ChannelName> Default for EndedChannels<C> {
+impl<C: ChannelName> Default for ClosedChannels<C> {
     fn default() -> Self {
-        EndedChannels {
+        ClosedChannels {
             set: hash_set(),
             oldest_first: VecDeque::new(),
         }
     }
 }
 
-impl<C: ChannelName> EndedChannels<C> {
-    pub(crate) fn note(&mut self, channel: C) {
+impl<C: ChannelName> ClosedChannels<C> {
+    pub(crate) fn insert(&mut self, channel: C) {
         if !self.set.insert(channel) {
             return;
         }
         self.oldest_first.push_back(channel);
-        if self.oldest_first.len() > ENDED_MAX
+        if self.oldest_first.len() > CLOSED_MAX
             && let Some(oldest) = self.oldest_first.pop_front()
         {
             self.set.remove(&oldest);
@@ -112,13 +109,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_last_ended_connections_are_remembered_and_no_more() {
-        let mut ended = EndedChannels::default();
-        for channel in 0..=ENDED_MAX {
-            ended.note(channel);
-            ended.note(channel);
+    fn only_the_most_recently_closed_connections_are_remembered() {
+        let mut closed = ClosedChannels::default();
+        for channel in 0..=CLOSED_MAX {
+            closed.insert(channel);
+            closed.insert(channel);
         }
-        assert!(!ended.contains(0) && ended.contains(1) && ended.contains(ENDED_MAX));
-        assert_eq!((ended.set.len(), ended.oldest_first.len()), (ENDED_MAX, ENDED_MAX));
+        assert!(!closed.contains(0) && closed.contains(1) && closed.contains(CLOSED_MAX));
+        assert_eq!((closed.set.len(), closed.oldest_first.len()), (CLOSED_MAX, CLOSED_MAX));
     }
 }

@@ -1,7 +1,7 @@
-//! A core's copy of the control tables: what a send or pull looks up, one hash look-up each.
+//! A core's copy of the control tables. A send or pull needs one hash lookup per table.
 //!
-//! Core 0 owns the tables; every change reaches the other cores as a [`TableUpdate`], posted before the answer to the
-//! request that made it.
+//! Core 0 owns the tables. Every change reaches the other cores as a [`TableUpdate`], which is posted before the
+//! response to the request that caused it.
 
 use crate::static_topics::StaticTopic;
 use auth::{Account, AclTable};
@@ -13,39 +13,37 @@ use protocol::model::{QueueId, check_topic, names};
 use runtime::collections::{HashMap, HashSet, hash_map, hash_set};
 use std::sync::Arc;
 
-/// A topic as sends and pulls need it.
+/// The topic settings that sends and pulls need.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Topic {
-    /// Its name.
     pub name: Arc<str>,
-    /// Queues that take messages.
     pub write_queues: u32,
-    /// Queues that can be read.
     pub read_queues: u32,
-    /// [`PERM_READ`], [`PERM_WRITE`].
+    /// A combination of [`PERM_READ`] and [`PERM_WRITE`].
     pub perm: i32,
-    /// Queues are bound to brokers by the order configuration.
+    /// Whether the order configuration binds the topic's queues to brokers.
     pub order: bool,
-    /// Told to consumers.
+    /// Returned to consumers.
     pub sys_flag: i32,
-    /// Its `message.type` is PRIORITY: the queue says how urgent a message is.
+    /// `message.type` is PRIORITY: the queue ID is the message's priority.
     pub by_priority: bool,
-    /// Its `cleanup.policy` is COMPACTION: the newest message of each key stays.
+    /// `cleanup.policy` is COMPACTION: the latest message of each key is retained.
+    #[deprecated = "RENAME is_compacted"]
     pub keeps_newest: bool,
-    /// Its `message.type` is LITE: it has lite topics.
+    /// Set if `message.type` is LITE: the topic is a parent of lite topics.
     pub lite: Option<LiteParent>,
 }
 
-/// What the parent of lite topics says of them.
+/// The settings of a parent of lite topics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LiteParent {
-    /// Minutes after its last message at which one is deleted, if ever.
+    /// Minutes after its last message until a lite topic is deleted. `None` means never.
     pub expiration_minutes: Option<u32>,
 }
 
 impl Topic {
-    /// A light message queue: one queue, which nobody has to make.
-    fn light(name: &str) -> Topic {
+    /// Returns the settings of an LMQ, which has one queue and needs no creation.
+    fn lmq(name: &str) -> Topic {
         Topic {
             name: name.into(),
             write_queues: 1,
@@ -72,66 +70,68 @@ impl Topic {
     }
 }
 
-/// A subscription group as pulls need it.
+/// The subscription group settings that pulls need.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SubscriptionGroup {
-    /// Its name.
     pub name: Arc<str>,
-    /// Its consumers may consume.
+    /// Whether the group may consume.
     pub consume_enable: bool,
-    /// Its consumers may each get everything.
+    /// Whether the group may consume in broadcasting mode.
     pub consume_broadcast_enable: bool,
-    /// brokerId that its consumers are sent to.
+    /// The brokerId that consumers are directed to.
     pub broker_id: i64,
-    /// brokerId that they are sent to while they are slow.
+    /// The brokerId that lagging consumers are directed to.
     pub slow_broker_id: i64,
-    /// Queues of its retry topic; 0 if failed messages are dropped.
+    /// Number of queues of the retry topic. With 0, failed messages are dropped.
     pub retry_queues: u32,
-    /// Tries before a message goes to the dead letter queue.
+    /// Number of retries before a message is moved to the dead letter queue.
     pub retry_max_times: i32,
-    /// Of 100 pops of a topic with priorities so many begin with the most urgent.
+    /// Percentage of pops on a priority topic that start with the highest priority.
     pub priority_factor: u32,
-    /// Told to consumers.
+    /// Returned to consumers.
     pub sys_flag: i32,
-    /// How it consumes lite topics, if it does.
+    /// Set if the group consumes lite topics.
     pub lite: Option<Arc<LiteGroup>>,
 }
 
-/// How a group consumes lite topics: its attributes `lite.*`.
+/// A group's `lite.*` attributes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LiteGroup {
-    /// Their parent.
+    /// The parent topic.
     pub parent: Arc<str>,
-    /// One belongs to the client that has subscribed to it last.
+    /// A lite topic belongs to the client that subscribed to it last.
     pub exclusive: bool,
-    /// That one gets it from its first message on.
+    /// A client that takes over a lite topic consumes it from the first message.
+    #[deprecated = "RENAME reset_on_takeover"]
     pub from_first_when_taken_over: bool,
-    /// Whoever comes after one that has unsubscribed does.
+    /// After a client unsubscribes, the next subscriber consumes the lite topic from the first message.
+    #[deprecated = "RENAME reset_on_unsubscribe"]
     pub from_first_when_left: bool,
-    /// It gets all of them, whatever its clients subscribe to.
+    /// The group consumes all lite topics of the parent, regardless of its clients' subscriptions.
+    #[deprecated = "RENAME wildcard"]
     pub all: bool,
 }
 
-/// What the consumers of one group have subscribed to.
+/// The subscriptions of one consumer group.
 #[derive(Clone, Debug, Default)]
 pub struct Subscriptions {
-    /// Each of them gets everything.
+    /// Whether the group uses broadcasting mode.
     pub broadcasting: bool,
     /// By topic.
     pub topics: HashMap<Arc<str>, Arc<Subscription>>,
 }
 
-/// What a group wants of a topic.
+/// A group's subscription to one topic.
 #[derive(Clone, Debug)]
 pub struct Subscription {
-    /// Milliseconds since 1970 at which the client made it: a later one replaces an earlier one.
+    /// The client's creation time, in milliseconds since the Unix epoch. A later version replaces an earlier one.
     pub version: i64,
-    /// Which messages; or why that cannot be said.
+    /// The compiled filter, or the error from compiling it.
     pub filter: Result<Arc<Filter>, filter::Error>,
 }
 
 impl Subscription {
-    /// As a heartbeat brings it.
+    /// Compiles a subscription from a heartbeat.
     #[must_use]
     pub fn of(data: &SubscriptionData) -> Subscription {
         Subscription {
@@ -141,40 +141,39 @@ impl Subscription {
     }
 }
 
-/// A change of the control tables.
+/// A change to the control tables.
 #[derive(Clone, Debug)]
 pub enum TableUpdate {
-    /// A topic was made or changed.
+    /// A topic was created or updated.
     Topic(Arc<Topic>),
-    /// A topic was deleted.
+    #[deprecated = "RENAME TopicDeleted"]
     TopicGone(Arc<str>),
-    /// A topic had so many readable queues before it shrank.
+    /// The number of read queues that a topic had before it shrank.
     FormerQueues(Arc<str>, u32),
-    /// The queues of a static topic are these.
+    /// The queue mapping of a static topic was set.
     StaticTopic(Arc<StaticTopic>),
-    /// A subscription group was made or changed.
+    /// A subscription group was created or updated.
     Group(Arc<SubscriptionGroup>),
-    /// A subscription group was deleted.
+    #[deprecated = "RENAME GroupDeleted"]
     GroupGone(Arc<str>),
-    /// The consumers of a group have subscribed to this.
+    /// A group's subscriptions changed.
     Subscriptions(Arc<str>, Arc<Subscriptions>),
-    /// No consumer of a group is left.
+    /// A group's last consumer left.
+    #[deprecated = "RENAME SubscriptionsRemoved"]
     SubscriptionsGone(Arc<str>),
-    /// A user was made or changed.
+    /// A user was created or updated.
     Account(Arc<Account>),
-    /// A user was deleted.
+    #[deprecated = "RENAME AccountDeleted"]
     AccountGone(Arc<str>),
-    /// These are all users.
+    /// Replaces all users and their permissions.
+    #[deprecated = "RENAME Acl"]
     Rights(Arc<AclTable>),
-    /// How many bytes a group may read of old messages; `None` if there is no limit of its own.
+    /// A group's cold read limit, in bytes. `None` removes the per-group limit.
     ColdReadLimit(Arc<str>, Option<u64>),
-    /// A group may (not) read a topic.
+    /// Forbids or allows a group to read a topic.
     Forbidden {
-        /// The group.
         group: Arc<str>,
-        /// The topic.
         topic: Arc<str>,
-        /// Whether it may not.
         forbidden: bool,
     },
 }
@@ -189,9 +188,11 @@ pub struct TableCopies {
     subscriptions: HashMap<Arc<str>, Arc<Subscriptions>>,
     forbidden: HashSet<(Arc<str>, Arc<str>)>,
     cold_read_limits: HashMap<Arc<str>, u64>,
-    /// Who may do what.
+    /// Users and their permissions.
+    #[deprecated = "RENAME acl"]
     pub rights: AclTable,
-    /// enableLmq: light message queues are there as soon as somebody names them.
+    /// enableLmq: an LMQ exists as soon as a request names it.
+    #[deprecated = "RENAME lmq_enabled"]
     pub light_queues: bool,
 }
 
@@ -212,8 +213,8 @@ impl Default for TableCopies {
 }
 
 impl TableCopies {
-    /// Takes over a change. Topics and groups are copied: each request holds one for a moment, and a count of holders that
-    /// several cores change would go to and fro between their caches.
+    /// Applies an update. Topics and groups are deep-copied: every request clones their `Arc`, and a reference count
+    /// shared between cores would bounce between CPU caches.
     pub fn apply(&mut self, update: TableUpdate) {
         match update {
             TableUpdate::Topic(topic) => {
@@ -245,7 +246,7 @@ impl TableCopies {
             TableUpdate::SubscriptionsGone(group) => drop(self.subscriptions.remove(&group)),
             TableUpdate::Account(account) => {
                 if let Err(error) = self.rights.set(&account) {
-                    tracing::error!(user = account.username, %error, "the rules of a user cannot be read: it may do nothing");
+                    tracing::error!(user = account.username, %error, "failed to parse the ACL of a user; denying all its requests");
                 }
             }
             TableUpdate::AccountGone(username) => self.rights.remove(&username),
@@ -267,7 +268,7 @@ impl TableCopies {
         }
     }
 
-    /// A topic.
+    /// Looks up a topic. LMQs and lite topics have no entry, and get default settings if they are enabled.
     #[must_use]
     pub fn topic(&self, topic: &str) -> Option<Arc<Topic>> {
         let known = self.topics.get(topic);
@@ -275,33 +276,32 @@ impl TableCopies {
             let parent = lite_topic::of_light_queue(topic).and_then(|(parent, _lite_topic)| self.topics.get(parent));
             parent.is_some_and(|parent| parent.lite.is_some())
         };
-        let is_light = || {
+        let is_lmq = || {
             topic.starts_with(names::LMQ_PREFIX) && (self.light_queues || has_parent()) && check_topic(topic).is_ok()
         };
-        known
-            .cloned()
-            .or_else(|| is_light().then(|| Arc::new(Topic::light(topic))))
+        known.cloned().or_else(|| is_lmq().then(|| Arc::new(Topic::lmq(topic))))
     }
 
-    /// The most readable queues that a topic has had before it shrank; 0 if it has not.
+    /// Returns the highest number of read queues that a topic had before it shrank, or 0 if it never shrank.
     #[must_use]
     pub fn former_queues(&self, topic: &str) -> u32 {
         self.former_queues.get(topic).copied().unwrap_or(0)
     }
 
-    /// Whether any topic is static: nothing else is to be looked at if not.
+    /// Whether any static topic exists. If not, callers can skip the mapping lookup.
     #[must_use]
     pub fn has_static_topics(&self) -> bool {
         !self.static_topics.is_empty()
     }
 
-    /// The queues of a topic, if it is a static one.
+    /// Returns the queue mapping, if the topic is static.
     #[must_use]
     pub fn static_topic(&self, topic: &str) -> Option<Arc<StaticTopic>> {
         self.static_topics.get(topic).cloned()
     }
 
-    /// Where a queue of this broker ends, if it was part of a static topic's queue and that was moved to another one.
+    /// Returns the end offset of a local queue whose logical queue (of a static topic) has moved to another broker.
+    #[deprecated = "RENAME moved_queue_end"]
     #[must_use]
     pub fn end_of_moved(&self, topic: &str, queue_id: QueueId) -> Option<i64> {
         if self.static_topics.is_empty() {
@@ -310,30 +310,28 @@ impl TableCopies {
         self.static_topics.get(topic)?.own(queue_id.get())?.end
     }
 
-    /// Every static topic.
     pub fn static_topics(&self) -> impl Iterator<Item = &Arc<StaticTopic>> {
         self.static_topics.values()
     }
 
-    /// How many bytes a group may read of old messages, if it has a limit of its own.
+    /// Returns a group's cold read limit in bytes, if it has a per-group limit.
     #[must_use]
     pub fn cold_read_limit(&self, group: &str) -> Option<u64> {
         self.cold_read_limits.get(group).copied()
     }
 
-    /// A subscription group.
     #[must_use]
     pub fn group(&self, group: &str) -> Option<Arc<SubscriptionGroup>> {
         self.groups.get(group).cloned()
     }
 
-    /// What the consumers of a group have subscribed to; `None` if none is connected.
+    /// Returns a group's subscriptions, or `None` if it has no connected consumer.
     #[must_use]
     pub fn subscriptions(&self, group: &str) -> Option<&Arc<Subscriptions>> {
         self.subscriptions.get(group)
     }
 
-    /// Whether a group may not read a topic.
+    /// Whether a group is forbidden to read a topic.
     #[must_use]
     pub fn forbidden(&self, group: &str, topic: &str) -> bool {
         !self.forbidden.is_empty() && self.forbidden.contains(&(Arc::from(group), Arc::from(topic)))
@@ -350,7 +348,7 @@ mod tests {
         let topic = |perm| {
             Arc::new(Topic {
                 perm,
-                ..Topic::light("T")
+                ..Topic::lmq("T")
             })
         };
         tables.apply(TableUpdate::Topic(topic(6)));
@@ -361,7 +359,7 @@ mod tests {
         tables.apply(TableUpdate::Topic(Arc::clone(&shared)));
         assert!(
             !Arc::ptr_eq(&shared, &tables.topic("T").unwrap()),
-            "each core has its own"
+            "each core has its own copy"
         );
         tables.apply(TableUpdate::TopicGone("T".into()));
         assert!(tables.topic("T").is_none());

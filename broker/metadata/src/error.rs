@@ -1,49 +1,40 @@
-//! Why a request is refused. [`Error::response_code`] alone says which response code that is.
+//! Request errors. [`Error::response_code`] is the only place that maps them to response codes.
 
 use protocol::header::HeaderError;
 use protocol::model::NameError;
 use protocol::request_code::RequestCode;
 use protocol::response_code::ResponseCode;
 
-/// Why a request is refused.
+/// The reason why a request is rejected.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The header cannot be read.
     #[error(transparent)]
     Header(#[from] HeaderError),
-    /// The body cannot be read.
-    #[error("the body of {request} cannot be read: {cause}")]
-    Body {
-        /// The request.
-        request: RequestCode,
-        /// What is wrong.
-        cause: String,
-    },
-    /// A topic or group has no valid name.
+    #[error("failed to parse the body of {request}: {cause}")]
+    Body { request: RequestCode, cause: String },
+    /// A topic or group name is invalid.
     #[error(transparent)]
     Name(#[from] NameError),
-    /// A value that the request may not have.
     #[error("{0}")]
     InvalidParameter(String),
-    /// The topic is not there.
     #[error("topic[{0}] not exist, apply first please!")]
     TopicNotExist(String),
-    /// The queue of a static topic is at another broker.
+    /// Another broker is the leader of the static topic's queue.
     #[error("{0}")]
     NotLeader(String),
-    /// The subscription group is not there, and may not be made.
+    /// The subscription group does not exist and cannot be created automatically.
     #[error("subscription group [{0}] does not exist")]
     SubscriptionGroupNotExist(String),
-    /// No consumer of the group has told what it wants.
+    /// No consumer of the group has registered a subscription.
     #[error("the consumer's subscription not exist: group {0}")]
     SubscriptionNotExist(String),
-    /// The consumer has changed its subscription and the heartbeat that says so has not come yet.
+    /// The consumer changed its subscription, and the heartbeat with the change has not arrived yet.
     #[error("the consumer's subscription not latest: group {0}")]
     SubscriptionNotLatest(String),
-    /// A filter expression cannot be read.
+    /// A filter expression is invalid.
     #[error("parse the consumer's subscription failed: {0}")]
     SubscriptionParse(String),
-    /// Broker, topic or group do not allow this.
+    /// The settings of the broker, topic or group forbid the request.
     #[error("{0}")]
     NoPermission(String),
     /// The sender is not authenticated, or lacks a permission.
@@ -51,59 +42,57 @@ pub enum Error {
     Denied {
         /// ACL 1.0 and 2.0 have different response codes.
         code: ResponseCode,
-        /// The reason.
         text: String,
     },
-    /// The message cannot be stored as it is.
+    /// The message is invalid and cannot be stored.
     #[error("{0}")]
     MessageIllegal(String),
-    /// The store takes no messages now.
+    /// The store is not accepting messages.
     #[error("{0}")]
     NotAvailable(String),
-    /// Something is full; it passes.
+    /// A buffer or limit is temporarily exhausted.
     #[error("{0}")]
     Busy(String),
-    /// What was asked for is not there.
+    /// A query found nothing.
     #[error("{0}")]
     NotFound(String),
-    /// Clients have subscribed to too many lite topics.
+    /// The limit on lite topic subscriptions is reached.
     #[error("{0}")]
     LiteSubscriptionQuota(String),
-    /// There are too many light queues.
+    /// The limit on LMQs is reached.
+    #[deprecated = "RENAME LmqQuota"]
     #[error("{0}")]
     LightQueueQuota(String),
-    /// No such message was popped.
+    /// The receipt handle does not match a popped message.
     #[error("{0}")]
     NoMessage(String),
-    /// There is no such user.
-    #[error("there is no user {0}")]
+    #[error("user {0} does not exist")]
     UserNotExist(String),
-    /// The user has no rule.
-    #[error("user {0} has no rules of its own")]
+    #[error("user {0} has no ACL rules")]
     PolicyNotExist(String),
-    /// Nobody of the group is connected.
+    /// The group has no connected consumer.
     #[error("{0}")]
     ConsumerNotOnline(String),
-    /// A client that was asked did not answer in time.
+    /// A client did not respond to the broker's request in time.
     #[error("{0}")]
     ClientTimeout(String),
     /// This broker has no handler for the code.
-    #[error(" request type {} not supported{}", .0.0, why_not(*.0))]
+    #[error(" request type {} not supported{}", .0.0, unsupported_reason(*.0))]
     NotSupported(RequestCode),
-    /// Anything else that went wrong here.
+    /// Any other failure.
     #[error("{0}")]
     System(String),
 }
 
 impl Error {
-    /// A body that cannot be read.
+    /// Creates the error for a malformed request body.
     #[must_use]
     pub fn body(request: RequestCode, cause: impl std::fmt::Display) -> Error {
         let cause = cause.to_string();
         Error::Body { request, cause }
     }
 
-    /// The response code on which RocketMQ's clients do the right thing.
+    /// Returns the response code that makes RocketMQ's clients react correctly.
     #[must_use]
     pub fn response_code(&self) -> ResponseCode {
         match self {
@@ -132,25 +121,27 @@ impl Error {
         }
     }
 
-    /// An error of the store while it was asked for something.
+    /// Wraps a store error. `what` names the operation.
     #[must_use]
     pub fn store(what: &str, error: &impl std::fmt::Display) -> Error {
         Error::System(format!("{what} failed: {error}"))
     }
 
-    /// The broker is stopping: another core did not answer.
+    /// Creates the error for a call to a core that has already stopped.
     #[must_use]
     pub fn stopping() -> Error {
-        Error::NotAvailable("the broker is stopping; send to another one".to_owned())
+        Error::NotAvailable("the broker is stopping; retry on another broker".to_owned())
     }
 }
 
-/// Why a request of RocketMQ's is not served, for people who read the refusal; empty for a code that nobody knows.
-fn why_not(code: RequestCode) -> &'static str {
+/// Returns a suffix for the remark that explains why a request is unsupported. Empty for most codes.
+fn unsupported_reason(code: RequestCode) -> &'static str {
     match code {
-        RequestCode::PULL_MESSAGE | RequestCode::LITE_PULL_MESSAGE => ": this port serves no pulls; use listenPort",
-        RequestCode::POP_MESSAGE | RequestCode::NOTIFICATION => ": this port serves no pops; use listenPort",
-        RequestCode::EXCHANGE_BROKER_HA_INFO => ": slaves learn all of that when they connect to the HA port",
+        RequestCode::PULL_MESSAGE | RequestCode::LITE_PULL_MESSAGE => {
+            ": this port does not serve pulls; use listenPort"
+        }
+        RequestCode::POP_MESSAGE | RequestCode::NOTIFICATION => ": this port does not serve pops; use listenPort",
+        RequestCode::EXCHANGE_BROKER_HA_INFO => ": slaves receive this information when they connect to the HA port",
         _ => "",
     }
 }

@@ -1,6 +1,6 @@
 //! Topics, subscription groups, users and connected clients: their tables, log records and files.
 //!
-//! The tables only decide and do no I/O. `shard::control` logs their changes and distributes them to the cores.
+//! The tables do no I/O. `shard::control` logs their changes and distributes them to the cores.
 
 pub mod accounts;
 pub mod attributes;
@@ -8,7 +8,7 @@ pub mod clients;
 pub mod copies;
 pub mod error;
 pub mod meta;
-pub mod news;
+pub mod pending_registration;
 pub mod request_modes;
 pub mod static_topics;
 pub mod subscription_groups;

@@ -1,36 +1,39 @@
-//! Metadata records: how the broker's tables last. Each record is a kind and a payload in a shard's log; a start takes those
-//! of the last checkpoint and then those written since, in order.
+//! Metadata records, which persist the broker's tables. A record is a kind and a payload in a shard's log. Recovery
+//! applies the records of the last checkpoint and then, in order, those written since.
 //!
-//! Payloads are big-endian and begin with one byte, the version of their format, 1. Text is its length as u16 and its UTF-8
-//! bytes. The kinds, of which shard 0 holds 1 to 5, L + 23, L + 24, L + 32, L + 33, L + 41 and L + 42, the home shard of the queues the others:
+//! Payloads are big-endian and begin with a format version byte, currently 1. A string is a u16 length followed by
+//! UTF-8 bytes. Shard 0 stores the kinds 1 to 5, L + 23, L + 24, L + 32, L + 33, L + 41 and L + 42. The other kinds are
+//! stored in the home shard of their queues.
 //!
-//! | kind | holds | payload after the version byte |
+//! | kind | meaning | payload after the version byte |
 //! |---|---|---|
-//! | 1 | a topic is there | table version, JSON of its settings |
-//! | 2 | a topic is gone | table version, topic |
-//! | 3 | a subscription group is there | table version, JSON of its settings |
-//! | 4 | a subscription group is gone | table version, group |
-//! | 5 | a group may not use a topic | table version, group, topic, bits i32 |
-//! | 6 | consumer offsets | count of groups u32, then topic, group, count of queues u32, then (queue id i32, queue offset i64, state u8) |
-//! | 7 | consumer offsets are gone | topic, group; an empty one stands for all |
-//! | 8 | delayed messages delivered up to | count u32, then (delay level i32, queue offset i64); levels below 0 are figures of the timers |
-//! | L + 15 | how a group gets messages of a topic | JSON of what was set |
-//! | L + 16 | what a group has in hand of a queue has changed | see [`pop`] |
-//! | L + 23 | the queues of a static topic | table version, JSON of their mapping |
-//! | L + 24 | how much a group may read of old messages | bytes in five seconds i64, 0 for no limit of its own; group |
-//! | L + 32 | a user is there, with its rights | JSON of the account |
-//! | L + 33 | a user is gone | name |
-//! | L + 41 | a client holds queue locks, from now on or still | JSON of request 41 with the queues that it got |
-//! | L + 42 | it has given them back | JSON of request 42 |
-//! | L + 50 | compacted values are carried up to here | log position i64 |
-//! | L + 51 | in-flight messages were carried forward | as L + 16, see [`pop`] |
+//! | 1 | topic created or updated | table version, settings as JSON |
+//! | 2 | topic deleted | table version, topic |
+//! | 3 | subscription group created or updated | table version, settings as JSON |
+//! | 4 | subscription group deleted | table version, group |
+//! | 5 | a group's forbidden permissions on a topic | table version, group, topic, bits i32 |
+//! | 6 | consumer offsets | count u32 of (topic, group, count u32 of (queue ID i32, queue offset i64, state u8)) |
+//! | 7 | consumer offsets removed | topic, group; an empty string means all |
+//! | 8 | delay progress | count u32 of (delay level i32, queue offset i64); negative levels hold timer progress |
+//! | L + 15 | a group's request mode for a topic | the mode as JSON |
+//! | L + 16 | change of a group's in-flight messages in a queue | see [`pop`] |
+//! | L + 23 | queue mapping of a static topic | table version, mapping as JSON |
+//! | L + 24 | a group's cold read limit | bytes per five seconds i64 (0 for no per-group limit), group |
+//! | L + 32 | user created or updated, with its ACL | the account as JSON |
+//! | L + 33 | user deleted | name |
+//! | L + 41 | queue locks acquired or renewed | JSON body of request 41, with the granted queues |
+//! | L + 42 | queue locks released | JSON body of request 42 |
+//! | L + 50 | position up to which compacted values were carried forward | log position i64 |
+//! | L + 51 | in-flight messages carried forward | as for L + 16, see [`pop`] |
 //!
-//! L is `engine::LATER_META_KINDS`: release 6702b96 steps over these, so its brokers can copy newer ones. New kinds begin there.
+//! L is `engine::LATER_META_KINDS`. Release 6702b96 skips kinds from L up, so its brokers can replicate newer ones. New
+//! kinds must be in that range.
 //!
-//! Table version: RocketMQ's data version, state version i64, timestamp i64 (milliseconds since 1970), counter i64.
+//! The table version is RocketMQ's data version: state version i64, timestamp i64 (milliseconds since the Unix epoch),
+//! counter i64.
 //!
-//! A record is only written by this broker, but it is read after every crash, so a payload that does not parse is an error
-//! that says which kind and what is wrong, never a panic, and counts are checked against the bytes that are there.
+//! Only brokers write these records, but they are read after every crash. A malformed payload is therefore an error
+//! that names the kind and the problem, never a panic, and counts are checked against the remaining bytes.
 
 mod codec;
 pub mod pop;
@@ -46,19 +49,19 @@ use protocol::body::topic::{DataVersion, TopicConfig};
 use protocol::model::QueueId;
 use std::sync::Arc;
 
-/// Version of the payloads' format.
+/// The payload format version.
 const FORMAT: u8 = 1;
 
-/// The kind of records of consumer offsets.
+/// The record kind of consumer offsets.
 pub const OFFSETS_KIND: u16 = kind::CONSUMER_OFFSETS;
 
-/// Kinds of records, as the log has them. Never reuse a number.
+/// Record kinds, as stored in the log. Never reuse a number.
 mod kind {
     use engine::LATER_META_KINDS as LATER;
     pub(super) const TOPIC: u16 = 1;
-    pub(super) const TOPIC_GONE: u16 = 2;
+    pub(super) const TOPIC_DELETED: u16 = 2;
     pub(super) const SUBSCRIPTION_GROUP: u16 = 3;
-    pub(super) const SUBSCRIPTION_GROUP_GONE: u16 = 4;
+    pub(super) const SUBSCRIPTION_GROUP_DELETED: u16 = 4;
     pub(super) const GROUP_FORBIDDEN: u16 = 5;
     pub(super) const CONSUMER_OFFSETS: u16 = 6;
     pub(super) const CONSUMER_OFFSETS_REMOVED: u16 = 7;
@@ -68,7 +71,7 @@ mod kind {
     pub(super) const QUEUE_MAPPING: u16 = LATER + 23;
     pub(super) const COLD_READ_LIMIT: u16 = LATER + 24;
     pub(super) const ACCOUNT: u16 = LATER + 32;
-    pub(super) const ACCOUNT_GONE: u16 = LATER + 33;
+    pub(super) const ACCOUNT_DELETED: u16 = LATER + 33;
     pub(super) const QUEUES_LOCKED: u16 = LATER + 41;
     pub(super) const QUEUES_UNLOCKED: u16 = LATER + 42;
     pub(super) const COMPACTED_TO: u16 = LATER + 50;
@@ -78,100 +81,91 @@ mod kind {
 /// One metadata record.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Meta {
-    /// A topic is there, with these settings.
+    /// A topic was created or updated.
     Topic(TopicChange),
-    /// A topic is gone.
+    #[deprecated = "RENAME TopicDeleted"]
     TopicGone(Gone),
-    /// The queues of a static topic are these.
+    /// The queue mapping of a static topic was set.
     QueueMapping(MappingChange),
-    /// A subscription group is there, with these settings.
+    /// A subscription group was created or updated.
     SubscriptionGroup(GroupChange),
-    /// A subscription group is gone.
+    #[deprecated = "RENAME SubscriptionGroupDeleted"]
     SubscriptionGroupGone(Gone),
-    /// What a group may not do with a topic.
     GroupForbidden(GroupForbidden),
-    /// Consumer offsets have changed.
     ConsumerOffsets(OffsetChanges),
-    /// Consumer offsets are gone.
     ConsumerOffsetsRemoved(OffsetsRemoved),
-    /// Delayed messages were delivered up to here.
+    /// The delivery progress of delayed and timer messages.
     DelayProgress(Vec<DelayProgress>),
-    /// Pop consumers have been given messages of a queue, or are done with them.
+    /// Messages of a queue were popped or acknowledged.
     Pop(pop::PopChange),
     /// Compacted values below this position of the shard's log have been carried forward.
     CompactedTo(u64),
-    /// A group gets the messages of a topic by pull or by pop.
+    /// A group's consumption mode for a topic was set to pull or pop.
     RequestMode(SetMessageRequestModeRequestBody),
-    /// How much a group may read of old messages.
     ColdReadLimit(ColdReadLimit),
-    /// A user is there, with these rights.
+    /// A user was created or updated.
     Account(Arc<Account>),
-    /// A user is gone.
+    #[deprecated = "RENAME AccountDeleted"]
     AccountGone(String),
-    /// A client holds these queues.
+    /// A client acquired or renewed queue locks.
     QueuesLocked(LockBatchRequestBody),
-    /// It has given them back.
+    /// A client released queue locks.
     QueuesUnlocked(UnlockBatchRequestBody),
 }
 
-/// A topic that was made or changed.
+/// A created or updated topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TopicChange {
-    /// Version of the table with this change.
+    /// The table's version after this change.
     pub version: DataVersion,
-    /// The settings.
     pub config: Arc<TopicConfig>,
 }
 
-/// The queues of a static topic, changed.
+/// The new queue mapping of a static topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MappingChange {
-    /// Version of the table of topics with this change.
+    /// The topic table's version after this change.
     pub version: DataVersion,
-    /// The queues.
     pub mapping: Arc<QueueMapping>,
 }
 
-/// A subscription group that was made or changed.
+/// A created or updated subscription group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupChange {
-    /// Version of the table with this change.
+    /// The table's version after this change.
     pub version: DataVersion,
-    /// The settings.
     pub config: Arc<SubscriptionGroupConfig>,
 }
 
-/// A topic or subscription group that was deleted.
+/// The deletion of a topic or subscription group.
+#[deprecated = "RENAME Deletion"]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Gone {
-    /// Version of the table without it.
+    /// The table's version after the deletion.
     pub version: DataVersion,
-    /// Its name.
     pub name: String,
 }
 
-/// What a group may not do with a topic.
+/// The permissions that a group is denied on a topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupForbidden {
-    /// Version of the table with this change.
+    /// The table's version after this change.
     pub version: DataVersion,
-    /// The consumer group.
     pub consumer_group: String,
-    /// The topic.
     pub topic: String,
     /// Bits of RocketMQ's `PermName`; 0 means that nothing is forbidden.
     pub bits: i32,
 }
 
-/// Changed consumer offsets, group by group.
+/// Changed consumer offsets.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct OffsetChanges {
-    /// The groups, each once a topic.
+    /// One entry per group and topic.
     pub groups: Vec<GroupOffsets>,
 }
 
 impl OffsetChanges {
-    /// The same with no offset beyond the end of its queue.
+    /// Lowers every offset that is beyond the end of its queue to that end.
     #[must_use]
     pub fn clamped(mut self, end_of: impl Fn(&str, QueueId) -> i64) -> OffsetChanges {
         for group in &mut self.groups {
@@ -186,58 +180,51 @@ impl OffsetChanges {
 /// Changed offsets of one group in one topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupOffsets {
-    /// The topic.
     pub topic: String,
-    /// The consumer group.
     pub consumer_group: String,
-    /// Its queues.
     pub offsets: Vec<OffsetChange>,
 }
 
-/// Where a group is in a queue.
+/// A group's new offset in one queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct OffsetChange {
-    /// The queue.
     pub queue_id: QueueId,
-    /// The place.
     pub queue_offset: i64,
-    /// How it came there.
     pub state: OffsetState,
 }
 
-/// How a group came to its place.
+/// How a consumer offset was set.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OffsetState {
-    /// It said so.
+    /// A consumer committed it.
     Committed,
-    /// An admin sent it there, and it does not know yet.
+    /// An admin reset it, and the consumer has not been notified yet.
     ResetPending,
 }
 
-/// Offsets that are gone: of a topic, of a group, or of a group in a topic.
+/// Removes the offsets of a topic, of a group, or of a group in a topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OffsetsRemoved {
-    /// The topic; `None` means each.
+    /// `None` means all topics.
     pub topic: Option<String>,
-    /// The consumer group; `None` means each.
+    /// `None` means all groups.
     pub consumer_group: Option<String>,
 }
 
-/// How far a delay level is.
+/// The delivery progress of a delay level.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DelayProgress {
     /// 1 is the shortest.
     pub delay_level: i32,
-    /// The next queue offset to look at in the level's queue of `SCHEDULE_TOPIC_XXXX`.
+    /// The next offset to read in the level's queue of `SCHEDULE_TOPIC_XXXX`.
     pub queue_offset: i64,
 }
 
-/// How much a consumer group may read of messages that are not in memory any more.
+/// A consumer group's limit on cold reads.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ColdReadLimit {
-    /// The consumer group.
     pub consumer_group: String,
-    /// Bytes in five seconds; 0 if it has no limit of its own.
+    /// Bytes per five seconds. 0 removes the per-group limit.
     pub bytes: u64,
 }
 
@@ -255,7 +242,7 @@ impl Meta {
         )
     }
 
-    /// The record's kind, with its payload appended to `payload`.
+    /// Appends the encoded payload to `payload` and returns the record's kind.
     pub fn encode(&self, payload: &mut Vec<u8>) -> u16 {
         let mut writer = Writer(payload);
         writer.u8(FORMAT);
@@ -265,10 +252,10 @@ impl Meta {
                 write_json(&*change.config, &mut writer);
                 kind::TOPIC
             }
-            Meta::TopicGone(gone) => {
-                write_version(gone.version, &mut writer);
-                writer.text(&gone.name);
-                kind::TOPIC_GONE
+            Meta::TopicGone(deletion) => {
+                write_version(deletion.version, &mut writer);
+                writer.text(&deletion.name);
+                kind::TOPIC_DELETED
             }
             Meta::QueueMapping(change) => {
                 write_version(change.version, &mut writer);
@@ -280,10 +267,10 @@ impl Meta {
                 write_json(&*change.config, &mut writer);
                 kind::SUBSCRIPTION_GROUP
             }
-            Meta::SubscriptionGroupGone(gone) => {
-                write_version(gone.version, &mut writer);
-                writer.text(&gone.name);
-                kind::SUBSCRIPTION_GROUP_GONE
+            Meta::SubscriptionGroupGone(deletion) => {
+                write_version(deletion.version, &mut writer);
+                writer.text(&deletion.name);
+                kind::SUBSCRIPTION_GROUP_DELETED
             }
             Meta::GroupForbidden(forbidden) => {
                 write_version(forbidden.version, &mut writer);
@@ -336,7 +323,7 @@ impl Meta {
             }
             Meta::AccountGone(username) => {
                 writer.text(username);
-                kind::ACCOUNT_GONE
+                kind::ACCOUNT_DELETED
             }
             Meta::QueuesLocked(locks) => {
                 write_json(locks, &mut writer);
@@ -349,7 +336,7 @@ impl Meta {
         }
     }
 
-    /// The record as the log takes it.
+    /// Encodes the record for the log.
     #[must_use]
     pub fn to_record(&self) -> engine::MetaRecord {
         let mut payload = Vec::new();
@@ -359,10 +346,10 @@ impl Meta {
         }
     }
 
-    /// Reads a record as [`Meta::decode`] does; `None` for one of a kind that a later version has and this one can do without.
+    /// Like [`Meta::decode`], but returns `None` for a kind from a later version that can safely be skipped.
     ///
     /// # Errors
-    /// As there.
+    /// As for [`Meta::decode`].
     pub fn decode_known(record: &engine::MetaRecord) -> Result<Option<Meta>, MetaError> {
         match Meta::decode(record.kind, &record.payload) {
             Err(MetaError::UnknownKind { kind }) if kind >= engine::LATER_META_KINDS => Ok(None),
@@ -370,12 +357,13 @@ impl Meta {
         }
     }
 
-    /// Reads a record.
+    /// Decodes a record.
     ///
     /// # Errors
-    /// An unknown kind or format (a newer version wrote it), or a payload that is cut short, too long or holds what cannot be.
+    /// The kind or format is unknown (a newer version wrote it), or the payload is truncated, too long or has an
+    /// invalid value.
     pub fn decode(kind: u16, payload: &[u8]) -> Result<Meta, MetaError> {
-        // So they stood in logs for a while before there was a release that has them.
+        // Pre-release builds wrote these kinds without the offset.
         let kind = if matches!(kind, 15 | 16 | 32 | 33) {
             kind + engine::LATER_META_KINDS
         } else {
@@ -391,7 +379,7 @@ impl Meta {
                 version: read_version(&mut reader)?,
                 config: Arc::new(read_json(&mut reader, "topic settings")?),
             }),
-            kind::TOPIC_GONE => Meta::TopicGone(read_gone(&mut reader)?),
+            kind::TOPIC_DELETED => Meta::TopicGone(read_deletion(&mut reader)?),
             kind::QUEUE_MAPPING => Meta::QueueMapping(MappingChange {
                 version: read_version(&mut reader)?,
                 mapping: Arc::new(read_json(&mut reader, "queue mapping")?),
@@ -400,7 +388,7 @@ impl Meta {
                 version: read_version(&mut reader)?,
                 config: Arc::new(read_json(&mut reader, "group settings")?),
             }),
-            kind::SUBSCRIPTION_GROUP_GONE => Meta::SubscriptionGroupGone(read_gone(&mut reader)?),
+            kind::SUBSCRIPTION_GROUP_DELETED => Meta::SubscriptionGroupGone(read_deletion(&mut reader)?),
             kind::GROUP_FORBIDDEN => Meta::GroupForbidden(GroupForbidden {
                 version: read_version(&mut reader)?,
                 consumer_group: reader.text("consumer group")?,
@@ -426,17 +414,17 @@ impl Meta {
             kind::COLD_READ_LIMIT => {
                 let bytes = reader.i64("bytes")?;
                 Meta::ColdReadLimit(ColdReadLimit {
-                    bytes: u64::try_from(bytes).map_err(|_| reader.impossible("bytes", bytes))?,
+                    bytes: u64::try_from(bytes).map_err(|_| reader.invalid("bytes", bytes))?,
                     consumer_group: reader.text("consumer group")?,
                 })
             }
             kind::COMPACTED_TO => {
                 let position = reader.i64("position")?;
-                Meta::CompactedTo(u64::try_from(position).map_err(|_| reader.impossible("position", position))?)
+                Meta::CompactedTo(u64::try_from(position).map_err(|_| reader.invalid("position", position))?)
             }
             kind::POP | kind::POP_CARRIED => Meta::Pop(pop::PopChange::read(&mut reader)?),
             kind::ACCOUNT => Meta::Account(Arc::new(read_json(&mut reader, "account")?)),
-            kind::ACCOUNT_GONE => Meta::AccountGone(reader.text("username")?),
+            kind::ACCOUNT_DELETED => Meta::AccountGone(reader.text("username")?),
             kind::QUEUES_LOCKED => Meta::QueuesLocked(read_json(&mut reader, "queue locks")?),
             kind::QUEUES_UNLOCKED => Meta::QueuesUnlocked(read_json(&mut reader, "queue locks")?),
             _ => return Err(MetaError::UnknownKind { kind }),
@@ -465,7 +453,7 @@ impl OffsetChanges {
     }
 
     fn read(reader: &mut Reader<'_>) -> Result<OffsetChanges, MetaError> {
-        // Two empty names and a count of no queues: the least a group takes.
+        // The smallest group is two empty names and a queue count of zero.
         let groups = (0..reader.count("groups", 8)?).map(|_| {
             Ok(GroupOffsets {
                 topic: reader.text("topic")?,
@@ -488,9 +476,9 @@ impl OffsetChange {
         let state = match reader.u8("state")? {
             0 => OffsetState::Committed,
             1 => OffsetState::ResetPending,
-            other => return Err(reader.impossible("state", other)),
+            other => return Err(reader.invalid("state", other)),
         };
-        let queue_id = QueueId::from_wire(queue_id).ok_or_else(|| reader.impossible("queue id", queue_id))?;
+        let queue_id = QueueId::from_wire(queue_id).ok_or_else(|| reader.invalid("queue id", queue_id))?;
         Ok(OffsetChange {
             queue_id,
             queue_offset,
@@ -515,7 +503,7 @@ fn read_version(reader: &mut Reader<'_>) -> Result<DataVersion, MetaError> {
     })
 }
 
-fn read_gone(reader: &mut Reader<'_>) -> Result<Gone, MetaError> {
+fn read_deletion(reader: &mut Reader<'_>) -> Result<Gone, MetaError> {
     Ok(Gone {
         version: read_version(reader)?,
         name: reader.text("name")?,
@@ -523,11 +511,11 @@ fn read_gone(reader: &mut Reader<'_>) -> Result<Gone, MetaError> {
 }
 
 fn write_json(settings: &impl serde::Serialize, writer: &mut Writer<'_>) {
-    writer.rest(&serde_json::to_vec(settings).expect("settings have text for keys, and memory takes all bytes"));
+    writer.rest(&serde_json::to_vec(settings).expect("settings have string keys, so serialization cannot fail"));
 }
 
 fn read_json<T: serde::de::DeserializeOwned>(reader: &mut Reader<'_>, field: &'static str) -> Result<T, MetaError> {
-    serde_json::from_slice(reader.rest()).map_err(|error| reader.impossible(field, error))
+    serde_json::from_slice(reader.rest()).map_err(|error| reader.invalid(field, error))
 }
 
 #[cfg(test)]

@@ -1,19 +1,19 @@
-//! How consumer groups get the messages of a topic, where somebody has set it: by pull or by pop.
+//! The consumption modes (pull or pop) that were set explicitly for a group and a topic.
 
 use protocol::body::assignment::{MessageRequestModes, SetMessageRequestModeRequestBody};
 
-/// What was set, until its topic or group is deleted.
+/// The configured modes. A mode is kept until its topic or group is deleted.
 #[derive(Debug, Default)]
 pub struct RequestModes(MessageRequestModes);
 
 impl RequestModes {
-    /// What was set for a group in a topic.
+    /// Returns the mode set for a group and a topic.
     #[must_use]
     pub fn get(&self, topic: &str, consumer_group: &str) -> Option<&SetMessageRequestModeRequestBody> {
         self.0.message_request_mode_map.get(topic)?.get(consumer_group)
     }
 
-    /// Takes over what an operator has set, or a record of it.
+    /// Sets a mode, from an admin request or a log record.
     pub fn set(&mut self, mode: SetMessageRequestModeRequestBody) {
         let groups = self.0.message_request_mode_map.entry(mode.topic.clone()).or_default();
         groups.insert(mode.consumer_group.clone(), mode);
@@ -32,13 +32,13 @@ impl RequestModes {
         });
     }
 
-    /// All of it, as tools read it.
+    /// Returns all modes in the format that tools read.
     #[must_use]
     pub fn all(&self) -> &MessageRequestModes {
         &self.0
     }
 
-    /// Each for itself, for a checkpoint.
+    /// Iterates over the modes, for a checkpoint.
     pub fn iter(&self) -> impl Iterator<Item = &SetMessageRequestModeRequestBody> {
         self.0
             .message_request_mode_map

@@ -1,29 +1,30 @@
-//! Static topics on this broker: which logical queues it has parts of, and the rules by which an operator changes that.
+//! Static topics on this broker: the parts of logical queues that it stores, and the rules for changing the mapping.
 //!
-//! The rules are those of RocketMQ's `TopicQueueMappingManager`, so that its tools can move queues here. Other than there, a part that was
-//! moved away gets its end: what is stored behind that goes on to the queue's new broker ([`delivery::moved_queues`]).
+//! The rules are those of RocketMQ's `TopicQueueMappingManager`, so that its tools can move queues here. Unlike in
+//! RocketMQ, a part gets an end offset when its logical queue moves away. Messages stored after that offset are
+//! forwarded to the queue's new broker (`delivery::moved_queues`).
 
 use protocol::body::route::{LogicQueueItem, QueueMapping};
 use protocol::static_topic::check_parts;
 use std::collections::BTreeMap;
 
-/// A static topic as requests need it.
+/// A static topic, indexed for request handling.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StaticTopic {
-    /// The queues that this broker has parts of.
+    /// The logical queues of which this broker stores parts.
     pub mapping: QueueMapping,
-    /// This broker's own queues.
+    /// This broker's physical queues, by queue ID.
     own: BTreeMap<u32, OwnQueue>,
 }
 
-/// A queue of this broker that is a part of a logical one.
+/// A physical queue on this broker that is part of a logical queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct OwnQueue {
-    /// The logical queue.
     pub logical_queue: i32,
-    /// The logical queue's messages come here.
+    /// Whether this part receives the logical queue's new messages.
+    #[deprecated = "RENAME is_leader"]
     pub leads: bool,
-    /// Where it ends, once it has been moved: nobody reads what lies behind.
+    /// The end offset, once the logical queue has moved. Messages after it are not served from here.
     pub end: Option<i64>,
 }
 
@@ -52,22 +53,23 @@ impl From<&QueueMapping> for StaticTopic {
 }
 
 impl StaticTopic {
-    /// What a queue of this broker is a part of.
+    /// Looks up a physical queue of this broker.
     #[must_use]
     pub fn own(&self, queue_id: u32) -> Option<OwnQueue> {
         self.own.get(&queue_id).copied()
     }
 
-    /// Every queue of this broker that is a part of a logical one.
+    /// Returns all physical queues of this broker that are part of a logical queue.
     pub fn own_queues(&self) -> impl Iterator<Item = (u32, OwnQueue)> {
         self.own.iter().map(|(&queue_id, &queue)| (queue_id, queue))
     }
 }
 
-/// What counts when an operator sends a new mapping for a topic that has one, perhaps.
+/// Merges a new mapping into the topic's current one, if it has one.
 ///
 /// # Errors
-/// What is wrong with it, for people: it is of another broker, older than what is here, or gives other places to messages that are stored.
+/// The mapping belongs to another broker, is older than the current one, or would move stored messages. The text is a
+/// fragment of a response remark.
 pub fn merged(
     broker_name: &str,
     before: Option<&QueueMapping>,
@@ -76,7 +78,7 @@ pub fn merged(
 ) -> Result<QueueMapping, String> {
     if new.bname != broker_name {
         return Err(format!(
-            "the mapping is that of broker {:?}, and this is {broker_name}",
+            "the mapping is for broker {:?}, but this broker is {broker_name}",
             new.bname
         ));
     }
@@ -86,12 +88,16 @@ pub fn merged(
     let Some(before) = before else { return Ok(new) };
     if !force && new.epoch < before.epoch {
         return Err(format!(
-            "the mapping has epoch {}, and the one that is here is newer: {}",
+            "the mapping's epoch {} is older than the current epoch {}",
             new.epoch, before.epoch
         ));
     }
     if !force && new.scope() != before.scope() {
-        return Err(format!("the scope is {}, and was {}", new.scope(), before.scope()));
+        return Err(format!(
+            "scope {} differs from the current scope {}",
+            new.scope(),
+            before.scope()
+        ));
     }
     let mut merged = new;
     let hosted = merged.hosted_queues.get_or_insert_default();
@@ -99,7 +105,7 @@ pub fn merged(
         match hosted.get_mut(&queue) {
             Some(new) => merge_parts(old, new, force).map_err(|problem| format!("queue {queue}: {problem}"))?,
             None if !force && merged.epoch == before.epoch => {
-                return Err(format!("queue {queue} is missing, and the epoch is the same"));
+                return Err(format!("queue {queue} is missing, but the epoch is unchanged"));
             }
             None => drop(hosted.insert(queue, old.to_vec())),
         }
@@ -107,7 +113,7 @@ pub fn merged(
     Ok(merged)
 }
 
-/// What has been decided of a part stays so.
+/// Checks that existing parts are unchanged, unless `force` is set, and preserves their end offsets.
 fn merge_parts(old: &[LogicQueueItem], new: &mut [LogicQueueItem], force: bool) -> Result<(), String> {
     for part in new {
         let Some(was) = old.iter().find(|was| was.generation == part.generation) else {
@@ -119,7 +125,7 @@ fn merge_parts(old: &[LogicQueueItem], new: &mut [LogicQueueItem], force: bool) 
             && (!was.is_decided() || was.logic_offset == part.logic_offset);
         if !same && !force {
             return Err(format!(
-                "part {} is queue {} of {} from {} on, and cannot become queue {} of {} from {} on",
+                "part {} is queue {} of {} at offset {}, and cannot become queue {} of {} at offset {}",
                 part.generation,
                 was.queue_id,
                 was.bname,
@@ -156,34 +162,37 @@ mod tests {
     }
 
     #[test]
-    fn a_queue_that_was_moved_away_no_longer_leads() {
+    fn a_moved_queue_is_no_longer_the_leader() {
         let topic = StaticTopic::from(&mapping(1, &[(0, "a", 5, 0), (1, "b", 0, UNDECIDED)]));
-        let own = topic.own(5).expect("it is a part of queue 0");
+        let own = topic.own(5).expect("queue 5 is part of logical queue 0");
         assert_eq!((own.logical_queue, own.leads, own.end), (0, false, None));
-        assert_eq!(topic.own(0), None, "that is b's");
+        assert_eq!(topic.own(0), None, "physical queue 0 is on broker b");
     }
 
     #[test]
-    fn stored_messages_keep_their_places() {
+    fn a_new_mapping_cannot_move_stored_messages() {
         let before = mapping(5, &[(0, "a", 5, 0)]);
         let merge = |new, force| merged("a", Some(&before), new, force);
         let moved = mapping(6, &[(0, "a", 5, 0), (1, "b", 0, UNDECIDED)]);
         assert_eq!(merge(moved.clone(), false), Ok(moved));
-        for (wrong, says) in [
-            (mapping(4, &[(0, "a", 5, 0)]), "newer: 5"),
+        for (wrong, expected) in [
+            (mapping(4, &[(0, "a", 5, 0)]), "current epoch 5"),
             (mapping(6, &[(0, "a", 6, 0)]), "cannot become queue 6"),
-            (mapping(6, &[(0, "a", 5, 10)]), "from 10 on"),
+            (mapping(6, &[(0, "a", 5, 10)]), "at offset 10"),
             (mapping(6, &[]), "no parts"),
         ] {
             let problem = merge(wrong, false).unwrap_err();
-            assert!(problem.contains(says), "{problem}");
+            assert!(problem.contains(expected), "{problem}");
         }
         assert!(merged("b", None, mapping(1, &[(0, "a", 5, 0)]), true).is_err());
-        assert!(merge(mapping(4, &[(0, "a", 6, 0)]), true).is_ok(), "by force");
+        assert!(
+            merge(mapping(4, &[(0, "a", 6, 0)]), true).is_ok(),
+            "force skips the checks"
+        );
     }
 
     #[test]
-    fn the_end_of_a_part_is_not_forgotten() {
+    fn merging_preserves_end_offsets() {
         let mut before = mapping(6, &[(0, "a", 5, 0), (1, "b", 0, 101)]);
         before.hosted_queues.as_mut().unwrap().get_mut(&0).unwrap()[0].end_offset = 100;
         let after = merged(

@@ -1,8 +1,8 @@
-//! The subscription groups of this broker, on core 0: the settings of consumer groups, and which of them may not read what.
+//! The subscription groups of this broker, on core 0: their settings and the topics that they are forbidden to read.
 //!
-//! As with [`crate::topics`], a change is given back for the log, the tables and the answer, in this order. The rules are
-//! those of RocketMQ's `SubscriptionGroupManager`; other than there, a change that changes nothing leaves the version alone,
-//! to allow a group one topic again does not allow it all others, and a list of groups is taken whole or not at all.
+//! As in [`crate::topics`], methods return the change, and the caller logs it, updates the cores and responds, in this
+//! order. The rules are those of RocketMQ's `SubscriptionGroupManager`, with three differences: a no-op update keeps
+//! the version, allowing a group to read one topic does not allow all others, and a batch update is atomic.
 
 use crate::attributes;
 use crate::copies::{LiteGroup, SubscriptionGroup, TableUpdate};
@@ -17,44 +17,44 @@ use protocol::model::{check_group, check_new_group, check_topic, names};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// What the table needs of the broker's configuration.
+/// The configuration values that the table needs.
 #[derive(Clone, Copy, Debug)]
 pub struct GroupSettings {
-    /// autoCreateSubscriptionGroup: a group comes into being when a consumer uses it.
+    /// autoCreateSubscriptionGroup: create a group when a consumer first uses it.
     pub auto_create: bool,
-    /// enableCreateSysGroup: so does one of RocketMQ's own, whatever `auto_create` says.
+    /// enableCreateSysGroup: create system groups on first use, regardless of `auto_create`.
     pub auto_create_system: bool,
 }
 
-/// Every subscription group.
+/// The table of subscription groups.
 #[derive(Debug)]
 pub struct SubscriptionGroups {
     settings: GroupSettings,
     table: BTreeMap<String, Arc<SubscriptionGroupConfig>>,
-    /// Group, then topic: bits of RocketMQ's `PermName` that are forbidden.
+    /// The forbidden bits of RocketMQ's `PermName`, by group and then by topic.
     forbidden: BTreeMap<String, BTreeMap<String, i32>>,
     version: DataVersion,
 }
 
-/// A group that somebody uses.
+/// The result of looking up a group that may be created automatically.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Used {
-    /// It is there.
+    #[deprecated = "RENAME Existing"]
     There(Arc<SubscriptionGroupConfig>),
-    /// It was made.
+    #[deprecated = "RENAME Created"]
     Made(GroupChange),
 }
 
-/// A part of the table, for brokers and tools that copy it.
+/// A page of the table, for slaves and tools.
 #[derive(Clone, Debug, PartialEq)]
 pub struct GroupPage {
-    /// Groups in order of their names, and what they may not do.
+    /// The groups, sorted by name, with their forbidden topics.
     pub groups: SubscriptionGroupWrapper,
-    /// How many there are in all.
+    /// The number of groups in the whole table.
     pub total: usize,
 }
 
-/// The table at one moment, for `subscriptionGroup.json`.
+/// A snapshot of the table, for `subscriptionGroup.json`.
 #[derive(Clone, Debug)]
 pub struct GroupsExport {
     version: DataVersion,
@@ -63,7 +63,7 @@ pub struct GroupsExport {
 }
 
 impl GroupsExport {
-    /// The text of `subscriptionGroup.json`, for people and for tools that read Apache's.
+    /// Returns the contents of `subscriptionGroup.json`, in Apache's format.
     #[must_use]
     pub fn text(&self) -> String {
         let table = self
@@ -75,12 +75,12 @@ impl GroupsExport {
             forbidden_table: self.forbidden.clone(),
             subscription_group_table: table.collect(),
         };
-        serde_json::to_string_pretty(&file).expect("groups have text for keys, and memory takes all bytes")
+        serde_json::to_string_pretty(&file).expect("groups have string keys, so serialization cannot fail")
     }
 }
 
 impl SubscriptionGroups {
-    /// The predefined groups.
+    /// Creates the table with the predefined groups.
     #[must_use]
     pub fn new(settings: GroupSettings, now_ms: i64) -> SubscriptionGroups {
         let group = |name: &str| (name.to_owned(), Arc::new(config(name)));
@@ -95,44 +95,40 @@ impl SubscriptionGroups {
         }
     }
 
-    /// Other rules hold from now on.
     pub fn set_settings(&mut self, settings: GroupSettings) {
         self.settings = settings;
     }
 
-    /// A group.
     #[must_use]
     pub fn get(&self, consumer_group: &str) -> Option<&Arc<SubscriptionGroupConfig>> {
         self.table.get(consumer_group)
     }
 
-    /// Every group, in order of the names.
+    /// Returns all groups, sorted by name.
     pub fn iter(&self) -> impl Iterator<Item = &Arc<SubscriptionGroupConfig>> {
         self.table.values()
     }
 
-    /// How many there are.
     #[must_use]
     pub fn len(&self) -> usize {
         self.table.len()
     }
 
-    /// Whether there is none.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.table.is_empty()
     }
 
-    /// Version of the table: grows with each change.
+    /// The table's version, which increases with every change.
     #[must_use]
     pub fn version(&self) -> DataVersion {
         self.version
     }
 
-    /// The group of a consumer; made if it is not there and that is allowed.
+    /// Returns a consumer's group, creating it if it is missing and automatic creation is allowed.
     ///
     /// # Errors
-    /// A bad name, or a group that is not there and may not be made.
+    /// The name is invalid, or the group does not exist and cannot be created.
     pub fn for_consumer(&mut self, consumer_group: &str, now_ms: i64) -> Result<Used, Error> {
         if let Some(config) = self.table.get(consumer_group) {
             return Ok(Used::There(Arc::clone(config)));
@@ -145,19 +141,19 @@ impl SubscriptionGroups {
         Ok(Used::Made(self.put(config(consumer_group), now_ms)))
     }
 
-    /// An admin makes or changes a group. The attributes of `wanted` are edits. `None` if it is like that already.
+    /// Creates or updates a group. The attributes of `wanted` are edits. Returns `None` if nothing changes.
     ///
     /// # Errors
-    /// A bad name, numbers that cannot be, or edits that break a rule.
+    /// The name, a number or an attribute edit is invalid.
     pub fn update(&mut self, wanted: SubscriptionGroupConfig, now_ms: i64) -> Result<Option<GroupChange>, Error> {
         let after = self.updated(wanted)?;
         Ok(after.map(|after| self.put(after, now_ms)))
     }
 
-    /// An admin makes or changes several groups: all of them, or none if one is refused.
+    /// Creates or updates several groups atomically.
     ///
     /// # Errors
-    /// Those of [`SubscriptionGroups::update`].
+    /// As for [`SubscriptionGroups::update`].
     pub fn update_all(&mut self, wanted: Vec<SubscriptionGroupConfig>, now_ms: i64) -> Result<Vec<GroupChange>, Error> {
         let after = wanted
             .into_iter()
@@ -177,12 +173,12 @@ impl SubscriptionGroups {
         check_numbers(&wanted)?;
         let before = self.table.get(&wanted.group_name);
         let current = before.map(|config| &config.attributes);
-        let attributes = attributes::edited(attributes::OF_GROUPS, current, &wanted.attributes)?;
+        let attributes = attributes::edited(attributes::GROUP_ATTRIBUTES, current, &wanted.attributes)?;
         let after = SubscriptionGroupConfig { attributes, ..wanted };
         Ok(before.is_none_or(|before| **before != after).then_some(after))
     }
 
-    /// Stops a group from consuming: `None` if it is not there or is stopped already.
+    /// Disables consumption for a group. Returns `None` if the group does not exist or is already disabled.
     pub fn disable_consume(&mut self, consumer_group: &str, now_ms: i64) -> Option<GroupChange> {
         let before = self.table.get(consumer_group).filter(|config| config.consume_enable)?;
         let after = SubscriptionGroupConfig {
@@ -192,7 +188,7 @@ impl SubscriptionGroups {
         Some(self.put(after, now_ms))
     }
 
-    /// An admin deletes a group, and with it what it may not do. `None` if it is not there, which is no error.
+    /// Deletes a group and its forbidden topics. Returns `None` if the group does not exist.
     pub fn delete(&mut self, consumer_group: &str, now_ms: i64) -> Option<Gone> {
         self.forbidden.remove(consumer_group);
         self.table.remove(consumer_group)?;
@@ -202,10 +198,10 @@ impl SubscriptionGroups {
         })
     }
 
-    /// An admin forbids or allows a group to read a topic. `None` if it is like that already.
+    /// Forbids or allows a group to read a topic. Returns `None` if nothing changes.
     ///
     /// # Errors
-    /// A bad name.
+    /// The group or topic name is invalid.
     pub fn set_readable(
         &mut self,
         consumer_group: &str,
@@ -233,7 +229,7 @@ impl SubscriptionGroups {
         }))
     }
 
-    /// Whether a group may read a topic, as far as this table says.
+    /// Whether this table allows a group to read a topic.
     #[must_use]
     pub fn is_readable(&self, consumer_group: &str, topic: &str) -> bool {
         self.forbidden_bits(consumer_group, topic) & perm::READ == 0
@@ -276,7 +272,7 @@ impl SubscriptionGroups {
         self.version
     }
 
-    /// A part of the table from place `from` on, at most `count` groups. Who has another version than this begins anew.
+    /// Returns up to `count` groups, starting at index `from`. If `known` is not the current version, starts at 0.
     #[must_use]
     pub fn page(&self, known: Option<DataVersion>, from: usize, count: usize) -> GroupPage {
         let from = if known == Some(self.version) { from } else { 0 };
@@ -298,7 +294,7 @@ impl SubscriptionGroups {
         }
     }
 
-    /// What makes a replica that has nothing equal to this table.
+    /// Returns the updates that initialize a core's copy of the table.
     pub fn updates(&self) -> impl Iterator<Item = TableUpdate> {
         let groups = self.table.values().map(|config| group_update(config));
         groups.chain(
@@ -307,7 +303,7 @@ impl SubscriptionGroups {
         )
     }
 
-    /// Everything, as records; for a checkpoint.
+    /// Returns the whole table as records, for a checkpoint.
     pub fn snapshot(&self) -> impl Iterator<Item = Meta> {
         let version = self.version;
         let groups = self.table.values();
@@ -336,26 +332,27 @@ impl SubscriptionGroups {
         })
     }
 
-    /// Takes a record that was written before; for a start.
+    /// Applies a replayed record of a creation or update.
     pub fn apply(&mut self, change: GroupChange) {
         self.version = change.version;
         self.table.insert(change.config.group_name.clone(), change.config);
     }
 
-    /// Takes a record of a deletion; for a start.
-    pub fn apply_gone(&mut self, gone: &Gone) {
-        self.version = gone.version;
-        self.forbidden.remove(&gone.name);
-        self.table.remove(&gone.name);
+    /// Applies a replayed record of a deletion.
+    #[deprecated = "RENAME apply_deletion"]
+    pub fn apply_gone(&mut self, deletion: &Gone) {
+        self.version = deletion.version;
+        self.forbidden.remove(&deletion.name);
+        self.table.remove(&deletion.name);
     }
 
-    /// Takes a record of what a group may not do; for a start.
+    /// Applies a replayed record of forbidden permissions.
     pub fn apply_forbidden(&mut self, forbidden: &GroupForbidden) {
         self.version = forbidden.version;
         self.set_forbidden(&forbidden.consumer_group, &forbidden.topic, forbidden.bits);
     }
 
-    /// What `subscriptionGroup.json` is made of. Cheap: the settings are shared.
+    /// Takes a snapshot for `subscriptionGroup.json`. This is cheap, because the settings are shared.
     #[must_use]
     pub fn export(&self) -> GroupsExport {
         GroupsExport {
@@ -365,14 +362,14 @@ impl SubscriptionGroups {
         }
     }
 
-    /// Takes the groups of a `subscriptionGroup.json`, Apache's too, over those there are; the version is the file's if that
-    /// is newer. Gives the records that make it last.
+    /// Merges the groups of a `subscriptionGroup.json`, RingMQ's or Apache's, into the table. Adopts the file's version
+    /// if it is newer. Returns the records to log.
     ///
     /// # Errors
-    /// A text that is no such file, or that has a group with a bad name or impossible numbers: then nothing is taken.
+    /// The file is malformed, or a group has an invalid name or number. Nothing is imported then.
     pub fn import(&mut self, text: &str, now_ms: i64) -> Result<Vec<Meta>, Error> {
         let file: SubscriptionGroupWrapper = lenient::from_slice(text.as_bytes())
-            .map_err(|error| Error::System(format!("subscriptionGroup.json cannot be read: {error}")))?;
+            .map_err(|error| Error::System(format!("failed to parse subscriptionGroup.json: {error}")))?;
         for config in file.subscription_group_table.values() {
             let name = &config.group_name;
             check_group(name).map_err(|error| Error::InvalidParameter(format!("group {name:?}: {error}")))?;
@@ -385,7 +382,11 @@ impl SubscriptionGroups {
         self.version = self.version.max(file.data_version);
         let mut changes = Vec::new();
         for config in file.subscription_group_table.into_values() {
-            if self.table.get(&config.group_name).is_none_or(|there| **there != config) {
+            if self
+                .table
+                .get(&config.group_name)
+                .is_none_or(|existing| **existing != config)
+            {
                 changes.push(Meta::SubscriptionGroup(self.put(config, now_ms)));
             }
         }
@@ -410,7 +411,7 @@ impl SubscriptionGroups {
 }
 
 impl Used {
-    /// The group, whether it was there or not.
+    /// The group's settings.
     #[must_use]
     pub fn config(&self) -> &Arc<SubscriptionGroupConfig> {
         match self {
@@ -419,7 +420,7 @@ impl Used {
         }
     }
 
-    /// The change, if there was one.
+    /// The change to log, if the group was created.
     #[must_use]
     pub fn change(&self) -> Option<&GroupChange> {
         match self {
@@ -458,13 +459,13 @@ fn lite_group(config: &SubscriptionGroupConfig) -> Option<LiteGroup> {
     })
 }
 
-/// What a change is to the tables.
+/// Converts a group's settings to an update for the cores.
 #[must_use]
 pub fn group_update(config: &SubscriptionGroupConfig) -> TableUpdate {
     TableUpdate::Group(Arc::new(SubscriptionGroup::from(config)))
 }
 
-/// What a change of the forbidden ones is to the tables.
+/// Converts a group's forbidden permissions to an update for the cores.
 #[must_use]
 pub fn forbidden_update(consumer_group: &str, topic: &str, bits: i32) -> TableUpdate {
     let forbidden = bits & perm::READ != 0;
@@ -478,7 +479,8 @@ pub fn forbidden_update(consumer_group: &str, topic: &str, bits: i32) -> TableUp
 fn check_numbers(config: &SubscriptionGroupConfig) -> Result<(), Error> {
     if !(0..=QUEUES_MAX).contains(&config.retry_queue_nums) {
         return Err(Error::InvalidParameter(format!(
-            "retryQueueNums {} of group {} is out of range; give it 0 to {QUEUES_MAX}, 0 meaning that messages given back are dropped",
+            "retryQueueNums {} of group {} is out of range; use 0 to {QUEUES_MAX} (0 drops messages that are sent \
+             back)",
             config.retry_queue_nums, config.group_name
         )));
     }
@@ -508,7 +510,7 @@ mod tests {
         )
     }
 
-    fn closed() -> SubscriptionGroups {
+    fn without_auto_create() -> SubscriptionGroups {
         SubscriptionGroups::new(
             GroupSettings {
                 auto_create: false,
@@ -530,17 +532,17 @@ mod tests {
         for record in records {
             match record {
                 Meta::SubscriptionGroup(change) => groups.apply(change),
-                Meta::SubscriptionGroupGone(gone) => groups.apply_gone(&gone),
+                Meta::SubscriptionGroupGone(deletion) => groups.apply_gone(&deletion),
                 Meta::GroupForbidden(forbidden) => groups.apply_forbidden(&forbidden),
-                other => panic!("{other:?} is none of a group's"),
+                other => panic!("{other:?} is not a group record"),
             }
         }
         groups
     }
 
     #[test]
-    fn the_predefined_groups_are_there_from_the_start() {
-        let groups = closed();
+    fn the_predefined_groups_always_exist() {
+        let groups = without_auto_create();
         assert_eq!(groups.len(), 8);
         let tools = groups.get("TOOLS_CONSUMER").unwrap();
         assert!(tools.consume_enable && tools.consume_broadcast_enable);
@@ -551,27 +553,27 @@ mod tests {
     }
 
     #[test]
-    fn a_consumer_makes_its_group_if_that_is_allowed() {
+    fn a_group_is_created_automatically_if_allowed() {
         let mut groups = groups();
-        let made = groups.for_consumer("g", NOW + 1).unwrap();
-        let version = made.change().unwrap().version;
+        let created = groups.for_consumer("g", NOW + 1).unwrap();
+        let version = created.change().unwrap().version;
         assert_eq!((version.counter, version.timestamp), (1, NOW + 1));
         assert_eq!(groups.for_consumer("g", NOW + 2).unwrap().change(), None);
         assert!(matches!(groups.for_consumer("b a d", NOW), Err(Error::Name(_))));
-        let mut closed = closed();
+        let mut without_auto_create = without_auto_create();
         assert!(matches!(
-            closed.for_consumer("g", NOW),
+            without_auto_create.for_consumer("g", NOW),
             Err(Error::SubscriptionGroupNotExist(_))
         ));
         assert!(
-            closed.for_consumer("CID_RMQ_SYS_x", NOW).is_ok(),
-            "RocketMQ's own may always"
+            without_auto_create.for_consumer("CID_RMQ_SYS_x", NOW).is_ok(),
+            "system groups are still created"
         );
-        assert!(closed.for_consumer("TOOLS_CONSUMER", NOW).is_ok());
+        assert!(without_auto_create.for_consumer("TOOLS_CONSUMER", NOW).is_ok());
     }
 
     #[test]
-    fn an_admin_changes_a_group_and_the_same_again_is_no_change() {
+    fn repeating_a_group_update_is_a_no_op() {
         let mut groups = groups();
         assert!(groups.update(retries("g", 3), NOW).unwrap().is_some());
         assert_eq!(groups.update(retries("g", 3), NOW).unwrap(), None);
@@ -583,7 +585,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_is_refused() {
+    fn invalid_groups_are_rejected() {
         let mut groups = groups();
         let attributes = [("+color".to_owned(), "red".to_owned())].into();
         assert!(
@@ -621,7 +623,7 @@ mod tests {
     }
 
     #[test]
-    fn a_deleted_group_is_gone_with_what_it_might_not_do() {
+    fn deleting_a_group_clears_its_forbidden_topics() {
         let mut groups = groups();
         groups.update(config("g"), NOW).unwrap();
         groups.set_readable("g", "T", false, NOW).unwrap();
@@ -631,7 +633,7 @@ mod tests {
     }
 
     #[test]
-    fn to_allow_one_topic_again_leaves_the_others_forbidden() {
+    fn allowing_one_topic_keeps_the_others_forbidden() {
         let mut groups = groups();
         assert_eq!(groups.set_readable("g", "A", true, NOW).unwrap(), None);
         assert_eq!(groups.set_readable("g", "A", false, NOW).unwrap().unwrap().bits, 4);
@@ -643,7 +645,7 @@ mod tests {
     }
 
     #[test]
-    fn a_start_finds_the_table_as_it_was() {
+    fn replaying_records_restores_the_table() {
         let mut before = groups();
         let mut records = vec![Meta::SubscriptionGroup(
             before.update(retries("a", 1), NOW).unwrap().unwrap(),
@@ -663,7 +665,7 @@ mod tests {
     }
 
     #[test]
-    fn replicas_learn_of_groups_and_of_what_is_forbidden() {
+    fn table_copies_get_groups_and_forbidden_topics() {
         let mut groups = groups();
         groups.set_readable("g", "T", false, NOW).unwrap();
         let mut tables = crate::copies::TableCopies::default();
@@ -674,7 +676,7 @@ mod tests {
     }
 
     #[test]
-    fn a_page_has_its_groups_and_what_they_may_not_do() {
+    fn a_page_contains_its_groups_and_their_forbidden_topics() {
         let mut groups = groups();
         groups.set_readable("CID_ONSAPI_OWNER", "T", false, NOW).unwrap();
         let first = groups.page(None, 0, 3);
@@ -688,7 +690,7 @@ mod tests {
     }
 
     #[test]
-    fn the_file_is_apaches_and_apaches_file_is_read() {
+    fn export_and_import_use_apaches_format() {
         let mut groups = groups();
         groups.update(retries("g", 3), NOW).unwrap();
         groups.set_readable("g", "T", false, NOW).unwrap();

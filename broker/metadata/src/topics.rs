@@ -1,12 +1,12 @@
-//! The topics of this broker, on core 0: which there are, and how they come, change and go.
+//! The topics of this broker, on core 0, and the rules for creating, updating and deleting them.
 //!
-//! A change is a [`TopicChange`]: the caller appends it to shard 0's log ([`crate::meta::Meta::Topic`]), gives it to every
-//! core's replica ([`crate::copies::TableUpdate`]) and registers it with the name servers, before it answers.
-//! The predefined topics are made anew at each start and are not in the log until somebody changes them; they come before
-//! what the log says, so the log wins.
+//! Methods return a [`TopicChange`]. Before responding, the caller appends it to shard 0's log
+//! ([`crate::meta::Meta::Topic`]), sends it to every core ([`crate::copies::TableUpdate`]) and registers it with the
+//! name servers. The predefined topics are recreated at every startup and are not logged until they are changed.
+//! Recovery applies the log after creating them, so the log wins.
 //!
-//! The rules are those of RocketMQ's `TopicConfigManager` and `AdminBrokerProcessor`. Other than there, a change that changes
-//! nothing leaves the version alone, a list of topics is taken whole or not at all, and numbers of queues are bounded.
+//! The rules are those of RocketMQ's `TopicConfigManager` and `AdminBrokerProcessor`, with three differences: a no-op
+//! update keeps the version, a batch update is atomic, and queue counts are bounded.
 
 use crate::attributes::{self, Attributes};
 use crate::copies::{LiteParent, TableUpdate, Topic};
@@ -24,23 +24,23 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::sync::Arc;
 
-/// Most queues that a topic may have: far more than anybody uses, and few enough that a slip of a key does no harm.
+/// Maximum number of queues per topic: far above real use, but low enough to make a typo harmless.
 pub const QUEUES_MAX: i32 = 65_536;
-/// Queues of the topic that holds delayed messages: one a delay level.
+/// Number of queues of the delayed message topic: one per delay level.
 const SCHEDULE_QUEUES: i32 = 18;
-/// Prefix of the topic of pop's checkpoints, before the cluster.
+/// Prefix of the pop revive topic. The cluster name follows it.
 const REVIVE_TOPIC_PREFIX: &str = "rmq_sys_REVIVE_LOG_";
 
-/// What the table needs of the broker's configuration.
+/// The configuration values that the table needs.
 #[derive(Clone, Debug)]
 pub struct TopicSettings {
-    /// brokerName: such a topic is predefined.
+    /// brokerName. A topic with this name is predefined.
     pub broker_name: String,
-    /// brokerClusterName: such a topic is predefined.
+    /// brokerClusterName. A topic with this name is predefined.
     pub cluster_name: String,
-    /// autoCreateTopicEnable: TBW102 is predefined, as the template of topics that sends create.
+    /// autoCreateTopicEnable: TBW102 is predefined, as the template for automatically created topics.
     pub auto_create: bool,
-    /// defaultTopicQueueNums: queues of that template.
+    /// defaultTopicQueueNums: the template's number of queues.
     pub default_queues: i32,
     /// clusterTopicEnable: the cluster's topic may be read and written.
     pub cluster_topic: bool,
@@ -50,67 +50,66 @@ pub struct TopicSettings {
     pub trace_topic: Option<String>,
     /// reviveQueueNum.
     pub revive_queues: i32,
-    /// timerWheelEnable: the timer's topic is predefined.
+    /// timerWheelEnable: the timer topic is predefined.
     pub timer_wheel: bool,
-    /// validateSystemTopicWhenUpdateTopic: admins may not touch system topics.
+    /// validateSystemTopicWhenUpdateTopic: system topics cannot be updated or deleted.
     pub protect_system_topics: bool,
     /// enableMixedMessageType: topics of message type MIXED are allowed.
     pub mixed_messages: bool,
-    /// messageIndexEnable: the newest message of a key can be found.
+    /// messageIndexEnable. Compaction needs the index to find the latest message of a key.
     pub key_index: bool,
 }
 
-/// Every topic.
+/// The table of topics.
 #[derive(Debug)]
 pub struct Topics {
     settings: TopicSettings,
     table: BTreeMap<String, Arc<TopicConfig>>,
-    /// Queues of the static ones among them.
+    /// The queue mappings of static topics.
     mappings: BTreeMap<String, Arc<QueueMapping>>,
     version: DataVersion,
-    /// Names that the configuration has made system topics, beside those that are so everywhere.
+    /// The predefined topics. They count as system topics, in addition to RocketMQ's fixed names.
     predefined: BTreeSet<String>,
 }
 
-/// A topic that somebody needs.
+/// The result of looking up a topic that may be created automatically.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Needed {
-    /// It is there.
+    #[deprecated = "RENAME Existing"]
     There(Arc<TopicConfig>),
-    /// It was made, or changed to what is needed.
+    /// The topic was created, or updated to meet the request.
+    #[deprecated = "RENAME Created"]
     Made(TopicChange),
 }
 
-/// What a send says about a topic that it may have to create.
+/// The fields of a send request that are used to create a missing topic.
 #[derive(Clone, Copy, Debug)]
 pub struct SendHint<'a> {
-    /// The topic it goes to.
     pub topic: &'a str,
     /// The template that the client names, normally `TBW102`.
     pub default_topic: &'a str,
-    /// Queues that the client would like.
+    /// The number of queues that the client requests.
     pub queues: i32,
-    /// Of a unit deployment.
+    /// RocketMQ's `unitMode` flag.
     pub unit_mode: bool,
 }
 
-/// A topic that follows from a consumer group: `%RETRY%group`, `%DLQ%group`.
+/// A topic derived from a consumer group: `%RETRY%group` or `%DLQ%group`.
 #[derive(Clone, Copy, Debug)]
 pub struct GroupTopic<'a> {
-    /// The topic.
     pub topic: &'a str,
-    /// Its queues, to read and to write.
+    /// The number of read and of write queues.
     pub queues: i32,
     /// Bits of RocketMQ's `PermName`.
     pub perm: i32,
-    /// Whether it is an order topic.
+    /// Whether the topic is ordered.
     pub order: bool,
-    /// Its `topicSysFlag`.
+    /// RocketMQ's `topicSysFlag`.
     pub sys_flag: i32,
 }
 
 impl GroupTopic<'_> {
-    /// A topic that can be read and written.
+    /// Describes a readable and writable topic.
     #[must_use]
     pub fn new(topic: &str, queues: u32) -> GroupTopic<'_> {
         GroupTopic {
@@ -123,16 +122,15 @@ impl GroupTopic<'_> {
     }
 }
 
-/// A part of the table, for brokers and tools that copy it.
+/// A page of the table, for slaves and tools.
 #[derive(Clone, Debug, PartialEq)]
 pub struct TopicPage {
-    /// Topics in order of their names.
     pub topics: BTreeMap<String, TopicConfig>,
-    /// How many there are in all.
+    /// The number of topics in the whole table.
     pub total: usize,
 }
 
-/// The table at one moment, for `topics.json`.
+/// A snapshot of the table, for `topics.json`.
 #[derive(Clone, Debug)]
 pub struct TopicsExport {
     version: DataVersion,
@@ -141,7 +139,7 @@ pub struct TopicsExport {
 }
 
 impl TopicsExport {
-    /// The text of `topicQueueMapping.json`; `None` without static topics.
+    /// Returns the contents of `topicQueueMapping.json`, or `None` if there are no static topics.
     #[must_use]
     pub fn mappings_text(&self) -> Option<Vec<u8>> {
         let file = MappingsFile {
@@ -152,7 +150,7 @@ impl TopicsExport {
         (!self.mappings.is_empty()).then(|| to_java_json(&file))
     }
 
-    /// The text of `topics.json`, for people and for tools that read Apache's.
+    /// Returns the contents of `topics.json`, in Apache's format.
     #[must_use]
     pub fn text(&self) -> String {
         let table = self
@@ -163,11 +161,11 @@ impl TopicsExport {
             data_version: self.version,
             topic_config_table: table.collect(),
         };
-        serde_json::to_string_pretty(&file).expect("topics have text for keys, and memory takes all bytes")
+        serde_json::to_string_pretty(&file).expect("topics have string keys, so serialization cannot fail")
     }
 }
 
-/// `topicQueueMapping.json` as Apache's broker keeps it, and what a master says of its static topics.
+/// The format of Apache's `topicQueueMapping.json`, and of the static topic mappings in a master's response.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 struct MappingsFile {
@@ -177,7 +175,7 @@ struct MappingsFile {
     topic_queue_mapping_detail_map: BTreeMap<String, QueueMapping>,
 }
 
-/// `topics.json` as Apache's broker keeps it.
+/// The format of Apache's `topics.json`.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 struct TopicsFile {
@@ -186,7 +184,7 @@ struct TopicsFile {
 }
 
 impl Topics {
-    /// The predefined topics of a broker with these settings.
+    /// Creates the table with the predefined topics.
     #[must_use]
     pub fn new(settings: TopicSettings, now_ms: i64) -> Topics {
         let table: BTreeMap<String, Arc<TopicConfig>> = predefined(&settings)
@@ -206,24 +204,23 @@ impl Topics {
         }
     }
 
-    /// Other rules hold from now on. What is predefined stays as it is.
+    /// Replaces the settings. The predefined topics are not affected.
     pub fn set_settings(&mut self, settings: TopicSettings) {
         self.settings = settings;
     }
 
-    /// A topic.
     #[must_use]
     pub fn get(&self, topic: &str) -> Option<&Arc<TopicConfig>> {
         self.table.get(topic)
     }
 
-    /// The queues of a static topic.
+    /// Returns the queue mapping of a static topic.
     #[must_use]
     pub fn mapping(&self, topic: &str) -> Option<&Arc<QueueMapping>> {
         self.mappings.get(topic)
     }
 
-    /// The queues of every static topic.
+    /// Returns the queue mappings of all static topics.
     #[must_use]
     pub fn mappings(&self) -> BTreeMap<String, QueueMapping> {
         let each = self.mappings.iter();
@@ -231,12 +228,14 @@ impl Topics {
             .collect()
     }
 
-    /// Every topic, in order of the names.
+    /// Returns all topics, sorted by name.
     pub fn iter(&self) -> impl Iterator<Item = &Arc<TopicConfig>> {
         self.table.values()
     }
 
-    /// The next ones in order of their names, at most `count`, after `last` or from the first on: who looks at all of them need not hold up the core.
+    /// Returns up to `count` topics after `last`, sorted by name. Paging keeps a scan of all topics from blocking the
+    /// core.
+    #[deprecated = "RENAME page_after"]
     #[must_use]
     pub fn behind(&self, last: Option<&Arc<TopicConfig>>, count: usize) -> Vec<Arc<TopicConfig>> {
         let from = last.map_or(Bound::Unbounded, |last| Bound::Excluded(last.topic_name.as_str()));
@@ -244,41 +243,39 @@ impl Topics {
         range.take(count).map(|(_name, topic)| Arc::clone(topic)).collect()
     }
 
-    /// How many there are.
     #[must_use]
     pub fn len(&self) -> usize {
         self.table.len()
     }
 
-    /// Whether there is none.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.table.is_empty()
     }
 
-    /// Version of the table: grows with each change.
+    /// The table's version, which increases with every change.
     #[must_use]
     pub fn version(&self) -> DataVersion {
         self.version
     }
 
-    /// Whether a topic is RocketMQ's own, or one that this broker's configuration has made so.
+    /// Whether a topic is one of RocketMQ's system topics or is predefined by this broker's configuration.
     #[must_use]
     pub fn is_system(&self, topic: &str) -> bool {
         names::is_system_topic(topic) || self.predefined.contains(topic)
     }
 
-    /// Whether consumers of this topic are bound to an order.
+    /// Whether a topic is ordered.
     #[must_use]
     pub fn is_order(&self, topic: &str) -> bool {
         self.table.get(topic).is_some_and(|config| config.order)
     }
 
-    /// The topic of a send; made from the client's template if it is not there and that is allowed. A retry topic is made
-    /// without a template.
+    /// Returns the topic of a send. If it is missing and automatic creation is allowed, creates it from the client's
+    /// template. A retry topic needs no template.
     ///
     /// # Errors
-    /// A bad name, or a topic that is not there and may not be made.
+    /// The name is invalid, or the topic does not exist and cannot be created.
     pub fn for_send(&mut self, hint: SendHint<'_>, now_ms: i64) -> Result<Needed, Error> {
         if let Some(config) = self.table.get(hint.topic) {
             return Ok(Needed::There(Arc::clone(config)));
@@ -292,19 +289,19 @@ impl Topics {
         };
         if let Some(template) = self.template(hint.default_topic) {
             let queues = hint.queues.min(template.write_queue_nums).max(1);
-            let made = TopicConfig {
+            let created = TopicConfig {
                 topic_filter_type: template.topic_filter_type.clone(),
                 topic_sys_flag: sys_flag,
                 ..config(hint.topic.to_owned(), queues, template.perm & !perm::INHERIT)
             };
-            return Ok(Needed::Made(self.put(made, now_ms)));
+            return Ok(Needed::Made(self.put(created, now_ms)));
         }
         if is_retry {
-            let made = config(hint.topic.to_owned(), 1, perm::READ | perm::WRITE);
+            let created = config(hint.topic.to_owned(), 1, perm::READ | perm::WRITE);
             return Ok(Needed::Made(self.put(
                 TopicConfig {
                     topic_sys_flag: sys_flag,
-                    ..made
+                    ..created
                 },
                 now_ms,
             )));
@@ -312,54 +309,55 @@ impl Topics {
         Err(Error::TopicNotExist(hint.topic.to_owned()))
     }
 
-    /// A topic may be a template if it says so; TBW102 also only while autoCreateTopicEnable is on.
+    /// Returns a template topic. It must have the inherit permission, and TBW102 also requires autoCreateTopicEnable.
     fn template(&self, default_topic: &str) -> Option<&TopicConfig> {
         let template = self.table.get(default_topic)?;
         let switched_off = default_topic == names::AUTO_CREATE_TOPIC && !self.settings.auto_create;
         (template.perm & perm::INHERIT != 0 && !switched_off).then_some(template)
     }
 
-    /// The retry or dead letter topic of a group; made if it is not there. One that is there becomes an order topic if that is
-    /// wanted, and stays one (in Apache's broker it turns with each heartbeat and each message given back, and registers).
+    /// Returns a group's retry or dead letter topic, creating it if it is missing. An existing topic becomes ordered on
+    /// request and then stays ordered. (Apache's broker toggles the flag, and registers again, on every heartbeat and
+    /// every message sent back.)
     ///
     /// # Errors
-    /// A bad name.
+    /// The name is invalid.
     pub fn for_group(&mut self, wanted: GroupTopic<'_>, now_ms: i64) -> Result<Needed, Error> {
-        if let Some(there) = self.table.get(wanted.topic) {
-            if there.order || !wanted.order {
-                return Ok(Needed::There(Arc::clone(there)));
+        if let Some(existing) = self.table.get(wanted.topic) {
+            if existing.order || !wanted.order {
+                return Ok(Needed::There(Arc::clone(existing)));
             }
             let changed = TopicConfig {
                 order: true,
-                ..TopicConfig::clone(there)
+                ..TopicConfig::clone(existing)
             };
             return Ok(Needed::Made(self.put(changed, now_ms)));
         }
         check_topic(wanted.topic)?;
-        let made = config(wanted.topic.to_owned(), wanted.queues.clamp(0, QUEUES_MAX), wanted.perm);
-        let made = TopicConfig {
+        let created = config(wanted.topic.to_owned(), wanted.queues.clamp(0, QUEUES_MAX), wanted.perm);
+        let created = TopicConfig {
             order: wanted.order,
             topic_sys_flag: wanted.sys_flag,
-            ..made
+            ..created
         };
-        Ok(Needed::Made(self.put(made, now_ms)))
+        Ok(Needed::Made(self.put(created, now_ms)))
     }
 
-    /// An admin makes or changes a topic. The attributes of `wanted` are edits ([`attributes::parse_edits`]). `None` if it
-    /// is like that already.
+    /// Creates or updates a topic. The attributes of `wanted` are edits ([`attributes::parse_edits`]). Returns `None`
+    /// if nothing changes.
     ///
     /// # Errors
-    /// A bad name, a system topic, numbers that cannot be, or edits that break a rule.
+    /// The topic is a system topic, or the name, a number or an attribute edit is invalid.
     pub fn update(&mut self, wanted: TopicConfig, now_ms: i64) -> Result<Option<TopicChange>, Error> {
         self.check_queues_of_static(&wanted)?;
         let after = self.updated(wanted)?;
         Ok(after.map(|after| self.put(after, now_ms)))
     }
 
-    /// An admin makes or changes several topics: all of them, or none if one is refused.
+    /// Creates or updates several topics atomically.
     ///
     /// # Errors
-    /// Those of [`Topics::update`].
+    /// As for [`Topics::update`].
     pub fn update_all(&mut self, wanted: Vec<TopicConfig>, now_ms: i64) -> Result<Vec<TopicChange>, Error> {
         let after = wanted
             .into_iter()
@@ -375,10 +373,11 @@ impl Topics {
             .collect())
     }
 
-    /// An admin makes a static topic, or moves queues of it. Gives the topic's own change, if there is one, and that of its queues.
+    /// Creates a static topic or remaps its queues. Returns the change to the topic, if any, and the change to its
+    /// mapping.
     ///
     /// # Errors
-    /// Those of [`Topics::update`], a topic that is there and is not static, and queues that break a rule.
+    /// As for [`Topics::update`], or the topic exists and is not static, or the mapping is invalid.
     pub fn update_static(
         &mut self,
         wanted: TopicConfig,
@@ -387,14 +386,15 @@ impl Topics {
         now_ms: i64,
     ) -> Result<(Option<TopicChange>, MappingChange), Error> {
         let topic = wanted.topic_name.clone();
-        let wrong = |problem: String| Error::InvalidParameter(format!("the queues of static topic {topic}: {problem}"));
+        let wrong =
+            |problem: String| Error::InvalidParameter(format!("invalid mapping for static topic {topic}: {problem}"));
         if mapping.topic != topic {
-            return Err(wrong(format!("they are those of topic {:?}", mapping.topic)));
+            return Err(wrong(format!("the mapping is for topic {:?}", mapping.topic)));
         }
         let before = self.mappings.get(&topic).map(|mapping| &**mapping);
-        let there = self.table.get(&topic);
-        if before.is_none() && there.is_some_and(|there| there.write_queue_nums > 0) && !force {
-            return Err(wrong("it is there and is not static; take another name".to_owned()));
+        let existing = self.table.get(&topic);
+        if before.is_none() && existing.is_some_and(|existing| existing.write_queue_nums > 0) && !force {
+            return Err(wrong("the topic exists and is not static; use another name".to_owned()));
         }
         let mapping = static_topics::merged(&self.settings.broker_name, before, mapping, force).map_err(wrong)?;
         let queues = wanted.write_queue_nums.min(wanted.read_queue_nums);
@@ -402,14 +402,17 @@ impl Topics {
             .own_queues()
             .find(|(queue_id, _queue)| i64::from(*queue_id) >= i64::from(queues))
         {
-            return Err(wrong(format!("one lies in queue {queue_id}, and there are {queues}")));
+            return Err(wrong(format!(
+                "it uses queue {queue_id}, but the topic has only {queues} queues"
+            )));
         }
         let after = self.updated(wanted)?;
         let change = after.map(|after| self.put(after, now_ms));
         Ok((change, self.put_mapping(mapping, now_ms)))
     }
 
-    /// Parts of queues that were moved away end here: logical queue, generation, end. `None` if nothing has changed.
+    /// Sets the end offsets of parts whose logical queues have moved away. Each entry is (logical queue, generation,
+    /// end offset). Returns `None` if nothing changes.
     pub fn end_parts(&mut self, topic: &str, ends: &[(i32, i32, i64)], now_ms: i64) -> Option<MappingChange> {
         let mut mapping = QueueMapping::clone(self.mappings.get(topic)?);
         let mut changed = false;
@@ -424,7 +427,8 @@ impl Topics {
         changed.then(|| self.put_mapping(mapping, now_ms))
     }
 
-    /// These parts of queues have no messages left: logical queue, generation. `None` if nothing has changed.
+    /// Removes parts that have no messages left. Each entry is (logical queue, generation). Returns `None` if nothing
+    /// changes.
     pub fn forget_parts(&mut self, topic: &str, parts: &[(i32, i32)], now_ms: i64) -> Option<MappingChange> {
         let mut mapping = QueueMapping::clone(self.mappings.get(topic)?);
         let mut changed = false;
@@ -468,21 +472,21 @@ impl Topics {
         let policy = wanted.attributes.get("+cleanup.policy");
         if !self.settings.key_index && policy.is_some_and(|policy| policy == "COMPACTION") {
             return Err(Error::InvalidParameter(
-                "cleanup.policy=COMPACTION needs the key index: set messageIndexEnable=true and start the broker again"
+                "cleanup.policy=COMPACTION needs the key index: set messageIndexEnable=true and restart the broker"
                     .to_owned(),
             ));
         }
         let before = self.table.get(&wanted.topic_name);
         let current: Option<&Attributes> = before.map(|config| &config.attributes);
-        let attributes = attributes::edited(attributes::OF_TOPICS, current, &wanted.attributes)?;
+        let attributes = attributes::edited(attributes::TOPIC_ATTRIBUTES, current, &wanted.attributes)?;
         let after = TopicConfig { attributes, ..wanted };
         Ok(before.is_none_or(|before| **before != after).then_some(after))
     }
 
-    /// An admin deletes a topic. `None` if it is not there, which is no error.
+    /// Deletes a topic. Returns `None` if it does not exist.
     ///
     /// # Errors
-    /// A system topic or a blank name.
+    /// The topic is a system topic, or the name is blank.
     pub fn delete(&mut self, topic: &str, now_ms: i64) -> Result<Option<Gone>, Error> {
         if topic.trim().is_empty() {
             return Err(Error::InvalidParameter("The specified topic is blank.".to_owned()));
@@ -498,18 +502,20 @@ impl Topics {
         }))
     }
 
-    /// A queue that belongs to no logical one would take messages that nobody reads.
+    /// Rejects a change to a static topic's queue counts: messages in an unmapped queue would never be consumed.
     fn check_queues_of_static(&self, wanted: &TopicConfig) -> Result<(), Error> {
-        let Some(there) = self.table.get(&wanted.topic_name) else {
+        let Some(existing) = self.table.get(&wanted.topic_name) else {
             return Ok(());
         };
-        let same = (there.read_queue_nums, there.write_queue_nums) == (wanted.read_queue_nums, wanted.write_queue_nums);
+        let same =
+            (existing.read_queue_nums, existing.write_queue_nums) == (wanted.read_queue_nums, wanted.write_queue_nums);
         if same || !self.mappings.contains_key(&wanted.topic_name) {
             return Ok(());
         }
         Err(Error::InvalidParameter(format!(
-            "topic {} is static: its {} queues here belong to logical ones; change those with updateStaticTopic or remappingStaticTopic",
-            wanted.topic_name, there.write_queue_nums
+            "topic {} is static and its {} queues on this broker are mapped to logical queues; use \
+             updateStaticTopic or remappingStaticTopic",
+            wanted.topic_name, existing.write_queue_nums
         )))
     }
 
@@ -536,7 +542,7 @@ impl Topics {
         self.version
     }
 
-    /// A part of the table from place `from` on, at most `count` topics. Who has another version than this begins anew.
+    /// Returns up to `count` topics, starting at index `from`. If `known` is not the current version, starts at 0.
     #[must_use]
     pub fn page(&self, known: Option<DataVersion>, from: usize, count: usize) -> TopicPage {
         let from = if known == Some(self.version) { from } else { 0 };
@@ -549,7 +555,7 @@ impl Topics {
         }
     }
 
-    /// The table as a broker with this permission registers it: what the broker may not do, none of its topics may.
+    /// Returns the table to register with the name servers. Each topic's permission is limited by `broker_perm`.
     #[must_use]
     pub fn registration(&self, broker_perm: i32) -> TopicConfigAndMappingSerializeWrapper {
         let table = self
@@ -569,13 +575,13 @@ impl Topics {
         }
     }
 
-    /// What makes a replica that has nothing equal to this table.
+    /// Returns the updates that initialize a core's copy of the table.
     pub fn updates(&self) -> impl Iterator<Item = TableUpdate> {
         let queues = self.mappings.values().map(|mapping| mapping_update(mapping));
         self.table.values().map(|config| topic_update(config)).chain(queues)
     }
 
-    /// Everything, as records; for a checkpoint.
+    /// Returns the whole table as records, for a checkpoint.
     pub fn snapshot(&self) -> impl Iterator<Item = Meta> {
         let version = self.version;
         let topics = self.table.values().map(move |config| {
@@ -592,26 +598,27 @@ impl Topics {
         }))
     }
 
-    /// Takes a record that was written before; for a start.
+    /// Applies a replayed record of a creation or update.
     pub fn apply(&mut self, change: TopicChange) {
         self.version = change.version;
         self.table.insert(change.config.topic_name.clone(), change.config);
     }
 
-    /// Takes a record of a static topic's queues; for a start.
+    /// Applies a replayed record of a static topic's mapping.
     pub fn apply_mapping(&mut self, change: MappingChange) {
         self.version = change.version;
         self.mappings.insert(change.mapping.topic.clone(), change.mapping);
     }
 
-    /// Takes a record of a deletion; for a start.
-    pub fn apply_gone(&mut self, gone: &Gone) {
-        self.version = gone.version;
-        self.mappings.remove(&gone.name);
-        self.table.remove(&gone.name);
+    /// Applies a replayed record of a deletion.
+    #[deprecated = "RENAME apply_deletion"]
+    pub fn apply_gone(&mut self, deletion: &Gone) {
+        self.version = deletion.version;
+        self.mappings.remove(&deletion.name);
+        self.table.remove(&deletion.name);
     }
 
-    /// What `topics.json` is made of. Cheap: the settings are shared.
+    /// Takes a snapshot for `topics.json`. This is cheap, because the settings are shared.
     #[must_use]
     pub fn export(&self) -> TopicsExport {
         TopicsExport {
@@ -621,12 +628,13 @@ impl Topics {
         }
     }
 
-    /// Takes the topics of a `topics.json`, Apache's too, over those there are; the version is the file's if that is newer.
+    /// Merges the topics of a `topics.json`, RingMQ's or Apache's, into the table. Adopts the file's version if it is
+    /// newer.
     ///
     /// # Errors
-    /// A text that is no such file, or that has a topic with a bad name or impossible numbers: then nothing is taken.
+    /// The file is malformed, or a topic has an invalid name or number. Nothing is imported then.
     pub fn import(&mut self, text: &str, now_ms: i64) -> Result<Vec<TopicChange>, Error> {
-        let unreadable = |error: BodyError| Error::System(format!("topics.json cannot be read: {error}"));
+        let unreadable = |error: BodyError| Error::System(format!("failed to parse topics.json: {error}"));
         let file: TopicsFile = lenient::from_slice(text.as_bytes()).map_err(unreadable)?;
         for config in file.topic_config_table.values() {
             let name = &config.topic_name;
@@ -639,7 +647,7 @@ impl Topics {
             .filter(|config| {
                 self.table
                     .get(&config.topic_name)
-                    .is_none_or(|there| **there != *config)
+                    .is_none_or(|existing| **existing != *config)
             })
             .collect();
         Ok(changed.into_iter().map(|config| self.put(config, now_ms)).collect())
@@ -647,13 +655,14 @@ impl Topics {
 }
 
 impl Topics {
-    /// Takes the queues of static topics that a `topicQueueMapping.json` or another master names, for topics that are there.
+    /// Imports static topic mappings from a `topicQueueMapping.json` or a master's response. Unknown topics are
+    /// skipped.
     ///
     /// # Errors
-    /// A text that is none of both, or queues that cannot be.
+    /// The text is malformed, or a mapping is invalid.
     pub fn import_mappings(&mut self, text: &str, now_ms: i64) -> Result<Vec<MappingChange>, Error> {
         let file: Result<MappingsFile, BodyError> = lenient::from_slice(text.as_bytes());
-        let file = file.map_err(|error| Error::System(format!("topicQueueMapping.json cannot be read: {error}")))?;
+        let file = file.map_err(|error| Error::System(format!("failed to parse topicQueueMapping.json: {error}")))?;
         let all = file.topic_queue_mapping_info_map.into_iter();
         let mut changes = Vec::new();
         for (topic, new) in all.chain(file.topic_queue_mapping_detail_map) {
@@ -674,7 +683,7 @@ impl Topics {
 }
 
 impl Needed {
-    /// The topic, whether it was there or not.
+    /// The topic's settings.
     #[must_use]
     pub fn config(&self) -> &Arc<TopicConfig> {
         match self {
@@ -683,7 +692,7 @@ impl Needed {
         }
     }
 
-    /// The change, if there was one.
+    /// The change to log, if the topic was created or updated.
     #[must_use]
     pub fn change(&self) -> Option<&TopicChange> {
         match self {
@@ -693,13 +702,13 @@ impl Needed {
     }
 }
 
-/// What a change is to the tables.
+/// Converts a topic's settings to an update for the cores.
 #[must_use]
 pub fn topic_update(config: &TopicConfig) -> TableUpdate {
     TableUpdate::Topic(Arc::new(Topic::from(config)))
 }
 
-/// What the queues of a static topic are to the tables.
+/// Converts a static topic's mapping to an update for the cores.
 #[must_use]
 pub fn mapping_update(mapping: &QueueMapping) -> TableUpdate {
     TableUpdate::StaticTopic(Arc::new(StaticTopic::from(mapping)))
@@ -728,7 +737,7 @@ impl From<&TopicConfig> for Topic {
     }
 }
 
-/// A topic as a broker with this permission registers it.
+/// Returns a topic's settings with its permission limited by `broker_perm`, for registration.
 #[must_use]
 pub fn permitted(config: &TopicConfig, broker_perm: i32) -> TopicConfig {
     let both = perm::READ | perm::WRITE;
@@ -747,7 +756,7 @@ fn check_numbers(config: &TopicConfig) -> Result<(), Error> {
     ] {
         if !(0..=QUEUES_MAX).contains(&queues) {
             return Err(Error::InvalidParameter(format!(
-                "{what} {queues} of topic {} is out of range; give it 0 to {QUEUES_MAX}",
+                "{what} {queues} of topic {} is out of range; use 0 to {QUEUES_MAX}",
                 config.topic_name
             )));
         }
@@ -755,7 +764,7 @@ fn check_numbers(config: &TopicConfig) -> Result<(), Error> {
     let all = perm::READ | perm::WRITE | perm::INHERIT | perm::PRIORITY;
     if config.perm & !all != 0 {
         return Err(Error::InvalidParameter(format!(
-            "perm {} of topic {} is none; give it 2 (write), 4 (read) or 6 (both)",
+            "perm {} of topic {} is invalid; use 2 (write), 4 (read) or 6 (both)",
             config.perm, config.topic_name
         )));
     }
@@ -772,7 +781,7 @@ fn config(topic_name: String, queues: i32, perm: i32) -> TopicConfig {
     }
 }
 
-/// Name, queues and permission of each predefined topic.
+/// Returns the name, queue count and permission of each predefined topic.
 fn predefined(settings: &TopicSettings) -> Vec<(String, i32, i32)> {
     let both = perm::READ | perm::WRITE;
     let template = |readable_and_writable: bool| perm::INHERIT | if readable_and_writable { both } else { 0 };

@@ -1,10 +1,10 @@
-//! How the queues of a topic are dealt out among the members of a consumer group, where they leave that to the broker. Each member asks for itself, so
-//! all must get parts of one and the same whole: queues and members come sorted.
+//! Server-side assignment of a topic's queues to the members of a consumer group. Each member requests its own share,
+//! so queues and members must be sorted for the shares to be consistent.
 
-/// The queues of one member. `None` for a way of dealing that nobody knows.
+/// Returns the queues of one member, or `None` if the strategy is unknown.
 #[must_use]
 pub fn assign<Q: Clone>(strategy: &str, queues: &[Q], members: &[String], member: &str) -> Option<Vec<Q>> {
-    let deal = match strategy {
+    let allocate = match strategy {
         "AVG" => averagely,
         "AVG_BY_CIRCLE" => by_circle,
         _ => return None,
@@ -12,10 +12,11 @@ pub fn assign<Q: Clone>(strategy: &str, queues: &[Q], members: &[String], member
     let Some(place) = members.iter().position(|known| known == member) else {
         return Some(Vec::new());
     };
-    Some(deal(queues, members.len(), place))
+    Some(allocate(queues, members.len(), place))
 }
 
-/// The same for a group that pops, where queues may have several members: each also gets those of the `shares` members behind it.
+/// Like [`assign`], for pop consumers, which can share queues: a member also gets the queues of the next `shares`
+/// members.
 #[must_use]
 pub fn assign_shared<Q: Clone>(
     strategy: &str,
@@ -30,14 +31,14 @@ pub fn assign_shared<Q: Clone>(
         return Some(own.cloned().into_iter().collect());
     }
     let mut all = assign(strategy, queues, members, member)?;
-    let behind = place.map(|place| members.iter().cycle().skip(place + 1).take(shares));
-    for other in behind.into_iter().flatten() {
+    let following = place.map(|place| members.iter().cycle().skip(place + 1).take(shares));
+    for other in following.into_iter().flatten() {
         all.extend(assign(strategy, queues, members, other)?);
     }
     Some(all)
 }
 
-/// Neighbours go together; the first members get one more.
+/// Assigns contiguous ranges. The first members get one extra queue each if there is a remainder.
 fn averagely<Q: Clone>(queues: &[Q], members: usize, place: usize) -> Vec<Q> {
     let (each, more) = (queues.len() / members, queues.len() % members);
     let first = place * each + place.min(more);
@@ -45,7 +46,7 @@ fn averagely<Q: Clone>(queues: &[Q], members: usize, place: usize) -> Vec<Q> {
     queues.iter().skip(first).take(count).cloned().collect()
 }
 
-/// In turn.
+/// Assigns queues round-robin.
 fn by_circle<Q: Clone>(queues: &[Q], members: usize, place: usize) -> Vec<Q> {
     queues.iter().skip(place).step_by(members).cloned().collect()
 }
@@ -59,7 +60,7 @@ mod tests {
     }
 
     #[test]
-    fn each_queue_goes_to_one_member_and_none_gets_two_more_than_another() {
+    fn each_queue_is_assigned_once_and_shares_are_balanced() {
         for strategy in ["AVG", "AVG_BY_CIRCLE"] {
             for (queues, count) in [(8, 3), (3, 8), (4, 4), (0, 2), (17, 5)] {
                 let queues: Vec<u32> = (0..queues).collect();
@@ -78,18 +79,18 @@ mod tests {
     }
 
     #[test]
-    fn the_parts_are_those_of_javas_clients() {
+    fn assignments_match_the_java_client() {
         let (queues, members) = ([0, 1, 2, 3, 4, 5, 6, 7], members(3));
         let of = |strategy, place: usize| assign(strategy, &queues, &members, &members[place]).unwrap();
         assert_eq!([of("AVG", 0), of("AVG", 1)], [[0, 1, 2], [3, 4, 5]]);
         assert_eq!(of("AVG", 2), [6, 7]);
         assert_eq!(of("AVG_BY_CIRCLE", 1), [1, 4, 7]);
         assert_eq!(assign("CONSISTENT_HASH", &queues, &members, &members[0]), None);
-        assert_eq!(assign("AVG", &queues, &members, "stranger").unwrap(), [0; 0]);
+        assert_eq!(assign("AVG", &queues, &members, "non-member").unwrap(), [0; 0]);
     }
 
     #[test]
-    fn members_that_pop_share_with_those_behind_them() {
+    fn pop_consumers_share_the_queues_of_the_next_members() {
         let (queues, some) = ([0, 1, 2, 3], members(4));
         assert_eq!(assign_shared("AVG", &queues, &some, &some[3], 2).unwrap(), [3, 0, 1]);
         let many = members(6);

@@ -1,17 +1,17 @@
-//! Consumer groups: which clients are in them, what they subscribe to, and who must hear of a change. On core 0.
+//! Consumer groups, on core 0: their members, their subscriptions, and the notifications that a change requires.
 //!
-//! A member comes with a heartbeat and goes by unregistering, by the end of its connection or by silence. Each of these gives
-//! [`Changes`]: whom to tell that the members have changed (code 40), and what the tables need. The members that were
-//! there keep their order; ids are given out sorted and each once.
+//! A member joins with a heartbeat, and leaves by unregistering, disconnecting or timing out. Each event returns
+//! [`Changes`]: the connections to notify (code 40) and the table updates. Existing members keep their order. Client
+//! IDs are returned sorted and without duplicates.
 //!
-//! Heartbeats of version 2 leave the subscriptions out while the client's fingerprint stays. The answer asks for all of it
-//! when the fingerprint is new to the group, and also when the group is new to this broker: Apache's does not, so that after
-//! its restart such a group has no subscriptions.
+//! Version 2 heartbeats omit the subscriptions while the client's fingerprint is unchanged. The response requests them
+//! when the fingerprint is new to the group, and also when the group is new to this broker. Apache's broker does not do
+//! the latter, so such a group has no subscriptions after it restarts.
 //!
-//! Other than in Apache's broker, members that expired are missed by the others at once, a second connection of the same
-//! client is no new member, and the end of one of two connections is no loss.
+//! Unlike in Apache's broker, the remaining members are notified immediately when a member expires. A second connection
+//! of the same client is not a new member, and closing one of its two connections does not remove it.
 
-use crate::clients::{Channel, ChannelName, Client, EndedChannels, Member};
+use crate::clients::{Channel, ChannelName, Client, ClosedChannels, Member};
 use crate::copies::{Subscription, Subscriptions, TableUpdate};
 use protocol::body::group::ConsumerConnection;
 use protocol::body::heartbeat::{ConsumeFromWhere, ConsumeType, ConsumerData, MessageModel};
@@ -22,74 +22,71 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Every consumer group that has a member. `C` names a connection.
+/// All consumer groups that have a member. `C` identifies a connection.
 #[derive(Debug)]
 pub struct ConsumerGroups<C = Channel> {
     groups: HashMap<Arc<str>, Group<C>>,
-    /// The groups that came by a connection.
+    /// The groups that each connection has joined.
     by_channel: HashMap<C, BTreeSet<Arc<str>>>,
-    ended: EndedChannels<C>,
+    closed: ClosedChannels<C>,
 }
 
 #[derive(Debug)]
 struct Group<C> {
     name: Arc<str>,
-    /// In the order in which they came.
+    /// In the order in which they joined.
     members: Vec<Member<C>>,
     consume_type: ConsumeType,
     message_model: MessageModel,
     consume_from_where: ConsumeFromWhere,
     /// By topic.
     subscriptions: BTreeMap<String, Arc<SubscriptionData>>,
-    /// A heartbeat with subscriptions has come.
+    /// Whether a heartbeat with subscriptions has been received.
     has_subscribed: bool,
-    /// Of the last heartbeat.
+    /// The fingerprint of the latest heartbeat.
     fingerprint: i32,
-    /// The group's settings say that its members are told of each other.
+    /// Whether members are notified of membership changes.
     notify: bool,
 }
 
-/// One consumer group of a heartbeat.
+/// The part of a heartbeat that concerns one consumer group.
+#[deprecated = "RENAME GroupHeartbeat"]
 #[derive(Debug)]
 pub struct Beat<'a, C = Channel> {
-    /// Who sent it.
     pub client: &'a Client<C>,
-    /// The group, as the client has it.
+    /// The group's settings and subscriptions, as the client reports them.
     pub data: ConsumerData,
     /// The heartbeat's fingerprint; 0 in version 1.
     pub fingerprint: i32,
-    /// The heartbeat leaves the subscriptions out.
+    /// Whether the heartbeat omits the subscriptions.
     pub without_sub: bool,
-    /// notifyConsumerIdsChangedEnable of the broker and of the group's settings.
+    /// Whether notifyConsumerIdsChangedEnable is set for both the broker and the group.
     pub notify: bool,
 }
 
-/// What a heartbeat came to.
+/// The outcome of a heartbeat.
 #[derive(Debug)]
 pub struct Registered<C = Channel> {
-    /// `IS_SUB_CHANGE` of the answer: the client must send its subscriptions with the next heartbeat.
+    /// `IS_SUB_CHANGE` in the response: the client must send its subscriptions with the next heartbeat.
     pub subscription_changed: bool,
-    /// A client has joined, or the topics subscribed to have changed: worth a line in the log.
+    /// Whether a client joined or the set of subscribed topics changed. The caller logs this.
     pub changed: bool,
-    /// What follows.
     pub changes: Changes<C>,
 }
 
-/// What follows from a change of members or subscriptions.
+/// The effects of a change of members or subscriptions.
 #[derive(Debug)]
 pub struct Changes<C = Channel> {
-    /// Whom to tell (code 40).
+    /// The notifications to send (code 40).
     pub notices: Vec<Notice<C>>,
-    /// What the tables need.
+    /// The updates for each core's copy of the tables.
     pub updates: Vec<TableUpdate>,
 }
 
-/// Connections that must hear that the members of a group have changed.
+/// The connections to notify that a group's members have changed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Notice<C = Channel> {
-    /// The group.
     pub consumer_group: Arc<str>,
-    /// The connections.
     pub channels: Vec<C>,
 }
 
@@ -107,14 +104,14 @@ impl<C: ChannelName> Default for ConsumerGroups<C> {
         ConsumerGroups {
             groups: hash_map(),
             by_channel: hash_map(),
-            ended: EndedChannels::default(),
+            closed: ClosedChannels::default(),
         }
     }
 }
 
 impl<C: ChannelName> ConsumerGroups<C> {
-    /// A client says that it is in a group, and what the group subscribes to. That the group may be used is the caller's to
-    /// check. A heartbeat whose connection has ended meanwhile changes nothing.
+    /// Registers a client as a member and updates the group's subscriptions. The caller must check that the group may
+    /// be used. A heartbeat whose connection has already closed is ignored.
     pub fn on_heartbeat(&mut self, beat: Beat<'_, C>, now: Instant) -> Registered<C> {
         let Beat {
             client,
@@ -123,7 +120,7 @@ impl<C: ChannelName> ConsumerGroups<C> {
             without_sub,
             notify,
         } = beat;
-        if self.ended.contains(client.channel) {
+        if self.closed.contains(client.channel) {
             return Registered {
                 subscription_changed: false,
                 changed: false,
@@ -144,7 +141,7 @@ impl<C: ChannelName> ConsumerGroups<C> {
         group.consume_type = data.consume_type;
         group.message_model = data.message_model;
         group.consume_from_where = data.consume_from_where;
-        let joined = group.see(client, now);
+        let joined = group.upsert_member(client, now);
         let subscribed = if without_sub {
             Subscribed::default()
         } else {
@@ -166,7 +163,7 @@ impl<C: ChannelName> ConsumerGroups<C> {
         }
     }
 
-    /// A client leaves a group.
+    /// Removes a client from a group.
     pub fn unregister(&mut self, consumer_group: &str, channel: C) -> Changes<C> {
         if let Some(groups) = self.by_channel.get_mut(&channel) {
             groups.remove(consumer_group);
@@ -179,9 +176,9 @@ impl<C: ChannelName> ConsumerGroups<C> {
         changes
     }
 
-    /// A connection has ended.
+    /// Removes a closed connection from all its groups.
     pub fn on_close(&mut self, channel: C) -> Changes<C> {
-        self.ended.note(channel);
+        self.closed.insert(channel);
         let mut changes = Changes::default();
         for group in self.by_channel.remove(&channel).unwrap_or_default() {
             self.remove(&group, |member| member.client.channel == channel, &mut changes);
@@ -189,18 +186,18 @@ impl<C: ChannelName> ConsumerGroups<C> {
         changes
     }
 
-    /// Removes the members that have been silent for longer than `limit`, and gives them back.
+    /// Removes and returns the members whose last heartbeat is older than `limit`.
     pub fn expire(&mut self, now: Instant, limit: Duration) -> (Changes<C>, Vec<Client<C>>) {
-        let is_silent = |member: &Member<C>| now - member.last_seen > limit;
+        let is_expired = |member: &Member<C>| now - member.last_seen > limit;
         let (mut changes, mut expired) = (Changes::default(), Vec::new());
         let names: Vec<Arc<str>> = self
             .groups
             .values()
-            .filter(|group| group.members.iter().any(is_silent))
+            .filter(|group| group.members.iter().any(is_expired))
             .map(|group| Arc::clone(&group.name))
             .collect();
         for name in names {
-            for client in self.remove(&name, is_silent, &mut changes) {
+            for client in self.remove(&name, is_expired, &mut changes) {
                 if let Some(groups) = self.by_channel.get_mut(&client.channel) {
                     groups.remove(&name);
                     if groups.is_empty() {
@@ -217,15 +214,15 @@ impl<C: ChannelName> ConsumerGroups<C> {
     fn remove(
         &mut self,
         consumer_group: &str,
-        is_gone: impl Fn(&Member<C>) -> bool,
+        should_remove: impl Fn(&Member<C>) -> bool,
         changes: &mut Changes<C>,
     ) -> Vec<Client<C>> {
         let Some(group) = self.groups.get_mut(consumer_group) else {
             return Vec::new();
         };
-        let gone: Vec<Client<C>> = group
+        let removed: Vec<Client<C>> = group
             .members
-            .extract_if(.., |member| is_gone(member))
+            .extract_if(.., |member| should_remove(member))
             .map(|member| member.client)
             .collect();
         if group.members.is_empty() {
@@ -233,14 +230,14 @@ impl<C: ChannelName> ConsumerGroups<C> {
                 .updates
                 .push(TableUpdate::SubscriptionsGone(Arc::clone(&group.name)));
             self.groups.remove(consumer_group);
-        } else if gone.iter().any(|client| !group.has_id(&client.client_id)) {
+        } else if removed.iter().any(|client| !group.has_id(&client.client_id)) {
             changes.notices.extend(group.notice());
         }
-        gone
+        removed
     }
 
-    /// The ids of a group's members, sorted, each once; `None` if it has none. Clients share the queues out by places in
-    /// this list, so an id that stood in it twice would cost the group a share.
+    /// Returns the sorted, distinct client IDs of a group, or `None` if it has no members. Clients divide the queues by
+    /// position in this list, so a duplicate would leave a share unconsumed.
     #[must_use]
     pub fn client_ids(&self, consumer_group: &str) -> Option<Vec<String>> {
         let group = self.groups.get(consumer_group)?;
@@ -256,7 +253,7 @@ impl<C: ChannelName> ConsumerGroups<C> {
             .flat_map(|group| group.members.iter().map(|member| &member.client))
     }
 
-    /// A member of a group: of several connections, the one that was last heard of.
+    /// Finds a member by client ID. If it has several connections, returns the one with the latest heartbeat.
     #[must_use]
     pub fn client(&self, consumer_group: &str, client_id: &str) -> Option<&Client<C>> {
         let members = self.groups.get(consumer_group)?.members.iter();
@@ -272,13 +269,13 @@ impl<C: ChannelName> ConsumerGroups<C> {
         self.groups.contains_key(consumer_group)
     }
 
-    /// What a group subscribes to of a topic.
+    /// Returns a group's subscription to a topic.
     #[must_use]
     pub fn subscription(&self, consumer_group: &str, topic: &str) -> Option<&Arc<SubscriptionData>> {
         self.groups.get(consumer_group)?.subscriptions.get(topic)
     }
 
-    /// All that a group subscribes to.
+    /// Returns all subscriptions of a group.
     pub fn subscriptions(&self, consumer_group: &str) -> impl Iterator<Item = &Arc<SubscriptionData>> {
         self.groups
             .get(consumer_group)
@@ -286,7 +283,7 @@ impl<C: ChannelName> ConsumerGroups<C> {
             .flat_map(|group| group.subscriptions.values())
     }
 
-    /// Whether a group's members each get everything; `None` if it has none.
+    /// Returns a group's message model, or `None` if it has no members.
     #[must_use]
     pub fn message_model(&self, consumer_group: &str) -> Option<MessageModel> {
         self.groups.get(consumer_group).map(|group| group.message_model)
@@ -317,7 +314,7 @@ impl<C: ChannelName> ConsumerGroups<C> {
         self.groups.is_empty()
     }
 
-    /// A group as admins see it (code 203); `None` if it has no member.
+    /// Describes a group for GET_CONSUMER_CONNECTION_LIST (code 203). Returns `None` if it has no members.
     #[must_use]
     pub fn connection(&self, consumer_group: &str) -> Option<ConsumerConnection> {
         let group = self.groups.get(consumer_group)?;
@@ -338,12 +335,12 @@ impl<C: ChannelName> ConsumerGroups<C> {
     }
 }
 
-/// What changed when a group subscribed.
+/// How a heartbeat changed a group's subscriptions.
 #[derive(Clone, Copy, Debug, Default)]
 struct Subscribed {
-    /// Anything.
+    /// Any subscription changed.
     any: bool,
-    /// A topic came or went.
+    /// A topic was added or removed.
     topics: bool,
 }
 
@@ -370,8 +367,8 @@ impl<C: ChannelName> Group<C> {
         self.members.iter().any(|member| *member.client.client_id == *client_id)
     }
 
-    /// Notes that a client is there. True if its id is new.
-    fn see(&mut self, client: &Client<C>, now: Instant) -> bool {
+    /// Adds or refreshes a member. Returns true if its client ID is new.
+    fn upsert_member(&mut self, client: &Client<C>, now: Instant) -> bool {
         let is_new = !self.has_id(&client.client_id);
         match self
             .members
@@ -379,7 +376,7 @@ impl<C: ChannelName> Group<C> {
             .find(|member| member.client.channel == client.channel)
         {
             Some(member) => {
-                // A connection belongs to one client; should it claim another id, the newer one holds.
+                // A connection belongs to one client. If it reports another ID, the newer one wins.
                 member.client.clone_from(client);
                 member.last_seen = now;
             }
@@ -392,7 +389,7 @@ impl<C: ChannelName> Group<C> {
         is_new
     }
 
-    /// Takes over all that the group subscribes to now. A topic's newer subscription replaces its older one.
+    /// Replaces the group's subscriptions. For each topic, the subscription with the newer version wins.
     fn subscribe(&mut self, all: Vec<SubscriptionData>) -> Subscribed {
         self.has_subscribed = true;
         let mut subscribed = Subscribed::default();

@@ -1,10 +1,9 @@
-//! Producer groups: which clients send in their name. On core 0.
+//! Producer groups and their members, on core 0.
 //!
-//! A broker needs them to ask the producer of an open transaction what became of it, to push the answer of a request to who
-//! asked, and for admins' lists. A producer comes with a heartbeat and goes by unregistering, by the end of its connection
-//! or by silence.
+//! The broker needs them for transaction checks, for pushing a reply message to its requester, and for admin queries. A
+//! producer joins with a heartbeat, and leaves by unregistering, disconnecting or timing out.
 
-use crate::clients::{Channel, ChannelName, Client, EndedChannels, Member};
+use crate::clients::{Channel, ChannelName, Client, ClosedChannels, Member};
 use protocol::body::group::{ProducerConnection, ProducerInfo, ProducerTableInfo};
 use runtime::Instant;
 use runtime::collections::{HashMap, hash_map};
@@ -12,15 +11,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Every producer group that has a member. `C` names a connection.
+/// All producer groups that have a member. `C` identifies a connection.
 #[derive(Debug)]
 pub struct ProducerGroups<C = Channel> {
     groups: BTreeMap<Arc<str>, Vec<Member<C>>>,
-    /// The groups that came by a connection.
+    /// The groups that each connection has joined.
     by_channel: HashMap<C, BTreeSet<Arc<str>>>,
-    ended: EndedChannels<C>,
-    /// Turns with each pick, so that the members take turns.
-    turn: usize,
+    closed: ClosedChannels<C>,
+    /// The round-robin counter of [`ProducerGroups::pick`].
+    next_pick: usize,
 }
 
 impl<C: ChannelName> Default for ProducerGroups<C> {
@@ -28,22 +27,22 @@ impl<C: ChannelName> Default for ProducerGroups<C> {
         ProducerGroups {
             groups: BTreeMap::new(),
             by_channel: hash_map(),
-            ended: EndedChannels::default(),
-            turn: 0,
+            closed: ClosedChannels::default(),
+            next_pick: 0,
         }
     }
 }
 
 impl<C: ChannelName> ProducerGroups<C> {
-    /// A client says that it sends in the name of a group. True if it has not said so by this connection before. A heartbeat
-    /// whose connection has ended meanwhile changes nothing.
+    /// Adds or refreshes a member. Returns true if the connection is new to the group. A heartbeat whose connection has
+    /// already closed is ignored.
     pub fn on_heartbeat(&mut self, producer_group: &str, client: &Client<C>, now: Instant) -> bool {
         if let Some(member) = self.member_mut(producer_group, client.channel) {
             member.client.clone_from(client);
             member.last_seen = now;
             return false;
         }
-        if self.ended.contains(client.channel) {
+        if self.closed.contains(client.channel) {
             return false;
         }
         let name: Arc<str> = Arc::from(producer_group);
@@ -66,7 +65,7 @@ impl<C: ChannelName> ProducerGroups<C> {
             .find(|member| member.client.channel == channel)
     }
 
-    /// A client leaves a group. True if it was in it.
+    /// Removes a client from a group. Returns true if it was a member.
     pub fn unregister(&mut self, producer_group: &str, channel: C) -> bool {
         self.forget_index(producer_group, channel);
         !self
@@ -74,9 +73,9 @@ impl<C: ChannelName> ProducerGroups<C> {
             .is_empty()
     }
 
-    /// A connection has ended. True if it was in a group.
+    /// Removes a closed connection from all its groups. Returns true if it was in any.
     pub fn on_close(&mut self, channel: C) -> bool {
-        self.ended.note(channel);
+        self.closed.insert(channel);
         let groups = self.by_channel.remove(&channel).unwrap_or_default();
         for group in &groups {
             self.remove(group, |member| member.client.channel == channel);
@@ -84,17 +83,17 @@ impl<C: ChannelName> ProducerGroups<C> {
         !groups.is_empty()
     }
 
-    /// Removes the members that have been silent for longer than `limit`, and gives them back.
+    /// Removes and returns the members whose last heartbeat is older than `limit`.
     pub fn expire(&mut self, now: Instant, limit: Duration) -> Vec<Client<C>> {
-        let is_silent = |member: &Member<C>| now - member.last_seen > limit;
-        let silent = self
+        let is_expired = |member: &Member<C>| now - member.last_seen > limit;
+        let stale = self
             .groups
             .iter()
-            .filter(|(_name, members)| members.iter().any(is_silent));
-        let names: Vec<Arc<str>> = silent.map(|(name, _members)| Arc::clone(name)).collect();
+            .filter(|(_name, members)| members.iter().any(is_expired));
+        let names: Vec<Arc<str>> = stale.map(|(name, _members)| Arc::clone(name)).collect();
         let mut expired = Vec::new();
         for name in names {
-            for client in self.remove(&name, is_silent) {
+            for client in self.remove(&name, is_expired) {
                 self.forget_index(&name, client.channel);
                 expired.push(client);
             }
@@ -102,18 +101,18 @@ impl<C: ChannelName> ProducerGroups<C> {
         expired
     }
 
-    fn remove(&mut self, producer_group: &str, is_gone: impl Fn(&Member<C>) -> bool) -> Vec<Client<C>> {
+    fn remove(&mut self, producer_group: &str, should_remove: impl Fn(&Member<C>) -> bool) -> Vec<Client<C>> {
         let Some(members) = self.groups.get_mut(producer_group) else {
             return Vec::new();
         };
-        let gone = members
-            .extract_if(.., |member| is_gone(member))
+        let removed = members
+            .extract_if(.., |member| should_remove(member))
             .map(|member| member.client)
             .collect();
         if members.is_empty() {
             self.groups.remove(producer_group);
         }
-        gone
+        removed
     }
 
     fn forget_index(&mut self, producer_group: &str, channel: C) {
@@ -125,22 +124,22 @@ impl<C: ChannelName> ProducerGroups<C> {
         }
     }
 
-    /// A member of a group that can be reached now, each time another one; `None` if there is none. Also `None` tells who
-    /// asks for a transaction's state to ask again later.
+    /// Picks a usable member of a group, round-robin. Returns `None` if there is none; a transaction check is then
+    /// retried later.
     pub fn pick(&mut self, producer_group: &str, is_usable: impl Fn(&Client<C>) -> bool) -> Option<&Client<C>> {
         let members = self.groups.get(producer_group)?;
-        self.turn = self.turn.wrapping_add(1);
-        let first = self.turn.checked_rem(members.len())?;
-        let in_turn = members.iter().cycle().skip(first).take(members.len());
-        in_turn.map(|member| &member.client).find(|client| is_usable(client))
+        self.next_pick = self.next_pick.wrapping_add(1);
+        let first = self.next_pick.checked_rem(members.len())?;
+        let rotated = members.iter().cycle().skip(first).take(members.len());
+        rotated.map(|member| &member.client).find(|client| is_usable(client))
     }
 
-    /// A producer, by its id: of several connections, the one that was last heard of.
+    /// Finds a producer by client ID. If it has several connections, returns the one with the latest heartbeat.
     #[must_use]
     pub fn client(&self, client_id: &str) -> Option<&Client<C>> {
         let members = self.groups.values().flatten();
         let members = members.filter(|member| *member.client.client_id == *client_id);
-        // A responder learns the ids of its requesters, so an id belongs to the user who registered it first.
+        // A responder learns the IDs of its requesters, so an ID belongs to the user who registered it first.
         let owner = members
             .clone()
             .min_by_key(|member| member.since)?
@@ -170,7 +169,7 @@ impl<C: ChannelName> ProducerGroups<C> {
         self.groups.is_empty()
     }
 
-    /// A group as admins see it (code 204); `None` if it has no member.
+    /// Describes a group for GET_PRODUCER_CONNECTION_LIST (code 204). Returns `None` if it has no members.
     #[must_use]
     pub fn connection(&self, producer_group: &str) -> Option<ProducerConnection> {
         let members = self.groups.get(producer_group)?.iter();
@@ -179,7 +178,7 @@ impl<C: ChannelName> ProducerGroups<C> {
         })
     }
 
-    /// All groups as admins see them (code 328). `now` and `wall_ms` are the same moment.
+    /// Describes all groups for GET_ALL_PRODUCER_INFO (code 328). `now` and `wall_ms` must be the same instant.
     #[must_use]
     pub fn table(&self, now: Instant, wall_ms: i64) -> ProducerTableInfo {
         let info = |member: &Member<C>| {
@@ -188,7 +187,7 @@ impl<C: ChannelName> ProducerGroups<C> {
                 client_id: member.client.client_id.to_string(),
                 language: member.client.language,
                 last_update_timestamp: wall_ms.saturating_sub(ago_ms),
-                // Java's text of a socket address begins with a slash.
+                // Java formats a socket address with a leading slash.
                 remote_ip: format!("/{}", member.client.address),
                 version: member.client.version.0,
             }
@@ -222,7 +221,7 @@ mod tests {
         start + Duration::from_secs(seconds)
     }
 
-    /// a and b in p; a also in q.
+    /// Clients a and b are in group p, and a is also in group q.
     fn groups(now: Instant) -> ProducerGroups<u32> {
         let mut groups = ProducerGroups::default();
         assert!(groups.on_heartbeat("p", &client(1, "a"), now));
@@ -255,19 +254,19 @@ mod tests {
     }
 
     #[test]
-    fn the_end_of_a_connection_takes_its_client_out_of_all_its_groups() {
+    fn closing_a_connection_removes_its_client_from_all_groups() {
         let mut groups = groups(Instant::now());
         assert!(groups.on_close(1) && !groups.on_close(1));
         assert_eq!((ids(&groups, "p"), groups.len()), (vec!["b".to_owned()], 1));
         assert!(groups.on_close(2) && groups.is_empty() && groups.by_channel.is_empty());
         assert!(
             !groups.on_heartbeat("p", &client(2, "b"), Instant::now()) && groups.is_empty(),
-            "it has ended"
+            "the connection is closed"
         );
     }
 
     #[test]
-    fn silent_producers_expire() {
+    fn producers_without_heartbeats_expire() {
         let start = Instant::now();
         let mut groups = groups(start);
         groups.on_heartbeat("p", &client(2, "b"), after(start, 60));
@@ -278,11 +277,11 @@ mod tests {
             [client(1, "a"), client(1, "a")]
         );
         assert_eq!((ids(&groups, "p"), groups.len()), (vec!["b".to_owned()], 1));
-        assert!(!groups.on_close(1), "nothing of it is left");
+        assert!(!groups.on_close(1), "the expired connection is in no group");
     }
 
     #[test]
-    fn members_take_turns_and_those_out_of_reach_are_left_out() {
+    fn pick_is_round_robin_and_skips_unusable_members() {
         let mut groups = groups(Instant::now());
         let mut picked: Vec<u32> = (0..4)
             .filter_map(|_| groups.pick("p", |_client| true).cloned())
@@ -306,7 +305,7 @@ mod tests {
     }
 
     #[test]
-    fn the_table_says_when_each_was_last_heard_of() {
+    fn the_table_reports_the_time_of_the_last_heartbeat() {
         let start = Instant::now();
         let groups = groups(start);
         let table = groups.table(after(start, 5), 1_700_000_000_000);

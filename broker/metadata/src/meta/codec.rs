@@ -1,55 +1,36 @@
-//! The bytes of metadata payloads: big-endian numbers, counted text.
+//! Encoding of metadata payloads: big-endian integers and length-prefixed strings.
 
 use thiserror::Error;
 
-/// Why a metadata record cannot be read.
+/// The reason why a metadata record cannot be decoded.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum MetaError {
-    /// A kind that this version does not have.
-    #[error("metadata record of unknown kind {kind}: a newer version wrote it; start that version")]
-    UnknownKind {
-        /// The kind.
+    #[error("metadata record of unknown kind {kind}: a newer version wrote it; run that version")]
+    UnknownKind { kind: u16 },
+    #[error("metadata record of kind {kind} in unknown format {format}: a newer version wrote it; run that version")]
+    UnknownFormat { kind: u16, format: u8 },
+    /// The payload is truncated.
+    #[error("metadata record of kind {kind} is truncated at byte {at}, while reading its {field}")]
+    Truncated {
         kind: u16,
-    },
-    /// A format that this version does not have.
-    #[error("metadata record of kind {kind} in unknown format {format}: a newer version wrote it; start that version")]
-    UnknownFormat {
-        /// The kind.
-        kind: u16,
-        /// The format.
-        format: u8,
-    },
-    /// The payload ends too early.
-    #[error("metadata record of kind {kind} ends before its {field} at byte {at}")]
-    Short {
-        /// The kind.
-        kind: u16,
-        /// What was to be read.
         field: &'static str,
-        /// Where in the payload.
+        /// The byte offset in the payload.
         at: usize,
     },
-    /// Bytes are left over.
-    #[error("metadata record of kind {kind} has {left} bytes too many")]
-    Long {
-        /// The kind.
+    /// The payload has trailing bytes.
+    #[error("metadata record of kind {kind} has {left} trailing bytes")]
+    TrailingBytes { kind: u16, left: usize },
+    /// A field has an invalid value.
+    #[error("metadata record of kind {kind} has an invalid {field}: {value}")]
+    InvalidValue {
         kind: u16,
-        /// How many.
-        left: usize,
-    },
-    /// A value that cannot be.
-    #[error("metadata record of kind {kind} has the impossible {field} {value}")]
-    Impossible {
-        /// The kind.
-        kind: u16,
-        /// What has the value.
         field: &'static str,
-        /// The value, or what is wrong with it.
+        /// The value, or the error from parsing it.
         value: String,
     },
 }
 
-/// Appends values.
+/// Appends values to a payload.
 pub(super) struct Writer<'a>(pub(super) &'a mut Vec<u8>);
 
 impl Writer<'_> {
@@ -70,14 +51,14 @@ impl Writer<'_> {
     }
 
     /// # Panics
-    /// Above 2^32 - 1: a record is bounded by whoever makes it.
+    /// If `count` exceeds 2^32 - 1. Callers bound the size of their records.
     pub(super) fn count(&mut self, count: usize) {
-        let count = u32::try_from(count).expect("a metadata record has fewer than 2^32 parts");
+        let count = u32::try_from(count).expect("a metadata record has fewer than 2^32 entries");
         self.0.extend_from_slice(&count.to_be_bytes());
     }
 
     /// # Panics
-    /// Above 65,535 bytes: names are checked when they come in, and are at most 255 bytes.
+    /// If `text` exceeds 65,535 bytes. Names are validated on arrival and have at most 255 bytes.
     pub(super) fn text(&mut self, text: &str) {
         let length = u16::try_from(text.len()).expect("a name in a metadata record is shorter than 64 KiB");
         self.0.extend_from_slice(&length.to_be_bytes());
@@ -89,7 +70,7 @@ impl Writer<'_> {
     }
 }
 
-/// Takes values off the front.
+/// Reads values from the front of a payload.
 pub(super) struct Reader<'a> {
     kind: u16,
     length: usize,
@@ -121,15 +102,15 @@ impl<'a> Reader<'a> {
         self.array(field).map(i64::from_be_bytes)
     }
 
-    /// A count of things that take at least `size_min` bytes each, so that a broken count is seen before anything is kept
-    /// free for it.
+    /// Reads a count of entries that take at least `size_min` bytes each. A corrupt count is detected before memory is
+    /// allocated for it.
     pub(super) fn count(&mut self, field: &'static str, size_min: usize) -> Result<u32, MetaError> {
         let count = u32::from_be_bytes(self.array(field)?);
         let needed = usize::try_from(count)
             .ok()
             .and_then(|count| count.checked_mul(size_min));
         if needed.is_none_or(|needed| needed > self.rest.len()) {
-            return Err(self.short(field));
+            return Err(self.truncated(field));
         }
         Ok(count)
     }
@@ -137,9 +118,9 @@ impl<'a> Reader<'a> {
     pub(super) fn text(&mut self, field: &'static str) -> Result<String, MetaError> {
         let length = usize::from(u16::from_be_bytes(self.array(field)?));
         let Some((text, rest)) = self.rest.split_at_checked(length) else {
-            return Err(self.short(field));
+            return Err(self.truncated(field));
         };
-        let text = std::str::from_utf8(text).map_err(|error| self.impossible(field, error))?;
+        let text = std::str::from_utf8(text).map_err(|error| self.invalid(field, error))?;
         self.rest = rest;
         Ok(text.to_owned())
     }
@@ -151,20 +132,20 @@ impl<'a> Reader<'a> {
     pub(super) fn end(&self) -> Result<(), MetaError> {
         match self.rest.len() {
             0 => Ok(()),
-            left => Err(MetaError::Long { kind: self.kind, left }),
+            left => Err(MetaError::TrailingBytes { kind: self.kind, left }),
         }
     }
 
-    pub(super) fn impossible(&self, field: &'static str, value: impl ToString) -> MetaError {
-        MetaError::Impossible {
+    pub(super) fn invalid(&self, field: &'static str, value: impl ToString) -> MetaError {
+        MetaError::InvalidValue {
             kind: self.kind,
             field,
             value: value.to_string(),
         }
     }
 
-    fn short(&self, field: &'static str) -> MetaError {
-        MetaError::Short {
+    fn truncated(&self, field: &'static str) -> MetaError {
+        MetaError::Truncated {
             kind: self.kind,
             field,
             at: self.length - self.rest.len(),
@@ -173,7 +154,7 @@ impl<'a> Reader<'a> {
 
     fn array<const N: usize>(&mut self, field: &'static str) -> Result<[u8; N], MetaError> {
         let Some((array, rest)) = self.rest.split_first_chunk() else {
-            return Err(self.short(field));
+            return Err(self.truncated(field));
         };
         self.rest = rest;
         Ok(*array)

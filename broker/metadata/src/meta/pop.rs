@@ -1,70 +1,66 @@
-//! What a consumer group has in hand of a queue, as metadata records.
+//! Metadata records of a consumer group's in-flight messages in a queue.
 //!
-//! Each record is of one group in one queue: topic, group, queue id i32, count of events u32, then the events, each beginning with
-//! a byte that says which. An event says how things are after it, so that a record that is taken twice does no harm as long as
-//! those behind it are taken too.
+//! A record covers one group and one queue: topic, group, queue ID i32, event count u32, then the events. Each event
+//! begins with a type byte. An event describes the resulting state, so applying a record twice is harmless as long as
+//! the later records are applied too.
 //!
 //! | event | payload |
 //! |---|---|
-//! | 0: all begins anew | queue offset i64, time i64 |
-//! | 1: messages are out | time i64, invisible for u32 ms, next queue offset i64, attempt, count u32, then (queue offset i64, times u32) |
-//! | 2: messages are done | count u32, then queue offset i64 |
-//! | 3: messages were carried forward | count u32, then (queue offset i64, queue offset of the copy i64) |
+//! | 0: reset | queue offset i64, time i64 |
+//! | 1: popped | time i64, invisible ms u32, next offset i64, attempt ID, count u32 of (offset i64, deliveries u32) |
+//! | 2: acknowledged | count u32 of queue offset i64 |
+//! | 3: carried forward | count u32 of (queue offset i64, queue offset of the copy i64) |
 //!
-//! Event 3 is written in records of its own kind, which earlier releases skip.
+//! Event 3 is written with a separate record kind, which earlier releases skip.
 
 use crate::meta::codec::{MetaError, Reader, Writer};
 use protocol::model::QueueId;
 
-/// What has become of messages that a group had in hand, or has now.
+/// Changes to a group's in-flight messages in one queue.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PopChange {
-    /// The topic.
     pub topic: String,
-    /// The consumer group.
     pub consumer_group: String,
-    /// The queue.
     pub queue_id: QueueId,
-    /// In their order.
+    /// In the order in which they happened.
     pub events: Vec<PopEvent>,
 }
 
-/// One thing that has happened.
+/// One change to the in-flight messages.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PopEvent {
-    /// The group was sent here, by itself or an operator; nothing is in hand.
+    /// The group or an operator set the group's position. No message is in flight afterwards.
     Begin {
-        /// The first message that is not done.
+        /// The first unacknowledged message.
         queue_offset: i64,
-        /// When, milliseconds since 1970: receipts from before count no more.
+        /// The time of the reset, in milliseconds since the Unix epoch. Earlier receipt handles are invalid.
         since_ms: i64,
     },
-    /// Messages were handed out, or their time was changed.
+    /// Messages were popped, or their invisible time was changed.
+    #[deprecated = "RENAME Popped"]
     Out(OutEvent),
     /// Messages were acknowledged.
-    Done {
-        /// Which.
-        queue_offsets: Vec<i64>,
-    },
-    /// In-flight messages were copied to [`shard::in_flight_copies::TOPIC`].
+    #[deprecated = "RENAME Acked"]
+    Done { queue_offsets: Vec<i64> },
+    /// In-flight messages were copied to the topic of `shard::in_flight_copies`.
     Carried {
         /// The queue offset of each message, and that of its copy.
         copies: Vec<(i64, i64)>,
     },
 }
 
-/// Messages that were handed out at the same time.
+/// Messages that were popped together.
+#[deprecated = "RENAME PoppedEvent"]
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct OutEvent {
-    /// When, milliseconds since 1970.
+    /// Milliseconds since the Unix epoch.
     pub popped_at_ms: i64,
-    /// For how long.
     pub invisible_ms: u32,
-    /// The first message that has never been handed out.
+    /// The offset of the first message that has never been popped.
     pub next: i64,
-    /// By which request, if messages are given in order.
+    /// The request's attempt ID, for orderly pops.
     pub attempt: String,
-    /// Queue offsets, and how often each has been handed out.
+    /// The queue offset and delivery count of each message.
     pub messages: Vec<(i64, u32)>,
 }
 
@@ -74,7 +70,7 @@ const DONE: u8 = 2;
 const CARRIED: u8 = 3;
 
 impl PopChange {
-    /// Whether this records carried copies.
+    /// Whether the change includes messages that were carried forward.
     #[must_use]
     pub fn is_carry(&self) -> bool {
         self.events
@@ -96,8 +92,8 @@ impl PopChange {
         let topic = reader.text("topic")?;
         let consumer_group = reader.text("consumer group")?;
         let queue_id = reader.i32("queue id")?;
-        let queue_id = QueueId::from_wire(queue_id).ok_or_else(|| reader.impossible("queue id", queue_id))?;
-        // A byte and a count: the least that an event takes.
+        let queue_id = QueueId::from_wire(queue_id).ok_or_else(|| reader.invalid("queue id", queue_id))?;
+        // The smallest event is a type byte and a count.
         let events = (0..reader.count("events", 5)?).map(|_| PopEvent::read(reader));
         Ok(PopChange {
             topic,
@@ -182,7 +178,7 @@ impl PopEvent {
                     copies: copies.collect::<Result<_, MetaError>>()?,
                 })
             }
-            other => Err(reader.impossible("event", other)),
+            other => Err(reader.invalid("event", other)),
         }
     }
 }

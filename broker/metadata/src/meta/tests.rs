@@ -1,4 +1,4 @@
-//! Tests of the metadata records: round trips, hostile bytes, the bytes themselves.
+//! Tests of the metadata records: round trips, malformed input and the exact encoding.
 
 use super::*;
 use proptest::prelude::*;
@@ -97,7 +97,7 @@ fn pop_change() -> impl Strategy<Value = pop::PopChange> {
 }
 
 fn meta() -> impl Strategy<Value = Meta> {
-    let gone = || (version(), name()).prop_map(|(version, name)| Gone { version, name });
+    let deletion = || (version(), name()).prop_map(|(version, name)| Gone { version, name });
     let level = (any::<i32>(), any::<i64>()).prop_map(|(delay_level, queue_offset)| DelayProgress {
         delay_level,
         queue_offset,
@@ -107,7 +107,7 @@ fn meta() -> impl Strategy<Value = Meta> {
             version,
             config: config.into()
         })),
-        gone().prop_map(Meta::TopicGone),
+        deletion().prop_map(Meta::TopicGone),
         (version(), name(), any::<[i32; 4]>()).prop_map(|(version, topic, [epoch, queue, part, offset])| {
             let part = LogicQueueItem::new(part, "b", queue, offset.into());
             let mapping = QueueMapping {
@@ -125,7 +125,7 @@ fn meta() -> impl Strategy<Value = Meta> {
             version,
             config: config.into()
         })),
-        gone().prop_map(Meta::SubscriptionGroupGone),
+        deletion().prop_map(Meta::SubscriptionGroupGone),
         (version(), name(), name(), any::<i32>()).prop_map(|(version, consumer_group, topic, bits)| {
             Meta::GroupForbidden(GroupForbidden {
                 version,
@@ -167,7 +167,7 @@ proptest! {
     }
 
     #[test]
-    fn a_record_that_is_cut_short_is_an_error(meta in meta(), cut in any::<prop::sample::Index>()) {
+    fn a_truncated_record_is_an_error(meta in meta(), cut in any::<prop::sample::Index>()) {
         let (kind, payload) = encoded(&meta);
         let shorter = &payload[..cut.index(payload.len())];
         prop_assert!(Meta::decode(kind, shorter).is_err());
@@ -181,7 +181,7 @@ proptest! {
     }
 
     #[test]
-    fn a_record_with_changed_bytes_does_no_harm(
+    fn a_corrupt_record_does_not_panic(
         meta in meta(),
         changes in proptest::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 1..4),
     ) {
@@ -195,7 +195,7 @@ proptest! {
 }
 
 #[test]
-fn the_bytes_of_consumer_offsets_are_these() {
+fn the_encoding_of_consumer_offsets_is_stable() {
     let offset = |queue_id, queue_offset, state| OffsetChange {
         queue_id: QueueId::from_wire(queue_id).unwrap(),
         queue_offset,
@@ -224,7 +224,7 @@ fn the_bytes_of_consumer_offsets_are_these() {
 }
 
 #[test]
-fn what_a_newer_version_wrote_is_named_as_such() {
+fn unknown_kinds_and_formats_are_reported() {
     assert_eq!(Meta::decode(99, &[1]), Err(MetaError::UnknownKind { kind: 99 }));
     assert_eq!(
         Meta::decode(6, &[2]),
@@ -245,17 +245,20 @@ fn tools_read_the_progress_of_deliveries_as_it_is_written() {
 }
 
 #[test]
-fn a_count_beyond_the_payload_is_refused_before_memory_is_taken() {
+fn a_count_beyond_the_payload_is_rejected_before_allocating() {
     let payload = [1, 255, 255, 255, 255];
     assert!(matches!(
         Meta::decode(6, &payload),
-        Err(MetaError::Short { field: "groups", .. })
+        Err(MetaError::Truncated { field: "groups", .. })
     ));
 }
 
 #[test]
-fn bytes_behind_the_end_are_refused() {
+fn trailing_bytes_are_rejected() {
     let (kind, mut payload) = encoded(&Meta::DelayProgress(Vec::new()));
     payload.push(0);
-    assert_eq!(Meta::decode(kind, &payload), Err(MetaError::Long { kind, left: 1 }));
+    assert_eq!(
+        Meta::decode(kind, &payload),
+        Err(MetaError::TrailingBytes { kind, left: 1 })
+    );
 }

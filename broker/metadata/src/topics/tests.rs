@@ -1,4 +1,4 @@
-//! Tests of the topics: how they come, change and go.
+//! Tests of creating, updating and deleting topics.
 
 use super::*;
 
@@ -41,10 +41,10 @@ fn wanted(topic: &str, queues: i32, edits: &str) -> TopicConfig {
     }
 }
 
-fn made(needed: Needed) -> TopicChange {
+fn created(needed: Needed) -> TopicChange {
     match needed {
         Needed::Made(change) => change,
-        Needed::There(config) => panic!("{} was there already", config.topic_name),
+        Needed::There(config) => panic!("{} already existed", config.topic_name),
     }
 }
 
@@ -87,13 +87,17 @@ fn predefined_topics_follow_the_configuration() {
     assert!(topics.get("TBW102").is_none() && topics.get("rmq_sys_wheel_timer").is_none());
     assert_eq!(topics.get("DefaultCluster").unwrap().perm, 1);
     assert!(topics.is_system("traces"));
-    assert_eq!(topics.version().counter, 0, "predefined topics are no changes");
+    assert_eq!(
+        topics.version().counter,
+        0,
+        "predefined topics do not advance the version"
+    );
 }
 
 #[test]
-fn a_send_makes_its_topic_from_the_template() {
+fn a_send_creates_its_topic_from_the_template() {
     let mut topics = topics();
-    let change = made(topics.for_send(send("T"), NOW + 1).unwrap());
+    let change = created(topics.for_send(send("T"), NOW + 1).unwrap());
     let config = &change.config;
     assert_eq!(
         (config.read_queue_nums, config.write_queue_nums, config.perm),
@@ -110,7 +114,7 @@ fn a_send_makes_its_topic_from_the_template() {
     let again = topics.for_send(send("T"), NOW + 2).unwrap();
     assert_eq!((again.change(), again.config()), (None, config));
     assert_eq!(topics.version(), change.version);
-    let many = made(
+    let many = created(
         topics
             .for_send(
                 SendHint {
@@ -121,8 +125,8 @@ fn a_send_makes_its_topic_from_the_template() {
             )
             .unwrap(),
     );
-    assert_eq!(many.config.write_queue_nums, 8, "not more than the template has");
-    let none = made(
+    assert_eq!(many.config.write_queue_nums, 8, "limited by the template");
+    let none = created(
         topics
             .for_send(
                 SendHint {
@@ -133,14 +137,11 @@ fn a_send_makes_its_topic_from_the_template() {
             )
             .unwrap(),
     );
-    assert_eq!(
-        none.config.write_queue_nums, 1,
-        "a topic without queues would be of no use"
-    );
+    assert_eq!(none.config.write_queue_nums, 1, "a topic has at least one queue");
 }
 
 #[test]
-fn without_a_template_a_send_makes_no_topic() {
+fn without_a_template_a_send_creates_no_topic() {
     let mut topics = Topics::new(
         TopicSettings {
             auto_create: false,
@@ -162,8 +163,8 @@ fn without_a_template_a_send_makes_no_topic() {
     };
     assert!(refused(&mut topics, "TBW102"));
     assert!(refused(&mut topics, "nonsense"));
-    assert!(refused(&mut topics, "BenchmarkTest"), "it does not let others inherit");
-    // A store that once ran with autoCreateTopicEnable has the template still.
+    assert!(refused(&mut topics, "BenchmarkTest"), "it lacks the inherit permission");
+    // A store that once ran with autoCreateTopicEnable still has the template.
     topics.apply(TopicChange {
         version: topics.version(),
         config: config("TBW102".into(), 8, 7).into(),
@@ -183,7 +184,7 @@ fn without_a_template_a_send_makes_no_topic() {
 }
 
 #[test]
-fn a_send_to_a_retry_topic_makes_it_without_a_template() {
+fn a_send_creates_a_retry_topic_without_a_template() {
     let mut topics = Topics::new(
         TopicSettings {
             auto_create: false,
@@ -191,7 +192,7 @@ fn a_send_to_a_retry_topic_makes_it_without_a_template() {
         },
         NOW,
     );
-    let change = made(topics.for_send(send("%RETRY%g"), NOW).unwrap());
+    let change = created(topics.for_send(send("%RETRY%g"), NOW).unwrap());
     assert_eq!(
         (
             change.config.write_queue_nums,
@@ -205,13 +206,13 @@ fn a_send_to_a_retry_topic_makes_it_without_a_template() {
         ..send("%RETRY%h")
     };
     assert_eq!(
-        made(topics.for_send(unit, NOW).unwrap()).config.topic_sys_flag,
+        created(topics.for_send(unit, NOW).unwrap()).config.topic_sys_flag,
         topic_flag::UNIT_SUB
     );
 }
 
 #[test]
-fn a_bad_name_makes_no_topic() {
+fn an_invalid_name_creates_no_topic() {
     let mut topics = topics();
     for name in ["", "a b", "ä", &"x".repeat(128)] {
         assert!(
@@ -227,7 +228,7 @@ fn a_bad_name_makes_no_topic() {
 }
 
 #[test]
-fn a_groups_topic_is_made_once_and_becomes_an_order_topic_for_good() {
+fn a_retry_topic_is_created_once_and_stays_ordered() {
     let mut topics = topics();
     let retry = GroupTopic {
         topic: "%RETRY%g",
@@ -236,7 +237,7 @@ fn a_groups_topic_is_made_once_and_becomes_an_order_topic_for_good() {
         order: false,
         sys_flag: 0,
     };
-    assert_eq!(made(topics.for_group(retry, NOW).unwrap()).config.read_queue_nums, 2);
+    assert_eq!(created(topics.for_group(retry, NOW).unwrap()).config.read_queue_nums, 2);
     assert!(
         topics
             .for_group(GroupTopic { queues: 9, ..retry }, NOW)
@@ -244,7 +245,7 @@ fn a_groups_topic_is_made_once_and_becomes_an_order_topic_for_good() {
             .change()
             .is_none()
     );
-    let ordered = made(topics.for_group(GroupTopic { order: true, ..retry }, NOW).unwrap());
+    let ordered = created(topics.for_group(GroupTopic { order: true, ..retry }, NOW).unwrap());
     assert!(ordered.config.order && topics.is_order("%RETRY%g"));
     assert_eq!(ordered.config.read_queue_nums, 2);
     assert!(topics.for_group(retry, NOW).unwrap().change().is_none());
@@ -253,7 +254,7 @@ fn a_groups_topic_is_made_once_and_becomes_an_order_topic_for_good() {
 }
 
 #[test]
-fn an_admin_makes_and_changes_topics_and_the_same_again_is_no_change() {
+fn update_creates_and_changes_topics_and_is_idempotent() {
     let mut topics = topics();
     let first = topics
         .update(wanted("T", 4, "+message.type=FIFO"), NOW)
@@ -270,7 +271,7 @@ fn an_admin_makes_and_changes_topics_and_the_same_again_is_no_change() {
 }
 
 #[test]
-fn what_an_admin_may_not_do_is_refused() {
+fn invalid_updates_are_rejected() {
     let mut topics = topics();
     for bad in [
         wanted("TBW102", 4, ""),
@@ -316,7 +317,7 @@ fn what_an_admin_may_not_do_is_refused() {
 }
 
 #[test]
-fn a_list_of_topics_is_taken_whole_or_not_at_all() {
+fn a_batch_update_is_atomic() {
     let mut topics = topics();
     assert!(
         topics
@@ -341,9 +342,13 @@ fn a_list_of_topics_is_taken_whole_or_not_at_all() {
 fn a_topic_is_deleted_once_and_system_topics_never() {
     let mut topics = topics();
     topics.update(wanted("T", 4, ""), NOW).unwrap();
-    let gone = topics.delete("T", NOW + 5).unwrap().unwrap();
+    let deletion = topics.delete("T", NOW + 5).unwrap().unwrap();
     assert_eq!(
-        (gone.name.as_str(), gone.version.counter, gone.version.timestamp),
+        (
+            deletion.name.as_str(),
+            deletion.version.counter,
+            deletion.version.timestamp
+        ),
         ("T", 2, NOW + 5)
     );
     assert_eq!(topics.delete("T", NOW).unwrap(), None);
@@ -352,7 +357,7 @@ fn a_topic_is_deleted_once_and_system_topics_never() {
 }
 
 #[test]
-fn a_start_finds_the_table_as_it_was() {
+fn replaying_records_restores_the_table() {
     let mut before = topics();
     let mut records = Vec::new();
     records.extend(
@@ -368,8 +373,8 @@ fn a_start_finds_the_table_as_it_was() {
         for record in records {
             match record {
                 Meta::Topic(change) => after.apply(change),
-                Meta::TopicGone(gone) => after.apply_gone(&gone),
-                other => panic!("{other:?} is none of a topic's"),
+                Meta::TopicGone(deletion) => after.apply_gone(&deletion),
+                other => panic!("{other:?} is not a topic record"),
             }
         }
         assert_eq!(
@@ -380,14 +385,14 @@ fn a_start_finds_the_table_as_it_was() {
 }
 
 #[test]
-fn pages_follow_each_other_while_the_version_stays() {
+fn paging_continues_while_the_version_is_unchanged() {
     let topics = topics();
     let version = topics.version();
     let first = topics.page(None, 5, 10);
     assert_eq!(
         (first.topics.len(), first.total),
         (10, 13),
-        "who has no version begins anew"
+        "without a version, paging starts at 0"
     );
     let second = topics.page(Some(version), 10, 10);
     let both: BTreeMap<_, _> = first.topics.into_iter().chain(second.topics).collect();
@@ -397,7 +402,7 @@ fn pages_follow_each_other_while_the_version_stays() {
 }
 
 #[test]
-fn a_broker_that_may_not_write_registers_topics_that_may_not_either() {
+fn the_broker_permission_limits_registered_topics() {
     let topics = topics();
     let perm = |broker_perm| topics.registration(broker_perm).topic_config_table["TBW102"].perm;
     assert_eq!((perm(6), perm(4), perm(2)), (7, 4, 2));
@@ -405,7 +410,7 @@ fn a_broker_that_may_not_write_registers_topics_that_may_not_either() {
 }
 
 #[test]
-fn replicas_get_what_sends_and_pulls_need() {
+fn table_copies_get_queue_counts_and_permissions() {
     let mut topics = topics();
     let change = topics
         .update(
@@ -424,7 +429,7 @@ fn replicas_get_what_sends_and_pulls_need() {
 }
 
 #[test]
-fn the_file_is_apaches_and_apaches_file_is_read() {
+fn export_and_import_use_apaches_format() {
     let mut topics = topics();
     topics.update(wanted("T", 4, "+message.type=FIFO"), NOW).unwrap();
     let text = topics.export().text();
@@ -435,11 +440,11 @@ fn the_file_is_apaches_and_apaches_file_is_read() {
     assert_eq!(
         other.import(&text, NOW).unwrap().len(),
         1,
-        "the predefined ones are there already"
+        "the predefined topics already exist"
     );
     assert_eq!(other.get("T"), topics.get("T"));
 
-    // As a 4.9 broker writes it: fewer fields, and a filter type that has no meaning any more.
+    // The format of a 4.9 broker: fewer fields, and an obsolete filter type.
     let apache = r#"{
         "dataVersion":{"counter":7,"timestamp":1700000000001},
         "topicConfigTable":{
@@ -454,7 +459,7 @@ fn the_file_is_apaches_and_apaches_file_is_read() {
 }
 
 #[test]
-fn a_broken_file_is_refused_whole() {
+fn an_invalid_file_imports_nothing() {
     let mut topics = topics();
     for text in [
         "{",

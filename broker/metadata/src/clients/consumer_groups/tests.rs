@@ -1,4 +1,4 @@
-//! Tests of the consumer groups: who comes and goes, who hears of it, what the tables get.
+//! Tests of consumer groups: membership, notifications and table updates.
 
 use super::*;
 use crate::copies::TableCopies;
@@ -7,7 +7,7 @@ use protocol::language::Language;
 use protocol::model::java_hash;
 use protocol::version::Version;
 
-/// A group table with one group and the replica that follows it.
+/// The group table, and a core's copy that receives its updates.
 struct Broker {
     groups: ConsumerGroups<u32>,
     tables: TableCopies,
@@ -97,7 +97,7 @@ fn notice(group: &str, channels: &[u32]) -> Vec<Notice<u32>> {
 }
 
 #[test]
-fn all_members_hear_of_a_new_one_and_of_nothing_else() {
+fn members_are_notified_of_a_join_but_not_of_a_repeated_heartbeat() {
     let mut broker = Broker::new();
     let subscribed = data("g", &[subscription("T", "*", 1)]);
     let first = broker.beat(&client(1, "a"), subscribed.clone());
@@ -110,7 +110,7 @@ fn all_members_hear_of_a_new_one_and_of_nothing_else() {
 }
 
 #[test]
-fn ids_are_sorted_and_each_stands_once() {
+fn client_ids_are_sorted_and_distinct() {
     let mut broker = Broker::new();
     for (channel, id) in [(1, "c"), (2, "a"), (3, "b"), (4, "a")] {
         broker.beat(&client(channel, id), data("g", &[]));
@@ -121,7 +121,7 @@ fn ids_are_sorted_and_each_stands_once() {
 }
 
 #[test]
-fn a_client_that_reconnects_is_no_new_member_and_the_end_of_its_old_connection_no_loss() {
+fn a_reconnect_does_not_change_the_membership() {
     let mut broker = Broker::new();
     broker.beat(&client(1, "a"), data("g", &[]));
     broker.beat(&client(2, "b"), data("g", &[]));
@@ -130,7 +130,7 @@ fn a_client_that_reconnects_is_no_new_member_and_the_end_of_its_old_connection_n
     assert_eq!(
         broker.groups.client("g", "a").unwrap().channel,
         3,
-        "it is reached by the newer one"
+        "the newer connection is used"
     );
     assert!(broker.close(1).is_empty());
     assert_eq!(broker.groups.client_ids("g").unwrap(), ["a", "b"]);
@@ -139,7 +139,7 @@ fn a_client_that_reconnects_is_no_new_member_and_the_end_of_its_old_connection_n
 }
 
 #[test]
-fn members_that_leave_by_unregistering_or_closing_are_missed_by_the_others() {
+fn unregistering_or_disconnecting_notifies_the_remaining_members() {
     let mut broker = Broker::new();
     for (channel, id) in [(1, "a"), (2, "b"), (3, "c")] {
         broker.beat(&client(channel, id), data("g", &[subscription("T", "*", 1)]));
@@ -148,12 +148,12 @@ fn members_that_leave_by_unregistering_or_closing_are_missed_by_the_others() {
     assert!(broker.unregister("g", 2).is_empty() && broker.unregister("nobody", 1).is_empty());
     assert_eq!(broker.close(1), notice("g", &[3]));
     assert!(broker.tables.subscriptions("g").is_some());
-    assert!(broker.close(3).is_empty(), "nobody is left to hear of it");
+    assert!(broker.close(3).is_empty(), "no member is left to notify");
     assert!(broker.tables.subscriptions("g").is_none() && broker.groups.is_empty());
 }
 
 #[test]
-fn a_heartbeat_that_was_overtaken_by_the_end_of_its_connection_makes_no_member() {
+fn a_heartbeat_from_a_closed_connection_adds_no_member() {
     let mut broker = Broker::new();
     broker.beat(&client(1, "a"), data("g", &[]));
     broker.close(2);
@@ -162,12 +162,12 @@ fn a_heartbeat_that_was_overtaken_by_the_end_of_its_connection_makes_no_member()
     assert_eq!(broker.groups.client_ids("g").unwrap(), ["a"]);
     assert!(
         broker.beat(&client(3, "b"), data("g", &[])).changed,
-        "it comes by another connection"
+        "the client joins on another connection"
     );
 }
 
 #[test]
-fn the_end_of_a_connection_takes_its_client_out_of_all_its_groups() {
+fn closing_a_connection_removes_its_client_from_all_groups() {
     let mut broker = Broker::new();
     broker.beat(&client(1, "a"), data("g", &[]));
     broker.beat(&client(1, "a"), data("h", &[]));
@@ -177,7 +177,7 @@ fn the_end_of_a_connection_takes_its_client_out_of_all_its_groups() {
 }
 
 #[test]
-fn silent_members_expire_and_the_others_hear_of_it() {
+fn members_without_heartbeats_expire_and_the_others_are_notified() {
     let mut broker = Broker::new();
     broker.beat(&client(1, "a"), data("g", &[]));
     broker.beat(&client(2, "b"), data("g", &[]));
@@ -187,20 +187,20 @@ fn silent_members_expire_and_the_others_hear_of_it() {
     let limit = Duration::from_secs(120);
     assert!(
         broker.groups.expire(broker.now, limit).1.is_empty(),
-        "at 120 s it is still there"
+        "the member has not expired at 120 s"
     );
     broker.pass(1);
     let (changes, expired) = broker.groups.expire(broker.now, limit);
     assert_eq!(expired, [client(1, "a")]);
     assert_eq!(broker.apply(changes), notice("g", &[2]));
-    assert!(broker.close(1).is_empty(), "it is gone already");
+    assert!(broker.close(1).is_empty(), "the member was already removed");
     broker.pass(200);
     let (changes, expired) = broker.groups.expire(broker.now, limit);
     assert_eq!((expired.len(), changes.updates.len(), broker.groups.len()), (1, 1, 0));
 }
 
 #[test]
-fn nobody_is_told_in_broadcasting_groups_or_where_it_is_switched_off() {
+fn no_notification_is_sent_when_broadcasting_or_disabled() {
     let mut broker = Broker::new();
     let broadcast = ConsumerData {
         message_model: MessageModel::Broadcasting,
@@ -224,7 +224,7 @@ fn nobody_is_told_in_broadcasting_groups_or_where_it_is_switched_off() {
 }
 
 #[test]
-fn a_change_of_topics_is_told_and_a_newer_expression_only_replicated() {
+fn a_topic_change_notifies_members_but_a_new_expression_only_updates_the_tables() {
     let mut broker = Broker::new();
     let member = client(1, "a");
     broker.beat(&member, data("g", &[subscription("T", "A", 1)]));
@@ -251,7 +251,7 @@ fn a_change_of_topics_is_told_and_a_newer_expression_only_replicated() {
 }
 
 #[test]
-fn replicas_get_all_kinds_of_subscriptions() {
+fn table_copies_get_all_kinds_of_subscriptions() {
     let mut broker = Broker::new();
     let sql = SubscriptionData {
         expression_type: SQL92.into(),
@@ -281,7 +281,7 @@ fn replicas_get_all_kinds_of_subscriptions() {
     assert!(filter("Sql").unwrap().reads_properties());
     assert!(
         matches!(filter("Wrong"), Err(filter::Error::Sql(_))),
-        "pulls are told why"
+        "the error is kept for pulls to report"
     );
     let passes = |topic: &str, tag| filter(topic).unwrap().wants_tag(i64::from(java_hash(tag)));
     assert!(passes("Unhashed", "B") && !passes("Unhashed", "C"));
@@ -290,7 +290,7 @@ fn replicas_get_all_kinds_of_subscriptions() {
 }
 
 #[test]
-fn a_change_of_the_message_model_reaches_the_replicas() {
+fn a_change_of_the_message_model_reaches_the_table_copies() {
     let mut broker = Broker::new();
     let member = client(1, "a");
     broker.beat(&member, data("g", &[]));
@@ -306,7 +306,7 @@ fn a_change_of_the_message_model_reaches_the_replicas() {
 }
 
 #[test]
-fn version_one_is_always_asked_for_its_subscriptions() {
+fn version_one_must_always_send_its_subscriptions() {
     let mut broker = Broker::new();
     for _ in 0..2 {
         assert!(broker.beat(&client(1, "a"), data("g", &[])).subscription_changed);
@@ -314,7 +314,7 @@ fn version_one_is_always_asked_for_its_subscriptions() {
 }
 
 #[test]
-fn version_two_may_leave_subscriptions_out_while_the_fingerprint_stays() {
+fn version_two_may_omit_subscriptions_while_the_fingerprint_is_unchanged() {
     let mut broker = Broker::new();
     let member = client(1, "a");
     let full = |fingerprint, expression| Beat {
@@ -331,25 +331,25 @@ fn version_two_may_leave_subscriptions_out_while_the_fingerprint_stays() {
     };
     assert!(
         !broker.send(full(5, "A")).subscription_changed,
-        "the first one of a group has all there is"
+        "a group's first heartbeat is complete"
     );
     assert!(!broker.send(short(5)).subscription_changed);
     assert_eq!(
         broker.groups.subscription("g", "T").unwrap().sub_string,
         "A",
-        "what was left out stays"
+        "omitted subscriptions are kept"
     );
     assert!(broker.send(short(6)).subscription_changed);
     assert!(
         broker.send(full(7, "B")).subscription_changed,
-        "as Apache's: the fingerprint is new"
+        "a new fingerprint requests the subscriptions, as in Apache's broker"
     );
     assert!(!broker.send(short(7)).subscription_changed);
     assert_eq!(broker.groups.subscription("g", "T").unwrap().sub_string, "B");
 }
 
 #[test]
-fn a_broker_that_has_forgotten_a_group_asks_for_its_subscriptions() {
+fn the_broker_requests_the_subscriptions_of_an_unknown_group() {
     let mut broker = Broker::new();
     let member = client(1, "a");
     let short = || Beat {
@@ -360,7 +360,7 @@ fn a_broker_that_has_forgotten_a_group_asks_for_its_subscriptions() {
         notify: true,
     };
     assert!(broker.send(short()).subscription_changed);
-    assert!(broker.send(short()).subscription_changed, "until they have come");
+    assert!(broker.send(short()).subscription_changed, "requested until they arrive");
     broker.send(Beat {
         without_sub: false,
         ..short()
@@ -380,7 +380,7 @@ fn a_connection_that_changes_its_id_counts_as_the_newer_one() {
 }
 
 #[test]
-fn admins_see_the_group_as_its_members_have_it() {
+fn the_connection_list_shows_the_settings_from_the_heartbeat() {
     let mut broker = Broker::new();
     let mine = ConsumerData {
         consume_type: ConsumeType::Actively,
@@ -407,13 +407,13 @@ fn admins_see_the_group_as_its_members_have_it() {
     assert!(broker.groups.connection("nobody").is_none());
 }
 
-/// A reference that keeps nothing but (group, channel) -> id.
+/// Compares the table with a model that stores only (group, channel) -> ID.
 #[test]
 fn after_any_run_of_events_members_and_index_agree_with_a_plain_list() {
     use proptest::prelude::*;
     proptest!(|(events in proptest::collection::vec((0..4u8, 0..3usize, 0..5u32, 0..3usize), 0..60))| {
         let mut broker = Broker::new();
-        // A connection that has ended never comes again: its place is taken by one with another name.
+        // A closed connection is never reused: one with a new ID replaces it.
         let mut names: Vec<u32> = (0..5).collect();
         let mut plain: BTreeMap<(usize, u32), (usize, u64)> = BTreeMap::new();
         let (groups, ids) = (["g", "h", "i"], ["a", "b", "c"]);

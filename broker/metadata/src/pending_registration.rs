@@ -1,0 +1,116 @@
+//! Tracks the changes that have not yet been registered with the name servers.
+
+use runtime::sync::Notify;
+use std::cell::Cell;
+use std::time::Duration;
+
+/// How long a topic change waits for the name servers. Clients time out after 3 s.
+const LIMIT: Duration = Duration::from_secs(1);
+
+/// Counts the changes to register. A registration covers all changes made before it began.
+#[deprecated = "RENAME PendingRegistration"]
+#[derive(Debug, Default)]
+pub struct News {
+    requested: Cell<u64>,
+    registered: Cell<u64>,
+    /// Wakes the registration task.
+    wake: Notify,
+    /// Signals that a registration has finished.
+    finished: Notify,
+    /// Whether a registration task is running.
+    is_running: Cell<bool>,
+}
+
+impl News {
+    /// Requests a registration, because a topic or other registered state has changed.
+    #[deprecated = "RENAME request"]
+    pub fn add(&self) {
+        self.requested.set(self.requested.get() + 1);
+        self.wake.notify_one();
+    }
+
+    /// Waits until a registration is requested.
+    #[deprecated = "RENAME wait_for_request"]
+    pub async fn come(&self) {
+        self.wake.notified().await;
+    }
+
+    /// Starts a registration. Pass the result to [`PendingRegistration::finish`].
+    #[deprecated = "RENAME begin"]
+    pub fn read(&self) -> u64 {
+        self.is_running.set(true);
+        self.requested.get()
+    }
+
+    /// Finishes a registration, whether or not it succeeded. `covered` is the result of [`PendingRegistration::begin`].
+    #[deprecated = "RENAME finish"]
+    pub fn are_told(&self, covered: u64) {
+        self.registered.set(covered);
+        self.finished.notify_waiters();
+    }
+
+    /// Waits up to `LIMIT` until all changes so far are registered. A client that has created a topic requests its
+    /// route next.
+    #[deprecated = "RENAME wait_until_registered"]
+    pub async fn arrive(&self) {
+        let newest = self.requested.get();
+        let registered = async {
+            loop {
+                let finished = self.finished.notified();
+                if self.registered.get() >= newest {
+                    return;
+                }
+                finished.await;
+            }
+        };
+        if self.is_running.get() {
+            let _whichever = runtime::timeout(LIMIT, registered).await;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use runtime::Instant;
+    use std::rc::Rc;
+
+    #[test]
+    fn a_waiter_continues_once_a_registration_covers_its_change() {
+        let simulation = runtime::sim::Simulation::new(1, runtime::sim::Options::default());
+        let node = simulation.node("broker", "10.0.0.1".parse().unwrap());
+        let waited = Rc::new(Cell::new(None));
+        let seen = Rc::clone(&waited);
+        simulation.start(node, move || {
+            let seen = Rc::clone(&seen);
+            async move {
+                let pending = Rc::new(News::default());
+                pending.add();
+                // No registration task is running yet.
+                pending.arrive().await;
+                let older = pending.read();
+                pending.add();
+                let registration = Rc::clone(&pending);
+                runtime::spawn(async move {
+                    runtime::sleep(Duration::from_millis(10)).await;
+                    registration.are_told(older);
+                    let newer = registration.read();
+                    runtime::sleep(Duration::from_millis(10)).await;
+                    registration.are_told(newer);
+                });
+                let start = Instant::now();
+                pending.arrive().await;
+                let both = start.elapsed();
+                pending.add();
+                pending.arrive().await;
+                seen.set(Some((both, start.elapsed() - both)));
+            }
+        });
+        simulation
+            .run_until(|| waited.get().is_some(), Duration::from_secs(5))
+            .unwrap();
+        let (both, timed_out) = waited.get().unwrap();
+        assert!(both >= Duration::from_millis(20) && both < LIMIT, "{both:?}");
+        assert!(timed_out >= LIMIT, "{timed_out:?}");
+    }
+}
