@@ -1,8 +1,8 @@
-//! The broker's statistics as a whole, on core 0: totals, rates over 10, 60 and 600 seconds, latencies, days.
+//! Broker-wide statistics, on core 0: totals, rates over 10, 60 and 600 seconds, latencies and daily counts.
 //!
-//! Keys and texts are those of RocketMQ's `StoreStatsService` and `BrokerStats`, as mqadmin's `clusterList` and
-//! `brokerStatus` read them. Rates are "10 s 60 s 600 s", blank-separated; before there are that many samples, a rate is taken
-//! over those there are (Apache leaves it empty, which its own tools then read as an error).
+//! Keys and formats are those of RocketMQ's `StoreStatsService` and `BrokerStats`, which mqadmin's `clusterList` and
+//! `brokerStatus` parse. A rate has three space-separated values, for 10, 60 and 600 s. Until a window is full, its
+//! rate is computed from the available samples. (Apache leaves it empty, which its own tools treat as an error.)
 
 use crate::counters::Counters;
 use crate::items::{StatItems, StatName, Windows};
@@ -14,13 +14,13 @@ use runtime::Instant;
 use std::collections::VecDeque;
 use std::time::Duration;
 
-/// Samples that are kept: one a second for the longest rate.
+/// Number of samples kept: one per second for the longest window.
 const SAMPLES_MAX: usize = 601;
-/// How long latencies are gathered before they are shown.
+/// Latencies are reported for the last complete period of this length.
 const LATENCY_PERIOD: Duration = Duration::from_secs(60);
 const DAY_MS: i64 = 24 * 3600 * 1000;
 
-/// What the broker has counted.
+/// The statistics of all cores combined.
 #[derive(Debug)]
 pub struct BrokerStats {
     cluster: String,
@@ -33,36 +33,36 @@ pub struct BrokerStats {
     latency_shown: Option<Latencies>,
     stages_now: Stages,
     stages_shown: Option<Stages>,
-    /// What sends have waited for since the start.
+    /// Send latencies by stage, since startup.
     pub stages: Stages,
     latency_since: Option<Instant>,
     days: Days,
     items: StatItems,
-    /// By topic and group, since the start.
+    /// Counters by topic and group, since startup.
     pub counters: Counters,
 }
 
-/// Sums since the start.
+/// Totals since startup.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Totals {
-    /// Messages taken.
+    /// Messages accepted.
     pub puts: u64,
-    /// Bytes of their records.
+    /// Total size of their records.
     pub put_bytes: u64,
     /// Messages that could not be stored.
     pub puts_failed: u64,
-    /// Pulls that found something.
+    /// Pulls that returned messages.
     pub gets_found: u64,
-    /// Pulls that did not.
+    /// Pulls that returned no messages.
     pub gets_missed: u64,
-    /// Messages given to pulls.
-    pub messages_got: u64,
+    /// Messages returned by pulls.
+    pub messages_read: u64,
 }
 
-/// Messages put and got, without those of system topics: in all, and as of the last two midnights.
+/// Messages sent and consumed, excluding system topics: the current totals and those at the last two midnights.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Days {
-    /// Number of the day that it is, since 1970 in the broker's time zone.
+    /// The current day, counted from the Unix epoch in the broker's time zone.
     day: Option<i64>,
     utc_offset_ms: i64,
     put: Day,
@@ -77,8 +77,8 @@ struct Day {
 }
 
 impl BrokerStats {
-    /// Statistics of a broker that starts at `boot_ms` (milliseconds since 1970). Days begin at midnight of a clock that is
-    /// `utc_offset_ms` ahead of UTC.
+    /// Creates the statistics of a broker started at `boot_ms` (milliseconds since the Unix epoch). Days begin at
+    /// midnight in the time zone `utc_offset_ms` ahead of UTC.
     #[must_use]
     pub fn new(cluster: &str, boot_ms: i64, utc_offset_ms: i64) -> BrokerStats {
         BrokerStats {
@@ -103,7 +103,7 @@ impl BrokerStats {
         }
     }
 
-    /// Adds what came together on one core.
+    /// Adds one core's counts.
     pub fn add(&mut self, delta: &StatsDelta, now: Instant) {
         let totals = &mut self.totals;
         totals.puts += delta.puts;
@@ -111,7 +111,7 @@ impl BrokerStats {
         totals.puts_failed += delta.puts_failed;
         totals.gets_found += delta.gets_found;
         totals.gets_missed += delta.gets_missed;
-        totals.messages_got += delta.messages_got;
+        totals.messages_read += delta.messages_read;
         self.put_time_max_ms = self.put_time_max_ms.max(delta.put_latency.max_ms());
         self.get_time_max_ms = self.get_time_max_ms.max(delta.get_time_max_ms);
         self.latency_now.merge(&delta.put_latency);
@@ -142,7 +142,7 @@ impl BrokerStats {
                 got_by_users += got_of_topic;
             }
         }
-        // These count messages only, not times (as Apache's do).
+        // As in Apache's broker, these items count messages only, not calls.
         for (name, sum) in [
             (StatName::BROKER_PUT_NUMS, put),
             (StatName::BROKER_GET_NUMS, got),
@@ -158,8 +158,7 @@ impl BrokerStats {
         }
     }
 
-    /// Takes the samples that are due. To be called each second, or while nothing is counted now and then, after what the cores
-    /// have counted was added.
+    /// Takes the samples that are due. Call it after adding the cores' counts: every second, or less often while idle.
     pub fn sample(&mut self, now: Instant, wall_ms: i64) {
         self.samples.push_back((now, self.totals));
         if self.samples.len() > SAMPLES_MAX {
@@ -171,30 +170,29 @@ impl BrokerStats {
             self.stages_shown = Some(std::mem::take(&mut self.stages_now));
             self.latency_since = Some(now);
         }
-        self.days.turn(wall_ms);
+        self.days.roll_over(wall_ms);
         self.items.sample(now);
     }
 
-    /// Sums since the start.
     #[must_use]
     pub fn totals(&self) -> Totals {
         self.totals
     }
 
-    /// What came for an item; `None` if nothing ever did.
+    /// Returns an item's minute, hour and day windows, or `None` if the item does not exist.
     #[must_use]
     pub fn windows(&self, name: StatName, key: &str) -> Option<Windows> {
         self.items.windows(name, key)
     }
 
-    /// Messages put into a topic a second, over the last minute.
+    /// Messages per second sent to a topic, over the last minute.
     #[must_use]
     pub fn topic_put_tps(&self, topic: &str) -> f64 {
         self.windows(StatName::TOPIC_PUT_NUMS, topic)
             .map_or(0.0, |windows| windows.minute.tps)
     }
 
-    /// Messages that a group got from a topic a second, over the last minute.
+    /// Messages per second that a group read from a topic, over the last minute.
     #[must_use]
     pub fn group_get_tps(&self, consumer_group: &str, topic: &str) -> f64 {
         let key = [topic, "@", consumer_group].concat();
@@ -202,19 +200,19 @@ impl BrokerStats {
             .map_or(0.0, |windows| windows.minute.tps)
     }
 
-    /// A topic is gone.
+    /// Removes the statistics of a deleted topic.
     pub fn forget_topic(&mut self, topic: &str) {
         self.items.forget_topic(topic);
         self.counters.forget_topic(topic);
     }
 
-    /// A consumer group is gone.
+    /// Removes the statistics of a deleted consumer group.
     pub fn forget_group(&mut self, consumer_group: &str) {
         self.items.forget_group(consumer_group);
         self.counters.forget_group(consumer_group);
     }
 
-    /// The keys of runtime info that come from here, with their values.
+    /// Returns the statistics entries of the broker's runtime info.
     #[must_use]
     pub fn runtime_info(&self, wall_ms: i64) -> Vec<(&'static str, String)> {
         let totals = &self.totals;
@@ -229,7 +227,7 @@ impl BrokerStats {
         let days = &self.days;
         vec![
             ("bootTimestamp", self.boot_ms.to_string()),
-            ("runtime", age(wall_ms.saturating_sub(self.boot_ms))),
+            ("runtime", uptime(wall_ms.saturating_sub(self.boot_ms))),
             ("putMessageTimesTotal", totals.puts.to_string()),
             ("putMessageFailedTimes", totals.puts_failed.to_string()),
             ("putMessageSizeTotal", totals.put_bytes.to_string()),
@@ -241,7 +239,7 @@ impl BrokerStats {
             ("getFoundTps", self.rates(found)),
             ("getMissTps", self.rates(missed)),
             ("getTotalTps", self.rates(|totals| found(totals) + missed(totals))),
-            ("getTransferredTps", self.rates(|totals| totals.messages_got)),
+            ("getTransferredTps", self.rates(|totals| totals.messages_read)),
             ("putLatency99", format!("{:.2}", latency.percentile_ms(0.99))),
             ("putLatency999", format!("{:.2}", latency.percentile_ms(0.999))),
             ("putWaits99", waits.collect::<Vec<_>>().join(" ")),
@@ -259,7 +257,7 @@ impl BrokerStats {
         format!("{ten:?} {sixty:?} {six_hundred:?}")
     }
 
-    /// The rate since the newest sample that is so old, or since the oldest there is.
+    /// Returns the rate since the newest sample that is at least `span` old, or else since the oldest sample.
     fn rate(&self, span: Duration, of: impl Fn(&Totals) -> u64) -> f64 {
         let Some((to, last)) = self.samples.back() else {
             return 0.0;
@@ -278,27 +276,27 @@ impl BrokerStats {
 }
 
 impl Days {
-    fn turn(&mut self, wall_ms: i64) {
+    fn roll_over(&mut self, wall_ms: i64) {
         let today = wall_ms.saturating_add(self.utc_offset_ms).div_euclid(DAY_MS);
-        // A clock set back does not turn the day again.
+        // If the clock is set back, the day must not roll over twice.
         if self.day.is_some_and(|day| day < today) {
-            self.put.turn();
-            self.got.turn();
+            self.put.roll_over();
+            self.got.roll_over();
         }
         self.day = Some(self.day.map_or(today, |day| day.max(today)));
     }
 }
 
 impl Day {
-    fn turn(&mut self) {
+    fn roll_over(&mut self) {
         self.yesterday_morning = self.today_morning;
         self.today_morning = self.now;
     }
 }
 
-/// How long something has run, as Apache's broker writes it.
-fn age(age_ms: i64) -> String {
-    let seconds = age_ms.max(0) / 1000;
+/// Formats an uptime as Apache's broker does.
+fn uptime(uptime_ms: i64) -> String {
+    let seconds = uptime_ms.max(0) / 1000;
     let (days, hours, minutes) = (seconds / 86_400, seconds / 3600 % 24, seconds / 60 % 60);
     format!(
         "[ {days} days, {hours} hours, {minutes} minutes, {} seconds ]",
@@ -322,7 +320,7 @@ mod tests {
         all.into_iter().find(|(other, _value)| *other == key).unwrap().1
     }
 
-    /// Puts 5 messages of 100 bytes a second and gets 2 in one pull, with another pull that finds nothing.
+    /// Simulates, per second, 5 sends of 100 bytes, a pull of 2 messages, an empty pull and a send to a system topic.
     fn run(stats: &mut BrokerStats, start: Instant, seconds: std::ops::Range<u64>) {
         let core = CoreStats::default();
         for at in seconds {
@@ -355,7 +353,7 @@ mod tests {
     }
 
     #[test]
-    fn rates_look_back_by_time_whatever_the_pace_of_the_samples() {
+    fn rate_windows_are_independent_of_the_sampling_interval() {
         let start = Instant::now();
         let mut stats = BrokerStats::new("C", NOON, 0);
         run(&mut stats, start, 0..60);
@@ -372,7 +370,7 @@ mod tests {
     }
 
     #[test]
-    fn rates_of_a_young_broker_are_numbers_too() {
+    fn rates_are_reported_before_their_windows_are_full() {
         let start = Instant::now();
         let mut stats = BrokerStats::new("C", NOON, 0);
         assert_eq!(info(&stats, "putTps"), "0.0 0.0 0.0");
@@ -381,7 +379,7 @@ mod tests {
     }
 
     #[test]
-    fn totals_sizes_and_age_are_told() {
+    fn totals_sizes_and_uptime_are_reported() {
         let mut stats = BrokerStats::new("C", NOON - 93_784_000, 0);
         assert_eq!(info(&stats, "putMessageAverageSize"), "0.0");
         run(&mut stats, Instant::now(), 0..2);
@@ -406,7 +404,7 @@ mod tests {
     }
 
     #[test]
-    fn days_turn_at_local_midnight_and_leave_out_system_topics() {
+    fn daily_counts_roll_over_at_local_midnight_and_exclude_system_topics() {
         let start = Instant::now();
         let one_hour = 3_600_000;
         let mut stats = BrokerStats::new("C", NOON, one_hour);
@@ -428,7 +426,7 @@ mod tests {
         assert_eq!(
             info(&stats, "msgPutTotalYesterdayMorning"),
             "0",
-            "a clock set back does not turn the day twice"
+            "setting the clock back does not roll the day over twice"
         );
         stats.sample(second(start, 5), midnight + DAY_MS);
         assert_eq!(info(&stats, "msgPutTotalYesterdayMorning"), "5");

@@ -1,5 +1,4 @@
-//! What has gone in and out since the start, by topic and consumer group: the counters of `/metrics`. On core 0, which adds up what the cores
-//! have counted.
+//! The cumulative counters of `/metrics`, by topic and consumer group. Core 0 sums them from the counts of all cores.
 
 use crate::histogram::Histogram;
 use crate::{StatName, StatsDelta, TopicDelta};
@@ -7,60 +6,57 @@ use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::sync::Arc;
 
-/// Upper bounds of record sizes in bytes, as RocketMQ shows them.
+/// Bucket upper bounds for record sizes, in bytes. They match RocketMQ's.
 pub const SIZE_BOUNDS: [u64; 6] = [1_024, 4_096, 524_288, 1_048_576, 2_097_152, 4_194_304];
-/// Upper bounds in seconds of the time from a half message to its commit, as RocketMQ shows them.
+/// Bucket upper bounds for the time from a half message to its commit, in seconds. They match RocketMQ's.
 pub const COMMIT_BOUNDS_S: [u64; 6] = [5, 60, 600, 3_600, 43_200, 86_400];
-/// Topics, and groups of one topic, that are told apart; what comes beyond them is counted together.
+/// Maximum number of topics, and of groups per topic, with separate counters. The rest share one entry.
 const NAMES_MAX: usize = 100_000;
 
-/// What has happened in one topic.
+/// The counters of one topic.
 #[derive(Clone, Debug, Default)]
 pub struct TopicCounters {
-    /// Sizes of the records that came: how many, and their bytes.
+    /// Sizes of the stored records, including their count and total bytes.
     pub sizes: Histogram<6>,
     /// By consumer group.
     pub groups: BTreeMap<Arc<str>, GroupCounters>,
-    /// Transactions.
     pub transactions: Transactions,
 }
 
-/// What a consumer group had of a topic.
+/// The counters of one consumer group in one topic.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct GroupCounters {
-    /// Messages given to it.
+    /// Messages delivered to the group.
     pub messages: u64,
-    /// Their bytes.
+    /// Total size of those messages.
     pub bytes: u64,
-    /// Messages that it gave up.
+    /// Messages moved to the dead letter queue.
     pub dead_letters: u64,
 }
 
-/// How transactions have ended.
+/// Transaction outcomes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Transactions {
-    /// Committed, by the seconds that their producer took.
+    /// Committed transactions, by seconds until the commit.
     pub committed: Histogram<6>,
-    /// Rolled back.
     pub rolled_back: u64,
 }
 
 impl Transactions {
-    /// Adds others.
     pub fn merge(&mut self, other: &Transactions) {
         self.committed.merge(&other.committed);
         self.rolled_back += other.rolled_back;
     }
 }
 
-/// Every topic.
+/// The counters of all topics.
 #[derive(Debug, Default)]
 pub struct Counters {
     topics: BTreeMap<Arc<str>, TopicCounters>,
 }
 
 impl Counters {
-    /// Adds what came together on one core.
+    /// Adds one core's counts.
     pub fn add(&mut self, delta: &StatsDelta) {
         for (topic, more) in &delta.topics {
             self.topic(topic).add(more);
@@ -72,25 +68,26 @@ impl Counters {
         }
     }
 
-    /// Beyond the bound, the counters without a name.
+    /// Returns a topic's counters. Beyond [`NAMES_MAX`], new topics share the entry with the empty name.
     fn topic(&mut self, topic: &str) -> &mut TopicCounters {
         let is_room = self.topics.len() < NAMES_MAX || self.topics.contains_key(topic);
         entry(&mut self.topics, if is_room { topic } else { "" })
     }
 
-    /// A topic is gone.
+    /// Removes the counters of a deleted topic.
     pub fn forget_topic(&mut self, topic: &str) {
         self.topics.remove(topic);
     }
 
-    /// A consumer group is gone.
+    /// Removes the counters of a deleted consumer group.
     pub fn forget_group(&mut self, consumer_group: &str) {
         for topic in self.topics.values_mut() {
             topic.groups.remove(consumer_group);
         }
     }
 
-    /// Some topics in order, from behind `last` on: a copy of all of them at once would hold up the core.
+    /// Returns up to `count` topics after `last`, sorted by name. Copying all topics at once would block the core.
+    #[deprecated = "RENAME page_after"]
     #[must_use]
     pub fn behind(&self, last: Option<&Arc<str>>, count: usize) -> Vec<(Arc<str>, TopicCounters)> {
         let from = last.map_or(Bound::Unbounded, |last| Bound::Excluded(Arc::clone(last)));
@@ -122,7 +119,7 @@ fn entry<'a, T: Default>(map: &'a mut BTreeMap<Arc<str>, T>, name: &str) -> &'a 
     if !map.contains_key(name) {
         map.insert(name.into(), T::default());
     }
-    map.get_mut(name).expect("it was put there if it was missing")
+    map.get_mut(name).expect("a missing entry was just inserted")
 }
 
 #[cfg(test)]
@@ -131,7 +128,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_cores_have_counted_is_added_up_by_topic_and_group() {
+    fn core_counts_are_summed_by_topic_and_group() {
         let (core, mut counters) = (CoreStats::default(), Counters::default());
         for _round in 0..2 {
             core.put_accepted("t", 100);

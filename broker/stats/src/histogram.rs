@@ -1,9 +1,9 @@
-//! Counts of values by size, with the bounds that a metric is shown with.
+//! A histogram with fixed buckets, as exported in metrics.
 
-/// How many values lay between each two bounds, and their sum.
+/// The number of values in each bucket, and their sum.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Histogram<const N: usize> {
-    /// By the first bound that a value does not exceed.
+    /// Each value is counted under the first bound that it does not exceed.
     counts: [u64; N],
     above: u64,
     sum: u64,
@@ -20,13 +20,13 @@ impl<const N: usize> Default for Histogram<N> {
 }
 
 impl<const N: usize> Histogram<N> {
-    /// Counts a value; the bounds are ascending, and the same each time.
+    /// Records a value. `bounds` must be ascending and the same in every call.
     pub fn record(&mut self, bounds: &[u64; N], value: u64) {
         self.count_at(bounds, value, 1);
         self.add_sum(value);
     }
 
-    /// Counts values of about this size, whose sum is added by itself.
+    /// Adds `times` to the bucket of `value`. The caller adds the sum separately, with [`Histogram::add_sum`].
     pub fn count_at(&mut self, bounds: &[u64; N], value: u64, times: u64) {
         let counts = self.counts.iter_mut().zip(bounds);
         match counts.into_iter().find(|(_count, bound)| value <= **bound) {
@@ -35,12 +35,11 @@ impl<const N: usize> Histogram<N> {
         }
     }
 
-    /// Adds to the sum.
     pub fn add_sum(&mut self, more: u64) {
         self.sum = self.sum.saturating_add(more);
     }
 
-    /// Adds what another one has counted.
+    /// Adds the counts of another histogram with the same bounds.
     pub fn merge(&mut self, other: &Histogram<N>) {
         for (count, more) in self.counts.iter_mut().zip(other.counts) {
             *count += more;
@@ -49,7 +48,7 @@ impl<const N: usize> Histogram<N> {
         self.sum = self.sum.saturating_add(other.sum);
     }
 
-    /// How many values did not exceed each bound.
+    /// Returns the cumulative count for each bound.
     pub fn up_to(&self) -> impl Iterator<Item = u64> {
         self.counts.iter().scan(0, |sum, count| {
             *sum += count;
@@ -57,13 +56,11 @@ impl<const N: usize> Histogram<N> {
         })
     }
 
-    /// How many values there were.
     #[must_use]
     pub fn count(&self) -> u64 {
         self.counts.iter().sum::<u64>() + self.above
     }
 
-    /// What they come to.
     #[must_use]
     pub fn sum(&self) -> u64 {
         self.sum

@@ -1,10 +1,11 @@
-//! Items of statistics by name and key, with what came in the last minute, hour and day: `VIEW_BROKER_STATS_DATA`.
+//! Statistics items by name and key, with windows for the last minute, hour and day (`VIEW_BROKER_STATS_DATA`).
 //!
-//! As RocketMQ's `StatsItem`: sums are sampled each 10 seconds, 10 minutes and hour, and a window is the difference of its
-//! oldest and its newest sample. A window that has not filled yet counts from a sample of zero one interval before the first.
+//! As in RocketMQ's `StatsItem`, sums are sampled every 10 seconds, 10 minutes and hour, and a window is the difference
+//! between its newest and oldest sample. A window that is not yet full starts from a zero sample one interval before
+//! the first.
 //!
-//! Keys: a topic; `topic@group`; for the broker's own items, the cluster. An item that has not changed for a day is dropped,
-//! and beyond [`ITEMS_MAX`] none is made, so the names that peers choose do not fill the memory.
+//! A key is a topic, `topic@group`, or the cluster name for broker-wide items. An item that is unchanged for a day is
+//! removed, and no more than [`ITEMS_MAX`] are created, so that names chosen by clients cannot exhaust memory.
 
 use crate::Amount;
 use crate::latency::as_float;
@@ -13,14 +14,14 @@ use runtime::collections::{HashMap, hash_map};
 use std::collections::VecDeque;
 use std::time::Duration;
 
-/// Most items there are.
+/// Maximum number of items.
 pub const ITEMS_MAX: usize = 100_000;
-/// How long an item is kept that does not change: until its day's window is empty, too.
-const KEPT: Duration = Duration::from_secs(25 * 3600);
+/// How long an unchanged item is kept: until its day window is empty too.
+const IDLE_MAX: Duration = Duration::from_secs(25 * 3600);
 
 macro_rules! stat_names {
     ($($name:ident)*) => {
-        /// Names of items, as RocketMQ's `BrokerStatsManager` has them.
+        /// Item names, as in RocketMQ's `BrokerStatsManager`.
         #[expect(non_camel_case_types, reason = "these are the names on the wire")]
         #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
         pub enum StatName {
@@ -28,13 +29,13 @@ macro_rules! stat_names {
         }
 
         impl StatName {
-            /// From the wire.
+            /// Parses the name used in requests.
             #[must_use]
             pub fn from_name(name: &str) -> Option<StatName> {
                 match name { $(stringify!($name) => Some(StatName::$name),)* _ => None }
             }
 
-            /// As on the wire.
+            /// Returns the name used in requests.
             #[must_use]
             pub fn as_str(self) -> &'static str {
                 match self { $(StatName::$name => stringify!($name),)* }
@@ -53,42 +54,38 @@ stat_names! {
     COMMERCIAL_SEND_SIZE COMMERCIAL_RCV_SIZE COMMERCIAL_PERM_FAILURES
 }
 
-/// What came in a window of time.
+/// An item's values over one time window.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct Window {
-    /// In all.
     pub sum: u64,
-    /// A second.
+    /// The sum per second.
     pub tps: f64,
-    /// A time, on average.
+    /// The average per call.
     pub avgpt: f64,
 }
 
-/// What came in the last minute, hour and day.
+/// An item's values over the last minute, hour and day.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct Windows {
-    /// The last minute.
     pub minute: Window,
-    /// The last hour.
     pub hour: Window,
-    /// The last day.
     pub day: Window,
 }
 
-/// Every item.
+/// All statistics items.
 #[derive(Debug)]
 pub struct StatItems {
     items: HashMap<String, Vec<(StatName, Item)>>,
     count: usize,
     next_samples: Option<[Instant; 3]>,
-    not_kept: u64,
+    dropped: u64,
 }
 
 #[derive(Debug)]
 struct Item {
     total: Amount,
     last_change: Instant,
-    /// Of the minute, the hour and the day.
+    /// The samples of the minute, hour and day windows.
     samples: [VecDeque<Sample>; 3],
 }
 
@@ -96,11 +93,11 @@ struct Item {
 struct Sample {
     at: Instant,
     total: Amount,
-    /// How much earlier than `at` it stands for: one interval, for the zero before the first sample.
+    /// How far the sample is backdated from `at`: one interval for the initial zero sample, otherwise zero.
     earlier: Duration,
 }
 
-/// Interval and number of samples of the minute, the hour and the day.
+/// The sampling interval and sample count of the minute, hour and day windows.
 const SAMPLING: [(Duration, usize); 3] = [
     (Duration::from_secs(10), 7),
     (Duration::from_secs(600), 7),
@@ -113,7 +110,7 @@ impl Default for StatItems {
             items: hash_map(),
             count: 0,
             next_samples: None,
-            not_kept: 0,
+            dropped: 0,
         }
     }
 }
@@ -125,7 +122,7 @@ impl StatItems {
             return;
         }
         if self.count >= ITEMS_MAX && self.find(name, key).is_none() {
-            self.not_kept = self.not_kept.saturating_add(1);
+            self.dropped = self.dropped.saturating_add(1);
             return;
         }
         let of_key = self.items.entry_ref(key).or_default();
@@ -151,7 +148,7 @@ impl StatItems {
         }
     }
 
-    /// Takes the samples that are due, and drops items that have been idle for long. To be called each second or so.
+    /// Takes the samples that are due and removes long-idle items. Call it about once per second.
     pub fn sample(&mut self, now: Instant) {
         let next = self.next_samples.get_or_insert([now; 3]);
         let due = [0, 1, 2].map(|window| next.get(window).is_some_and(|&at| at <= now));
@@ -167,7 +164,7 @@ impl StatItems {
         self.items.retain(|_key, of_key| {
             of_key.retain_mut(|(_name, item)| {
                 item.sample(now, due);
-                now - item.last_change <= KEPT
+                now - item.last_change <= IDLE_MAX
             });
             count += of_key.len();
             !of_key.is_empty()
@@ -175,43 +172,41 @@ impl StatItems {
         self.count = count;
     }
 
-    /// What came; `None` if nothing ever did.
+    /// Returns an item's windows, or `None` if the item does not exist.
     #[must_use]
     pub fn windows(&self, name: StatName, key: &str) -> Option<Windows> {
         let [minute, hour, day] = self.find(name, key)?.samples.each_ref().map(window_of);
         Some(Windows { minute, hour, day })
     }
 
-    /// How much came in all since the item was made.
+    /// Returns an item's total since its creation.
     #[must_use]
     pub fn total(&self, name: StatName, key: &str) -> Amount {
         self.find(name, key).map(|item| item.total).unwrap_or_default()
     }
 
-    /// How many items there are.
     #[must_use]
     pub fn len(&self) -> usize {
         self.count
     }
 
-    /// Whether there is none.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.count == 0
     }
 
-    /// How often something was not counted since there were too many items.
+    /// Returns the number of additions dropped because of [`ITEMS_MAX`].
     #[must_use]
-    pub fn not_kept(&self) -> u64 {
-        self.not_kept
+    pub fn dropped(&self) -> u64 {
+        self.dropped
     }
 
-    /// Drops the items of a topic that is gone.
+    /// Removes the items of a deleted topic.
     pub fn forget_topic(&mut self, topic: &str) {
         self.forget(|key| key.split('@').next() == Some(topic));
     }
 
-    /// Drops the items of a group that is gone.
+    /// Removes the items of a deleted group.
     pub fn forget_group(&mut self, consumer_group: &str) {
         self.forget(|key| {
             key.rsplit_once('@')
@@ -219,10 +214,10 @@ impl StatItems {
         });
     }
 
-    fn forget(&mut self, is_gone: impl Fn(&str) -> bool) {
+    fn forget(&mut self, should_remove: impl Fn(&str) -> bool) {
         let mut count = 0;
         self.items.retain(|key, of_key| {
-            let kept = !is_gone(key);
+            let kept = !should_remove(key);
             count += if kept { of_key.len() } else { 0 };
             kept
         });
@@ -354,19 +349,19 @@ mod tests {
     }
 
     #[test]
-    fn beyond_the_bound_no_item_is_made_and_those_there_go_on() {
+    fn at_the_limit_new_items_are_dropped_and_existing_ones_still_count() {
         let now = Instant::now();
         let mut items = StatItems::default();
         for number in 0..=ITEMS_MAX {
             items.add(NAME, &number.to_string(), ten(1), now);
         }
         items.add(NAME, "0", ten(1), now);
-        assert_eq!((items.len(), items.not_kept()), (ITEMS_MAX, 1));
+        assert_eq!((items.len(), items.dropped()), (ITEMS_MAX, 1));
         assert_eq!(items.total(NAME, "0").sum, 20);
     }
 
     #[test]
-    fn items_of_a_topic_or_group_that_is_gone_are_dropped() {
+    fn items_of_a_deleted_topic_or_group_are_removed() {
         let now = Instant::now();
         let mut items = StatItems::default();
         for key in ["t", "t@g", "t@h", "tt@g", "u"] {

@@ -1,6 +1,6 @@
-//! Latencies of puts: counts by size, from a microsecond to a day, good to an eighth of the value.
+//! A histogram of send latencies, from a microsecond to a day, accurate to an eighth of the value.
 //!
-//! Bucket of a value in microseconds: itself below 16; above, 8 buckets for each doubling.
+//! Values below 16 microseconds have one bucket each. Above that, each power of two has 8 buckets.
 
 use crate::histogram::Histogram;
 use std::time::Duration;
@@ -10,8 +10,8 @@ const EXACT: u64 = 16;
 const DOUBLINGS: usize = 33;
 const BUCKETS: usize = 16 + DOUBLINGS * 8;
 
-/// Upper bounds, exclusive, of the classes that `putMessageDistributeTime` shows, in milliseconds, with their text; 0 stands
-/// alone. As in RocketMQ's `StoreStatsService`.
+/// The classes of `putMessageDistributeTime`, as in RocketMQ's `StoreStatsService`: the exclusive upper bound in
+/// milliseconds, and the label. 0 ms has its own class.
 const CLASSES: [(u64, &str); 13] = [
     (1, "[<=0ms]"),
     (10, "[0~10ms]"),
@@ -28,7 +28,7 @@ const CLASSES: [(u64, &str); 13] = [
     (u64::MAX, "[10s~]"),
 ];
 
-/// How many latencies there were of each size.
+/// A latency histogram.
 #[derive(Clone, Debug)]
 pub struct Latencies {
     buckets: [u64; BUCKETS],
@@ -49,7 +49,6 @@ impl Default for Latencies {
 }
 
 impl Latencies {
-    /// Counts one.
     pub fn record(&mut self, latency: Duration) {
         let us = u64::try_from(latency.as_micros()).unwrap_or(u64::MAX);
         self.max_us = self.max_us.max(us);
@@ -66,7 +65,7 @@ impl Latencies {
         }
     }
 
-    /// Adds those of another one.
+    /// Adds the counts of another histogram.
     pub fn merge(&mut self, other: &Latencies) {
         let sums = self.buckets.iter_mut().chain(&mut self.classes);
         for (sum, more) in sums.zip(other.buckets.iter().chain(&other.classes)) {
@@ -76,7 +75,8 @@ impl Latencies {
         self.sum_us = self.sum_us.saturating_add(other.sum_us);
     }
 
-    /// The same between these bounds, in microseconds, which must be bounds of buckets: powers of two from 16 on are.
+    /// Converts to a histogram with `bounds`, in microseconds. Each bound must be a bucket boundary, as powers of two
+    /// from 16 up are.
     #[must_use]
     pub fn histogram<const N: usize>(&self, bounds: &[u64; N]) -> Histogram<N> {
         let mut histogram = Histogram::default();
@@ -87,25 +87,23 @@ impl Latencies {
         histogram
     }
 
-    /// How many there are.
     #[must_use]
     pub fn count(&self) -> u64 {
         self.buckets.iter().sum()
     }
 
-    /// Whether there is none.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.buckets.iter().all(|&count| count == 0)
     }
 
-    /// The longest, in milliseconds.
+    /// The highest latency, in milliseconds.
     #[must_use]
     pub fn max_ms(&self) -> u64 {
         self.max_us / 1000
     }
 
-    /// The latency, in milliseconds, that all but `1 - share` of them stay below; 0 if there is none.
+    /// Returns the latency at quantile `share` (0 to 1), in milliseconds, or 0 if the histogram is empty.
     #[must_use]
     pub fn percentile_ms(&self, share: f64) -> f64 {
         let wanted = as_float(self.count()) * share;
@@ -122,7 +120,7 @@ impl Latencies {
         0.0
     }
 
-    /// The classes and their counts, as `putMessageDistributeTime` shows them.
+    /// Formats the classes and their counts for `putMessageDistributeTime`.
     #[must_use]
     pub fn distribution(&self) -> String {
         let classes = CLASSES.iter().zip(self.classes);
@@ -142,7 +140,7 @@ fn bucket_of(us: u64) -> usize {
     usize::try_from(bucket).unwrap_or(usize::MAX).min(BUCKETS - 1)
 }
 
-/// The least value, in microseconds, of a bucket.
+/// The lowest value of a bucket, in microseconds.
 fn start_of(bucket: usize) -> u64 {
     let bucket = u64::try_from(bucket).unwrap_or(u64::MAX);
     match bucket.checked_sub(EXACT) {
@@ -171,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn percentiles_are_good_to_an_eighth() {
+    fn percentiles_are_accurate_to_an_eighth() {
         let mut latencies = Latencies::default();
         for us in 1..=100_000 {
             latencies.record(Duration::from_micros(us));

@@ -1,52 +1,53 @@
-//! What the broker counts, for runtime info (code 28), topic and group statistics (315) and metrics.
+//! Broker statistics, for runtime info (code 28), topic and group statistics (code 315) and metrics.
 //!
-//! Each core counts for itself in plain cells ([`CoreStats`]). Once a second core 0 takes what has come together
-//! ([`CoreStats::take`], a [`StatsDelta`]) and adds it to the broker's windows and items ([`broker::BrokerStats`]). So a
-//! message costs a few additions and one look-up, and nothing that is shared.
+//! Each core counts in its own plain cells ([`CoreStats`]). Once per second, core 0 collects the counts
+//! ([`CoreStats::take`] returns a [`StatsDelta`]) and adds them to the broker-wide statistics
+//! ([`broker::BrokerStats`]). A message therefore costs a few additions and one lookup, and touches no shared state.
 
-pub mod answers;
 pub mod broker;
 pub mod counters;
 pub mod histogram;
 pub mod items;
 pub mod latency;
 pub mod recent;
+pub mod responses;
 pub mod stages;
 
 pub use broker::BrokerStats;
 pub use items::StatName;
 
-use answers::{AnswerKind, Answers};
 use counters::{COMMIT_BOUNDS_S, SIZE_BOUNDS, Transactions};
 use histogram::Histogram;
 use latency::Latencies;
+use responses::{AnswerKind, Answers};
 use runtime::Instant;
 use runtime::collections::{HashMap, hash_map};
 use stages::{Stages, Waits};
 use std::cell::{Cell, RefCell};
 use std::time::Duration;
 
-/// A send that takes so long is worth a line in the log, though not each of many.
+/// A send that takes this long is logged, at most once per [`SLOW_PAUSE`].
 const SLOW: Duration = Duration::from_secs(1);
 const SLOW_PAUSE: Duration = Duration::from_secs(10);
 
-/// How often the cores are asked: each second, and while nothing is counted less and less often, so that an idle broker
-/// sleeps.
+/// The interval at which the cores' counts are collected: one second, backing off while nothing is counted so that an
+/// idle broker sleeps.
+#[deprecated = "RENAME SamplingInterval"]
 #[derive(Clone, Copy, Debug)]
 pub struct SamplingPace(Duration);
 
 impl SamplingPace {
     const SHORTEST: Duration = Duration::from_secs(1);
-    /// The shortest interval of an item's samples: longer pauses would blur its minute.
+    /// The sampling interval of an item's minute window. A longer interval would make that window inaccurate.
     const LONGEST: Duration = Duration::from_secs(10);
 
-    /// Until the next sample.
+    /// The time until the next sample.
     #[must_use]
     pub fn pause(self) -> Duration {
         self.0
     }
 
-    /// A sample was taken; `counted` if anything had happened since the one before.
+    /// Adjusts the interval after a sample. `counted` is whether anything was counted since the previous one.
     pub fn sampled(&mut self, counted: bool) {
         self.0 = if counted {
             Self::SHORTEST
@@ -62,95 +63,91 @@ impl Default for SamplingPace {
     }
 }
 
-/// What one core has counted since it was last asked.
+/// One core's counts since they were last collected.
 #[derive(Debug, Default)]
 pub struct CoreStats {
-    /// Requests refused because another core's mailbox was full. Counts on and on.
+    /// Requests rejected because another core's mailbox was full. Never reset.
     pub mailbox_full: Cell<u64>,
     puts: Cell<u64>,
     put_bytes: Cell<u64>,
     puts_failed: Cell<u64>,
     gets_found: Cell<u64>,
     gets_missed: Cell<u64>,
-    messages_got: Cell<u64>,
+    messages_read: Cell<u64>,
     get_time_max_ms: Cell<u64>,
     put_latency: RefCell<Latencies>,
     stages: RefCell<Stages>,
-    /// When it was last told that sends are slow.
-    slow_told: Cell<Option<Instant>>,
+    /// When slow sends were last logged.
+    slow_logged_at: Cell<Option<Instant>>,
     topics: RefCell<HashMap<String, TopicDelta>>,
     others: RefCell<HashMap<(StatName, String), Amount>>,
-    /// Counts on and on.
-    answers: RefCell<Answers>,
-    /// When messages were stored that groups wait at, as the last look at their lag has found it.
+    /// Never reset.
+    responses: RefCell<Answers>,
+    /// The store timestamps of the messages at consumer offsets, cached from the last lag calculation.
     pub store_times: RefCell<HashMap<StoredAt, i64>>,
 }
 
-/// Shard, slot and offset of a message in its queue.
+/// The shard, queue slot and queue offset of a message.
 pub type StoredAt = (u8, usize, i64);
 
-/// What has come together on one core; a message to core 0.
+/// The counts that one core sends to core 0.
 #[derive(Debug, Default)]
 pub struct StatsDelta {
-    /// Messages taken.
+    /// Messages accepted.
     pub puts: u64,
-    /// Bytes of their records.
+    /// Total size of their records.
     pub put_bytes: u64,
     /// Messages that could not be stored.
     pub puts_failed: u64,
-    /// Pulls that found something.
+    /// Pulls that returned messages.
     pub gets_found: u64,
-    /// Pulls that did not.
+    /// Pulls that returned no messages.
     pub gets_missed: u64,
-    /// Messages given to pulls.
-    pub messages_got: u64,
+    /// Messages returned by pulls.
+    pub messages_read: u64,
     /// The longest pull, in milliseconds.
     pub get_time_max_ms: u64,
-    /// How long puts took.
     pub put_latency: Latencies,
-    /// What they waited for.
+    /// Send latencies by stage.
     pub stages: Stages,
     /// By topic.
     pub topics: HashMap<String, TopicDelta>,
-    /// Counts that are named by whoever counts.
+    /// Counts added by name and key, with [`CoreStats::add`].
     pub others: HashMap<(StatName, String), Amount>,
 }
 
-/// What came together for one topic.
+/// One core's counts for one topic.
 #[derive(Clone, Debug, Default)]
 pub struct TopicDelta {
-    /// Messages put, and how often.
+    /// Messages stored.
     pub put_nums: Amount,
-    /// Bytes put, and how often.
+    /// Bytes stored.
     pub put_size: Amount,
-    /// Sizes of the records put.
+    /// Sizes of the stored records.
     pub sizes: Histogram<6>,
-    /// By consumer group: messages and bytes got.
+    /// By consumer group.
     pub groups: HashMap<String, GroupDelta>,
-    /// Transactions that have ended.
     pub transactions: Transactions,
 }
 
-/// What came together for one group in one topic.
+/// One core's counts for one group in one topic.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct GroupDelta {
-    /// Messages got, and how often.
+    /// Messages read.
     pub get_nums: Amount,
-    /// Bytes got, and how often.
+    /// Bytes read.
     pub get_size: Amount,
 }
 
-/// A sum and of how many values it is.
+/// A sum and the number of values in it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Amount {
-    /// The sum.
     pub sum: u64,
-    /// How many values.
     pub times: u64,
 }
 
 impl Amount {
-    /// Adds `times` values that come to `sum`.
+    /// Adds `times` values that total `sum`.
     pub fn add(&mut self, sum: u64, times: u64) {
         self.sum = self.sum.saturating_add(sum);
         self.times = self.times.saturating_add(times);
@@ -158,7 +155,7 @@ impl Amount {
 }
 
 impl CoreStats {
-    /// A message was appended; `size` is its record's, in bytes.
+    /// Records an appended message. `size` is the size of its record, in bytes.
     pub fn put_accepted(&self, topic: &str, size: usize) {
         let size = to_u64(size);
         bump(&self.puts, 1);
@@ -170,18 +167,20 @@ impl CoreStats {
         topic.sizes.record(&SIZE_BOUNDS, size);
     }
 
-    /// A request was answered, so long after it came.
+    /// Records the latency of a response.
+    #[deprecated = "RENAME record_response"]
     pub fn answered(&self, kind: AnswerKind, latency: Duration) {
-        self.answers.borrow_mut().record(kind, latency);
+        self.responses.borrow_mut().record(kind, latency);
     }
 
-    /// All answers since the start.
+    /// Returns the response latencies since startup.
+    #[deprecated = "RENAME response_latencies"]
     #[must_use]
     pub fn answers(&self) -> Answers {
-        self.answers.borrow().clone()
+        self.responses.borrow().clone()
     }
 
-    /// A transaction has ended: committed so many seconds after its message was sent, or rolled back.
+    /// Records a transaction outcome: the seconds from send to commit, or `None` for a rollback.
     pub fn transaction_ended(&self, topic: &str, committed_after_s: Option<u64>) {
         let mut topics = self.topics.borrow_mut();
         let transactions = &mut topics.entry_ref(topic).or_default().transactions;
@@ -191,7 +190,7 @@ impl CoreStats {
         }
     }
 
-    /// The group commit of a message has ended, `latency` after its request was accepted.
+    /// Records that a message's group commit finished, `latency` after its request was accepted.
     pub fn put_finished(&self, latency: Duration, stored: bool) {
         self.put_latency.borrow_mut().record(latency);
         if !stored {
@@ -199,7 +198,8 @@ impl CoreStats {
         }
     }
 
-    /// A client's send is answered, and has waited for this.
+    /// Records the stage latencies of a client's send, and logs it if it was slow.
+    #[deprecated = "RENAME record_waits"]
     pub fn waited(&self, waits: &Waits) {
         self.stages.borrow_mut().record(waits);
         let all = waits.all();
@@ -207,8 +207,12 @@ impl CoreStats {
             return;
         }
         let now = Instant::now();
-        if self.slow_told.get().is_none_or(|told| now - told >= SLOW_PAUSE) {
-            self.slow_told.set(Some(now));
+        if self
+            .slow_logged_at
+            .get()
+            .is_none_or(|logged_at| now - logged_at >= SLOW_PAUSE)
+        {
+            self.slow_logged_at.set(Some(now));
             let (stage, longest) = waits.longest();
             tracing::warn!(
                 took_ms = all.as_millis(),
@@ -219,19 +223,20 @@ impl CoreStats {
         }
     }
 
-    /// A message was refused before it was appended.
+    /// Records a message that was rejected before it was appended.
     pub fn put_refused(&self) {
         bump(&self.puts_failed, 1);
     }
 
-    /// A pull was answered with `count` messages of `size` bytes in all.
+    /// Records a pull that returned `count` messages with `size` bytes in total.
+    #[deprecated = "RENAME record_get"]
     pub fn got(&self, topic: &str, consumer_group: &str, count: usize, size: usize) {
         if count == 0 {
             return bump(&self.gets_missed, 1);
         }
         let (count, size) = (to_u64(count), to_u64(size));
         bump(&self.gets_found, 1);
-        bump(&self.messages_got, count);
+        bump(&self.messages_read, count);
         let mut topics = self.topics.borrow_mut();
         let group = topics
             .entry_ref(topic)
@@ -243,13 +248,13 @@ impl CoreStats {
         group.get_size.add(size, 1);
     }
 
-    /// Reading for a pull took this long.
+    /// Records the read latency of a pull.
     pub fn get_finished(&self, latency: Duration) {
         let latency_ms = u64::try_from(latency.as_millis()).unwrap_or(u64::MAX);
         self.get_time_max_ms.set(self.get_time_max_ms.get().max(latency_ms));
     }
 
-    /// Adds to any item by name; for what happens seldom, such as `SNDBCK_PUT_NUMS` of `topic@group`.
+    /// Adds to an item by name. Intended for rare events, such as `SNDBCK_PUT_NUMS` for `topic@group`.
     pub fn add(&self, name: StatName, key: &str, sum: u64) {
         self.others
             .borrow_mut()
@@ -258,17 +263,17 @@ impl CoreStats {
             .add(sum, 1);
     }
 
-    /// A consumer gave a message back; `topic` is where it had it from.
+    /// Records that a consumer sent a message back. `topic` is the topic it was consumed from.
     pub fn sent_back(&self, topic: &str, consumer_group: &str) {
         self.add(StatName::SNDBCK_PUT_NUMS, &[topic, "@", consumer_group].concat(), 1);
     }
 
-    /// A message went to a group's dead letter queue; `topic` is where it came from.
+    /// Records that a message was moved to a group's dead letter queue. `topic` is its original topic.
     pub fn dead_lettered(&self, topic: &str, consumer_group: &str) {
         self.add(StatName::DLQ_PUT_NUMS, &[topic, "@", consumer_group].concat(), 1);
     }
 
-    /// Takes what has come together since the last call.
+    /// Returns and resets the counts since the last call.
     #[must_use]
     pub fn take(&self) -> StatsDelta {
         StatsDelta {
@@ -277,7 +282,7 @@ impl CoreStats {
             puts_failed: self.puts_failed.take(),
             gets_found: self.gets_found.take(),
             gets_missed: self.gets_missed.take(),
-            messages_got: self.messages_got.take(),
+            messages_read: self.messages_read.take(),
             get_time_max_ms: self.get_time_max_ms.take(),
             put_latency: self.put_latency.take(),
             stages: self.stages.take(),
@@ -288,7 +293,7 @@ impl CoreStats {
 }
 
 impl StatsDelta {
-    /// Drops what was counted under other names. The totals stay.
+    /// Removes the counts of topics and groups that fail the predicates. The totals are kept.
     pub fn retain(&mut self, is_topic: impl Fn(&str) -> bool, is_group: impl Fn(&str) -> bool) {
         self.topics.retain(|topic, delta| {
             delta.groups.retain(|group, _delta| is_group(group));
@@ -300,7 +305,7 @@ impl StatsDelta {
         });
     }
 
-    /// Whether nothing has happened.
+    /// Whether nothing was counted.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.puts == 0
@@ -328,28 +333,28 @@ mod tests {
     #[test]
     fn an_idle_minute_takes_a_few_samples_and_a_busy_one_sixty() {
         let samples_in_a_minute = |counted: bool| {
-            let (mut pace, mut at, mut samples) = (SamplingPace::default(), Duration::ZERO, 0);
-            pace.sampled(counted);
-            while at + pace.pause() <= Duration::from_secs(60) {
-                at += pace.pause();
-                pace.sampled(counted);
+            let (mut interval, mut at, mut samples) = (SamplingPace::default(), Duration::ZERO, 0);
+            interval.sampled(counted);
+            while at + interval.pause() <= Duration::from_secs(60) {
+                at += interval.pause();
+                interval.sampled(counted);
                 samples += 1;
             }
             samples
         };
         assert_eq!((samples_in_a_minute(true), samples_in_a_minute(false)), (60, 7));
-        let mut pace = SamplingPace::default();
-        (0..9).for_each(|_| pace.sampled(false));
-        pace.sampled(true);
+        let mut interval = SamplingPace::default();
+        (0..9).for_each(|_| interval.sampled(false));
+        interval.sampled(true);
         assert_eq!(
-            pace.pause(),
+            interval.pause(),
             Duration::from_secs(1),
-            "the first count brings the full pace back"
+            "activity restores the shortest interval"
         );
     }
 
     #[test]
-    fn a_core_hands_over_what_it_counted_once() {
+    fn take_returns_and_resets_the_counts() {
         let stats = CoreStats::default();
         stats.put_accepted("t", 100);
         stats.put_accepted("t", 50);
@@ -361,7 +366,7 @@ mod tests {
         stats.sent_back("t", "g");
         let delta = stats.take();
         assert_eq!((delta.puts, delta.put_bytes, delta.puts_failed), (2, 150, 2));
-        assert_eq!((delta.gets_found, delta.gets_missed, delta.messages_got), (1, 1, 2));
+        assert_eq!((delta.gets_found, delta.gets_missed, delta.messages_read), (1, 1, 2));
         assert_eq!((delta.get_time_max_ms, delta.put_latency.count()), (7, 1));
         let topic = &delta.topics["t"];
         assert_eq!(

@@ -1,23 +1,22 @@
-//! The longest time of the last while, the same for everybody who asks, however often.
+//! The maximum of recent durations. Reading does not reset it, so all readers see the same value.
 
 use runtime::Instant;
 use std::cell::Cell;
 use std::time::Duration;
 
-/// What is told is of the last one to two of these.
+/// The maximum covers the last one to two periods.
 const PERIOD: Duration = Duration::from_secs(30);
 
-/// It forgets.
+/// A maximum that expires over time.
 #[derive(Debug)]
 pub struct RecentMax {
     began: Cell<Instant>,
-    /// Of this period, and of the one before.
+    /// The maximum of the current period. `before` is that of the previous period.
     current: Cell<Duration>,
     before: Cell<Duration>,
 }
 
 impl RecentMax {
-    /// Nothing yet.
     #[must_use]
     pub fn new(now: Instant) -> RecentMax {
         RecentMax {
@@ -27,7 +26,8 @@ impl RecentMax {
         }
     }
 
-    /// Notes a time, and tells the longest.
+    /// Records a duration and returns the recent maximum.
+    #[deprecated = "RENAME observe"]
     pub fn with(&self, time: Duration, now: Instant) -> Duration {
         let age = now - self.began.get();
         if age >= PERIOD {
@@ -45,14 +45,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn asking_changes_nothing_and_time_does() {
+    fn the_maximum_expires_with_time_and_not_on_reads() {
         let start = Instant::now();
         let recent = RecentMax::new(start);
         let at = |seconds| start + Duration::from_secs(seconds);
         let ms = Duration::from_millis;
         assert_eq!(recent.with(ms(7), at(1)), ms(7));
         assert_eq!(recent.with(ms(0), at(2)), ms(7));
-        assert_eq!(recent.with(ms(3), at(31)), ms(7), "of the period before");
+        assert_eq!(recent.with(ms(3), at(31)), ms(7), "the previous period still counts");
         assert_eq!(recent.with(ms(0), at(62)), ms(3));
         assert_eq!(recent.with(ms(0), at(130)), ms(0));
     }

@@ -1,28 +1,27 @@
-//! What sends wait for: where the time between a message and its answer goes.
+//! Breaks the latency of a send down into stages.
 
 use crate::latency::Latencies;
 use runtime::Instant;
 use std::time::Duration;
 
-/// What a send waits for, in this order.
+/// The stages that a send waits in, in order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stage {
-    /// The core that has its queue.
+    /// Waiting for the core that owns the queue.
     Core,
-    /// The group commit that it is a part of.
+    /// Waiting for the group commit.
     Disk,
-    /// Slaves that must have it too.
+    /// Waiting for slaves to replicate the message.
     Slaves,
 }
 
-/// Upper bounds in microseconds of the metric; bounds of [`Latencies`] too.
+/// The metric's bucket upper bounds, in microseconds. They are also bucket boundaries of [`Latencies`].
 pub const STAGE_BOUNDS_US: [u64; 10] = [16, 64, 256, 1_024, 4_096, 16_384, 65_536, 262_144, 1_048_576, 4_194_304];
 
 impl Stage {
-    /// All of them.
     pub const ALL: [Stage; 3] = [Stage::Core, Stage::Disk, Stage::Slaves];
 
-    /// As metrics and the log have it.
+    /// The name used in metrics and logs.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -38,20 +37,21 @@ impl Stage {
 pub struct Waits([Duration; 3]);
 
 impl Waits {
-    /// Of a send that came, was appended, was committed if it had to wait for slaves behind that, and is answered.
+    /// Computes the stages from a send's timestamps. `committed` is set only if the send then waited for slaves.
     #[must_use]
-    pub fn new(arrived: Instant, appended: Instant, committed: Option<Instant>, answered: Instant) -> Waits {
-        let committed = committed.unwrap_or(answered);
-        Waits([appended - arrived, committed - appended, answered - committed])
+    pub fn new(arrived: Instant, appended: Instant, committed: Option<Instant>, responded: Instant) -> Waits {
+        let committed = committed.unwrap_or(responded);
+        Waits([appended - arrived, committed - appended, responded - committed])
     }
 
-    /// From its arrival to its answer.
+    /// The time from arrival to response.
+    #[deprecated = "RENAME total"]
     #[must_use]
     pub fn all(&self) -> Duration {
         self.0.iter().sum()
     }
 
-    /// What it waited for longest.
+    /// Returns the longest stage and its duration.
     #[must_use]
     pub fn longest(&self) -> (Stage, Duration) {
         let waits = Stage::ALL.into_iter().zip(self.0);
@@ -61,26 +61,25 @@ impl Waits {
     }
 }
 
-/// How long many sends waited.
+/// A latency histogram for each stage.
 #[derive(Clone, Debug, Default)]
 pub struct Stages([Latencies; 3]);
 
 impl Stages {
-    /// Counts one send.
+    /// Records one send.
     pub fn record(&mut self, waits: &Waits) {
         for (latencies, wait) in self.0.iter_mut().zip(waits.0) {
             latencies.record(wait);
         }
     }
 
-    /// Adds those of another core or time.
+    /// Adds the histograms of another core or period.
     pub fn merge(&mut self, other: &Stages) {
         for (latencies, more) in self.0.iter_mut().zip(&other.0) {
             latencies.merge(more);
         }
     }
 
-    /// The waits at each stage.
     pub fn iter(&self) -> impl Iterator<Item = (Stage, &Latencies)> {
         Stage::ALL.into_iter().zip(&self.0)
     }
@@ -91,7 +90,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_stages_of_a_send_come_to_its_time_and_the_longest_is_named() {
+    fn stages_sum_to_the_total_and_the_longest_is_identified() {
         let start = Instant::now();
         let at = |ms| start + Duration::from_millis(ms);
         let waits = Waits::new(start, at(1), Some(at(4)), at(30));

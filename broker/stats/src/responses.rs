@@ -1,4 +1,5 @@
-//! How long answers took, by request and what was answered: `rocketmq_rpc_latency`. Each core counts its own, from its start on.
+//! Request latencies by request code and response code, for `rocketmq_rpc_latency`. Each core keeps its own cumulative
+//! histograms.
 
 use crate::histogram::Histogram;
 use protocol::request_code::RequestCode;
@@ -6,29 +7,30 @@ use protocol::response_code::ResponseCode;
 use runtime::collections::{HashMap, hash_map};
 use std::time::Duration;
 
-/// Upper bounds in microseconds. From a millisecond on those of RocketMQ are among them, so that its dashboards find theirs.
+/// Bucket upper bounds, in microseconds. From 1 ms up they include RocketMQ's bounds, so that its dashboards work.
+#[deprecated = "RENAME RESPONSE_BOUNDS_US"]
 pub const ANSWER_BOUNDS_US: [u64; 16] = [
     20, 50, 100, 200, 500, 1_000, 3_000, 5_000, 7_000, 10_000, 30_000, 100_000, 1_000_000, 2_000_000, 3_000_000,
     5_000_000,
 ];
 
-/// Kinds that a core tells apart; peers may ask for any number.
+/// Maximum number of distinct kinds per core. Clients can send arbitrary request codes.
 const KINDS_MAX: usize = 1_024;
 
-/// What is counted together.
+/// The labels of one latency histogram.
+#[deprecated = "RENAME ResponseKind"]
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct AnswerKind {
-    /// What was asked.
     pub request: RequestCode,
-    /// What was answered.
     pub response: ResponseCode,
-    /// It was held until there was something to answer.
+    /// The request was held for long polling.
     pub held: bool,
-    /// Nobody waited for the answer.
+    /// The client did not expect a response.
     pub oneway: bool,
 }
 
-/// The answers of one core.
+/// The latency histograms of one core.
+#[deprecated = "RENAME ResponseLatencies"]
 #[derive(Clone, Debug)]
 pub struct Answers(HashMap<AnswerKind, Histogram<16>>);
 
@@ -39,7 +41,7 @@ impl Default for Answers {
 }
 
 impl Answers {
-    /// Counts one.
+    /// Records one response. Beyond `KINDS_MAX`, new kinds are counted under request code 0.
     pub fn record(&mut self, mut kind: AnswerKind, latency: Duration) {
         if self.0.len() >= KINDS_MAX && !self.0.contains_key(&kind) {
             kind.request = RequestCode(0);
@@ -48,14 +50,14 @@ impl Answers {
         self.0.entry(kind).or_default().record(&ANSWER_BOUNDS_US, us);
     }
 
-    /// Adds those of another core.
+    /// Adds the histograms of another core.
     pub fn merge(&mut self, other: &Answers) {
         for (kind, latencies) in &other.0 {
             self.0.entry(*kind).or_default().merge(latencies);
         }
     }
 
-    /// All kinds, in order.
+    /// Returns all histograms, sorted by kind.
     #[must_use]
     pub fn sorted(&self) -> Vec<(AnswerKind, Histogram<16>)> {
         let mut all: Vec<_> = self.0.iter().map(|(kind, latencies)| (*kind, *latencies)).collect();
@@ -69,8 +71,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn numbers_that_peers_make_up_do_not_fill_the_memory() {
-        let mut answers = Answers::default();
+    fn arbitrary_request_codes_use_bounded_memory() {
+        let mut responses = Answers::default();
         let kind = |code| AnswerKind {
             request: RequestCode(code),
             response: ResponseCode::REQUEST_CODE_NOT_SUPPORTED,
@@ -78,9 +80,9 @@ mod tests {
             oneway: false,
         };
         for code in 1..5_000 {
-            answers.record(kind(code), Duration::from_micros(30));
+            responses.record(kind(code), Duration::from_micros(30));
         }
-        let all = answers.sorted();
+        let all = responses.sorted();
         assert_eq!(all.len(), KINDS_MAX + 1);
         assert_eq!(
             all.iter().map(|(_kind, latencies)| latencies.count()).sum::<u64>(),
