@@ -1,7 +1,7 @@
-//! Gives a topic's consumer groups an offset in the queues that are added to it.
+//! Initializes the offsets of a topic's consumer groups in queues that are added to the topic.
 //!
-//! A group without an offset counts as new, and may start at the newest message. It would skip what was sent to an added queue
-//! before its first request there.
+//! A group without an offset counts as new and may start at the newest message. It would then skip the messages sent to
+//! an added queue before its first request there.
 
 use crate::context::PerCore;
 use crate::store::MessageStore;
@@ -12,10 +12,10 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
 
-/// Commits the offsets for an update of a topic. Runs before the update, so that no send can come first.
+/// Commits the initial offsets for a topic update. Runs before the update, so that no send can precede it.
 ///
 /// # Errors
-/// When a log refuses the offsets.
+/// A commitlog rejects the offsets.
 pub async fn prepare(store: &MessageStore, wanted: &TopicConfig) -> Result<(), Error> {
     let Some(queues) = added(store, wanted) else {
         return Ok(());
@@ -34,7 +34,7 @@ pub async fn prepare(store: &MessageStore, wanted: &TopicConfig) -> Result<(), E
     committed.await.into_iter().collect()
 }
 
-/// The queues that become readable or writable. `None` also for counts that the update will refuse.
+/// The queues that become readable or writable. `None` if there are none, or if the update will reject the counts.
 fn added(store: &MessageStore, wanted: &TopicConfig) -> Option<Range<u32>> {
     let tables = store.tables.borrow();
     let current = tables.topic(&wanted.topic_name)?;
@@ -58,7 +58,7 @@ fn commit_starts(store: &MessageStore, topic: &str, queues: Range<u32>, groups: 
         let queue = shard.engine.find_queue(topic, queue_id.get());
         let bounds = queue.map(|queue| (shard.engine.bounds(queue).0.0, shard.engine.next_queue_offset(queue).0));
         let (min, end) = bounds.unwrap_or((0, 0));
-        // A queue that returns with old messages leaves the start to each group's own setting.
+        // In a re-added queue that still has old messages, each group's own setting decides where it starts.
         for group in groups.iter().filter(|_group| min == end) {
             if shard.consumer_offsets.borrow().offset(topic, group, queue_id).is_none() {
                 shard.commit_consumer_offset(group, topic, queue_id, end);

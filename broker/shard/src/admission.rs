@@ -1,7 +1,8 @@
 //! Authorizes requests with the accounts of the core that runs them.
 //!
-//! A request is authenticated on the core that has its connection. Its resources are authorized where they are decoded, so the check
-//! and the handler cannot read different values. Messages are only accessible with a [`Permit`]: see [`super::checked_engine`].
+//! A request is authenticated on the core that has its connection. Its resources are authorized where they are decoded,
+//! so the check and the handler cannot read different values. Messages are only accessible with a [`Permit`]: see
+//! [`super::checked_engine`].
 
 use crate::context::Context;
 use crate::requests::{Parameters, Request};
@@ -11,24 +12,25 @@ use protocol::access::Action;
 use std::borrow::Cow;
 use std::ops::Deref;
 
-/// Decodes a request and authorizes what its row demands.
+/// Decodes a request and checks the permission that its row in the request table requires.
 ///
 /// # Errors
-/// It is malformed, or its sender lacks a permission.
+/// The request is malformed, or its sender lacks a permission.
 pub fn decode<P: Parameters>(context: &Context, request: &Request) -> Result<P, Error> {
     let parameters = P::read(request).map_err(|error| malformed(context, request, error))?;
-    decide(context, request, |guard, rights| {
-        guard.authorize(rights, &request.principal, *request.access, &Decoded(&parameters))
+    decide(context, request, |guard, acl| {
+        guard.authorize(acl, &request.principal, *request.access, &Decoded(&parameters))
     })?;
     Ok(parameters)
 }
 
-/// The error for a request that cannot be decoded. A sender without the permission on what it seems to name is told that instead.
+/// The error for a request that cannot be decoded. If the sender lacks the permission on the resources that the request
+/// appears to name, returns that denial instead.
 pub fn malformed(context: &Context, request: &Request, error: impl Into<Error>) -> Error {
     let error = error.into();
 
-    let allowed = decide(context, request, |guard, rights| {
-        match guard.authorize(rights, &request.principal, *request.access, &request.frame) {
+    let allowed = decide(context, request, |guard, acl| {
+        match guard.authorize(acl, &request.principal, *request.access, &request.frame) {
             Err(Refusal::Malformed(_)) => Err(Refusal::Malformed(error.to_string())),
             decided => decided,
         }
@@ -36,66 +38,66 @@ pub fn malformed(context: &Context, request: &Request, error: impl Into<Error>) 
     allowed.err().unwrap_or(error)
 }
 
-/// Checks permissions that the request's row does not cover.
+/// Checks permissions that the request table does not cover.
 ///
 /// # Errors
-/// The sender lacks one.
+/// The sender lacks one of them.
 pub fn require(context: &Context, request: &Request, needs: &[Need<'_>]) -> Result<(), Error> {
-    decide(context, request, |guard, rights| {
-        guard.require(rights, &request.principal, needs)
+    decide(context, request, |guard, acl| {
+        guard.require(acl, &request.principal, needs)
     })
 }
 
 /// Permits the sender to access the messages of a topic.
 ///
 /// # Errors
-/// It lacks the permission.
+/// The sender lacks the permission.
 pub fn permit<T: Deref<Target = str>>(
     context: &Context,
     request: &Request,
     action: Action,
     topic: T,
 ) -> Result<Permit<T>, Error> {
-    decide(context, request, |guard, rights| {
-        guard.permit(rights, &request.principal, action, topic)
+    decide(context, request, |guard, acl| {
+        guard.permit(acl, &request.principal, action, topic)
     })
 }
 
 /// Permits the sender to consume a topic as a member of a group.
 ///
 /// # Errors
-/// It lacks Sub on either.
+/// The sender lacks `Sub` on the topic or on the group.
 pub fn permit_consumer<'t>(
     context: &Context,
     request: &Request,
     topic: &'t str,
     group: &str,
 ) -> Result<Permit<&'t str>, Error> {
-    decide(context, request, |guard, rights| {
-        let permit = guard.permit(rights, &request.principal, Action::Sub, topic)?;
-        guard.require(rights, &request.principal, &[Need::Group(Action::Sub, group)])?;
+    decide(context, request, |guard, acl| {
+        let permit = guard.permit(acl, &request.principal, Action::Sub, topic)?;
+        guard.require(acl, &request.principal, &[Need::Group(Action::Sub, group)])?;
         Ok(permit)
     })
 }
 
-/// Whether a principal has a permission. For choices that are not denials, so nothing is logged.
+/// Whether a principal has a permission. A negative result is not a denied request, so nothing is logged.
 #[must_use]
 pub fn allows(context: &Context, principal: &Principal, need: Need<'_>) -> bool {
-    let rights = &context.tables.borrow().rights;
-    context.settings().guard.require(rights, principal, &[need]).is_ok()
+    let acl = &context.tables.borrow().rights;
+    context.settings().guard.require(acl, principal, &[need]).is_ok()
 }
 
-/// Whether the sender may manage super users and read passwords. Without authentication everybody may, as in RocketMQ.
+/// Whether the sender may manage super users and read passwords. Always true without authentication, as in RocketMQ.
 #[must_use]
 pub fn is_operator(context: &Context, request: &Request) -> bool {
     let guard = &context.settings().guard;
     guard.is_open() || guard.is_operator(&context.tables.borrow().rights, &request.principal)
 }
 
-/// Asks the guard about a request, and logs a denial.
+/// Runs an authorization check for a request, and logs a denial.
 ///
 /// # Errors
-/// The guard denies it.
+/// The check denies the request.
 #[inline]
 pub fn decide<T>(
     context: &Context,

@@ -1,6 +1,6 @@
 //! A shard's engine, with the methods that read or append messages replaced by ones that need a [`Permit`].
 //!
-//! So a handler that forgets to authorize does not compile. The broker's own work, such as timers and replication, goes through
+//! A handler that omits authorization therefore does not compile. Internal work, such as timers and replication, uses
 //! [`CheckedEngine::unchecked`].
 
 use crate::context::Context;
@@ -16,7 +16,7 @@ use protocol::message::properties::names;
 use protocol::model::{PhysicalOffset, QueueId, names as topics};
 use std::ops::Deref;
 
-/// The engine of a shard. Everything but access to messages is that of [`engine::Shard`].
+/// The engine of a shard. Dereferences to [`engine::Shard`] for everything except access to messages.
 #[derive(Debug)]
 pub struct CheckedEngine(engine::Shard);
 
@@ -24,7 +24,7 @@ pub struct CheckedEngine(engine::Shard);
 #[derive(Debug)]
 pub struct PermittedRead(ReadRequest);
 
-/// A record that was found by its offset, so that its topic is still to be authorized.
+/// A record that was looked up by its offset, and whose topic is not authorized yet.
 #[derive(Debug)]
 pub struct LockedRecord {
     record: Bytes,
@@ -63,7 +63,7 @@ impl CheckedEngine {
     /// Binds a read to the permit for its queue.
     ///
     /// # Panics
-    /// The read is of another queue.
+    /// The read is for another queue.
     #[must_use]
     pub fn permit_read(&self, permit: &Permit<&str>, queue_id: QueueId, read: ReadRequest) -> PermittedRead {
         let permitted = self.0.find_queue(permit.topic(), queue_id.get());
@@ -106,7 +106,7 @@ impl CheckedEngine {
         found.map_err(|error| Error::store("searching by key", &error))
     }
 
-    /// The record at an offset that a client has named.
+    /// The record at a physical offset supplied by a client.
     ///
     /// # Errors
     /// The store cannot be read.
@@ -119,10 +119,10 @@ impl CheckedEngine {
     /// As [`engine::Shard::append`].
     ///
     /// # Errors
-    /// The store rejects it.
+    /// The store rejects the message.
     ///
     /// # Panics
-    /// The message is of another topic.
+    /// The message belongs to another topic.
     #[inline]
     pub fn append(&self, permit: &Permit<&str>, message: &NewMessage<'_>) -> Result<Appended, AppendError> {
         assert_eq!(message.topic, permit.topic(), "the permit is for another topic");
@@ -132,10 +132,10 @@ impl CheckedEngine {
     /// As [`engine::Shard::append_all`].
     ///
     /// # Errors
-    /// The store rejects them.
+    /// The store rejects the messages.
     ///
     /// # Panics
-    /// A message is of another topic.
+    /// A message belongs to another topic.
     pub fn append_all(&self, permit: &Permit<&str>, messages: &[NewMessage<'_>]) -> Result<Vec<Appended>, AppendError> {
         let is_permitted = messages.iter().all(|message| message.topic == permit.topic());
         assert!(is_permitted, "the permit is for another topic");
@@ -158,7 +158,7 @@ impl LockedRecord {
         original.map_or(Ok(self), LockedRecord::new)
     }
 
-    /// The record, if it is a half message. It then belongs to the topic that it was sent to.
+    /// Returns the record if it is a half message. The permissions of its real topic then apply.
     #[must_use]
     pub fn into_half(self) -> Option<LockedRecord> {
         let view = decode(&self.record).ok()?;
@@ -172,7 +172,7 @@ impl LockedRecord {
         &self.topic
     }
 
-    /// The record.
+    /// Authorizes the request and returns the record.
     ///
     /// # Errors
     /// The sender of the request lacks the permission on its topic.

@@ -1,13 +1,12 @@
-//! Consumer offsets: how far each consumer group has consumed each queue. One table a shard, for the queues that call the
-//! shard home.
+//! Consumer offsets. Each shard has one table, for the queues whose home shard it is.
 //!
-//! The last commit wins, backward moves too (RocketMQ's rule: a client that resets itself must be heard), but they are counted.
-//! Changes gather in the table and go to the shard's log as metadata records when [`ConsumerOffsets::take_changes`] is
-//! called; at a start, [`ConsumerOffsets::apply`] takes those records in their order.
+//! The last commit wins, even if it moves the offset backward: as in RocketMQ, a client may reset its own offset.
+//! Backward commits are counted. Changes accumulate in the table until [`ConsumerOffsets::take_changes`] returns them
+//! as metadata records for the shard's log. At startup, [`ConsumerOffsets::apply`] replays those records in order.
 //!
-//! A reset by an admin is pending until the next pull of that queue: the pull is told to go to the target, and until then
-//! the client's commits are swallowed, since they speak of the time before the reset. Whether a reset is pending is saved
-//! with the offset, so a restart in between does not undo it.
+//! A reset by an administrator stays pending until the next pull of the queue, which is redirected to the target
+//! offset. Until then client commits are ignored, because they predate the reset. The pending flag is stored with the
+//! offset, so it survives a restart.
 
 mod file;
 
@@ -18,107 +17,30 @@ use protocol::model::{GROUP_TOPIC_LENGTH_MAX, QueueId};
 use runtime::collections::{HashMap, hash_map};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Most offsets in one metadata record, so that a record stays far below what a log's batch may hold.
+/// Maximum offsets per metadata record. Keeps a record far below the size limit of a batch.
 const CHANGES_MAX: usize = 2048;
 
 /// The consumer offsets of one shard.
 #[derive(Debug)]
 pub struct ConsumerOffsets {
-    /// Topic, then consumer group.
+    /// By topic, then by consumer group.
     topics: HashMap<String, HashMap<String, Progress>>,
-    /// Topics and groups with changes that no record holds yet, each once.
+    /// The distinct (topic, group) pairs that have unlogged changes.
     changed: Vec<(String, String)>,
     counters: OffsetCounters,
 }
 
-/// How far one group is in one topic.
-#[derive(Debug, Default)]
-struct Progress {
-    /// In order of the queues' numbers.
-    queues: Vec<QueueProgress>,
-    /// Whether it stands in the list of the changed ones.
-    changed: bool,
-}
-
-#[derive(Clone, Copy, Debug)]
-struct QueueProgress {
-    queue_id: QueueId,
-    queue_offset: i64,
-    reset_pending: bool,
-    changed: bool,
-}
-
-/// What has happened to a table since it was made.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct OffsetCounters {
-    /// Commits that were taken.
-    pub commits: u64,
-    /// Those of them that moved backward.
-    pub backward: u64,
-    /// Commits that were swallowed because of a pending reset.
-    pub swallowed: u64,
-    /// Changes of what [`ConsumerOffsets::export_topic_into`] gives: equal to before means that nothing has changed.
-    pub changes: u64,
-}
-
-/// What became of a commit.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Committed {
-    /// Taken.
-    Taken,
-    /// Taken, though the group had been further.
-    Backward {
-        /// Where it had been.
-        from: i64,
-    },
-    /// A reset is pending: not taken, and the client is told that all is well.
-    Swallowed,
-    /// A name is longer than any name may be: not taken.
-    Refused,
-}
-
-/// Answer to the question where a group is.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum OffsetAnswer {
-    /// There; or, if a reset is pending, where it shall go.
-    At(i64),
-    /// Nobody knows: `QUERY_NOT_FOUND` with this remark. The client then starts where its own setting says.
-    NotFound(&'static str),
-}
-
-/// What the answer depends on when a group has no offset in a queue.
-#[derive(Clone, Copy, Debug)]
-pub struct QueueStart {
-    /// The request's `setZeroIfNotFound`.
-    pub set_zero_if_not_found: Option<bool>,
-    /// The queue's min offset.
-    pub min_offset: i64,
-    /// Whether the message at queue offset 0 is still in memory.
-    pub zero_in_memory: bool,
-}
-
-impl Default for ConsumerOffsets {
-    fn default() -> Self {
-        ConsumerOffsets {
-            topics: hash_map(),
-            changed: Vec::new(),
-            counters: OffsetCounters::default(),
-        }
-    }
-}
-
 impl ConsumerOffsets {
-    /// A consumer group says how far it is. Whether topic, group and queue exist is the caller's to check: the table takes
-    /// what it gets.
+    /// Commits an offset. The caller must check that the topic, group and queue exist.
     pub fn commit(&mut self, topic: &str, consumer_group: &str, queue_id: QueueId, queue_offset: i64) -> Committed {
         if !is_storable(topic, consumer_group) {
-            return Committed::Refused;
+            return Committed::Rejected;
         }
         let progress = progress_of(&mut self.topics, topic, consumer_group);
         let before = progress.queue(queue_id).copied();
         if before.is_some_and(|queue| queue.reset_pending) {
-            self.counters.swallowed += 1;
-            return Committed::Swallowed;
+            self.counters.ignored += 1;
+            return Committed::Ignored;
         }
         self.counters.commits += 1;
         if before.is_none_or(|queue| queue.queue_offset != queue_offset) {
@@ -134,11 +56,11 @@ impl ConsumerOffsets {
                     from: queue.queue_offset,
                 }
             }
-            _ => Committed::Taken,
+            _ => Committed::Accepted,
         }
     }
 
-    /// Where a group is in a queue, or shall go if a reset is pending; negative if a client has committed that.
+    /// A group's offset in a queue, or the target of a pending reset. Negative if a client committed a negative offset.
     #[must_use]
     pub fn offset(&self, topic: &str, consumer_group: &str, queue_id: QueueId) -> Option<i64> {
         self.get(topic, consumer_group)?
@@ -146,22 +68,22 @@ impl ConsumerOffsets {
             .map(|queue| queue.queue_offset)
     }
 
-    /// The answer to `QUERY_CONSUMER_OFFSET`, by RocketMQ's rules: a group that is new to a young queue starts at 0 whatever
-    /// its own setting says, unless it asked not to.
+    /// Evaluates `QUERY_CONSUMER_OFFSET` by RocketMQ's rules: while offset 0 of a queue is still in memory, a new group
+    /// starts there regardless of its own setting, unless the request disables that.
+    #[deprecated = "RENAME query"]
     #[must_use]
-    pub fn answer(&self, topic: &str, consumer_group: &str, queue_id: QueueId, start: QueueStart) -> OffsetAnswer {
+    pub fn answer(&self, topic: &str, consumer_group: &str, queue_id: QueueId, start: QueueStart) -> OffsetQueryResult {
         match self.offset(topic, consumer_group, queue_id) {
-            Some(queue_offset) if queue_offset >= 0 => OffsetAnswer::At(queue_offset),
+            Some(queue_offset) if queue_offset >= 0 => OffsetQueryResult::At(queue_offset),
             _ if start.set_zero_if_not_found == Some(false) => {
-                OffsetAnswer::NotFound("Not found, do not set to zero, maybe this group boot first")
+                OffsetQueryResult::NotFound("Not found, do not set to zero, maybe this group boot first")
             }
-            _ if start.min_offset <= 0 && start.zero_in_memory => OffsetAnswer::At(0),
-            _ => OffsetAnswer::NotFound("Not found, maybe this consumer group boots first"),
+            _ if start.min_offset <= 0 && start.zero_in_memory => OffsetQueryResult::At(0),
+            _ => OffsetQueryResult::NotFound("Not found, maybe this consumer group boots first"),
         }
     }
 
-    /// An admin sends a group to another place of a queue: its offset is the target from now on, and the reset is pending.
-    /// False if a name is longer than any name may be.
+    /// Sets a group's offset to `target` and marks the reset as pending. Returns false if a name is too long.
     pub fn reset(&mut self, topic: &str, consumer_group: &str, queue_id: QueueId, target: i64) -> bool {
         if !is_storable(topic, consumer_group) {
             return false;
@@ -174,7 +96,7 @@ impl ConsumerOffsets {
         true
     }
 
-    /// Where the next pull of a queue must go because of a reset; the reset is done with that. To be asked at each pull.
+    /// Completes a pending reset and returns its target offset. Must be called for every pull.
     pub fn take_reset(&mut self, topic: &str, consumer_group: &str, queue_id: QueueId) -> Option<i64> {
         let progress = self.topics.get_mut(topic)?.get_mut(consumer_group)?;
         let target = progress
@@ -187,7 +109,6 @@ impl ConsumerOffsets {
         Some(target)
     }
 
-    /// Whether a reset is pending.
     #[must_use]
     pub fn is_reset_pending(&self, topic: &str, consumer_group: &str, queue_id: QueueId) -> bool {
         self.get(topic, consumer_group)
@@ -195,7 +116,7 @@ impl ConsumerOffsets {
             .is_some_and(|queue| queue.reset_pending)
     }
 
-    /// Forgets what all groups have consumed of a topic; gives the record that makes it last, if anything was there.
+    /// Removes the offsets of all groups in a topic. Returns the record to log, if any offset was removed.
     pub fn remove_topic(&mut self, topic: &str) -> Option<OffsetsRemoved> {
         let (topic, _groups) = self.topics.remove_entry(topic)?;
         self.counters.changes += 1;
@@ -205,7 +126,7 @@ impl ConsumerOffsets {
         })
     }
 
-    /// Forgets all that a group has consumed; gives the record that makes it last, if anything was there.
+    /// Removes all offsets of a group. Returns the record to log, if any offset was removed.
     pub fn remove_group(&mut self, consumer_group: &str) -> Option<OffsetsRemoved> {
         let mut removed = false;
         self.topics.retain(|_topic, groups| {
@@ -219,8 +140,8 @@ impl ConsumerOffsets {
         })
     }
 
-    /// Forgets the topics that a group neither subscribes to nor could still read where it is: all its offsets there are at
-    /// or below the queues' min offsets.
+    /// Removes a group's offsets in each topic that it does not subscribe to, if they are all at or below the min
+    /// offsets of their queues.
     pub fn remove_abandoned(
         &mut self,
         is_subscribed: impl Fn(&str, &str) -> bool,
@@ -247,7 +168,7 @@ impl ConsumerOffsets {
         removed
     }
 
-    /// Gives a group the offsets that another one has in a topic. Queues that only the new group has been in keep theirs.
+    /// Copies one group's offsets in a topic to another group. Offsets that only the target group has are kept.
     pub fn clone_group(&mut self, topic: &str, from_group: &str, to_group: &str) -> bool {
         let Some(from) = self.get(topic, from_group).filter(|_| is_storable(topic, to_group)) else {
             return false;
@@ -283,24 +204,25 @@ impl ConsumerOffsets {
             .flat_map(|groups| groups.keys().map(String::as_str))
     }
 
-    /// Where a group is in each queue of a topic, in order of the queues.
+    /// A group's offset in each queue of a topic, in queue order.
     pub fn offsets_of(&self, topic: &str, consumer_group: &str) -> impl Iterator<Item = (QueueId, i64)> + use<'_> {
         self.get(topic, consumer_group)
             .into_iter()
             .flat_map(|progress| progress.queues.iter().map(|queue| (queue.queue_id, queue.queue_offset)))
     }
 
-    /// The least offset of all groups in each queue of a topic, leaving out the groups named and offsets of messages that are
-    /// gone: `QUERY_CORRECTION_OFFSET`. Apache's broker also deletes the offsets of the groups left out; we do not.
+    /// The lowest offset of all groups in each queue of a topic, for `QUERY_CORRECTION_OFFSET`. Skips the excluded
+    /// groups and offsets below the min offset. Unlike Apache RocketMQ, it does not delete the offsets of the excluded
+    /// groups.
     pub fn least_offsets(
         &self,
         topic: &str,
-        left_out: &[&str],
+        excluded: &[&str],
         min_offset: impl Fn(QueueId) -> i64,
     ) -> BTreeMap<QueueId, i64> {
         let mut least = BTreeMap::new();
         for (consumer_group, progress) in self.topics.get(topic).into_iter().flatten() {
-            if left_out.contains(&consumer_group.as_str()) {
+            if excluded.contains(&consumer_group.as_str()) {
                 continue;
             }
             for queue in progress
@@ -315,11 +237,11 @@ impl ConsumerOffsets {
         least
     }
 
-    /// The changes since the last call, as records for the shard's log, oldest first; none if nothing has changed.
-    pub fn take_changes(&mut self) -> Vec<OffsetChanges> {
+    /// Returns the changes since the last call as records for the shard's log, oldest first.
+    pub(crate) fn take_changes(&mut self) -> Vec<OffsetChanges> {
         let mut records = Records::default();
         for (topic, consumer_group) in std::mem::take(&mut self.changed) {
-            // What was removed since is not there, and its removal has a record of its own.
+            // The entry may have been removed since. The removal has its own record.
             let Some(progress) = self
                 .topics
                 .get_mut(&topic)
@@ -338,8 +260,8 @@ impl ConsumerOffsets {
         records.finish()
     }
 
-    /// Takes a record's changes back among those to come: it could not be appended.
-    pub fn put_back(&mut self, changes: &OffsetChanges) {
+    /// Marks the changes of a record as pending again, after its append failed.
+    pub(crate) fn requeue_changes(&mut self, changes: &OffsetChanges) {
         for group in &changes.groups {
             let progress = self
                 .topics
@@ -354,7 +276,7 @@ impl ConsumerOffsets {
         }
     }
 
-    /// Everything, as records; for a checkpoint. Pending changes stay pending.
+    /// The whole table as records, for a checkpoint. Pending changes stay pending.
     #[must_use]
     pub fn snapshot(&self) -> Vec<OffsetChanges> {
         let mut records = Records::default();
@@ -365,7 +287,7 @@ impl ConsumerOffsets {
         records.finish()
     }
 
-    /// Takes a record that was written before; for a start.
+    /// Replays a logged record at startup.
     pub fn apply(&mut self, changes: &OffsetChanges) {
         for group in &changes.groups {
             let progress = progress_of(&mut self.topics, &group.topic, &group.consumer_group);
@@ -379,7 +301,9 @@ impl ConsumerOffsets {
         }
     }
 
-    /// A record of another table says where a group is; nobody has to write that down again. A reset that is pending stays.
+    /// Sets an offset that is derived from another table's record, and so needs no record of its own. A pending reset
+    /// is kept.
+    #[deprecated = "RENAME apply_derived"]
     pub fn follow(&mut self, topic: &str, consumer_group: &str, queue_id: QueueId, queue_offset: i64) {
         let progress = progress_of(&mut self.topics, topic, consumer_group);
         if !progress.queue(queue_id).is_some_and(|queue| queue.reset_pending) {
@@ -388,9 +312,9 @@ impl ConsumerOffsets {
         }
     }
 
-    /// Takes a record of the master's, in a slave. What consumers have told this slave and the master does not know yet stays, unless the
-    /// master is further or an operator has reset the group.
-    pub fn apply_of_master(&mut self, changes: &OffsetChanges) {
+    /// Applies a master's record on a slave. An offset that consumers committed on this slave, and that the master has
+    /// not received yet, is kept unless the master's offset is higher or the group was reset.
+    pub(crate) fn apply_from_master(&mut self, changes: &OffsetChanges) {
         for group in &changes.groups {
             let progress = progress_of(&mut self.topics, &group.topic, &group.consumer_group);
             for change in &group.offsets {
@@ -404,13 +328,13 @@ impl ConsumerOffsets {
         }
     }
 
-    /// Whether there are changes that no record holds yet.
+    /// Whether there are unlogged changes.
     #[must_use]
     pub fn has_pending(&self) -> bool {
         !self.changed.is_empty()
     }
 
-    /// The changes that no record holds yet, as [`ConsumerOffsets::take_changes`] gives them; they stay pending.
+    /// As [`ConsumerOffsets::take_changes`], but the changes stay pending.
     #[must_use]
     pub fn pending_changes(&self) -> Vec<OffsetChanges> {
         let mut records = Records::default();
@@ -425,7 +349,7 @@ impl ConsumerOffsets {
         records.finish()
     }
 
-    /// The master has these changes: they are pending no more, where nothing has changed since.
+    /// Clears the pending flag of changes that the master has received, unless the offset has changed again.
     pub fn confirm(&mut self, changes: &OffsetChanges) {
         for group in &changes.groups {
             let Some(progress) = self
@@ -448,12 +372,12 @@ impl ConsumerOffsets {
         });
     }
 
-    /// Takes over what consumers have told a slave: where a group is further than here, and no operator has sent it elsewhere.
+    /// Merges offsets that consumers committed on a slave. Each is accepted if it is higher and no reset is pending.
     pub fn merge(&mut self, changes: &OffsetChanges) {
         for group in &changes.groups {
             for change in &group.offsets {
-                let here = self.offset(&group.topic, &group.consumer_group, change.queue_id);
-                if here.is_none_or(|here| change.queue_offset > here) {
+                let local = self.offset(&group.topic, &group.consumer_group, change.queue_id);
+                if local.is_none_or(|local| change.queue_offset > local) {
                     self.commit(
                         &group.topic,
                         &group.consumer_group,
@@ -465,8 +389,8 @@ impl ConsumerOffsets {
         }
     }
 
-    /// Takes a record of a removal; for a start.
-    pub fn apply_removed(&mut self, removed: &OffsetsRemoved) {
+    /// Applies a removal record.
+    pub(crate) fn apply_removed(&mut self, removed: &OffsetsRemoved) {
         match (&removed.topic, &removed.consumer_group) {
             (Some(topic), Some(consumer_group)) => {
                 if let Some(groups) = self.topics.get_mut(topic) {
@@ -482,20 +406,19 @@ impl ConsumerOffsets {
         }
     }
 
-    /// What has happened so far.
     #[must_use]
     pub fn counters(&self) -> OffsetCounters {
         self.counters
     }
 
-    /// Adds the table to one of `consumerOffset.json`'s shape: `topic@group` to queue to offset.
+    /// Adds the offsets to a table in the layout of `consumerOffset.json`: `topic@group` to queue to offset.
     pub fn export_into(&self, table: &mut BTreeMap<String, BTreeMap<i32, i64>>) {
         for topic in self.topics.keys() {
             self.export_topic_into(topic, table);
         }
     }
 
-    /// Adds the part of one topic to such a table; gives how many offsets it has.
+    /// As [`ConsumerOffsets::export_into`], for one topic. Returns the number of offsets.
     pub fn export_topic_into(&self, topic: &str, table: &mut BTreeMap<String, BTreeMap<i32, i64>>) -> usize {
         let mut count = 0;
         for (consumer_group, progress) in self.topics.get(topic).into_iter().flatten() {
@@ -510,7 +433,7 @@ impl ConsumerOffsets {
         count
     }
 
-    /// Topic, group, queue and offset of everything that is not a pending reset.
+    /// Topic, group, queue and offset of every entry without a pending reset.
     pub fn committed(&self) -> impl Iterator<Item = (&str, &str, QueueId, i64)> {
         self.iter().flat_map(|(topic, group, progress)| {
             let queues = progress.queues.iter().filter(|queue| !queue.reset_pending);
@@ -546,12 +469,86 @@ impl ConsumerOffsets {
     }
 }
 
-/// Whether a record can hold these names. Requests with other names are refused before they come here; this makes sure.
+impl Default for ConsumerOffsets {
+    fn default() -> Self {
+        ConsumerOffsets {
+            topics: hash_map(),
+            changed: Vec::new(),
+            counters: OffsetCounters::default(),
+        }
+    }
+}
+
+/// Counters since the table was created.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct OffsetCounters {
+    /// Accepted commits.
+    pub commits: u64,
+    /// Accepted commits that moved an offset backward.
+    pub backward: u64,
+    /// Commits ignored because of a pending reset.
+    pub ignored: u64,
+    /// Changes to the output of [`ConsumerOffsets::export_topic_into`]. If this is unchanged, so is the export.
+    pub changes: u64,
+}
+
+/// The outcome of an offset commit.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Committed {
+    Accepted,
+    /// Accepted, but lower than the previous offset.
+    Backward {
+        /// The previous offset.
+        from: i64,
+    },
+    /// Ignored because a reset is pending. The client still receives a successful response.
+    Ignored,
+    /// The topic or group name is too long.
+    Rejected,
+}
+
+/// The result of `QUERY_CONSUMER_OFFSET`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum OffsetQueryResult {
+    /// The offset, or the target of a pending reset.
+    At(i64),
+    /// `QUERY_NOT_FOUND` with this remark. The client then starts according to its own setting.
+    NotFound(&'static str),
+}
+
+/// The inputs that decide a query when the group has no offset in the queue.
+#[derive(Clone, Copy, Debug)]
+pub struct QueueStart {
+    /// The request's `setZeroIfNotFound`.
+    pub set_zero_if_not_found: Option<bool>,
+    pub min_offset: i64,
+    /// Whether the message at queue offset 0 is still in memory.
+    pub zero_in_memory: bool,
+}
+
+/// The offsets of one group in one topic.
+#[derive(Debug, Default)]
+struct Progress {
+    /// Sorted by queue ID.
+    queues: Vec<QueueProgress>,
+    /// Whether this entry is listed in [`ConsumerOffsets::changed`].
+    changed: bool,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct QueueProgress {
+    queue_id: QueueId,
+    queue_offset: i64,
+    reset_pending: bool,
+    changed: bool,
+}
+
+/// Whether the names fit into a record. A safeguard: requests with longer names are rejected earlier.
 fn is_storable(topic: &str, consumer_group: &str) -> bool {
     topic.len() <= GROUP_TOPIC_LENGTH_MAX && consumer_group.len() <= GROUP_TOPIC_LENGTH_MAX
 }
 
-/// Get or make. A commit finds its group here with two look-ups and no allocation.
+/// Gets or creates an entry. For an existing group this takes two lookups and no allocation.
 fn progress_of<'a>(
     topics: &'a mut HashMap<String, HashMap<String, Progress>>,
     topic: &str,
@@ -566,14 +563,14 @@ fn progress_of<'a>(
 
 impl Progress {
     fn queue(&self, queue_id: QueueId) -> Option<&QueueProgress> {
-        let place = self
+        let index = self
             .queues
             .binary_search_by_key(&queue_id, |queue| queue.queue_id)
             .ok()?;
-        self.queues.get(place)
+        self.queues.get(index)
     }
 
-    /// Writes a queue's place. True if this is the group's first change since the last record.
+    /// Sets a queue's offset. Returns true if this is the group's first change since the last record.
     #[must_use]
     fn set(&mut self, queue_id: QueueId, queue_offset: i64, reset_pending: bool) -> bool {
         self.put(queue_id, queue_offset, reset_pending);
@@ -582,16 +579,16 @@ impl Progress {
 
     fn put(&mut self, queue_id: QueueId, queue_offset: i64, reset_pending: bool) {
         match self.queues.binary_search_by_key(&queue_id, |queue| queue.queue_id) {
-            Ok(place) => {
-                let Some(queue) = self.queues.get_mut(place) else {
+            Ok(index) => {
+                let Some(queue) = self.queues.get_mut(index) else {
                     return;
                 };
                 queue.queue_offset = queue_offset;
                 queue.reset_pending = reset_pending;
             }
-            Err(place) => {
+            Err(index) => {
                 self.queues.insert(
-                    place,
+                    index,
                     QueueProgress {
                         queue_id,
                         queue_offset,
@@ -604,8 +601,8 @@ impl Progress {
     }
 
     fn note_change(&mut self, queue_id: QueueId) -> bool {
-        let place = self.queues.binary_search_by_key(&queue_id, |queue| queue.queue_id);
-        if let Some(queue) = place.ok().and_then(|place| self.queues.get_mut(place)) {
+        let index = self.queues.binary_search_by_key(&queue_id, |queue| queue.queue_id);
+        if let Some(queue) = index.ok().and_then(|index| self.queues.get_mut(index)) {
             queue.changed = true;
             return !std::mem::replace(&mut self.changed, true);
         }
@@ -628,7 +625,7 @@ impl QueueProgress {
     }
 }
 
-/// Changes on their way into records of bounded size.
+/// Splits changes into records of bounded size.
 #[derive(Default)]
 struct Records {
     full: Vec<OffsetChanges>,
@@ -638,7 +635,7 @@ struct Records {
 
 impl Records {
     fn push(&mut self, topic: String, consumer_group: String, mut offsets: Vec<OffsetChange>) {
-        // A topic has few queues a shard; one with thousands is split over records.
+        // A topic usually has few queues per shard. One with thousands is split across records.
         while offsets.len() > CHANGES_MAX {
             let rest = offsets.split_off(CHANGES_MAX);
             self.push(
@@ -673,7 +670,7 @@ impl Records {
 mod tests {
     use super::*;
 
-    const YOUNG: QueueStart = QueueStart {
+    const ZERO_IN_MEMORY: QueueStart = QueueStart {
         set_zero_if_not_found: None,
         min_offset: 0,
         zero_in_memory: true,
@@ -700,8 +697,8 @@ mod tests {
     #[test]
     fn the_last_commit_wins_and_backward_moves_are_counted() {
         let mut table = ConsumerOffsets::default();
-        assert_eq!(table.commit("t", "g", q(0), 10), Committed::Taken);
-        assert_eq!(table.commit("t", "g", q(0), 10), Committed::Taken);
+        assert_eq!(table.commit("t", "g", q(0), 10), Committed::Accepted);
+        assert_eq!(table.commit("t", "g", q(0), 10), Committed::Accepted);
         assert_eq!(table.commit("t", "g", q(0), 4), Committed::Backward { from: 10 });
         assert_eq!(table.offset("t", "g", q(0)), Some(4));
         assert_eq!(table.offset("t", "g", q(1)), None);
@@ -710,42 +707,45 @@ mod tests {
             OffsetCounters {
                 commits: 3,
                 backward: 1,
-                swallowed: 0,
+                ignored: 0,
                 changes: 2
             }
         );
     }
 
     #[test]
-    fn a_new_group_starts_a_young_queue_at_zero_and_an_old_queue_by_its_own_rule() {
+    fn a_new_group_starts_at_zero_only_while_zero_is_in_memory() {
         let table = ConsumerOffsets::default();
-        let answer = |start| table.answer("t", "g", q(0), start);
-        assert_eq!(answer(YOUNG), OffsetAnswer::At(0));
+        let query = |start| table.answer("t", "g", q(0), start);
+        assert_eq!(query(ZERO_IN_MEMORY), OffsetQueryResult::At(0));
         assert_eq!(
-            answer(QueueStart {
+            query(QueueStart {
                 set_zero_if_not_found: Some(true),
-                ..YOUNG
+                ..ZERO_IN_MEMORY
             }),
-            OffsetAnswer::At(0)
+            OffsetQueryResult::At(0)
         );
-        let not_found = |start| matches!(answer(start), OffsetAnswer::NotFound(_));
+        let not_found = |start| matches!(query(start), OffsetQueryResult::NotFound(_));
         assert!(not_found(QueueStart {
             set_zero_if_not_found: Some(false),
-            ..YOUNG
+            ..ZERO_IN_MEMORY
         }));
         assert!(not_found(QueueStart {
             zero_in_memory: false,
-            ..YOUNG
+            ..ZERO_IN_MEMORY
         }));
-        assert!(not_found(QueueStart { min_offset: 1, ..YOUNG }));
+        assert!(not_found(QueueStart {
+            min_offset: 1,
+            ..ZERO_IN_MEMORY
+        }));
     }
 
     #[test]
-    fn names_that_no_record_can_hold_are_refused() {
+    fn overlong_names_are_rejected() {
         let mut table = ConsumerOffsets::default();
         let long = "x".repeat(GROUP_TOPIC_LENGTH_MAX + 1);
-        assert_eq!(table.commit(&long, "g", q(0), 1), Committed::Refused);
-        assert_eq!(table.commit("t", &long, q(0), 1), Committed::Refused);
+        assert_eq!(table.commit(&long, "g", q(0), 1), Committed::Rejected);
+        assert_eq!(table.commit("t", &long, q(0), 1), Committed::Rejected);
         assert!(!table.reset("t", &long, q(0), 1));
         table.commit("t", "g", q(0), 1);
         assert!(!table.clone_group("t", "g", &long));
@@ -756,45 +756,54 @@ mod tests {
     fn a_negative_commit_counts_as_not_found() {
         let mut table = ConsumerOffsets::default();
         table.commit("t", "g", q(0), -1);
-        assert_eq!(table.answer("t", "g", q(0), YOUNG), OffsetAnswer::At(0));
-        let old = QueueStart { min_offset: 7, ..YOUNG };
-        assert!(matches!(table.answer("t", "g", q(0), old), OffsetAnswer::NotFound(_)));
+        assert_eq!(table.answer("t", "g", q(0), ZERO_IN_MEMORY), OffsetQueryResult::At(0));
+        let old = QueueStart {
+            min_offset: 7,
+            ..ZERO_IN_MEMORY
+        };
+        assert!(matches!(
+            table.answer("t", "g", q(0), old),
+            OffsetQueryResult::NotFound(_)
+        ));
     }
 
     #[test]
-    fn a_reset_answers_queries_swallows_commits_and_ends_with_the_next_pull() {
+    fn a_reset_overrides_queries_and_commits_until_the_next_pull() {
         let mut table = ConsumerOffsets::default();
         table.commit("t", "g", q(0), 100);
         table.reset("t", "g", q(0), 5);
         assert!(table.is_reset_pending("t", "g", q(0)) && !table.is_reset_pending("t", "g", q(1)));
-        assert_eq!(table.answer("t", "g", q(0), YOUNG), OffsetAnswer::At(5));
-        assert_eq!(table.commit("t", "g", q(0), 101), Committed::Swallowed);
+        assert_eq!(table.answer("t", "g", q(0), ZERO_IN_MEMORY), OffsetQueryResult::At(5));
+        assert_eq!(table.commit("t", "g", q(0), 101), Committed::Ignored);
         assert_eq!(table.take_reset("t", "g", q(0)), Some(5));
         assert_eq!(table.take_reset("t", "g", q(0)), None);
-        assert_eq!(table.commit("t", "g", q(0), 6), Committed::Taken);
-        assert_eq!(table.counters().swallowed, 1);
+        assert_eq!(table.commit("t", "g", q(0), 6), Committed::Accepted);
+        assert_eq!(table.counters().ignored, 1);
     }
 
     #[test]
-    fn a_pending_reset_outlives_a_restart_and_so_does_its_end() {
+    fn a_reset_and_its_completion_survive_a_restart() {
         let mut table = ConsumerOffsets::default();
         table.reset("t", "g", q(3), 5);
         let mut records = table.take_changes();
-        assert_eq!(replay(&records).commit("t", "g", q(3), 9), Committed::Swallowed);
+        assert_eq!(replay(&records).commit("t", "g", q(3), 9), Committed::Ignored);
         table.take_reset("t", "g", q(3));
         records.extend(table.take_changes());
-        assert_eq!(replay(&records).commit("t", "g", q(3), 9), Committed::Taken);
+        assert_eq!(replay(&records).commit("t", "g", q(3), 9), Committed::Accepted);
     }
 
     #[test]
-    fn changes_come_once_and_only_what_changed() {
+    fn only_changed_offsets_are_logged_and_only_once() {
         let mut table = ConsumerOffsets::default();
         table.commit("t", "g", q(0), 1);
         table.commit("t", "g", q(1), 2);
         assert_eq!(table.take_changes().len(), 1);
         assert!(table.take_changes().is_empty());
         table.commit("t", "g", q(1), 2);
-        assert!(table.take_changes().is_empty(), "the same offset again is no change");
+        assert!(
+            table.take_changes().is_empty(),
+            "committing the same offset is not a change"
+        );
         table.commit("t", "g", q(1), 3);
         let records = table.take_changes();
         let change = OffsetChange {
@@ -811,7 +820,7 @@ mod tests {
     }
 
     #[test]
-    fn changes_that_could_not_be_written_come_again_with_newer_values() {
+    fn requeued_changes_are_logged_with_their_newer_values() {
         let mut table = ConsumerOffsets::default();
         table.commit("t", "g", q(0), 1);
         table.commit("gone", "g", q(0), 1);
@@ -819,7 +828,7 @@ mod tests {
         table.remove_topic("gone");
         table.commit("t", "g", q(0), 2);
         for record in &lost {
-            table.put_back(record);
+            table.requeue_changes(record);
         }
         let again = table.take_changes();
         assert_eq!(exported(&replay(&again)), exported(&table));
@@ -844,7 +853,7 @@ mod tests {
     }
 
     #[test]
-    fn removals_forget_a_topic_or_a_group_and_can_be_replayed() {
+    fn topic_and_group_removals_can_be_replayed() {
         let mut table = ConsumerOffsets::default();
         for (topic, group) in [("t1", "g1"), ("t1", "g2"), ("t2", "g1"), ("t3", "g1")] {
             table.commit(topic, group, q(0), 1);
@@ -860,16 +869,16 @@ mod tests {
     }
 
     #[test]
-    fn a_commit_after_a_removal_starts_anew() {
+    fn a_commit_after_a_removal_is_not_backward() {
         let mut table = ConsumerOffsets::default();
         table.commit("t", "g", q(0), 9);
         table.remove_topic("t");
-        assert_eq!(table.commit("t", "g", q(0), 1), Committed::Taken, "not backward");
+        assert_eq!(table.commit("t", "g", q(0), 1), Committed::Accepted, "not backward");
         assert_eq!(exported(&replay(&table.take_changes())), exported(&table));
     }
 
     #[test]
-    fn abandoned_offsets_go_and_those_of_subscribers_or_of_kept_messages_stay() {
+    fn only_abandoned_offsets_are_removed() {
         let mut table = ConsumerOffsets::default();
         table.commit("t", "behind", q(0), 10);
         table.commit("t", "subscribed", q(0), 10);
@@ -889,7 +898,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cloned_group_stands_where_the_other_does() {
+    fn a_cloned_group_has_the_same_offsets() {
         let mut table = ConsumerOffsets::default();
         table.commit("t", "from", q(0), 3);
         table.reset("t", "from", q(1), 4);
@@ -914,20 +923,20 @@ mod tests {
     }
 
     #[test]
-    fn least_offsets_leave_out_groups_and_lost_messages_without_forgetting_them() {
+    fn least_offsets_skip_excluded_and_expired_offsets_without_deleting_them() {
         let mut table = ConsumerOffsets::default();
         table.commit("t", "lost", q(0), 2);
         table.commit("t", "slow", q(0), 5);
         table.commit("t", "fast", q(0), 9);
-        let least = |left_out: &[&str]| table.least_offsets("t", left_out, |_queue_id| 3).get(&q(0)).copied();
+        let least = |excluded: &[&str]| table.least_offsets("t", excluded, |_queue_id| 3).get(&q(0)).copied();
         assert_eq!(least(&[]), Some(5));
         assert_eq!(least(&["slow"]), Some(9));
         assert_eq!(table.offset("t", "slow", q(0)), Some(5));
     }
 
-    /// A crash leaves what the log has: so the log must lead to the table, whatever came in which order.
+    /// Only the log survives a crash, so replaying it must reproduce the table for any order of events.
     #[test]
-    fn after_any_run_of_events_the_log_holds_the_table() {
+    fn replaying_the_log_reproduces_the_table() {
         use metadata::meta::Meta;
         use proptest::prelude::*;
         let (topics, groups) = (["t", "u"], ["g", "h"]);
@@ -954,7 +963,7 @@ mod tests {
                 match Meta::decode(kind, &payload).unwrap() {
                     Meta::ConsumerOffsets(changes) => replayed.apply(&changes),
                     Meta::ConsumerOffsetsRemoved(removed) => replayed.apply_removed(&removed),
-                    other => panic!("{other:?} is none of ours"),
+                    other => panic!("unexpected record {other:?}"),
                 }
             }
             prop_assert_eq!(exported(&replayed), exported(&table));

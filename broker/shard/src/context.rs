@@ -22,15 +22,14 @@ use std::fmt;
 use std::rc::{Rc, Weak};
 use std::sync::Arc;
 
-/// Master or slave.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Role {
-    /// It takes messages.
+    /// Accepts writes.
     Master {
-        /// Since this epoch; 0 without a controller.
+        /// The epoch of its election; 0 without a controller.
         epoch: i32,
     },
-    /// It copies its master, or waits for one.
+    /// Replicates its master, or waits for one.
     Slave,
 }
 
@@ -44,13 +43,13 @@ pub struct Context {
     pub stats: CoreStats,
     /// Counts and logs requests that failed authentication or authorization.
     pub refusals: Refusals,
-    /// Replaced as a whole when the configuration changes. Each core has its own copy, because every request clones the `Arc`, and a
-    /// shared reference count would move between CPU caches.
+    /// Replaced as a whole when the configuration changes. Each core has its own copy, because every request clones the
+    /// `Arc`, and a shared reference count would move between CPU caches.
     settings: RefCell<Arc<Settings>>,
     role: Cell<Role>,
     in_sync: RefCell<Option<Rc<[u32]>>>,
     unique_ids: RefCell<UniqueIdMaker>,
-    post: Mailbox<CoreMessage>,
+    mailbox: Mailbox<CoreMessage>,
     /// The [`PerCore`] values of this core. They own the context, so the references are weak.
     layers: RefCell<Vec<(TypeId, Weak<dyn Any>)>>,
 }
@@ -60,10 +59,10 @@ impl Context {
     pub fn new(
         map: ShardMap,
         settings: &Settings,
-        post: Mailbox<CoreMessage>,
+        mailbox: Mailbox<CoreMessage>,
         connections: Connections,
     ) -> Rc<Context> {
-        let maker = u32::try_from(post.core()).unwrap_or(u32::MAX);
+        let maker = u32::try_from(mailbox.core()).unwrap_or(u32::MAX);
         let mut tables = TableCopies::default();
         tables.light_queues = settings.config.enable_lmq;
         let role = if settings.starts_as_slave() {
@@ -72,7 +71,7 @@ impl Context {
             Role::Master { epoch: 0 }
         };
         let context = Context {
-            index: post.core(),
+            index: mailbox.core(),
             map,
             connections,
             tables: RefCell::new(tables),
@@ -82,13 +81,13 @@ impl Context {
             role: Cell::new(role),
             in_sync: RefCell::default(),
             unique_ids: RefCell::new(UniqueIdMaker::new(settings.store_host.ip(), std::process::id(), maker)),
-            post,
+            mailbox,
             layers: RefCell::default(),
         };
         Rc::new(context).register()
     }
 
-    /// The configuration as it is now.
+    /// The current configuration.
     #[must_use]
     pub fn settings(&self) -> Arc<Settings> {
         Arc::clone(&self.settings.borrow())
@@ -114,13 +113,13 @@ impl Context {
         self.role.replace(role)
     }
 
-    /// Whether this broker copies a master now.
     #[must_use]
     pub fn is_slave(&self) -> bool {
         self.role() == Role::Slave
     }
 
-    /// brokerId as clients and name servers know it: 0 for whoever is master.
+    /// The `brokerId` that clients and name servers see: 0 for the current master.
+    #[deprecated = "RENAME advertised_broker_id"]
     #[must_use]
     pub fn shown_id(&self) -> i64 {
         match self.role() {
@@ -129,8 +128,8 @@ impl Context {
         }
     }
 
-    /// The other members of the SyncStateSet, which must replicate a message before it is acknowledged. `None` unless this broker is
-    /// an elected master.
+    /// The other members of the SyncStateSet, which must replicate a message before it is acknowledged. `None` unless
+    /// this broker is an elected master.
     #[must_use]
     pub fn in_sync(&self) -> Option<Rc<[u32]>> {
         self.in_sync.borrow().clone()
@@ -145,7 +144,7 @@ impl Context {
         *self.in_sync.borrow_mut() = Some(others.into());
     }
 
-    /// Applies a change to every core's copy of the tables; to this core's at once.
+    /// Applies a change to every core's copy of the tables. This core's copy changes immediately.
     pub fn publish(&self, update: &TableUpdate) {
         for other in 0..self.map.cores() {
             if other == self.index {
@@ -164,7 +163,7 @@ impl Context {
             || (group.starts_with(topics::LMQ_PREFIX) && self.settings().config.enable_lmq)
     }
 
-    /// Appends a new unique id: for a message whose producer gave none.
+    /// Appends a new unique ID to `out`, for a message whose producer supplied none.
     pub fn make_unique_id(&self, out: &mut String) {
         self.unique_ids.borrow_mut().make(runtime::wall_clock_ms()).push_to(out);
     }

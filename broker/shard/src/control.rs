@@ -1,8 +1,8 @@
 //! The control tables, on core 0: topics, subscription groups, users and connected clients.
 //!
-//! A change goes the same way every time ([`Control::record`]): into shard 0's log as a metadata record, to every core's
-//! replica, and, for topics, to the name servers; the request that made it is answered when the record is committed
-//! and the name servers know of the topic.
+//! Every change passes through [`Control::record`]. It is appended to shard 0's log as a metadata record, published to
+//! every core's copy of the tables and, for topics, registered with the name servers. The request receives its response
+//! once the record is committed and the topic is registered.
 
 mod lookups;
 pub mod routes;
@@ -36,37 +36,35 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Pause between attempts to log refused changes.
+/// Pause between attempts to append changes that the log rejected.
 const LOG_RETRY: Duration = Duration::from_millis(200);
 
 /// The control tables. They exist once, on core 0.
 #[derive(Debug)]
 pub struct Control {
     pub store: Rc<MessageStore>,
-    /// Every topic.
     pub topics: RefCell<Topics>,
-    /// Every subscription group.
     pub subscription_groups: RefCell<SubscriptionGroups>,
-    /// Every user and its rights.
+    /// Users and their permissions.
     pub accounts: RefCell<Accounts>,
-    /// How groups get the messages of topics, where that was set.
+    /// Pull or pop mode per group and topic, where one is set.
     pub request_modes: RefCell<RequestModes>,
-    /// Bytes that groups may read of old messages in five seconds, where an operator has set it.
+    /// Per-group cold read limits set by an operator, in bytes per five seconds.
     pub cold_read_limits: RefCell<BTreeMap<String, u64>>,
-    /// Topics on all brokers, for members of groups that leave it to the broker which queues are theirs.
+    /// Cluster-wide topic routes, for server-side queue assignment.
     pub routes: Routes,
-    /// Consumers that are connected.
+    /// Connected consumers.
     pub consumer_groups: RefCell<ConsumerGroups<Channel>>,
-    /// Producers that are connected.
+    /// Connected producers.
     pub producer_groups: RefCell<ProducerGroups<Channel>>,
-    /// What happened, over time.
     pub stats: RefCell<BrokerStats>,
-    /// For the name servers.
+    /// Changes that are not registered with the name servers yet.
+    #[deprecated = "RENAME pending_registration"]
     pub news: News,
-    /// When the broker started, milliseconds since 1970.
+    /// The broker's start time in milliseconds since 1970.
     pub started_ms: i64,
-    /// Changes that the tables have but the log refused, oldest first. A repeated request finds nothing to change, so it would
-    /// never log them.
+    /// Changes that are in the tables but were rejected by the log, oldest first. A repeated request finds nothing to
+    /// change, so it would never log them.
     unlogged: RefCell<VecDeque<engine::MetaRecord>>,
     refused: Notify,
     /// The group commit of the newest logged change.
@@ -74,7 +72,7 @@ pub struct Control {
 }
 
 impl Control {
-    /// The tables of a broker that has just started; what its log says comes by [`Feature::apply`].
+    /// Creates the initial tables. Logged changes arrive later through [`Feature::apply`].
     #[must_use]
     pub fn new(store: &Rc<MessageStore>) -> Rc<Control> {
         let settings = &*store.settings();
@@ -101,17 +99,18 @@ impl Control {
         .register()
     }
 
-    /// Other rules hold from now on; what is there stays.
+    /// Applies a new configuration. Existing topics and groups are unchanged.
     pub fn set_settings(&self, settings: &Settings) {
         self.topics.borrow_mut().set_settings(topic_settings(settings));
         self.subscription_groups
             .borrow_mut()
             .set_settings(group_settings(settings));
-        // The broker's permission is part of what the name servers know.
+        // The registration includes the broker's permission.
         self.news.add();
     }
 
-    /// Takes a record that was written before; for a start.
+    /// Applies a record to the tables, without logging or publishing it.
+    #[deprecated = "RENAME apply_change"]
     pub fn take_back(&self, record: Meta) {
         self.remove_dependents(&record);
         match record {
@@ -141,7 +140,8 @@ impl Control {
         }
     }
 
-    /// Removes a deleted topic or group from the other tables. No record of its own is needed: every broker derives it from the deletion.
+    /// Removes a deleted topic or group from the other tables. No record of its own is needed: every broker derives it
+    /// from the deletion.
     fn remove_dependents(&self, change: &Meta) {
         match change {
             Meta::TopicGone(topic) => {
@@ -157,7 +157,7 @@ impl Control {
         }
     }
 
-    /// Everything as records, for a checkpoint.
+    /// All tables as records, for a checkpoint.
     #[must_use]
     pub fn records(&self) -> Vec<Meta> {
         let topics = self.topics.borrow();
@@ -183,7 +183,7 @@ impl Control {
         limits.iter().map(limit).map(Meta::ColdReadLimit).collect()
     }
 
-    /// Gives every core its replica of the tables.
+    /// Publishes the complete tables to every core.
     pub fn publish_all(&self) {
         let updates: Vec<TableUpdate> = {
             let topics = self.topics.borrow();
@@ -202,10 +202,11 @@ impl Control {
         }
     }
 
-    /// A consumer group that is used; made if it is not there and that is allowed.
+    /// Returns a consumer group, and creates it if it is missing and automatic creation is allowed.
     ///
     /// # Errors
-    /// A bad name, a group that may not be made, or a log that takes no records now.
+    /// The name is invalid, the group may not be created, or the log rejects the record.
+    #[deprecated = "RENAME get_or_create_group"]
     pub async fn group_of_use(&self, group: &str) -> Result<Arc<SubscriptionGroupConfig>, Error> {
         let now_ms = runtime::wall_clock_ms();
         let used = self.subscription_groups.borrow_mut().for_consumer(group, now_ms)?;
@@ -216,8 +217,8 @@ impl Control {
         Ok(Arc::clone(used.config()))
     }
 
-    /// Gives a change to every core's replica and, if it is about a topic, to the name servers.
-    fn spread(&self, change: &Meta) {
+    /// Publishes a change to every core and, if it concerns a topic, schedules a registration with the name servers.
+    fn distribute(&self, change: &Meta) {
         if let Some(update) = update_of(change).or_else(|| self.accounts.borrow().update_of(change)) {
             self.store.publish(&update);
         }
@@ -243,15 +244,17 @@ impl Control {
         }
     }
 
-    /// Records a change: in every core's replica and in the log. It lasts when the batch is committed. On a slave there is no batch, and
-    /// the change holds in memory alone, until the master's log says what counts: clients that come to a slave make nothing there.
+    /// Publishes a change to every core and appends it to the log. It is durable once the returned batch is committed.
+    ///
+    /// A slave returns no batch. The change then exists only in memory until the master's log overrides it, so clients
+    /// of a slave create nothing permanent.
     ///
     /// # Errors
-    /// When the log takes no records now. The change is then in effect, and is logged as soon as the log accepts it.
+    /// The log rejects the record. The change is in effect nevertheless, and is logged as soon as the log accepts it.
     pub fn record(&self, change: &Meta) -> Result<Option<BatchId>, Error> {
-        self.spread(change);
+        self.distribute(change);
         let shard = self.store.shard(ShardId::ZERO).ok_or_else(Error::stopping)?;
-        // The log of an elected master still follows while its disk fails.
+        // The log of an elected master stays in slave mode while its disk is failing.
         if shard.engine.follows() && self.store.is_slave() {
             return Ok(None);
         }
@@ -265,32 +268,33 @@ impl Control {
             self.unlogged.borrow_mut().push_back(record);
             self.refused.notify_one();
         }
-        let batch = appended.map_err(not_lasting)?;
+        let batch = appended.map_err(not_durable)?;
         self.last_batch.set(batch);
         Ok(Some(batch))
     }
 
-    /// Refuses an operator's change before it reaches the tables. Otherwise a checkpoint could preserve a change that the log, and
-    /// so the slaves, never get.
+    /// Rejects an operator's change before it reaches the tables. Otherwise a checkpoint could preserve a change that
+    /// never reaches the log or the slaves.
     ///
     /// # Errors
-    /// When the log takes no records now.
+    /// The log is not writable.
     pub fn check_writable(&self) -> Result<(), Error> {
         let log = &self.store.shard(ShardId::ZERO).ok_or_else(Error::stopping)?.engine;
         if log.follows() && self.store.is_slave() {
             return Ok(());
         }
         let writable = self.append_unlogged(log).and_then(|()| log.check_writable());
-        writable.map_err(not_lasting)
+        writable.map_err(not_durable)
     }
 
-    /// Waits until every change so far is committed. A repeated request changes nothing, but confirms the earlier change.
+    /// Waits until every change so far is committed. A repeated request changes nothing, but confirms the earlier
+    /// change.
     ///
     /// # Errors
     /// When the group commit fails.
     pub async fn await_committed(&self) -> Result<(), Error> {
         let log = &self.store.shard(ShardId::ZERO).ok_or_else(Error::stopping)?.engine;
-        log.committed(self.last_batch.get()).await.map_err(not_lasting)
+        log.committed(self.last_batch.get()).await.map_err(not_durable)
     }
 
     fn append_unlogged(&self, log: &engine::Shard) -> Result<(), AppendError> {
@@ -307,7 +311,7 @@ impl Control {
         Ok(())
     }
 
-    /// Logs refused changes once the log accepts records again, for ever.
+    /// Appends rejected changes once the log accepts records again. Never returns.
     pub async fn log_refused_changes(self: Rc<Self>) {
         let Some(shard) = self.store.shard(ShardId::ZERO) else {
             return;
@@ -320,7 +324,7 @@ impl Control {
         }
     }
 
-    /// As [`Control::record`], and waits until the change lasts.
+    /// As [`Control::record`], and waits until the change is durable.
     ///
     /// # Errors
     /// As [`Control::record`], and when the group commit fails.
@@ -328,7 +332,7 @@ impl Control {
         self.await_recorded(self.record(change)?).await
     }
 
-    /// Waits until the change for which [`Control::record`] returned `batch` lasts.
+    /// Waits until the change for which [`Control::record`] returned `batch` is durable.
     ///
     /// # Errors
     /// When the group commit fails.
@@ -338,49 +342,51 @@ impl Control {
         };
         let shard = self.store.shard(ShardId::ZERO).ok_or_else(Error::stopping)?;
         let end = shard.engine.log_end().position;
-        shard.engine.committed(batch).await.map_err(not_lasting)?;
+        shard.engine.committed(batch).await.map_err(not_durable)?;
         // The same guarantee as for messages.
         if !shard.on_slaves(end).await {
-            tracing::warn!("slaves are late with a change of topics or groups; it holds, and they get it");
+            tracing::warn!("timed out waiting for slaves to replicate a metadata change; the change stays in effect");
         }
         Ok(())
     }
 
-    /// As [`Control::record_and_wait`], and waits until the name servers know of it too: for topics that are there from now on.
+    /// As [`Control::record_and_wait`], and also waits for the registration with the name servers. Used for new topics.
     ///
     /// # Errors
     /// As [`Control::record_and_wait`].
+    #[deprecated = "RENAME record_and_register"]
     pub async fn record_and_tell(&self, change: &Meta) -> Result<(), Error> {
         self.record_and_wait(change).await?;
         self.news.arrive().await;
         Ok(())
     }
 
-    /// The topics as the name servers shall know them.
+    /// The topics to register with the name servers.
     #[must_use]
     pub fn topics_to_register(&self, settings: &Settings) -> TopicConfigAndMappingSerializeWrapper {
         self.topics.borrow().registration(settings.permission)
     }
 
-    /// Makes the retry or dead letter topic of a group, if it is not there; or an order topic of it, if that is wanted.
+    /// Creates a group's retry or dead letter topic if it is missing, or makes it an ordered topic if that is
+    /// requested.
     ///
     /// # Errors
-    /// A bad name, or a log that takes no records.
+    /// The name is invalid, or the log rejects the record.
     pub async fn ensure_group_topic(&self, wanted: GroupTopic<'_>) -> Result<(), Error> {
         let needed = self.topics.borrow_mut().for_group(wanted, runtime::wall_clock_ms())?;
-        self.keep(needed).await
+        self.record_if_created(needed).await
     }
 
-    /// Makes the topic of a send, if it is not there and may be made.
+    /// Creates the topic of a send if it is missing and automatic creation is allowed.
     ///
     /// # Errors
-    /// A bad name, a topic that may not be made, or a log that takes no records.
-    pub async fn ensure_topic_of_send(&self, hint: SendHint<'_>) -> Result<(), Error> {
+    /// The name is invalid, the topic may not be created, or the log rejects the record.
+    pub(crate) async fn ensure_topic_of_send(&self, hint: SendHint<'_>) -> Result<(), Error> {
         let needed = self.topics.borrow_mut().for_send(hint, runtime::wall_clock_ms())?;
-        self.keep(needed).await
+        self.record_if_created(needed).await
     }
 
-    async fn keep(&self, needed: Needed) -> Result<(), Error> {
+    async fn record_if_created(&self, needed: Needed) -> Result<(), Error> {
         match needed {
             Needed::There(_) => Ok(()),
             Needed::Made(change) => self.record_and_tell(&Meta::Topic(change)).await,
@@ -397,9 +403,9 @@ impl PerCore for Control {
 impl Feature for Control {
     fn apply(&self, record: &Meta, source: Source) {
         if record.is_control() {
-            // After recovery, `publish_all` distributes the tables at once.
+            // Recovered records are published together afterwards, by `publish_all`.
             if source == Source::Master {
-                self.spread(record);
+                self.distribute(record);
             }
             self.take_back(record.clone());
         }
@@ -415,7 +421,7 @@ impl Feature for Control {
 
     fn on_master(self: Rc<Self>) {}
 
-    /// Deletions of topics and groups originate in these tables.
+    /// Nothing to drop: these tables process a deletion record before they report it to the features.
     fn on_deleted(&self, _deleted: Deleted<'_>) {}
 }
 
@@ -461,11 +467,11 @@ fn group_settings(settings: &Settings) -> GroupSettings {
     }
 }
 
-fn not_lasting(error: AppendError) -> Error {
-    Error::NotAvailable(format!("the change does not last: {error}"))
+fn not_durable(error: AppendError) -> Error {
+    Error::NotAvailable(format!("failed to persist the change: {error}"))
 }
 
-/// What a change is to the tables, if they need to know it.
+/// The update of the per-core table copies that a change causes, if any.
 fn update_of(change: &Meta) -> Option<TableUpdate> {
     Some(match change {
         Meta::Topic(change) => topic_update(&change.config),

@@ -1,4 +1,5 @@
-//! A shard as its core sees it: the engine, the responses that wait for commits, consumer offsets and replication progress.
+//! A shard as its core sees it: the engine, the responses that wait for commits, consumer offsets and replication
+//! progress.
 
 mod append;
 mod batch_room;
@@ -8,21 +9,21 @@ mod offsets;
 mod pending;
 
 pub use append::not_appended;
-pub use commits::Receipt;
+pub use commits::AppendReceipt;
 pub use lifecycle::RecoverError;
 pub use offsets::report_rewind;
 
 use crate::checked_engine::CheckedEngine;
 use crate::consumer_offsets::ConsumerOffsets;
 use crate::context::Context;
-use crate::copying::Copying;
-use crate::core_shard::commits::Unanswered;
+use crate::core_shard::commits::PendingResponses;
 use crate::feature::Feature;
-use crate::followers::Followers;
 use crate::key_watch::KeyWatch;
 use crate::lost_messages::LostMessages;
 use crate::pull_offsets::PullOffsets;
-use crate::read_turns::ReadTurns;
+use crate::read_throttle::ReadThrottle;
+use crate::slave_state::SlaveState;
+use crate::slaves::Slaves;
 use engine::{BatchId, ShardStats};
 use protocol::model::ShardId;
 use runtime::Instant;
@@ -35,14 +36,11 @@ use std::rc::{Rc, Weak};
 /// One shard of this core.
 #[derive(Debug)]
 pub struct CoreShard {
-    /// Its number.
     pub id: ShardId,
     pub context: Rc<Context>,
-    /// Its storage.
     pub engine: CheckedEngine,
-    /// Sends that wait for their group commit, or for slaves.
-    pub unanswered: Unanswered,
-    /// How far consumer groups are in the queues of this shard.
+    /// Sends that wait for their group commit or for slaves.
+    pub pending_responses: PendingResponses,
     pub consumer_offsets: RefCell<ConsumerOffsets>,
     /// The group commit of the newest change to delivery state.
     pub delivery_batch: Cell<BatchId>,
@@ -51,34 +49,33 @@ pub struct CoreShard {
     pub key_watch: KeyWatch,
     /// Whether the features have been started as master.
     pub(crate) delivers: Cell<bool>,
-    /// On a slave: how the copying goes.
-    pub copying: Copying,
-    /// The slaves that copy it.
-    pub followers: Followers,
-    /// Rung when consumer offsets have changed.
+    /// Replication state while this broker is a slave.
+    #[deprecated = "RENAME slave_state"]
+    pub copying: SlaveState,
+    /// The slaves that replicate this shard.
+    #[deprecated = "RENAME slaves"]
+    pub followers: Slaves,
+    /// Notified when consumer offsets change.
     pub offsets_changed: Notify,
-    /// What readers have met that cannot be read.
     pub lost: LostMessages,
-    /// What groups were given.
     pub pull_offsets: RefCell<PullOffsets>,
-    /// When older messages are read.
-    pub read_turns: ReadTurns,
-    /// Messages no further than this from the end of the log count as in memory.
+    #[deprecated = "RENAME read_throttle"]
+    pub read_turns: ReadThrottle,
+    /// Messages within this many bytes of the end of the log count as in memory.
     pub in_memory_distance: u64,
-    /// How long group commits took of late.
+    /// The longest recent group commit.
     commit_time_max: RecentMax,
     /// The features own their shard, so the references are weak.
     features: RefCell<Vec<Weak<dyn Feature>>>,
 }
 
 impl CoreShard {
-    /// A shard that has been opened.
     #[must_use]
     pub fn new(context: Rc<Context>, id: ShardId, engine: engine::Shard, in_memory_distance: u64) -> Rc<CoreShard> {
         Rc::new(CoreShard {
             id,
             engine: engine.into(),
-            unanswered: Unanswered::default(),
+            pending_responses: PendingResponses::default(),
             consumer_offsets: RefCell::default(),
             delivery_batch: Cell::default(),
             stalls: Stalls::default(),
@@ -86,18 +83,19 @@ impl CoreShard {
             delivers: Cell::new(false),
             features: RefCell::default(),
             context,
-            copying: Copying::default(),
-            followers: Followers::default(),
+            copying: SlaveState::default(),
+            followers: Slaves::default(),
             offsets_changed: Notify::new(),
             lost: LostMessages::default(),
             pull_offsets: RefCell::default(),
-            read_turns: ReadTurns::default(),
+            read_turns: ReadThrottle::default(),
             in_memory_distance,
             commit_time_max: RecentMax::new(Instant::now()),
         })
     }
 
-    /// Figures of the storage. The engine forgets its recent ones when it is asked, which here everybody may do: health checks, scrapes, people.
+    /// Storage metrics. The engine resets its recent maximum on every read, and health checks, scrapes and operators
+    /// all read it, so the maximum is retained here.
     pub fn stats(&self) -> ShardStats {
         let stats = self.engine.stats();
         let recent = self.commit_time_max.with(stats.commit_time_max_recent, Instant::now());

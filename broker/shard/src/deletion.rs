@@ -1,6 +1,7 @@
 //! Deletes the logged state of a topic or consumer group.
 //!
-//! These functions run on the master and append their records without yielding. The deletion reaches slaves through the log.
+//! These functions run on the master and append their records without yielding. The deletion reaches slaves through the
+//! log.
 
 use crate::context::Context;
 use crate::core_shard::{CoreShard, not_appended};
@@ -44,7 +45,7 @@ pub fn is_unused(context: &Context, topic: &str) -> bool {
 /// Deletes the queues of a topic and its lite topics on this core, with all consumer progress in them.
 ///
 /// # Errors
-/// When a log refuses the records.
+/// A commitlog rejects the records.
 pub fn delete_topic(store: &MessageStore, topic: &str) -> Result<Deletion, Error> {
     let mut batches = Vec::new();
     for shard in store.own_shards() {
@@ -69,7 +70,7 @@ pub fn delete_topic(store: &MessageStore, topic: &str) -> Result<Deletion, Error
 /// Deletes the queues of one topic in one shard, with all consumer progress in them.
 ///
 /// # Errors
-/// When the log refuses the records.
+/// The commitlog rejects the records.
 pub fn delete_queues(shard: &CoreShard, topic: &str) -> Result<BatchId, Error> {
     let removed = OffsetsRemoved {
         topic: Some(topic.to_owned()),
@@ -82,7 +83,7 @@ pub fn delete_queues(shard: &CoreShard, topic: &str) -> Result<BatchId, Error> {
 /// Deletes the offsets and in-flight messages of a group on this core.
 ///
 /// # Errors
-/// When a log refuses the records.
+/// A commitlog rejects the records.
 pub fn delete_group_progress(store: &MessageStore, group: &str) -> Result<Deletion, Error> {
     let mut batches = Vec::new();
     for shard in store.own_shards() {
@@ -95,7 +96,8 @@ pub fn delete_group_progress(store: &MessageStore, group: &str) -> Result<Deleti
     Ok(Deletion(batches))
 }
 
-/// The record is written even if the master has nothing to remove: a slave may hold offsets that consumers committed there.
+/// The record is written even if the master has nothing to remove: a slave may hold offsets that consumers committed
+/// there.
 fn remove_progress(shard: &CoreShard, removed: OffsetsRemoved) -> Result<BatchId, Error> {
     let record = Meta::ConsumerOffsetsRemoved(removed.clone()).to_record();
     let appended = shard.engine.append_metadata(record.kind, &record.payload);

@@ -1,6 +1,7 @@
 //! The life cycle of everything that keeps state on top of a shard.
 //!
-//! The life-cycle methods of [`Feature`] have no defaults, so a new feature does not compile until it handles each event.
+//! The life-cycle methods of [`Feature`] have no defaults, so a new feature does not compile until it handles each
+//! event.
 
 use crate::message::OwnedMessage;
 use engine::{Appended, Arrival, QueueSlot};
@@ -14,8 +15,8 @@ use std::rc::Rc;
 
 /// A shard calls its features in the order in which they were attached.
 pub trait Feature {
-    /// Applies a metadata record that this broker did not just append itself. Every feature receives every record of its shard, and
-    /// a record may repeat what a snapshot already held.
+    /// Applies a metadata record that this broker did not just append itself. Every feature receives every record of
+    /// its shard, and a record may repeat what a snapshot already held.
     fn apply(&self, record: &Meta, source: Source);
 
     /// Adds the records from which [`Feature::apply`] rebuilds the current state, for a checkpoint or a new slave.
@@ -27,7 +28,7 @@ pub trait Feature {
     /// The broker starts as master or was promoted. A master that is demoted restarts, so there is no opposite event.
     fn on_master(self: Rc<Self>);
 
-    /// Drops the state that belongs to something deleted, in any role.
+    /// Drops the state of a deleted topic, group or offset. Called in any role.
     fn on_deleted(&self, deleted: Deleted<'_>);
 
     /// A message that the broker redirected or created has its position in the log, but is not committed yet.
@@ -92,8 +93,8 @@ pub trait LiveRecords {
         Box::pin(std::future::pending())
     }
 
-    /// Whether liveness depends on the control tables. A slave may replicate a shard's records before shard 0's, so it then releases
-    /// only what retention requests.
+    /// Whether liveness depends on the control tables. A slave may replicate a shard's records before shard 0's, so it
+    /// then releases only what retention requests.
     fn depends_on_control_tables(&self) -> bool {
         false
     }

@@ -1,4 +1,5 @@
-//! The format in which in-flight pop messages are carried forward: the original record is the body of a message in a system topic.
+//! The format in which in-flight pop messages are carried forward: the original record is the body of a message in a
+//! system topic.
 
 use bytes::{Bytes, BytesMut};
 use protocol::message::record::{PHYSICAL_OFFSET_AT, RecordView};

@@ -1,4 +1,5 @@
-//! Records the keys of the messages that are appended to one queue, so that compaction never carries a value past a newer one.
+//! Records the keys of the messages that are appended to one queue, so that compaction never carries a value past a
+//! newer one.
 
 use engine::{NewMessage, QueueSlot};
 use protocol::message::properties::{self, names};
@@ -21,7 +22,7 @@ impl Default for KeyWatch {
 }
 
 impl KeyWatch {
-    /// Forgets the recorded keys, and watches `queue` from now on.
+    /// Clears the recorded keys and starts watching `queue`.
     pub fn watch(&self, queue: Option<QueueSlot>) {
         self.appended.borrow_mut().clear();
         self.queue.set(queue.map(QueueSlot::index));

@@ -1,20 +1,18 @@
 //! The broker's storage layer: appends, commit and replica waits, consumer offsets, and messaging between cores.
 //!
-//! Each core has one [`context::Context`], one [`core_shard::CoreShard`] for each shard that it serves, and one [`store::MessageStore`],
-//! which reaches the shards of all cores. Features that are built on a shard implement [`feature::Feature`]; this crate knows none of them.
+//! Each core has one [`context::Context`], one [`core_shard::CoreShard`] for each shard that it serves, and one
+//! [`store::MessageStore`], which reaches the shards of all cores. Features that are built on a shard implement
+//! [`feature::Feature`]; this crate knows none of them.
 
 pub mod added_queues;
 pub mod admission;
-pub mod answer;
 pub mod checked_engine;
 pub mod consumer_offsets;
 pub mod context;
 pub mod control;
-pub mod copying;
 pub mod core_shard;
 pub mod deletion;
 pub mod feature;
-pub mod followers;
 pub mod in_flight_copies;
 pub mod key_watch;
 pub mod lost_messages;
@@ -23,10 +21,13 @@ pub mod message;
 pub mod orphan_queues;
 pub mod other_brokers;
 pub mod pull_offsets;
-pub mod read_turns;
+pub mod read_throttle;
 pub mod replies;
 pub mod requests;
+pub mod response;
 pub mod retention;
 pub mod retry;
+pub mod slave_state;
 mod slave_waits;
+pub mod slaves;
 pub mod store;

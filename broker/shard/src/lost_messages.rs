@@ -1,21 +1,21 @@
-//! Messages that cannot be read any more, since the disk gave back other bytes than were written: said once, counted, and
-//! stepped over.
+//! Messages that are unreadable because of corruption. Each loss is logged once, counted and skipped.
 //!
-//! A reader that is only told "damaged" stays where it is for ever. So a consumer is told to go on behind the damage, as with messages
-//! that were deleted while it read; who must act is told by the log and by the counter `lostMessages` of the runtime info.
+//! A consumer that only received an error would stall forever, so it is directed past the corruption, as if the
+//! messages had been deleted while it read. Operators see the loss in the log and in the `lostMessages` counter of the
+//! runtime info.
 
 use runtime::collections::{HashSet, hash_set};
 use std::cell::{Cell, RefCell};
 use std::ops::Range;
 
-/// Ranges that are remembered as said: beyond this, the store is lost anyway and more lines would not help.
-const SAID_MAX: usize = 65_536;
+/// Maximum number of reported losses to remember. Beyond this the store is unusable, and more log lines would not help.
+const REPORTED_MAX: usize = 65_536;
 
-/// What was lost in one shard, as far as readers have met it since the start.
+/// The losses that readers have found in one shard since startup.
 #[derive(Debug)]
 pub struct LostMessages {
     /// Queue and first queue offset of each range.
-    said: RefCell<HashSet<(usize, i64)>>,
+    reported: RefCell<HashSet<(usize, i64)>>,
     /// Log positions of single records.
     records: RefCell<HashSet<u64>>,
     count: Cell<u64>,
@@ -25,7 +25,7 @@ pub struct LostMessages {
 impl Default for LostMessages {
     fn default() -> Self {
         LostMessages {
-            said: RefCell::new(hash_set()),
+            reported: RefCell::new(hash_set()),
             records: RefCell::new(hash_set()),
             count: Cell::new(0),
             expired_pops: Cell::new(0),
@@ -34,36 +34,35 @@ impl Default for LostMessages {
 }
 
 impl LostMessages {
-    /// How many messages readers have met that cannot be read.
+    /// The number of unreadable messages found.
     #[must_use]
     pub fn count(&self) -> u64 {
         self.count.get()
     }
 
-    /// How many popped messages expired without an acknowledgement.
+    /// The number of popped messages that expired without an acknowledgement.
     #[must_use]
     pub fn expired_pops(&self) -> u64 {
         self.expired_pops.get()
     }
 
-    /// Counts such messages.
     pub fn note_expired_pops(&self, count: usize) {
         self.expired_pops
             .set(self.expired_pops.get().saturating_add(count as u64));
     }
 
-    /// Counts the record at a log position. Returns whether it is met for the first time.
-    pub fn note_record(&self, position: u64) -> bool {
+    /// Counts the record at a log position as lost. Returns true the first time.
+    pub(crate) fn note_record(&self, position: u64) -> bool {
         let mut records = self.records.borrow_mut();
-        let is_new = records.len() < SAID_MAX && records.insert(position);
+        let is_new = records.len() < REPORTED_MAX && records.insert(position);
         self.count.set(self.count.get().saturating_add(u64::from(is_new)));
         is_new
     }
 
-    /// Whether a range is met for the first time.
+    /// Counts a range of queue offsets as lost. Returns true the first time.
     pub(crate) fn note(&self, queue: usize, lost: &Range<i64>) -> bool {
-        let mut said = self.said.borrow_mut();
-        if said.len() >= SAID_MAX || !said.insert((queue, lost.start)) {
+        let mut reported = self.reported.borrow_mut();
+        if reported.len() >= REPORTED_MAX || !reported.insert((queue, lost.start)) {
             return false;
         }
         let count = u64::try_from(lost.end.saturating_sub(lost.start)).unwrap_or(0);

@@ -5,7 +5,7 @@ use protocol::model::{OffsetForm, PhysicalOffset, QueueId, ShardCount, ShardId, 
 /// The core that owns the control tables.
 pub const CONTROL_CORE: usize = 0;
 
-/// Which core drives which shard.
+/// Maps queues to shards and shards to cores.
 #[derive(Clone, Copy, Debug)]
 pub struct ShardMap {
     shards: ShardCount,
@@ -14,7 +14,7 @@ pub struct ShardMap {
 }
 
 impl ShardMap {
-    /// Shards dealt out to cores in turn.
+    /// Assigns shards to cores round-robin.
     #[must_use]
     pub fn new(shards: ShardCount, cores: usize, offsets: OffsetForm) -> ShardMap {
         assert!(cores > 0, "a broker has at least one core");
@@ -28,25 +28,23 @@ impl ShardMap {
         (shard.get() < self.shards.get()).then_some(shard)
     }
 
-    /// How physical offsets say where a record is.
+    /// The encoding of shard and position in physical offsets.
     #[must_use]
     pub fn offsets(&self) -> OffsetForm {
         self.offsets
     }
 
-    /// How many shards there are.
     #[must_use]
     pub fn shards(&self) -> ShardCount {
         self.shards
     }
 
-    /// How many cores there are.
     #[must_use]
     pub fn cores(&self) -> usize {
         self.cores
     }
 
-    /// The core that drives a shard.
+    /// The core that serves a shard.
     #[must_use]
     pub fn core_of(&self, shard: ShardId) -> usize {
         shard.index() % self.cores
@@ -68,7 +66,7 @@ impl ShardMap {
         queue(first.unwrap_or(0).saturating_add(before))
     }
 
-    /// The shards that a core drives.
+    /// The shards that a core serves.
     pub fn shards_of(self, core: usize) -> impl Iterator<Item = ShardId> {
         self.shards.shards().filter(move |&shard| self.core_of(shard) == core)
     }
@@ -77,7 +75,6 @@ impl ShardMap {
 /// A queue of one of this core's shards.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct QueueKey {
-    /// The shard.
     pub shard: ShardId,
     /// The engine's handle of the queue in that shard.
     pub slot: usize,

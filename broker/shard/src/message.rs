@@ -12,30 +12,27 @@ use protocol::model::{QueueId, tag_hash};
 use smallvec::SmallVec;
 use std::net::SocketAddr;
 
-/// A message that may go to any core.
+/// A message that can be sent to another core.
 #[derive(Clone, Debug)]
 pub struct OwnedMessage {
-    /// Its topic.
     pub topic: String,
-    /// Its queue.
     pub queue_id: QueueId,
-    /// The user's own number.
+    /// An application-defined value.
     pub flag: i32,
     /// See [`protocol::message::sys_flag`].
     pub sys_flag: i32,
     /// Milliseconds since 1970 on the producer's clock.
     pub born_timestamp: i64,
-    /// The producer.
+    /// The producer's address.
     pub born_host: SocketAddr,
-    /// How often it has been given back.
+    /// How many times consumers have sent the message back.
     pub reconsume_times: i32,
-    /// Physical offset of the half message that it was; 0 if none.
+    /// The physical offset of its half message; 0 if there is none.
     pub prepared_transaction_offset: i64,
-    /// What was sent.
     pub body: Bytes,
-    /// Its properties, as they will be stored.
+    /// The encoded properties, as they will be stored.
     pub properties: String,
-    /// What tag filters compare. What waits has a number of its own there, which says until when.
+    /// The hash that tag filters compare. Delayed, timer and half messages store scheduling data here instead.
     pub tag_hash: i64,
 }
 
@@ -76,24 +73,24 @@ impl OwnedMessage {
         }
     }
 
-    /// Sets a property.
     pub fn set_property(&mut self, name: &str, value: &str) {
         self.properties = properties::with(&self.properties, name, value);
     }
 
-    /// A property.
     #[must_use]
     pub fn property(&self, name: &str) -> Option<&str> {
         properties::get(&self.properties, name)
     }
 
-    /// Bytes of it that count, for the size of a group commit.
+    /// The bytes that count toward the size of a group commit.
     #[must_use]
     pub fn size(&self) -> usize {
         self.body.len() + self.properties.len()
     }
 
-    /// Gives a message that waited the topic and queue that it is for. False if it does not say.
+    /// Restores the topic and queue of a pending message from `REAL_TOPIC` and `REAL_QID`. Returns false if either is
+    /// missing or invalid.
+    #[deprecated = "RENAME restore_real_topic"]
     pub fn go_home(&mut self) -> bool {
         let queue_id = self
             .property(names::REAL_QID)
@@ -107,7 +104,7 @@ impl OwnedMessage {
         true
     }
 
-    /// Its unique id and the words of its keys.
+    /// The unique ID and the individual keys, for the key index.
     pub(crate) fn keys(&self) -> SmallVec<[&str; 8]> {
         let unique_id = self.property(names::UNIQ_KEY).filter(|id| !id.is_empty());
         unique_id
@@ -145,7 +142,7 @@ impl OwnedMessage {
 /// Decodes a record that the engine has verified.
 ///
 /// # Errors
-/// When it is not a message.
+/// The record is not a message.
 pub fn decode(record: &[u8]) -> Result<RecordView<'_>, Error> {
     RecordView::decode(record).map_err(|error| Error::store("decoding a pending message", &error))
 }

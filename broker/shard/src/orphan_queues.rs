@@ -1,7 +1,7 @@
 //! Deletes the queues of topics that no longer exist, once retention has removed their messages.
 //!
-//! A delayed message that becomes due after its topic was deleted creates its queue again. Without this task the offsets of such
-//! queues would be kept, written and replicated for ever.
+//! A delayed message that becomes due after its topic was deleted creates its queue again. Without this task the
+//! offsets of such queues would be kept, written and replicated forever.
 
 use crate::core_shard::CoreShard;
 use crate::deletion::{delete_queues, is_unused};

@@ -1,4 +1,4 @@
-//! What this broker asks others of its cluster: name servers say where they are.
+//! Requests to other brokers of the cluster, whose addresses come from the name servers.
 
 use crate::context::Context;
 use bytes::Bytes;
@@ -13,15 +13,15 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// An address is asked for again after this time.
+/// How long a broker address is cached.
 const ADDRESS_AGE_MAX: Duration = Duration::from_secs(30);
 
-/// A core's ways to other brokers.
+/// A core's client for other brokers.
 #[derive(Debug)]
 pub struct OtherBrokers {
     context: Rc<Context>,
     rpc: OnceCell<RpcClient>,
-    /// Of masters, by broker name.
+    /// Master addresses by broker name.
     addresses: RefCell<BTreeMap<String, (Instant, String)>>,
 }
 
@@ -35,28 +35,28 @@ impl OtherBrokers {
         }
     }
 
-    /// Asks the master of that broker name, which has the topic.
+    /// Sends a request to the master of `broker_name`, which is looked up in the route of `topic`.
     ///
     /// # Errors
-    /// When nobody knows where it is, or it does not answer in time.
+    /// The master's address is unknown, or the request fails or times out.
     pub async fn request(
         &self,
         (broker_name, topic): (&str, &str),
         code: RequestCode,
         header: impl FnOnce(&mut HeaderWriter<'_>),
         body: Bytes,
-        limit: Duration,
+        timeout: Duration,
     ) -> Result<Frame, Error> {
         let address = self.address_of_broker(broker_name, topic).await?;
         let rpc = self.rpc.get_or_init(|| {
-            // Connections of this core, as those of its clients are.
+            // Shares this core's connection table with client connections.
             RpcClient::new(self.context.connections.clone(), Rc::new(NoRequests))
         });
-        let answer = rpc.invoke(&address, code, header, body, limit).await;
-        answer.map_err(|error| {
-            // Another broker of its group may be the master now.
+        let response = rpc.invoke(&address, code, header, body, timeout).await;
+        response.map_err(|error| {
+            // Another broker of the replica group may be the master now.
             self.addresses.borrow_mut().remove(broker_name);
-            Error::NotAvailable(format!("broker {broker_name} at {address} did not answer: {error}"))
+            Error::NotAvailable(format!("request to broker {broker_name} at {address} failed: {error}"))
         })
     }
 
@@ -66,16 +66,17 @@ impl OtherBrokers {
             return Ok(address);
         }
         let (name, topic) = (broker_name.to_owned(), topic.to_owned());
-        let asked = self.context.with_control(move |control| async move {
+        let lookup = self.context.with_control(move |control| async move {
             let name_servers = control.store.settings().config.name_servers().join(";");
             let client = control.routes.client(&name_servers);
             let client = client.ok_or_else(|| Error::NotAvailable("no name server is configured".to_owned()))?;
             let route = client.fresh_route(&topic).await;
-            let route = route.map_err(|error| Error::NotAvailable(format!("the route of {topic}: {error}")))?;
+            let route =
+                route.map_err(|error| Error::NotAvailable(format!("failed to get the route of {topic}: {error}")))?;
             let master = route.master(&name).map(str::to_owned);
             master.ok_or_else(|| Error::NotAvailable(format!("no name server knows a master of broker {name}")))
         });
-        let address = asked.await?;
+        let address = lookup.await?;
         let entry = (Instant::now(), address.clone());
         self.addresses.borrow_mut().insert(broker_name.to_owned(), entry);
         Ok(address)

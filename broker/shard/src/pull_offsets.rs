@@ -1,10 +1,10 @@
-//! What was handed out: for each group and queue the offset behind the last message that it was given. In memory; admins see by it how
-//! many messages a group has in hand.
+//! Pull offsets: for each group and queue, the offset after the last delivered message. They are kept in memory only,
+//! to report how many messages a group has in flight.
 
 use runtime::collections::{HashMap, hash_map};
 use std::sync::Arc;
 
-/// The pull offsets of one shard. A queue is its slot in the engine.
+/// The pull offsets of one shard, by group and engine queue slot.
 #[derive(Debug)]
 pub struct PullOffsets(HashMap<Arc<str>, HashMap<usize, i64>>);
 
@@ -15,7 +15,7 @@ impl Default for PullOffsets {
 }
 
 impl PullOffsets {
-    /// A group was given all messages of a queue up to `next`.
+    /// Records that all messages of a queue before `next` were delivered to a group.
     pub fn note(&mut self, group: &Arc<str>, slot: usize, next: i64) {
         let queues = match self.0.get_mut(group) {
             Some(queues) => queues,
@@ -24,7 +24,7 @@ impl PullOffsets {
         queues.insert(slot, next);
     }
 
-    /// Up to where a group was given a queue; 0 if it was given nothing.
+    /// A group's pull offset in a queue; 0 if nothing was delivered.
     #[must_use]
     pub fn get(&self, group: &str, slot: usize) -> i64 {
         self.0
@@ -34,15 +34,15 @@ impl PullOffsets {
             .unwrap_or(0)
     }
 
-    /// Forgets all other queues.
-    pub fn retain_queues(&mut self, exists: impl Fn(usize) -> bool) {
+    /// Removes the queues for which `exists` returns false.
+    pub(crate) fn retain_queues(&mut self, exists: impl Fn(usize) -> bool) {
         self.0.retain(|_group, queues| {
             queues.retain(|&slot, _next| exists(slot));
             !queues.is_empty()
         });
     }
 
-    /// A group was deleted.
+    /// Removes a deleted group.
     pub fn forget(&mut self, group: &str) {
         self.0.remove(group);
     }

@@ -1,12 +1,13 @@
-//! What is to be said of messages that wait for their group commit.
+//! The pending responses to sends that wait for their group commit.
 //!
-//! A send is answered when the batch that its record lies in has been committed, which many sends share. What the answer
-//! will say is kept in one vector and one text buffer a batch, so that a waiting send costs no allocation of its own.
+//! A send receives its response when the batch with its record is committed. Many sends share a batch, so their
+//! response data is kept in one vector and one text buffer per batch, and a waiting send needs no allocation of its
+//! own.
 
 use crate::requests::ReplyTo;
 use bytes::BytesMut;
 use config::settings::SendReplyFields;
-use engine::Appended;
+use engine::{AppendError, Appended};
 use protocol::field_name;
 use protocol::header_writer::HeaderWriter;
 use protocol::message::id::OffsetMessageId;
@@ -18,61 +19,68 @@ use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::ops::Range;
 
-/// Who is told what has become of a message.
-#[derive(Debug)]
-pub enum Told {
-    /// A client, by the answer to its send.
-    Client(ReplyTo),
-    /// A task of the broker.
-    Task(oneshot::Sender<Result<ResponseCode, String>>),
+/// Why an appended message was not stored.
+#[derive(Clone, Debug, thiserror::Error)]
+pub enum StoreError {
+    #[error("the message was not stored: {0}")]
+    CommitFailed(#[source] AppendError),
 }
 
-impl Told {
-    /// A task, which hears it by the other end.
+/// The send status of an appended message, as reported to a waiting task.
+pub type StoreResult = Result<ResponseCode, StoreError>;
+
+/// The recipient of a send's outcome.
+#[derive(Debug)]
+pub enum Recipient {
+    Client(ReplyTo),
+    /// An internal task of the broker.
+    Task(oneshot::Sender<StoreResult>),
+}
+
+impl Recipient {
+    /// Creates a task recipient and the receiver for its outcome.
     #[must_use]
-    pub fn task() -> (Told, oneshot::Receiver<Result<ResponseCode, String>>) {
-        let (told, outcome) = oneshot::channel();
-        (Told::Task(told), outcome)
+    pub(crate) fn task() -> (Recipient, oneshot::Receiver<StoreResult>) {
+        let (recipient, outcome) = oneshot::channel();
+        (Recipient::Task(recipient), outcome)
     }
 }
 
-/// What is to be told of a request's messages, beside their places.
+/// The data needed to respond to a send, other than the offsets of its messages.
+#[deprecated = "RENAME ResponseInfo"]
 #[derive(Debug)]
 pub struct Notice<'a> {
-    /// Who wants to know.
-    pub told: Told,
-    /// The queue it was sent to.
+    pub recipient: Recipient,
+    /// The queue that the client sent to.
     pub queue_id: QueueId,
-    /// What is to be added to the queue offset: of a static topic's queue the client knows another one.
+    /// Added to the queue offset, because clients of a static topic see logical offsets.
     pub offset_delta: i64,
-    /// When the request came: for the latency statistics.
+    /// When the request arrived, for latency metrics.
     pub accepted: Instant,
-    /// The answer waits for flush and slaves (property WAIT).
+    /// Whether the response waits for the flush and for slaves (property `WAIT`).
     pub wait: bool,
-    /// The id by which the producer knows its message.
     pub unique_id: &'a str,
-    /// By which it can be called back, if it waits for its time.
+    /// Set for timer messages.
     pub recall_handle: Option<String>,
 }
 
-/// One send that waits.
 #[derive(Debug)]
 struct WaitingSend {
-    told: Told,
+    recipient: Recipient,
     accepted: Instant,
     appended: Instant,
     wait: bool,
     queue_id: QueueId,
-    /// Of a batch, that of the first message.
+    /// For a batch send, the offset of the first message.
     queue_offset: i64,
     message_ids: Range<usize>,
     unique_id: Range<usize>,
     recall_handle: Option<Box<str>>,
 }
 
-/// What an answer to a send says.
+/// The fields of a send response.
 #[derive(Clone, Copy, Debug)]
-pub struct SendReply<'a> {
+pub(crate) struct SendReply<'a> {
     message_ids: &'a str,
     unique_id: &'a str,
     recall_handle: Option<&'a str>,
@@ -81,8 +89,9 @@ pub struct SendReply<'a> {
 }
 
 impl SendReply<'_> {
-    /// Appends the answer. `code` is a send status: success, or one of the "stored, but" codes.
-    pub fn write(&self, to: &ReplyTo, code: ResponseCode, fields: &SendReplyFields, out: &mut BytesMut) {
+    /// Appends the response frame. `code` is success, or a status for a message that is stored but not flushed or
+    /// replicated.
+    pub(crate) fn write(&self, to: &ReplyTo, code: ResponseCode, fields: &SendReplyFields, out: &mut BytesMut) {
         let mut header = HeaderWriter::response(out, to.serialize, code, to.opaque);
         header.put_named(field_name!("msgId"), self.message_ids);
         header.put_named_i64(field_name!("queueId"), i64::from(self.queue_id.to_wire()));
@@ -95,17 +104,17 @@ impl SendReply<'_> {
         }
         header.put_named(field_name!("MSG_REGION"), &fields.region);
         header.put_named_bool(field_name!("TRACE_ON"), fields.trace_on);
-        // The fields of this answer are a few hundred bytes, far below what a frame may hold.
+        // The fields total a few hundred bytes, far below the frame size limit.
         let written = header.finish(0);
         debug_assert!(
             written.is_ok(),
-            "an answer to a send does not fit into a frame: {written:?}"
+            "a send response does not fit into a frame: {written:?}"
         );
     }
 }
 
 impl ReplyTo {
-    /// Appends the answer to a send whose batch could not be stored.
+    /// Appends the response to a send whose group commit failed.
     pub(super) fn write_failure(&self, remark: &str, out: &mut BytesMut) {
         let code = ResponseCode::SERVICE_NOT_AVAILABLE;
         let mut header = HeaderWriter::response(out, self.serialize, code, self.opaque);
@@ -117,27 +126,25 @@ impl ReplyTo {
 
 /// The sends of one group commit.
 #[derive(Debug)]
-pub struct WaitingBatch {
-    /// The engine's number of the group commit.
+pub(crate) struct WaitingBatch {
     batch: u64,
-    /// When the first of them was accepted.
+    /// When the first send was accepted.
     pub since: Instant,
-    /// When it was committed here, if it has to wait for slaves since.
+    /// When the batch was committed locally, if it is now waiting for slaves.
     pub committed: Option<Instant>,
     text: String,
     sends: Vec<WaitingSend>,
 }
 
 impl WaitingBatch {
-    /// How many sends.
     #[must_use]
-    #[expect(clippy::len_without_is_empty, reason = "a batch has a send")]
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.sends.len()
     }
 
-    /// Tells of all of them, in the order in which they were appended: whom, when it was accepted and when appended, and what the answer says.
-    pub fn tell(&mut self, mut tell: impl FnMut(Told, (Instant, Instant), SendReply<'_>)) {
+    /// Removes all sends in append order. Calls `visit` with the recipient, the times of acceptance and append, and the
+    /// response fields of each.
+    pub(crate) fn drain(&mut self, mut visit: impl FnMut(Recipient, (Instant, Instant), SendReply<'_>)) {
         let text = |range: &Range<usize>| self.text.get(range.clone()).unwrap_or_default();
         for send in self.sends.drain(..) {
             let reply = SendReply {
@@ -147,12 +154,12 @@ impl WaitingBatch {
                 queue_id: send.queue_id,
                 queue_offset: send.queue_offset,
             };
-            tell(send.told, (send.accepted, send.appended), reply);
+            visit(send.recipient, (send.accepted, send.appended), reply);
         }
     }
 
-    /// Takes its sends out that do not wait for flush and slaves; `None` if there are none.
-    pub fn take_unwaiting(&mut self) -> Option<WaitingBatch> {
+    /// Removes the sends with `WAIT=false`; `None` if there are none.
+    pub(crate) fn take_unwaiting(&mut self) -> Option<WaitingBatch> {
         if self.sends.iter().all(|send| send.wait) {
             return None;
         }
@@ -166,17 +173,17 @@ impl WaitingBatch {
     }
 }
 
-/// The sends of one shard that wait, oldest batch first.
+/// The waiting sends of one shard, oldest batch first.
 #[derive(Debug, Default)]
-pub struct WaitingSends {
+pub(crate) struct WaitingSends {
     batches: VecDeque<WaitingBatch>,
-    /// Buffers of a batch that was answered, to be used again.
+    /// The buffers of a completed batch, for reuse.
     spare: Option<(String, Vec<WaitingSend>)>,
 }
 
 impl WaitingSends {
-    /// Remembers a send whose messages have these places.
-    pub fn push(&mut self, stored: &[Appended], store_host: SocketAddr, notice: Notice<'_>) {
+    /// Adds a send whose messages have been appended.
+    pub(crate) fn push(&mut self, stored: &[Appended], store_host: SocketAddr, info: Notice<'_>) {
         let (Some(first), Some(last)) = (stored.first(), stored.last()) else {
             return;
         };
@@ -185,7 +192,7 @@ impl WaitingSends {
             let (text, sends) = self.spare.take().unwrap_or_default();
             self.batches.push_back(WaitingBatch {
                 batch,
-                since: notice.accepted,
+                since: info.accepted,
                 committed: None,
                 text,
                 sends,
@@ -206,51 +213,51 @@ impl WaitingSends {
             .push_to(text);
         }
         let middle = text.len();
-        text.push_str(notice.unique_id);
+        text.push_str(info.unique_id);
         waiting.sends.push(WaitingSend {
-            told: notice.told,
-            accepted: notice.accepted,
+            recipient: info.recipient,
+            accepted: info.accepted,
             appended: Instant::now(),
-            wait: notice.wait,
-            queue_id: notice.queue_id,
-            // While a queue is being moved, nobody can say yet.
-            queue_offset: first.queue_offset.0.saturating_add(notice.offset_delta).max(-1),
+            wait: info.wait,
+            queue_id: info.queue_id,
+            // -1 while the queue is being moved and its logical offset is undecided.
+            queue_offset: first.queue_offset.0.saturating_add(info.offset_delta).max(-1),
             message_ids: start..middle,
             unique_id: middle..text.len(),
-            recall_handle: notice.recall_handle.map(String::into_boxed_str),
+            recall_handle: info.recall_handle.map(String::into_boxed_str),
         });
     }
 
-    /// Takes out the oldest batch if it is `batch` or older.
-    pub fn take_until(&mut self, batch: u64) -> Option<WaitingBatch> {
+    /// Removes the oldest batch if it is `batch` or older.
+    pub(crate) fn take_until(&mut self, batch: u64) -> Option<WaitingBatch> {
         self.batches.front().filter(|oldest| oldest.batch <= batch)?;
         self.batches.pop_front()
     }
 
-    /// Takes the sends of a batch out that do not wait for flush and slaves; `None` if there are none.
-    pub fn take_unwaiting(&mut self, batch: u64) -> Option<WaitingBatch> {
+    /// Removes the sends with `WAIT=false` from a batch; `None` if there are none.
+    pub(crate) fn take_unwaiting(&mut self, batch: u64) -> Option<WaitingBatch> {
         let waiting = self.batches.iter_mut().find(|waiting| waiting.batch == batch)?;
         waiting.take_unwaiting()
     }
 
-    /// Takes out the oldest batch if it has waited since before `limit`.
-    pub fn take_older_than(&mut self, limit: Instant) -> Option<WaitingBatch> {
+    /// Removes the oldest batch if it has waited since before `limit`.
+    pub(crate) fn take_older_than(&mut self, limit: Instant) -> Option<WaitingBatch> {
         self.batches.front().filter(|oldest| oldest.since < limit)?;
         self.batches.pop_front()
     }
 
-    /// Since when the oldest batch waits.
+    /// When the oldest batch started waiting.
     #[must_use]
-    pub fn oldest(&self) -> Option<Instant> {
+    pub(crate) fn oldest(&self) -> Option<Instant> {
         self.batches.front().map(|oldest| oldest.since)
     }
 
-    /// Gives the buffers of an answered batch back.
-    pub fn recycle(&mut self, answered: WaitingBatch) {
+    /// Keeps the buffers of a completed batch for reuse.
+    pub(crate) fn recycle(&mut self, completed: WaitingBatch) {
         let WaitingBatch {
             mut text, mut sends, ..
-        } = answered;
-        // One huge batch must not keep its buffers for ever.
+        } = completed;
+        // Do not retain the buffers of an unusually large batch.
         if text.capacity() <= 256 * 1024 {
             text.clear();
             sends.clear();

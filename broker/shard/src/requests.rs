@@ -1,4 +1,4 @@
-//! A request on its way through the cores, and the way back of its answer.
+//! A request as it passes between cores, and the data needed to route its response back.
 
 mod bodies;
 mod call;
@@ -18,61 +18,57 @@ use runtime::Instant;
 use stats::answers::AnswerKind;
 use std::net::SocketAddr;
 
-/// A request as it goes to its home core.
+/// A request that can be forwarded to its home core.
 #[derive(Debug)]
 pub struct Request {
-    /// Where it came from.
     pub origin: Origin,
-    /// What was sent.
     pub frame: Frame,
-    /// When it came. Latencies count from here.
+    /// The arrival time, from which latencies are measured.
     pub arrived: Instant,
-    /// The queue that the core it came by chose: for a client that left it to the broker, or that named one of a static topic.
+    /// The queue selected by the receiving core, if the client left the choice to the broker or named a logical queue
+    /// of a static topic.
     pub chosen_queue: Option<QueueId>,
-    /// The queue of a static topic that the client named.
+    /// The part of the static topic's logical queue that the client named.
     pub logical: Option<LogicalPart>,
-    /// Its authenticated sender.
+    /// The authenticated sender.
     pub principal: Principal,
     /// The permission that the request needs, from its row in the request table.
     pub access: &'static Access,
-    /// It was held until there was something to answer.
+    /// Whether the request was held for long polling.
     pub was_held: bool,
 }
 
-/// The connection a request came by.
+/// The connection on which a request arrived.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Origin {
     /// The core that owns the connection.
     pub core: usize,
-    /// Its name in that core.
     pub connection: ConnectionId,
-    /// The client's address: becomes the born host of what it sends.
+    /// The client's address, which becomes the born host of its messages.
     pub peer: SocketAddr,
-    /// It counts against the connection's bound of requests in flight until it is answered. Pulls do not: they may be held.
+    /// Whether the request counts against the connection's in-flight limit until its response. Pulls do not, because
+    /// they may be held.
     pub counted: bool,
 }
 
-/// All that is needed to answer a request later.
+/// The data needed to respond to a request later.
 #[derive(Clone, Copy, Debug)]
 pub struct ReplyTo {
-    /// The connection.
     pub origin: Origin,
-    /// The number by which the client knows its request.
+    /// The client's request ID.
     pub opaque: i32,
-    /// The form the client wrote its header in; the answer takes the same.
+    /// The header format of the request, which the response also uses.
     pub serialize: Serialize,
-    /// No answer is wanted.
+    /// Whether the client expects no response.
     pub oneway: bool,
-    /// What was asked.
     pub code: RequestCode,
-    /// When it came.
     pub arrived: Instant,
-    /// It was held until there was something to answer.
+    /// Whether the request was held for long polling.
     pub was_held: bool,
 }
 
 impl ReplyTo {
-    /// What an answer with this code is counted with.
+    /// The labels under which a response with this code is counted.
     #[must_use]
     pub fn kind(&self, response: ResponseCode) -> AnswerKind {
         AnswerKind {
@@ -85,7 +81,6 @@ impl ReplyTo {
 }
 
 impl Request {
-    /// How to answer it.
     #[must_use]
     pub fn reply_to(&self) -> ReplyTo {
         ReplyTo {
@@ -99,7 +94,6 @@ impl Request {
         }
     }
 
-    /// Its code.
     #[must_use]
     pub fn code(&self) -> RequestCode {
         self.frame.request_code()

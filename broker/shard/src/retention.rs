@@ -1,8 +1,9 @@
 //! Low watermarks: keeps retention from deleting records that delivery still needs.
 //!
-//! Each feature with [`LiveRecords`] has one task per shard. When the engine wants to delete past the feature's watermark, the task:
+//! Each feature with [`LiveRecords`] has one task per shard. When the engine wants to delete past the feature's
+//! watermark, the task:
 //!
-//! 1. carries the records in the way;
+//! 1. carries forward the live records in the segments to delete;
 //! 2. computes the new watermark;
 //! 3. waits until the log that justifies it is synced here and acknowledged, so that no truncation can undo the carry;
 //! 4. publishes it.
@@ -72,7 +73,7 @@ async fn advance(
         return Ok(());
     }
     let watermark = holder.watermark();
-    // Records committed during the computation lie at or after this position.
+    // Records committed during the computation are at or after this position.
     watermark.ceiling.set(shard.engine.log_bounds().1);
     let mut needed = holder.low_watermark().await?.unwrap_or(u64::MAX);
     if holder.depends_on_control_tables() && !shard.delivers.get() {
@@ -80,7 +81,7 @@ async fn advance(
     }
     let position = || needed.min(watermark.ceiling.get());
     if position() > watermark.published.get() && !make_durable(shard).await? {
-        // Replication reports late slaves itself, and the engine repeats its request.
+        // Replication logs slave timeouts itself, and the engine repeats its request.
         return Ok(());
     }
     if position() != watermark.published.get() {

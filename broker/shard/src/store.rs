@@ -1,9 +1,9 @@
 //! The message store as one core sees it: its own shards, and appends to the home shard of any queue.
 
 use crate::context::{Context, PerCore};
-use crate::core_shard::{CoreShard, Receipt};
+use crate::core_shard::{AppendReceipt, CoreShard};
 use crate::message::OwnedMessage;
-use crate::replies::{Notice, Told};
+use crate::replies::{Notice, Recipient};
 use crate::requests::{ReplyTo, Request};
 use auth::Permit;
 use engine::BatchId;
@@ -13,50 +13,15 @@ use protocol::model::{PhysicalOffset, QueueId, ShardId};
 use protocol::response_code::ResponseCode;
 use runtime::Instant;
 use std::cell::OnceCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Deref;
 use std::rc::Rc;
-
-/// A client that may send a message, and waits for the response.
-#[derive(Clone, Copy, Debug)]
-pub struct Sender {
-    to: ReplyTo,
-    arrived: Instant,
-    /// The queue as the client knows it.
-    queue_id: QueueId,
-}
-
-impl Sender {
-    /// The permit is demanded so that no client's message is stored without one.
-    #[must_use]
-    pub fn new(_permit: &Permit<&str>, request: &Request, queue_id: QueueId) -> Sender {
-        Sender {
-            to: request.reply_to(),
-            arrived: request.arrived,
-            queue_id,
-        }
-    }
-}
 
 #[derive(Debug)]
 pub struct MessageStore {
     pub context: Rc<Context>,
     /// By shard number; `None` for the shards of other cores. Set once, when the shards are open.
     shards: OnceCell<Vec<Option<Rc<CoreShard>>>>,
-}
-
-impl Deref for MessageStore {
-    type Target = Context;
-
-    fn deref(&self) -> &Context {
-        &self.context
-    }
-}
-
-impl PerCore for MessageStore {
-    fn context(&self) -> &Context {
-        self
-    }
 }
 
 impl MessageStore {
@@ -69,25 +34,25 @@ impl MessageStore {
         .register()
     }
 
-    /// Gives the core its shards. Requests are served only after that.
+    /// Sets the core's shards. Requests are served only after that.
     pub fn set_shards(&self, shards: Vec<Option<Rc<CoreShard>>>) {
         let first = self.shards.set(shards);
         assert!(first.is_ok(), "the shards of core {} were set twice", self.index);
     }
 
-    /// A shard that this core drives.
+    /// Returns a shard if this core serves it.
     #[must_use]
     pub fn shard(&self, shard: ShardId) -> Option<&Rc<CoreShard>> {
         self.shards.get()?.get(shard.index())?.as_ref()
     }
 
-    /// The shard of the record at a physical offset, if this core drives it.
+    /// The shard of the record at a physical offset, if this core serves it.
     #[must_use]
     pub fn shard_at(&self, physical_offset: PhysicalOffset) -> Option<Rc<CoreShard>> {
         self.shard(self.map.shard_at(physical_offset)?).cloned()
     }
 
-    /// The shards that this core drives.
+    /// The shards that this core serves.
     pub fn own_shards(&self) -> impl Iterator<Item = &Rc<CoreShard>> {
         self.shards.get().into_iter().flatten().flatten()
     }
@@ -99,11 +64,11 @@ impl MessageStore {
         }
     }
 
-    /// Changes the slaves that must replicate a message, and sends the responses that waited only for others.
+    /// Sets the slaves that must replicate a message, and responds to the sends that waited only for removed slaves.
     pub fn set_in_sync(&self, others: &[u32]) {
         self.context.set_in_sync(others);
         for shard in self.own_shards() {
-            shard.followers.look_again();
+            shard.followers.wake_waiters();
             shard.on_slave_progress();
         }
     }
@@ -115,7 +80,7 @@ impl MessageStore {
     }
 
     /// The groups that have an offset in a topic, on any core.
-    pub async fn groups_with_offsets(&self, topic: &str) -> std::collections::BTreeSet<String> {
+    pub async fn groups_with_offsets(&self, topic: &str) -> BTreeSet<String> {
         let topic = topic.to_owned();
         let groups = self.call_all(move |store| {
             let mut groups = Vec::new();
@@ -127,14 +92,15 @@ impl MessageStore {
         groups.await.into_iter().flatten().collect()
     }
 
-    /// Stores a client's message in its home shard, wherever that is, and has the client answered as for any send, with the queue that it
-    /// sent to.
+    /// Stores a client's message in its home shard on any core. The client receives a normal send response, with the
+    /// queue that it sent to.
+    #[deprecated = "RENAME store_and_respond"]
     pub fn store_and_answer(self: &Rc<Self>, message: OwnedMessage, sender: Sender) {
         let Sender { to, arrived, queue_id } = sender;
         let home = self.home_of(&message);
         let work = move |store: &Rc<MessageStore>| {
-            let told = (Told::Client(to), arrived, queue_id);
-            if let Err(error) = store.append_owned(&message, told) {
+            let pending = (Recipient::Client(to), arrived, queue_id);
+            if let Err(error) = store.append_owned(&message, pending) {
                 store.refuse_send(&sender, &error);
             }
         };
@@ -145,11 +111,11 @@ impl MessageStore {
         }
     }
 
-    /// Stores a message in its home shard, wherever that is, and waits until it is committed and, in a SYNC_MASTER, with its slaves. Says
-    /// what a send would be answered: that it is stored, but slaves are late, perhaps.
+    /// Stores a message in its home shard on any core, and waits until it is committed and, on a `SYNC_MASTER`,
+    /// replicated. Returns the send status, which may report a flush or slave timeout.
     ///
     /// # Errors
-    /// When it is refused or its group commit fails.
+    /// The message is rejected, or its group commit fails.
     pub async fn store(&self, message: OwnedMessage) -> Result<ResponseCode, Error> {
         let stored = self.call(self.home_of(&message), move |store| async move {
             store.append_for_task(&message)?.outcome().await
@@ -157,9 +123,9 @@ impl MessageStore {
         stored.await.unwrap_or_else(|| Err(Error::stopping()))
     }
 
-    /// Stores messages that all have this core's home in the order given, in few group commits, and waits until they are committed. What comes
-    /// after one that is refused is refused with it, so that none overtakes another.
-    pub async fn store_in_order(&self, home: usize, messages: Vec<OwnedMessage>) -> Vec<Result<(), Error>> {
+    /// Stores messages on core `home` in the given order, in few group commits, and waits until they are committed.
+    /// After a rejected message all later ones are rejected too, which preserves the order.
+    async fn store_in_order(&self, home: usize, messages: Vec<OwnedMessage>) -> Vec<Result<(), Error>> {
         let count = messages.len();
         let stored = self.call(home, move |store| async move {
             let mut refused: Option<String> = None;
@@ -167,7 +133,7 @@ impl MessageStore {
             for message in &messages {
                 let receipt = match &refused {
                     None => store.append_for_task(message),
-                    Some(cause) => Err(Error::System(format!("the message before it was refused: {cause}"))),
+                    Some(cause) => Err(Error::System(format!("an earlier message was rejected: {cause}"))),
                 };
                 if let (None, Err(error)) = (&refused, &receipt) {
                     refused = Some(error.to_string());
@@ -187,7 +153,7 @@ impl MessageStore {
             for shard in shards.values() {
                 let end = shard.engine.committed_position();
                 let replicated = || shard.followers.acknowledged_by(&store.in_sync().unwrap_or_default()) >= end;
-                shard.followers.until(replicated).await;
+                shard.followers.await_progress(replicated).await;
             }
             outcomes
         });
@@ -195,7 +161,8 @@ impl MessageStore {
         outcomes.unwrap_or_else(|| (0..count).map(|_message| Err(Error::stopping())).collect())
     }
 
-    /// Stores messages in their home shards as [`MessageStore::store_in_order`] does, before the caller records them as delivered.
+    /// Stores messages in their home shards, in order per core, and waits until they are committed. Called before the
+    /// caller records them as delivered.
     ///
     /// # Errors
     /// The first failure; other messages may be stored.
@@ -229,16 +196,16 @@ impl MessageStore {
         self.map.core_of(self.map.home(&message.topic, message.queue_id))
     }
 
-    fn append_for_task(self: &Rc<Self>, message: &OwnedMessage) -> Result<Receipt, Error> {
-        let (told, outcome) = Told::task();
-        let (shard, batch) = self.append_owned(message, (told, Instant::now(), message.queue_id))?;
-        Ok(Receipt { shard, batch, outcome })
+    fn append_for_task(self: &Rc<Self>, message: &OwnedMessage) -> Result<AppendReceipt, Error> {
+        let (recipient, outcome) = Recipient::task();
+        let (shard, batch) = self.append_owned(message, (recipient, Instant::now(), message.queue_id))?;
+        Ok(AppendReceipt { shard, batch, outcome })
     }
 
     fn append_owned(
         self: &Rc<Self>,
         message: &OwnedMessage,
-        (told, accepted, queue_id): (Told, Instant, QueueId),
+        (recipient, accepted, queue_id): (Recipient, Instant, QueueId),
     ) -> Result<(Rc<CoreShard>, BatchId), Error> {
         let shard = self.home_shard(&message.topic, message.queue_id)?;
         let keys = message.keys();
@@ -247,8 +214,8 @@ impl MessageStore {
         shard.check_slaves(true)?;
         let appended = shard.count_appended(&new, shard.engine.unchecked().append(&new))?;
         shard.on_append(message, &appended);
-        let notice = Notice {
-            told,
+        let info = Notice {
+            recipient,
             queue_id,
             offset_delta: 0,
             accepted,
@@ -256,17 +223,52 @@ impl MessageStore {
             unique_id: message.property(names::UNIQ_KEY).unwrap_or_default(),
             recall_handle: message.recall_handle(&self.settings().config.broker_name),
         };
-        shard.tell_when_stored(&[appended], notice);
+        shard.tell_when_stored(&[appended], info);
         Ok((Rc::clone(shard), appended.batch))
     }
 
-    /// The home shard of a queue, which is one of this core.
+    /// The home shard of a queue.
     ///
     /// # Errors
-    /// When it is not.
+    /// Another core serves that shard.
     pub fn home_shard(&self, topic: &str, queue_id: QueueId) -> Result<&Rc<CoreShard>, Error> {
         let home = self.map.home(topic, queue_id);
         self.shard(home)
             .ok_or_else(|| Error::System(format!("shard {} is not on this core", home.get())))
+    }
+}
+
+impl Deref for MessageStore {
+    type Target = Context;
+
+    fn deref(&self) -> &Context {
+        &self.context
+    }
+}
+
+impl PerCore for MessageStore {
+    fn context(&self) -> &Context {
+        self
+    }
+}
+
+/// A client that may send a message, and waits for the response.
+#[derive(Clone, Copy, Debug)]
+pub struct Sender {
+    to: ReplyTo,
+    arrived: Instant,
+    /// The queue that the client sent to.
+    queue_id: QueueId,
+}
+
+impl Sender {
+    /// Requires a permit, so that no client message is stored without authorization.
+    #[must_use]
+    pub fn new(_permit: &Permit<&str>, request: &Request, queue_id: QueueId) -> Sender {
+        Sender {
+            to: request.reply_to(),
+            arrived: request.arrived,
+            queue_id,
+        }
     }
 }

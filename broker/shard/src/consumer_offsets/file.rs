@@ -1,4 +1,4 @@
-//! `consumerOffset.json` in Apache's layout: `topic@group` to queue to offset, of all shards in one file.
+//! `consumerOffset.json` in Apache RocketMQ's layout: `topic@group` to queue to offset, for all shards in one file.
 
 use crate::consumer_offsets::ConsumerOffsets;
 use metadata::error::Error;
@@ -9,49 +9,46 @@ use protocol::model::{QueueId, check_group, check_topic};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// Commits for which the version grows by one (consumerOffsetUpdateVersionStep).
+/// Commits per increment of the data version (`consumerOffsetUpdateVersionStep`).
 const VERSION_STEP: u64 = 500;
 
-/// The file, and the answer to 43.
+/// The contents of the file, and the response to `GET_ALL_CONSUMER_OFFSET`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct OffsetsFile {
-    /// Counts commits, 500 a step.
+    /// Increases by one every 500 commits.
     pub data_version: DataVersion,
     /// `topic@group` to queue to offset.
     pub offset_table: BTreeMap<String, BTreeMap<i32, i64>>,
-    /// `topic@group` to offset, of groups whose names begin as those of light queues: only an Apache broker with enableLmq keeps them apart.
+    /// `topic@group` to offset, for groups with the LMQ prefix. Only an Apache broker with `enableLmq` stores them
+    /// separately.
     #[serde(skip_serializing)]
     pub lmq_offset_table: BTreeMap<String, i64>,
 }
 
-/// An offset that a file holds.
+/// An offset read from the file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ImportedOffset {
-    /// The topic.
     pub topic: String,
-    /// The consumer group.
     pub consumer_group: String,
-    /// The queue.
     pub queue_id: QueueId,
-    /// How far the group is.
     pub queue_offset: i64,
 }
 
 impl OffsetsFile {
-    /// Adds the table of one shard. The cores that own shards each add theirs to one file.
+    /// Adds the offsets of one shard.
     pub fn add(&mut self, offsets: &ConsumerOffsets) {
         offsets.export_into(&mut self.offset_table);
         self.add_version(offsets);
     }
 
-    /// Adds what one shard's table counts to the version.
+    /// Adds one shard's commit count to the data version.
     pub fn add_version(&mut self, offsets: &ConsumerOffsets) {
         let steps = offsets.counters().commits / VERSION_STEP;
         self.data_version.counter = self.data_version.counter.saturating_add_unsigned(steps);
     }
 
-    /// Adds a file of other shards.
+    /// Merges the offsets of other shards.
     pub fn join(&mut self, other: OffsetsFile) {
         self.data_version.counter = self.data_version.counter.saturating_add(other.data_version.counter);
         for (key, queues) in other.offset_table {
@@ -59,54 +56,54 @@ impl OffsetsFile {
         }
     }
 
-    /// The text, numeric keys bare as Java writes and wants them.
+    /// Serializes the file with unquoted numeric keys, as the Java implementation writes and expects them.
     #[must_use]
     pub fn to_text(&self) -> Vec<u8> {
         to_java_json(self)
     }
 
-    /// Reads a file, Apache's too.
+    /// Parses a file written by RingMQ or Apache RocketMQ.
     ///
     /// # Errors
-    /// A text that is no such file.
+    /// The text is malformed.
     pub fn parse(text: &[u8]) -> Result<OffsetsFile, Error> {
         let file: Result<OffsetsFile, _> = lenient::from_slice(text);
-        let mut file = file.map_err(|error| Error::System(format!("consumerOffset.json cannot be read: {error}")))?;
+        let mut file = file.map_err(|error| Error::System(format!("failed to parse consumerOffset.json: {error}")))?;
         for (key, queue_offset) in std::mem::take(&mut file.lmq_offset_table) {
             file.offset_table.entry(key).or_default().insert(0, queue_offset);
         }
         Ok(file)
     }
 
-    /// What it holds, to be committed in the home shard of each queue; and the keys that cannot be taken: no `topic@group`,
-    /// a bad name, a negative queue.
+    /// Returns the offsets to commit in their home shards, and the invalid keys: those that are not `topic@group`, or
+    /// have an invalid name or a negative queue ID.
     #[must_use]
     pub fn offsets(&self) -> (Vec<ImportedOffset>, Vec<String>) {
-        let (mut taken, mut refused) = (Vec::new(), Vec::new());
+        let (mut valid, mut invalid) = (Vec::new(), Vec::new());
         for (key, queues) in &self.offset_table {
             let names =
                 split_key(key).filter(|(topic, group)| check_topic(topic).is_ok() && check_group(group).is_ok());
             let Some((topic, consumer_group)) = names else {
-                refused.push(key.clone());
+                invalid.push(key.clone());
                 continue;
             };
             for (&queue_id, &queue_offset) in queues {
                 match QueueId::from_wire(queue_id) {
-                    Some(queue_id) => taken.push(ImportedOffset {
+                    Some(queue_id) => valid.push(ImportedOffset {
                         topic: topic.to_owned(),
                         consumer_group: consumer_group.to_owned(),
                         queue_id,
                         queue_offset,
                     }),
-                    None => refused.push(format!("{key} queue {queue_id}")),
+                    None => invalid.push(format!("{key} queue {queue_id}")),
                 }
             }
         }
-        (taken, refused)
+        (valid, invalid)
     }
 }
 
-/// Splits a key into topic and group; `None` unless there is exactly one `@`, which neither may hold.
+/// Splits a key into topic and group. `None` unless it has exactly one `@`, which neither name may contain.
 fn split_key(topic_at_group: &str) -> Option<(&str, &str)> {
     topic_at_group
         .split_once('@')
@@ -122,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn shards_come_together_in_one_file_and_out_of_it_again() {
+    fn offsets_of_several_shards_round_trip_through_one_file() {
         let (mut one, mut other) = (ConsumerOffsets::default(), ConsumerOffsets::default());
         one.commit("t", "g", q(0), 5);
         other.commit("t", "g", q(1), 6);
@@ -137,8 +134,8 @@ mod tests {
         );
         let read = OffsetsFile::parse(&text).unwrap();
         assert_eq!(read, file);
-        let (offsets, refused) = read.offsets();
-        assert_eq!((offsets.len(), refused.len()), (3, 0));
+        let (offsets, invalid) = read.offsets();
+        assert_eq!((offsets.len(), invalid.len()), (3, 0));
         assert_eq!(
             offsets[2],
             ImportedOffset {
@@ -151,11 +148,11 @@ mod tests {
     }
 
     #[test]
-    fn offsets_in_light_queues_are_taken_from_where_apache_keeps_them() {
+    fn lmq_offsets_are_read_from_the_separate_apache_table() {
         let text = br#"{"lmqOffsetTable":{"%LMQ%a@%LMQ%g":7},"offsetTable":{"t@g":{0:1}}}"#;
-        let (offsets, refused) = OffsetsFile::parse(text).unwrap().offsets();
+        let (offsets, invalid) = OffsetsFile::parse(text).unwrap().offsets();
         let known: Vec<_> = offsets.iter().map(|one| (&*one.topic, one.queue_offset)).collect();
-        assert_eq!((known, refused), (vec![("%LMQ%a", 7), ("t", 1)], Vec::new()));
+        assert_eq!((known, invalid), (vec![("%LMQ%a", 7), ("t", 1)], Vec::new()));
     }
 
     #[test]
@@ -170,12 +167,12 @@ mod tests {
     }
 
     #[test]
-    fn keys_that_cannot_be_are_named_and_the_others_taken() {
+    fn invalid_keys_are_reported_and_valid_ones_imported() {
         let text =
             br#"{"offsetTable":{"t@g":{0:1,-1:2},"t":{0:1},"@g":{0:1},"t@":{0:1},"t@g@h":{0:1},"b\u0001d@g":{0:1}}}"#;
-        let (offsets, refused) = OffsetsFile::parse(text).unwrap().offsets();
+        let (offsets, invalid) = OffsetsFile::parse(text).unwrap().offsets();
         assert_eq!(offsets.len(), 1);
-        assert_eq!(refused, ["@g", "b\u{1}d@g", "t", "t@", "t@g queue -1", "t@g@h"]);
+        assert_eq!(invalid, ["@g", "b\u{1}d@g", "t", "t@", "t@g queue -1", "t@g@h"]);
         assert!(OffsetsFile::parse(b"{").is_err());
     }
 }

@@ -1,4 +1,5 @@
-//! Messaging between cores. One mailbox carries the messages of all layers, so they arrive in the order in which a core sent them.
+//! Messaging between cores. One mailbox carries the messages of all layers, so they arrive in the order in which a core
+//! sent them.
 
 use crate::context::Context;
 use crate::requests::{Origin, Request};
@@ -12,26 +13,24 @@ use std::rc::{Rc, Weak};
 
 type Work = Box<dyn FnOnce(&Context) + Send>;
 
-/// What cores send each other.
 #[expect(
     clippy::large_enum_variant,
     reason = "most messages are requests: boxing them would cost an allocation each"
 )]
 pub enum CoreMessage {
-    /// A request whose home is the receiving core.
+    /// A request that the receiving core must handle.
     Request(Request),
-    /// An answer to a request that came by the receiving core.
+    /// A response for a connection of the receiving core.
     Reply {
-        /// How the request came.
         origin: Origin,
         /// The frame, in parts.
         parts: Vec<Bytes>,
     },
-    /// Answers to the sends of one group commit.
+    /// Responses to the sends of one group commit.
     SendReplies {
-        /// The frames, one after the other.
+        /// The concatenated frames.
         frames: Bytes,
-        /// Whose they are, and the length of each.
+        /// The connection and length of each frame.
         lengths: Vec<(Origin, usize)>,
     },
     /// Work for the receiving core.
@@ -49,8 +48,8 @@ impl fmt::Debug for CoreMessage {
     }
 }
 
-/// State of which each core has one instance. Work that it sends to another core runs there on the instance of the same type, so a
-/// layer reaches its own state on other cores and nothing above it.
+/// State of which each core has one instance. Work that it sends to another core runs there on the instance of the same
+/// type, so a layer reaches its own state on other cores and nothing above it.
 pub trait PerCore: Sized + 'static {
     fn context(&self) -> &Context;
 
@@ -109,28 +108,28 @@ impl PerCore for Context {
 impl Context {
     /// Delivers the messages that each loop iteration sends to other cores. Never returns.
     pub async fn run_outbox(self: Rc<Self>) {
-        self.post.run_flusher().await;
+        self.mailbox.run_flusher().await;
     }
 
     /// Handles the messages from other cores, and passes forwarded requests to `serve`. Never returns.
     pub async fn run_inbox(self: Rc<Self>, serve: impl Fn(Request)) {
         let mut messages = Vec::new();
         loop {
-            self.post.receive(&mut messages).await;
+            self.mailbox.receive(&mut messages).await;
             for message in messages.drain(..) {
                 match message {
                     CoreMessage::Request(request) => serve(request),
-                    CoreMessage::Reply { origin, parts } => self.answer(&origin, |_out| {}, parts),
-                    CoreMessage::SendReplies { frames, lengths } => self.answer_sends(&frames, &lengths),
+                    CoreMessage::Reply { origin, parts } => self.write_response(&origin, |_out| {}, parts),
+                    CoreMessage::SendReplies { frames, lengths } => self.write_send_responses(&frames, &lengths),
                     CoreMessage::Run(work) => work(&self),
                 }
             }
         }
     }
 
-    /// Forwards a request to its home core, or says `[OVERLOAD]` when that core is too far behind.
+    /// Forwards a request to its home core, or rejects it with `[OVERLOAD]` if that core's mailbox is full.
     pub fn forward(&self, core: usize, request: Request) {
-        if let Err(CoreMessage::Request(refused)) = self.post.try_send(core, CoreMessage::Request(request)) {
+        if let Err(CoreMessage::Request(refused)) = self.mailbox.try_send(core, CoreMessage::Request(request)) {
             self.stats.put_refused();
             let remark =
                 format!("[OVERLOAD]system busy, start flow control for a while: the mailbox of core {core} is full");
@@ -149,7 +148,7 @@ impl Context {
     fn send_work<L: PerCore>(&self, core: usize, work: impl FnOnce(&Rc<L>) + Send + 'static) {
         let work =
             move |context: &Context| work(&context.local().expect("layers are registered before messages arrive"));
-        self.post.send(core, CoreMessage::Run(Box::new(work)));
+        self.mailbox.send(core, CoreMessage::Run(Box::new(work)));
     }
 
     pub(crate) fn spawn_on<L, T, F>(

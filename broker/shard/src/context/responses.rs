@@ -8,7 +8,7 @@ use protocol::header_writer::HeaderWriter;
 use protocol::response_code::ResponseCode;
 
 impl Context {
-    /// Answers a request: a header that `fill` adds fields to and, behind it, `body`.
+    /// Sends a response: a header whose fields `fill` writes, followed by `body`.
     pub fn reply(&self, to: &ReplyTo, code: ResponseCode, fill: impl FnOnce(&mut HeaderWriter<'_>), body: Vec<Bytes>) {
         self.stats.answered(to.kind(code), to.arrived.elapsed());
         if to.oneway {
@@ -17,14 +17,14 @@ impl Context {
         let body_size = body.iter().map(Bytes::len).sum();
         let write = |out: &mut BytesMut| write_reply(to, code, fill, body_size, out);
         if to.origin.core == self.index {
-            return self.answer(&to.origin, write, body);
+            return self.write_response(&to.origin, write, body);
         }
         let mut header = BytesMut::with_capacity(256);
         write(&mut header);
         let mut parts = Vec::with_capacity(1 + body.len());
         parts.push(header.freeze());
         parts.extend(body);
-        self.post.send(
+        self.mailbox.send(
             to.origin.core,
             CoreMessage::Reply {
                 origin: to.origin,
@@ -33,23 +33,23 @@ impl Context {
         );
     }
 
-    /// Answers a request with an error.
+    /// Responds with an error.
     pub fn refuse(&self, to: &ReplyTo, error: &Error) {
         self.refuse_with(to, error.response_code(), &error.to_string());
     }
 
-    /// Answers a request with an error that has a code of its own.
+    /// Responds with an explicit error code and remark.
     pub fn refuse_with(&self, to: &ReplyTo, code: ResponseCode, remark: &str) {
         self.reply(to, code, |header| header.set_remark(remark), Vec::new());
     }
 
-    /// Sends the answers of one group commit that belong to another core.
-    pub fn send_replies(&self, core: usize, frames: Bytes, lengths: Vec<(Origin, usize)>) {
-        self.post.send(core, CoreMessage::SendReplies { frames, lengths });
+    /// Passes the responses of one group commit to the core that owns their connections.
+    pub(crate) fn send_replies(&self, core: usize, frames: Bytes, lengths: Vec<(Origin, usize)>) {
+        self.mailbox.send(core, CoreMessage::SendReplies { frames, lengths });
     }
 
-    /// Answers by a connection of this core; nothing happens if it has gone.
-    pub fn answer(&self, origin: &Origin, write: impl FnOnce(&mut BytesMut), parts: Vec<Bytes>) {
+    /// Writes a response to a connection of this core. Does nothing if the connection is closed.
+    pub(crate) fn write_response(&self, origin: &Origin, write: impl FnOnce(&mut BytesMut), parts: Vec<Bytes>) {
         let Some(connection) = self.connections.get(origin.connection) else {
             return;
         };
@@ -60,25 +60,25 @@ impl Context {
         }
     }
 
-    pub(super) fn answer_sends(&self, frames: &Bytes, lengths: &[(Origin, usize)]) {
+    pub(super) fn write_send_responses(&self, frames: &Bytes, lengths: &[(Origin, usize)]) {
         let mut rest = &frames[..];
         for (origin, length) in lengths {
             let Some((frame, after)) = rest.split_at_checked(*length) else {
                 return;
             };
             rest = after;
-            self.answer(origin, |out| out.extend_from_slice(frame), Vec::new());
+            self.write_response(origin, |out| out.extend_from_slice(frame), Vec::new());
         }
     }
 
-    /// A oneway request has been done.
-    pub fn finish_unanswered(&self, to: &ReplyTo) {
+    /// Completes a oneway request.
+    pub(crate) fn finish_oneway(&self, to: &ReplyTo) {
         self.stats
             .answered(to.kind(ResponseCode::SUCCESS), to.arrived.elapsed());
         self.finish(&to.origin);
     }
 
-    /// A request needs no answer.
+    /// Releases a request's in-flight slot on its connection without sending a response.
     pub(crate) fn finish(&self, origin: &Origin) {
         if !origin.counted {
             return;
@@ -97,8 +97,7 @@ impl Context {
     }
 }
 
-/// Appends the header of an answer. A body that no frame can hold is answered by an error, so that the client does not
-/// wait for nothing.
+/// Appends the header of a response. Logs an error if the response is too large for a frame.
 fn write_reply(
     to: &ReplyTo,
     code: ResponseCode,
@@ -109,6 +108,6 @@ fn write_reply(
     let mut header = HeaderWriter::response(out, to.serialize, code, to.opaque);
     fill(&mut header);
     if let Err(error) = header.finish(body_size) {
-        tracing::error!(%error, peer = %to.origin.peer, opaque = to.opaque, "an answer fits into no frame");
+        tracing::error!(%error, peer = %to.origin.peer, opaque = to.opaque, "failed to encode a response frame");
     }
 }

@@ -11,18 +11,18 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 impl MessageStore {
-    /// The settings of a consumer group. A group that is not known yet is served as a new one, and made, if groups may be
-    /// made by use.
+    /// The settings of a consumer group. If automatic creation is allowed, an unknown group gets the defaults and is
+    /// created in the background.
     ///
     /// # Errors
-    /// A bad name, or a group that is not there and may not be made.
+    /// The name is invalid, or the group is missing and may not be created.
     pub fn subscription_group(self: &Rc<Self>, group: &str) -> Result<Arc<SubscriptionGroup>, Error> {
         if let Some(known) = self.tables.borrow().group(group) {
             return Ok(known);
         }
         let config = &self.settings().config;
         if config.enable_lmq && group.starts_with(topics::LMQ_PREFIX) {
-            // There may be one a client: they are no more than their offsets.
+            // There can be one LMQ group per client, so only their offsets are stored.
             check_group(group)?;
             return Ok(new_group(group));
         }
@@ -33,24 +33,24 @@ impl MessageStore {
         }
         let (store, name) = (Rc::clone(self), group.to_owned());
         runtime::spawn(async move {
-            let made = store.with_control(|control| async move { control.group_of_use(&name).await.map(drop) });
-            if let Err(error) = made.await {
-                tracing::warn!(%error, "a consumer group could not be made");
+            let created = store.with_control(|control| async move { control.group_of_use(&name).await.map(drop) });
+            if let Err(error) = created.await {
+                tracing::warn!(%error, "failed to create a consumer group");
             }
         });
         Ok(new_group(group))
     }
 
-    /// Whether there is a consumer group of this name: in this core's replica or, if a pull that makes it is still on its way,
-    /// in the table.
+    /// Whether a consumer group exists. Falls back to the control tables, because this core's copy may not have a group
+    /// that a pull has just created.
     pub async fn is_group(&self, group: &str) -> bool {
         if self.knows_group(group) {
             return true;
         }
         let name = group.to_owned();
-        let asked = self
+        let exists = self
             .with_control(move |control| async move { Ok(control.subscription_groups.borrow().get(&name).is_some()) });
-        asked.await.unwrap_or(false)
+        exists.await.unwrap_or(false)
     }
 
     /// Creates the retry or dead letter topic for a message that is about to be stored, if it does not exist.
@@ -72,16 +72,16 @@ impl MessageStore {
         .await
     }
 
-    /// Makes the topic of a send, if it is not there and may be made.
+    /// Creates the topic of a send if it is missing and automatic creation is allowed.
     ///
     /// # Errors
-    /// When it cannot be made.
+    /// The topic cannot be created.
     pub async fn ensure_topic_of(&self, request: &Request) -> Result<(), Error> {
-        let is_there = {
+        let exists = {
             let header = SendHeader::decode(request.frame.ext())?;
             self.tables.borrow().topic(&header.topic).is_some()
         };
-        if is_there {
+        if exists {
             return Ok(());
         }
         self.create_topic_of(request).await
@@ -104,7 +104,7 @@ impl MessageStore {
     }
 }
 
-/// What holds for a group of which nobody has said anything.
+/// The default settings of a group.
 fn new_group(group: &str) -> Arc<SubscriptionGroup> {
     Arc::new(SubscriptionGroup {
         name: Arc::from(group),

@@ -1,10 +1,10 @@
-//! Where the queues of topics are, on other brokers too.
+//! Topic routes, which include the queues on other brokers.
 
 use client::Client;
 use std::cell::RefCell;
 use std::fmt;
 
-/// What the name servers say of topics: a group's queues lie on all brokers.
+/// The name server client for route lookups.
 #[derive(Default)]
 pub struct Routes(RefCell<Option<(String, Client)>>);
 
@@ -15,7 +15,7 @@ impl fmt::Debug for Routes {
 }
 
 impl Routes {
-    /// A client of these name servers, which keeps routes for a while.
+    /// A client for these name servers. It caches routes.
     #[must_use]
     pub fn client(&self, name_servers: &str) -> Option<Client> {
         let mut known = self.0.borrow_mut();

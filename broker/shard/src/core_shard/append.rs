@@ -3,19 +3,28 @@
 use crate::core_shard::CoreShard;
 use crate::message::OwnedMessage;
 use auth::Permit;
-use engine::{AppendError, Appended, BatchId, MetaRecord, NewMessage, NewMetadata};
+use engine::{AppendError, Appended, BatchId, MetaRecord, NewMessage, NewMetadata, QueueSlot};
 use metadata::error::Error;
 use metadata::meta::Meta;
-use protocol::model::names as topics;
+use protocol::model::{QueueId, names as topics};
 
 pub(crate) type EngineAppend =
     fn(&engine::Shard, &[NewMessage<'_>], &[NewMetadata<'_>]) -> Result<(BatchId, Vec<Appended>), AppendError>;
 
 impl CoreShard {
-    /// Gives a message its place in the log.
+    /// The engine's handle of a queue.
     ///
     /// # Errors
-    /// When it is refused; no offset is used up then.
+    /// The engine cannot open the queue.
+    pub fn queue(&self, topic: &str, queue_id: QueueId) -> Result<QueueSlot, Error> {
+        let queue = self.engine.queue(topic, queue_id.get());
+        queue.map_err(|error| Error::store("opening the queue", &error))
+    }
+
+    /// Appends a message to the log.
+    ///
+    /// # Errors
+    /// The message is rejected. It then uses no queue offset.
     pub fn append(&self, permit: &Permit<&str>, message: &NewMessage<'_>, wait: bool) -> Result<Appended, Error> {
         self.check_slaves(wait)?;
         self.count_appended(message, self.engine.append(permit, message))
@@ -33,7 +42,7 @@ impl CoreShard {
         Ok(appended)
     }
 
-    /// Gives several messages their places, in one group commit: all of them are stored, or none.
+    /// Appends several messages atomically, in one group commit.
     ///
     /// # Errors
     /// As [`CoreShard::append`], for all of them together.
@@ -50,7 +59,7 @@ impl CoreShard {
         Ok(appended)
     }
 
-    /// Gives messages of this shard's queues and metadata records their places, in one group commit: all of them are stored, or none.
+    /// Appends messages of this shard's queues and metadata records atomically, in one group commit.
     ///
     /// # Errors
     /// As [`CoreShard::append`], for all of them together.
@@ -64,11 +73,11 @@ impl CoreShard {
         Ok(batch)
     }
 
-    /// As [`CoreShard::append_together`], for records that are carried forward. They may use the space that sends may not, and are
-    /// not counted as new messages.
+    /// As [`CoreShard::append_together`], for records that are carried forward. They may use the disk space that is
+    /// reserved from sends, and are not counted as new messages.
     ///
     /// # Errors
-    /// As there.
+    /// As [`CoreShard::append_together`].
     pub fn append_carried(&self, messages: &[OwnedMessage], metadata: &[Meta]) -> Result<BatchId, Error> {
         let appended = self.append_with(messages, metadata, engine::Shard::append_carried);
         appended.map(|(batch, _appended)| batch)
@@ -77,7 +86,7 @@ impl CoreShard {
     /// Waits for a group commit.
     ///
     /// # Errors
-    /// When it fails.
+    /// The group commit fails.
     pub async fn await_commit(&self, batch: BatchId) -> Result<(), Error> {
         self.engine.committed(batch).await.map_err(|error| not_appended(&error))
     }
@@ -117,7 +126,8 @@ impl CoreShard {
     }
 }
 
-/// What a failed append is to the client.
+/// Converts a failed append to the error that the client receives.
+#[deprecated = "RENAME append_error"]
 #[must_use]
 pub fn not_appended(error: &AppendError) -> Error {
     match error {

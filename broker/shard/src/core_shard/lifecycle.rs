@@ -14,7 +14,7 @@ use std::rc::Rc;
 pub enum RecoverError {
     #[error(transparent)]
     Unreadable(#[from] MetaError),
-    #[error("it has a record of the control tables, which belong in shard 0")]
+    #[error("found a control table record, which is valid only in shard 0")]
     Misplaced,
 }
 
@@ -69,7 +69,7 @@ impl CoreShard {
     fn apply(&self, record: &Meta, source: Source) {
         match record {
             Meta::ConsumerOffsets(changes) if self.engine.follows() => {
-                self.consumer_offsets.borrow_mut().apply_of_master(changes);
+                self.consumer_offsets.borrow_mut().apply_from_master(changes);
             }
             Meta::ConsumerOffsets(changes) => self.consumer_offsets.borrow_mut().apply(changes),
             Meta::ConsumerOffsetsRemoved(removed) => self.on_deleted(Deleted::Progress(removed)),
@@ -84,13 +84,13 @@ impl CoreShard {
         runtime::spawn(Rc::clone(self).keep_consumer_offsets());
     }
 
-    /// Drops what the shard and its features hold about something deleted.
+    /// Drops the state that the shard and its features hold for a deleted topic, group or offset.
     pub fn on_deleted(&self, deleted: Deleted<'_>) {
         match deleted {
             Deleted::Progress(removed) => self.consumer_offsets.borrow_mut().apply_removed(removed),
             Deleted::Group(group) => self.pull_offsets.borrow_mut().forget(group),
             Deleted::Topic(topic) => {
-                // On a slave the topic's queues may be gone already, so the remaining ones are collected.
+                // On a slave the topic's queues may be deleted already, so collect the remaining queues instead.
                 let mut remaining = hash_set();
                 self.engine.for_each_queue(|slot, name, _queue_id, _bounds| {
                     if !belongs_to(topic, name) {

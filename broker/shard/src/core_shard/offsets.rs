@@ -13,11 +13,11 @@ use std::time::Duration;
 /// Consumer offsets that change within this time share a record.
 const OFFSETS_GATHER: Duration = Duration::from_millis(50);
 
-/// Pause after the log took no record.
+/// Pause after the log rejected a record.
 const OFFSETS_RETRY: Duration = Duration::from_secs(1);
 
 impl CoreShard {
-    /// A group says how far it is in a queue of a shard of this core. Saved a moment later, with what else changes.
+    /// Commits a consumer offset. It is logged shortly afterwards, together with other changes.
     pub fn commit_consumer_offset(&self, group: &str, topic: &str, queue_id: QueueId, queue_offset: i64) {
         let committed = self
             .consumer_offsets
@@ -30,36 +30,37 @@ impl CoreShard {
                 queue_id = queue_id.get(),
                 from,
                 to = queue_offset,
-                "a consumer offset moved back"
+                "a consumer offset moved backward"
             );
         }
         self.offsets_changed.notify_one();
     }
 
-    /// Saves consumer offsets a moment after they have changed, for ever.
+    /// Logs consumer offsets shortly after they change. Never returns.
+    #[deprecated = "RENAME run_offset_flusher"]
     pub async fn keep_consumer_offsets(self: Rc<Self>) {
         loop {
             self.offsets_changed.notified().await;
-            // What changes together is saved together.
+            // Collect further changes into the same record.
             runtime::sleep(OFFSETS_GATHER).await;
             if let Err(error) = self.append_consumer_offsets(engine::Shard::append_together) {
-                tracing::warn!(shard = self.id.get(), %error, "consumer offsets are not saved; trying again");
+                tracing::warn!(shard = self.id.get(), %error, "failed to save consumer offsets; will retry");
                 runtime::sleep(OFFSETS_RETRY).await;
                 self.offsets_changed.notify_one();
             }
         }
     }
 
-    /// Saves the consumer offsets that have changed and waits until that lasts.
+    /// Logs the changed consumer offsets and waits until they are committed.
     ///
     /// # Errors
-    /// When the log takes no records now; the offsets are saved later then.
+    /// The log rejects the records. The offsets are then saved later.
     pub async fn save_consumer_offsets(&self) -> Result<(), Error> {
         if self.engine.follows() {
-            // What consumers tell a slave holds in memory: it counts while the master is away.
+            // A slave keeps commits in memory. They are used while the master is unavailable.
             return Ok(());
         }
-        let failed = |error: AppendError| Error::NotAvailable(format!("consumer offsets are not saved: {error}"));
+        let failed = |error: AppendError| Error::NotAvailable(format!("failed to save consumer offsets: {error}"));
         if let Some(batch) = self
             .append_consumer_offsets(engine::Shard::append_together)
             .map_err(failed)?
@@ -70,13 +71,13 @@ impl CoreShard {
         Ok(())
     }
 
-    /// Appends the changed consumer offsets ahead of a checkpoint. After a restart they would no longer count as changed, and the
-    /// slaves would never get them, so they may use the space that a full disk keeps in reserve.
+    /// Appends the changed consumer offsets ahead of a checkpoint. After a restart they would no longer count as
+    /// changed, and the slaves would never get them, so they may use the space that a full disk keeps in reserve.
     pub fn log_consumer_offsets(&self) {
         if !self.engine.follows()
             && let Err(error) = self.append_consumer_offsets(engine::Shard::append_carried)
         {
-            tracing::debug!(shard = self.id.get(), %error, "the checkpoint holds consumer offsets that are not logged");
+            tracing::debug!(shard = self.id.get(), %error, "failed to log consumer offsets; only the checkpoint will contain them");
         }
     }
 
@@ -91,7 +92,7 @@ impl CoreShard {
                 Err(error) => {
                     let mut offsets = self.consumer_offsets.borrow_mut();
                     for unsaved in changes.iter().skip(index) {
-                        offsets.put_back(unsaved);
+                        offsets.requeue_changes(unsaved);
                     }
                     return Err(error);
                 }
@@ -100,7 +101,8 @@ impl CoreShard {
         Ok(last)
     }
 
-    /// The first offset of a queue if `progress` lies beyond its end. For the broker's own progress, which never gets there legitimately.
+    /// Returns the first offset of a queue, and logs a warning, if `progress` is beyond the queue's end. Only for the
+    /// broker's own delivery progress, which is never legitimately there.
     #[must_use]
     pub fn rewound(&self, topic: &str, queue_id: QueueId, progress: i64) -> Option<i64> {
         let (min, end) = self.appended_bounds(topic, queue_id);

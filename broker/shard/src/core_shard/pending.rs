@@ -1,7 +1,7 @@
 //! Reads of pending records: timers, delayed messages, half messages, in-flight pops and compacted values.
 //!
-//! These functions step over data only if it is corrupt or was deleted, and count it as lost. Any other failure is an error, which
-//! the caller retries.
+//! These functions skip data only if it is corrupt or was deleted, and count it as lost. Any other failure is an error,
+//! which the caller retries.
 
 use crate::core_shard::CoreShard;
 use crate::message::{OwnedMessage, decode};
@@ -11,7 +11,7 @@ use metadata::error::Error;
 use protocol::model::{QueueId, QueueOffset};
 
 impl CoreShard {
-    /// The record at a position taken from a consume queue; `None` if it is lost for good.
+    /// The record at a position taken from a consume queue; `None` if it is permanently lost.
     ///
     /// # Errors
     /// When the record is unavailable or not committed yet.
@@ -42,7 +42,7 @@ impl CoreShard {
     /// As [`CoreShard::read_pending`], decoded.
     ///
     /// # Errors
-    /// As there.
+    /// As [`CoreShard::read_pending`].
     pub async fn read_pending_message(&self, position: u64) -> Result<Option<OwnedMessage>, Error> {
         let Some(record) = self.read_pending(position).await? else {
             return Ok(None);
@@ -50,8 +50,8 @@ impl CoreShard {
         Ok(Some(OwnedMessage::of_record(&decode(&record)?)))
     }
 
-    /// Up to `count` committed entries, starting with the first readable one at or after `from`, and that entry's queue offset. No
-    /// entries means that the queue ends there.
+    /// Up to `count` committed entries, starting with the first readable one at or after `from`, and that entry's queue
+    /// offset. No entries means that the queue ends there.
     ///
     /// # Errors
     /// When the consume queue is unavailable.
@@ -84,7 +84,7 @@ impl CoreShard {
         Ok(entries.first().map(|entry| entry.position))
     }
 
-    /// Whether a message is young enough to count as held in memory.
+    /// Whether a message is recent enough to count as in memory.
     ///
     /// # Errors
     /// When the consume queue is unavailable. A new group's first offset depends on the result, so it is never guessed.
@@ -96,8 +96,9 @@ impl CoreShard {
         let end = self.engine.log_end().position;
         Ok(position.is_none_or(|position| end.saturating_sub(position) <= self.in_memory_distance))
     }
-    /// A read of a queue from `from` on has failed. Where the reader can go on if these messages are lost for good; `None` if the
-    /// error says nothing of that kind, and trying again may help.
+    /// After a failed read at `from`, returns the offset at which the reader can continue if the messages are
+    /// permanently lost. `None` if a retry may succeed.
+    #[deprecated = "RENAME skip_corrupt"]
     #[must_use]
     pub fn behind_damage(&self, queue: QueueSlot, from: QueueOffset, error: &ReadError) -> Option<QueueOffset> {
         let ReadFailure::Corrupt(corrupt) = error.clone().classify() else {
@@ -106,13 +107,14 @@ impl CoreShard {
         let next = corrupt.resume_at()?.0;
         let (lost, physical_offset) = match error {
             ReadError::Damaged { physical_offset, .. } => {
-                // What is not durable is not lost for good: after a failed sync a restart may find it, or end the log before it.
+                // Unsynced data is not permanently lost: after a failed sync, a restart may find it intact or truncate
+                // the log before it.
                 if self.engine.position(*physical_offset) >= self.engine.synced_position() {
                     return None;
                 }
                 (next.saturating_sub(1)..next, physical_offset.to_wire())
             }
-            // Nobody knows where they were.
+            // The physical offsets of these messages are unknown.
             ReadError::Lost { queue_offsets, .. } => (queue_offsets.clone(), -1),
             ReadError::Io { .. } | ReadError::Index(_) => return None,
         };
@@ -128,7 +130,7 @@ impl CoreShard {
                 next_queue_offset = lost.end,
                 physical_offset,
                 %error,
-                "messages are lost: consumers are sent to the next queue offset"
+                "messages are lost; consumers skip to the next queue offset"
             );
         }
         Some(QueueOffset(lost.end))

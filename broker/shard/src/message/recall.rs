@@ -1,5 +1,5 @@
-//! The handle by which a producer calls a message back: RocketMQ's `v1 topic broker time uniqueKey` in base64, with the queue behind it, which says
-//! where the message waits.
+//! The handle with which a producer recalls a timer message: RocketMQ's `v1 topic broker time uniqueKey` in base64. The
+//! queue ID is appended, because it determines the shard that stores the timer.
 
 use crate::message::OwnedMessage;
 use base64::Engine as _;
@@ -13,23 +13,20 @@ const BASE64: GeneralPurpose = GeneralPurpose::new(
     GeneralPurposeConfig::new().with_decode_padding_mode(DecodePaddingMode::Indifferent),
 );
 
-/// Names a message that waits.
+/// Identifies a pending timer message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Handle {
-    /// The topic it is for.
+    /// The real topic.
     pub topic: String,
-    /// The broker that has it.
     pub broker_name: String,
-    /// When it is due, in milliseconds since 1970.
+    /// The due time in milliseconds since 1970.
     pub due_ms: i64,
-    /// The id by which the producer knows it.
     pub unique_id: String,
-    /// The queue it is for.
+    /// The queue in the real topic.
     pub queue_id: QueueId,
 }
 
 impl Handle {
-    /// As clients get it.
     #[must_use]
     pub fn encode(&self) -> String {
         BASE64.encode(format!(
@@ -42,7 +39,7 @@ impl Handle {
         ))
     }
 
-    /// Reads one; `None` if it was not made here.
+    /// Returns `None` if the text is not a RingMQ recall handle.
     #[must_use]
     pub fn decode(text: &str) -> Option<Handle> {
         let text = String::from_utf8(BASE64.decode(text).ok()?).ok()?;
@@ -62,7 +59,7 @@ impl Handle {
 }
 
 impl OwnedMessage {
-    /// The handle by which it can be called back; `None` if it does not wait for a time.
+    /// The encoded recall handle; `None` unless this is a timer message.
     #[must_use]
     pub fn recall_handle(&self, broker_name: &str) -> Option<String> {
         if self.topic != topics::TIMER_TOPIC {
@@ -84,7 +81,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_handle_is_read_as_it_was_written_and_rubbish_is_not() {
+    fn a_handle_round_trips_and_invalid_text_is_rejected() {
         let handle = Handle {
             topic: "T".to_owned(),
             broker_name: "broker-a".to_owned(),
@@ -94,9 +91,9 @@ mod tests {
         };
         assert_eq!(Handle::decode(&handle.encode()), Some(handle.clone()));
         assert_eq!(Handle::decode(handle.encode().trim_end_matches('=')), Some(handle));
-        let made = |text: &str| Handle::decode(&BASE64.encode(text));
+        let decode_text = |text: &str| Handle::decode(&BASE64.encode(text));
         for text in ["", "v1", "v2 T b 1 U 0", "v1 T b 1 U", "v1 T b x U 0", "v1 T b 1 U -1"] {
-            assert_eq!(made(text), None, "{text}");
+            assert_eq!(decode_text(text), None, "{text}");
         }
         assert_eq!(Handle::decode("no base64!"), None);
     }

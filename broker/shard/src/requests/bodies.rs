@@ -10,9 +10,9 @@ use protocol::body::pop::BatchAckMessageRequestBody;
 use protocol::body::topic::CreateTopicListRequestBody;
 use serde::de::DeserializeOwned;
 
-/// A request body. A handler cannot take one that does not list its resources.
+/// A request body that lists its resources for authorization. Handlers can accept only such bodies.
 pub trait Body: DeserializeOwned {
-    /// What `action` on its contents needs.
+    /// The permissions needed to perform `action` on the resources in the body.
     fn needs(&self, action: Action) -> Vec<Need<'_>>;
 }
 
@@ -21,7 +21,7 @@ fn both<'a>(action: Action, topic: &'a str, group: &'a str) -> [Need<'a>; 2] {
 }
 
 impl Body for HeartbeatData {
-    /// Producer groups have no permissions. What is pushed to their members is authorized when it is pushed.
+    /// Producer groups have no permissions. Requests to their members are authorized when they are sent.
     fn needs(&self, action: Action) -> Vec<Need<'_>> {
         let mut needs = Vec::new();
         for consumer in &self.consumer_data_set {

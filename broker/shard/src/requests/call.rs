@@ -1,4 +1,4 @@
-//! A request as its handler gets it: decoded once, by the row of the table that names the handler.
+//! A request as its handler receives it: decoded once, by the request table row that names the handler.
 
 use crate::requests::Request;
 use crate::requests::bodies::Body;
@@ -7,21 +7,19 @@ use metadata::error::Error;
 use protocol::access::Action;
 use protocol::header::{Header, TextFields};
 
-/// What a handler is given.
+/// The input of a handler.
 #[derive(Debug)]
 pub struct Call<P> {
-    /// The request: who sent it, when it came, how to answer it.
     pub request: Request,
-    /// What it says.
     pub parameters: P,
 }
 
-/// What a handler wants to know of a request: a header, or a body.
+/// The decoded header or body of a request.
 pub trait Parameters: Sized {
-    /// Reads them.
+    /// Decodes the parameters from a request.
     ///
     /// # Errors
-    /// When they are not there or cannot be read.
+    /// They are missing or malformed.
     fn read(request: &Request) -> Result<Self, Error>;
 
     /// A text field of a header, by its name on the wire.
@@ -29,7 +27,7 @@ pub trait Parameters: Sized {
         None
     }
 
-    /// What `action` on the contents of a body needs.
+    /// The permissions needed to perform `action` on the resources in a body.
     fn in_body(&self, _action: Action) -> Option<Vec<Need<'_>>> {
         None
     }
@@ -45,7 +43,7 @@ impl<H: Header + TextFields> Parameters for H {
     }
 }
 
-/// A body, as fastjson writes it.
+/// A JSON body in the dialect that fastjson writes.
 #[derive(Debug)]
 pub struct Json<T>(pub T);
 

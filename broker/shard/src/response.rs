@@ -12,7 +12,7 @@ use std::fmt;
 
 type Fill = Box<dyn FnOnce(&mut HeaderWriter<'_>)>;
 
-/// What a handler answers.
+#[deprecated = "RENAME Response"]
 pub struct Answer {
     code: ResponseCode,
     remark: Option<String>,
@@ -21,7 +21,8 @@ pub struct Answer {
 }
 
 impl Answer {
-    /// Done, and nothing to say.
+    /// A successful response without fields or body.
+    #[deprecated = "RENAME success"]
     #[must_use]
     pub fn done() -> Answer {
         Answer {
@@ -32,13 +33,13 @@ impl Answer {
         }
     }
 
-    /// Done; these are the fields of the answer.
+    /// A successful response with header fields.
     #[must_use]
     pub fn header(header: impl Header + 'static) -> Answer {
         Answer::done().with_fields(move |out| header.encode(out))
     }
 
-    /// Done; this is the body of the answer.
+    /// A successful response with a body.
     #[must_use]
     pub fn body(body: impl Into<Bytes>) -> Answer {
         Answer {
@@ -47,7 +48,7 @@ impl Answer {
         }
     }
 
-    /// Adds fields.
+    /// Sets the function that writes the header fields.
     #[must_use]
     pub fn with_fields(self, fill: impl FnOnce(&mut HeaderWriter<'_>) + 'static) -> Answer {
         Answer {
@@ -56,13 +57,12 @@ impl Answer {
         }
     }
 
-    /// Replaces the body by several parts, sent one after the other.
+    /// Replaces the body with parts that are sent in order.
     #[must_use]
     pub fn with_parts(self, body: Vec<Bytes>) -> Answer {
         Answer { body, ..self }
     }
 
-    /// Replaces code and remark.
     #[must_use]
     pub fn with_code(self, code: ResponseCode, remark: impl Into<String>) -> Answer {
         Answer {
@@ -72,12 +72,12 @@ impl Answer {
         }
     }
 
-    /// The answer as a frame, for who asked within the broker.
+    /// Encodes the response as a frame, for a caller inside the broker.
     ///
     /// # Errors
-    /// When it fits into none.
+    /// The response is too large for a frame.
     pub fn into_frame(self) -> Result<Frame, Error> {
-        let unfit = |error: FrameError| Error::System(format!("an answer fits into no frame: {error}"));
+        let unfit = |error: FrameError| Error::System(format!("failed to encode the response: {error}"));
         let mut out = BytesMut::new();
         let mut header = HeaderWriter::response(&mut out, Serialize::Binary, self.code, 0);
         if let Some(fill) = self.fill {
@@ -91,7 +91,6 @@ impl Answer {
         split_frame(&mut out).map_err(unfit)?.ok_or_else(Error::stopping)
     }
 
-    /// Sends it.
     pub fn send(self, context: &Context, to: &ReplyTo) {
         let Answer {
             code,
@@ -113,12 +112,12 @@ impl Answer {
 
 impl fmt::Debug for Answer {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Answer")
+        f.debug_struct("Response")
             .field("code", &self.code)
             .field("remark", &self.remark)
             .finish_non_exhaustive()
     }
 }
 
-/// What a handler comes to.
+/// The result of a handler.
 pub type Outcome = Result<Answer, Error>;

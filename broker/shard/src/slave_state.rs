@@ -1,6 +1,6 @@
 //! A slave's replication state for one shard.
 
-use crate::followers::Speed;
+use crate::slaves::Throughput;
 use runtime::sync::Notify;
 use std::cell::{Cell, RefCell};
 use std::time::Duration;
@@ -11,46 +11,51 @@ pub const ACKNOWLEDGED_WAIT: Duration = Duration::from_secs(2);
 /// The acknowledged position is polled, so that replication pays nothing for the rare task that waits for it.
 const ACKNOWLEDGED_POLL: Duration = Duration::from_millis(50);
 
-/// How the copying of a shard goes.
+/// The state of a slave's replication of one shard.
 #[derive(Debug, Default)]
-pub struct Copying {
-    /// There is a connection to the master.
+pub struct SlaveState {
+    /// Whether the slave is connected to the master.
     pub connected: Cell<bool>,
-    /// What the master has, as it last said.
+    /// The last reported end of the master's log.
     pub master_end: Cell<u64>,
-    /// When it last said anything, milliseconds since 1970.
+    /// When data last arrived from the master, in milliseconds since 1970.
     pub last_read_ms: Cell<i64>,
-    /// When it was last told how far this shard is.
+    /// When this shard last reported its progress to the master.
     pub last_write_ms: Cell<i64>,
-    /// What comes.
-    pub speed: RefCell<Speed>,
-    /// The log below this position is known to be acknowledged: see [`CoreShard::acknowledged_position`].
+    /// The rate of incoming data.
+    #[deprecated = "RENAME throughput"]
+    pub speed: RefCell<Throughput>,
+    /// The log below this position is known to be acknowledged: see
+    /// [`crate::core_shard::CoreShard::acknowledged_position`].
     pub acknowledged: Cell<u64>,
     /// The master does not report that position, because it runs an earlier release.
     pub is_unreported: Cell<bool>,
-    /// Where the master's bytes were invalid. A master that verifies its log there reports and skips the corruption.
+    /// The position at which the master sent invalid data. A master that verifies its log there reports and skips the
+    /// corruption.
     pub rejected_at: Cell<Option<u64>>,
-    /// The log has reached the master's end since the start.
+    /// The log has reached the master's end at least once since startup.
     pub caught_up: Cell<bool>,
     /// The log has acknowledged messages that the master lacks, and only an operator can choose between them.
     pub conflicts: Cell<bool>,
-    /// Tasks that may write what they copied.
+    /// The number of tasks that may still write replicated data.
     writers: Cell<u32>,
-    ended: Notify,
+    writer_exited: Notify,
 }
 
-impl Copying {
+impl SlaveState {
+    #[deprecated = "RENAME add_writer"]
     pub fn enter(&self) {
         self.writers.set(self.writers.get() + 1);
     }
 
+    #[deprecated = "RENAME remove_writer"]
     pub fn leave(&self) {
         self.writers.set(self.writers.get() - 1);
-        self.ended.notify_waiters();
+        self.writer_exited.notify_waiters();
     }
 
-    /// Waits a moment until the log up to `end` is acknowledged, and returns whether it is.
-    pub async fn await_acknowledged(&self, end: u64) -> bool {
+    /// Waits up to [`ACKNOWLEDGED_WAIT`] until the log up to `end` is acknowledged. Returns false on timeout.
+    pub(crate) async fn await_acknowledged(&self, end: u64) -> bool {
         let acknowledged = async {
             while self.acknowledged.get() < end && !self.is_unreported.get() {
                 runtime::sleep(ACKNOWLEDGED_POLL).await;
@@ -59,14 +64,15 @@ impl Copying {
         runtime::timeout(ACKNOWLEDGED_WAIT, acknowledged).await.is_ok()
     }
 
-    /// Waits until nothing is copied any more: see [`replication::replica::Standing::copies`].
+    /// Waits until no task writes replicated data any more.
+    #[deprecated = "RENAME await_no_writers"]
     pub async fn ended(&self) {
         loop {
-            let ended = self.ended.notified();
+            let writer_exited = self.writer_exited.notified();
             if self.writers.get() == 0 {
                 return;
             }
-            ended.await;
+            writer_exited.await;
         }
     }
 }
