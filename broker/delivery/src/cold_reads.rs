@@ -1,8 +1,11 @@
-//! What consumer groups read of messages that are not in memory any more, and how much they may: a consumer that goes through old messages must not take the
-//! disk from all others. Each core counts for itself; what a group with a limit reads is counted by the core that its name says, so that the limit is one whichever
-//! cores its queues are on.
+//! Accounting and throttling of cold reads per consumer group, so that a consumer of old messages cannot monopolize the
+//! disk.
 //!
-//! A group that has read more than it may waits with its next read until its mean is right again. Apache's broker answers its pulls SYSTEM_BUSY.
+//! Each core counts its own reads. The reads of a group with a limit are counted on one core, chosen by the group's
+//! name, so that one limit covers its queues on all cores.
+//!
+//! A group over its limit has its next read delayed until its average rate is within the limit. Apache RocketMQ rejects
+//! such pulls with `SYSTEM_BUSY` instead.
 
 use protocol::model::java_hash;
 use runtime::Instant;
@@ -13,18 +16,73 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Limits are in bytes for this time, as in RocketMQ.
+/// Limits are in bytes per this period, as in RocketMQ.
 const PERIOD: Duration = Duration::from_secs(5);
-/// A pull waits no longer, whatever the limit: its client gives it up after half a minute.
+/// The longest delay of a pull, regardless of the limit. Clients time out after 30 seconds.
 const WAIT_MAX: Duration = Duration::from_secs(10);
-/// A group that has read nothing old for so long is forgotten.
-const FORGOTTEN_AFTER: Duration = Duration::from_secs(60);
+/// A group's entry is removed after this long without a cold read.
+const IDLE_EXPIRY: Duration = Duration::from_secs(60);
 
-/// What one core has counted.
+/// The cold read counters of one core.
 #[derive(Debug)]
 pub struct ColdReads {
     context: Rc<Context>,
     pub usage: Usage,
+}
+
+impl ColdReads {
+    pub(crate) fn new(context: Rc<Context>) -> Rc<ColdReads> {
+        Rc::new(ColdReads {
+            context,
+            usage: Usage::default(),
+        })
+        .register()
+    }
+
+    /// Waits until a group may read from the disk.
+    #[deprecated = "RENAME throttle"]
+    pub async fn may_read_cold(&self, consumer_group: &str) {
+        if self.cold_read_limit(consumer_group).is_none() {
+            return;
+        }
+        let group = consumer_group.to_owned();
+        let counted = self.call(self.accounting_core(consumer_group), |reads| async move {
+            reads.usage.wait(&group, Instant::now())
+        });
+        let wait = counted.await.unwrap_or_default();
+        if !wait.is_zero() {
+            runtime::mark!("a cold read waited for its turn");
+            runtime::sleep(wait).await;
+        }
+    }
+
+    /// Counts bytes that a group has read from the disk.
+    pub fn note_cold_read(&self, consumer_group: &Arc<str>, bytes: usize) {
+        if bytes == 0 {
+            return;
+        }
+        let limit = self.cold_read_limit(consumer_group);
+        if limit.is_none() {
+            return self.usage.note(consumer_group, bytes as u64, None, Instant::now());
+        }
+        let group = Arc::clone(consumer_group);
+        self.run_on(self.accounting_core(consumer_group), move |reads| {
+            reads.usage.note(&group, bytes as u64, limit, Instant::now());
+        });
+    }
+
+    /// A group's limit in bytes per [`PERIOD`].
+    fn cold_read_limit(&self, consumer_group: &str) -> Option<u64> {
+        let config = &self.context.settings().config;
+        let own = self.context.tables.borrow().cold_read_limit(consumer_group);
+        let all = || u64::try_from(config.cg_cold_read_threshold).unwrap_or(1);
+        own.or_else(|| config.cold_data_flow_control_enable.then(all))
+    }
+
+    fn accounting_core(&self, consumer_group: &str) -> usize {
+        let hash = java_hash(consumer_group).unsigned_abs();
+        usize::try_from(hash).unwrap_or(0) % self.context.map.cores()
+    }
 }
 
 impl PerCore for ColdReads {
@@ -33,17 +91,17 @@ impl PerCore for ColdReads {
     }
 }
 
-/// What a group has read.
+/// The cold read counters of one group.
 #[derive(Clone, Copy, Debug)]
 pub struct GroupReads {
-    /// Bytes of the period that runs.
+    /// Bytes read in the current period.
     pub bytes: u64,
-    /// When it began, milliseconds since 1970.
+    /// The time of the first read, in milliseconds since 1970.
     pub first_ms: i64,
-    /// When it read last.
+    /// The time of the last read.
     pub last_ms: i64,
     period_began: Instant,
-    /// It may read again from then on.
+    /// The earliest time of the next read.
     next: Instant,
 }
 
@@ -58,18 +116,18 @@ impl Default for Usage {
 }
 
 impl Usage {
-    /// How long a group waits before it reads from the disk.
+    /// How long a group must wait before its next cold read.
     fn wait(&self, consumer_group: &str, now: Instant) -> Duration {
         let groups = self.0.borrow();
         let next = groups.get(consumer_group).map_or(now, |group| group.next);
         (next - now).min(WAIT_MAX)
     }
 
-    /// A group has read from the disk; `limit` is what it may in [`PERIOD`].
+    /// Counts a cold read. `limit` is the group's limit in bytes per [`PERIOD`].
     fn note(&self, consumer_group: &Arc<str>, bytes: u64, limit: Option<u64>, now: Instant) {
         let mut groups = self.0.borrow_mut();
         let now_ms = runtime::wall_clock_ms();
-        groups.retain(|_name, group| now - group.period_began < FORGOTTEN_AFTER + PERIOD);
+        groups.retain(|_name, group| now - group.period_began < IDLE_EXPIRY + PERIOD);
         let group = groups.entry(Arc::clone(consumer_group)).or_insert(GroupReads {
             bytes: 0,
             first_ms: now_ms,
@@ -83,71 +141,17 @@ impl Usage {
         group.bytes += bytes;
         group.last_ms = now_ms;
         if let Some(limit) = limit {
-            let takes = PERIOD.as_micros().saturating_mul(u128::from(bytes)) / u128::from(limit.max(1));
-            let takes = Duration::from_micros(u64::try_from(takes).unwrap_or(u64::MAX)).min(WAIT_MAX);
-            group.next = group.next.max(now) + takes;
+            let cost = PERIOD.as_micros().saturating_mul(u128::from(bytes)) / u128::from(limit.max(1));
+            let cost = Duration::from_micros(u64::try_from(cost).unwrap_or(u64::MAX)).min(WAIT_MAX);
+            group.next = group.next.max(now) + cost;
         }
     }
 
-    /// What groups have read lately.
+    /// The groups with recent cold reads.
     #[must_use]
     pub fn groups(&self) -> Vec<(Arc<str>, GroupReads)> {
         let groups = self.0.borrow();
         groups.iter().map(|(name, group)| (Arc::clone(name), *group)).collect()
-    }
-}
-
-impl ColdReads {
-    pub(crate) fn new(context: Rc<Context>) -> Rc<ColdReads> {
-        Rc::new(ColdReads {
-            context,
-            usage: Usage::default(),
-        })
-        .register()
-    }
-
-    /// Waits until a group may read from the disk.
-    pub async fn may_read_cold(&self, consumer_group: &str) {
-        if self.cold_read_limit(consumer_group).is_none() {
-            return;
-        }
-        let group = consumer_group.to_owned();
-        let counted = self.call(self.counts_reads_of(consumer_group), |reads| async move {
-            reads.usage.wait(&group, Instant::now())
-        });
-        let wait = counted.await.unwrap_or_default();
-        if !wait.is_zero() {
-            runtime::mark!("a cold read waited for its turn");
-            runtime::sleep(wait).await;
-        }
-    }
-
-    /// A group has read so many bytes from the disk.
-    pub fn note_cold_read(&self, consumer_group: &Arc<str>, bytes: usize) {
-        if bytes == 0 {
-            return;
-        }
-        let limit = self.cold_read_limit(consumer_group);
-        if limit.is_none() {
-            return self.usage.note(consumer_group, bytes as u64, None, Instant::now());
-        }
-        let group = Arc::clone(consumer_group);
-        self.run_on(self.counts_reads_of(consumer_group), move |reads| {
-            reads.usage.note(&group, bytes as u64, limit, Instant::now());
-        });
-    }
-
-    /// How many bytes a group may read in [`PERIOD`].
-    fn cold_read_limit(&self, consumer_group: &str) -> Option<u64> {
-        let config = &self.context.settings().config;
-        let own = self.context.tables.borrow().cold_read_limit(consumer_group);
-        let all = || u64::try_from(config.cg_cold_read_threshold).unwrap_or(1);
-        own.or_else(|| config.cold_data_flow_control_enable.then(all))
-    }
-
-    fn counts_reads_of(&self, consumer_group: &str) -> usize {
-        let hash = java_hash(consumer_group).unsigned_abs();
-        usize::try_from(hash).unwrap_or(0) % self.context.map.cores()
     }
 }
 
@@ -156,7 +160,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_reads_more_than_it_may_waits_until_its_mean_is_right() {
+    fn a_group_over_its_limit_waits_until_its_rate_is_within_it() {
         let reads = Usage::default();
         let (slow, free): (Arc<str>, Arc<str>) = ("slow".into(), "free".into());
         let now = Instant::now();
@@ -170,11 +174,11 @@ mod tests {
     }
 
     #[test]
-    fn a_group_that_reads_nothing_old_any_more_is_forgotten() {
+    fn an_idle_group_is_removed() {
         let reads = Usage::default();
         let now = Instant::now();
         reads.note(&"a".into(), 5, None, now);
-        reads.note(&"b".into(), 5, None, now + FORGOTTEN_AFTER + PERIOD);
+        reads.note(&"b".into(), 5, None, now + IDLE_EXPIRY + PERIOD);
         let names: Vec<_> = reads.groups().into_iter().map(|(name, _group)| name).collect();
         assert_eq!(names, ["b".into()]);
     }

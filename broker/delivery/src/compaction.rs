@@ -1,13 +1,15 @@
-//! Topics with `cleanup.policy=COMPACTION`: of each key the newest message stays, however old it is.
+//! Topics with `cleanup.policy=COMPACTION`: the newest message of each key is kept regardless of its age.
 //!
-//! Their messages lie in the commitlog like all others. Before retention takes a segment, each message in it that is still the newest of its key in its
-//! queue is stored again at the queue's end. The key index says which those are, so nothing about keys is held in memory. The log position up to which
-//! that is done is a metadata record, from which slaves take their low watermark. A message without a body ends its key.
+//! Their messages are in the commitlog like all others. Before retention deletes a segment, each message in it that is
+//! still the newest of its key in its queue is carried to the end of the queue. The key index identifies these
+//! messages, so no keys are held in memory. A metadata record stores the log position up to which this is done, and
+//! slaves derive their low watermark from it. A message with an empty body is a tombstone for its key.
 //!
-//! What is stored again says where it was ([`KEPT_FROM`]). As long as that place is there, readers are led past the copy: they have had the message.
+//! A copy records the offset of its original in [`KEPT_FROM`]. While the original exists, readers skip the copy,
+//! because they have already received the message.
 //!
-//! What comes while the index is asked is noted ([`shard::key_watch`]), and looked at in the same turn in which the old messages get their places: an old value
-//! never stands behind a newer one.
+//! [`shard::key_watch`] records the keys that are appended while the index is queried. They are checked without
+//! yielding before the copies are appended, so an old value never follows a newer one.
 
 use bytes::Bytes;
 use engine::{Boundary, Entry, KeyRequest, QueueSlot};
@@ -27,8 +29,8 @@ use std::time::Duration;
 pub(crate) const HOLDER: &str = "compacted values";
 /// How often values are checked for their age.
 const AGING_INTERVAL: Duration = Duration::from_secs(600);
-/// Messages that are looked at before the survivors are stored.
-const LOOKED_AT_ONCE: usize = 256;
+/// Messages inspected before the surviving ones are appended.
+const SCAN_BATCH_SIZE: usize = 256;
 
 #[derive(Debug)]
 pub(crate) struct Compaction {
@@ -38,6 +40,101 @@ pub(crate) struct Compaction {
     carried_to: Cell<u64>,
     /// Counts deletions, so that a pass notices one that happened while it was reading.
     deletions: Cell<u64>,
+}
+
+impl Compaction {
+    pub(crate) fn new(shard: &Rc<CoreShard>) -> Rc<Compaction> {
+        Rc::new(Compaction {
+            shard: Rc::clone(shard),
+            watermark: Watermark::new(HOLDER),
+            carried_to: Cell::new(0),
+            deletions: Cell::new(0),
+        })
+    }
+
+    /// The position from which compacted values have not been carried yet.
+    ///
+    /// # Errors
+    /// When a consume queue cannot be read.
+    async fn oldest_live_position(&self) -> Result<Option<u64>, Error> {
+        let carried_to = self.carried_to.get();
+        let mut positions = Vec::new();
+        for queue in self.compacted_queues() {
+            positions.extend(self.shard.first_position(queue, 0).await?);
+        }
+        Ok(positions.into_iter().min().map(|oldest| oldest.max(carried_to)))
+    }
+
+    /// Carries the values below a log position that are the newest of their key.
+    ///
+    /// # Errors
+    /// When a value cannot be read or appended.
+    async fn carry_below(&self, below: u64) -> Result<(), Error> {
+        let below = below.min(self.shard.engine.log_bounds().1);
+        let queues = self.compacted_queues();
+        if queues.is_empty() || below <= self.carried_to.get() {
+            return Ok(());
+        }
+        for queue in queues {
+            let pass = Pass {
+                compaction: self,
+                shard: &self.shard,
+                queue,
+                below,
+            };
+            let kept = pass.keep_newest().await;
+            self.shard.key_watch.watch(None);
+            kept?;
+        }
+        self.shard.append_carried(&[], &[Meta::CompactedTo(below)])?;
+        self.carried_to.set(below);
+        Ok(())
+    }
+
+    /// Waits until some values are three quarters of the retention period old, and returns the position below which
+    /// they are stored.
+    ///
+    /// Readers skip a copy only while its original exists, so values are carried well before retention requests it.
+    /// That only spares up-to-date consumers a duplicate: no value depends on it.
+    async fn aging_values(&self) -> u64 {
+        loop {
+            runtime::sleep(AGING_INTERVAL).await;
+            match self.first_young_position().await {
+                Ok(Some(below)) if below > self.carried_to.get() => return below,
+                Ok(_) => {}
+                Err(error) => tracing::warn!(%error, "failed to find the age of compacted values; will retry"),
+            }
+        }
+    }
+
+    /// `None` if no value is old.
+    async fn first_young_position(&self) -> Result<Option<u64>, Error> {
+        let old_ms = runtime::wall_clock_ms().saturating_sub(self.shard.context.settings().retention_ms() / 4 * 3);
+        let (mut position, mut any_old) = (self.shard.engine.log_bounds().1, false);
+        for queue in self.compacted_queues() {
+            let young = self.shard.engine.offset_by_time(queue, old_ms, Boundary::Lower).await;
+            let young = young.map_err(|error| failed(&error))?;
+            any_old |= young > self.shard.engine.committed_bounds(queue).0;
+            position = position.min(self.shard.first_position(queue, young.0).await?.unwrap_or(position));
+        }
+        Ok(any_old.then_some(position))
+    }
+
+    fn compacted_queues(&self) -> Vec<QueueSlot> {
+        let tables = self.shard.context.tables.borrow();
+        let mut queues = Vec::new();
+        self.shard.engine.for_each_queue(|queue, topic, queue_id, (min, end)| {
+            // Earlier releases committed imported transactions into shards where no consumer reads them.
+            let is_home = || {
+                QueueId::new(queue_id)
+                    .is_some_and(|queue_id| self.shard.context.map.home(topic, queue_id) == self.shard.id)
+            };
+            if min < end && tables.topic(topic).is_some_and(|topic| topic.keeps_newest) && is_home() {
+                queues.push(queue);
+            }
+        });
+        queues
+    }
 }
 
 impl Feature for Compaction {
@@ -97,22 +194,22 @@ struct Pass<'a> {
 }
 
 impl Pass<'_> {
-    /// Stores again what is old and the newest of its key.
+    /// Carries the old messages that are the newest of their key.
     async fn keep_newest(&self) -> Result<(), Error> {
         let (shard, mut next) = (self.shard, 0);
         loop {
             let removals = self.compaction.deletions.get();
-            let (first, mut entries) = shard.entries_from(self.queue, next, LOOKED_AT_ONCE).await?;
+            let (first, mut entries) = shard.entries_from(self.queue, next, SCAN_BATCH_SIZE).await?;
             entries.retain(|entry| entry.position < self.below);
             if entries.is_empty() {
                 return Ok(());
             }
             let (mut newest, inspected) = self.newest_of(&entries).await?;
             if self.compaction.deletions.get() != removals {
-                // The topic may have been deleted, and a copy would bring its queue back.
-                return Err(Error::Busy("a topic or group was deleted meanwhile".to_owned()));
+                // The topic may have been deleted, and a copy would recreate its queue.
+                return Err(Error::Busy("a topic or group was deleted concurrently".to_owned()));
             }
-            // From here to the append nothing else comes.
+            // Nothing yields between here and the append.
             newest.retain(|message| {
                 !shard
                     .key_watch
@@ -152,8 +249,8 @@ impl Pass<'_> {
         Ok((newest, inspected))
     }
 
-    /// The message of a record, unless it says that its key has ended, or the queue has a newer one with the same `KEYS`. One without a key is
-    /// nobody's newest: it was sent before its topic was compacted.
+    /// The copy to carry for a record. `None` if it is a tombstone, or the queue has a newer message with the same
+    /// `KEYS`. A message without a key is not kept either: it was sent before compaction was enabled for its topic.
     async fn if_newest(&self, record: Option<&Bytes>) -> Result<Option<OwnedMessage>, Error> {
         let Some(record) = record else { return Ok(None) };
         let message = RecordView::decode(record).map_err(|error| failed(&error))?;
@@ -184,7 +281,8 @@ impl Pass<'_> {
             });
             match in_queue {
                 Some(newest) if newest > message.queue_offset => return Ok(None),
-                // Others with the key are of other queues, or have more keys: nearly never, as the key says which queue it is.
+                // The matches are in other queues or have additional keys. This is rare, because the key determines the
+                // queue.
                 None if found.records.len() == max => max *= 8,
                 _ => {
                     let mut kept = OwnedMessage::of_record(&message);
@@ -198,98 +296,4 @@ impl Pass<'_> {
 
 fn failed(error: &impl std::fmt::Display) -> Error {
     Error::store("reading a compacted topic", error)
-}
-
-impl Compaction {
-    pub(crate) fn new(shard: &Rc<CoreShard>) -> Rc<Compaction> {
-        Rc::new(Compaction {
-            shard: Rc::clone(shard),
-            watermark: Watermark::new(HOLDER),
-            carried_to: Cell::new(0),
-            deletions: Cell::new(0),
-        })
-    }
-
-    /// The position from which compacted values have not been carried yet.
-    ///
-    /// # Errors
-    /// When a consume queue cannot be read.
-    pub(crate) async fn oldest_live_position(&self) -> Result<Option<u64>, Error> {
-        let carried_to = self.carried_to.get();
-        let mut positions = Vec::new();
-        for queue in self.compacted_queues() {
-            positions.extend(self.shard.first_position(queue, 0).await?);
-        }
-        Ok(positions.into_iter().min().map(|oldest| oldest.max(carried_to)))
-    }
-
-    /// Carries the values below a log position that are the newest of their key.
-    ///
-    /// # Errors
-    /// When a value cannot be read or appended.
-    pub(crate) async fn carry_below(&self, below: u64) -> Result<(), Error> {
-        let below = below.min(self.shard.engine.log_bounds().1);
-        let queues = self.compacted_queues();
-        if queues.is_empty() || below <= self.carried_to.get() {
-            return Ok(());
-        }
-        for queue in queues {
-            let pass = Pass {
-                compaction: self,
-                shard: &self.shard,
-                queue,
-                below,
-            };
-            let kept = pass.keep_newest().await;
-            self.shard.key_watch.watch(None);
-            kept?;
-        }
-        self.shard.append_carried(&[], &[Meta::CompactedTo(below)])?;
-        self.carried_to.set(below);
-        Ok(())
-    }
-
-    /// Waits until some values are three quarters of the retention period old, and returns the position below which they lie.
-    ///
-    /// Readers skip a copy only while its original exists, so values are carried well before retention asks. That merely spares
-    /// up-to-date consumers a duplicate: no value depends on it.
-    pub(crate) async fn aging_values(&self) -> u64 {
-        loop {
-            runtime::sleep(AGING_INTERVAL).await;
-            match self.first_young_position().await {
-                Ok(Some(below)) if below > self.carried_to.get() => return below,
-                Ok(_) => {}
-                Err(error) => tracing::warn!(%error, "failed to find the age of compacted values; will retry"),
-            }
-        }
-    }
-
-    /// `None` if no value is old.
-    async fn first_young_position(&self) -> Result<Option<u64>, Error> {
-        let old_ms = runtime::wall_clock_ms().saturating_sub(self.shard.context.settings().retention_ms() / 4 * 3);
-        let (mut position, mut any_old) = (self.shard.engine.log_bounds().1, false);
-        for queue in self.compacted_queues() {
-            let young = self.shard.engine.offset_by_time(queue, old_ms, Boundary::Lower).await;
-            let young = young.map_err(|error| failed(&error))?;
-            any_old |= young > self.shard.engine.committed_bounds(queue).0;
-            position = position.min(self.shard.first_position(queue, young.0).await?.unwrap_or(position));
-        }
-        Ok(any_old.then_some(position))
-    }
-
-    fn compacted_queues(&self) -> Vec<QueueSlot> {
-        let tables = self.shard.context.tables.borrow();
-        let mut queues = Vec::new();
-        self.shard.engine.for_each_queue(|queue, topic, queue_id, (min, end)| {
-            // Earlier releases committed imported transactions into shards where no consumer reads them.
-            let is_home = || {
-                QueueId::new(queue_id)
-                    .is_some_and(|queue_id| self.shard.context.map.home(topic, queue_id) == self.shard.id)
-            };
-            if min < end && tables.topic(topic).is_some_and(|topic| topic.keeps_newest) && is_home() {
-                queues.push(queue);
-            }
-        });
-        queues
-    }
 }

@@ -1,19 +1,19 @@
-//! Delay levels: messages that wait in `SCHEDULE_TOPIC_XXXX` until they are due, one queue a level.
+//! Delay levels: messages wait in `SCHEDULE_TOPIC_XXXX` until they are due, in one queue per level.
 //!
-//! A delayed message is stored with `REAL_TOPIC` and `REAL_QID`, and its consume queue entry carries, in place of the tag
-//! hash, the time at which it is due. All messages of a level wait equally long, so its queue is in the order of delivery:
-//! one task a level looks at the next message, sleeps until it is due, and stores it again where it belongs.
+//! A delayed message is stored with `REAL_TOPIC` and `REAL_QID`, and its consume queue entry holds the due time instead
+//! of the tag hash. All messages of a level have the same delay, so its queue is in delivery order. One task per level
+//! reads the next entry, sleeps until it is due, and stores the message in its real topic.
 //!
-//! Delivered records still carry DELAY, REAL_TOPIC and REAL_QID, as RocketMQ's do. How far a level is lasts as a metadata
-//! record in the shard of the level's queue, written after the delivery has been committed: a crash in between delivers
-//! again, never not at all.
+//! Delivered records keep `DELAY`, `REAL_TOPIC` and `REAL_QID`, as in RocketMQ. A level's progress is a metadata record
+//! in the shard of its queue, written after the delivery is committed. A crash in between causes a duplicate, never a
+//! loss.
 //!
-//! When retention wants the segment of a pending message, the message becomes a timer with the same due time. Appended to its level
-//! again, it would wait behind younger messages.
+//! When retention needs the segment of a pending message, the message becomes a timer with the same due time. Appended
+//! to its level again, it would wait for newer messages.
 
 mod due;
 
-use crate::light_queues;
+use crate::lmq;
 use crate::timers::Timers;
 use config::settings::Settings;
 use due::{DueTimes, millis};
@@ -35,10 +35,10 @@ use std::rc::Rc;
 use std::time::Duration;
 
 pub(crate) const HOLDER: &str = "delayed messages";
-/// Messages of a level that are stored again at the same time.
+/// Maximum messages of a level delivered in one batch.
 const DELIVERED_AT_ONCE: usize = 64;
 
-/// The levels whose queues are at home in one shard.
+/// The delay levels whose queues are in one shard.
 #[derive(Debug)]
 pub struct DelayedMessages {
     shard: Rc<CoreShard>,
@@ -48,67 +48,10 @@ pub struct DelayedMessages {
     watermark: Watermark,
     /// Next queue offset to deliver, by level.
     progress: RefCell<BTreeMap<i32, i64>>,
-    /// Levels whose progress the log has refused.
+    /// Levels whose progress record the log has rejected.
     unsaved: RefCell<BTreeSet<i32>>,
     /// The levels that are being delivered, by the engine's handle of their queue.
     levels: RefCell<BTreeMap<usize, Rc<Level>>>,
-}
-
-/// One level on a master.
-#[derive(Debug)]
-struct Level {
-    number: i32,
-    queue: QueueSlot,
-    arrived: Notify,
-    /// Held while messages are taken from the queue, by delivery or by a carry.
-    lock: Semaphore,
-}
-
-impl Feature for DelayedMessages {
-    fn apply(&self, record: &Meta, _source: Source) {
-        if let Meta::DelayProgress(progress) = record {
-            self.apply_progress(progress);
-        }
-    }
-
-    fn snapshot(&self, records: &mut Vec<Meta>) {
-        records.push(Meta::DelayProgress(self.progress()));
-    }
-
-    fn live_records(self: Rc<Self>) -> Option<Rc<dyn LiveRecords>> {
-        Some(self)
-    }
-
-    fn on_master(self: Rc<Self>) {
-        self.repair_progress();
-        for level in self.levels_of() {
-            runtime::spawn(Rc::clone(&self).deliver_level(level));
-        }
-    }
-
-    /// A message of a deleted topic is still delivered, and its queue is then removed as an orphan.
-    fn on_deleted(&self, _deleted: Deleted<'_>) {}
-
-    fn on_visible(&self, _shard: &engine::Shard, visible: Visible<'_>) {
-        let levels = self.levels.borrow();
-        for level in visible.queues().filter_map(|queue| levels.get(&queue.index())) {
-            level.arrived.notify_one();
-        }
-    }
-}
-
-impl LiveRecords for DelayedMessages {
-    fn watermark(&self) -> &Watermark {
-        &self.watermark
-    }
-
-    fn low_watermark(&self) -> BoxFuture<'_, Result<Option<u64>, Error>> {
-        Box::pin(self.oldest_live_position())
-    }
-
-    fn carry(&self, below: u64) -> BoxFuture<'_, Result<(), Error>> {
-        Box::pin(self.carry_below(below))
-    }
 }
 
 impl DelayedMessages {
@@ -124,8 +67,9 @@ impl DelayedMessages {
         })
     }
 
-    /// The configured levels that have a queue in this shard: the level, its next offset to deliver, and the end of its queue.
-    pub fn backlog(&self) -> impl Iterator<Item = (i32, i64, i64)> {
+    /// The configured levels that have a queue in this shard: the level, its next offset to deliver, and the end of its
+    /// queue.
+    pub(crate) fn backlog(&self) -> impl Iterator<Item = (i32, i64, i64)> {
         (1..=self.store.settings().delay_levels.count()).filter_map(|level| {
             let is_here = self.store.map.home(topics::SCHEDULE_TOPIC, queue_of(level)) == self.shard.id;
             let queue = self
@@ -149,16 +93,16 @@ impl DelayedMessages {
         }
     }
 
-    /// Takes over what a metadata record says; records come in order.
+    /// Applies a progress record. Records arrive in log order.
     fn apply_progress(&self, levels: &[DelayProgress]) {
         let mut progress = self.progress.borrow_mut();
-        // Below 0 are figures of the timers.
+        // Negative numbers belong to the timer lanes.
         for level in levels.iter().filter(|level| level.delay_level > 0) {
             progress.insert(level.delay_level, level.queue_offset);
         }
     }
 
-    /// How far every level is, for a snapshot and for the export.
+    /// The progress of every level.
     #[must_use]
     fn progress(&self) -> Vec<DelayProgress> {
         let progress = self.progress.borrow();
@@ -174,41 +118,9 @@ impl DelayedMessages {
     fn next_offset(&self, level: i32) -> i64 {
         self.progress.borrow().get(&level).copied().unwrap_or(0)
     }
-}
 
-/// The number of a level's queue.
-fn queue_of(level: i32) -> QueueId {
-    QueueId::from_wire(level.saturating_sub(1)).unwrap_or(QueueId::ZERO)
-}
-
-/// Turns a message into one that waits at a level until it goes to the topic and queue it now has.
-pub fn delay(settings: &Settings, message: &mut OwnedMessage, level: i32) {
-    let level = settings.delay_levels.clamp(level);
-    let (topic, queue_id) = (std::mem::take(&mut message.topic), message.queue_id);
-    message.set_property(names::REAL_TOPIC, &topic);
-    message.set_property(names::REAL_QID, &queue_id.get().to_string());
-    topics::SCHEDULE_TOPIC.clone_into(&mut message.topic);
-    message.queue_id = queue_of(level);
-    let delay_ms = millis(settings.delay_levels.delay(level));
-    message.tag_hash = runtime::wall_clock_ms().saturating_add(delay_ms);
-}
-
-/// A delayed message with its real topic and queue; `None` if it can never be delivered.
-async fn read(shard: &CoreShard, position: u64) -> Result<Option<OwnedMessage>, Error> {
-    let Some(mut message) = shard.read_pending_message(position).await? else {
-        return Ok(None);
-    };
-    if !message.go_home() {
-        let physical_offset = shard.engine.physical_offset(position);
-        tracing::error!(%physical_offset, "a delayed message names no real topic and queue, and is skipped");
-        return Ok(None);
-    }
-    Ok(Some(message))
-}
-
-impl DelayedMessages {
-    /// The levels at home in a shard: those configured, and any that an earlier, longer `messageDelayLevel` has left behind.
-    fn levels_of(&self) -> Vec<i32> {
+    /// The levels of this shard: the configured ones, and any left over from an earlier, longer `messageDelayLevel`.
+    fn local_levels(&self) -> Vec<i32> {
         let mut last = self.store.settings().delay_levels.count();
         self.shard.engine.for_each_queue(|_slot, topic, queue_id, _bounds| {
             if topic == topics::SCHEDULE_TOPIC {
@@ -219,8 +131,8 @@ impl DelayedMessages {
         (1..=last).filter(is_here).collect()
     }
 
-    /// Rewinds the levels whose progress lies beyond the end of their queue.
-    pub fn repair_progress(&self) {
+    /// Rewinds the levels whose progress is beyond the end of their queue.
+    fn repair_progress(&self) {
         for progress in self.progress() {
             let level = progress.delay_level;
             if let Some(first) = self
@@ -233,7 +145,7 @@ impl DelayedMessages {
         }
     }
 
-    /// Delivers the messages of one level, for ever.
+    /// Delivers the messages of one level. Never returns.
     async fn deliver_level(self: Rc<Self>, number: i32) {
         let mut retry = Retry::new(&self.shard, format!("delivery of delay level {number}"));
         let queue = loop {
@@ -300,7 +212,8 @@ impl DelayedMessages {
         outcome.map(|()| Some(Duration::ZERO))
     }
 
-    /// Stores due messages where they belong, in order. Returns how many entries are finished, and why the next one is not.
+    /// Stores due messages in their real topics, in order. Returns the number of completed entries, and the error of
+    /// the next one.
     async fn deliver(&self, entries: &[Entry]) -> (usize, Result<(), Error>) {
         let spawn_read = |entry: &Entry| {
             let (reader, position) = (Rc::clone(&self.shard), entry.position);
@@ -313,7 +226,7 @@ impl DelayedMessages {
         for (number, reading) in reads.into_iter().enumerate() {
             match reading.await.unwrap_or_else(|| Err(Error::stopping())) {
                 Ok(Some(message)) => {
-                    messages.extend(light_queues::copies_of(&self.store.settings(), &message));
+                    messages.extend(lmq::copies_of(&self.store.settings(), &message));
                     messages.push(message);
                     numbers.resize(messages.len(), number);
                 }
@@ -329,7 +242,8 @@ impl DelayedMessages {
         outcomes.find(|(_number, outcome)| outcome.is_err()).unwrap_or(finished)
     }
 
-    /// Moves a level's progress. If the log refuses the record, the level's task retries it; a crash before that redelivers.
+    /// Sets a level's progress. If the log rejects the record, the level's task retries it; a crash before that
+    /// redelivers.
     fn save(&self, level: i32, next: i64) -> Result<(), Error> {
         let progress = DelayProgress {
             delay_level: level,
@@ -353,9 +267,9 @@ impl DelayedMessages {
     ///
     /// # Errors
     /// When a level's queue cannot be read.
-    pub async fn oldest_live_position(&self) -> Result<Option<u64>, Error> {
+    async fn oldest_live_position(&self) -> Result<Option<u64>, Error> {
         let mut positions = Vec::new();
-        for level in self.levels_of() {
+        for level in self.local_levels() {
             if let Some(queue) = self
                 .shard
                 .engine
@@ -371,7 +285,7 @@ impl DelayedMessages {
     ///
     /// # Errors
     /// When a message cannot be read or appended.
-    pub async fn carry_below(&self, below: u64) -> Result<(), Error> {
+    async fn carry_below(&self, below: u64) -> Result<(), Error> {
         let levels: Vec<Rc<Level>> = self.levels.borrow().values().cloned().collect();
         for level in levels {
             while self.carry_batch(&level, below).await? {}
@@ -418,4 +332,92 @@ impl DelayedMessages {
         self.shard.await_commit(batch).await?;
         Ok(true)
     }
+}
+
+impl Feature for DelayedMessages {
+    fn apply(&self, record: &Meta, _source: Source) {
+        if let Meta::DelayProgress(progress) = record {
+            self.apply_progress(progress);
+        }
+    }
+
+    fn snapshot(&self, records: &mut Vec<Meta>) {
+        records.push(Meta::DelayProgress(self.progress()));
+    }
+
+    fn live_records(self: Rc<Self>) -> Option<Rc<dyn LiveRecords>> {
+        Some(self)
+    }
+
+    fn on_master(self: Rc<Self>) {
+        self.repair_progress();
+        for level in self.local_levels() {
+            runtime::spawn(Rc::clone(&self).deliver_level(level));
+        }
+    }
+
+    /// Pending messages of a deleted topic are still delivered, which recreates their queue. See
+    /// [`shard::orphan_queues`].
+    fn on_deleted(&self, _deleted: Deleted<'_>) {}
+
+    fn on_visible(&self, _shard: &engine::Shard, visible: Visible<'_>) {
+        let levels = self.levels.borrow();
+        for level in visible.queues().filter_map(|queue| levels.get(&queue.index())) {
+            level.arrived.notify_one();
+        }
+    }
+}
+
+impl LiveRecords for DelayedMessages {
+    fn watermark(&self) -> &Watermark {
+        &self.watermark
+    }
+
+    fn low_watermark(&self) -> BoxFuture<'_, Result<Option<u64>, Error>> {
+        Box::pin(self.oldest_live_position())
+    }
+
+    fn carry(&self, below: u64) -> BoxFuture<'_, Result<(), Error>> {
+        Box::pin(self.carry_below(below))
+    }
+}
+
+/// One level on a master.
+#[derive(Debug)]
+struct Level {
+    number: i32,
+    queue: QueueSlot,
+    arrived: Notify,
+    /// Held while messages are taken from the queue, by delivery or by a carry.
+    lock: Semaphore,
+}
+
+/// Converts a message into a delayed message for its current topic and queue.
+pub fn delay(settings: &Settings, message: &mut OwnedMessage, level: i32) {
+    let level = settings.delay_levels.clamp(level);
+    let (topic, queue_id) = (std::mem::take(&mut message.topic), message.queue_id);
+    message.set_property(names::REAL_TOPIC, &topic);
+    message.set_property(names::REAL_QID, &queue_id.get().to_string());
+    topics::SCHEDULE_TOPIC.clone_into(&mut message.topic);
+    message.queue_id = queue_of(level);
+    let delay_ms = millis(settings.delay_levels.delay(level));
+    message.tag_hash = runtime::wall_clock_ms().saturating_add(delay_ms);
+}
+
+/// The ID of a level's queue.
+fn queue_of(level: i32) -> QueueId {
+    QueueId::from_wire(level.saturating_sub(1)).unwrap_or(QueueId::ZERO)
+}
+
+/// A delayed message with its real topic and queue; `None` if it can never be delivered.
+async fn read(shard: &CoreShard, position: u64) -> Result<Option<OwnedMessage>, Error> {
+    let Some(mut message) = shard.read_pending_message(position).await? else {
+        return Ok(None);
+    };
+    if !message.go_home() {
+        let physical_offset = shard.engine.physical_offset(position);
+        tracing::error!(%physical_offset, "delayed message has no real topic or queue; skipping it");
+        return Ok(None);
+    }
+    Ok(Some(message))
 }

@@ -1,4 +1,4 @@
-//! Where a message goes: into its own queue, or somewhere else first.
+//! Routes a sent message: directly to its queue, or first to a delay level, a timer or a transaction.
 
 use crate::delayed_messages;
 use crate::incoming::Incoming;
@@ -13,26 +13,25 @@ use shard::message::OwnedMessage;
 use shard::store::MessageStore;
 use std::rc::Rc;
 
-/// Where a message goes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Destination<'a> {
-    /// The queue that it names.
+    /// The queue that the message names.
     Queue,
-    /// The same, once this delay level is over.
+    /// That queue, after this delay level.
     DelayLevel(i32),
-    /// The same, at this time in milliseconds since 1970.
+    /// That queue, at this time in milliseconds since 1970.
     Timer(i64),
-    /// The same, if its producer commits its transaction.
+    /// That queue, if the producer commits the transaction.
     Half,
-    /// A consumer of this group sends it to its retry topic itself: there, or to the dead letters.
+    /// The retry topic of this group, to which a consumer sends directly, or the group's dead letter topic.
     Retry(&'a str),
 }
 
 impl<'a> Destination<'a> {
-    /// Where a message goes that a client sends to `topic`.
+    /// The destination of a message that a client sends to `topic`.
     ///
     /// # Errors
-    /// When this broker takes no such message, or it would wait longer than it may.
+    /// The configuration disables this type of message, or its delay exceeds the maximum.
     pub fn of(topic: &'a str, message: &Incoming, settings: &Settings) -> Result<Destination<'a>, Error> {
         if let Some(group) = topic.strip_prefix(topics::RETRY_PREFIX) {
             return Ok(Destination::Retry(group));
@@ -58,7 +57,7 @@ impl<'a> Destination<'a> {
         if let Some(level) = timing.delay_level() {
             return Ok(Destination::DelayLevel(level));
         }
-        // A time that is over is no reason to wait.
+        // A due time in the past means immediate delivery.
         Ok(due_ms.map_or(Destination::Queue, Destination::Timer))
     }
 }
@@ -72,17 +71,18 @@ fn check_time(settings: &Settings, wait_ms: i64) -> Result<(), Error> {
     let max_s = settings.config.timer_max_delay_seconds;
     if wait_ms > max_s.saturating_mul(1000) {
         return Err(Error::MessageIllegal(format!(
-            "timer message illegal, it would wait {wait_ms} ms, longer than timerMaxDelaySec={max_s} allows"
+            "timer message illegal, a delay of {wait_ms} ms exceeds timerMaxDelaySec={max_s}"
         )));
     }
     Ok(())
 }
 
-/// What a consumer sends to its retry topic goes there, after its delay level; after too many tries, or from an orderly consumer (its group
-/// holds queue locks then), to the dead letters.
+/// Prepares a message that a consumer sends to its retry topic, applying its delay level. The message becomes a dead
+/// letter if it has used all its retries, or if the consumer is orderly (its group holds queue locks).
 ///
 /// # Errors
-/// When there is no such group, or the topic of its dead letters cannot be made.
+/// The group does not exist, or its dead letter topic cannot be created.
+#[deprecated = "RENAME retry_or_dead_letter"]
 pub async fn retry_or_give_up(
     store: &Rc<MessageStore>,
     locks: &Locks,
@@ -103,10 +103,11 @@ pub async fn retry_or_give_up(
     Ok(message)
 }
 
-/// Turns a message into one for the dead letter queue of a group, whose topic is made: nobody consumes it unless an operator does.
+/// Redirects a message to a group's dead letter queue, and creates that topic if needed. Dead letters are not
+/// redelivered automatically.
 ///
 /// # Errors
-/// When the topic cannot be made.
+/// The topic cannot be created.
 pub async fn dead_letter(
     store: &Rc<MessageStore>,
     group: &str,
@@ -147,7 +148,7 @@ mod tests {
             cpus: 1,
             host_name: "host".to_owned(),
             home: "/home/mq".into(),
-            address: Some("10.0.0.1".parse().expect("it is one")),
+            address: Some("10.0.0.1".parse().expect("the address is valid")),
             namesrv_addr: None,
             rocketmq_home: None,
         };
@@ -156,7 +157,8 @@ mod tests {
             options: &[],
             machine: &machine,
         };
-        Settings::new(BrokerConfig::load(&sources).expect("these lines are good").0).expect("these too")
+        Settings::new(BrokerConfig::load(&sources).expect("the configuration parses").0)
+            .expect("the configuration is valid")
     }
 
     fn of(topic: &str, sent: &str) -> Result<Destination<'static>, Error> {
@@ -164,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn topic_and_properties_say_where_a_message_goes() {
+    fn topic_and_properties_determine_the_destination() {
         assert_eq!(of("T", "").unwrap(), Destination::Queue);
         assert_eq!(of("T", "DELAY\u{1}0\u{2}").unwrap(), Destination::Queue);
         assert_eq!(of("T", "DELAY\u{1}3\u{2}").unwrap(), Destination::DelayLevel(3));
@@ -177,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_configuration_does_not_want_is_refused_and_says_by_which_key() {
+    fn a_rejection_names_the_configuration_key() {
         let refusal = |lines, sent| of_with(lines, "T", sent).expect_err(sent).to_string();
         let waits = "TIMER_DELAY_SEC\u{1}11\u{2}";
         assert!(refusal("timerMaxDelaySec=10", waits).contains("timerMaxDelaySec=10"));

@@ -5,10 +5,10 @@ use filter::Filter;
 use metadata::error::Error;
 use std::sync::Arc;
 
-/// A filter, if this broker may use it.
+/// Returns the filter if the configuration permits it.
 ///
 /// # Errors
-/// An expression that cannot be read, or a filter by properties without enablePropertyFilter.
+/// The expression is invalid, or it filters by properties without `enablePropertyFilter`.
 pub fn allowed(config: &BrokerConfig, filter: Result<Arc<Filter>, filter::Error>) -> Result<Arc<Filter>, Error> {
     let by_properties = match &filter {
         Ok(filter) => filter.reads_properties(),

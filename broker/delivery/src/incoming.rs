@@ -1,7 +1,8 @@
-//! What a producer's properties say, and the properties that are stored.
+//! Parses the properties of a sent message, and builds the properties to store.
 //!
-//! Stored are the producer's own properties without `POP_CK` and `WAIT=true`, then `MSG_REGION`, `TRACE_ON` and `CLUSTER`, and
-//! a `UNIQ_KEY` if the producer gave none (RocketMQ's `AbstractSendMessageProcessor` and `SendMessageProcessor`).
+//! The stored properties are the producer's without `POP_CK` and `WAIT=true`, followed by `MSG_REGION`, `TRACE_ON`,
+//! `CLUSTER`, and a `UNIQ_KEY` if the producer supplied none (as in RocketMQ's `AbstractSendMessageProcessor` and
+//! `SendMessageProcessor`).
 
 use config::settings::AddedProperties;
 use filter::KEPT_FROM;
@@ -11,11 +12,11 @@ use protocol::model::tag_hash;
 use std::ops::Range;
 use std::str::FromStr;
 
-/// Longest properties that a record can hold, in bytes.
+/// Maximum size of a record's properties, in bytes.
 const PROPERTIES_MAX: usize = 32_767;
 
-/// Properties as they will be stored, and what the broker reads from them. Kept by each core and used again, so that a
-/// message costs no allocation here.
+/// The properties to store, and the values that the broker parses from them. Each core reuses one instance, so that
+/// parsing allocates nothing per message.
 #[derive(Debug, Default)]
 pub struct Incoming {
     sent: String,
@@ -28,78 +29,16 @@ pub struct Incoming {
     transaction_half: bool,
     priority: Option<i64>,
     in_order: bool,
-    light_queues: Option<Range<usize>>,
+    lmqs: Option<Range<usize>>,
     lite_topic: Option<Range<usize>>,
 }
 
-/// When a message wants to be delivered.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Timing {
-    delay_level: Option<i32>,
-    delay_s: Option<i64>,
-    delay_ms: Option<i64>,
-    deliver_ms: Option<i64>,
-    /// It has waited already: RocketMQ leaves the properties of a timer in the message.
-    over: bool,
-}
-
-impl Timing {
-    /// What the properties of a stored message say.
-    #[must_use]
-    pub fn of(stored: &str) -> Timing {
-        let mut timing = Timing::default();
-        for (name, value) in properties::iter(stored) {
-            // They were read once before.
-            let _read = timing.take(name, value);
-        }
-        timing
-    }
-
-    fn take(&mut self, name: &str, value: &str) -> Result<(), Error> {
-        match name {
-            names::DELAY => self.delay_level = Some(number(name, value)?),
-            names::TIMER_DELAY_SEC => self.delay_s = Some(number(name, value)?),
-            names::TIMER_DELAY_MS => self.delay_ms = Some(number(name, value)?),
-            names::TIMER_DELIVER_MS => self.deliver_ms = Some(number(name, value)?),
-            names::TIMER_OUT_MS => self.over = true,
-            _ => {}
-        }
-        Ok(())
-    }
-
-    /// Whether it says nothing of it, as most messages.
-    #[must_use]
-    pub fn is_default(&self) -> bool {
-        *self == Timing::default()
-    }
-
-    /// `DELAY`, if it asks for one: above 0. It counts before any time.
-    #[must_use]
-    pub fn delay_level(&self) -> Option<i32> {
-        self.delay_level.filter(|&level| level > 0)
-    }
-
-    /// The time that it asks for, in milliseconds since 1970. Of several the first counts that RocketMQ looks at.
-    #[must_use]
-    pub fn due_ms(&self, now_ms: i64) -> Option<i64> {
-        if self.over || self.delay_level().is_some() {
-            return None;
-        }
-        let delay_ms = self
-            .delay_s
-            .map(|seconds| seconds.saturating_mul(1000))
-            .or(self.delay_ms);
-        delay_ms
-            .map(|delay_ms| now_ms.saturating_add(delay_ms))
-            .or(self.deliver_ms)
-    }
-}
-
 impl Incoming {
-    /// Reads what was sent; `fill` appends it to an empty text. `make_unique_id` is asked for one if none was sent.
+    /// Parses the sent properties, which `fill` appends to an empty string. Calls `make_unique_id` if they have no
+    /// unique ID.
     ///
     /// # Errors
-    /// More than a record can hold, or no number where one decides what becomes of the message.
+    /// The properties are too large for a record, or a property that controls delivery is invalid.
     pub fn read(
         &mut self,
         fill: impl FnOnce(&mut String),
@@ -112,7 +51,7 @@ impl Incoming {
         (self.unique_id, self.keys, self.timing) = (None, None, Timing::default());
         (self.tag_hash, self.wait, self.transaction_half) = (0, true, false);
         (self.priority, self.in_order) = (None, false);
-        (self.light_queues, self.lite_topic) = (None, None);
+        (self.lmqs, self.lite_topic) = (None, None);
         let sent = std::mem::take(&mut self.sent);
         let taken = properties::iter(&sent).try_for_each(|(name, value)| self.take(name, value));
         self.sent = sent;
@@ -128,7 +67,7 @@ impl Incoming {
         }
         if self.stored.len() > PROPERTIES_MAX {
             return Err(Error::MessageIllegal(format!(
-                "the properties have {} bytes, more than the {PROPERTIES_MAX} that a message may have",
+                "the message properties have {} bytes; the maximum is {PROPERTIES_MAX}",
                 self.stored.len()
             )));
         }
@@ -138,10 +77,10 @@ impl Incoming {
     fn take(&mut self, name: &str, value: &str) -> Result<(), Error> {
         match name {
             names::WAIT => {
-                // As Java reads a boolean: all but "true" is false.
+                // As in Java, every value other than "true" is false.
                 self.wait = value.eq_ignore_ascii_case("true");
                 if self.wait {
-                    // What every message says need not be stored with each.
+                    // The default is not stored with every message.
                     return Ok(());
                 }
             }
@@ -157,9 +96,9 @@ impl Incoming {
             names::PRIORITY => self.priority = Some(number(name, value)?),
             names::SHARDING_KEY => self.in_order = true,
             // The authorized value must be the one that is read when the message is delivered.
-            names::INNER_MULTI_DISPATCH if self.light_queues.is_some() => {
+            names::INNER_MULTI_DISPATCH if self.lmqs.is_some() => {
                 return Err(Error::MessageIllegal(format!(
-                    "property {name} is given twice; nothing is stored"
+                    "property {name} occurs twice; nothing is stored"
                 )));
             }
             _ => {}
@@ -173,14 +112,14 @@ impl Incoming {
         match name {
             names::UNIQ_KEY => self.unique_id = Some(range),
             names::KEYS => self.keys = Some(range),
-            names::INNER_MULTI_DISPATCH => self.light_queues = Some(range),
+            names::INNER_MULTI_DISPATCH => self.lmqs = Some(range),
             names::LITE_TOPIC => self.lite_topic = Some(range),
             _ => {}
         }
         Ok(())
     }
 
-    /// What was read, for who reads on: the next message will need about as much room.
+    /// Moves the parsed message out, and leaves buffers of a similar capacity for the next one.
     pub fn take_one(&mut self) -> Incoming {
         let next = Incoming {
             sent: std::mem::take(&mut self.sent),
@@ -196,66 +135,65 @@ impl Incoming {
         &self.stored
     }
 
-    /// The id by which the producer knows its message.
     #[must_use]
     pub fn unique_id(&self) -> &str {
         self.text(self.unique_id.as_ref())
     }
 
-    /// The keys to find it by.
+    /// The keys for the key index.
     pub fn keys(&self) -> impl Iterator<Item = &str> {
         self.text(self.keys.as_ref())
             .split(properties::KEY_SEPARATOR)
             .filter(|key| !key.is_empty())
     }
 
-    /// Whether it has any key.
     #[must_use]
     pub fn has_key(&self) -> bool {
         self.keys().next().is_some()
     }
 
-    /// How urgent it is, if it says so; the more, the higher. A message group keeps its order, whatever else its messages say.
+    /// The priority, where a higher value is more urgent. `None` for a message with a sharding key, which must keep its
+    /// order.
     #[must_use]
     pub fn priority(&self) -> Option<u32> {
         let priority = self.priority.filter(|&priority| priority >= 0 && !self.in_order)?;
         Some(u32::try_from(priority).unwrap_or(u32::MAX))
     }
 
-    /// The light queues that it is for, beside its own: names separated by commas.
+    /// The comma-separated LMQs that receive the message in addition to its own queue.
+    #[deprecated = "RENAME lmqs"]
     #[must_use]
     pub fn light_queues(&self) -> Option<&str> {
-        self.light_queues.as_ref().map(|range| self.text(Some(range)))
+        self.lmqs.as_ref().map(|range| self.text(Some(range)))
     }
 
-    /// The lite topic that it is for, below its own.
+    /// The lite topic within the message's topic.
     #[must_use]
     pub fn lite_topic(&self) -> Option<&str> {
         let range = self.lite_topic.as_ref().filter(|range| !range.is_empty());
         range.map(|range| self.text(Some(range)))
     }
 
-    /// Hash of its tag, 0 without one.
+    /// The hash of the tag; 0 without a tag.
     #[must_use]
     pub fn tag_hash(&self) -> i64 {
         self.tag_hash
     }
 
-    /// When it wants to be delivered.
     #[must_use]
-    pub fn timing(&self) -> &Timing {
+    pub(crate) fn timing(&self) -> &Timing {
         &self.timing
     }
 
-    /// Whether the answer waits for flush and slaves.
+    /// Whether the response waits for the flush and for slaves.
     #[must_use]
     pub fn wait(&self) -> bool {
         self.wait
     }
 
-    /// Whether it is the first half of a transaction.
+    /// Whether this is a half message.
     #[must_use]
-    pub fn transaction_half(&self) -> bool {
+    pub(crate) fn transaction_half(&self) -> bool {
         self.transaction_half
     }
 
@@ -266,14 +204,79 @@ impl Incoming {
     }
 }
 
-/// A number that decides what becomes of a message. Without it the message would go another way than its sender wants.
+/// The delivery time that a message requests.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Timing {
+    delay_level: Option<i32>,
+    delay_s: Option<i64>,
+    delay_ms: Option<i64>,
+    deliver_ms: Option<i64>,
+    /// The timer has already fired. RocketMQ keeps the timer properties in the delivered message.
+    fired: bool,
+}
+
+impl Timing {
+    /// Parses the properties of a stored message.
+    #[must_use]
+    pub fn of(stored: &str) -> Timing {
+        let mut timing = Timing::default();
+        for (name, value) in properties::iter(stored) {
+            // The values were validated when the message was sent.
+            let _read = timing.take(name, value);
+        }
+        timing
+    }
+
+    fn take(&mut self, name: &str, value: &str) -> Result<(), Error> {
+        match name {
+            names::DELAY => self.delay_level = Some(number(name, value)?),
+            names::TIMER_DELAY_SEC => self.delay_s = Some(number(name, value)?),
+            names::TIMER_DELAY_MS => self.delay_ms = Some(number(name, value)?),
+            names::TIMER_DELIVER_MS => self.deliver_ms = Some(number(name, value)?),
+            names::TIMER_OUT_MS => self.fired = true,
+            _ => {}
+        }
+        Ok(())
+    }
+
+    /// Whether the message has no timing property, which is the common case.
+    #[must_use]
+    pub(crate) fn is_default(&self) -> bool {
+        *self == Timing::default()
+    }
+
+    /// The `DELAY` level, if it is above 0. It takes precedence over the timer properties.
+    #[must_use]
+    pub fn delay_level(&self) -> Option<i32> {
+        self.delay_level.filter(|&level| level > 0)
+    }
+
+    /// The requested due time in milliseconds since 1970. Multiple timer properties have the same precedence as in
+    /// RocketMQ.
+    #[must_use]
+    pub fn due_ms(&self, now_ms: i64) -> Option<i64> {
+        if self.fired || self.delay_level().is_some() {
+            return None;
+        }
+        let delay_ms = self
+            .delay_s
+            .map(|seconds| seconds.saturating_mul(1000))
+            .or(self.delay_ms);
+        delay_ms
+            .map(|delay_ms| now_ms.saturating_add(delay_ms))
+            .or(self.deliver_ms)
+    }
+}
+
+/// Parses a numeric property that controls delivery. Ignoring an invalid value would deliver the message differently
+/// than the sender intended.
 fn number<N: FromStr>(name: &str, value: &str) -> Result<N, Error> {
     let wrong = || {
         Error::MessageIllegal(format!(
             "property {name}={value:?} is not a whole number; nothing is stored"
         ))
     };
-    value.parse().map_err(|_not_one| wrong())
+    value.parse().map_err(|_invalid| wrong())
 }
 
 #[cfg(test)]
@@ -284,7 +287,7 @@ mod tests {
         let mut incoming = Incoming::default();
         let added = AddedProperties::new("R", true, "C");
         let read = incoming.read(|text| text.push_str(sent), &added, |id| id.push_str("MADE"));
-        read.expect("these properties are good");
+        read.expect("the properties are valid");
         incoming
     }
 
@@ -302,14 +305,14 @@ mod tests {
     }
 
     #[test]
-    fn a_message_that_does_not_wait_keeps_saying_so() {
+    fn wait_false_is_stored() {
         let incoming = read("WAIT\u{1}false\u{2}");
         assert!(!incoming.wait());
         assert!(incoming.stored().starts_with("WAIT\u{1}false\u{2}"));
     }
 
     #[test]
-    fn a_number_that_decides_and_is_none_is_named() {
+    fn an_invalid_number_is_reported_with_its_property() {
         let added = AddedProperties::new("R", true, "C");
         for name in [
             "DELAY",
@@ -336,14 +339,14 @@ mod tests {
     }
 
     #[test]
-    fn what_asks_for_another_path_is_seen() {
+    fn delay_and_transaction_properties_are_parsed() {
         assert_eq!(read("DELAY\u{1}3\u{2}").timing().delay_level(), Some(3));
         assert_eq!(read("DELAY\u{1}0\u{2}").timing().delay_level(), None);
         assert!(read("TRAN_MSG\u{1}true\u{2}").transaction_half());
     }
 
     #[test]
-    fn of_several_times_the_first_counts_that_rocketmq_looks_at() {
+    fn timer_properties_have_rocketmq_precedence() {
         let due = |sent: &str| read(sent).timing().due_ms(1_000_000);
         assert_eq!(due("TIMER_DELIVER_MS\u{1}7\u{2}"), Some(7));
         assert_eq!(
@@ -358,17 +361,17 @@ mod tests {
         assert_eq!(
             due("TIMER_DELAY_MS\u{1}5\u{2}DELAY\u{1}2\u{2}"),
             None,
-            "a delay level counts before"
+            "a delay level takes precedence"
         );
         assert_eq!(
             due("TIMER_DELAY_MS\u{1}5\u{2}TIMER_OUT_MS\u{1}9\u{2}"),
             None,
-            "it has waited"
+            "the timer has already fired"
         );
     }
 
     #[test]
-    fn a_priority_counts_unless_the_message_is_one_of_a_group() {
+    fn a_sharding_key_overrides_the_priority() {
         assert_eq!(read("_SYS_MSG_PRIORITY_\u{1}7\u{2}").priority(), Some(7));
         assert_eq!(read("_SYS_MSG_PRIORITY_\u{1}-1\u{2}").priority(), None);
         assert_eq!(
@@ -378,7 +381,7 @@ mod tests {
     }
 
     #[test]
-    fn reading_again_forgets_the_message_before() {
+    fn reading_again_resets_the_previous_message() {
         let mut incoming = read("KEYS\u{1}a\u{2}DELAY\u{1}3\u{2}WAIT\u{1}false\u{2}");
         let added = AddedProperties::new("R", true, "C");
         incoming.read(|_text| {}, &added, |id| id.push('M')).unwrap();

@@ -9,7 +9,7 @@ pub mod delayed_messages;
 pub mod destination;
 pub mod filters;
 pub mod incoming;
-pub mod light_queues;
+pub mod lmq;
 pub mod locks;
 pub mod long_polling;
 pub mod moved_queues;
@@ -61,22 +61,6 @@ pub struct Delivery {
     pub cold_reads: Rc<ColdReads>,
     /// By shard number; empty for the shards of other cores.
     shards: Vec<OnceCell<ShardFeatures>>,
-}
-
-/// The features of one shard.
-pub struct ShardFeatures {
-    pub timers: Rc<Timers>,
-    pub delayed: Rc<DelayedMessages>,
-    pub transactions: Rc<Transactions>,
-    pub pop: Rc<PopShard>,
-    /// Keeps alive those that only the shard refers to.
-    _attached: Vec<Rc<dyn Feature>>,
-}
-
-impl PerCore for Delivery {
-    fn context(&self) -> &Context {
-        &self.store
-    }
 }
 
 impl Delivery {
@@ -186,13 +170,30 @@ impl Delivery {
     }
 }
 
+impl PerCore for Delivery {
+    fn context(&self) -> &Context {
+        &self.store
+    }
+}
+
+/// The features of one shard.
+pub struct ShardFeatures {
+    pub timers: Rc<Timers>,
+    pub delayed: Rc<DelayedMessages>,
+    pub transactions: Rc<Transactions>,
+    pub pop: Rc<PopShard>,
+    /// Keeps alive the features to which the shard holds only weak references.
+    _attached: Vec<Rc<dyn Feature>>,
+}
+
 impl fmt::Debug for ShardFeatures {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("ShardFeatures").finish_non_exhaustive()
     }
 }
 
-/// What stands in place of the tag hash for a record of the log, when consume queues are made again: for what waits, until when.
+/// The value that a consume queue entry holds for a record, used when consume queues are rebuilt: the tag hash, or the
+/// scheduling data of a pending message.
 #[must_use]
 pub fn tag_hash_of(settings: &Settings, record: &RecordView<'_>) -> i64 {
     match record.topic {

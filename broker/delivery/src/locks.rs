@@ -1,4 +1,5 @@
-//! The queue locks of orderly consumers, on core 0. With controllers they are logged in shard 0, so that a new master honours them.
+//! The queue locks of orderly consumers, on core 0. With controllers they are logged in shard 0, so that a new master
+//! honours them.
 
 pub mod queue_locks;
 
@@ -27,7 +28,7 @@ impl Locks {
 
     /// Whether an orderly consumer of the group holds a queue.
     #[must_use]
-    pub fn is_locked(&self, consumer_group: &str) -> bool {
+    pub(crate) fn is_locked(&self, consumer_group: &str) -> bool {
         self.table.borrow().is_locked(consumer_group, Instant::now())
     }
 }

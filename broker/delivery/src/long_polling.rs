@@ -20,35 +20,6 @@ use std::fmt;
 use std::rc::Rc;
 use std::sync::Arc;
 
-/// A pull that waits.
-#[derive(Debug)]
-pub struct HeldPull {
-    pub request: Request,
-    pub group: Arc<str>,
-    pub filter: Arc<Filter>,
-}
-
-impl HeldPull {
-    /// Whether it wants a message that has arrived. `record` reads it; one that is not in memory any more may be wanted.
-    fn wants<'a>(&self, arrival: &Arrival, record: impl FnOnce() -> Option<&'a RecordView<'a>>) -> bool {
-        self.filter.wants_tag(arrival.tag_hash)
-            && (!self.filter.reads_properties() || record().is_none_or(|record| self.filter.wants(record)))
-    }
-
-    /// Whether its group has registered another filter than the one that it took from there.
-    fn is_outdated(&self, group: &str, registered: &Subscriptions) -> bool {
-        PullHeader::decode(self.request.frame.ext()).is_ok_and(|header| {
-            let subscription = registered.topics.get(&*header.topic);
-            header.consumer_group == group
-                && header.sys_flag & pull_flag::SUBSCRIPTION == 0
-                && subscription.is_some_and(|subscription| {
-                    let registered = subscription.filter.as_deref();
-                    registered != Ok(self.filter.asked_for())
-                })
-        })
-    }
-}
-
 /// The held pulls of one core.
 pub struct LongPolling {
     context: Rc<Context>,
@@ -79,7 +50,7 @@ impl LongPolling {
         }
     }
 
-    /// Resumes the group's pulls that wait with a filter which it has since replaced.
+    /// Resumes the group's pulls whose filter the group has since replaced.
     pub fn on_subscriptions(&self, group: &str) {
         let registered = self.context.tables.borrow().subscriptions(group).cloned();
         if let Some(registered) = registered {
@@ -135,7 +106,7 @@ impl LongPolling {
     }
 }
 
-/// Held pulls exist only in memory, and are validated again when they resume.
+/// Held pulls exist only in memory. A deletion does not wake them: they are validated again when they resume.
 impl Feature for LongPolling {
     fn apply(&self, _record: &Meta, _source: Source) {}
 
@@ -170,5 +141,34 @@ impl fmt::Debug for LongPolling {
         f.debug_struct("LongPolling")
             .field("held", &self.count())
             .finish_non_exhaustive()
+    }
+}
+
+#[derive(Debug)]
+pub struct HeldPull {
+    pub request: Request,
+    pub group: Arc<str>,
+    pub filter: Arc<Filter>,
+}
+
+impl HeldPull {
+    /// Whether a new message matches the filter. `record` reads the message; one that is no longer in memory is assumed
+    /// to match.
+    fn wants<'a>(&self, arrival: &Arrival, record: impl FnOnce() -> Option<&'a RecordView<'a>>) -> bool {
+        self.filter.wants_tag(arrival.tag_hash)
+            && (!self.filter.reads_properties() || record().is_none_or(|record| self.filter.wants(record)))
+    }
+
+    /// Whether the pull uses its group's registered filter, and the group has since registered a different one.
+    fn is_outdated(&self, group: &str, registered: &Subscriptions) -> bool {
+        PullHeader::decode(self.request.frame.ext()).is_ok_and(|header| {
+            let subscription = registered.topics.get(&*header.topic);
+            header.consumer_group == group
+                && header.sys_flag & pull_flag::SUBSCRIPTION == 0
+                && subscription.is_some_and(|subscription| {
+                    let registered = subscription.filter.as_deref();
+                    registered != Ok(self.filter.asked_for())
+                })
+        })
     }
 }

@@ -1,9 +1,12 @@
-//! Queues of static topics that were moved to other brokers. From the moment at which this broker knows of a move, each core refuses what
-//! clients send there (`broker::handlers::static_topics`), and the queue gets an end. What comes behind the end waited here when the queue was moved,
-//! for its time or its producer's commit: it is sent on to the queue's new broker, which consumers read now. How far that is done stands as
-//! the consumer offset of [`GROUP`]. A broker that dies in between may send a message twice, and loses none.
+//! Queues of static topics that have moved to other brokers.
 //!
-//! The broker that has a queue now asks each hour whether the oldest part has messages left, and forgets it if not: then the broker that has that part may go.
+//! Once this broker knows of a move, every core rejects sends to the queue, and its end offset is recorded. Messages
+//! stored after the end were delayed, timer or half messages at the time of the move. They are forwarded to the queue's
+//! new broker, from which consumers now read. The consumer offset of [`GROUP`] tracks the forwarding, so a crash may
+//! forward a message twice but loses none.
+//!
+//! Every hour, the broker that currently has a queue checks whether its oldest part still has messages, and removes an
+//! empty part from the mapping. The broker of that part can then be decommissioned.
 
 use crate::long_polling::LongPolling;
 use bytes::Bytes;
@@ -33,18 +36,18 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Whose consumer offsets say how far moved queues are done.
+/// The group whose consumer offsets track the forwarding.
 const GROUP: &str = "CID_RMQ_SYS_MOVED_QUEUES";
-/// How often moved queues are looked at; nobody looks where there are none.
+/// How often moved queues are polled. A core without moved queues does not poll.
 const PERIOD: Duration = Duration::from_secs(1);
-/// How often it is asked whether old parts have messages left.
+/// How often old parts are checked for remaining messages.
 const EXPIRY_PERIOD: Duration = Duration::from_secs(3600);
-/// Messages that are read at once.
+/// Maximum messages per read.
 const MESSAGES_AT_ONCE: usize = 32;
-/// How long the new broker may take.
-const LIMIT: Duration = Duration::from_secs(3);
-/// What a message has done with that waited here, and would do again there.
-const WAITED: [&str; 5] = [
+/// Timeout of a request to another broker.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
+/// Properties that have taken effect here, and would delay the message again on the new broker.
+const DELIVERY_PROPERTIES: [&str; 5] = [
     names::DELAY,
     names::TIMER_DELAY_SEC,
     names::TIMER_DELAY_MS,
@@ -52,15 +55,15 @@ const WAITED: [&str; 5] = [
     names::TRAN_MSG,
 ];
 
-/// What a core knows of the moved queues in its shards.
+/// The tasks of one core for the moved queues in its shards.
 #[derive(Debug)]
 pub struct MovedQueues {
     store: Rc<MessageStore>,
     other_brokers: Rc<OtherBrokers>,
     long_polling: Rc<LongPolling>,
-    /// A task looks at them.
+    /// Whether the forwarding task is running.
     watched: Cell<bool>,
-    /// On core 0: a task asks whether old parts have messages left.
+    /// On core 0: whether the task that removes empty parts is running.
     expiry_watched: Cell<bool>,
 }
 
@@ -95,7 +98,8 @@ impl PerCore for MovedQueues {
     }
 }
 
-/// The state is in the queue mappings and in consumer offsets, and forwarded messages expire like any other.
+/// The state is in the queue mappings and in consumer offsets. There is no watermark, so retention deletes a message
+/// even if it has not been forwarded yet.
 impl Feature for MovedQueues {
     fn apply(&self, _record: &Meta, _source: Source) {}
 
@@ -112,7 +116,7 @@ impl Feature for MovedQueues {
     fn on_deleted(&self, _deleted: Deleted<'_>) {}
 }
 
-/// Looks after queues that were moved before the start.
+/// Resumes the work for queues that moved before this broker became master.
 fn start(moves: &Rc<MovedQueues>) {
     if !moves.tables.borrow().has_static_topics() {
         return;
@@ -124,19 +128,20 @@ fn start(moves: &Rc<MovedQueues>) {
         runtime::spawn(async move {
             let topics: Vec<String> = control.topics.borrow().mappings().into_keys().collect();
             for topic in topics {
-                // A broker that died while a queue was moved has not noted its end.
+                // A crash during a move can leave a queue without a recorded end offset.
                 if let Err(error) = end_moved(&moves, &control, &topic).await {
-                    tracing::warn!(topic, %error, "a queue that was moved has no end yet");
+                    tracing::warn!(topic, %error, "failed to record the end offset of a moved queue");
                 }
             }
         });
     }
 }
 
-/// Ends the queues of a topic that this broker has just lost, and lets consumers that wait there go on. Every core knows of the move.
+/// Records the end offsets of a topic's queues that have just moved away, and resumes the pulls held there. Every core
+/// must already know of the move.
 ///
 /// # Errors
-/// When the log takes no records now.
+/// The log rejects the record.
 pub async fn end_moved(moves: &Rc<MovedQueues>, control: &Rc<Control>, topic: &str) -> Result<(), Error> {
     watch_expiry(moves, control);
     let open = control
@@ -170,7 +175,7 @@ pub async fn end_moved(moves: &Rc<MovedQueues>, control: &Rc<Control>, topic: &s
     Ok(())
 }
 
-/// Parts of this broker that were moved away and have no end yet.
+/// This broker's parts that have moved away and have no end offset yet.
 fn open_parts(mapping: &QueueMapping) -> Vec<(i32, LogicQueueItem)> {
     let moved = mapping.queues().flat_map(|(logical_queue, parts)| {
         let before_last = parts.len().saturating_sub(1);
@@ -182,12 +187,12 @@ fn open_parts(mapping: &QueueMapping) -> Vec<(i32, LogicQueueItem)> {
         .collect()
 }
 
-/// Where a queue of this core ends that takes nothing more from clients. What it has taken is committed then.
+/// The end offset of a queue of this core that no longer accepts sends. Waits until all its messages are committed.
 async fn end_of(moves: &Rc<MovedQueues>, topic: &str, queue_id: QueueId) -> Result<i64, Error> {
     let shard = moves.home_shard(topic, queue_id)?;
     let end = shard.engine.next_queue_offset(shard.queue(topic, queue_id)?).0;
-    let failed = |error: engine::AppendError| Error::NotAvailable(format!("the queue cannot be moved now: {error}"));
-    // Its group commit comes behind those of all messages before.
+    let failed = |error: engine::AppendError| Error::NotAvailable(format!("failed to move the queue: {error}"));
+    // An empty record as a barrier: it commits after all earlier messages.
     let record = Meta::ConsumerOffsets(OffsetChanges::default()).to_record();
     let batch = shard
         .engine
@@ -197,14 +202,14 @@ async fn end_of(moves: &Rc<MovedQueues>, topic: &str, queue_id: QueueId) -> Resu
     Ok(end)
 }
 
-/// Has a task look at the moved queues of this core from now on, if there are any.
+/// Starts the forwarding task if this core has moved queues and the task is not running.
 fn watch(moves: &Rc<MovedQueues>) {
     if moved_here(moves).is_empty() || moves.watched.replace(true) {
         return;
     }
     let moves = Rc::clone(moves);
     runtime::spawn(async move {
-        let mut said: Option<String> = None;
+        let mut last_logged: Option<String> = None;
         loop {
             let moved = moved_here(&moves);
             if moved.is_empty() || moves.is_slave() {
@@ -213,23 +218,23 @@ fn watch(moves: &Rc<MovedQueues>) {
             }
             let mut problem = None;
             for queue in &moved {
-                if let Err(error) = queue.send_on(&moves).await {
+                if let Err(error) = queue.forward(&moves).await {
                     problem = Some(format!("queue {} of topic {}: {error}", queue.queue_id, queue.topic()));
                 }
             }
-            if problem.is_some() && problem != said {
+            if problem.is_some() && problem != last_logged {
                 tracing::warn!(
                     problem,
-                    "messages of a moved queue wait until its new broker takes them"
+                    "failed to forward messages of a moved queue to its new broker; will retry"
                 );
             }
-            said = problem;
+            last_logged = problem;
             runtime::sleep(PERIOD).await;
         }
     });
 }
 
-/// Has a task forget old parts of queues once they have no messages left.
+/// Starts the task that removes old parts once they have no messages.
 fn watch_expiry(moves: &Rc<MovedQueues>, control: &Rc<Control>) {
     if moves.expiry_watched.replace(true) {
         return;
@@ -243,15 +248,15 @@ fn watch_expiry(moves: &Rc<MovedQueues>, control: &Rc<Control>) {
             }
             let mappings = control.topics.borrow().mappings();
             for mapping in mappings.values() {
-                if let Err(error) = forget_expired(&moves, &control, mapping).await {
-                    tracing::info!(topic = mapping.topic, %error, "nobody says whether old parts of queues have messages left");
+                if let Err(error) = remove_expired_parts(&moves, &control, mapping).await {
+                    tracing::info!(topic = mapping.topic, %error, "failed to remove expired parts of a static topic; will retry");
                 }
             }
         }
     });
 }
 
-async fn forget_expired(moves: &Rc<MovedQueues>, control: &Control, mapping: &QueueMapping) -> Result<(), Error> {
+async fn remove_expired_parts(moves: &Rc<MovedQueues>, control: &Control, mapping: &QueueMapping) -> Result<(), Error> {
     let mut expired = Vec::new();
     for (logical_queue, parts) in mapping.queues() {
         let [oldest, .., last] = parts else { continue };
@@ -270,7 +275,7 @@ async fn forget_expired(moves: &Rc<MovedQueues>, control: &Control, mapping: &Qu
     Ok(())
 }
 
-/// Whether the queue of a part, which takes no more messages, has none left.
+/// Whether the queue of a sealed part has no messages left.
 async fn is_expired(moves: &Rc<MovedQueues>, mapping: &QueueMapping, part: &LogicQueueItem) -> Result<bool, Error> {
     let (topic, queue_id) = (mapping.topic.clone(), part.queue_id);
     if part.bname == mapping.bname {
@@ -290,23 +295,24 @@ async fn is_expired(moves: &Rc<MovedQueues>, mapping: &QueueMapping, part: &Logi
         out.put_bool("lo", false);
         out.put("bname", &part.bname);
     };
-    let place = (&*part.bname, &*topic);
+    let target = (&*part.bname, &*topic);
     let mut bounds = [0; 2];
     for (bound, code) in bounds
         .iter_mut()
         .zip([RequestCode::GET_MIN_OFFSET, RequestCode::GET_MAX_OFFSET])
     {
-        let answer = moves
+        let response = moves
             .other_brokers
-            .request(place, code, of_broker, Bytes::new(), LIMIT)
+            .request(target, code, of_broker, Bytes::new(), REQUEST_TIMEOUT)
             .await?;
-        let offset = answer.ext().number::<i64>("offset");
-        *bound = offset.ok_or_else(|| Error::NotAvailable(format!("broker {} does not say", part.bname)))?;
+        let offset = response.ext().number::<i64>("offset");
+        *bound = offset
+            .ok_or_else(|| Error::NotAvailable(format!("the response of broker {} has no offset", part.bname)))?;
     }
     Ok(bounds[0] == bounds[1])
 }
 
-/// A queue of this core that was moved away.
+/// A queue of this core that has moved away.
 struct Moved {
     static_topic: Arc<StaticTopic>,
     shard: Rc<CoreShard>,
@@ -341,8 +347,8 @@ impl Moved {
         &self.static_topic.mapping.topic
     }
 
-    /// Sends on what lies behind the end.
-    async fn send_on(&self, moves: &Rc<MovedQueues>) -> Result<(), Error> {
+    /// Forwards the messages after the end offset.
+    async fn forward(&self, moves: &Rc<MovedQueues>) -> Result<(), Error> {
         let engine = &self.shard.engine;
         let Some(queue) = engine.find_queue(self.topic(), self.queue_id.get()) else {
             return Ok(());
@@ -388,11 +394,11 @@ impl Moved {
 
     async fn send(&self, moves: &Rc<MovedQueues>, mut message: OwnedMessage) -> Result<(), Error> {
         let parts = self.static_topic.mapping.parts(self.logical_queue);
-        let leader = parts.and_then(<[_]>::last).ok_or_else(Error::stopping)?;
-        message.properties = properties::without(&message.properties, &WAITED);
-        if leader.bname == self.static_topic.mapping.bname {
-            // The queue has come back.
-            message.queue_id = QueueId::from_wire(leader.queue_id).unwrap_or(self.queue_id);
+        let current = parts.and_then(<[_]>::last).ok_or_else(Error::stopping)?;
+        message.properties = properties::without(&message.properties, &DELIVERY_PROPERTIES);
+        if current.bname == self.static_topic.mapping.bname {
+            // The queue has moved back to this broker.
+            message.queue_id = QueueId::from_wire(current.queue_id).unwrap_or(self.queue_id);
             return moves.store.store_at_home(vec![message]).await;
         }
         let header = SendHeader {
@@ -409,27 +415,27 @@ impl Moved {
             unit_mode: false,
             max_reconsume_times: None,
             batch: false,
-            broker_name: Some((&*leader.bname).into()),
+            broker_name: Some((&*current.bname).into()),
         };
         let fill = |out: &mut HeaderWriter<'_>| {
             header.encode_v2(out);
             out.put_bool("lo", true);
         };
-        let place = (&*leader.bname, self.topic());
+        let target = (&*current.bname, self.topic());
         let code = RequestCode::SEND_MESSAGE_V2;
-        let answer = moves
+        let response = moves
             .other_brokers
-            .request(place, code, fill, message.body.clone(), LIMIT)
+            .request(target, code, fill, message.body.clone(), REQUEST_TIMEOUT)
             .await?;
-        match answer.response_code() {
+        match response.response_code() {
             ResponseCode::SUCCESS
             | ResponseCode::FLUSH_DISK_TIMEOUT
             | ResponseCode::FLUSH_SLAVE_TIMEOUT
             | ResponseCode::SLAVE_NOT_AVAILABLE => Ok(()),
             code => Err(Error::NotAvailable(format!(
-                "broker {} answers {code}: {}",
-                leader.bname,
-                answer.remark().unwrap_or_default()
+                "broker {} responded with {code}: {}",
+                current.bname,
+                response.remark().unwrap_or_default()
             ))),
         }
     }

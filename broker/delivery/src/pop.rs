@@ -1,6 +1,7 @@
 //! Pop consumption: the broker tracks each delivered message, and redelivers it unless it is acknowledged in time.
 //!
-//! [`Pops`] is the state of a core: held requests and lite topic subscriptions. [`PopShard`] is the logged state of one shard.
+//! [`Pops`] is the state of a core: held requests and lite topic subscriptions. [`PopShard`] is the logged state of one
+//! shard.
 
 mod carried_pops;
 pub mod held_pops;
@@ -41,30 +42,17 @@ pub struct Pops {
     store: Rc<MessageStore>,
     /// By shard number; empty for the shards of other cores.
     shards: Vec<OnceCell<Rc<PopShard>>>,
-    /// The pops that wait on this core, whichever cores have their queues.
+    /// The pops held on this core. Their queues may be on any core.
     held_pops: RefCell<HeldPops<Pop>>,
     /// Notified when the first timer of `held_pops` changes.
     held_pops_changed: Notify,
     /// The cores to notify when one of this core's queues gets a message.
     interests: RefCell<Interests>,
-    /// Queues that a group reads from now, and whether another pop of it was sent away meanwhile.
+    /// The queues that a group is currently reading, and whether another pop of the group skipped the queue because of
+    /// that.
     reading: RefCell<HashMap<(QueueKey, Arc<str>), bool>>,
-    /// Subscriptions to the lite topics whose parent has its home on this core.
+    /// Subscriptions to the lite topics whose parent's home core is this one.
     pub lite_topics: RefCell<LiteTopics>,
-}
-
-impl Deref for Pops {
-    type Target = MessageStore;
-
-    fn deref(&self) -> &MessageStore {
-        &self.store
-    }
-}
-
-impl PerCore for Pops {
-    fn context(&self) -> &Context {
-        &self.store
-    }
 }
 
 impl Pops {
@@ -83,7 +71,7 @@ impl Pops {
 
     pub(crate) fn add_shard(self: &Rc<Self>, shard: &Rc<CoreShard>) -> Rc<PopShard> {
         let mut ledger = PopLedger::default();
-        ledger.know_since(runtime::wall_clock_ms());
+        ledger.set_known_since(runtime::wall_clock_ms());
         let create = || {
             Rc::new(PopShard {
                 shard: Rc::clone(shard),
@@ -98,7 +86,7 @@ impl Pops {
 
     pub(crate) fn start(self: &Rc<Self>) {
         runtime::spawn(requests::expire_held_pops(Rc::clone(self)));
-        runtime::spawn(requests::lite::forget_silent_clients(Rc::clone(self)));
+        runtime::spawn(requests::lite::remove_inactive_clients(Rc::clone(self)));
         runtime::spawn(lite_expiration::run(Rc::clone(self)));
     }
 
@@ -108,6 +96,20 @@ impl Pops {
 
     fn pop_shards(&self) -> impl Iterator<Item = &Rc<PopShard>> {
         self.shards.iter().filter_map(OnceCell::get)
+    }
+}
+
+impl Deref for Pops {
+    type Target = MessageStore;
+
+    fn deref(&self) -> &MessageStore {
+        &self.store
+    }
+}
+
+impl PerCore for Pops {
+    fn context(&self) -> &Context {
+        &self.store
     }
 }
 
@@ -122,14 +124,6 @@ pub struct PopShard {
     watermark: Watermark,
 }
 
-impl Deref for PopShard {
-    type Target = CoreShard;
-
-    fn deref(&self) -> &CoreShard {
-        &self.shard
-    }
-}
-
 impl PopShard {
     /// Applies a change of the ledger, and the consumer offset that follows from it.
     fn apply_change(&self, change: &PopChange) {
@@ -140,12 +134,12 @@ impl PopShard {
         }
         if self.engine.follows() {
             // If this slave is promoted, it does not know the deliveries after its last record.
-            ledger.know_since(runtime::wall_clock_ms());
+            ledger.set_known_since(runtime::wall_clock_ms());
             self.watermark.invalidate();
         }
     }
 
-    /// Keeps queues poppable that have in-flight messages but lie beyond their topic's reduced queue count.
+    /// Keeps queues poppable that have in-flight messages but are beyond their topic's reduced queue count.
     fn announce_retired_queues(&self) {
         let mut counts: BTreeMap<Arc<str>, u32> = BTreeMap::new();
         for (topic, _group, queue_id, _queue) in self.pop_ledger.borrow().queues() {
@@ -158,6 +152,14 @@ impl PopShard {
         for (topic, count) in counts {
             self.context.publish(&TableUpdate::FormerQueues(topic, count));
         }
+    }
+}
+
+impl Deref for PopShard {
+    type Target = CoreShard;
+
+    fn deref(&self) -> &CoreShard {
+        &self.shard
     }
 }
 
@@ -189,20 +191,16 @@ impl Feature for PopShard {
                 self.pop_ledger.borrow_mut().remove(topic, group);
             }
             Deleted::Topic(topic) => {
-                pops.interests
-                    .borrow_mut()
-                    .retain(|wanted| !belongs_to(topic, &wanted.topic));
+                pops.interests.borrow_mut().retain(|key| !belongs_to(topic, &key.topic));
                 pops.lite_topics
                     .borrow_mut()
-                    .remove_clients(|taker| *taker.topic == *topic);
+                    .remove_clients(|subscriber| *subscriber.topic == *topic);
             }
             Deleted::Group(group) => {
-                pops.interests
-                    .borrow_mut()
-                    .retain(|wanted| *wanted.consumer_group != *group);
+                pops.interests.borrow_mut().retain(|key| *key.consumer_group != *group);
                 pops.lite_topics
                     .borrow_mut()
-                    .remove_clients(|taker| *taker.consumer_group == *group);
+                    .remove_clients(|subscriber| *subscriber.consumer_group == *group);
             }
         }
     }
@@ -210,7 +208,7 @@ impl Feature for PopShard {
     fn on_visible(&self, shard: &engine::Shard, visible: Visible<'_>) {
         let Some(pops) = self.pops.upgrade() else { return };
         for queue in visible.queues() {
-            requests::ring(
+            requests::wake_held_pops(
                 &pops,
                 QueueKey {
                     shard: self.id,
@@ -220,7 +218,7 @@ impl Feature for PopShard {
         }
         if let Visible::Messages(arrivals) = visible {
             for first in arrivals.iter().filter(|arrival| arrival.queue_offset.0 == 0) {
-                requests::lite::born(&pops, &shard.queue_name(first.queue).0);
+                requests::lite::on_first_message(&pops, &shard.queue_name(first.queue).0);
             }
         }
     }

@@ -1,17 +1,20 @@
-//! Timers: messages that wait until a time of their own, to the millisecond, and are then stored where they belong.
+//! Timer messages: each is stored in its real topic at its own due time, with millisecond precision.
 //!
-//! A message waits in the shard in which it will be delivered, in one of four queues of `rmq_sys_wheel_timer` ([`lane`]): short and long waits lie apart,
-//! so that a start and a look for the next ones pass few that are over. A fifth queue is for what another broker has left in its own. A message is stored with `REAL_TOPIC`, `REAL_QID` and `TIMER_OUT_MS`; the consume
-//! queue has its time. Messages that are due and the word that they are done are one group commit: a crash leaves both or none.
-//! Pending timers are carried to the end of the log when retention wants their segment.
+//! A timer waits in the shard in which it will be delivered, in one of four queues of `rmq_sys_wheel_timer` called
+//! lanes. Short and long delays use separate lanes, so that loading and scanning skip few delivered entries. A fifth
+//! lane holds the timers imported from an Apache broker. A timer is stored with `REAL_TOPIC`, `REAL_QID` and
+//! `TIMER_OUT_MS`, and its consume queue entry holds the due time.
+//!
+//! Due messages and their progress record share one group commit, so a crash keeps both or neither. Pending timers are
+//! carried to the end of the log when retention needs their segment.
 
-mod ahead;
 mod carry;
-pub mod lane;
+mod lane;
+mod read_ahead;
 
-use crate::light_queues;
-use crate::timers::ahead::{Ahead, Place};
+use crate::lmq;
 use crate::timers::lane::Lane;
+use crate::timers::read_ahead::{DuePosition, ReadAhead};
 use engine::{Appended, BatchId, Entry, QueueSlot};
 use metadata::error::Error;
 use metadata::meta::{DelayProgress, Meta};
@@ -31,19 +34,20 @@ use std::rc::Rc;
 use std::time::Duration;
 
 pub(crate) const HOLDER: &str = "timer messages";
-/// Queues of a shard: the first has what an Apache broker left, the others ours.
+/// Lanes per shard. The first holds the timers imported from an Apache broker.
 const LANES: usize = 5;
-/// The longest wait of the messages that enter each: none, ten minutes, a day, thirty days, any.
+/// The longest delay that each lane is chosen for: none, ten minutes, one day, thirty days, unlimited.
 const WAITS_MS: [i64; LANES] = [i64::MIN, 600_000, 86_400_000, 30 * 86_400_000, i64::MAX];
-/// Messages that are delivered with one group commit.
+/// Maximum messages delivered in one group commit.
 const DELIVERED_AT_ONCE: usize = 512;
-/// Entries of a consume queue that are read at once.
+/// Maximum consume queue entries per read.
 const ENTRIES_AT_ONCE: usize = 4096;
-/// Messages that are read ahead before others have their turn.
-const READ_IN_A_TURN: usize = 16;
-/// Longest sleep while something waits: the wall clock may be set forward meanwhile, and a message must not be late by as much.
+/// Messages read ahead before the task yields.
+const READS_PER_YIELD: usize = 16;
+/// The longest sleep while timers are pending. It bounds their lateness if the wall clock steps forward.
 const SLEEP_MAX: Duration = Duration::from_secs(10);
-/// How far an Apache broker was with its timers, as it leaves it beside its store: the first 8 bytes are a time.
+/// An Apache broker's timer checkpoint, relative to its store. The first 8 bytes are the time up to which it has
+/// delivered.
 const APACHE_CHECKPOINT: &str = "config/timercheck";
 /// How much a timer may be postponed so that a lane accepts it. Beyond that a lane is reopened.
 const POSTPONE_MAX_MS: i64 = 100;
@@ -57,61 +61,13 @@ pub struct Timers {
     /// Held while a lane's progress changes, by delivery or by a carry. It has no permit until the lanes are loaded.
     lock: Semaphore,
     lanes: [RefCell<Lane>; LANES],
-    ahead: RefCell<Ahead>,
-    /// Rung when a message comes that is due before all others.
+    ahead: RefCell<ReadAhead>,
+    /// Notified when a new timer is due before all others.
     changed: Notify,
-    /// The group commit of the newest one.
+    /// The group commit of the newest timer.
     newest: Cell<BatchId>,
     /// When the task wakes up, in milliseconds since 1970.
     wakes_at: Cell<i64>,
-}
-
-impl Feature for Timers {
-    fn apply(&self, record: &Meta, _source: Source) {
-        if let Meta::DelayProgress(progress) = record {
-            self.apply_progress(progress);
-        }
-    }
-
-    fn snapshot(&self, records: &mut Vec<Meta>) {
-        records.push(Meta::DelayProgress(self.progress()));
-    }
-
-    fn live_records(self: Rc<Self>) -> Option<Rc<dyn LiveRecords>> {
-        Some(self)
-    }
-
-    fn on_master(self: Rc<Self>) {
-        self.repair_progress();
-        runtime::spawn(self.run());
-    }
-
-    /// A timer of a deleted topic is still delivered, and its queue is then removed as an orphan.
-    fn on_deleted(&self, _deleted: Deleted<'_>) {}
-
-    /// A timer is scheduled as soon as it has its position, so that no later one overtakes it.
-    fn on_append(&self, message: &OwnedMessage, appended: &Appended) {
-        if message.topic == topics::TIMER_TOPIC {
-            let shards = u32::from(self.store.map.shards().get());
-            let lane = usize::try_from(message.queue_id.get() / shards).unwrap_or(usize::MAX);
-            let position = self.shard.engine.position(appended.physical_offset);
-            self.add(lane, message.tag_hash, appended, position);
-        }
-    }
-}
-
-impl LiveRecords for Timers {
-    fn watermark(&self) -> &Watermark {
-        &self.watermark
-    }
-
-    fn low_watermark(&self) -> BoxFuture<'_, Result<Option<u64>, Error>> {
-        Box::pin(self.oldest_live_position())
-    }
-
-    fn carry(&self, below: u64) -> BoxFuture<'_, Result<(), Error>> {
-        Box::pin(self.carry_below(below))
-    }
 }
 
 impl Timers {
@@ -129,7 +85,9 @@ impl Timers {
         })
     }
 
-    /// Turns a message into one that waits in this shard, which is its home, until `due_ms`. Gives the time at which it will be due.
+    /// Converts a message whose home shard is this one into a timer for `due_ms`. Returns the actual due time, which
+    /// may be later.
+    #[deprecated = "RENAME schedule"]
     pub fn wait_until(&self, message: &mut OwnedMessage, due_ms: i64) -> i64 {
         let (number, due_ms) = self.lane_for(due_ms, runtime::wall_clock_ms());
         message.set_property(names::REAL_TOPIC, &message.topic.clone());
@@ -141,22 +99,22 @@ impl Timers {
         due_ms
     }
 
-    /// Takes over what a metadata record says.
-    fn apply_progress(&self, figures: &[DelayProgress]) {
-        for figure in figures {
-            let Some((lane, place)) = waiting::lane_of(figure.delay_level) else {
+    /// Applies a progress record.
+    fn apply_progress(&self, values: &[DelayProgress]) {
+        for value in values {
+            let Some((lane, index)) = waiting::lane_of(value.delay_level) else {
                 continue;
             };
             if let Some(lane) = self.lanes.get(lane) {
                 let mut lane = lane.borrow_mut();
                 let mut done = lane.done();
-                done.set_figure(place, figure.queue_offset);
+                done.set_figure(index, value.queue_offset);
                 lane.set_done(done);
             }
         }
     }
 
-    /// What has been delivered, for a snapshot.
+    /// The progress of every lane in use, for a snapshot.
     #[must_use]
     fn progress(&self) -> Vec<DelayProgress> {
         let lanes = self.lanes.iter().enumerate();
@@ -167,7 +125,8 @@ impl Timers {
         used.flatten().collect()
     }
 
-    /// How many are known to wait, and whether there are more.
+    /// The number of pending timers in memory, and whether more are on disk only.
+    #[deprecated = "RENAME pending_count"]
     #[must_use]
     pub fn waiting(&self) -> (usize, bool) {
         let lanes = || self.lanes.iter().map(RefCell::borrow);
@@ -177,7 +136,7 @@ impl Timers {
         )
     }
 
-    /// Where the next ones lie in the log.
+    /// The log positions of the next `count` timers to become due.
     #[must_use]
     pub fn next_positions(&self, count: usize) -> Vec<u64> {
         let mut next: Vec<(Turn, u64)> = Vec::new();
@@ -188,14 +147,14 @@ impl Timers {
         next.into_iter().take(count).map(|(_turn, position)| position).collect()
     }
 
-    /// When the next one is due, in milliseconds since 1970.
+    /// The earliest due time, in milliseconds since 1970.
     #[must_use]
     pub fn next_due_ms(&self) -> Option<i64> {
         let first = self.lanes.iter().filter_map(|lane| lane.borrow().first());
         first.map(|(turn, _position)| turn.due_ms()).min()
     }
 
-    /// A message that waits has got its place.
+    /// Registers a timer that was just appended.
     fn add(&self, lane: usize, key: i64, appended: &Appended, position: u64) {
         let Some(lane) = self.lanes.get(lane) else { return };
         let turn = Turn {
@@ -209,14 +168,14 @@ impl Timers {
         }
     }
 
-    /// Whether a timer due at this time can be stored without a call of [`open_lane`].
+    /// Whether a timer due at this time can be stored without calling [`Timers::open_lane`].
     #[must_use]
     pub fn accepts(&self, due_ms: i64) -> bool {
         let latest_ms = due_ms.saturating_add(POSTPONE_MAX_MS);
-        self.lanes.iter().skip(1).any(|lane| lane.borrow().takes(latest_ms))
+        self.lanes.iter().skip(1).any(|lane| lane.borrow().accepts(latest_ms))
     }
 
-    /// The lane for a message of this time, and the time itself, postponed if no lane takes it.
+    /// The lane for a due time, and the due time itself, postponed if no lane accepts it.
     fn lane_for(&self, due_ms: i64, now_ms: i64) -> (usize, i64) {
         let wait_ms = due_ms.saturating_sub(now_ms);
         let wanted = WAITS_MS
@@ -224,8 +183,8 @@ impl Timers {
             .position(|&max| wait_ms <= max)
             .unwrap_or(LANES - 1)
             .max(1);
-        let takes = |&number: &usize| self.lanes.get(number).is_some_and(|lane| lane.borrow().takes(due_ms));
-        match (wanted..LANES).chain(1..wanted).find(takes) {
+        let accepts = |&number: &usize| self.lanes.get(number).is_some_and(|lane| lane.borrow().accepts(due_ms));
+        match (wanted..LANES).chain(1..wanted).find(accepts) {
             Some(lane) => (lane, due_ms),
             None => {
                 let own_lanes = self.lanes.iter().enumerate().skip(1);
@@ -235,63 +194,9 @@ impl Timers {
             }
         }
     }
-}
 
-fn progress_of(lane: usize, done: Done) -> [DelayProgress; 3] {
-    done.figures(lane).map(|(delay_level, queue_offset)| DelayProgress {
-        delay_level,
-        queue_offset,
-    })
-}
-
-/// Unique ids of the messages of one millisecond that are called back.
-#[derive(Debug, Default)]
-struct Recalled {
-    due_ms: i64,
-    ids: BTreeSet<String>,
-}
-
-/// A due message that is read: as it will be stored, or nothing where there is none to deliver.
-type Due = (usize, Turn, Option<OwnedMessage>);
-
-impl Recalled {
-    /// Whether a recall names it: by its unique id or, as Apache's do, by topic and id.
-    fn calls_back(&self, message: &OwnedMessage) -> bool {
-        let id = message.property(names::UNIQ_KEY).unwrap_or_default();
-        let topic = message.property(names::REAL_TOPIC).unwrap_or_default();
-        self.ids.contains(&format!("{topic} {id}")) || self.ids.contains(&format!("{topic} {topic}+{id}"))
-    }
-
-    /// Notes a recall, or gives the message as it is to be stored if it is not called back.
-    fn pass(&mut self, turn: Turn, mut message: OwnedMessage) -> Option<OwnedMessage> {
-        if self.due_ms != turn.due_ms() {
-            self.due_ms = turn.due_ms();
-            self.ids.clear();
-        }
-        if let Some(id) = message.property(names::TIMER_DEL_UNIQKEY) {
-            // Its sender was authorized for one topic, so it recalls nothing in another.
-            let topic = message.property(names::REAL_TOPIC).unwrap_or_default();
-            self.ids.insert(format!("{topic} {id}"));
-            return None;
-        }
-        if !self.ids.is_empty() && self.calls_back(&message) {
-            runtime::mark!("timer called back");
-            return None;
-        }
-        if !message.go_home() {
-            tracing::error!(
-                due_ms = turn.due_ms(),
-                "a timer message does not say where it belongs and is left out"
-            );
-            return None;
-        }
-        Some(message)
-    }
-}
-
-impl Timers {
-    /// Rewinds the lanes whose base lies beyond the end of their queue.
-    pub fn repair_progress(&self) {
+    /// Rewinds the lanes whose base is beyond the end of their queue.
+    fn repair_progress(&self) {
         for (number, lane) in self.lanes.iter().enumerate() {
             let queue_id = self.store.map.queue_at_home(topics::TIMER_TOPIC, self.shard.id, number);
             let done = lane.borrow().done();
@@ -311,7 +216,7 @@ impl Timers {
 
     async fn run(self: Rc<Self>) {
         let mut retry = Retry::new(&self.shard, "delivery of timer messages");
-        while let Err(error) = self.take_over().await {
+        while let Err(error) = self.import_apache_progress().await {
             retry.back_off(&error).await;
         }
         for (number, lane) in self.lanes.iter().enumerate() {
@@ -356,35 +261,35 @@ impl Timers {
         }
     }
 
-    /// Begins to read what is due soon, if it is time to.
+    /// Starts reading the timers that are due soon, if a read-ahead is needed.
     fn read_ahead(self: &Rc<Self>, now_ms: i64) {
         if !self.ahead.borrow().wants_reading(now_ms) {
             return;
         }
-        // What is not committed yet is read when it is due.
+        // Uncommitted timers are read when they are due.
         let committed = self.shard.engine.committed_position();
-        let mut due: Vec<Place> = Vec::new();
+        let mut due: Vec<DuePosition> = Vec::new();
         for lane in &self.lanes {
             let lane = lane.borrow();
-            let soon = lane.due(Ahead::end(now_ms));
+            let soon = lane.due(ReadAhead::end(now_ms));
             due.extend(soon.map(|(turn, position)| (turn.due_ms(), position)));
         }
-        let mut places = self.ahead.borrow_mut().begin(now_ms, due);
-        places.retain(|&(_due_ms, position)| position < committed);
-        if places.is_empty() {
+        let mut entries = self.ahead.borrow_mut().begin(now_ms, due);
+        entries.retain(|&(_due_ms, position)| position < committed);
+        if entries.is_empty() {
             return self.ahead.borrow_mut().end_reading();
         }
         let this = Rc::clone(self);
         runtime::spawn(async move {
-            for (number, &place) in places.iter().enumerate() {
-                if number % READ_IN_A_TURN == 0 {
+            for (number, &entry) in entries.iter().enumerate() {
+                if number % READS_PER_YIELD == 0 {
                     runtime::yield_now().await;
                 }
-                // Who delivers it tries again, and says what is wrong.
-                let Ok(message) = this.shard.read_pending_message(place.1).await else {
+                // Delivery reads the message again and reports the error.
+                let Ok(message) = this.shard.read_pending_message(entry.1).await else {
                     continue;
                 };
-                if !this.ahead.borrow_mut().keep(place, message) {
+                if !this.ahead.borrow_mut().keep(entry, message) {
                     break;
                 }
             }
@@ -392,7 +297,7 @@ impl Timers {
         });
     }
 
-    /// Stores what is due at `now_ms` where it belongs. False if nothing is.
+    /// Stores the timers due at `now_ms` in their real topics. Returns false if none is due.
     async fn deliver(&self, recalled: &mut Recalled, now_ms: i64) -> Result<bool, Error> {
         let _lock = self.lock.acquire().await;
         let mut due: Vec<(usize, Turn, u64)> = Vec::new();
@@ -408,10 +313,10 @@ impl Timers {
         due.truncate(DELIVERED_AT_ONCE);
         for &(number, turn, _position) in &due {
             if let Some(lane) = self.lanes.get(number) {
-                lane.borrow_mut().take(turn.due_ms());
+                lane.borrow_mut().begin_delivery(turn.due_ms());
             }
         }
-        // What is not committed yet cannot be read, and what comes behind it must not overtake it.
+        // An uncommitted timer cannot be read, and later timers must not overtake it.
         let committed = self.shard.engine.committed_position();
         if due.iter().any(|&(_number, _turn, position)| position >= committed) {
             self.shard.await_commit(self.newest.get()).await?;
@@ -445,7 +350,7 @@ impl Timers {
         Ok(true)
     }
 
-    /// Stores messages together with the word that they are done.
+    /// Appends due messages together with their progress record.
     async fn store_due(&self, batch: Vec<Due>) -> Result<(), Error> {
         let mut messages = Vec::with_capacity(batch.len());
         let mut turns: [Vec<Turn>; LANES] = Default::default();
@@ -456,9 +361,7 @@ impl Timers {
             }
         }
         let settings = self.store.settings();
-        let copies = messages
-            .iter()
-            .flat_map(|message| light_queues::copies_of(&settings, message));
+        let copies = messages.iter().flat_map(|message| lmq::copies_of(&settings, message));
         let copies: Vec<OwnedMessage> = copies.collect();
         messages.extend(copies);
         self.store
@@ -482,22 +385,22 @@ impl Timers {
             let (Some(&last), Some(lane)) = (turns.last(), self.lanes.get(number)) else {
                 continue;
             };
-            let mut will_be = lane.borrow().done_with(last, over);
+            let mut next_done = lane.borrow().done_with(last, over);
             let is_late = last.due_ms() < lane.borrow().done().last.due_ms();
             assert!(!is_late, "lane {number} delivers {last:?} after a later timer");
-            if turns.iter().any(|turn| turn.queue_offset == will_be.base) {
-                will_be.base = self.next_base(number, will_be).await;
+            if turns.iter().any(|turn| turn.queue_offset == next_done.base) {
+                next_done.base = self.next_base(number, next_done).await;
             }
-            if let Some(place) = done.get_mut(number) {
-                *place = Some(will_be);
+            if let Some(slot) = done.get_mut(number) {
+                *slot = Some(next_done);
             }
         }
-        let said = done
+        let progress = done
             .iter()
             .enumerate()
             .filter_map(|(number, done)| Some(progress_of(number, (*done)?)));
         self.shard
-            .append_together(&messages, &[Meta::DelayProgress(said.flatten().collect())])?;
+            .append_together(&messages, &[Meta::DelayProgress(progress.flatten().collect())])?;
         for ((lane, turns), done) in self.lanes.iter().zip(turns).zip(done) {
             if let Some(done) = done {
                 lane.borrow_mut().remove(turns, done);
@@ -506,7 +409,8 @@ impl Timers {
         Ok(())
     }
 
-    /// The first queue offset of a lane at which something waits once so much is done, as far as a look at the next entries tells.
+    /// The offset of a lane's first timer that is still pending after `done`. Scans at most [`ENTRIES_AT_ONCE`]
+    /// entries.
     async fn next_base(&self, number: usize, done: Done) -> i64 {
         let Some(queue) = self.queue_of(number) else {
             return done.base;
@@ -533,7 +437,7 @@ impl Timers {
         self.shard.engine.find_queue(topics::TIMER_TOPIC, queue_id.get())
     }
 
-    /// Finds in a lane's consume queue what waits, and keeps the next ones in memory.
+    /// Scans a lane's consume queue for pending timers, and keeps the earliest in memory.
     async fn read_queue(&self, number: usize, mut found: Lane) {
         let Some(lane) = self.lanes.get(number) else {
             return;
@@ -542,7 +446,7 @@ impl Timers {
             return lane.borrow_mut().end_reading(found, 0);
         };
         let mut retry = Retry::new(&self.shard, format!("loading of timer lane {number}"));
-        // What was appended before this moment and is too far for memory can be read after its commit.
+        // Timers that were appended earlier but not kept in memory are readable only after their commit.
         while let Err(error) = self.shard.await_commit(self.newest.get()).await {
             retry.back_off(&error).await;
         }
@@ -588,8 +492,9 @@ impl Timers {
         Ok((first, keyed))
     }
 
-    /// A queue that another broker filled: its file says up to when it has delivered. Without one that is when its last message came.
-    async fn take_over(&self) -> Result<(), Error> {
+    /// Initializes the progress of a lane that an Apache broker filled, from that broker's checkpoint. Without the
+    /// file, uses the store time of the lane's last message.
+    async fn import_apache_progress(&self) -> Result<(), Error> {
         let (Some(queue), [lane, ..]) = (self.queue_of(0), &self.lanes) else {
             return Ok(());
         };
@@ -635,7 +540,7 @@ impl Timers {
         }
     }
 
-    /// Records that an Apache master has delivered its timers up to a time, if that is later than what is known here.
+    /// Records that an Apache master has delivered its timers up to a time, if that is later than the local progress.
     pub(crate) fn advance(&self, delivered_to: i64) {
         let is_empty = |queue| {
             let (min, end) = self.shard.engine.committed_bounds(queue);
@@ -651,5 +556,106 @@ impl Timers {
             Ok(_batch) => lane.borrow_mut().set_done(done),
             Err(error) => tracing::warn!(%error, "failed to record the master's timer progress; will retry"),
         }
+    }
+}
+
+impl Feature for Timers {
+    fn apply(&self, record: &Meta, _source: Source) {
+        if let Meta::DelayProgress(progress) = record {
+            self.apply_progress(progress);
+        }
+    }
+
+    fn snapshot(&self, records: &mut Vec<Meta>) {
+        records.push(Meta::DelayProgress(self.progress()));
+    }
+
+    fn live_records(self: Rc<Self>) -> Option<Rc<dyn LiveRecords>> {
+        Some(self)
+    }
+
+    fn on_master(self: Rc<Self>) {
+        self.repair_progress();
+        runtime::spawn(self.run());
+    }
+
+    /// Pending timers of a deleted topic are still delivered, which recreates their queue. See
+    /// [`shard::orphan_queues`].
+    fn on_deleted(&self, _deleted: Deleted<'_>) {}
+
+    /// A timer is scheduled as soon as it has its position, so that no later one overtakes it.
+    fn on_append(&self, message: &OwnedMessage, appended: &Appended) {
+        if message.topic == topics::TIMER_TOPIC {
+            let shards = u32::from(self.store.map.shards().get());
+            let lane = usize::try_from(message.queue_id.get() / shards).unwrap_or(usize::MAX);
+            let position = self.shard.engine.position(appended.physical_offset);
+            self.add(lane, message.tag_hash, appended, position);
+        }
+    }
+}
+
+impl LiveRecords for Timers {
+    fn watermark(&self) -> &Watermark {
+        &self.watermark
+    }
+
+    fn low_watermark(&self) -> BoxFuture<'_, Result<Option<u64>, Error>> {
+        Box::pin(self.oldest_live_position())
+    }
+
+    fn carry(&self, below: u64) -> BoxFuture<'_, Result<(), Error>> {
+        Box::pin(self.carry_below(below))
+    }
+}
+
+/// A due timer: its lane, its position in delivery order, and the message to store, if any.
+type Due = (usize, Turn, Option<OwnedMessage>);
+
+fn progress_of(lane: usize, done: Done) -> [DelayProgress; 3] {
+    done.figures(lane).map(|(delay_level, queue_offset)| DelayProgress {
+        delay_level,
+        queue_offset,
+    })
+}
+
+/// The unique IDs of the recalled messages of one millisecond.
+#[derive(Debug, Default)]
+struct Recalled {
+    due_ms: i64,
+    ids: BTreeSet<String>,
+}
+
+impl Recalled {
+    /// Whether a recall matches the message: by its unique ID or, as Apache's recalls do, by topic and ID.
+    fn is_recalled(&self, message: &OwnedMessage) -> bool {
+        let id = message.property(names::UNIQ_KEY).unwrap_or_default();
+        let topic = message.property(names::REAL_TOPIC).unwrap_or_default();
+        self.ids.contains(&format!("{topic} {id}")) || self.ids.contains(&format!("{topic} {topic}+{id}"))
+    }
+
+    /// Records a recall, or returns the message in its real topic unless it has been recalled.
+    fn pass(&mut self, turn: Turn, mut message: OwnedMessage) -> Option<OwnedMessage> {
+        if self.due_ms != turn.due_ms() {
+            self.due_ms = turn.due_ms();
+            self.ids.clear();
+        }
+        if let Some(id) = message.property(names::TIMER_DEL_UNIQKEY) {
+            // Its sender was authorized for one topic, so it recalls nothing in another.
+            let topic = message.property(names::REAL_TOPIC).unwrap_or_default();
+            self.ids.insert(format!("{topic} {id}"));
+            return None;
+        }
+        if !self.ids.is_empty() && self.is_recalled(&message) {
+            runtime::mark!("timer called back");
+            return None;
+        }
+        if !message.go_home() {
+            tracing::error!(
+                due_ms = turn.due_ms(),
+                "timer message has no real topic or queue and is left out"
+            );
+            return None;
+        }
+        Some(message)
     }
 }

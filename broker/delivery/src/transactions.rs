@@ -1,15 +1,18 @@
-//! Transactions: half messages, which nobody sees until their producer commits them.
+//! Transactions: half messages, which consumers cannot see until their producer commits them.
 //!
-//! A half message lies in `RMQ_SYS_TRANS_HALF_TOPIC`, in the shard in which its message will be delivered. Its end is a record of
-//! `RMQ_SYS_TRANS_OP_HALF_TOPIC`, as Apache's, with the half's queue offset in its body; the message itself comes in the same group commit: a crash
-//! leaves both or none, and an end that comes twice finds the first. Which halves are open is held in memory and read from the two queues at a
-//! start, from where the group `CID_RMQ_SYS_TRANS` is. A producer of the group is asked about what stays open; the half stays where it is
-//! until retention wants its segment. Checks are scheduled by the monotonic clock.
+//! A half message is stored in `RMQ_SYS_TRANS_HALF_TOPIC`, in the shard in which it will be delivered. As in Apache
+//! RocketMQ, an op record in `RMQ_SYS_TRANS_OP_HALF_TOPIC` ends the transaction, with the half message's queue offset
+//! in its body. The committed message shares that group commit, so a crash keeps both or neither, and a repeated commit
+//! or rollback finds the transaction closed.
+//!
+//! The open transactions are held in memory. A new master loads them from the two queues, starting at the offsets of
+//! the group `CID_RMQ_SYS_TRANS`. For a transaction that stays open, the broker sends transaction checks to a producer
+//! of the group, scheduled by the monotonic clock. The half message is not rewritten until retention needs its segment.
 
 mod carry;
 
 use crate::incoming::Timing;
-use crate::light_queues;
+use crate::lmq;
 use crate::timers::Timers;
 use auth::Need;
 use bytes::{Bytes, BytesMut};
@@ -45,128 +48,39 @@ use std::rc::Rc;
 use std::time::Duration;
 
 pub(crate) const HOLDER: &str = "half messages";
-/// Whose consumer offsets say how far both queues are done, as in RocketMQ.
+/// The group whose consumer offsets track the progress in both queues, as in RocketMQ.
 const GROUP: &str = "CID_RMQ_SYS_TRANS";
-/// Open transactions of a shard, at most.
+/// Maximum open transactions per shard.
 const OPEN_MAX: usize = 1 << 18;
-/// Added to a number that the consume queue has in place of a tag hash: those have 32 bits.
+/// Added to values stored instead of a tag hash, to distinguish them from 32-bit hashes.
 const NUMBER: i64 = 1 << 40;
-/// Entries of a consume queue that are read at once.
+/// Maximum consume queue entries per read.
 const ENTRIES_AT_ONCE: usize = 4096;
-/// Producers that are asked at once.
-const ASKED_AT_ONCE: usize = 64;
-/// How often it is saved how far the queues are done.
+/// Maximum transaction checks per iteration.
+const CHECK_BATCH_SIZE: usize = 64;
+/// How often the progress in both queues is saved.
 const SAVE_INTERVAL: Duration = Duration::from_secs(5);
-
-/// A half message whose transaction is open.
-#[derive(Clone, Copy, Debug)]
-struct Half {
-    position: u64,
-    /// When its producer is asked.
-    check_at: Instant,
-    /// How often one was.
-    checks: u32,
-    /// Its end lies behind this offset of the other queue.
-    ends_from: i64,
-    /// Log position and queue offset of the original, if this is known to be a carried copy.
-    origin: Option<(u64, i64)>,
-}
-
-#[derive(Debug, Default)]
-struct Open {
-    /// By queue offset.
-    halves: BTreeMap<i64, Half>,
-    by_time: BTreeSet<(Instant, i64)>,
-    /// Queue offsets of carried copies, by [`Half::origin`].
-    by_origin: BTreeMap<(u64, i64), i64>,
-}
-
-impl Open {
-    fn insert(&mut self, queue_offset: i64, half: Half) {
-        let before = self.halves.insert(queue_offset, half);
-        assert!(before.is_none(), "half message {queue_offset} was opened twice");
-        self.by_origin.extend(half.origin.map(|origin| (origin, queue_offset)));
-        self.by_time.insert((half.check_at, queue_offset));
-    }
-
-    fn remove(&mut self, queue_offset: i64) -> Option<Half> {
-        let half = self.halves.remove(&queue_offset)?;
-        self.by_time.remove(&(half.check_at, queue_offset));
-        if let Some(origin) = half.origin {
-            self.by_origin.remove(&origin);
-        }
-        Some(half)
-    }
-
-    /// Position and queue offset of the open half message that was stored, or first stored, at these.
-    fn find(&self, (position, queue_offset): (u64, i64)) -> Option<(u64, i64)> {
-        if let Some(&copy) = self.by_origin.get(&(position, queue_offset)) {
-            return Some((self.halves.get(&copy)?.position, copy));
-        }
-        let half = self.halves.get(&queue_offset)?;
-        (half.position == position).then_some((position, queue_offset))
-    }
-}
 
 /// The transactions of one shard.
 #[derive(Debug)]
 pub struct Transactions {
     shard: Rc<CoreShard>,
     store: Rc<MessageStore>,
-    /// Takes committed messages that have a delay.
+    /// Schedules committed messages that have a delay.
     timers: Rc<Timers>,
     watermark: Watermark,
     open: RefCell<Open>,
-    /// Queue offsets of halves whose message is being stored in light queues of other shards.
+    /// Queue offsets of the half messages whose committed message or LMQ copies are being stored in other shards.
     ending: RefCell<BTreeSet<i64>>,
-    /// What the log said at the start has been read.
+    /// Whether the open transactions have been loaded.
     ready: Cell<bool>,
     became_ready: Notify,
-    /// Something has ended since it was last saved how far the queues are done.
-    moved: Cell<bool>,
-    /// Rung when the task has something to do before it wakes up by itself.
+    /// Whether a transaction has ended since the progress was last saved.
+    progress_changed: Cell<bool>,
+    /// Notified when the task has work before its next deadline.
     changed: Notify,
     /// `None` while the task has no deadline.
     wakes_at: Cell<Option<Instant>>,
-}
-
-impl Feature for Transactions {
-    /// The state is in the half and op queues and in their consumer offsets, and is loaded on promotion.
-    fn apply(&self, _record: &Meta, _source: Source) {}
-
-    fn snapshot(&self, _records: &mut Vec<Meta>) {}
-
-    fn live_records(self: Rc<Self>) -> Option<Rc<dyn LiveRecords>> {
-        Some(self)
-    }
-
-    fn on_master(self: Rc<Self>) {
-        self.repair_progress();
-        runtime::spawn(self.run());
-    }
-
-    /// A transaction of a deleted topic ends after `transactionCheckMax` checks.
-    fn on_deleted(&self, _deleted: Deleted<'_>) {}
-
-    fn on_append(&self, message: &OwnedMessage, appended: &Appended) {
-        if message.topic == topics::TRANS_HALF_TOPIC {
-            self.add(message.tag_hash, appended);
-        }
-    }
-}
-
-impl LiveRecords for Transactions {
-    fn watermark(&self) -> &Watermark {
-        &self.watermark
-    }
-
-    fn low_watermark(&self) -> BoxFuture<'_, Result<Option<u64>, Error>> {
-        Box::pin(self.oldest_live_position())
-    }
-
-    fn carry(&self, below: u64) -> BoxFuture<'_, Result<(), Error>> {
-        Box::pin(self.carry_below(below))
-    }
 }
 
 impl Transactions {
@@ -180,32 +94,33 @@ impl Transactions {
             ending: RefCell::default(),
             ready: Cell::new(false),
             became_ready: Notify::new(),
-            moved: Cell::new(false),
+            progress_changed: Cell::new(false),
             changed: Notify::new(),
             wakes_at: Cell::default(),
         })
     }
 
-    /// How many are open.
+    /// The number of open transactions.
     #[must_use]
     pub fn count(&self) -> usize {
         self.open.borrow().halves.len()
     }
 
-    /// Refuses a half message where too many transactions are open.
+    /// Rejects a half message if too many transactions are open.
     ///
     /// # Errors
-    /// SYSTEM_BUSY, on which producers wait.
+    /// `SYSTEM_BUSY`, which makes producers back off.
     pub fn check_room(&self) -> Result<(), Error> {
         if self.count() < OPEN_MAX {
             return Ok(());
         }
         Err(Error::Busy(format!(
-            "[PCBUSY_CLEAN_QUEUE]{OPEN_MAX} transactions are open here; their producers must commit or roll back"
+            "[PCBUSY_CLEAN_QUEUE]{OPEN_MAX} transactions are open in this shard; their producers must commit or roll back"
         )))
     }
 
-    /// The current position and queue offset of an open half message, which differ from the given ones if it was carried.
+    /// The current position and queue offset of an open half message, which differ from the given ones if it was
+    /// carried.
     #[must_use]
     pub fn find(&self, position: u64, queue_offset: i64) -> Option<(u64, i64)> {
         self.open.borrow().find((position, queue_offset))
@@ -218,164 +133,13 @@ impl Transactions {
     }
 
     fn note_end(&self) {
-        if !self.moved.replace(true) {
+        if !self.progress_changed.replace(true) {
             self.changed.notify_one();
         }
     }
-}
 
-fn millis(time_ms: i64) -> Duration {
-    Duration::from_millis(u64::try_from(time_ms).unwrap_or(0))
-}
-
-/// Turns a message into a half one, in the shard of the queue that it is for.
-pub fn prepare(map: &ShardMap, message: &mut OwnedMessage) {
-    let home = map.home(&message.topic, message.queue_id);
-    if message.property(ORIGIN).is_some() {
-        message.properties = properties::without(&message.properties, &[ORIGIN]);
-    }
-    message.set_property(names::REAL_TOPIC, &message.topic.clone());
-    message.set_property(names::REAL_QID, &message.queue_id.get().to_string());
-    if let Some(id) = message.property(names::UNIQ_KEY).map(str::to_owned) {
-        message.set_property(names::TRANSACTION_ID, &id);
-    }
-    message.tag_hash = number_of_half(message.property(names::CHECK_IMMUNITY_TIME_IN_SECONDS));
-    message.sys_flag = sys_flag::with_transaction(message.sys_flag, sys_flag::TRANSACTION_NONE);
-    topics::TRANS_HALF_TOPIC.clone_into(&mut message.topic);
-    message.queue_id = map.queue_at_home(topics::TRANS_HALF_TOPIC, home, 0);
-}
-
-fn number_of_half(immunity_seconds: Option<&str>) -> i64 {
-    let seconds = immunity_seconds.and_then(|seconds| seconds.parse::<i64>().ok());
-    match seconds.filter(|&seconds| seconds >= 0) {
-        Some(seconds) => NUMBER.saturating_add(seconds.saturating_mul(1000)),
-        None => 0,
-    }
-}
-
-/// What the consume queue has in place of the tag hash for a record of one of the two topics: for a half how long its producer has until it is
-/// asked, if the message says so, for an end the half's queue offset.
-#[must_use]
-pub fn number_of(record: &RecordView<'_>) -> i64 {
-    if record.topic == topics::TRANS_HALF_TOPIC {
-        return number_of_half(record.property(names::CHECK_IMMUNITY_TIME_IN_SECONDS));
-    }
-    match *ended_halves(record.body) {
-        [queue_offset] => NUMBER.saturating_add(queue_offset),
-        _ => 0,
-    }
-}
-
-/// The message of a half, as it is stored at its commit.
-fn committed_message(half: &RecordView<'_>) -> Result<OwnedMessage, Error> {
-    let mut message = OwnedMessage::of_record(half);
-    if !message.go_home() {
-        return Err(Error::System(
-            "the half message does not say where it belongs".to_owned(),
-        ));
-    }
-    let internal = [names::TRAN_MSG, names::REAL_TOPIC, names::REAL_QID, ORIGIN];
-    message.properties = properties::without(&message.properties, &internal);
-    message.sys_flag = sys_flag::with_transaction(message.sys_flag, sys_flag::TRANSACTION_COMMIT);
-    message.prepared_transaction_offset = half.physical_offset.to_wire();
-    Ok(message)
-}
-
-/// Which halves from some queue offset on have ended: a bit each.
-#[derive(Debug, Default)]
-struct Ended {
-    from: i64,
-    bits: Vec<u64>,
-}
-
-impl Ended {
-    fn place(&self, queue_offset: i64) -> Option<(usize, u64)> {
-        let number = usize::try_from(queue_offset.checked_sub(self.from)?).ok()?;
-        Some((number / 64, 1 << (number % 64)))
-    }
-
-    /// Notes an end; one of a half behind `end` cannot be.
-    fn insert(&mut self, queue_offset: i64, end: i64) {
-        if let Some((word, bit)) = self.place(queue_offset).filter(|_place| queue_offset < end) {
-            if word >= self.bits.len() {
-                self.bits.resize(word + 1, 0);
-            }
-            if let Some(word) = self.bits.get_mut(word) {
-                *word |= bit;
-            }
-        }
-    }
-
-    fn contains(&self, queue_offset: i64) -> bool {
-        let place = self.place(queue_offset);
-        place.is_some_and(|(word, bit)| self.bits.get(word).is_some_and(|word| word & bit != 0))
-    }
-}
-
-/// Queue offsets of halves from `halves_from` on that a queue says have ended.
-async fn ends(shard: &Rc<CoreShard>, queue_id: QueueId, from: i64, halves_from: i64) -> Result<Vec<i64>, Error> {
-    let Some(queue) = shard.engine.find_queue(topics::TRANS_OP_HALF_TOPIC, queue_id.get()) else {
-        return Ok(Vec::new());
-    };
-    let (min, end) = shard.engine.committed_bounds(queue);
-    let (mut ended, mut unread) = (Vec::new(), Vec::new());
-    each_entry(shard, queue, from.max(min.0), end.0, |_queue_offset, entry| {
-        if entry.tag_hash >= NUMBER {
-            ended.push(entry.tag_hash - NUMBER);
-        } else {
-            unread.push(entry.position);
-        }
-    })
-    .await?;
-    for position in unread {
-        if let Some(record) = shard.read_pending(position).await? {
-            ended.extend(ended_halves(decode(&record)?.body));
-        }
-    }
-    ended.retain(|&queue_offset| queue_offset >= halves_from);
-    Ok(ended)
-}
-
-async fn each_entry(
-    shard: &CoreShard,
-    queue: QueueSlot,
-    from: i64,
-    end: i64,
-    mut visit: impl FnMut(i64, &Entry),
-) -> Result<(), Error> {
-    let mut next = from;
-    while next < end {
-        let (first, entries) = shard.entries_from(queue, next, ENTRIES_AT_ONCE).await?;
-        if entries.is_empty() {
-            break;
-        }
-        for (queue_offset, entry) in (first..end).zip(&entries) {
-            visit(queue_offset, entry);
-        }
-        next = first.saturating_add_unsigned(entries.len() as u64);
-        runtime::yield_now().await;
-    }
-    Ok(())
-}
-
-/// The half message as its producer knows it: in its own topic and queue.
-fn body_of_question(half: &RecordView<'_>) -> Option<Bytes> {
-    let topic = half.property(names::REAL_TOPIC)?;
-    let queue_id = half.property(names::REAL_QID)?.parse().ok().and_then(QueueId::new)?;
-    let properties = half.properties_text();
-    let fields = RecordFields {
-        queue_id,
-        topic,
-        ..half.fields(&properties)
-    };
-    let mut out = BytesMut::new();
-    fields.encode(&mut out).ok()?;
-    Some(out.freeze())
-}
-
-impl Transactions {
-    /// How long a producer has until it is asked, by the number that its half message has in the consume queue.
-    fn patience(&self, number: i64) -> Duration {
+    /// The delay until the first check, given the value in the half message's consume queue entry.
+    fn check_delay(&self, number: i64) -> Duration {
         if number >= NUMBER {
             millis(number - NUMBER)
         } else {
@@ -388,19 +152,21 @@ impl Transactions {
         queue.map_or(0, |queue| self.shard.engine.next_queue_offset(queue).0)
     }
 
-    /// The halves' queue in a shard.
+    /// This shard's queue of half messages.
     fn half_queue(&self) -> QueueId {
         self.store.map.queue_at_home(topics::TRANS_HALF_TOPIC, self.shard.id, 0)
     }
 
-    /// The queue of their ends. Queue 0 is Apache's, whose ends mean halves of another shard, perhaps.
+    /// This shard's op queue. Queue 0 is reserved for imported Apache records, which may refer to half messages of
+    /// another shard.
     fn end_queue(&self) -> QueueId {
         self.store
             .map
             .queue_at_home(topics::TRANS_OP_HALF_TOPIC, self.shard.id, 1)
     }
 
-    /// When the message of a half is due if it is committed now; `None` if at once. Its delay counts from the commit.
+    /// The due time of a half message that is committed now; `None` for immediate delivery. The delay counts from the
+    /// commit.
     fn due_at_commit(&self, half: &RecordView<'_>) -> Option<i64> {
         let now_ms = runtime::wall_clock_ms();
         let timing = Timing::of(&half.properties_text());
@@ -414,7 +180,7 @@ impl Transactions {
         (due_ms > now_ms).then_some(due_ms)
     }
 
-    /// The record that ends the transaction of a half message.
+    /// The op record that ends the transaction of a half message.
     fn end_of(&self, queue_offset: i64) -> OwnedMessage {
         let body = Bytes::from(format!("{queue_offset},"));
         OwnedMessage {
@@ -424,8 +190,9 @@ impl Transactions {
         }
     }
 
-    /// Rewinds the progress in both queues if either lies beyond its queue's end: halves read again need their ends read again too.
-    pub fn repair_progress(&self) {
+    /// Rewinds progress that is beyond the end of its queue. Rewinding the half queue also rewinds the op queue,
+    /// because half messages that are read again need their op records.
+    fn repair_progress(&self) {
         let queues = [
             (topics::TRANS_HALF_TOPIC, self.half_queue()),
             (topics::TRANS_OP_HALF_TOPIC, self.end_queue()),
@@ -454,8 +221,8 @@ impl Transactions {
         loop {
             let changed = self.changed.notified();
             let now = Instant::now();
-            if self.moved.get() && save_at <= now {
-                self.moved.set(false);
+            if self.progress_changed.get() && save_at <= now {
+                self.progress_changed.set(false);
                 save_at = now + SAVE_INTERVAL;
                 self.save();
             }
@@ -466,7 +233,7 @@ impl Transactions {
                     .iter()
                     .take_while(|(check_at, _queue_offset)| *check_at <= now);
                 due.map(|&(_check_at, queue_offset)| queue_offset)
-                    .take(ASKED_AT_ONCE)
+                    .take(CHECK_BATCH_SIZE)
                     .collect()
             };
             for &queue_offset in &due {
@@ -487,7 +254,7 @@ impl Transactions {
                 .by_time
                 .first()
                 .map(|&(check_at, _queue_offset)| check_at);
-            let save = self.moved.get().then_some(save_at);
+            let save = self.progress_changed.get().then_some(save_at);
             let Some(wake_at) = next.into_iter().chain(save).min() else {
                 self.wakes_at.set(None);
                 changed.await;
@@ -498,7 +265,7 @@ impl Transactions {
         }
     }
 
-    /// Saves from where on a start has to read the two queues.
+    /// Saves the offsets from which a new master must read the two queues.
     fn save(&self) {
         let (half_id, end_id) = (self.half_queue(), self.end_queue());
         if self
@@ -555,9 +322,9 @@ impl Transactions {
             ended.insert(queue_offset, end.0);
         }
         if half_id == QueueId::ZERO {
-            // What another broker has ended lies in its own queue, whose home may be another shard.
+            // An Apache broker's op records are in queue 0, whose home may be another shard.
             let home = self.store.map.home(topics::TRANS_OP_HALF_TOPIC, QueueId::ZERO);
-            let asked = self.store.call(self.store.map.core_of(home), move |store| async move {
+            let result = self.store.call(self.store.map.core_of(home), move |store| async move {
                 let other = store.shard(home).cloned().ok_or_else(Error::stopping)?;
                 let offsets = other
                     .consumer_offsets
@@ -565,18 +332,18 @@ impl Transactions {
                     .offset(topics::TRANS_OP_HALF_TOPIC, GROUP, QueueId::ZERO);
                 ends(&other, QueueId::ZERO, offsets.unwrap_or(0), from).await
             });
-            for queue_offset in asked.await.ok_or_else(Error::stopping)?? {
+            for queue_offset in result.await.ok_or_else(Error::stopping)?? {
                 ended.insert(queue_offset, end.0);
             }
         }
-        // Producers have as long again as at first.
+        // The delay until the first check starts again.
         let now = Instant::now();
         each_entry(&self.shard, halves, from, end.0, |queue_offset, entry| {
             let mut open = self.open.borrow_mut();
             if !ended.contains(queue_offset) && !open.halves.contains_key(&queue_offset) {
                 let half = Half {
                     position: entry.position,
-                    check_at: now + self.patience(entry.tag_hash),
+                    check_at: now + self.check_delay(entry.tag_hash),
                     checks: 0,
                     origin: None,
                     ends_from,
@@ -587,7 +354,7 @@ impl Transactions {
         .await
     }
 
-    /// Asks a producer what became of a transaction, or gives it up.
+    /// Sends a transaction check to a producer, or abandons the transaction.
     async fn check(&self, queue_offset: i64) -> Result<(), Error> {
         let open = &self.open;
         let update = |change: &dyn Fn(&mut Half)| {
@@ -611,27 +378,28 @@ impl Transactions {
         let view = decode(&record)?;
         let origin = Origin::of(&view);
         // After a restart this is the first time that the record is read.
-        update(&|half| half.origin = origin.map(|origin| origin.place));
+        update(&|half| half.origin = origin.map(|origin| origin.location));
         let stored_ms = origin.map_or(view.store_timestamp, |origin| origin.stored_ms);
         let is_too_old = runtime::wall_clock_ms().saturating_sub(stored_ms) > self.store.settings().retention_ms();
         if half.checks >= settings.config.transaction_check_max || is_too_old {
-            return self.give_up(&view).await;
+            return self.abandon(&view).await;
         }
-        // No producer will come for a deleted topic, so its transactions must not wait for one.
+        // No producer will connect for a deleted topic, so its checks count without one.
         let topic = view.property(names::REAL_TOPIC).unwrap_or_default();
-        if self.ask_producer(&view, view.physical_offset).await || self.store.tables.borrow().topic(topic).is_none() {
+        if self.send_check(&view, view.physical_offset).await || self.store.tables.borrow().topic(topic).is_none() {
             update(&|half| half.checks += 1);
         }
         Ok(())
     }
 
-    /// Moves the message of a transaction that nobody ends to where an operator finds it. RESUME_CHECK_HALF_MESSAGE brings it back.
-    async fn give_up(&self, half: &RecordView<'_>) -> Result<(), Error> {
+    /// Moves the message of an unresolved transaction to `TRANS_CHECK_MAX_TIME_TOPIC`. `RESUME_CHECK_HALF_MESSAGE`
+    /// restores it.
+    async fn abandon(&self, half: &RecordView<'_>) -> Result<(), Error> {
         let mut message = OwnedMessage::of_record(half);
         topics::TRANS_CHECK_MAX_TIME_TOPIC.clone_into(&mut message.topic);
         message.queue_id = QueueId::ZERO;
         self.store.ensure_topic(&message.topic, 1).await?;
-        // First there, then the end: a crash in between leaves it in both places, never in none.
+        // Store the copy before the op record, so that a crash in between duplicates the message instead of losing it.
         self.store.store_at_home(vec![message]).await?;
         if self.end_transaction(half, false).await?.is_some() {
             let group = half.property(names::PGROUP).unwrap_or_default();
@@ -639,37 +407,37 @@ impl Transactions {
             tracing::warn!(
                 group,
                 topic,
-                "a transaction was never ended: its message is in TRANS_CHECK_MAX_TIME_TOPIC"
+                "abandoned an unresolved transaction; moved its message to TRANS_CHECK_MAX_TIME_TOPIC"
             );
         }
         Ok(())
     }
 
-    /// Asks a producer of the group. False if none is connected.
-    async fn ask_producer(&self, half: &RecordView<'_>, place: PhysicalOffset) -> bool {
+    /// Sends a transaction check to a producer of the group. Returns false if none is connected.
+    async fn send_check(&self, half: &RecordView<'_>, physical_offset: PhysicalOffset) -> bool {
         let (Some(group), Some(topic), Some(body)) = (
             half.property(names::PGROUP).map(str::to_owned),
             half.property(names::REAL_TOPIC).map(str::to_owned),
-            body_of_question(half),
+            check_request_body(half),
         ) else {
             return false;
         };
         let unique_id = half.property(names::UNIQ_KEY).map(str::to_owned);
-        let question = CheckTransactionStateRequest {
+        let request = CheckTransactionStateRequest {
             topic: Some(topic.clone()),
             tran_state_table_offset: half.queue_offset.0,
-            commit_log_offset: place.to_wire(),
+            commit_log_offset: physical_offset.to_wire(),
             msg_id: unique_id.clone(),
             transaction_id: unique_id,
             offset_msg_id: Some(
                 OffsetMessageId {
                     store_host: half.store_host,
-                    physical_offset: place,
+                    physical_offset,
                 }
                 .to_string(),
             ),
         };
-        let asked = self.store.with_control(move |control| async move {
+        let result = self.store.with_control(move |control| async move {
             // Anyone can join a producer group, and a check contains the message.
             let may_send = |client: &Client| {
                 admission::allows(&control.store, &client.principal, Need::Topic(Action::Pub, &topic))
@@ -680,20 +448,20 @@ impl Transactions {
                 let Some(connection) = store.connections.get(producer.channel.connection) else {
                     return;
                 };
-                let fill = |out: &mut HeaderWriter<'_>| question.encode(out);
+                let fill = |out: &mut HeaderWriter<'_>| request.encode(out);
                 if let Err(error) = connection.notify(RequestCode::CHECK_TRANSACTION_STATE, fill, body) {
-                    tracing::debug!(%error, group, "a producer was not asked about its transaction");
+                    tracing::debug!(%error, group, "failed to send a transaction check to a producer");
                 }
             });
             Ok(true)
         });
-        asked.await.unwrap_or(false)
+        result.await.unwrap_or(false)
     }
 
-    /// Ends a transaction: its message is stored where it belongs, or is not. `None` if it had ended before.
+    /// Commits or rolls back a transaction. Returns `None` if it had already ended.
     ///
     /// # Errors
-    /// When the log takes no messages now: the transaction stays open.
+    /// The log rejects the records. The transaction then stays open.
     pub async fn end_transaction(&self, half: &RecordView<'_>, commit: bool) -> Result<Option<BatchId>, Error> {
         self.loaded().await;
         let due_ms = if commit { self.due_at_commit(half) } else { None };
@@ -712,7 +480,7 @@ impl Transactions {
             if let Some(due_ms) = due_ms {
                 self.timers.wait_until(&mut message, due_ms);
             }
-            messages = light_queues::copies_of(&self.store.settings(), &message);
+            messages = lmq::copies_of(&self.store.settings(), &message);
             messages.push(message);
             // LMQs may have other home shards, and so may the queue itself if the half message was imported.
             let separate = self.shard.take_separate(&mut messages);
@@ -734,11 +502,11 @@ impl Transactions {
         Ok(Some(batch))
     }
 
-    /// A half message has got its place.
+    /// Opens the transaction of a half message that was just appended.
     fn add(&self, tag_hash: i64, appended: &Appended) {
         let half = Half {
             position: self.shard.engine.position(appended.physical_offset),
-            check_at: Instant::now() + self.patience(tag_hash),
+            check_at: Instant::now() + self.check_delay(tag_hash),
             checks: 0,
             origin: None,
             ends_from: self.next_offset(topics::TRANS_OP_HALF_TOPIC, self.end_queue()),
@@ -750,12 +518,249 @@ impl Transactions {
     }
 }
 
+impl Feature for Transactions {
+    /// The state is in the half and op queues and in their consumer offsets, and is loaded on promotion.
+    fn apply(&self, _record: &Meta, _source: Source) {}
+
+    fn snapshot(&self, _records: &mut Vec<Meta>) {}
+
+    fn live_records(self: Rc<Self>) -> Option<Rc<dyn LiveRecords>> {
+        Some(self)
+    }
+
+    fn on_master(self: Rc<Self>) {
+        self.repair_progress();
+        runtime::spawn(self.run());
+    }
+
+    /// Transactions of a deleted topic stay open. Their checks count even without a producer, so they are abandoned
+    /// after `transactionCheckMax` checks at the latest.
+    fn on_deleted(&self, _deleted: Deleted<'_>) {}
+
+    fn on_append(&self, message: &OwnedMessage, appended: &Appended) {
+        if message.topic == topics::TRANS_HALF_TOPIC {
+            self.add(message.tag_hash, appended);
+        }
+    }
+}
+
+impl LiveRecords for Transactions {
+    fn watermark(&self) -> &Watermark {
+        &self.watermark
+    }
+
+    fn low_watermark(&self) -> BoxFuture<'_, Result<Option<u64>, Error>> {
+        Box::pin(self.oldest_live_position())
+    }
+
+    fn carry(&self, below: u64) -> BoxFuture<'_, Result<(), Error>> {
+        Box::pin(self.carry_below(below))
+    }
+}
+
+/// Converts a message into a half message in the home shard of its real queue.
+pub fn prepare(map: &ShardMap, message: &mut OwnedMessage) {
+    let home = map.home(&message.topic, message.queue_id);
+    if message.property(ORIGIN).is_some() {
+        message.properties = properties::without(&message.properties, &[ORIGIN]);
+    }
+    message.set_property(names::REAL_TOPIC, &message.topic.clone());
+    message.set_property(names::REAL_QID, &message.queue_id.get().to_string());
+    if let Some(id) = message.property(names::UNIQ_KEY).map(str::to_owned) {
+        message.set_property(names::TRANSACTION_ID, &id);
+    }
+    message.tag_hash = number_of_half(message.property(names::CHECK_IMMUNITY_TIME_IN_SECONDS));
+    message.sys_flag = sys_flag::with_transaction(message.sys_flag, sys_flag::TRANSACTION_NONE);
+    topics::TRANS_HALF_TOPIC.clone_into(&mut message.topic);
+    message.queue_id = map.queue_at_home(topics::TRANS_HALF_TOPIC, home, 0);
+}
+
+/// The value stored instead of the tag hash. For a half message it is the delay until the first check, if the message
+/// sets one. For an op record it is the half message's queue offset.
+#[must_use]
+pub(crate) fn number_of(record: &RecordView<'_>) -> i64 {
+    if record.topic == topics::TRANS_HALF_TOPIC {
+        return number_of_half(record.property(names::CHECK_IMMUNITY_TIME_IN_SECONDS));
+    }
+    match *ended_halves(record.body) {
+        [queue_offset] => NUMBER.saturating_add(queue_offset),
+        _ => 0,
+    }
+}
+
+fn number_of_half(immunity_seconds: Option<&str>) -> i64 {
+    let seconds = immunity_seconds.and_then(|seconds| seconds.parse::<i64>().ok());
+    match seconds.filter(|&seconds| seconds >= 0) {
+        Some(seconds) => NUMBER.saturating_add(seconds.saturating_mul(1000)),
+        None => 0,
+    }
+}
+
+/// A half message whose transaction is open.
+#[derive(Clone, Copy, Debug)]
+struct Half {
+    position: u64,
+    /// When the next transaction check is due.
+    check_at: Instant,
+    /// The number of checks so far.
+    checks: u32,
+    /// The op record that ends the transaction is at or after this offset of the op queue.
+    ends_from: i64,
+    /// Log position and queue offset of the original, if this is known to be a carried copy.
+    origin: Option<(u64, i64)>,
+}
+
+#[derive(Debug, Default)]
+struct Open {
+    /// By queue offset.
+    halves: BTreeMap<i64, Half>,
+    by_time: BTreeSet<(Instant, i64)>,
+    /// Queue offsets of carried copies, by [`Half::origin`].
+    by_origin: BTreeMap<(u64, i64), i64>,
+}
+
+impl Open {
+    fn insert(&mut self, queue_offset: i64, half: Half) {
+        let before = self.halves.insert(queue_offset, half);
+        assert!(before.is_none(), "half message {queue_offset} was opened twice");
+        self.by_origin.extend(half.origin.map(|origin| (origin, queue_offset)));
+        self.by_time.insert((half.check_at, queue_offset));
+    }
+
+    fn remove(&mut self, queue_offset: i64) -> Option<Half> {
+        let half = self.halves.remove(&queue_offset)?;
+        self.by_time.remove(&(half.check_at, queue_offset));
+        if let Some(origin) = half.origin {
+            self.by_origin.remove(&origin);
+        }
+        Some(half)
+    }
+
+    /// Position and queue offset of the open half message that was stored, or first stored, at these.
+    fn find(&self, (position, queue_offset): (u64, i64)) -> Option<(u64, i64)> {
+        if let Some(&copy) = self.by_origin.get(&(position, queue_offset)) {
+            return Some((self.halves.get(&copy)?.position, copy));
+        }
+        let half = self.halves.get(&queue_offset)?;
+        (half.position == position).then_some((position, queue_offset))
+    }
+}
+
+fn millis(time_ms: i64) -> Duration {
+    Duration::from_millis(u64::try_from(time_ms).unwrap_or(0))
+}
+
+/// The message to store when a half message is committed.
+fn committed_message(half: &RecordView<'_>) -> Result<OwnedMessage, Error> {
+    let mut message = OwnedMessage::of_record(half);
+    if !message.go_home() {
+        return Err(Error::System("the half message has no real topic or queue".to_owned()));
+    }
+    let internal = [names::TRAN_MSG, names::REAL_TOPIC, names::REAL_QID, ORIGIN];
+    message.properties = properties::without(&message.properties, &internal);
+    message.sys_flag = sys_flag::with_transaction(message.sys_flag, sys_flag::TRANSACTION_COMMIT);
+    message.prepared_transaction_offset = half.physical_offset.to_wire();
+    Ok(message)
+}
+
+/// A bitmap of the ended half messages, starting at queue offset `from`.
+#[derive(Debug, Default)]
+struct Ended {
+    from: i64,
+    bits: Vec<u64>,
+}
+
+impl Ended {
+    fn bit_of(&self, queue_offset: i64) -> Option<(usize, u64)> {
+        let number = usize::try_from(queue_offset.checked_sub(self.from)?).ok()?;
+        Some((number / 64, 1 << (number % 64)))
+    }
+
+    /// Marks a half message as ended. Ignores offsets at or after `end`, which cannot exist.
+    fn insert(&mut self, queue_offset: i64, end: i64) {
+        if let Some((word, bit)) = self.bit_of(queue_offset).filter(|_bit| queue_offset < end) {
+            if word >= self.bits.len() {
+                self.bits.resize(word + 1, 0);
+            }
+            if let Some(word) = self.bits.get_mut(word) {
+                *word |= bit;
+            }
+        }
+    }
+
+    fn contains(&self, queue_offset: i64) -> bool {
+        let found = self.bit_of(queue_offset);
+        found.is_some_and(|(word, bit)| self.bits.get(word).is_some_and(|word| word & bit != 0))
+    }
+}
+
+/// The offsets, from `halves_from` on, of the half messages that the records of an op queue have ended.
+async fn ends(shard: &Rc<CoreShard>, queue_id: QueueId, from: i64, halves_from: i64) -> Result<Vec<i64>, Error> {
+    let Some(queue) = shard.engine.find_queue(topics::TRANS_OP_HALF_TOPIC, queue_id.get()) else {
+        return Ok(Vec::new());
+    };
+    let (min, end) = shard.engine.committed_bounds(queue);
+    let (mut ended, mut unread) = (Vec::new(), Vec::new());
+    each_entry(shard, queue, from.max(min.0), end.0, |_queue_offset, entry| {
+        if entry.tag_hash >= NUMBER {
+            ended.push(entry.tag_hash - NUMBER);
+        } else {
+            unread.push(entry.position);
+        }
+    })
+    .await?;
+    for position in unread {
+        if let Some(record) = shard.read_pending(position).await? {
+            ended.extend(ended_halves(decode(&record)?.body));
+        }
+    }
+    ended.retain(|&queue_offset| queue_offset >= halves_from);
+    Ok(ended)
+}
+
+async fn each_entry(
+    shard: &CoreShard,
+    queue: QueueSlot,
+    from: i64,
+    end: i64,
+    mut visit: impl FnMut(i64, &Entry),
+) -> Result<(), Error> {
+    let mut next = from;
+    while next < end {
+        let (first, entries) = shard.entries_from(queue, next, ENTRIES_AT_ONCE).await?;
+        if entries.is_empty() {
+            break;
+        }
+        for (queue_offset, entry) in (first..end).zip(&entries) {
+            visit(queue_offset, entry);
+        }
+        next = first.saturating_add_unsigned(entries.len() as u64);
+        runtime::yield_now().await;
+    }
+    Ok(())
+}
+
+/// The body of a transaction check: the half message with its real topic and queue.
+fn check_request_body(half: &RecordView<'_>) -> Option<Bytes> {
+    let topic = half.property(names::REAL_TOPIC)?;
+    let queue_id = half.property(names::REAL_QID)?.parse().ok().and_then(QueueId::new)?;
+    let properties = half.properties_text();
+    let fields = RecordFields {
+        queue_id,
+        topic,
+        ..half.fields(&properties)
+    };
+    let mut out = BytesMut::new();
+    fields.encode(&mut out).ok()?;
+    Some(out.freeze())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn ends_are_noted_by_a_bit_and_only_for_halves_that_there_can_be() {
+    fn the_bitmap_ignores_offsets_out_of_range() {
         let mut ended = Ended {
             from: 100,
             ..Ended::default()

@@ -1,13 +1,14 @@
 //! Decides when the messages of a delay level are due, even if the wall clock steps back.
 //!
-//! A message is due at the wall-clock time in its consume queue entry, or once it has been in the queue for the level's delay by the
-//! monotonic clock, whichever comes first. A step back therefore neither blocks the level nor releases messages early.
+//! A message is due at the wall-clock time in its consume queue entry, or once it has been in the queue for the level's
+//! delay by the monotonic clock, whichever comes first. A step back therefore neither blocks the level nor releases
+//! messages early.
 
 use runtime::Instant;
 use std::collections::VecDeque;
 use std::time::Duration;
 
-/// Clock difference between brokers that is not taken for a step.
+/// Clock skew between brokers that is not treated as a clock step.
 const SKEW_MS: i64 = 60_000;
 
 /// How long the messages of one level have been pending.
@@ -30,7 +31,8 @@ impl DueTimes {
         }
     }
 
-    /// How often to call [`DueTimes::observe`] while messages are pending. Also bounds the lateness after a step in either direction.
+    /// How often to call [`DueTimes::observe`] while messages are pending. Also bounds the lateness after a step in
+    /// either direction.
     pub(super) fn interval(delay: Duration) -> Duration {
         (delay / 16).clamp(Duration::from_millis(250), Duration::from_secs(10))
     }

@@ -1,11 +1,11 @@
 //! Queue locks: which client of a consumer group may consume a queue in order.
 //!
-//! A lock is granted if nobody holds it, if the same client holds it (which renews it), or if its holder has not renewed it
-//! for more than the hold time, 60 s as in RocketMQ's `RebalanceLockManager`. One table, on core 0.
+//! A lock is granted if it is free, if the same client holds it (which renews it), or if its holder has not renewed it
+//! within the hold time: 60 s, as in RocketMQ's `RebalanceLockManager`. There is one table, on core 0.
 //!
-//! Without controllers locks live in memory only: after a restart every client asks again within 20 s. With them each grant, renewal and
-//! return is a record in the log, so that the next master knows who holds what. Records have no time, since no clock of another machine is
-//! trusted: a lock holds from when its record is read.
+//! Without controllers, locks exist only in memory, and after a restart every client requests them again within 20 s.
+//! With controllers, each grant, renewal and release is logged, so that the next master knows the holders. Records have
+//! no timestamp, because the clock of another machine is not trusted: the hold time starts when the record is applied.
 
 use protocol::body::group::{LockBatchRequestBody, UnlockBatchRequestBody};
 use protocol::body::queue::WireQueue;
@@ -16,9 +16,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How long a lock holds after its last renewal.
+/// How long a lock is valid after its last renewal.
 pub const HOLD_TIME: Duration = Duration::from_secs(60);
-/// Queues in one record, so that it fits the smallest segment.
+/// Maximum queues per record, so that a record fits into the smallest segment.
 const RECORD_QUEUES_MAX: usize = 64;
 
 /// Every lock of every consumer group.
@@ -44,7 +44,7 @@ impl Default for QueueLocks {
 }
 
 impl QueueLocks {
-    /// Asks for locks on behalf of a client; gives back those it now holds, in the order asked.
+    /// Acquires or renews locks for a client. Returns the granted queues in request order.
     pub fn lock(
         &mut self,
         consumer_group: &str,
@@ -58,7 +58,7 @@ impl QueueLocks {
         for queue in queues {
             match locks.get_mut(&queue) {
                 Some(lock) if *lock.client_id == *client_id => lock.renewed = now,
-                Some(lock) if lock.is_over(now, self.hold_time) => {
+                Some(lock) if lock.is_expired(now, self.hold_time) => {
                     *lock = Lock {
                         client_id: Arc::clone(&client_id),
                         renewed: now,
@@ -83,7 +83,7 @@ impl QueueLocks {
         granted
     }
 
-    /// Gives locks back; those of other clients stay.
+    /// Releases a client's locks. Locks of other clients are unaffected.
     pub fn unlock<'a>(
         &mut self,
         consumer_group: &str,
@@ -103,8 +103,8 @@ impl QueueLocks {
         }
     }
 
-    /// Takes over what a master has granted, whoever held it here.
-    pub fn apply_locked(&mut self, record: LockBatchRequestBody, now: Instant) {
+    /// Applies a master's grant, replacing any local holder.
+    pub(crate) fn apply_locked(&mut self, record: LockBatchRequestBody, now: Instant) {
         let queues = queues_of(record.mq_set);
         if let Some(locks) = self.groups.get_mut(record.consumer_group.as_str()) {
             for queue in &queues {
@@ -114,17 +114,20 @@ impl QueueLocks {
         self.lock(&record.consumer_group, &record.client_id, queues, now);
     }
 
-    /// Takes over what was given back to a master.
-    pub fn apply_unlocked(&mut self, record: UnlockBatchRequestBody) {
+    /// Applies a release that a master has logged.
+    pub(crate) fn apply_unlocked(&mut self, record: UnlockBatchRequestBody) {
         self.unlock(&record.consumer_group, &record.client_id, &queues_of(record.mq_set));
     }
 
-    /// The locks that hold, as records.
+    /// The unexpired locks, as records.
     #[must_use]
     pub fn snapshot(&self, now: Instant) -> Vec<LockBatchRequestBody> {
         let mut held: BTreeMap<(&str, &str), Vec<MessageQueue>> = BTreeMap::new();
         for (group, locks) in &self.groups {
-            for (queue, lock) in locks.iter().filter(|(_queue, lock)| !lock.is_over(now, self.hold_time)) {
+            for (queue, lock) in locks
+                .iter()
+                .filter(|(_queue, lock)| !lock.is_expired(now, self.hold_time))
+            {
                 held.entry((group, &lock.client_id)).or_default().push(queue.clone());
             }
         }
@@ -133,10 +136,10 @@ impl QueueLocks {
             .collect()
     }
 
-    /// Until when the group's last lock holds, if it has one. While a group holds a lock, what it sends to its retry topic
-    /// goes to its dead letter queue.
+    /// When the group's last lock expires, if it has one. While a group holds a lock, messages that it sends to its
+    /// retry topic become dead letters.
     #[must_use]
-    pub fn locked_until(&self, consumer_group: &str) -> Option<Instant> {
+    pub(crate) fn locked_until(&self, consumer_group: &str) -> Option<Instant> {
         let last = self
             .groups
             .get(consumer_group)?
@@ -146,48 +149,47 @@ impl QueueLocks {
         Some(last + self.hold_time)
     }
 
-    /// Whether the group holds a lock that is not over.
+    /// Whether the group holds an unexpired lock.
     #[must_use]
-    pub fn is_locked(&self, consumer_group: &str, now: Instant) -> bool {
+    pub(crate) fn is_locked(&self, consumer_group: &str, now: Instant) -> bool {
         self.locked_until(consumer_group).is_some_and(|until| now <= until)
     }
 
-    /// Forgets the locks that are over, so that groups that are gone take no memory.
+    /// Removes expired locks, so that inactive groups use no memory.
     pub fn forget_expired(&mut self, now: Instant) {
         let hold_time = self.hold_time;
         self.groups.retain(|_group, locks| {
-            locks.retain(|_queue, lock| !lock.is_over(now, hold_time));
+            locks.retain(|_queue, lock| !lock.is_expired(now, hold_time));
             !locks.is_empty()
         });
     }
 
     /// Drops the locks of a deleted group.
-    pub fn remove_group(&mut self, consumer_group: &str) {
+    pub(crate) fn remove_group(&mut self, consumer_group: &str) {
         self.groups.remove(consumer_group);
     }
 
     /// Drops the locks on the queues of a deleted topic.
-    pub fn remove_topic(&mut self, topic: &str) {
+    pub(crate) fn remove_topic(&mut self, topic: &str) {
         self.groups.retain(|_group, locks| {
             locks.retain(|queue, _lock| *queue.topic != *topic);
             !locks.is_empty()
         });
     }
 
-    /// How many locks there are, those that are over among them.
+    /// The number of locks, including expired ones.
     #[must_use]
     pub fn len(&self) -> usize {
         self.groups.values().map(HashMap::len).sum()
     }
 
-    /// Whether there is none.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.groups.is_empty()
     }
 }
 
-/// What the log says of these queues of a client.
+/// The log records for a client's locks on these queues.
 pub fn records(
     consumer_group: &str,
     client_id: &str,
@@ -208,7 +210,7 @@ fn queues_of(recorded: Vec<WireQueue>) -> Vec<MessageQueue> {
 }
 
 impl Lock {
-    fn is_over(&self, now: Instant, hold_time: Duration) -> bool {
+    fn is_expired(&self, now: Instant, hold_time: Duration) -> bool {
         now - self.renewed > hold_time
     }
 }
@@ -261,7 +263,7 @@ mod tests {
     }
 
     #[test]
-    fn a_holder_that_comes_late_gets_its_expired_lock_again() {
+    fn a_late_holder_reacquires_its_expired_lock() {
         let start = Instant::now();
         let mut locks = QueueLocks::default();
         locks.lock("g", "a", [queue(0)], start);
@@ -294,7 +296,7 @@ mod tests {
     }
 
     #[test]
-    fn locks_that_are_over_are_forgotten_and_live_ones_stay() {
+    fn only_expired_locks_are_removed() {
         let start = Instant::now();
         let mut locks = QueueLocks::default();
         locks.lock("gone", "a", [queue(0)], start);
@@ -305,7 +307,7 @@ mod tests {
     }
 
     #[test]
-    fn a_request_for_nothing_leaves_nothing_behind() {
+    fn an_empty_request_leaves_no_entry() {
         let mut locks = QueueLocks::default();
         assert!(locks.lock("g", "a", [], Instant::now()).is_empty());
         assert!(locks.is_empty());

@@ -1,15 +1,15 @@
-//! Pulls that found nothing and wait for a message: long polling, one table a core.
+//! The table of held pulls, one per core.
 //!
-//! A pull is held under its queue. A message that arrives in that queue and passes the pull's tag filter takes it out; so
-//! does its deadline. Deadlines lie in an ordered set, so that a core with 40,000 held pulls sleeps until the first one
-//! instead of sweeping them all.
+//! A pull is indexed by its queue. It is removed when a matching message arrives there, or at its deadline. Deadlines
+//! are kept in an ordered set, so that a core with 40,000 held pulls sleeps until the first one instead of scanning
+//! them all.
 
 use runtime::Instant;
 use runtime::collections::{HashMap, hash_map};
 use shard::map::QueueKey;
 use std::collections::BTreeSet;
 
-/// The pulls a core holds. `P` is what is needed to run the pull again.
+/// The held pulls of a core. `P` is the state needed to resume a pull.
 #[derive(Debug)]
 pub(super) struct HeldPulls<P> {
     pulls: slab::Slab<Held<P>>,
@@ -35,92 +35,89 @@ impl<P> Default for HeldPulls<P> {
 }
 
 impl<P> HeldPulls<P> {
-    /// Holds a pull. True if its deadline is now the first: whoever sleeps until the first one must look again.
+    /// Holds a pull. Returns true if its deadline is now the earliest, in which case the expiry task must be woken.
     pub(super) fn hold(&mut self, queue: QueueKey, deadline: Instant, pull: P) -> bool {
         runtime::mark!("pull held");
-        let place = self.pulls.insert(Held { queue, deadline, pull });
-        self.by_queue.entry(queue).or_default().push(place);
-        self.deadlines.insert((deadline, place));
-        self.deadlines.first() == Some(&(deadline, place))
+        let key = self.pulls.insert(Held { queue, deadline, pull });
+        self.by_queue.entry(queue).or_default().push(key);
+        self.deadlines.insert((deadline, key));
+        self.deadlines.first() == Some(&(deadline, key))
     }
 
-    /// Whether any pull waits for this queue: the one look-up that every arriving message pays.
+    /// Whether any pull waits for this queue. This is the only lookup made for every new message.
     #[must_use]
     pub(super) fn waits_for(&self, queue: QueueKey) -> bool {
         !self.pulls.is_empty() && self.by_queue.contains_key(&queue)
     }
 
-    /// Takes out the pulls of a queue for which `wanted` says so, oldest first.
+    /// Removes the pulls of a queue for which `wanted` returns true, oldest first.
     pub(super) fn take(&mut self, queue: QueueKey, mut wanted: impl FnMut(&P) -> bool) -> Vec<P> {
-        let Some(places) = self.by_queue.get_mut(&queue) else {
+        let Some(keys) = self.by_queue.get_mut(&queue) else {
             return Vec::new();
         };
         let pulls = &self.pulls;
-        let chosen: Vec<usize> = places
-            .extract_if(.., |&mut place| pulls.get(place).is_some_and(|held| wanted(&held.pull)))
+        let chosen: Vec<usize> = keys
+            .extract_if(.., |&mut key| pulls.get(key).is_some_and(|held| wanted(&held.pull)))
             .collect();
-        if places.is_empty() {
+        if keys.is_empty() {
             self.by_queue.remove(&queue);
         }
-        chosen.into_iter().map(|place| self.remove(place)).collect()
+        chosen.into_iter().map(|key| self.remove(key)).collect()
     }
 
-    /// Takes out the pulls of any queue for which `wanted` says so. Looks at all of them.
+    /// Removes the pulls of any queue for which `wanted` returns true. Scans all pulls.
     pub(super) fn take_of_all(&mut self, wanted: impl Fn(&P) -> bool) -> Vec<P> {
-        let held = self.pulls.iter().filter(|(_place, held)| wanted(&held.pull));
-        let chosen: Vec<usize> = held.map(|(place, _held)| place).collect();
-        let taken = chosen.into_iter().map(|place| {
-            self.forget_in_queue(place);
-            self.remove(place)
+        let held = self.pulls.iter().filter(|(_key, held)| wanted(&held.pull));
+        let chosen: Vec<usize> = held.map(|(key, _held)| key).collect();
+        let taken = chosen.into_iter().map(|key| {
+            self.remove_from_queue(key);
+            self.remove(key)
         });
         taken.collect()
     }
 
-    /// Takes out the pulls whose deadline has come, first deadline first.
+    /// Removes the pulls whose deadline has passed, earliest first.
     pub(super) fn expire(&mut self, now: Instant) -> Vec<P> {
         let mut expired = Vec::new();
-        while let Some(&(deadline, place)) = self.deadlines.first()
+        while let Some(&(deadline, key)) = self.deadlines.first()
             && deadline <= now
         {
-            self.forget_in_queue(place);
-            expired.push(self.remove(place));
+            self.remove_from_queue(key);
+            expired.push(self.remove(key));
         }
         expired
     }
 
-    /// The first deadline.
     #[must_use]
     pub(super) fn first_deadline(&self) -> Option<Instant> {
-        self.deadlines.first().map(|&(deadline, _place)| deadline)
+        self.deadlines.first().map(|&(deadline, _key)| deadline)
     }
 
-    /// How many are held.
     #[must_use]
     pub(super) fn len(&self) -> usize {
         self.pulls.len()
     }
 
-    /// Whether none is held.
     #[must_use]
     pub(super) fn is_empty(&self) -> bool {
         self.pulls.is_empty()
     }
 
-    fn forget_in_queue(&mut self, place: usize) {
-        let Some(queue) = self.pulls.get(place).map(|held| held.queue) else {
+    fn remove_from_queue(&mut self, key: usize) {
+        let Some(queue) = self.pulls.get(key).map(|held| held.queue) else {
             return;
         };
-        if let Some(places) = self.by_queue.get_mut(&queue) {
-            places.retain(|&held| held != place);
-            if places.is_empty() {
+        if let Some(keys) = self.by_queue.get_mut(&queue) {
+            keys.retain(|&held| held != key);
+            if keys.is_empty() {
                 self.by_queue.remove(&queue);
             }
         }
     }
 
-    fn remove(&mut self, place: usize) -> P {
-        let held = self.pulls.remove(place);
-        self.deadlines.remove(&(held.deadline, place));
+    fn remove(&mut self, key: usize) -> P {
+        let held = self.pulls.remove(key);
+        self.deadlines.remove(&(held.deadline, key));
         held.pull
     }
 }

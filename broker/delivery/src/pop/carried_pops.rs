@@ -1,8 +1,9 @@
 //! Keeps in-flight messages deliverable after retention has deleted their segment.
 //!
-//! An in-flight message is carried by appending its whole record as the body of a message of [`TOPIC`] in the same shard. The ledger
-//! notes where the copy is in the same group commit. The message keeps its queue offset, so receipts, order and delivery counts are
-//! unaffected. A message that has been available for redelivery for a whole retention period expires instead.
+//! An in-flight message is carried by appending its whole record as the body of a message of [`TOPIC`] in the same
+//! shard. The ledger records the copy's offset in the same group commit. The message keeps its queue offset, so
+//! receipts, order and delivery counts are unaffected. A message that has been available for redelivery for a whole
+//! retention period expires instead.
 
 use crate::pop::PopShard;
 use crate::pop::popping::apply_appended;
@@ -46,7 +47,7 @@ pub(super) async fn oldest_live_position(shard: &PopShard) -> Result<Option<u64>
     Ok(lowest)
 }
 
-/// Carries or expires the in-flight messages whose records lie below a log position.
+/// Carries or expires the in-flight messages whose records are below a log position.
 ///
 /// # Errors
 /// When a message cannot be read or appended.
@@ -85,7 +86,7 @@ pub(super) struct GroupQueue<'a> {
 }
 
 /// An in-flight message whose record is about to be deleted.
-struct Endangered {
+struct Expiring {
     queue_offset: i64,
     /// `None` if the message is lost or has expired.
     record: Option<Bytes>,
@@ -118,7 +119,7 @@ impl GroupQueue<'_> {
             return Ok(None);
         };
         if offset >= self.shard.engine.committed_bounds(queue).1.0 {
-            // The ledger names a copy as soon as it is appended. Until its commit it would look like a lost message.
+            // The ledger refers to a copy as soon as it is appended. Until its commit it would appear to be lost.
             self.shard.await_commit(self.shard.delivery_batch.get()).await?;
         }
         let (first, entries) = self.shard.entries_from(queue, offset, 1).await?;
@@ -150,7 +151,7 @@ impl GroupQueue<'_> {
                 self.store(std::mem::take(&mut batch), removals).await?;
                 room = self.shard.batch_room();
             }
-            batch.push(Endangered { queue_offset, record });
+            batch.push(Expiring { queue_offset, record });
         }
         self.store(batch, removals).await
     }
@@ -163,8 +164,9 @@ impl GroupQueue<'_> {
         visible_ms.is_some_and(|visible_ms| visible_ms <= oldest_ms)
     }
 
-    /// Appends the copies with the ledger's record of them. `removals` is the ledger's count from before they were read.
-    async fn store(&self, mut batch: Vec<Endangered>, removals: u64) -> Result<(), Error> {
+    /// Appends the copies with the ledger's record of them. `removals` is the ledger's count from before they were
+    /// read.
+    async fn store(&self, mut batch: Vec<Expiring>, removals: u64) -> Result<(), Error> {
         let shard = self.shard;
         if batch.is_empty() {
             return Ok(());
@@ -172,15 +174,15 @@ impl GroupQueue<'_> {
         {
             let ledger = shard.pop_ledger.borrow();
             if ledger.removals() != removals {
-                return Err(Error::Busy("a topic or group was deleted meanwhile".to_owned()));
+                return Err(Error::Busy("a topic or group was deleted concurrently".to_owned()));
             }
             let queue = ledger.queue(self.topic, self.group, self.queue_id);
-            batch.retain(|message| queue.is_some_and(|queue| queue.is_out(message.queue_offset)));
+            batch.retain(|message| queue.is_some_and(|queue| queue.is_in_flight(message.queue_offset)));
         }
         let queue_id = copy_queue(shard);
         let mut next = shard.engine.next_queue_offset(shard.queue(TOPIC, queue_id)?).0;
         let (mut messages, mut copies, mut dropped) = (Vec::new(), Vec::new(), Vec::new());
-        for Endangered { queue_offset, record } in batch {
+        for Expiring { queue_offset, record } in batch {
             let Some(record) = record else {
                 dropped.push(queue_offset);
                 continue;

@@ -1,11 +1,12 @@
-//! Pops that found nothing and wait for a message, and who is to be told when one comes.
+//! Held pops, and the cores to notify when a message arrives for them.
 //!
-//! A pop may take messages from any queue of its topic, and those lie on all cores. So the pops of a group in a topic are held in one
-//! place, and each core that has looked for them notes in [`Interests`] whom to tell. A message that comes, one whose time is over and one
-//! whose time was changed ring there ([`HeldPops::ring`]): that takes one pop out to look again. One that finds something rings for the next.
+//! A pop may take messages from any queue of its topic, and those queues are on all cores. The pops of a group in a
+//! topic are therefore held on one core, and each core that they have polled records that core in `Interests`. A new
+//! message, an expired invisible time or a changed one calls `HeldPops::wake`, which removes one pop so that it polls
+//! again. A pop that finds messages wakes the next.
 //!
-//! No ring is lost: a core notes the interest before it looks, and a pop that was ringed for while it was looking looks once more
-//! before it is held.
+//! No wakeup is lost: a core records the interest before it polls, and a pop that was woken while polling polls once
+//! more before it is held.
 
 use runtime::Instant;
 use runtime::collections::{HashMap, hash_map};
@@ -13,56 +14,53 @@ use shard::map::QueueKey;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-/// What a pop waits for.
+/// Identifies the pops that wait for the same messages.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub struct Wanted {
-    /// The topic.
+pub struct PopKey {
     pub topic: Arc<str>,
-    /// The consumer group.
     pub consumer_group: Arc<str>,
-    /// The queue; negative for any.
+    /// Negative for any queue.
     pub queue_id: i32,
-    /// It only asks whether there is something: one that asks takes nothing away from one that pops.
-    pub asks_only: bool,
-    /// The client whose lite topics it wants ([`crate::pop::lite_topics`]); blank for those of a group that gets all of them.
+    /// Set for `NOTIFICATION` requests. They are held separately, so that they do not use up the wakeups of pops.
+    pub is_notification: bool,
+    /// The client whose lite topics are popped ([`crate::pop::lite_topics`]); empty for a wildcard group.
     pub lite_client: Option<Arc<str>>,
 }
 
 /// Why a pop is not held.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum NotHeld {
-    /// Something has come while it was looking.
-    LookAgain,
-    /// Too many wait already.
+pub(super) enum NotHeld {
+    /// A wakeup arrived while the pop was polling.
+    PollAgain,
+    /// Too many pops are held.
     Full,
 }
 
-/// What a ring has come to.
+/// The result of [`HeldPops::wake`].
 #[derive(Debug, PartialEq, Eq)]
-pub enum Rung<P> {
-    /// This pop is to look again.
-    Look(P),
-    /// Whoever looks now looks once more.
-    Noted,
-    /// Nobody waits.
-    Nobody,
+pub(super) enum WakeResult<P> {
+    /// This pop must poll again.
+    Poll(P),
+    /// No pop is held, but the pops that are polling will poll once more.
+    Polling,
+    NoWaiters,
 }
 
-/// What has become due.
+/// An expired timer.
 #[derive(Debug, PartialEq, Eq)]
-pub enum Due<P> {
-    /// A pop has waited long enough.
+pub(super) enum Due<P> {
+    /// This pop has reached its deadline.
     TimeOut(P),
-    /// The time of a message is over: this pop is to look again.
-    Look(P),
+    /// A message's invisible time has expired, so this pop must poll again.
+    Poll(P),
 }
 
-/// The pops that one core holds. `P` is what is needed to run one again.
+/// The held pops of one core. `P` is the state needed to resume a pop.
 #[derive(Debug)]
-pub struct HeldPops<P> {
-    waiting: HashMap<Wanted, Waiting<P>>,
+pub(super) struct HeldPops<P> {
+    waiting: HashMap<PopKey, Waiting<P>>,
     timers: BTreeMap<(Instant, u64), Timer>,
-    /// Names timers, and through them pops.
+    /// The last timer ID. A pop is identified by its timer.
     last: u64,
     count: usize,
 }
@@ -71,17 +69,17 @@ pub struct HeldPops<P> {
 struct Waiting<P> {
     /// Oldest first, each with its timer.
     pops: VecDeque<((Instant, u64), P)>,
-    /// Pops that look now.
-    looking: usize,
-    rings: u64,
-    /// When the time of a message is over.
+    /// The number of pops that are polling.
+    polling: usize,
+    wakeups: u64,
+    /// The timer for the earliest expiry of an invisible time.
     message_due: Option<(Instant, u64)>,
 }
 
 #[derive(Debug)]
 enum Timer {
-    Pop(Wanted),
-    Message(Wanted),
+    Pop(PopKey),
+    Message(PopKey),
 }
 
 impl<P> Default for HeldPops<P> {
@@ -99,95 +97,94 @@ impl<P> Default for Waiting<P> {
     fn default() -> Self {
         Waiting {
             pops: VecDeque::new(),
-            looking: 0,
-            rings: 0,
+            polling: 0,
+            wakeups: 0,
             message_due: None,
         }
     }
 }
 
-/// Most pops that one core holds, and most of one kind.
+/// Limits on the number of held pops.
 #[derive(Clone, Copy, Debug)]
-pub struct Limits {
-    /// Of all.
+pub(super) struct Limits {
+    /// Per core.
     pub all: usize,
-    /// Of those that want the same.
+    /// Per [`PopKey`].
     pub same: usize,
 }
 
-/// When things happen to a pop that is to be held.
+/// The timers of a pop that is about to be held.
 #[derive(Clone, Copy, Debug)]
-pub struct Times {
-    /// It has waited long enough.
+pub(super) struct Times {
     pub deadline: Instant,
-    /// The time of a message it could have is over.
+    /// When a message that the pop could take becomes visible again.
     pub message_due: Option<Instant>,
 }
 
 impl<P> HeldPops<P> {
-    /// A pop begins to look. What it gives is to be given back with the pop, should that find nothing.
-    pub fn begin_look(&mut self, wanted: &Wanted) -> u64 {
-        if !self.waiting.contains_key(wanted) {
-            self.waiting.insert(wanted.clone(), Waiting::default());
+    /// Starts a poll. Returns the wakeup count to pass to [`HeldPops::hold`] if the poll finds nothing.
+    pub(super) fn begin_poll(&mut self, key: &PopKey) -> u64 {
+        if !self.waiting.contains_key(key) {
+            self.waiting.insert(key.clone(), Waiting::default());
         }
-        let Some(waiting) = self.waiting.get_mut(wanted) else {
+        let Some(waiting) = self.waiting.get_mut(key) else {
             return 0;
         };
-        waiting.looking += 1;
-        waiting.rings
+        waiting.polling += 1;
+        waiting.wakeups
     }
 
-    /// A pop has ended its look and does not want to be held.
-    pub fn end_look(&mut self, wanted: &Wanted) {
-        if let Some(waiting) = self.waiting.get_mut(wanted) {
-            waiting.looking = waiting.looking.saturating_sub(1);
+    /// Ends a poll without holding the pop.
+    pub(super) fn end_poll(&mut self, key: &PopKey) {
+        if let Some(waiting) = self.waiting.get_mut(key) {
+            waiting.polling = waiting.polling.saturating_sub(1);
         }
-        self.forget_if_unused(wanted);
+        self.forget_if_unused(key);
     }
 
-    /// A pop has found nothing and is to wait.
+    /// Ends a poll that found nothing, and holds the pop.
     ///
     /// # Errors
-    /// The pop, and why it is not held; its look has ended all the same.
-    pub fn hold(
+    /// Returns the pop and the reason why it is not held. The poll has ended in either case.
+    pub(super) fn hold(
         &mut self,
-        wanted: &Wanted,
-        rings: u64,
+        key: &PopKey,
+        wakeups: u64,
         pop: P,
         times: Times,
         limits: Limits,
     ) -> Result<(), (NotHeld, P)> {
         let all = self.count;
-        let waiting = self.waiting.get_mut(wanted);
+        let waiting = self.waiting.get_mut(key);
         let refused = waiting.as_ref().and_then(|waiting| {
-            if waiting.rings != rings {
-                Some(NotHeld::LookAgain)
+            if waiting.wakeups != wakeups {
+                Some(NotHeld::PollAgain)
             } else {
                 (all >= limits.all || waiting.pops.len() >= limits.same).then_some(NotHeld::Full)
             }
         });
         if let Some(why) = refused {
-            self.end_look(wanted);
+            self.end_poll(key);
             return Err((why, pop));
         }
         self.last += 1;
         let timer = (times.deadline, self.last);
-        self.timers.insert(timer, Timer::Pop(wanted.clone()));
+        self.timers.insert(timer, Timer::Pop(key.clone()));
         if let Some(waiting) = waiting {
-            waiting.looking = waiting.looking.saturating_sub(1);
+            waiting.polling = waiting.polling.saturating_sub(1);
             waiting.pops.push_back((timer, pop));
             self.count += 1;
         }
         if let Some(due) = times.message_due {
-            self.note_message_due(wanted, due);
+            self.note_message_due(key, due);
         }
         runtime::mark!("pop held");
         Ok(())
     }
 
-    /// The time of a message is over then: one of those who wait for this is to look again.
-    pub fn note_message_due(&mut self, wanted: &Wanted, due: Instant) {
-        let Some(waiting) = self.waiting.get_mut(wanted) else {
+    /// Schedules a wakeup for the time at which a message becomes visible again.
+    pub(super) fn note_message_due(&mut self, key: &PopKey, due: Instant) {
+        let Some(waiting) = self.waiting.get_mut(key) else {
             return;
         };
         if waiting.message_due.is_some_and(|(known, _)| known <= due) {
@@ -197,39 +194,39 @@ impl<P> HeldPops<P> {
         if let Some(later) = waiting.message_due.replace((due, self.last)) {
             self.timers.remove(&later);
         }
-        self.timers.insert((due, self.last), Timer::Message(wanted.clone()));
+        self.timers.insert((due, self.last), Timer::Message(key.clone()));
     }
 
-    /// There may be something for one of those who want this.
-    pub fn ring(&mut self, wanted: &Wanted) -> Rung<P> {
-        let Some(waiting) = self.waiting.get_mut(wanted) else {
-            return Rung::Nobody;
+    /// Wakes the oldest pop with this key, because a message may be available.
+    pub(super) fn wake(&mut self, key: &PopKey) -> WakeResult<P> {
+        let Some(waiting) = self.waiting.get_mut(key) else {
+            return WakeResult::NoWaiters;
         };
-        waiting.rings += 1;
+        waiting.wakeups += 1;
         let Some((timer, pop)) = waiting.pops.pop_front() else {
-            return Rung::Noted;
+            return WakeResult::Polling;
         };
         self.count -= 1;
         self.timers.remove(&timer);
-        self.forget_if_unused(wanted);
-        Rung::Look(pop)
+        self.forget_if_unused(key);
+        WakeResult::Poll(pop)
     }
 
-    /// Takes out what is due, first deadline first.
-    pub fn expire(&mut self, now: Instant) -> Vec<Due<P>> {
+    /// Removes the expired timers, earliest first.
+    pub(super) fn expire(&mut self, now: Instant) -> Vec<Due<P>> {
         let mut due = Vec::new();
         while let Some(first) = self.timers.first_entry()
             && first.key().0 <= now
         {
-            let (timer, what) = first.remove_entry();
-            match what {
-                Timer::Pop(wanted) => due.extend(self.take(&wanted, timer).map(Due::TimeOut)),
-                Timer::Message(wanted) => {
-                    if let Some(waiting) = self.waiting.get_mut(&wanted) {
+            let (timer, entry) = first.remove_entry();
+            match entry {
+                Timer::Pop(key) => due.extend(self.take(&key, timer).map(Due::TimeOut)),
+                Timer::Message(key) => {
+                    if let Some(waiting) = self.waiting.get_mut(&key) {
                         waiting.message_due = None;
                     }
-                    if let Rung::Look(pop) = self.ring(&wanted) {
-                        due.push(Due::Look(pop));
+                    if let WakeResult::Poll(pop) = self.wake(&key) {
+                        due.push(Due::Poll(pop));
                     }
                 }
             }
@@ -237,41 +234,41 @@ impl<P> HeldPops<P> {
         due
     }
 
-    fn take(&mut self, wanted: &Wanted, timer: (Instant, u64)) -> Option<P> {
-        let waiting = self.waiting.get_mut(wanted)?;
-        let place = waiting.pops.iter().position(|(held, _)| *held == timer)?;
-        let (_, pop) = waiting.pops.remove(place)?;
+    fn take(&mut self, key: &PopKey, timer: (Instant, u64)) -> Option<P> {
+        let waiting = self.waiting.get_mut(key)?;
+        let index = waiting.pops.iter().position(|(held, _)| *held == timer)?;
+        let (_, pop) = waiting.pops.remove(index)?;
         self.count -= 1;
-        self.forget_if_unused(wanted);
+        self.forget_if_unused(key);
         Some(pop)
     }
 
-    fn forget_if_unused(&mut self, wanted: &Wanted) {
-        let unused = |waiting: &Waiting<P>| waiting.looking == 0 && waiting.pops.is_empty();
-        if self.waiting.get(wanted).is_some_and(unused)
-            && let Some(waiting) = self.waiting.remove(wanted)
+    fn forget_if_unused(&mut self, key: &PopKey) {
+        let unused = |waiting: &Waiting<P>| waiting.polling == 0 && waiting.pops.is_empty();
+        if self.waiting.get(key).is_some_and(unused)
+            && let Some(waiting) = self.waiting.remove(key)
             && let Some(timer) = waiting.message_due
         {
             self.timers.remove(&timer);
         }
     }
 
-    /// When something is due next.
+    /// When the next timer expires.
     #[must_use]
-    pub fn first_timer(&self) -> Option<Instant> {
+    pub(super) fn first_timer(&self) -> Option<Instant> {
         self.timers.first_key_value().map(|(&(at, _), _)| at)
     }
 
-    /// How many wait for this.
+    /// The number of held pops with this key.
     #[must_use]
-    pub fn count_of(&self, wanted: &Wanted) -> usize {
-        self.waiting.get(wanted).map_or(0, |waiting| waiting.pops.len())
+    pub(super) fn count_of(&self, key: &PopKey) -> usize {
+        self.waiting.get(key).map_or(0, |waiting| waiting.pops.len())
     }
 }
 
-/// Who is to be told when there may be something in a queue of this core: cores that hold pops.
+/// For each queue of this core, the cores and held pops to notify when a message may be available.
 #[derive(Debug)]
-pub struct Interests(HashMap<QueueKey, Vec<(usize, Wanted)>>);
+pub(super) struct Interests(HashMap<QueueKey, Vec<(usize, PopKey)>>);
 
 impl Default for Interests {
     fn default() -> Self {
@@ -280,35 +277,35 @@ impl Default for Interests {
 }
 
 impl Interests {
-    /// That core is to be told from now on.
-    pub fn note(&mut self, queue: QueueKey, core: usize, wanted: &Wanted) {
+    /// Registers a core's interest in a queue.
+    pub(super) fn note(&mut self, queue: QueueKey, core: usize, key: &PopKey) {
         let interested = self.0.entry(queue).or_default();
-        if !interested.iter().any(|(known, what)| *known == core && what == wanted) {
-            interested.push((core, wanted.clone()));
+        if !interested.iter().any(|(known, entry)| *known == core && entry == key) {
+            interested.push((core, key.clone()));
         }
     }
 
-    /// Nobody there waits any more.
-    pub fn forget(&mut self, queue: QueueKey, core: usize, wanted: &Wanted) {
+    /// Removes an interest for which no pop is held any more.
+    pub(super) fn forget(&mut self, queue: QueueKey, core: usize, key: &PopKey) {
         if let Some(interested) = self.0.get_mut(&queue) {
-            interested.retain(|(known, what)| *known != core || what != wanted);
+            interested.retain(|(known, entry)| *known != core || entry != key);
             if interested.is_empty() {
                 self.0.remove(&queue);
             }
         }
     }
 
-    /// Forgets all other interests.
-    pub fn retain(&mut self, keep: impl Fn(&Wanted) -> bool) {
+    /// Removes the interests for which `keep` returns false.
+    pub(super) fn retain(&mut self, keep: impl Fn(&PopKey) -> bool) {
         self.0.retain(|_queue, interested| {
-            interested.retain(|(_core, wanted)| keep(wanted));
+            interested.retain(|(_core, key)| keep(key));
             !interested.is_empty()
         });
     }
 
-    /// Whom to tell of something in a queue. The one look-up that every arriving message pays.
+    /// The interests in a queue. This is the only lookup made for every new message.
     #[must_use]
-    pub fn of(&self, queue: QueueKey) -> &[(usize, Wanted)] {
+    pub(super) fn of(&self, queue: QueueKey) -> &[(usize, PopKey)] {
         if self.0.is_empty() {
             return &[];
         }
@@ -323,12 +320,12 @@ mod tests {
 
     const LIMITS: Limits = Limits { all: 3, same: 2 };
 
-    fn wanted(queue_id: i32) -> Wanted {
-        Wanted {
+    fn key(queue_id: i32) -> PopKey {
+        PopKey {
             topic: "T".into(),
             consumer_group: "g".into(),
             queue_id,
-            asks_only: false,
+            is_notification: false,
             lite_client: None,
         }
     }
@@ -341,29 +338,29 @@ mod tests {
     }
 
     fn hold(held: &mut HeldPops<u32>, queue_id: i32, pop: u32, times: Times) -> Result<(), (NotHeld, u32)> {
-        let rings = held.begin_look(&wanted(queue_id));
-        held.hold(&wanted(queue_id), rings, pop, times, LIMITS)
+        let wakeups = held.begin_poll(&key(queue_id));
+        held.hold(&key(queue_id), wakeups, pop, times, LIMITS)
     }
 
     #[test]
-    fn a_ring_takes_the_oldest_and_is_not_lost_on_one_that_looks() {
+    fn a_wakeup_takes_the_oldest_pop_and_is_not_lost_during_a_poll() {
         let mut held = HeldPops::default();
-        assert_eq!(held.ring(&wanted(1)), Rung::Nobody);
+        assert_eq!(held.wake(&key(1)), WakeResult::NoWaiters);
         hold(&mut held, 1, 10, at(9)).unwrap();
         hold(&mut held, 1, 11, at(9)).unwrap();
-        assert_eq!(held.count_of(&wanted(1)), 2);
-        assert_eq!(held.ring(&wanted(1)), Rung::Look(10));
-        assert_eq!(held.ring(&wanted(1)), Rung::Look(11));
-        let rings = held.begin_look(&wanted(1));
-        assert_eq!(held.ring(&wanted(1)), Rung::Noted);
-        let again = held.hold(&wanted(1), rings, 12, at(9), LIMITS);
-        assert_eq!(again, Err((NotHeld::LookAgain, 12)));
-        assert_eq!(held.ring(&wanted(1)), Rung::Nobody);
+        assert_eq!(held.count_of(&key(1)), 2);
+        assert_eq!(held.wake(&key(1)), WakeResult::Poll(10));
+        assert_eq!(held.wake(&key(1)), WakeResult::Poll(11));
+        let wakeups = held.begin_poll(&key(1));
+        assert_eq!(held.wake(&key(1)), WakeResult::Polling);
+        let result = held.hold(&key(1), wakeups, 12, at(9), LIMITS);
+        assert_eq!(result, Err((NotHeld::PollAgain, 12)));
+        assert_eq!(held.wake(&key(1)), WakeResult::NoWaiters);
         assert_eq!(held.first_timer(), None);
     }
 
     #[test]
-    fn what_is_due_comes_in_its_order() {
+    fn timers_expire_in_order() {
         let mut held = HeldPops::default();
         let now = Instant::now();
         let second = |seconds| now + Duration::from_secs(seconds);
@@ -375,20 +372,20 @@ mod tests {
         hold(&mut held, -1, 2, times(7, Some(3))).unwrap();
         hold(&mut held, 4, 3, times(2, None)).unwrap();
         assert_eq!(held.first_timer(), Some(second(2)));
-        assert_eq!(held.expire(second(3)), [Due::TimeOut(3), Due::Look(1)]);
+        assert_eq!(held.expire(second(3)), [Due::TimeOut(3), Due::Poll(1)]);
         assert!(held.expire(second(6)).is_empty());
         assert_eq!(held.expire(second(7)), [Due::TimeOut(2)]);
         assert_eq!((held.first_timer(), held.count), (None, 0));
     }
 
     #[test]
-    fn only_so_many_wait() {
+    fn the_number_of_held_pops_is_limited() {
         let mut held = HeldPops::default();
         hold(&mut held, 1, 1, at(9)).unwrap();
         hold(&mut held, 1, 2, at(9)).unwrap();
         assert_eq!(hold(&mut held, 1, 3, at(9)), Err((NotHeld::Full, 3)));
         hold(&mut held, 2, 4, at(9)).unwrap();
         assert_eq!(hold(&mut held, 3, 5, at(9)), Err((NotHeld::Full, 5)));
-        assert_eq!(held.waiting.len(), 2, "those that were refused leave nothing behind");
+        assert_eq!(held.waiting.len(), 2, "rejected pops leave no entry");
     }
 }

@@ -1,4 +1,5 @@
-//! Lite topics whose time is over are deleted: so many minutes after their last message, as their parent says (`lite.topic.expiration`).
+//! Deletes lite topics that have received no message for the number of minutes in their parent's
+//! `lite.topic.expiration`.
 
 use crate::pop::{PopShard, Pops};
 use engine::QueueSlot;
@@ -10,16 +11,16 @@ use shard::deletion::delete_queues;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// A lite topic that may be over.
+/// A lite topic that may have expired.
 struct Candidate {
     queue: QueueSlot,
-    light_queue: String,
+    lmq: String,
     end: QueueOffset,
-    /// Milliseconds after its last message.
+    /// The time to live after the last message, in milliseconds.
     expires_ms: u64,
 }
 
-/// Looks for them now and then, for ever. One task a core.
+/// Periodically deletes expired lite topics. One task per core; never returns.
 pub(super) async fn run(pops: Rc<Pops>) {
     let started = Instant::now();
     loop {
@@ -31,7 +32,7 @@ pub(super) async fn run(pops: Rc<Pops>) {
         }
         for shard in pops.pop_shards() {
             if let Err(error) = delete_expired(shard).await {
-                tracing::warn!(shard = shard.id.get(), %error, "lite topics whose time is over are not deleted yet");
+                tracing::warn!(shard = shard.id.get(), %error, "failed to delete expired lite topics; will retry");
             }
         }
     }
@@ -53,7 +54,7 @@ async fn delete_expired(shard: &PopShard) -> Result<(), Error> {
         if let Some(minutes) = parent.and_then(|parent| parent.expiration_minutes) {
             candidates.push(Candidate {
                 queue,
-                light_queue: topic.to_owned(),
+                lmq: topic.to_owned(),
                 end,
                 expires_ms: min_ms.max(u64::from(minutes) * 60_000),
             });
@@ -64,23 +65,18 @@ async fn delete_expired(shard: &PopShard) -> Result<(), Error> {
         let stored = shard.engine.store_time_of(candidate.queue, last).await;
         let stored = stored.map_err(|error| Error::store("reading a message's time", &error))?;
         let age_ms = stored.map(|stored| runtime::wall_clock_ms().saturating_sub(stored));
-        let is_over = match age_ms {
+        let is_expired = match age_ms {
             Some(age_ms) => u64::try_from(age_ms).is_ok_and(|age_ms| age_ms > candidate.expires_ms),
             // Retention has deleted its messages, but carried copies of in-flight ones may remain.
             None => {
                 let (min, end) = shard.engine.committed_bounds(candidate.queue);
-                min == end && !shard.pop_ledger.borrow().has_in_flight(&candidate.light_queue)
+                min == end && !shard.pop_ledger.borrow().has_in_flight(&candidate.lmq)
             }
         };
-        // A message may have come while the disk was read.
-        if is_over && shard.engine.next_queue_offset(candidate.queue) == candidate.end {
-            shard
-                .await_commit(delete_queues(shard, &candidate.light_queue)?)
-                .await?;
-            tracing::info!(
-                light_queue = candidate.light_queue,
-                "a lite topic was deleted: its time is over"
-            );
+        // A message may have arrived during the read.
+        if is_expired && shard.engine.next_queue_offset(candidate.queue) == candidate.end {
+            shard.await_commit(delete_queues(shard, &candidate.lmq)?).await?;
+            tracing::info!(light_queue = candidate.lmq, "deleted an expired lite topic");
         }
     }
     Ok(())

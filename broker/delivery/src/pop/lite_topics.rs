@@ -1,10 +1,10 @@
-//! Who has subscribed to which lite topics, and where messages may wait for them.
+//! Lite topic subscriptions, and the LMQs that may have messages for each subscriber.
 //!
-//! The clients of a parent topic are known on one core, the home core of its first queue. Whoever looks for messages there is a taker: a
-//! client, or all clients of a group together that gets every lite topic. A taker has a list of light queues to look into, so that a pop
-//! costs what there is to get, however many lite topics its client has.
+//! The clients of a parent topic are tracked on the home core of its first queue. A subscriber is either one client, or
+//! all clients of a wildcard group, which receives every lite topic. Each subscriber has a list of ready LMQs, so the
+//! cost of a pop depends on the available messages and not on the number of subscriptions.
 
-use crate::pop::held_pops::Wanted;
+use crate::pop::held_pops::PopKey;
 use runtime::Instant;
 use runtime::collections::{HashMap, HashSet, hash_map, hash_set};
 use shard::requests::Origin;
@@ -12,41 +12,330 @@ use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// A client, by its parent topic and its id.
+/// The parent topic and the client ID.
 pub type ClientKey = (Arc<str>, Arc<str>);
+
+/// The lite topic subscriptions of the parent topics whose home core is this one.
+#[derive(Debug)]
+pub struct LiteTopics {
+    clients: HashMap<ClientKey, Client>,
+    ready: HashMap<PopKey, Ready>,
+    /// By LMQ.
+    subscribers: HashMap<Arc<str>, Vec<PopKey>>,
+}
+
+impl LiteTopics {
+    /// Registers a client or renews its registration. Returns true if its subscriber is new.
+    pub(crate) fn register_client(
+        &mut self,
+        key: &ClientKey,
+        subscriber: &PopKey,
+        origin: Origin,
+        now: Instant,
+    ) -> bool {
+        let known = self
+            .clients
+            .get(key)
+            .is_some_and(|client| client.subscriber == *subscriber);
+        if !known {
+            // The client may have changed its group.
+            self.remove_client(key);
+        }
+        let client = self.clients.entry(key.clone()).or_insert_with(|| Client {
+            subscriber: subscriber.clone(),
+            light_queues: BTreeSet::new(),
+            origin,
+            asked_ms: None,
+            got_ms: None,
+            last_seen: now,
+            attempt: Attempt::default(),
+        });
+        (client.origin, client.last_seen) = (origin, now);
+        let is_new = !self.ready.contains_key(subscriber);
+        self.ready.entry(subscriber.clone()).or_default();
+        is_new
+    }
+
+    #[must_use]
+    pub fn client(&self, key: &ClientKey) -> Option<&Client> {
+        self.clients.get(key)
+    }
+
+    pub fn clients(&self) -> impl Iterator<Item = (&ClientKey, &Client)> {
+        self.clients.iter()
+    }
+
+    /// The total number of subscriptions of a parent's clients.
+    #[must_use]
+    pub(crate) fn count_of(&self, parent: &str) -> usize {
+        let clients = self.clients.iter().filter(|((known, _id), _client)| **known == *parent);
+        clients.map(|(_key, client)| client.light_queues.len()).sum()
+    }
+
+    #[deprecated = "RENAME subscribers_of"]
+    #[must_use]
+    pub fn takers_of(&self, lmq: &str) -> &[PopKey] {
+        self.subscribers.get(lmq).map_or(&[], Vec::as_slice)
+    }
+
+    /// Subscribes a client to a lite topic. Returns false if the client is unknown or already subscribed.
+    pub(crate) fn add(&mut self, key: &ClientKey, lmq: &Arc<str>) -> bool {
+        let Some(client) = self.clients.get_mut(key) else {
+            return false;
+        };
+        if !client.light_queues.insert(Arc::clone(lmq)) {
+            return false;
+        }
+        let subscriber = client.subscriber.clone();
+        self.watch(&subscriber, lmq);
+        true
+    }
+
+    /// Makes a subscriber poll an LMQ, now and whenever a message arrives.
+    pub(crate) fn watch(&mut self, subscriber: &PopKey, lmq: &Arc<str>) {
+        let subscribers = self.subscribers.entry(Arc::clone(lmq)).or_default();
+        if !subscribers.contains(subscriber) {
+            subscribers.push(subscriber.clone());
+        }
+        self.ready.entry(subscriber.clone()).or_default().add(lmq);
+    }
+
+    /// Unsubscribes a client from a lite topic. Returns false if it was not subscribed.
+    pub(crate) fn remove(&mut self, key: &ClientKey, lmq: &str) -> bool {
+        let Some(client) = self.clients.get_mut(key) else {
+            return false;
+        };
+        if !client.light_queues.remove(lmq) {
+            return false;
+        }
+        let subscriber = client.subscriber.clone();
+        self.unwatch(&subscriber, lmq);
+        true
+    }
+
+    fn unwatch(&mut self, subscriber: &PopKey, lmq: &str) {
+        if let Some(subscribers) = self.subscribers.get_mut(lmq) {
+            subscribers.retain(|one| one != subscriber);
+            if subscribers.is_empty() {
+                self.subscribers.remove(lmq);
+            }
+        }
+        if let Some(ready) = self.ready.get_mut(subscriber) {
+            ready.remove(lmq);
+        }
+    }
+
+    /// Removes a client, and returns it with its subscriptions.
+    pub(crate) fn remove_client(&mut self, key: &ClientKey) -> Option<Client> {
+        let client = self.clients.remove(key)?;
+        let has_others = || self.clients.values().any(|other| other.subscriber == client.subscriber);
+        if client.subscriber.lite_client.as_deref() != Some("") || !has_others() {
+            let watched: Vec<Arc<str>> = if client.subscriber.lite_client.as_deref() == Some("") {
+                let all = self
+                    .subscribers
+                    .iter()
+                    .filter(|(_, subscribers)| subscribers.contains(&client.subscriber));
+                all.map(|(lmq, _subscribers)| Arc::clone(lmq)).collect()
+            } else {
+                client.light_queues.iter().cloned().collect()
+            };
+            for lmq in watched {
+                self.unwatch(&client.subscriber, &lmq);
+            }
+            self.ready.remove(&client.subscriber);
+        }
+        Some(client)
+    }
+
+    /// Removes the clients of a deleted parent or group.
+    pub(crate) fn remove_clients(&mut self, is_deleted: impl Fn(&PopKey) -> bool) {
+        self.clients.retain(|_key, client| !is_deleted(&client.subscriber));
+        self.ready.retain(|subscriber, _ready| !is_deleted(subscriber));
+        self.subscribers.retain(|_lmq, subscribers| {
+            subscribers.retain(|subscriber| !is_deleted(subscriber));
+            !subscribers.is_empty()
+        });
+    }
+
+    /// The clients that have not renewed their registration within `limit`.
+    #[must_use]
+    pub(crate) fn inactive(&self, limit: Duration) -> Vec<ClientKey> {
+        let inactive = self
+            .clients
+            .iter()
+            .filter(|(_, client)| client.last_seen.elapsed() > limit);
+        inactive.map(|(key, _client)| key.clone()).collect()
+    }
+
+    /// Another client of the group that subscribes to the LMQ.
+    #[must_use]
+    pub(crate) fn other_owner(&self, key: &ClientKey, consumer_group: &str, lmq: &str) -> Option<ClientKey> {
+        let subscribers = self.takers_of(lmq).iter();
+        let mut others = subscribers.filter(|subscriber| *subscriber.consumer_group == *consumer_group);
+        others.find_map(|subscriber| {
+            let other = (Arc::clone(&key.0), subscriber.lite_client.clone()?);
+            (other != *key && self.clients.contains_key(&other)).then_some(other)
+        })
+    }
+
+    /// Marks an LMQ as ready for its subscribers in a group, and returns them.
+    pub(crate) fn mark_ready(&mut self, lmq: &Arc<str>, consumer_group: &str) -> Vec<PopKey> {
+        let subscribers = self.takers_of(lmq).iter();
+        let theirs = subscribers.filter(|subscriber| *subscriber.consumer_group == *consumer_group);
+        let theirs: Vec<PopKey> = theirs.cloned().collect();
+        for subscriber in &theirs {
+            self.ready.entry(subscriber.clone()).or_default().add(lmq);
+        }
+        theirs
+    }
+
+    /// Handles the first message of a new or recreated lite topic. Adds the parent's wildcard groups as subscribers,
+    /// marks the LMQ as ready for all subscribers, and returns them.
+    pub(crate) fn on_first_message(&mut self, parent: &str, lmq: &Arc<str>) -> Vec<PopKey> {
+        let is_wildcard =
+            |subscriber: &&PopKey| *subscriber.topic == *parent && subscriber.lite_client.as_deref() == Some("");
+        let mut subscribers: Vec<PopKey> = self.ready.keys().filter(is_wildcard).cloned().collect();
+        let known = self.takers_of(lmq).iter().filter(|subscriber| !is_wildcard(subscriber));
+        subscribers.extend(known.cloned());
+        for subscriber in &subscribers {
+            self.watch(subscriber, lmq);
+        }
+        subscribers
+    }
+
+    /// Marks all LMQs of a group's clients, or of one client, as ready. Returns the affected subscribers.
+    pub(crate) fn mark_all_ready(
+        &mut self,
+        parent: &str,
+        consumer_group: &str,
+        client_id: Option<&str>,
+    ) -> HashSet<PopKey> {
+        let is_selected = |subscriber: &PopKey| {
+            let id = subscriber.lite_client.as_deref();
+            let is_client = client_id.is_none_or(|wanted| id == Some(wanted) || id == Some(""));
+            *subscriber.topic == *parent && *subscriber.consumer_group == *consumer_group && is_client
+        };
+        let mut selected = hash_set();
+        for (lmq, subscribers) in &self.subscribers {
+            for subscriber in subscribers.iter().filter(|subscriber| is_selected(subscriber)) {
+                self.ready.entry(subscriber.clone()).or_default().add(lmq);
+                selected.insert(subscriber.clone());
+            }
+        }
+        selected
+    }
+
+    /// Records a pop request. For a retried request, moves the LMQs that it read to the front, so that it gets the same
+    /// messages.
+    pub(crate) fn on_request(&mut self, key: &ClientKey, attempt: &str, now_ms: i64) {
+        let Some(client) = self.clients.get_mut(key) else {
+            return;
+        };
+        client.asked_ms = Some(now_ms);
+        if !attempt.is_empty() && client.attempt.id == attempt {
+            let ready = self.ready.entry(client.subscriber.clone()).or_default();
+            for lmq in &client.attempt.lmqs {
+                ready.remove(lmq);
+                ready.listed.insert(Arc::clone(lmq));
+                ready.now.push_front(Arc::clone(lmq));
+            }
+        } else {
+            client.attempt = Attempt {
+                id: attempt.to_owned(),
+                lmqs: Vec::new(),
+            };
+        }
+    }
+
+    /// Records that a client received messages from an LMQ.
+    pub(crate) fn on_delivery(&mut self, key: &ClientKey, lmq: &Arc<str>, now_ms: i64) {
+        if let Some(client) = self.clients.get_mut(key) {
+            client.got_ms = Some(now_ms);
+            let from = &mut client.attempt.lmqs;
+            if !from.contains(lmq) {
+                from.push(Arc::clone(lmq));
+            }
+        }
+    }
+
+    /// Removes and returns a subscriber's next ready LMQ.
+    pub(crate) fn next(&mut self, subscriber: &PopKey, now: Instant) -> Option<Arc<str>> {
+        let ready = self.ready.get_mut(subscriber)?;
+        while ready.later.first().is_some_and(|&(end, _)| end <= now)
+            && let Some((_end, lmq)) = ready.later.pop_first()
+        {
+            ready.add(&lmq);
+        }
+        let next = ready.now.pop_front()?;
+        ready.listed.remove(&next);
+        Some(next)
+    }
+
+    /// Whether a subscriber has a ready LMQ.
+    #[must_use]
+    pub(crate) fn has_next(&self, subscriber: &PopKey) -> bool {
+        self.ready.get(subscriber).is_some_and(|ready| !ready.now.is_empty())
+    }
+
+    /// Marks an LMQ as ready at `end`, when the invisible time of one of its messages expires.
+    pub(crate) fn defer(&mut self, subscriber: &PopKey, lmq: Arc<str>, end: Instant) {
+        if let Some(ready) = self.ready.get_mut(subscriber) {
+            ready.later.insert((end, lmq));
+        }
+    }
+
+    /// The earliest time at which a deferred LMQ becomes ready.
+    #[must_use]
+    pub(crate) fn first_deadline(&self, subscriber: &PopKey) -> Option<Instant> {
+        self.ready.get(subscriber)?.later.first().map(|&(end, _)| end)
+    }
+}
+
+impl Default for LiteTopics {
+    fn default() -> Self {
+        LiteTopics {
+            clients: hash_map(),
+            ready: hash_map(),
+            subscribers: hash_map(),
+        }
+    }
+}
 
 /// A client that has subscribed.
 #[derive(Debug)]
 pub struct Client {
-    /// For whom it looks for messages.
-    pub taker: Wanted,
-    /// The light queues of its lite topics.
+    /// The subscriber on whose behalf the client pops.
+    pub subscriber: PopKey,
+    /// The LMQs of its lite topics.
+    #[deprecated = "RENAME lmqs"]
     pub light_queues: BTreeSet<Arc<str>>,
-    /// How it can be told something.
+    /// The connection for notifications.
     pub origin: Origin,
-    /// When it last asked for messages, and when it last got one, milliseconds since 1970.
+    /// The time of its last pop request, in milliseconds since 1970.
+    #[deprecated = "RENAME last_request_ms"]
     pub asked_ms: Option<i64>,
-    /// See above.
+    /// When it last received a message, in milliseconds since 1970.
+    #[deprecated = "RENAME last_delivery_ms"]
     pub got_ms: Option<i64>,
-    heard: Instant,
+    last_seen: Instant,
     attempt: Attempt,
 }
 
-/// The last request of a client, should it be repeated.
+/// A client's last request, kept in case the client retries it.
 #[derive(Debug, Default)]
 struct Attempt {
     id: String,
-    /// Where its messages came from.
-    light_queues: Vec<Arc<str>>,
+    /// The LMQs from which it received messages.
+    lmqs: Vec<Arc<str>>,
 }
 
-/// Light queues that a taker is to look into.
+/// The LMQs that a subscriber must poll.
 #[derive(Debug)]
 struct Ready {
     now: VecDeque<Arc<str>>,
-    /// The same, to have each once.
+    /// The entries of `now`, for deduplication.
     listed: HashSet<Arc<str>>,
-    /// Those of which somebody has messages in hand, by the end of their time.
+    /// LMQs with in-flight messages, by the end of the invisible time.
     later: BTreeSet<(Instant, Arc<str>)>,
 }
 
@@ -61,282 +350,16 @@ impl Default for Ready {
 }
 
 impl Ready {
-    fn add(&mut self, light_queue: &Arc<str>) {
-        if self.listed.insert(Arc::clone(light_queue)) {
-            self.now.push_back(Arc::clone(light_queue));
+    fn add(&mut self, lmq: &Arc<str>) {
+        if self.listed.insert(Arc::clone(lmq)) {
+            self.now.push_back(Arc::clone(lmq));
         }
     }
 
-    fn remove(&mut self, light_queue: &str) {
-        if self.listed.remove(light_queue) {
-            self.now.retain(|one| **one != *light_queue);
+    fn remove(&mut self, lmq: &str) {
+        if self.listed.remove(lmq) {
+            self.now.retain(|one| **one != *lmq);
         }
-        self.later.retain(|(_end, one)| **one != *light_queue);
-    }
-}
-
-/// The subscriptions to lite topics whose parents are at home on one core.
-#[derive(Debug)]
-pub struct LiteTopics {
-    clients: HashMap<ClientKey, Client>,
-    ready: HashMap<Wanted, Ready>,
-    /// By light queue.
-    takers: HashMap<Arc<str>, Vec<Wanted>>,
-}
-
-impl Default for LiteTopics {
-    fn default() -> Self {
-        LiteTopics {
-            clients: hash_map(),
-            ready: hash_map(),
-            takers: hash_map(),
-        }
-    }
-}
-
-impl LiteTopics {
-    /// A client says that it is there. True if it or its group is new here.
-    pub fn greet(&mut self, key: &ClientKey, taker: &Wanted, origin: Origin, now: Instant) -> bool {
-        let known = self.clients.get(key).is_some_and(|client| client.taker == *taker);
-        if !known {
-            // It may have changed its group.
-            self.remove_client(key);
-        }
-        let client = self.clients.entry(key.clone()).or_insert_with(|| Client {
-            taker: taker.clone(),
-            light_queues: BTreeSet::new(),
-            origin,
-            asked_ms: None,
-            got_ms: None,
-            heard: now,
-            attempt: Attempt::default(),
-        });
-        (client.origin, client.heard) = (origin, now);
-        let is_new = !self.ready.contains_key(taker);
-        self.ready.entry(taker.clone()).or_default();
-        is_new
-    }
-
-    /// A client.
-    #[must_use]
-    pub fn client(&self, key: &ClientKey) -> Option<&Client> {
-        self.clients.get(key)
-    }
-
-    /// All clients, by parent and id.
-    pub fn clients(&self) -> impl Iterator<Item = (&ClientKey, &Client)> {
-        self.clients.iter()
-    }
-
-    /// Lite topics of all clients of a parent together.
-    #[must_use]
-    pub fn count_of(&self, parent: &str) -> usize {
-        let clients = self.clients.iter().filter(|((known, _id), _client)| **known == *parent);
-        clients.map(|(_key, client)| client.light_queues.len()).sum()
-    }
-
-    /// Who looks into a light queue.
-    #[must_use]
-    pub fn takers_of(&self, light_queue: &str) -> &[Wanted] {
-        self.takers.get(light_queue).map_or(&[], Vec::as_slice)
-    }
-
-    /// A client subscribes to a lite topic. False if it had it.
-    pub fn add(&mut self, key: &ClientKey, light_queue: &Arc<str>) -> bool {
-        let Some(client) = self.clients.get_mut(key) else {
-            return false;
-        };
-        if !client.light_queues.insert(Arc::clone(light_queue)) {
-            return false;
-        }
-        let taker = client.taker.clone();
-        self.offer(&taker, light_queue);
-        true
-    }
-
-    /// A taker is to look into a light queue, now and whenever something comes.
-    pub fn offer(&mut self, taker: &Wanted, light_queue: &Arc<str>) {
-        let takers = self.takers.entry(Arc::clone(light_queue)).or_default();
-        if !takers.contains(taker) {
-            takers.push(taker.clone());
-        }
-        self.ready.entry(taker.clone()).or_default().add(light_queue);
-    }
-
-    /// A client has unsubscribed from a lite topic. False if it did not have it.
-    pub fn remove(&mut self, key: &ClientKey, light_queue: &str) -> bool {
-        let Some(client) = self.clients.get_mut(key) else {
-            return false;
-        };
-        if !client.light_queues.remove(light_queue) {
-            return false;
-        }
-        let taker = client.taker.clone();
-        self.take_back(&taker, light_queue);
-        true
-    }
-
-    fn take_back(&mut self, taker: &Wanted, light_queue: &str) {
-        if let Some(takers) = self.takers.get_mut(light_queue) {
-            takers.retain(|one| one != taker);
-            if takers.is_empty() {
-                self.takers.remove(light_queue);
-            }
-        }
-        if let Some(ready) = self.ready.get_mut(taker) {
-            ready.remove(light_queue);
-        }
-    }
-
-    /// A client has left. Gives what it had, and the group that had it.
-    pub fn remove_client(&mut self, key: &ClientKey) -> Option<Client> {
-        let client = self.clients.remove(key)?;
-        let has_others = || self.clients.values().any(|other| other.taker == client.taker);
-        if client.taker.lite_client.as_deref() != Some("") || !has_others() {
-            let offered: Vec<Arc<str>> = if client.taker.lite_client.as_deref() == Some("") {
-                let all = self.takers.iter().filter(|(_, takers)| takers.contains(&client.taker));
-                all.map(|(light_queue, _takers)| Arc::clone(light_queue)).collect()
-            } else {
-                client.light_queues.iter().cloned().collect()
-            };
-            for light_queue in offered {
-                self.take_back(&client.taker, &light_queue);
-            }
-            self.ready.remove(&client.taker);
-        }
-        Some(client)
-    }
-
-    /// Removes the clients of a deleted parent or group.
-    pub fn remove_clients(&mut self, is_deleted: impl Fn(&Wanted) -> bool) {
-        self.clients.retain(|_key, client| !is_deleted(&client.taker));
-        self.ready.retain(|taker, _ready| !is_deleted(taker));
-        self.takers.retain(|_light_queue, takers| {
-            takers.retain(|taker| !is_deleted(taker));
-            !takers.is_empty()
-        });
-    }
-
-    /// Clients that have said nothing for so long.
-    #[must_use]
-    pub fn silent(&self, limit: Duration) -> Vec<ClientKey> {
-        let silent = self.clients.iter().filter(|(_, client)| client.heard.elapsed() > limit);
-        silent.map(|(key, _client)| key.clone()).collect()
-    }
-
-    /// Another client of the group that has a lite topic.
-    #[must_use]
-    pub fn rival(&self, key: &ClientKey, consumer_group: &str, light_queue: &str) -> Option<ClientKey> {
-        let takers = self.takers_of(light_queue).iter();
-        let mut others = takers.filter(|taker| *taker.consumer_group == *consumer_group);
-        others.find_map(|taker| {
-            let other = (Arc::clone(&key.0), taker.lite_client.clone()?);
-            (other != *key && self.clients.contains_key(&other)).then_some(other)
-        })
-    }
-
-    /// Somebody of a group is to look into a light queue again. Gives the group's takers of it.
-    pub fn arrived(&mut self, light_queue: &Arc<str>, consumer_group: &str) -> Vec<Wanted> {
-        let takers = self.takers_of(light_queue).iter();
-        let theirs = takers.filter(|taker| *taker.consumer_group == *consumer_group);
-        let theirs: Vec<Wanted> = theirs.cloned().collect();
-        for taker in &theirs {
-            self.ready.entry(taker.clone()).or_default().add(light_queue);
-        }
-        theirs
-    }
-
-    /// A lite topic has got its first message, perhaps after it was deleted: whoever had subscribed to it is to look, and groups that get all of
-    /// the parent's have it from now on. Gives them.
-    pub fn born(&mut self, parent: &str, light_queue: &Arc<str>) -> Vec<Wanted> {
-        let gets_all = |taker: &&Wanted| *taker.topic == *parent && taker.lite_client.as_deref() == Some("");
-        let mut takers: Vec<Wanted> = self.ready.keys().filter(gets_all).cloned().collect();
-        let known = self.takers_of(light_queue).iter().filter(|taker| !gets_all(taker));
-        takers.extend(known.cloned());
-        for taker in &takers {
-            self.offer(taker, light_queue);
-        }
-        takers
-    }
-
-    /// Clients of a group, or one of them, are to look into all light queues that they have. Gives who looks for them.
-    pub fn look_again(&mut self, parent: &str, consumer_group: &str, client_id: Option<&str>) -> HashSet<Wanted> {
-        let is_meant = |taker: &Wanted| {
-            let id = taker.lite_client.as_deref();
-            let is_client = client_id.is_none_or(|wanted| id == Some(wanted) || id == Some(""));
-            *taker.topic == *parent && *taker.consumer_group == *consumer_group && is_client
-        };
-        let mut meant = hash_set();
-        for (light_queue, takers) in &self.takers {
-            for taker in takers.iter().filter(|taker| is_meant(taker)) {
-                self.ready.entry(taker.clone()).or_default().add(light_queue);
-                meant.insert(taker.clone());
-            }
-        }
-        meant
-    }
-
-    /// A client asks for messages. One that repeats its request is to get the same.
-    pub fn asks(&mut self, key: &ClientKey, attempt: &str, now_ms: i64) {
-        let Some(client) = self.clients.get_mut(key) else {
-            return;
-        };
-        client.asked_ms = Some(now_ms);
-        if !attempt.is_empty() && client.attempt.id == attempt {
-            let ready = self.ready.entry(client.taker.clone()).or_default();
-            for light_queue in &client.attempt.light_queues {
-                ready.remove(light_queue);
-                ready.listed.insert(Arc::clone(light_queue));
-                ready.now.push_front(Arc::clone(light_queue));
-            }
-        } else {
-            client.attempt = Attempt {
-                id: attempt.to_owned(),
-                light_queues: Vec::new(),
-            };
-        }
-    }
-
-    /// A client is given messages of a light queue.
-    pub fn gives(&mut self, key: &ClientKey, light_queue: &Arc<str>, now_ms: i64) {
-        if let Some(client) = self.clients.get_mut(key) {
-            client.got_ms = Some(now_ms);
-            let from = &mut client.attempt.light_queues;
-            if !from.contains(light_queue) {
-                from.push(Arc::clone(light_queue));
-            }
-        }
-    }
-
-    /// Takes out the light queue that a taker is to look into next.
-    pub fn next(&mut self, taker: &Wanted, now: Instant) -> Option<Arc<str>> {
-        let ready = self.ready.get_mut(taker)?;
-        while ready.later.first().is_some_and(|&(end, _)| end <= now)
-            && let Some((_end, light_queue)) = ready.later.pop_first()
-        {
-            ready.add(&light_queue);
-        }
-        let next = ready.now.pop_front()?;
-        ready.listed.remove(&next);
-        Some(next)
-    }
-
-    /// Whether there is one.
-    #[must_use]
-    pub fn has_next(&self, taker: &Wanted) -> bool {
-        self.ready.get(taker).is_some_and(|ready| !ready.now.is_empty())
-    }
-
-    /// A taker is to look into a light queue when the time of a message there is over.
-    pub fn look_later(&mut self, taker: &Wanted, light_queue: Arc<str>, end: Instant) {
-        if let Some(ready) = self.ready.get_mut(taker) {
-            ready.later.insert((end, light_queue));
-        }
-    }
-
-    /// When that is, for the first of them.
-    #[must_use]
-    pub fn first_end(&self, taker: &Wanted) -> Option<Instant> {
-        self.ready.get(taker)?.later.first().map(|&(end, _)| end)
+        self.later.retain(|(_end, one)| **one != *lmq);
     }
 }

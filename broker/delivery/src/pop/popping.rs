@@ -1,10 +1,11 @@
-//! Popping on the home core of the queues: what a group is to get next, and a note in the ledger that it has it.
+//! Pops messages on the home core of their queues: selects a group's next messages and records them in the ledger.
 //!
-//! First come messages whose time is over, where they lie, with their count raised in what is given out; then new ones. A read of the disk
-//! may take a while: meanwhile no other pop of the group looks at that queue.
+//! Messages whose invisible time has expired come first. They are read in place, and the returned copy has an increased
+//! reconsume count. New messages follow. While one pop reads a queue, which may involve the disk, other pops of the
+//! group skip that queue.
 
 use crate::pop::carried_pops::GroupQueue;
-use crate::pop::held_pops::Wanted;
+use crate::pop::held_pops::PopKey;
 use crate::pop::pop_ledger::QueueLedger;
 use crate::pop::{PopShard, Pops, requests};
 use auth::Permit;
@@ -24,69 +25,66 @@ use shard::map::QueueKey;
 use std::rc::Rc;
 use std::sync::Arc;
 
-/// Messages that lie further apart do not go into one answer: a client may acknowledge all of it by bits, counted from the first.
+/// Maximum offset range in one response, because a batch acknowledgement is a bitmap relative to the first offset.
 const SPAN_MAX: i64 = 4096;
-/// Messages of one shard that all groups together may have in hand; beyond that, only what is due is given.
-const IN_HAND_MAX: usize = 4_000_000;
+/// Maximum in-flight messages per shard, for all groups together. Beyond it, only redeliveries are returned.
+const IN_FLIGHT_MAX: usize = 4_000_000;
 
-/// What a pop wants of the queues of one core.
+/// The parameters for polling the queues of one core.
 #[derive(Clone, Debug)]
-pub(super) struct Look {
-    /// The topic, which the client may consume.
+pub(super) struct PollRequest {
+    /// The topic, with the client's permit to consume it.
     pub topic: Permit<Arc<str>>,
-    /// The consumer group.
     pub consumer_group: Arc<str>,
-    /// The queues, in the order in which they are looked at.
+    /// The queues, in polling order.
     pub queues: Vec<(PopTopic, QueueId)>,
-    /// Most messages.
     pub messages_max: usize,
-    /// No further message is taken when there are so many bytes.
+    /// No further message is added once this size is reached.
     pub bytes_max: usize,
-    /// Now, milliseconds since 1970.
+    /// The current time in milliseconds since 1970.
     pub now_ms: i64,
-    /// For how long they are to be out; `None` if they are only to be looked at.
+    /// The invisible time; `None` to peek.
     pub invisible_ms: Option<u32>,
-    /// In order: by which request, which may have no name.
+    /// Set for an orderly pop: its attempt ID, which may be empty.
     pub attempt: Option<Arc<str>>,
-    /// A group that is new to a queue begins at its end.
+    /// Whether a group without an offset starts at the end of the queue.
     pub from_newest: bool,
-    /// Which messages are wanted; `None` for all.
+    /// `None` matches all messages.
     pub filter: Option<Arc<Filter>>,
-    /// Messages of a queue that a group may have in hand before it is given no new ones.
-    pub in_hand_max: usize,
-    /// Who is to be told when there is something more.
-    pub waits: Option<(usize, Wanted)>,
+    /// The number of in-flight messages in a queue at which the group receives no new ones.
+    pub in_flight_max: usize,
+    /// The core and held pops to notify when more messages are available.
+    pub waits: Option<(usize, PopKey)>,
 }
 
-/// What there was.
+/// The messages that a poll found.
 #[derive(Debug, Default)]
-pub(super) struct Found {
+pub(super) struct PollResult {
     /// The messages, by queue.
     pub queues: Vec<PoppedQueue>,
     /// Their records, in the same order.
     pub records: Vec<Bytes>,
-    /// How many messages.
     pub count: usize,
-    /// How many bytes.
+    /// The total size of the records in bytes.
     pub size: usize,
-    /// Messages that are still there for the group.
+    /// The number of messages still available to the group.
     pub rest: i64,
-    /// When the time of the first message that is out is over, milliseconds since 1970.
-    pub first_end_ms: Option<i64>,
+    /// When the first in-flight message becomes visible again, in milliseconds since 1970.
+    pub first_deadline_ms: Option<i64>,
     /// The group was new to a queue and got its first offset there.
     pub is_first_visit: bool,
 }
 
-impl Found {
+impl PollResult {
     fn add(&mut self, topic: PopTopic, queue_id: QueueId, taken: Taken) {
         let Some(start_offset) = taken.queue_offsets().next() else {
             return;
         };
-        let again = taken
-            .again
+        let redelivered = taken
+            .redelivered
             .iter()
             .map(|&(queue_offset, times, _)| (queue_offset, times));
-        let messages: Vec<_> = again
+        let messages: Vec<_> = redelivered
             .chain(taken.new.iter().map(|&queue_offset| (queue_offset, 0)))
             .collect();
         self.count += messages.len();
@@ -97,7 +95,7 @@ impl Found {
             messages,
         });
         let records = taken
-            .again
+            .redelivered
             .into_iter()
             .map(|(.., record)| record)
             .chain(taken.new_records);
@@ -107,13 +105,13 @@ impl Found {
         }
     }
 
-    fn note_end(&mut self, end_ms: Option<i64>) {
-        self.first_end_ms = [self.first_end_ms, end_ms].into_iter().flatten().min();
+    fn note_deadline(&mut self, end_ms: Option<i64>) {
+        self.first_deadline_ms = [self.first_deadline_ms, end_ms].into_iter().flatten().min();
     }
 
-    /// Puts what another core has found behind it.
-    pub(super) fn join(&mut self, other: Found) {
-        self.note_end(other.first_end_ms);
+    /// Appends the result of another core.
+    pub(super) fn join(&mut self, other: PollResult) {
+        self.note_deadline(other.first_deadline_ms);
         self.queues.extend(other.queues);
         self.records.extend(other.records);
         self.count += other.count;
@@ -123,12 +121,12 @@ impl Found {
     }
 }
 
-/// One queue, as one look sees it.
-struct Place<'a> {
+/// The poll of one queue.
+struct QueuePoll<'a> {
     pops: &'a Rc<Pops>,
     shard: &'a Rc<PopShard>,
-    look: &'a Look,
-    /// The topic that the messages lie in: the one asked for, or a retry topic.
+    poll: &'a PollRequest,
+    /// The topic that stores the messages: the requested one, or a retry topic.
     topic: &'a str,
     queue_id: QueueId,
     slot: QueueSlot,
@@ -138,14 +136,14 @@ struct Place<'a> {
     removals: u64,
 }
 
-/// Looks into queues that are at home on this core.
+/// Polls queues whose home core is this one.
 ///
 /// # Errors
-/// A store that cannot be read, or takes no record.
-pub(super) async fn look(pops: &Rc<Pops>, look: &Look) -> Result<Found, Error> {
-    let mut found = Found::default();
-    for &(kind, queue_id) in &look.queues {
-        let topic = kind.name(&look.topic, &look.consumer_group);
+/// The store cannot be read, or the log rejects a record.
+pub(super) async fn poll_local(pops: &Rc<Pops>, poll: &PollRequest) -> Result<PollResult, Error> {
+    let mut found = PollResult::default();
+    for &(kind, queue_id) in &poll.queues {
+        let topic = kind.name(&poll.topic, &poll.consumer_group);
         let Some(shard) = pops.pop_shard(pops.map.home(&topic, queue_id)).cloned() else {
             continue;
         };
@@ -157,7 +155,7 @@ pub(super) async fn look(pops: &Rc<Pops>, look: &Look) -> Result<Found, Error> {
             shard
                 .pop_ledger
                 .borrow()
-                .queue(&topic, &look.consumer_group, queue_id)
+                .queue(&topic, &poll.consumer_group, queue_id)
                 .is_some()
         };
         if is_retired && !in_ledger() {
@@ -169,29 +167,29 @@ pub(super) async fn look(pops: &Rc<Pops>, look: &Look) -> Result<Found, Error> {
             shard: shard.id,
             slot: slot.index(),
         };
-        if let Some((waiting_core, wanted)) = &look.waits {
-            pops.interests.borrow_mut().note(key, *waiting_core, wanted);
+        if let Some((waiting_core, pop_key)) = &poll.waits {
+            pops.interests.borrow_mut().note(key, *waiting_core, pop_key);
         }
-        let reader = (key, Arc::clone(&look.consumer_group));
-        if let Some(sent_away) = pops.reading.borrow_mut().get_mut(&reader) {
-            *sent_away = true;
+        let reader = (key, Arc::clone(&poll.consumer_group));
+        if let Some(skipped) = pops.reading.borrow_mut().get_mut(&reader) {
+            *skipped = true;
             continue;
         }
         pops.reading.borrow_mut().insert(reader.clone(), false);
-        let place = Place {
+        let queue_poll = QueuePoll {
             pops,
             shard: &shard,
-            look,
+            poll,
             topic: &topic,
             queue_id,
             slot,
             is_retired,
             removals: shard.pop_ledger.borrow().removals(),
         };
-        let outcome = place.take(kind, &mut found).await;
-        let sent_away = pops.reading.borrow_mut().remove(&reader);
-        if sent_away == Some(true) || place.is_stale() {
-            requests::ring(pops, key);
+        let outcome = queue_poll.take(kind, &mut found).await;
+        let skipped = pops.reading.borrow_mut().remove(&reader);
+        if skipped == Some(true) || queue_poll.is_stale() {
+            requests::wake_held_pops(pops, key);
         }
         match outcome {
             Ok(()) => {}
@@ -203,19 +201,21 @@ pub(super) async fn look(pops: &Rc<Pops>, look: &Look) -> Result<Found, Error> {
     Ok(found)
 }
 
-impl Place<'_> {
-    async fn take(&self, kind: PopTopic, found: &mut Found) -> Result<(), Error> {
+impl QueuePoll<'_> {
+    async fn take(&self, kind: PopTopic, found: &mut PollResult) -> Result<(), Error> {
         let (min, max) = self.shard.engine.bounds(self.slot);
-        let look = self.look;
+        let poll = self.poll;
         let all = self.shard.engine.next_queue_offset(self.slot).0;
         if all < max.0 {
             // The topic is deleted, and readers will see that with the next commit.
             return Ok(());
         }
-        if look.invisible_ms.is_some() {
-            // A start may hide what the group has had: that does not send it back.
+        if poll.invisible_ms.is_some() {
+            // After a restart, messages that the group has consumed may be after the confirm offset. That must not
+            // rewind the group.
             let end = if planted::is(Bug::SendsGroupsBack) { max.0 } else { all };
-            // Also in an empty queue: without an offset the group would count as new later, and start at the newest message.
+            // Also in an empty queue: without an offset the group would count as new later, and start at the newest
+            // message.
             if !self.find_consumer_offset((min.0, end), found).await? {
                 return Ok(());
             }
@@ -227,48 +227,51 @@ impl Place<'_> {
         ledger
             .borrow_mut()
             .observe_clock(runtime::wall_clock_ms(), Instant::now());
-        let bytes_max = look.bytes_max.saturating_sub(found.size);
+        let bytes_max = poll.bytes_max.saturating_sub(found.size);
         let room = if bytes_max == 0 {
             0
         } else {
-            look.messages_max.saturating_sub(found.count)
+            poll.messages_max.saturating_sub(found.count)
         };
         let mut plan = self.plan(room);
         plan.new_allowed &= !self.is_retired;
         if let Some(blocked_until_ms) = plan.blocked_until_ms {
-            found.note_end(Some(blocked_until_ms));
+            found.note_deadline(Some(blocked_until_ms));
             return Ok(());
         }
         let mut taken = Taken {
             next: plan.next.max(min.0),
             ..Taken::default()
         };
-        self.read_all_again(&plan, bytes_max, &mut taken).await?;
-        let near = plan.again.first().is_none_or(|first| taken.next - first < SPAN_MAX);
-        let room = room.saturating_sub(taken.again.len());
+        self.read_redeliveries(&plan, bytes_max, &mut taken).await?;
+        let near = plan
+            .redelivered
+            .first()
+            .is_none_or(|first| taken.next - first < SPAN_MAX);
+        let room = room.saturating_sub(taken.redelivered.len());
         if plan.new_allowed && near && room > 0 && taken.size < bytes_max {
             self.read_new(room, bytes_max - taken.size, &mut taken).await?;
         }
         if self.is_stale() {
             return Ok(());
         }
-        if look.invisible_ms.is_some() {
+        if poll.invisible_ms.is_some() {
             self.note(&plan, &mut taken)?;
         }
         if let Some(queue) = self
             .shard
             .pop_ledger
             .borrow()
-            .queue(self.topic, &look.consumer_group, self.queue_id)
+            .queue(self.topic, &poll.consumer_group, self.queue_id)
         {
-            found.note_end(queue.first_end_ms());
+            found.note_deadline(queue.first_deadline_ms());
         }
         let new = if plan.new_allowed {
             (max.0 - taken.next).max(0)
         } else {
             0
         };
-        let left = plan.left + plan.again.len().saturating_sub(taken.again.len());
+        let left = plan.left + plan.redelivered.len().saturating_sub(taken.redelivered.len());
         found.rest += new + i64::try_from(left).unwrap_or(0);
         found.add(kind, self.queue_id, taken);
         Ok(())
@@ -279,10 +282,10 @@ impl Place<'_> {
         self.shard.pop_ledger.borrow().removals() != self.removals
     }
 
-    /// Makes sure that the group has a consumer offset in the queue, and that the ledger agrees with it. Returns false if the group
-    /// or the topic has been deleted.
-    async fn find_consumer_offset(&self, (min, max): (i64, i64), found: &mut Found) -> Result<bool, Error> {
-        let (look, group) = (self.look, &*self.look.consumer_group);
+    /// Makes sure that the group has a consumer offset in the queue, and that the ledger agrees with it. Returns false
+    /// if the group or the topic has been deleted.
+    async fn find_consumer_offset(&self, (min, max): (i64, i64), found: &mut PollResult) -> Result<bool, Error> {
+        let (poll, group) = (self.poll, &*self.poll.consumer_group);
         let reset = self
             .shard
             .consumer_offsets
@@ -291,9 +294,9 @@ impl Place<'_> {
         if let Some(target) = reset {
             let begin = PopEvent::Begin {
                 queue_offset: target.clamp(min, max),
-                since_ms: look.now_ms,
+                since_ms: poll.now_ms,
             };
-            self.happen(vec![begin])?;
+            self.log_and_apply(vec![begin])?;
             return Ok(true);
         }
         let known = self
@@ -306,10 +309,11 @@ impl Place<'_> {
                 // Carried messages stay in flight below the start of the queue.
                 let ledger = self.shard.pop_ledger.borrow();
                 let queue = ledger.queue(self.topic, group, self.queue_id);
-                known.clamp(queue.map_or(min, QueueLedger::first_not_done).min(min), max)
+                known.clamp(queue.map_or(min, QueueLedger::first_unacked).min(min), max)
             }
             None => {
-                // A first offset that exists only in memory would let the group start at a later message after a failover.
+                // A first offset that exists only in memory would let the group start at a later message after a
+                // failover.
                 if !self.pops.is_slave() && self.shard.engine.follows() {
                     return Err(Error::Busy("the shard accepts no records yet".to_owned()));
                 }
@@ -329,18 +333,18 @@ impl Place<'_> {
         let moved = {
             let ledger = self.shard.pop_ledger.borrow();
             let queue = ledger.queue(self.topic, group, self.queue_id);
-            queue.and_then(|queue| queue.moved(queue_offset, look.now_ms))
+            queue.and_then(|queue| queue.moved(queue_offset, poll.now_ms))
         };
         if let Some(event) = moved {
-            self.happen(vec![event])?;
+            self.log_and_apply(vec![event])?;
         }
         Ok(true)
     }
 
-    /// Where a group begins that is new to the queue, by Apache's rule: one that wants the newest gets the last message, or all of a young
-    /// queue.
+    /// The first offset of a group that is new to the queue. As in Apache RocketMQ, a group that starts from the newest
+    /// gets the last message, or the whole queue if offset 0 is still in memory.
     async fn first_offset(&self, (min, max): (i64, i64)) -> Result<i64, Error> {
-        if !self.look.from_newest || self.topic != self.look.topic.topic() {
+        if !self.poll.from_newest || self.topic != self.poll.topic.topic() {
             return Ok(min);
         }
         let zero = QueueOffset(0);
@@ -351,40 +355,40 @@ impl Place<'_> {
     }
 
     fn plan(&self, room: usize) -> Plan {
-        let look = self.look;
+        let poll = self.poll;
         let ledger = self.shard.pop_ledger.borrow();
-        let Some(queue) = ledger.queue(self.topic, &look.consumer_group, self.queue_id) else {
+        let Some(queue) = ledger.queue(self.topic, &poll.consumer_group, self.queue_id) else {
             return Plan {
                 next: self.next_in_ledger(),
-                new_allowed: ledger.in_hand() < IN_HAND_MAX,
+                new_allowed: ledger.in_hand() < IN_FLIGHT_MAX,
                 ..Plan::default()
             };
         };
         let mut plan = Plan {
             next: queue.next(),
-            new_allowed: queue.in_hand() < look.in_hand_max && ledger.in_hand() < IN_HAND_MAX,
+            new_allowed: queue.in_hand() < poll.in_flight_max && ledger.in_hand() < IN_FLIGHT_MAX,
             ..Plan::default()
         };
-        match &look.attempt {
-            None => plan.again = queue.due(look.now_ms, room),
+        match &poll.attempt {
+            None => plan.redelivered = queue.due(poll.now_ms, room),
             Some(attempt) => {
-                plan.blocked_until_ms = queue.blocked_until_ms(attempt, look.now_ms);
-                plan.again = queue.all_out(room);
+                plan.blocked_until_ms = queue.blocked_until_ms(attempt, poll.now_ms);
+                plan.redelivered = queue.in_flight_offsets(room);
                 plan.repeated = queue.is_repeated(attempt);
                 plan.new_allowed &= !plan.repeated;
             }
         }
-        if let Some(&first) = plan.again.first() {
-            let all = plan.again.len();
-            plan.again.retain(|&queue_offset| queue_offset - first < SPAN_MAX);
-            plan.left = all - plan.again.len();
+        if let Some(&first) = plan.redelivered.first() {
+            let all = plan.redelivered.len();
+            plan.redelivered.retain(|&queue_offset| queue_offset - first < SPAN_MAX);
+            plan.left = all - plan.redelivered.len();
         }
         plan
     }
 
-    /// The first message that was never handed out.
+    /// The offset of the first message that has never been delivered.
     fn next_in_ledger(&self) -> i64 {
-        let (group, queue_id) = (&*self.look.consumer_group, self.queue_id);
+        let (group, queue_id) = (&*self.poll.consumer_group, self.queue_id);
         if let Some(queue) = self.shard.pop_ledger.borrow().queue(self.topic, group, queue_id) {
             return queue.next();
         }
@@ -393,28 +397,28 @@ impl Place<'_> {
     }
 
     /// Reads the messages to redeliver in order, each from its queue or from its carried copy.
-    async fn read_all_again(&self, plan: &Plan, bytes_max: usize, taken: &mut Taken) -> Result<(), Error> {
+    async fn read_redeliveries(&self, plan: &Plan, bytes_max: usize, taken: &mut Taken) -> Result<(), Error> {
         let source = GroupQueue {
             shard: self.shard,
             topic: self.topic,
-            group: &self.look.consumer_group,
+            group: &self.poll.consumer_group,
             queue_id: self.queue_id,
         };
-        let sources: Vec<(i64, Option<i64>)> = plan.again.iter().map(|&at| (at, self.copy_of(at))).collect();
+        let sources: Vec<(i64, Option<i64>)> = plan.redelivered.iter().map(|&at| (at, self.copy_of(at))).collect();
         for run in sources.chunk_by(|before, after| (before.0 + 1, before.1, after.1) == (after.0, None, None)) {
             match *run {
                 [(from, None), ..] => {
-                    self.read_again((from, run.len()), bytes_max, plan.repeated, taken)
+                    self.read_redelivery_run((from, run.len()), bytes_max, plan.repeated, taken)
                         .await?
                 }
                 [(queue_offset, copy)] if taken.size < bytes_max => match source.read(queue_offset, copy).await? {
-                    Some(record) => self.take_again(&record, plan.repeated, taken, &mut Vec::new()),
+                    Some(record) => self.take_redelivered(&record, plan.repeated, taken, &mut Vec::new()),
                     None => taken.gone.push(queue_offset),
                 },
                 _ => {}
             }
         }
-        // A message that was carried during the read may have been missed at its old place, and is not gone.
+        // A message that was carried during the read may have been missed at its old position, but still exists.
         let is_unmoved = |&at: &i64| sources.contains(&(at, self.copy_of(at)));
         taken.gone.retain(is_unmoved);
         Ok(())
@@ -422,12 +426,12 @@ impl Place<'_> {
 
     fn copy_of(&self, queue_offset: i64) -> Option<i64> {
         let ledger = self.shard.pop_ledger.borrow();
-        let queue = ledger.queue(self.topic, &self.look.consumer_group, self.queue_id)?;
+        let queue = ledger.queue(self.topic, &self.poll.consumer_group, self.queue_id)?;
         queue.copy_of(queue_offset)
     }
 
-    /// Reads messages again that follow each other. What is there no more is done.
-    async fn read_again(
+    /// Reads consecutive messages for redelivery. Messages that no longer exist are treated as done.
+    async fn read_redelivery_run(
         &self,
         (from, count): (i64, usize),
         bytes_max: usize,
@@ -439,14 +443,14 @@ impl Place<'_> {
         while at < end && taken.size < bytes_max {
             let count = usize::try_from(end - at).unwrap_or(1);
             let (records, next) = self.read(at, count, bytes_max - taken.size, None).await?;
-            let mut there = Vec::with_capacity(count);
+            let mut present = Vec::with_capacity(count);
             for part in records {
-                self.take_again(&part, repeated, taken, &mut there);
+                self.take_redelivered(&part, repeated, taken, &mut present);
             }
             let next = next.min(end);
             taken
                 .gone
-                .extend((at..next).filter(|queue_offset| !there.contains(queue_offset)));
+                .extend((at..next).filter(|queue_offset| !present.contains(queue_offset)));
             if next <= at {
                 break;
             }
@@ -455,38 +459,38 @@ impl Place<'_> {
         Ok(())
     }
 
-    /// Copies records, to say in them how often their message has been handed out.
-    fn take_again(&self, part: &Bytes, repeated: bool, taken: &mut Taken, there: &mut Vec<i64>) {
+    /// Copies records in order to set their reconsume count.
+    fn take_redelivered(&self, part: &Bytes, repeated: bool, taken: &mut Taken, present: &mut Vec<i64>) {
         let ledger = self.shard.pop_ledger.borrow();
-        let queue = ledger.queue(self.topic, &self.look.consumer_group, self.queue_id);
+        let queue = ledger.queue(self.topic, &self.poll.consumer_group, self.queue_id);
         for view in Records::new(part).flatten() {
             let queue_offset = view.queue_offset.0;
-            there.push(queue_offset);
-            let times = queue.map_or(0, |queue| queue.times(queue_offset));
+            present.push(queue_offset);
+            let times = queue.map_or(0, |queue| queue.delivery_count(queue_offset));
             let times = i32::try_from(times.saturating_sub(u32::from(repeated))).unwrap_or(i32::MAX);
             let mut record = BytesMut::from(view.bytes);
             set_reconsume_times(&mut record, view.reconsume_times.saturating_add(times));
             taken.size += record.len();
-            taken.again.push((queue_offset, times, record.freeze()));
+            taken.redelivered.push((queue_offset, times, record.freeze()));
         }
     }
 
-    /// Which messages are wanted that were never handed out.
+    /// The filter for new messages.
     fn filter(&self) -> Option<Arc<Filter>> {
         let keeps_newest = self.pops.tables.borrow().topic(self.topic)?.keeps_newest;
         if !keeps_newest {
-            return self.look.filter.clone();
+            return self.poll.filter.clone();
         }
-        let of = self.look.filter.clone().unwrap_or_else(|| Arc::new(Filter::All));
+        let of = self.poll.filter.clone().unwrap_or_else(|| Arc::new(Filter::All));
         let oldest = self.shard.engine.bounds(self.slot).0.0;
         Some(Arc::new(Filter::Kept { of, oldest }))
     }
 
-    /// Reads messages that were never handed out.
+    /// Reads messages that have never been delivered.
     async fn read_new(&self, room: usize, bytes_max: usize, taken: &mut Taken) -> Result<(), Error> {
         loop {
             let (records, next) = self.read(taken.next, room, bytes_max, self.filter()).await?;
-            // Messages that the filter does not want are done; there may be many of them.
+            // Messages that do not match the filter are done, and there may be many of them.
             let ends = !records.is_empty() || next <= taken.next;
             taken.next = next.max(taken.next);
             if ends {
@@ -501,12 +505,12 @@ impl Place<'_> {
                 taken.new_records = records;
                 return Ok(());
             }
-            // A long search shares the core with everybody else.
+            // A long scan must not block the core.
             runtime::yield_now().await;
         }
     }
 
-    /// Records from a queue offset on, and where to read on. Behind damage the reader goes on.
+    /// Returns the records from a queue offset, and the next offset to read. Skips corrupt data.
     async fn read(
         &self,
         from: i64,
@@ -521,16 +525,16 @@ impl Place<'_> {
             max_bytes: Some(max_bytes),
             filter,
         };
-        // The queue was found by the permit in `look`.
+        // The permit in the poll request authorizes this queue.
         let engine = self.shard.engine.unchecked();
         let result = match engine.read_hot(&request) {
             Some(result) => result,
             None => match engine.read(&request).await {
                 Ok(result) => result,
                 Err(error) => {
-                    let behind = self.shard.behind_damage(self.slot, request.from, &error);
-                    let behind = behind.ok_or_else(|| Error::store("reading messages", &error))?;
-                    return Ok((Vec::new(), behind.0));
+                    let resume_at = self.shard.behind_damage(self.slot, request.from, &error);
+                    let resume_at = resume_at.ok_or_else(|| Error::store("reading messages", &error))?;
+                    return Ok((Vec::new(), resume_at.0));
                 }
             },
         };
@@ -542,7 +546,8 @@ impl Place<'_> {
         Ok((result.records, next))
     }
 
-    /// Notes that messages are out, and that others are not there any more. What was acknowledged while the disk was read is not given.
+    /// Records the deliveries and the messages that no longer exist. Drops messages that were acknowledged during the
+    /// read.
     fn note(&self, plan: &Plan, taken: &mut Taken) -> Result<(), Error> {
         let next_now = self.next_in_ledger();
         if next_now != plan.next {
@@ -558,19 +563,21 @@ impl Place<'_> {
         }
         {
             let ledger = self.shard.pop_ledger.borrow();
-            let known = ledger.queue(self.topic, &self.look.consumer_group, self.queue_id);
+            let known = ledger.queue(self.topic, &self.poll.consumer_group, self.queue_id);
             let fresh = QueueLedger::at(next_now);
             let queue = known.unwrap_or(&fresh);
-            taken.again.retain(|&(queue_offset, ..)| queue.is_out(queue_offset));
+            taken
+                .redelivered
+                .retain(|&(queue_offset, ..)| queue.is_in_flight(queue_offset));
             let messages: Vec<i64> = taken.queue_offsets().collect();
             if !messages.is_empty() || taken.next != next_now {
-                let time = (self.look.now_ms, self.look.invisible_ms.unwrap_or(0));
-                let attempt = self.look.attempt.as_deref().unwrap_or_default();
-                events.push(queue.hand_out(&messages, taken.next, time, attempt));
+                let time = (self.poll.now_ms, self.poll.invisible_ms.unwrap_or(0));
+                let attempt = self.poll.attempt.as_deref().unwrap_or_default();
+                events.push(queue.deliver(&messages, taken.next, time, attempt));
             }
         }
         if !events.is_empty() {
-            self.happen(events)?;
+            self.log_and_apply(events)?;
         }
         if let Some(position) = taken.first_new_position {
             self.shard.watermark.lower(&self.shard.engine, position);
@@ -578,17 +585,18 @@ impl Place<'_> {
         Ok(())
     }
 
-    fn happen(&self, events: Vec<PopEvent>) -> Result<(), Error> {
-        let group = &*self.look.consumer_group;
-        happen(self.shard, (self.topic, group, self.queue_id), events)
+    fn log_and_apply(&self, events: Vec<PopEvent>) -> Result<(), Error> {
+        let group = &*self.poll.consumer_group;
+        log_and_apply(self.shard, (self.topic, group, self.queue_id), events)
     }
 }
 
-/// Writes down what has become of messages, and takes it over. The record lasts when [`PopShard::pop_batch`] is committed.
+/// Appends events to the log and applies them to the ledger. They are durable once [`PopShard::pop_batch`] is
+/// committed.
 ///
 /// # Errors
-/// When the log takes no record: nothing has happened then.
-pub(super) fn happen(
+/// The log rejects the record. The ledger is then unchanged.
+pub(super) fn log_and_apply(
     shard: &PopShard,
     (topic, consumer_group, queue_id): (&str, &str, QueueId),
     events: Vec<PopEvent>,
@@ -618,10 +626,10 @@ pub(super) fn apply_appended(shard: &PopShard, change: &PopChange, batch: BatchI
     let mut ledger = shard.pop_ledger.borrow_mut();
     // Deadlines set from here on follow the current clock, and must not be moved for an earlier step.
     ledger.observe_clock(runtime::wall_clock_ms(), Instant::now());
-    let first_not_done = ledger.apply(change);
+    let first_unacked = ledger.apply(change);
     drop(ledger);
     // A carry moves no progress, and must not undo a commit by a pull consumer.
-    if let Some(queue_offset) = first_not_done.filter(|_offset| !change.is_carry()) {
+    if let Some(queue_offset) = first_unacked.filter(|_offset| !change.is_carry()) {
         let known = shard.consumer_offsets.borrow().offset(topic, consumer_group, queue_id);
         if known != Some(queue_offset) {
             shard.commit_consumer_offset(consumer_group, topic, queue_id, queue_offset);
@@ -629,41 +637,41 @@ pub(super) fn apply_appended(shard: &PopShard, change: &PopChange, batch: BatchI
     }
 }
 
-/// What a look is to take from a queue.
+/// The messages that a poll will read from a queue.
 #[derive(Debug, Default)]
 struct Plan {
-    /// Nothing, until then.
+    /// An orderly queue delivers nothing until this time.
     blocked_until_ms: Option<i64>,
-    /// These again, in order.
-    again: Vec<i64>,
-    /// So many more lie too far behind these.
+    /// The offsets to redeliver, in order.
+    redelivered: Vec<i64>,
+    /// The number of further redeliveries that are beyond [`SPAN_MAX`].
     left: usize,
-    /// The request is one that got them already.
+    /// Whether the request is a retry of the one that received these messages.
     repeated: bool,
-    /// New ones from here on.
+    /// The offset of the first new message.
     next: i64,
     new_allowed: bool,
 }
 
-/// What a look has taken from a queue.
+/// The messages that a poll has read from a queue.
 #[derive(Debug, Default)]
 struct Taken {
-    /// Messages that were handed out before, in order: queue offset, how often, record.
-    again: Vec<(i64, i32, Bytes)>,
-    /// Messages of the ledger that are not in the queue any more.
+    /// Redeliveries in order: queue offset, number of earlier deliveries, record.
+    redelivered: Vec<(i64, i32, Bytes)>,
+    /// Messages in the ledger that no longer exist in the queue.
     gone: Vec<i64>,
-    /// Messages that were not.
+    /// The offsets of first deliveries.
     new: Vec<i64>,
     new_records: Vec<Bytes>,
     first_new_position: Option<u64>,
-    /// The first message that was not looked at.
+    /// The first offset that was not scanned.
     next: i64,
     size: usize,
 }
 
 impl Taken {
     fn queue_offsets(&self) -> impl Iterator<Item = i64> {
-        let again = self.again.iter().map(|&(queue_offset, ..)| queue_offset);
-        again.chain(self.new.iter().copied())
+        let redelivered = self.redelivered.iter().map(|&(queue_offset, ..)| queue_offset);
+        redelivered.chain(self.new.iter().copied())
     }
 }

@@ -1,10 +1,10 @@
-//! Detects and repairs progress that lies beyond the end of its queue, when a broker becomes master.
+//! Detects and repairs progress that is beyond the end of its queue, when a broker becomes master.
 //!
-//! Earlier releases restarted a fully expired queue at offset 0 on a new slave, while the progress in it was replicated unchanged.
-//! Left alone, that progress skips every message until the queue has caught up with it.
+//! Earlier releases restarted a fully expired queue at offset 0 on a new slave, while the progress in it was replicated
+//! unchanged. Left alone, that progress skips every message until the queue has caught up with it.
 
 use crate::pop::PopShard;
-use crate::pop::popping::happen;
+use crate::pop::popping::log_and_apply;
 use metadata::meta::pop::PopEvent;
 use protocol::model::QueueId;
 use shard::core_shard::report_rewind;
@@ -27,14 +27,14 @@ pub(super) fn repair_consumers(shard: &PopShard) {
         check(topic, group, queue_id, queue.next());
     }
     for ((topic, group, queue_id), progress) in beyond {
-        // A consumer may also be ahead because it read a tail that was lost. Only a queue that starts at 0 can have restarted, and
-        // there redelivery is safer than skipping.
+        // A consumer may also be ahead because it read a tail that was lost. Only a queue that starts at 0 can have
+        // restarted, and there redelivery is safer than skipping.
         let (min, end) = shard.appended_bounds(&topic, queue_id);
         let ledger_first = {
             let ledger = shard.pop_ledger.borrow();
             ledger
                 .queue(&topic, &group, queue_id)
-                .map(|queue| queue.first_not_done())
+                .map(|queue| queue.first_unacked())
         };
         let queue_offset = if min == 0 {
             0
@@ -46,7 +46,7 @@ pub(super) fn repair_consumers(shard: &PopShard) {
         if ledger_first.is_some() {
             let since_ms = runtime::wall_clock_ms();
             let begin = PopEvent::Begin { queue_offset, since_ms };
-            if let Err(error) = happen(shard, (&topic, &group, queue_id), vec![begin]) {
+            if let Err(error) = log_and_apply(shard, (&topic, &group, queue_id), vec![begin]) {
                 tracing::warn!(topic, group, %error, "failed to reset in-flight messages; the next start will retry");
             }
         }

@@ -1,8 +1,8 @@
-//! Pop consumption: the broker says which messages a consumer gets, and gives them to somebody else if they are not acknowledged in time.
+//! The handlers of pop requests.
 //!
-//! The pops of a group in a topic run on one core, which asks the home cores of the queues one after the other
-//! ([`crate::pop::popping`]). One that finds nothing is held there ([`crate::pop::held_pops`]).
-//! Acknowledgements go to the home core of their queue and are answered when they last.
+//! The pops of a group in a topic run on one core, which polls the home cores of the queues in turn
+//! ([`crate::pop::popping`]). A pop that finds nothing is held on that core ([`crate::pop::held_pops`]).
+//! Acknowledgements run on the home core of their queue, and receive their response once they are durable.
 
 pub mod lite;
 mod receipts;
@@ -11,8 +11,8 @@ pub use receipts::{acknowledge, acknowledge_batch, change_invisible_time};
 
 use crate::filters::allowed;
 use crate::pop::Pops;
-use crate::pop::held_pops::{Due, Limits, NotHeld, Rung, Times, Wanted};
-use crate::pop::popping::{self, Found, Look};
+use crate::pop::held_pops::{Due, Limits, NotHeld, PopKey, Times, WakeResult};
+use crate::pop::popping::{self, PollRequest, PollResult};
 use auth::{Need, Permit};
 use filter::Filter;
 use metadata::copies::Topic;
@@ -28,40 +28,42 @@ use protocol::model::{QueueId, names};
 use protocol::response_code::ResponseCode;
 use runtime::Instant;
 use shard::admission;
-use shard::answer::{Answer, Outcome};
 use shard::context::PerCore;
 use shard::map::QueueKey;
 use shard::requests::{Call, Nothing, Request};
+use shard::response::{Answer, Outcome};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Most messages of one pop, as in RocketMQ.
+/// Maximum messages per pop, as in RocketMQ.
 const MESSAGES_MAX: i32 = 32;
-/// No further message is taken when an answer has so many bytes.
+/// No further message is added once a response reaches this size.
 const BYTES_MAX: usize = 256 * 1024;
 /// `initMode` of a group that begins at the newest message.
 const FROM_NEWEST: i32 = 1;
+/// Maximum time for which a pop is held. No client waits longer for a response.
+const POLL_TIME_MAX_MS: u64 = 3_600_000;
 
-/// A pop, or a question whether there is something to pop.
+/// A pop or notification request in progress.
 #[derive(Debug)]
-pub struct Pop {
+pub(super) struct Pop {
     request: Request,
-    /// For a client's lite topics: which client it is.
+    /// Set for pops of lite topics.
     client_id: Option<Arc<str>>,
     topic: Arc<Topic>,
-    wanted: Wanted,
-    /// What each core is asked for; the queues, the time and how many come with each look.
-    look: Look,
+    key: PopKey,
+    /// The template for each core's poll. The queues, time and limits are set per poll.
+    poll: PollRequest,
     deadline: Instant,
 }
 
-/// POP_MESSAGE: messages for a time.
+/// POP_MESSAGE: delivers messages and makes them invisible for a time.
 pub fn pop(pops: &Rc<Pops>, request: Request) {
     begin(pops, request, accept_pop);
 }
 
-/// NOTIFICATION: whether there is something to pop; answered when there is.
+/// NOTIFICATION: responds when messages are available to pop.
 pub fn notify(pops: &Rc<Pops>, request: Request) {
     begin(pops, request, accept_notification);
 }
@@ -99,18 +101,18 @@ fn accept_pop(pops: &Rc<Pops>, request: Request) -> Result<Pop, Error> {
     if attempt.is_some_and(|attempt| attempt.len() > usize::from(u8::MAX)) {
         return Err(Error::InvalidParameter("attemptId is longer than 255 bytes".to_owned()));
     }
-    let look = Look {
+    let poll = PollRequest {
         messages_max: usize::try_from(header.max_msg_nums).unwrap_or(1),
         invisible_ms: Some(invisible_ms),
         attempt: attempt.map(Arc::from),
         from_newest: header.init_mode == FROM_NEWEST,
         filter,
-        ..look_for(pops, permit, &header.consumer_group)
+        ..default_poll(pops, permit, &header.consumer_group)
     };
-    Ok(held_for(
+    Ok(new_pop(
         request,
         topic,
-        look,
+        poll,
         (header.queue_id, header.poll_time),
         false,
     ))
@@ -121,28 +123,22 @@ fn accept_notification(pops: &Rc<Pops>, request: Request) -> Result<Pop, Error> 
     let permit = permit(pops, &request, &header.topic)?;
     let topic = readable(pops, &header.topic, &header.consumer_group, header.queue_id)?;
     let attempt = header.order.then(|| header.attempt_id.as_deref().unwrap_or_default());
-    let look = Look {
+    let poll = PollRequest {
         attempt: attempt.map(Arc::from),
-        ..look_for(pops, permit, &header.consumer_group)
+        ..default_poll(pops, permit, &header.consumer_group)
     };
-    Ok(held_for(
-        request,
-        topic,
-        look,
-        (header.queue_id, header.poll_time),
-        true,
-    ))
+    Ok(new_pop(request, topic, poll, (header.queue_id, header.poll_time), true))
 }
 
 fn permit(pops: &Pops, request: &Request, topic: &str) -> Result<Permit<Arc<str>>, Error> {
     admission::permit(pops, request, Action::Sub, topic.into())
 }
 
-/// One message of a topic, not to be taken.
-fn look_for(pops: &Pops, topic: Permit<Arc<str>>, consumer_group: &str) -> Look {
+/// A poll that peeks at one message of a topic.
+fn default_poll(pops: &Pops, topic: Permit<Arc<str>>, consumer_group: &str) -> PollRequest {
     let config = &pops.settings().config;
-    let in_hand_max = usize::try_from(config.pop_inflight_message_threshold).unwrap_or(usize::MAX);
-    Look {
+    let in_flight_max = usize::try_from(config.pop_inflight_message_threshold).unwrap_or(usize::MAX);
+    PollRequest {
         topic,
         consumer_group: consumer_group.into(),
         queues: Vec::new(),
@@ -153,8 +149,8 @@ fn look_for(pops: &Pops, topic: Permit<Arc<str>>, consumer_group: &str) -> Look 
         attempt: None,
         from_newest: false,
         filter: None,
-        in_hand_max: if config.enable_pop_message_threshold {
-            in_hand_max
+        in_flight_max: if config.enable_pop_message_threshold {
+            in_flight_max
         } else {
             usize::MAX
         },
@@ -162,41 +158,38 @@ fn look_for(pops: &Pops, topic: Permit<Arc<str>>, consumer_group: &str) -> Look 
     }
 }
 
-fn held_for(
+fn new_pop(
     request: Request,
     topic: Arc<Topic>,
-    look: Look,
+    poll: PollRequest,
     (queue_id, poll_time): (i32, i64),
-    asks_only: bool,
+    is_notification: bool,
 ) -> Pop {
-    // By this clock: the client's may say anything.
+    // Measured on the broker's clock, because the client's is not trusted.
     let deadline = request.arrived + Duration::from_millis(u64::try_from(poll_time).unwrap_or(0).min(POLL_TIME_MAX_MS));
     Pop {
-        wanted: Wanted {
-            topic: Arc::clone(&look.topic),
-            consumer_group: Arc::clone(&look.consumer_group),
+        key: PopKey {
+            topic: Arc::clone(&poll.topic),
+            consumer_group: Arc::clone(&poll.consumer_group),
             queue_id: queue_id.max(-1),
-            asks_only,
+            is_notification,
             lite_client: None,
         },
         request,
         client_id: None,
         topic,
-        look,
+        poll,
         deadline,
     }
 }
 
-/// Longest time for which a pop is held: no client waits longer for an answer.
-const POLL_TIME_MAX_MS: u64 = 3_600_000;
-
-/// An invisible time that the ledger can hold.
+/// Checks that an invisible time is within the ledger's range.
 fn invisible_ms(time_ms: i64) -> Result<u32, Error> {
     u32::try_from(time_ms)
         .map_err(|_| Error::InvalidParameter(format!("invisibleTime {time_ms} must be 0 to {} ms", u32::MAX)))
 }
 
-/// The topic, if this group may read it. Checks in the order in which Apache's broker does.
+/// The topic, if this group may read it. The checks run in the same order as in Apache RocketMQ.
 fn readable(pops: &Rc<Pops>, topic: &str, consumer_group: &str, queue_id: i32) -> Result<Arc<Topic>, Error> {
     let settings = pops.settings();
     if !settings.readable() {
@@ -232,10 +225,10 @@ fn readable(pops: &Rc<Pops>, topic: &str, consumer_group: &str, queue_id: i32) -
     Ok(found)
 }
 
-/// Makes sure that the pop's group exists. A new request may create it; a held one must not bring back a deleted group, and sees the
-/// topic as it is now.
+/// Ensures that the pop's group exists. A new request may create it. A held one must not recreate a deleted group, and
+/// uses the current topic settings.
 async fn revalidate(pops: &Rc<Pops>, pop: &mut Pop) -> Result<(), Error> {
-    let group = Arc::clone(&pop.look.consumer_group);
+    let group = Arc::clone(&pop.poll.consumer_group);
     if !pop.request.was_held {
         if pops.knows_group(&group) {
             return Ok(());
@@ -243,11 +236,11 @@ async fn revalidate(pops: &Rc<Pops>, pop: &mut Pop) -> Result<(), Error> {
         let created = pops.with_control(|control| async move { control.group_of_use(&group).await });
         return created.await.map(drop);
     }
-    admission::permit_consumer(pops, &pop.request, &pop.look.topic, &group)?;
+    admission::permit_consumer(pops, &pop.request, &pop.poll.topic, &group)?;
     if !pops.is_group(&group).await {
         return Err(Error::SubscriptionGroupNotExist(group.to_string()));
     }
-    pop.topic = readable(pops, &pop.look.topic, &group, pop.wanted.queue_id)?;
+    pop.topic = readable(pops, &pop.poll.topic, &group, pop.key.queue_id)?;
     Ok(())
 }
 
@@ -255,28 +248,28 @@ async fn run(pops: Rc<Pops>, mut pop: Pop) {
     loop {
         if let Err(error) = revalidate(&pops, &mut pop).await {
             // This pop may have used up a wake-up that the next one needs.
-            ring_here(&pops, &pop.wanted);
+            wake_one(&pops, &pop.key);
             return pops.refuse(&pop.request.reply_to(), &error);
         }
-        let rings = pops.held_pops.borrow_mut().begin_look(&pop.wanted);
+        let wakeups = pops.held_pops.borrow_mut().begin_poll(&pop.key);
         let waits = pop.deadline > Instant::now();
-        pop.look.waits = waits.then(|| (pops.index, pop.wanted.clone()));
-        let found = look_everywhere(&pops, &mut pop).await;
+        pop.poll.waits = waits.then(|| (pops.index, pop.key.clone()));
+        let found = poll_queues(&pops, &mut pop).await;
         let nothing = matches!(&found, Ok(found) if found.count == 0);
         if !nothing || pop.deadline <= Instant::now() {
-            pops.held_pops.borrow_mut().end_look(&pop.wanted);
+            pops.held_pops.borrow_mut().end_poll(&pop.key);
             match found {
-                Ok(found) if nothing => answer_nothing(&pops, &pop, ResponseCode::POLLING_TIMEOUT, found.rest),
+                Ok(found) if nothing => respond_empty(&pops, &pop, ResponseCode::POLLING_TIMEOUT, found.rest),
                 Ok(found) => {
-                    let is_full = found.count >= pop.look.messages_max || found.size >= pop.look.bytes_max;
-                    let (more, first_end_ms) = (is_full || found.rest > 0, found.first_end_ms);
-                    answer(&pops, &pop, found);
+                    let is_full = found.count >= pop.poll.messages_max || found.size >= pop.poll.bytes_max;
+                    let (more, first_deadline_ms) = (is_full || found.rest > 0, found.first_deadline_ms);
+                    respond(&pops, &pop, found);
                     if more {
-                        ring_here(&pops, &pop.wanted);
-                    } else if let Some(end_ms) = first_end_ms {
+                        wake_one(&pops, &pop.key);
+                    } else if let Some(end_ms) = first_deadline_ms {
                         let mut held_pops = pops.held_pops.borrow_mut();
                         let first_timer = held_pops.first_timer();
-                        held_pops.note_message_due(&pop.wanted, instant_of(end_ms));
+                        held_pops.note_message_due(&pop.key, instant_of(end_ms));
                         if held_pops.first_timer() != first_timer {
                             pops.held_pops_changed.notify_one();
                         }
@@ -286,16 +279,16 @@ async fn run(pops: Rc<Pops>, mut pop: Pop) {
             }
             return;
         }
-        let first_end_ms = found.ok().and_then(|found| found.first_end_ms);
-        match hold(&pops, pop, rings, first_end_ms) {
+        let first_deadline_ms = found.ok().and_then(|found| found.first_deadline_ms);
+        match hold(&pops, pop, wakeups, first_deadline_ms) {
             Some(again) => pop = again,
             None => return,
         }
     }
 }
 
-/// Holds a pop that has found nothing; gives it back if it is to look again.
-fn hold(pops: &Pops, mut pop: Pop, rings: u64, first_end_ms: Option<i64>) -> Option<Pop> {
+/// Holds a pop that found nothing, or returns it if it must poll again.
+fn hold(pops: &Pops, mut pop: Pop, wakeups: u64, first_deadline_ms: Option<i64>) -> Option<Pop> {
     pop.request.was_held = true;
     let config = &pops.settings().config;
     let limits = Limits {
@@ -304,55 +297,56 @@ fn hold(pops: &Pops, mut pop: Pop, rings: u64, first_end_ms: Option<i64>) -> Opt
     };
     let times = Times {
         deadline: pop.deadline,
-        message_due: first_end_ms.map(instant_of),
+        message_due: first_deadline_ms.map(instant_of),
     };
-    let wanted = pop.wanted.clone();
+    let key = pop.key.clone();
     let mut held_pops = pops.held_pops.borrow_mut();
     let first_timer = held_pops.first_timer();
-    match held_pops.hold(&wanted, rings, pop, times, limits) {
+    match held_pops.hold(&key, wakeups, pop, times, limits) {
         Ok(()) => {
             if held_pops.first_timer() != first_timer {
                 pops.held_pops_changed.notify_one();
             }
             None
         }
-        Err((NotHeld::LookAgain, pop)) => Some(pop),
+        Err((NotHeld::PollAgain, pop)) => Some(pop),
         Err((NotHeld::Full, pop)) => {
             drop(held_pops);
-            answer_nothing(pops, &pop, ResponseCode::POLLING_FULL, 0);
+            respond_empty(pops, &pop, ResponseCode::POLLING_FULL, 0);
             None
         }
     }
 }
 
-/// The moment of a time on the wall clock, which may be set meanwhile.
+/// Converts a wall-clock time to a monotonic one, which later clock steps do not affect.
 fn instant_of(time_ms: i64) -> Instant {
     let wait_ms = u64::try_from(time_ms.saturating_sub(runtime::wall_clock_ms())).unwrap_or(0);
     Instant::now() + Duration::from_millis(wait_ms)
 }
 
-/// Asks the home cores of the queues for messages, one after the other, until there are enough.
-async fn look_everywhere(pops: &Rc<Pops>, pop: &mut Pop) -> Result<Found, Error> {
-    pop.look.now_ms = runtime::wall_clock_ms();
-    if pop.wanted.lite_client.is_some() {
-        return lite::look(pops, pop).await;
+/// Polls the home cores of the queues in turn until the response is full.
+async fn poll_queues(pops: &Rc<Pops>, pop: &mut Pop) -> Result<PollResult, Error> {
+    pop.poll.now_ms = runtime::wall_clock_ms();
+    if pop.key.lite_client.is_some() {
+        return lite::poll_ready(pops, pop).await;
     }
-    let mut found = Found::default();
+    let mut found = PollResult::default();
     for (home, queues) in by_core(pops, pop) {
-        let look = Look {
+        let poll = PollRequest {
             queues,
-            messages_max: pop.look.messages_max.saturating_sub(found.count),
-            bytes_max: pop.look.bytes_max.saturating_sub(found.size),
-            ..pop.look.clone()
+            messages_max: pop.poll.messages_max.saturating_sub(found.count),
+            bytes_max: pop.poll.bytes_max.saturating_sub(found.size),
+            ..pop.poll.clone()
         };
-        match look_at(pops, home, look).await {
+        match poll_core(pops, home, poll).await {
             Ok(more) => found.join(more),
             // Messages from other cores are in flight already and must reach the consumer.
             Err(_) if found.count > 0 => break,
             Err(error) => return Err(error),
         }
-        // A new group gets its offset in every queue at once, or it would skip what is sent before its next visit there.
-        let is_full = found.count >= pop.look.messages_max || found.size >= pop.look.bytes_max;
+        // A new group gets its offset in every queue at once, or it would skip what is sent before its next visit
+        // there.
+        let is_full = found.count >= pop.poll.messages_max || found.size >= pop.poll.bytes_max;
         if is_full && !found.is_first_visit {
             break;
         }
@@ -360,22 +354,22 @@ async fn look_everywhere(pops: &Rc<Pops>, pop: &mut Pop) -> Result<Found, Error>
     Ok(found)
 }
 
-async fn look_at(pops: &Rc<Pops>, home: usize, look: Look) -> Result<Found, Error> {
+async fn poll_core(pops: &Rc<Pops>, home: usize, poll: PollRequest) -> Result<PollResult, Error> {
     if home == pops.index {
-        return popping::look(pops, &look).await;
+        return popping::poll_local(pops, &poll).await;
     }
-    let asked = pops.call(home, move |pops| async move { popping::look(&pops, &look).await });
-    asked.await.unwrap_or_else(|| Err(Error::stopping()))
+    let result = pops.call(home, move |pops| async move { popping::poll_local(&pops, &poll).await });
+    result.await.unwrap_or_else(|| Err(Error::stopping()))
 }
 
-/// The queues that a pop may take from, by their core; it begins with any of them, so that all get their turn. Retry topics that an Apache
-/// broker has left behind are read first in one of five pops, as there.
+/// The queues that a pop may read, grouped by core. The first queue is random, so that none starves. Retry topics left
+/// by an Apache broker are read first in `popFromRetryProbability` percent of pops, as in Apache RocketMQ.
 fn by_core(pops: &Pops, pop: &Pop) -> Vec<(usize, Vec<(PopTopic, QueueId)>)> {
     let mut sources = vec![(PopTopic::Normal, pop.topic.read_queues)];
-    if pop.look.attempt.is_none() {
+    if pop.poll.attempt.is_none() {
         let tables = pops.tables.borrow();
         for kind in [PopTopic::RetryV1, PopTopic::RetryV2] {
-            let name = kind.name(&pop.look.topic, &pop.look.consumer_group);
+            let name = kind.name(&pop.poll.topic, &pop.poll.consumer_group);
             let topic = tables
                 .topic(&name)
                 .filter(|_topic| kind != PopTopic::RetryV1 || may_read_v1(pops, pop, &name));
@@ -386,12 +380,12 @@ fn by_core(pops: &Pops, pop: &Pop) -> Vec<(usize, Vec<(PopTopic, QueueId)>)> {
             sources.reverse();
         }
     }
-    let by_priority = goes_by_priority(pops, pop);
+    let by_priority = priority_order(pops, pop);
     let mut by_core: Vec<(usize, Vec<(PopTopic, QueueId)>)> = Vec::new();
     for (kind, queues) in sources {
-        let name = kind.name(&pop.look.topic, &pop.look.consumer_group);
-        let any = kind != PopTopic::Normal || pop.wanted.queue_id < 0;
-        let chosen = u32::try_from(pop.wanted.queue_id).unwrap_or(0);
+        let name = kind.name(&pop.poll.topic, &pop.poll.consumer_group);
+        let any = kind != PopTopic::Normal || pop.key.queue_id < 0;
+        let chosen = u32::try_from(pop.key.queue_id).unwrap_or(0);
         let (first, count) = if any {
             (runtime::rng::random_below(u64::from(queues.max(1))), queues)
         } else {
@@ -409,7 +403,7 @@ fn by_core(pops: &Pops, pop: &Pop) -> Vec<(usize, Vec<(PopTopic, QueueId)>)> {
                 continue;
             };
             let home = pops.map.core_of(pops.map.home(&name, queue_id));
-            // An urgent message on another core comes before others of this one.
+            // A higher priority on another core comes before lower priorities on this one.
             let open = if by_priority.is_some() {
                 by_core.len().saturating_sub(1)
             } else {
@@ -436,10 +430,10 @@ fn may_read_v1(pops: &Pops, pop: &Pop, retry_topic: &str) -> bool {
     owners.all(|group| admission::allows(pops, &pop.request.principal, Need::Group(Action::Sub, group)))
 }
 
-/// Adds the queues that the topic had before it shrank: their in-flight messages are still redelivered. They come first, since they
-/// have little to give and a busy topic would otherwise fill every response.
+/// Adds the queues that the topic had before it shrank, because their in-flight messages are still redelivered. They
+/// come first: they have few messages, and a busy topic would otherwise fill every response.
 fn add_retired_queues(pops: &Pops, pop: &Pop, by_core: &mut Vec<(usize, Vec<(PopTopic, QueueId)>)>) {
-    let is_bound_to_queue = pop.look.attempt.is_some() && pop.wanted.queue_id >= 0;
+    let is_bound_to_queue = pop.poll.attempt.is_some() && pop.key.queue_id >= 0;
     let former = pops.tables.borrow().former_queues(&pop.topic.name);
     let retired = (pop.topic.read_queues..former).filter(|_queue_id| !is_bound_to_queue);
     for queue_id in retired.filter_map(QueueId::new) {
@@ -451,20 +445,20 @@ fn add_retired_queues(pops: &Pops, pop: &Pop, by_core: &mut Vec<(usize, Vec<(Pop
     }
 }
 
-/// Whether a pop looks at the queues in the order of what they mean, in a topic in which they mean how urgent a message is; and then, whether the
-/// highest comes first. A group with a `priority.factor` below 100 does so in as many of 100 pops, so that the others are not left out for ever.
-fn goes_by_priority(pops: &Pops, pop: &Pop) -> Option<bool> {
-    if !pop.topic.by_priority || pop.look.attempt.is_some() || pop.wanted.queue_id >= 0 {
+/// Returns `Some` if the pop polls a priority topic in priority order, with true if the highest queue ID comes first. A
+/// group with a `priority.factor` below 100 does so in that percentage of pops, so that low priorities do not starve.
+fn priority_order(pops: &Pops, pop: &Pop) -> Option<bool> {
+    if !pop.topic.by_priority || pop.poll.attempt.is_some() || pop.key.queue_id >= 0 {
         return None;
     }
-    let group = pops.tables.borrow().group(&pop.look.consumer_group);
+    let group = pops.tables.borrow().group(&pop.poll.consumer_group);
     let factor = group.map_or(100, |group| u64::from(group.priority_factor));
     (runtime::rng::random_below(100) < factor).then(|| pops.settings().config.priority_order_asc)
 }
 
-fn answer(pops: &Pops, pop: &Pop, found: Found) {
+fn respond(pops: &Pops, pop: &Pop, found: PollResult) {
     let to = pop.request.reply_to();
-    if pop.wanted.asks_only {
+    if pop.key.is_notification {
         return Answer::header(NotificationResponse {
             has_msg: true,
             polling_full: false,
@@ -472,17 +466,17 @@ fn answer(pops: &Pops, pop: &Pop, found: Found) {
         .send(pops, &to);
     }
     pops.stats
-        .got(&pop.look.topic, &pop.look.consumer_group, found.count, found.size);
-    if pop.wanted.lite_client.is_some() {
-        return lite::answer(pops, pop, found);
+        .got(&pop.poll.topic, &pop.poll.consumer_group, found.count, found.size);
+    if pop.key.lite_client.is_some() {
+        return lite::respond(pops, pop, found);
     }
     let texts = PopTexts::of(&found.queues);
-    let ordered = pop.look.attempt.is_some();
+    let ordered = pop.poll.attempt.is_some();
     let header = PopMessageResponse {
         start_offset_info: Some(texts.start_offsets),
         msg_offset_info: Some(texts.offsets),
         order_count_info: ordered.then_some(texts.order_counts),
-        ..says_nothing(&pop.look, found.rest)
+        ..base_header(&pop.poll, found.rest)
     };
     Answer::header(header)
         .with_parts(found.records)
@@ -490,24 +484,24 @@ fn answer(pops: &Pops, pop: &Pop, found: Found) {
         .send(pops, &to);
 }
 
-fn answer_nothing(pops: &Pops, pop: &Pop, code: ResponseCode, rest: i64) {
-    let answer = if pop.wanted.asks_only {
+fn respond_empty(pops: &Pops, pop: &Pop, code: ResponseCode, rest: i64) {
+    let response = if pop.key.is_notification {
         Answer::header(NotificationResponse {
             has_msg: false,
             polling_full: code == ResponseCode::POLLING_FULL,
         })
     } else {
-        Answer::header(says_nothing(&pop.look, rest)).with_code(code, "NO_MESSAGE_IN_QUEUE")
+        Answer::header(base_header(&pop.poll, rest)).with_code(code, "NO_MESSAGE_IN_QUEUE")
     };
-    answer.send(pops, &pop.request.reply_to());
+    response.send(pops, &pop.request.reply_to());
 }
 
-/// The fields that each answer to a pop has: Java's client reads them whatever the code.
-fn says_nothing(look: &Look, rest_num: i64) -> PopMessageResponse {
+/// The fields of every pop response. The Java client reads them regardless of the response code.
+fn base_header(poll: &PollRequest, rest_num: i64) -> PopMessageResponse {
     PopMessageResponse {
-        pop_time: look.now_ms,
-        invisible_time: look.invisible_ms.map_or(0, i64::from),
-        revive_queue_id: if look.attempt.is_some() { ORDER_REVIVE_QUEUE } else { 0 },
+        pop_time: poll.now_ms,
+        invisible_time: poll.invisible_ms.map_or(0, i64::from),
+        revive_queue_id: if poll.attempt.is_some() { ORDER_REVIVE_QUEUE } else { 0 },
         rest_num,
         start_offset_info: None,
         msg_offset_info: None,
@@ -515,19 +509,19 @@ fn says_nothing(look: &Look, rest_num: i64) -> PopMessageResponse {
     }
 }
 
-/// PEEK_MESSAGE: what a pop would give.
+/// PEEK_MESSAGE: returns the messages that a pop would deliver.
 pub async fn peek(pops: Rc<Pops>, call: Call<PeekMessageRequest>) -> Outcome {
     let header = call.parameters;
     let permit = permit(&pops, &call.request, &header.topic)?;
     let topic = readable(&pops, &header.topic, &header.consumer_group, header.queue_id)?;
     let messages_max = usize::try_from(header.max_msg_nums.clamp(1, MESSAGES_MAX)).unwrap_or(1);
-    let look = Look {
+    let poll = PollRequest {
         messages_max,
-        ..look_for(&pops, permit, &header.consumer_group)
+        ..default_poll(&pops, permit, &header.consumer_group)
     };
-    let mut pop = held_for(call.request, topic, look, (header.queue_id, 0), false);
-    let found = look_everywhere(&pops, &mut pop).await?;
-    let header = says_nothing(&pop.look, found.rest);
+    let mut pop = new_pop(call.request, topic, poll, (header.queue_id, 0), false);
+    let found = poll_queues(&pops, &mut pop).await?;
+    let header = base_header(&pop.poll, found.rest);
     Ok(if found.count == 0 {
         Answer::header(header).with_code(ResponseCode::PULL_NOT_FOUND, "NO_MESSAGE_IN_QUEUE")
     } else {
@@ -537,85 +531,84 @@ pub async fn peek(pops: Rc<Pops>, call: Call<PeekMessageRequest>) -> Outcome {
     })
 }
 
-/// POLLING_INFO: how many pops wait.
+/// POLLING_INFO: returns the number of held pops.
 pub async fn polling_info(pops: Rc<Pops>, call: Call<PollingInfoRequest>) -> Outcome {
     let header = call.parameters;
     let topic = readable(&pops, &header.topic, &header.consumer_group, header.queue_id)?;
-    let wanted = Wanted {
+    let key = PopKey {
         topic: Arc::clone(&topic.name),
         consumer_group: header.consumer_group.into(),
         queue_id: header.queue_id.max(-1),
-        asks_only: false,
+        is_notification: false,
         lite_client: None,
     };
-    let count = pops.held_pops.borrow().count_of(&wanted);
+    let count = pops.held_pops.borrow().count_of(&key);
     Ok(Answer::header(PollingInfoResponse {
         polling_num: i32::try_from(count).unwrap_or(i32::MAX),
     }))
 }
 
-/// POP_ROLLBACK: a broker of Apache's moves what pop consumers have in hand from RocksDB back to its files. Here it has one form.
+/// POP_ROLLBACK: Apache RocketMQ moves the pop state from RocksDB back to its files. RingMQ has only one format, so
+/// this does nothing.
 pub async fn roll_back(_pops: Rc<Pops>, _call: Call<Nothing>) -> Outcome {
     Ok(Answer::done())
 }
 
-/// There may be something in a queue of this core for pops that wait, here or on other cores.
-pub fn ring(pops: &Rc<Pops>, queue: QueueKey) {
+/// Wakes the pops, on any core, that wait for a queue of this core.
+pub(crate) fn wake_held_pops(pops: &Rc<Pops>, queue: QueueKey) {
     let interested = pops.interests.borrow().of(queue).to_vec();
-    for (home, wanted) in interested {
+    for (home, key) in interested {
         if home == pops.index {
-            if !ring_here(pops, &wanted) {
-                pops.interests.borrow_mut().forget(queue, home, &wanted);
+            if !wake_one(pops, &key) {
+                pops.interests.borrow_mut().forget(queue, home, &key);
             }
             continue;
         }
         let here = pops.index;
         pops.run_on(home, move |pops| {
-            if !ring_here(pops, &wanted) {
-                // A pop that comes after this notes its interest after it, too.
-                pops.run_on(here, move |pops| {
-                    pops.interests.borrow_mut().forget(queue, home, &wanted)
-                });
+            if !wake_one(pops, &key) {
+                // A pop that arrives later also registers its interest later, so this cannot remove it.
+                pops.run_on(here, move |pops| pops.interests.borrow_mut().forget(queue, home, &key));
             }
         });
     }
 }
 
-/// Lets the pop that waits longest look again. False if nobody waits or looks.
-fn ring_here(pops: &Rc<Pops>, wanted: &Wanted) -> bool {
-    if lite_topic::of_light_queue(&wanted.topic).is_some() && wanted.lite_client.is_some() {
-        return lite::ring(pops, wanted);
+/// Wakes the pop that has been held longest. Returns false if no pop is held or polling.
+fn wake_one(pops: &Rc<Pops>, key: &PopKey) -> bool {
+    if lite_topic::of_light_queue(&key.topic).is_some() && key.lite_client.is_some() {
+        return lite::wake_subscribers(pops, key);
     }
-    let rung = pops.held_pops.borrow_mut().ring(wanted);
-    match rung {
-        Rung::Look(pop) => {
-            runtime::spawn(run_again(Rc::clone(pops), pop));
+    let woken = pops.held_pops.borrow_mut().wake(key);
+    match woken {
+        WakeResult::Poll(pop) => {
+            runtime::spawn(resume(Rc::clone(pops), pop));
             true
         }
-        Rung::Noted => true,
-        Rung::Nobody => false,
+        WakeResult::Polling => true,
+        WakeResult::NoWaiters => false,
     }
 }
 
-/// Runs a pop that was held, unless its client has gone: what it took would be in nobody's hand.
-async fn run_again(pops: Rc<Pops>, pop: Pop) {
+/// Resumes a held pop unless its client has disconnected, in which case no consumer would receive the messages.
+async fn resume(pops: Rc<Pops>, pop: Pop) {
     let origin = pop.request.origin;
-    let is_there = move |pops: &Pops| pops.connections.get(origin.connection).is_some();
+    let is_connected = move |pops: &Pops| pops.connections.get(origin.connection).is_some();
     let connected = if origin.core == pops.index {
-        is_there(&pops)
+        is_connected(&pops)
     } else {
-        let asked = pops.call(origin.core, move |pops| async move { is_there(&pops) });
-        asked.await.unwrap_or(false)
+        let result = pops.call(origin.core, move |pops| async move { is_connected(&pops) });
+        result.await.unwrap_or(false)
     };
     if connected {
         run(pops, pop).await;
     } else {
-        ring_here(&pops, &pop.wanted);
+        wake_one(&pops, &pop.key);
     }
 }
 
-/// Answers held pops when their time is up, and lets them look again when that of a message is over. One task a core.
-pub async fn expire_held_pops(pops: Rc<Pops>) {
+/// Responds to held pops at their deadline, and resumes them when an invisible time expires. One task per core.
+pub(crate) async fn expire_held_pops(pops: Rc<Pops>) {
     loop {
         let first = pops.held_pops.borrow().first_timer();
         let changed = pops.held_pops_changed.notified();
@@ -628,8 +621,8 @@ pub async fn expire_held_pops(pops: Rc<Pops>) {
         let due = pops.held_pops.borrow_mut().expire(Instant::now());
         for due in due {
             match due {
-                Due::TimeOut(pop) => answer_nothing(&pops, &pop, ResponseCode::POLLING_TIMEOUT, 0),
-                Due::Look(pop) => drop(runtime::spawn(run_again(Rc::clone(&pops), pop))),
+                Due::TimeOut(pop) => respond_empty(&pops, &pop, ResponseCode::POLLING_TIMEOUT, 0),
+                Due::Poll(pop) => drop(runtime::spawn(resume(Rc::clone(&pops), pop))),
             }
         }
     }

@@ -1,4 +1,5 @@
-//! Copies pending timers to the end of their lane: for retention, and to reopen a lane after the wall clock stepped back.
+//! Copies pending timers to the end of their lane: for retention, and to reopen a lane after the wall clock stepped
+//! back.
 //!
 //! The copies and the lane's new base are one group commit, so a crash leaves each timer pending exactly once.
 
@@ -14,7 +15,7 @@ impl Timers {
     ///
     /// # Errors
     /// When a lane cannot be read.
-    pub async fn oldest_live_position(&self) -> Result<Option<u64>, Error> {
+    pub(super) async fn oldest_live_position(&self) -> Result<Option<u64>, Error> {
         let mut positions = Vec::new();
         for (number, lane) in self.lanes.iter().enumerate() {
             if let Some(queue) = self.queue_of(number) {
@@ -47,7 +48,7 @@ impl Timers {
     ///
     /// # Errors
     /// When a timer cannot be read or appended.
-    pub async fn carry_below(&self, below: u64) -> Result<(), Error> {
+    pub(super) async fn carry_below(&self, below: u64) -> Result<(), Error> {
         for number in 0..LANES {
             loop {
                 // Released after each batch, so that due timers are not held up.
@@ -65,8 +66,8 @@ impl Timers {
 
     /// Makes sure that a lane accepts a timer due at `due_ms`.
     ///
-    /// A lane accepts only times after its last delivery. If the clock has stepped back past that in every lane, the shortest lane is
-    /// rewritten so that it contains only pending timers, and its last delivery can then be forgotten.
+    /// A lane accepts only times after its last delivery. If the clock has stepped back past that in every lane, the
+    /// shortest lane is rewritten so that it contains only pending timers, and its last delivery can then be forgotten.
     ///
     /// # Errors
     /// When a timer cannot be read or appended.
@@ -108,7 +109,8 @@ impl Timers {
         Ok(())
     }
 
-    /// Carries the first timers of a lane while `is_wanted` holds. Returns whether the lane's base moved. The caller holds the lock.
+    /// Carries the first timers of a lane while `is_wanted` holds. Returns whether the lane's base moved. The caller
+    /// holds the lock.
     async fn carry_batch(&self, number: usize, is_wanted: impl Fn(i64, &Entry) -> bool) -> Result<bool, Error> {
         let (Some(lane), Some(queue)) = (self.lanes.get(number), self.queue_of(number)) else {
             return Ok(false);

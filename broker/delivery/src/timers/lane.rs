@@ -1,68 +1,68 @@
-//! One queue of waiting messages: what of it has been delivered, and what is due next.
+//! One queue of timers: its delivery progress, and the timers that are due next.
 //!
-//! Messages leave a lane in the order of their times, so one place in that order ([`Done`]) says what has been delivered, whatever waits. A message whose
-//! time is not behind that place cannot enter: after a wall clock has been set back it takes another lane. Only the next ones are held in memory. The
-//! others are found in the consume queue, whose entries have the time in place of the tag hash.
+//! Timers leave a lane in order of due time, so one position in that order ([`Done`]) describes all deliveries. A lane
+//! accepts only timers due after that position; after the wall clock steps back, new timers use another lane. Only the
+//! earliest timers are held in memory. The others are found in the consume queue, whose entries hold the due time
+//! instead of the tag hash.
 
 use protocol::message::waiting::{Done, Turn, key};
 use std::collections::BTreeMap;
 use std::ops::Bound;
 
-/// Messages of a lane that are held in memory, at most.
-pub const NEAR_MAX: usize = 1 << 18;
+/// Maximum timers of a lane held in memory.
+const NEAR_MAX: usize = 1 << 18;
 
-/// One queue of waiting messages.
 #[derive(Debug, Default)]
-pub struct Lane {
+pub(super) struct Lane {
     done: Done,
-    /// The next ones, with the position of their record.
+    /// The earliest timers, with the log position of their record.
     near: BTreeMap<Turn, u64>,
-    /// What waits from here on is in the consume queue alone; `None` if all is in `near`.
+    /// Timers from this one on are only in the consume queue; `None` if all are in `near`.
     far_from: Option<Turn>,
-    /// While the consume queue is read: what has come meanwhile.
+    /// During a scan of the consume queue: the timers added since it began.
     fresh: Option<Vec<(Turn, u64)>>,
-    /// Up to this time messages are being delivered.
-    taking_ms: i64,
+    /// Timers up to this due time are being delivered.
+    delivering_ms: i64,
 }
 
 impl Lane {
-    /// What has been delivered.
+    /// The delivery progress.
     #[must_use]
-    pub fn done(&self) -> Done {
+    pub(super) fn done(&self) -> Done {
         self.done
     }
 
-    /// The log says what has been delivered.
-    pub fn set_done(&mut self, done: Done) {
+    /// Sets the delivery progress, and drops the timers that it covers.
+    pub(super) fn set_done(&mut self, done: Done) {
         self.done = done;
         self.near.retain(|&turn, _position| done.leaves(turn));
     }
 
-    /// Whether a message of this time can enter.
+    /// Whether the lane accepts a timer with this due time.
     #[must_use]
-    pub fn takes(&self, due_ms: i64) -> bool {
+    pub(super) fn accepts(&self, due_ms: i64) -> bool {
         due_ms > self.closed_until_ms()
     }
 
-    /// The latest time for which no message can enter.
+    /// The latest due time that the lane does not accept.
     #[must_use]
-    pub fn closed_until_ms(&self) -> i64 {
-        self.done.last.due_ms().max(self.taking_ms)
+    pub(super) fn closed_until_ms(&self) -> i64 {
+        self.done.last.due_ms().max(self.delivering_ms)
     }
 
-    /// Forgets the last delivery. Every message from `done.base` on must be pending.
-    pub fn reopen(&mut self, done: Done) {
-        self.taking_ms = 0;
+    /// Resets the time of the last delivery. Every timer from `done.base` on must be pending.
+    pub(super) fn reopen(&mut self, done: Done) {
+        self.delivering_ms = 0;
         self.set_done(done);
     }
 
-    /// Messages of this time are being delivered: none may come that would be due before them.
-    pub fn take(&mut self, due_ms: i64) {
-        self.taking_ms = self.taking_ms.max(due_ms);
+    /// Marks timers with this due time as being delivered, so that no earlier timer is accepted.
+    pub(super) fn begin_delivery(&mut self, due_ms: i64) {
+        self.delivering_ms = self.delivering_ms.max(due_ms);
     }
 
-    /// A message has got its place in the log.
-    pub fn add(&mut self, turn: Turn, position: u64) {
+    /// Registers a timer that was just appended.
+    pub(super) fn add(&mut self, turn: Turn, position: u64) {
         if let Some(fresh) = &mut self.fresh {
             fresh.push((turn, position));
         }
@@ -81,14 +81,14 @@ impl Lane {
         }
     }
 
-    /// The next one.
+    /// The earliest timer.
     #[must_use]
-    pub fn first(&self) -> Option<(Turn, u64)> {
+    pub(super) fn first(&self) -> Option<(Turn, u64)> {
         self.near.first_key_value().map(|(&turn, &position)| (turn, position))
     }
 
-    /// Those that are due at a time, in order.
-    pub fn due(&self, now_ms: i64) -> impl Iterator<Item = (Turn, u64)> + use<'_> {
+    /// The timers that are due at `now_ms`, in order.
+    pub(super) fn due(&self, now_ms: i64) -> impl Iterator<Item = (Turn, u64)> + use<'_> {
         let due = self
             .near
             .iter()
@@ -96,24 +96,25 @@ impl Lane {
         due.map(|(&turn, &position)| (turn, position))
     }
 
-    /// These have been delivered, or stored again.
-    pub fn remove(&mut self, turns: impl IntoIterator<Item = Turn>, done: Done) {
+    /// Removes timers that have been delivered or carried.
+    pub(super) fn remove(&mut self, turns: impl IntoIterator<Item = Turn>, done: Done) {
         for turn in turns {
             self.near.remove(&turn);
         }
         self.done = done;
     }
 
-    /// The next one behind `last`.
+    /// The next timer after `last`.
     #[must_use]
-    pub fn next_after(&self, last: Turn) -> Option<Turn> {
+    pub(super) fn next_after(&self, last: Turn) -> Option<Turn> {
         let next = self.near.range((Bound::Excluded(last), Bound::Unbounded)).next();
         next.map(|(&turn, _position)| turn).or(self.far_from)
     }
 
-    /// What will have been delivered when all up to `last` has. If no lane has more of its millisecond, that is `over`, and so are its recalls.
+    /// The progress after delivering all timers up to `last`. `over` means that no lane has more timers in that
+    /// millisecond, which also completes its recalls.
     #[must_use]
-    pub fn done_with(&self, last: Turn, over: bool) -> Done {
+    pub(super) fn done_with(&self, last: Turn, over: bool) -> Done {
         let end_of_ms = Turn {
             key: key(last.due_ms(), false),
             queue_offset: i64::MAX,
@@ -124,26 +125,26 @@ impl Lane {
         }
     }
 
-    /// Whether the consume queue is to be read again, since few of those that wait there alone are left in memory.
+    /// Whether the consume queue must be scanned again, because few timers remain in memory and more are on disk.
     #[must_use]
-    pub fn wants_reading(&self) -> bool {
+    pub(super) fn wants_reading(&self) -> bool {
         self.far_from.is_some() && self.fresh.is_none() && self.near.len() < NEAR_MAX / 4
     }
 
-    /// Whether there is more than what is in memory.
+    /// Whether some timers are not in memory.
     #[must_use]
-    pub fn has_far(&self) -> bool {
+    pub(super) fn has_far(&self) -> bool {
         self.far_from.is_some()
     }
 
-    /// How many wait, as far as memory knows.
+    /// The number of pending timers in memory.
     #[must_use]
-    pub fn count(&self) -> usize {
+    pub(super) fn count(&self) -> usize {
         self.near.len()
     }
 
-    /// The consume queue is about to be read, from [`Done::base`] on. What it gives goes into the lane returned.
-    pub fn begin_reading(&mut self) -> Lane {
+    /// Begins a scan of the consume queue from [`Done::base`]. Returns the lane that collects the scanned entries.
+    pub(super) fn begin_reading(&mut self) -> Lane {
         self.fresh = Some(Vec::new());
         Lane {
             done: self.done,
@@ -151,23 +152,23 @@ impl Lane {
         }
     }
 
-    /// Takes one out of the consume queue. Says whether it waits.
-    pub fn read(&mut self, turn: Turn, position: u64) -> bool {
+    /// Adds a scanned entry. Returns whether the timer is pending.
+    pub(super) fn read(&mut self, turn: Turn, position: u64) -> bool {
         self.keep_if_near(turn, position);
         self.done.leaves(turn)
     }
 
-    /// The consume queue has been read: no message below `base` waits.
-    pub fn end_reading(&mut self, read: Lane, base: i64) {
+    /// Completes a scan that found no pending timer below `base`.
+    pub(super) fn end_reading(&mut self, read: Lane, base: i64) {
         let fresh = self.fresh.take().unwrap_or_default();
-        // If the lane was reopened meanwhile, the reader took its new messages for delivered ones.
+        // If the lane was reopened during the scan, the scan mistook its new timers for delivered ones.
         let base = if read.done.last > self.done.last { 0 } else { base };
         let done = Done {
             last: self.done.last,
             base: self.done.base.max(base),
         };
-        let taking_ms = self.taking_ms;
-        *self = Lane { taking_ms, ..read };
+        let delivering_ms = self.delivering_ms;
+        *self = Lane { delivering_ms, ..read };
         self.set_done(done);
         for (turn, position) in fresh {
             self.keep_if_near(turn, position);
@@ -198,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn messages_are_due_by_time_and_then_as_they_came_behind_their_recalls() {
+    fn timers_are_ordered_by_time_then_recalls_then_arrival() {
         let mut lane = Lane::default();
         for turn in [message(7, 0), message(5, 1), message(5, 2), recall(5, 3), message(6, 4)] {
             lane.add(turn, 0);
@@ -208,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn recalls_come_again_after_a_restart_in_the_midst_of_their_millisecond() {
+    fn recalls_are_replayed_after_a_restart_within_their_millisecond() {
         let turns = [recall(5, 3), message(5, 1), message(5, 2)];
         let mut lane = Lane::default();
         turns.iter().for_each(|&turn| lane.add(turn, 0));
@@ -217,17 +218,17 @@ mod tests {
         let mut restarted = Lane::default();
         restarted.set_done(done);
         turns.iter().for_each(|&turn| restarted.add(turn, 0));
-        assert_eq!(due(&restarted, 9), [3, 2], "what is delivered stays so");
+        assert_eq!(due(&restarted, 9), [3, 2], "delivered timers stay delivered");
         restarted.set_done(restarted.done_with(message(5, 2), true));
         assert_eq!(due(&restarted, 9), [0; 0], "the millisecond is over");
-        assert!(!restarted.takes(5) && restarted.takes(6));
+        assert!(!restarted.accepts(5) && restarted.accepts(6));
     }
 
     #[test]
-    fn what_is_too_much_for_memory_is_found_again_in_the_queue() {
+    fn timers_evicted_from_memory_are_reloaded_from_the_queue() {
         let mut lane = Lane::default();
         let count = i64::try_from(NEAR_MAX).unwrap() + 10;
-        // The later they came, the earlier they are due.
+        // Later timers have earlier due times.
         let turn = |number: i64| message(2 * count - number, number);
         (0..count).for_each(|number| lane.add(turn(number), 0));
         assert!(lane.has_far() && lane.count() == NEAR_MAX);
@@ -241,7 +242,7 @@ mod tests {
         assert_eq!(waiting, (0..10).collect::<Vec<i64>>());
         lane.end_reading(read, 0);
         let rest: Vec<i64> = (0..10).rev().chain([count]).collect();
-        assert_eq!(due(&lane, i64::MAX), rest, "and what came meanwhile is there");
+        assert_eq!(due(&lane, i64::MAX), rest, "timers added during the scan are included");
         assert!(!lane.has_far());
     }
 }

@@ -1,7 +1,8 @@
 //! Carries half messages forward for retention.
 //!
-//! The copy is a new half message, appended in one group commit with the end of the old one. Its property [`ORIGIN`] names the
-//! original, because the producer ends the transaction by the original's offsets and the transaction's age counts from there.
+//! The copy is a new half message, appended in one group commit with the end of the old one. Its property [`ORIGIN`]
+//! names the original, because the producer ends the transaction by the original's offsets and the transaction's age
+//! counts from there.
 
 use crate::transactions::{GROUP, Half, Transactions};
 use metadata::error::Error;
@@ -16,7 +17,7 @@ pub(super) const ORIGIN: &str = "HALF_CARRIED_FROM";
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Origin {
     /// Log position and queue offset.
-    pub(super) place: (u64, i64),
+    pub(super) location: (u64, i64),
     pub(super) stored_ms: i64,
 }
 
@@ -25,7 +26,7 @@ impl Origin {
     pub(super) fn of(half: &RecordView<'_>) -> Option<Origin> {
         let mut fields = half.property(ORIGIN)?.split(' ');
         Some(Origin {
-            place: (fields.next()?.parse().ok()?, fields.next()?.parse().ok()?),
+            location: (fields.next()?.parse().ok()?, fields.next()?.parse().ok()?),
             stored_ms: fields.next()?.parse().ok()?,
         })
     }
@@ -36,7 +37,7 @@ impl Transactions {
     ///
     /// # Errors
     /// When the queue cannot be read.
-    pub async fn oldest_live_position(&self) -> Result<Option<u64>, Error> {
+    pub(super) async fn oldest_live_position(&self) -> Result<Option<u64>, Error> {
         let queue_id = self.half_queue();
         let Some(queue) = self.shard.engine.find_queue(topics::TRANS_HALF_TOPIC, queue_id.get()) else {
             return Ok(None);
@@ -50,12 +51,12 @@ impl Transactions {
     ///
     /// # Errors
     /// When a half message cannot be read or appended.
-    pub async fn carry_below(&self, below: u64) -> Result<(), Error> {
+    pub(super) async fn carry_below(&self, below: u64) -> Result<(), Error> {
         self.loaded().await;
         let old: Vec<(i64, u64)> = {
             let open = self.open.borrow();
-            let places = open.halves.iter().map(|(&offset, half)| (offset, half.position));
-            places.take_while(|&(_offset, position)| position < below).collect()
+            let locations = open.halves.iter().map(|(&offset, half)| (offset, half.position));
+            locations.take_while(|&(_offset, position)| position < below).collect()
         };
         let carried = async {
             for (queue_offset, position) in old {
@@ -81,12 +82,12 @@ impl Transactions {
         };
         let view = decode(&record)?;
         let origin = Origin::of(&view).unwrap_or(Origin {
-            place: (position, queue_offset),
+            location: (position, queue_offset),
             stored_ms: view.store_timestamp,
         });
         let mut copy = OwnedMessage::of_record(&view);
         copy.tag_hash = super::number_of(&view);
-        let text = format!("{} {} {}", origin.place.0, origin.place.1, origin.stored_ms);
+        let text = format!("{} {} {}", origin.location.0, origin.location.1, origin.stored_ms);
         copy.set_property(ORIGIN, &text);
         let copy_offset = self.next_offset(topics::TRANS_HALF_TOPIC, copy.queue_id);
         self.shard.append_carried(&[copy, self.end_of(queue_offset)], &[])?;
@@ -97,7 +98,7 @@ impl Transactions {
         let copy = Half {
             check_at: half.check_at,
             checks: half.checks,
-            origin: Some(origin.place),
+            origin: Some(origin.location),
             ..appended
         };
         open.insert(copy_offset, copy);

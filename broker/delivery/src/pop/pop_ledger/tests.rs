@@ -1,5 +1,5 @@
-//! The ledger against a model that keeps for each message what has become of it, over any run of pops, acknowledgements, changes of
-//! time, moves, restarts and lost ends of the log.
+//! Compares the ledger with a per-message model, over random sequences of pops, acknowledgements, invisible time
+//! changes, offset changes and restarts. Separate tests cover a lost log tail.
 
 use super::*;
 use metadata::meta::Meta;
@@ -10,19 +10,19 @@ const GROUP: &str = "g";
 const QUEUE: QueueId = QueueId::ZERO;
 const INVISIBLE_MS: u32 = 1000;
 
-/// What the model knows of a message.
+/// The state of a message in the model.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Message {
-    /// With its receipt, its end and how often.
+    /// In flight, with its pop time, deadline and delivery count.
     Out(i64, i64, u32),
     Done,
 }
 
 #[derive(Clone, Debug)]
 enum Step {
-    /// So many, at most.
+    /// Pops up to this many messages.
     Pop(usize),
-    /// With one of the receipts that were given, old ones too.
+    /// Uses any issued receipt, including stale ones.
     Acknowledge(prop::sample::Index),
     ChangeTime(prop::sample::Index, u32),
     Wait(i64),
@@ -47,21 +47,21 @@ fn step() -> impl Strategy<Value = Step> {
 struct World {
     ledger: PopLedger,
     log: Vec<PopChange>,
-    /// As the table of consumer offsets has it.
+    /// The value in the consumer offset table.
     consumer_offset: i64,
     now_ms: i64,
     model: BTreeMap<i64, Message>,
-    /// Receipts given, oldest first.
+    /// Issued receipts, oldest first.
     receipts: Vec<(i64, i64)>,
 }
 
 impl World {
-    fn here(&self) -> QueueLedger {
+    fn queue(&self) -> QueueLedger {
         let known = self.ledger.queue(TOPIC, GROUP, QUEUE).cloned();
         known.unwrap_or_else(|| QueueLedger::at(self.consumer_offset))
     }
 
-    fn happens(&mut self, event: PopEvent) {
+    fn log_and_apply(&mut self, event: PopEvent) {
         let change = PopChange {
             topic: TOPIC.to_owned(),
             consumer_group: GROUP.to_owned(),
@@ -76,51 +76,51 @@ impl World {
 
     fn pop(&mut self, max: usize) {
         self.now_ms += 1;
-        let here = self.here();
-        let mut messages = here.due(self.now_ms, max);
+        let queue = self.queue();
+        let mut messages = queue.due(self.now_ms, max);
         let new = i64::try_from(max - messages.len()).unwrap();
-        let next = here.next() + new;
-        messages.extend(here.next()..next);
+        let next = queue.next() + new;
+        messages.extend(queue.next()..next);
         for &message in &messages {
             let times = match self.model.get(&message) {
                 None => 1,
                 Some(&Message::Out(_, end_ms, times)) if end_ms <= self.now_ms => times + 1,
-                other => panic!("{message} was handed out while it was {other:?}"),
+                other => panic!("{message} was delivered while it was {other:?}"),
             };
             let end_ms = self.now_ms + i64::from(INVISIBLE_MS);
             self.model.insert(message, Message::Out(self.now_ms, end_ms, times));
             self.receipts.push((message, self.now_ms));
         }
-        self.happens(here.hand_out(&messages, next, (self.now_ms, INVISIBLE_MS), ""));
+        self.log_and_apply(queue.deliver(&messages, next, (self.now_ms, INVISIBLE_MS), ""));
         for message in messages {
             let Some(&Message::Out(_, _, times)) = self.model.get(&message) else {
-                unreachable!("it was put there just before")
+                unreachable!("the message was just inserted")
             };
-            assert_eq!(self.here().times(message), times, "of {message}");
+            assert_eq!(self.queue().delivery_count(message), times, "of {message}");
         }
     }
 
     fn acknowledge(&mut self, (message, popped_at_ms): (i64, i64)) {
-        match self.here().claim(message, popped_at_ms, self.ledger.known_since_ms()) {
-            Claim::InHand | Claim::HandedOutAgain => {
-                self.happens(PopEvent::Done {
+        match self.queue().claim(message, popped_at_ms, self.ledger.known_since_ms()) {
+            Claim::InFlight | Claim::Redelivered => {
+                self.log_and_apply(PopEvent::Done {
                     queue_offsets: vec![message],
                 });
                 self.model.insert(message, Message::Done);
             }
             Claim::Done => assert!(!matches!(self.model.get(&message), Some(Message::Out(..)))),
             Claim::BeforeReset => {}
-            claim @ (Claim::Forgotten | Claim::Unknown) => panic!("{claim:?}: nothing was lost here"),
+            claim @ (Claim::PossiblyLost | Claim::Unknown) => panic!("{claim:?}: nothing was lost here"),
         }
     }
 
     fn change_time(&mut self, (message, popped_at_ms): (i64, i64), time: u32) {
         self.now_ms += 1;
-        let here = self.here();
-        if here.claim(message, popped_at_ms, self.ledger.known_since_ms()) == Claim::InHand {
-            self.happens(here.change_time(message, (self.now_ms, time), false));
+        let queue = self.queue();
+        if queue.claim(message, popped_at_ms, self.ledger.known_since_ms()) == Claim::InFlight {
+            self.log_and_apply(queue.change_time(message, (self.now_ms, time), false));
             let Some(&Message::Out(_, _, times)) = self.model.get(&message) else {
-                panic!("{message} is in hand of the ledger alone")
+                panic!("{message} is in flight in the ledger but not in the model")
             };
             let end_ms = self.now_ms + i64::from(time);
             self.model.insert(message, Message::Out(self.now_ms, end_ms, times));
@@ -128,22 +128,22 @@ impl World {
         }
     }
 
-    fn sent_to(&mut self, queue_offset: i64) {
+    fn set_offset(&mut self, queue_offset: i64) {
         self.now_ms += 1;
-        let here = self.here();
-        let Some(event) = here.moved(queue_offset, self.now_ms) else {
+        let queue = self.queue();
+        let Some(event) = queue.moved(queue_offset, self.now_ms) else {
             return;
         };
         if matches!(event, PopEvent::Begin { .. }) {
             self.model.retain(|&message, _| message < queue_offset);
-            // Receipts of before say nothing any more; those of messages that are done by that, neither.
+            // The reset invalidates all earlier receipts.
             self.receipts.clear();
         }
         for state in self.model.range_mut(..queue_offset) {
             *state.1 = Message::Done;
         }
         self.consumer_offset = queue_offset;
-        self.happens(event);
+        self.log_and_apply(event);
     }
 
     fn restart(&mut self, from_snapshot: bool) {
@@ -152,22 +152,22 @@ impl World {
         } else {
             self.log.clone()
         };
-        let mut again = PopLedger::default();
+        let mut replayed = PopLedger::default();
         for change in changes {
             let record = Meta::Pop(change).to_record();
             let Ok(Meta::Pop(change)) = Meta::decode(record.kind, &record.payload) else {
-                panic!("a record does not read back")
+                panic!("failed to decode a record")
             };
-            again.apply(&change);
+            replayed.apply(&change);
         }
-        assert_eq!(again.topics, self.ledger.topics);
-        assert_eq!(again.in_hand(), self.ledger.in_hand());
-        self.ledger = again;
+        assert_eq!(replayed.topics, self.ledger.topics);
+        assert_eq!(replayed.in_hand(), self.ledger.in_hand());
+        self.ledger = replayed;
     }
 
     fn check(&self) {
-        let here = self.here();
-        let first = here.first_not_done();
+        let queue = self.queue();
+        let first = queue.first_unacked();
         assert_eq!(self.consumer_offset, first);
         let out: Vec<i64> = self
             .model
@@ -175,15 +175,15 @@ impl World {
             .filter(|(_, state)| **state != Message::Done)
             .map(|(&message, _)| message)
             .collect();
-        assert_eq!(here.all_out(usize::MAX), out);
-        assert_eq!(first, out.first().copied().unwrap_or(here.next()));
+        assert_eq!(queue.in_flight_offsets(usize::MAX), out);
+        assert_eq!(first, out.first().copied().unwrap_or(queue.next()));
         assert_eq!(self.ledger.in_hand(), out.len());
     }
 }
 
 proptest! {
     #[test]
-    fn nothing_is_lost_and_nothing_done_is_given_again(steps in proptest::collection::vec(step(), 1..80)) {
+    fn no_message_is_lost_or_redelivered_after_its_acknowledgement(steps in proptest::collection::vec(step(), 1..80)) {
         let mut world = World::default();
         for step in steps {
             let receipt = |which: prop::sample::Index, world: &World| {
@@ -202,79 +202,95 @@ proptest! {
                     }
                 }
                 Step::Wait(time_ms) => world.now_ms += time_ms,
-                Step::Move(queue_offset) => world.sent_to(queue_offset),
+                Step::Move(queue_offset) => world.set_offset(queue_offset),
                 Step::Restart(from_snapshot) => world.restart(from_snapshot),
             }
             world.check();
         }
-        // All that is not done comes again when its time is over.
+        // Every unacknowledged message is redelivered after its invisible time.
         world.now_ms += 10_000;
-        let here = world.here();
-        prop_assert_eq!(here.due(world.now_ms, usize::MAX), here.all_out(usize::MAX));
+        let queue = world.queue();
+        prop_assert_eq!(queue.due(world.now_ms, usize::MAX), queue.in_flight_offsets(usize::MAX));
     }
 }
 
 #[test]
-fn an_acknowledgement_counts_though_a_crash_has_made_forget_the_pop() {
+fn an_acknowledgement_is_accepted_after_a_crash_lost_the_pop() {
     let mut world = World::default();
-    world.ledger.know_since(100);
-    let here = world.here();
-    assert_eq!(here.claim(3, 50, 100), Claim::Forgotten);
-    assert_eq!(here.claim(3, 100, 100), Claim::Unknown, "it would be known");
+    world.ledger.set_known_since(100);
+    let queue = world.queue();
+    assert_eq!(queue.claim(3, 50, 100), Claim::PossiblyLost);
     assert_eq!(
-        here.claim(1_000_000, 50, 100),
+        queue.claim(3, 100, 100),
         Claim::Unknown,
-        "so much is not forgotten"
+        "this delivery would be on record"
     );
-    world.happens(here.remember(3));
-    world.happens(PopEvent::Done { queue_offsets: vec![3] });
-    let here = world.here();
-    assert_eq!((here.first_not_done(), here.next()), (0, 4));
-    assert_eq!(here.due(101, 9), [0, 1, 2], "they come at once");
-    assert_eq!(here.claim(1, 50, 100), Claim::InHand, "their receipts are good too");
+    assert_eq!(
+        queue.claim(1_000_000, 50, 100),
+        Claim::Unknown,
+        "a crash cannot lose this many deliveries"
+    );
+    world.log_and_apply(queue.restore(3));
+    world.log_and_apply(PopEvent::Done { queue_offsets: vec![3] });
+    let queue = world.queue();
+    assert_eq!((queue.first_unacked(), queue.next()), (0, 4));
+    assert_eq!(queue.due(101, 9), [0, 1, 2], "they are redelivered immediately");
+    assert_eq!(
+        queue.claim(1, 50, 100),
+        Claim::InFlight,
+        "their receipts are also valid"
+    );
 }
 
 #[test]
-fn a_receipt_from_before_a_reset_counts_no_more() {
+fn a_receipt_from_before_a_reset_is_ignored() {
     let mut world = World::default();
-    world.happens(PopEvent::Begin {
+    world.log_and_apply(PopEvent::Begin {
         queue_offset: 2,
         since_ms: 100,
     });
-    assert_eq!(world.here().claim(5, 99, 1000), Claim::BeforeReset);
-    let event = world.here().hand_out(&[2, 3], 4, (100, 10), "");
-    world.happens(event);
-    assert_eq!(world.here().claim(3, 99, 1000), Claim::BeforeReset);
-    assert_eq!(world.here().claim(3, 100, 1000), Claim::InHand);
+    assert_eq!(world.queue().claim(5, 99, 1000), Claim::BeforeReset);
+    let event = world.queue().deliver(&[2, 3], 4, (100, 10), "");
+    world.log_and_apply(event);
+    assert_eq!(world.queue().claim(3, 99, 1000), Claim::BeforeReset);
+    assert_eq!(world.queue().claim(3, 100, 1000), Claim::InFlight);
 }
 
 #[test]
-fn a_queue_in_order_gives_nothing_while_something_is_out_but_the_same_again_to_the_same_request() {
+fn an_orderly_queue_blocks_all_but_retried_requests_while_messages_are_in_flight() {
     let mut world = World::default();
-    let event = world.here().hand_out(&[0, 1], 2, (10, 100), "a");
-    world.happens(event);
-    let here = world.here();
-    assert_eq!(here.blocked_until_ms("b", 50), Some(110));
-    assert_eq!(here.blocked_until_ms("", 50), Some(110));
-    assert_eq!(here.blocked_until_ms("a", 50), None);
-    let again = here.hand_out(&here.all_out(9), 2, (20, 100), "a");
-    world.happens(again);
-    assert_eq!(world.here().times(0), 1, "a request that is repeated is no new try");
-    assert_eq!(world.here().blocked_until_ms("b", 121), None, "the time is over");
-    let event = world.here().hand_out(&[0, 1], 2, (130, 100), "b");
-    world.happens(event);
-    assert_eq!(world.here().times(0), 2);
+    let event = world.queue().deliver(&[0, 1], 2, (10, 100), "a");
+    world.log_and_apply(event);
+    let queue = world.queue();
+    assert_eq!(queue.blocked_until_ms("b", 50), Some(110));
+    assert_eq!(queue.blocked_until_ms("", 50), Some(110));
+    assert_eq!(queue.blocked_until_ms("a", 50), None);
+    let redelivered = queue.deliver(&queue.in_flight_offsets(9), 2, (20, 100), "a");
+    world.log_and_apply(redelivered);
+    assert_eq!(
+        world.queue().delivery_count(0),
+        1,
+        "a retried request is not a new delivery"
+    );
+    assert_eq!(
+        world.queue().blocked_until_ms("b", 121),
+        None,
+        "the invisible time has expired"
+    );
+    let event = world.queue().deliver(&[0, 1], 2, (130, 100), "b");
+    world.log_and_apply(event);
+    assert_eq!(world.queue().delivery_count(0), 2);
 }
 
 #[test]
-fn what_belongs_to_a_topic_or_group_that_is_gone_is_forgotten() {
+fn entries_of_a_deleted_topic_or_group_are_removed() {
     let mut ledger = PopLedger::default();
     for (topic, consumer_group) in [("T", "g"), ("T", "h"), ("U", "g")] {
         ledger.apply(&PopChange {
             topic: topic.to_owned(),
             consumer_group: consumer_group.to_owned(),
             queue_id: QUEUE,
-            events: vec![QueueLedger::at(5).hand_out(&[5, 6], 7, (1, 1), "")],
+            events: vec![QueueLedger::at(5).deliver(&[5, 6], 7, (1, 1), "")],
         });
     }
     assert_eq!(ledger.in_hand(), 6);

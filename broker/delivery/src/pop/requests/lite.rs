@@ -1,14 +1,15 @@
-//! Lite topics: clients subscribe to them one by one, and pop from all that they have at once, each in order.
+//! Lite topic requests: a client subscribes to individual lite topics and pops from all of them at once, each in order.
 //!
-//! Subscriptions and pops of a parent run on the home core of its first queue ([`crate::pop::lite_topics`]); the messages lie in light queues,
-//! each at home where its name says. A message that comes there rings for those who have looked into the queue before, as for any pop.
+//! The subscriptions and pops of a parent topic run on the home core of its first queue ([`crate::pop::lite_topics`]).
+//! The messages are in LMQs, each in the home shard of its name. As for any pop, a new message wakes the subscribers
+//! that have polled its queue before.
 
 use crate::pop::Pops;
-use crate::pop::held_pops::Wanted;
+use crate::pop::held_pops::PopKey;
 use crate::pop::lite_topics::ClientKey;
-use crate::pop::popping::{Found, Look};
+use crate::pop::popping::{PollRequest, PollResult};
 use crate::pop::requests::{
-    MESSAGES_MAX, Pop, begin, held_for, instant_of, invisible_ms, look_at, look_for, readable, says_nothing,
+    MESSAGES_MAX, Pop, base_header, begin, default_poll, instant_of, invisible_ms, new_pop, poll_core, readable,
 };
 use auth::{Need, Principal};
 use bytes::{Bytes, BytesMut};
@@ -28,21 +29,21 @@ use protocol::request_code::RequestCode;
 use protocol::response_code::ResponseCode;
 use runtime::Instant;
 use shard::admission;
-use shard::answer::{Answer, Outcome};
 use shard::context::PerCore;
 use shard::requests::{Call, Json, Origin, Request};
+use shard::response::{Answer, Outcome};
 use std::fmt::Write as _;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How often clients are looked for that say nothing any more.
-const SILENCE_CHECK: Duration = Duration::from_secs(30);
-/// Where a group begins: the values of an [`OffsetKind::Policy`].
+/// How often inactive clients are removed.
+const INACTIVITY_CHECK_INTERVAL: Duration = Duration::from_secs(30);
+/// The values of an [`OffsetKind::Policy`].
 const OLDEST: i64 = 1;
 const END: i64 = 2;
 
-/// POP_LITE_MESSAGE: messages of the lite topics that a client has.
+/// POP_LITE_MESSAGE: delivers messages from a client's lite topics.
 pub fn pop(pops: &Rc<Pops>, request: Request) {
     begin(pops, request, accept);
 }
@@ -63,40 +64,40 @@ fn accept(pops: &Rc<Pops>, request: Request) -> Result<Pop, Error> {
     let invisible_ms = invisible_ms(header.invisible_time)?;
     let parent = readable(pops, &header.topic, &header.consumer_group, -1)?;
     let group = lite_group(pops, &header.consumer_group, &header.topic)?;
-    let look = Look {
+    let poll = PollRequest {
         messages_max: usize::try_from(header.max_msg_num).unwrap_or(1),
         invisible_ms: Some(invisible_ms),
         attempt: Some(attempt.as_str().into()),
         from_newest: true,
-        ..look_for(pops, permit, &header.consumer_group)
+        ..default_poll(pops, permit, &header.consumer_group)
     };
     let client_id: Arc<str> = header.client_id.into();
     let key = (Arc::clone(&parent.name), Arc::clone(&client_id));
     check_owner(pops, &key, &request.principal)?;
-    let mut pop = held_for(request, parent, look, (-1, header.poll_time), false);
-    pop.wanted = taker(&key, &header.consumer_group, &group);
+    let mut pop = new_pop(request, parent, poll, (-1, header.poll_time), false);
+    pop.key = subscriber(&key, &header.consumer_group, &group);
     pop.client_id = Some(client_id);
     pops.lite_topics
         .borrow_mut()
-        .asks(&key, &attempt, runtime::wall_clock_ms());
+        .on_request(&key, &attempt, runtime::wall_clock_ms());
     Ok(pop)
 }
 
-/// Who looks for messages for a client.
-fn taker((parent, client_id): &ClientKey, consumer_group: &str, group: &LiteGroup) -> Wanted {
-    Wanted {
+/// The subscriber on whose behalf a client pops.
+fn subscriber((parent, client_id): &ClientKey, consumer_group: &str, group: &LiteGroup) -> PopKey {
+    PopKey {
         topic: Arc::clone(parent),
         consumer_group: consumer_group.into(),
         queue_id: -1,
-        asks_only: false,
+        is_notification: false,
         lite_client: Some(if group.all { "".into() } else { Arc::clone(client_id) }),
     }
 }
 
-/// Clients are known by their ids, which another group's consumer could claim.
+/// Clients are identified by their ID, which a consumer of another group could claim.
 fn check_owner(pops: &Pops, key: &ClientKey, principal: &Principal) -> Result<(), Error> {
     let lite_topics = pops.lite_topics.borrow();
-    let group = lite_topics.client(key).map(|client| &client.taker.consumer_group);
+    let group = lite_topics.client(key).map(|client| &client.subscriber.consumer_group);
     if group.is_none_or(|group| admission::allows(pops, principal, Need::Group(Action::Sub, group))) {
         return Ok(());
     }
@@ -106,7 +107,7 @@ fn check_owner(pops: &Pops, key: &ClientKey, principal: &Principal) -> Result<()
     )))
 }
 
-/// How a group consumes the lite topics of a parent.
+/// The settings with which a group consumes the lite topics of a parent.
 fn lite_group(pops: &Rc<Pops>, consumer_group: &str, parent: &str) -> Result<Arc<LiteGroup>, Error> {
     let topic = pops.tables.borrow().topic(parent);
     let topic = topic.ok_or_else(|| Error::TopicNotExist(parent.to_owned()))?;
@@ -130,70 +131,69 @@ fn lite_group(pops: &Rc<Pops>, consumer_group: &str, parent: &str) -> Result<Arc
     })
 }
 
-/// Looks into the light queues where messages may wait for a client, until there are enough.
-pub(super) async fn look(pops: &Rc<Pops>, pop: &Pop) -> Result<Found, Error> {
-    let mut found = Found::default();
+/// Polls a client's ready LMQs until the response is full.
+pub(super) async fn poll_ready(pops: &Rc<Pops>, pop: &Pop) -> Result<PollResult, Error> {
+    let mut found = PollResult::default();
     let client = (Arc::clone(&pop.topic.name), pop.client_id.clone().unwrap_or_default());
-    let (taker, now_ms) = (&pop.wanted, pop.look.now_ms);
-    while found.count < pop.look.messages_max && found.size < pop.look.bytes_max {
-        let next = pops.lite_topics.borrow_mut().next(taker, Instant::now());
-        let Some(light_queue) = next else { break };
-        let permit = pop.look.topic.with_name(Arc::clone(&light_queue));
-        let look = Look {
-            topic: permit.ok_or_else(|| Error::System(format!("{light_queue} is not a lite topic of this topic")))?,
+    let (subscriber, now_ms) = (&pop.key, pop.poll.now_ms);
+    while found.count < pop.poll.messages_max && found.size < pop.poll.bytes_max {
+        let next = pops.lite_topics.borrow_mut().next(subscriber, Instant::now());
+        let Some(lmq) = next else { break };
+        let permit = pop.poll.topic.with_name(Arc::clone(&lmq));
+        let poll = PollRequest {
+            topic: permit.ok_or_else(|| Error::System(format!("{lmq} is not a lite topic of this topic")))?,
             queues: vec![(PopTopic::Normal, QueueId::ZERO)],
-            messages_max: pop.look.messages_max - found.count,
-            bytes_max: pop.look.bytes_max - found.size,
-            waits: Some((pops.index, interest_in(&light_queue, &pop.look.consumer_group))),
-            ..pop.look.clone()
+            messages_max: pop.poll.messages_max - found.count,
+            bytes_max: pop.poll.bytes_max - found.size,
+            waits: Some((pops.index, interest_in(&lmq, &pop.poll.consumer_group))),
+            ..pop.poll.clone()
         };
-        let one = match look_at(pops, home_of(pops, &light_queue), look).await {
+        let one = match poll_core(pops, home_of(pops, &lmq), poll).await {
             Ok(one) => one,
             Err(error) => {
-                pops.lite_topics.borrow_mut().offer(taker, &light_queue);
+                pops.lite_topics.borrow_mut().watch(subscriber, &lmq);
                 if found.count == 0 {
                     return Err(error);
                 }
-                // What was taken must be given.
-                tracing::warn!(%light_queue, %error, "messages of a lite topic come later");
+                // Messages from earlier LMQs are in flight already and must reach the consumer.
+                tracing::warn!(light_queue = %lmq, %error, "failed to pop from a lite topic; a later pop will retry");
                 break;
             }
         };
         let mut lite_topics = pops.lite_topics.borrow_mut();
-        if let Some(end_ms) = one.first_end_ms {
-            lite_topics.look_later(taker, Arc::clone(&light_queue), instant_of(end_ms));
+        if let Some(end_ms) = one.first_deadline_ms {
+            lite_topics.defer(subscriber, Arc::clone(&lmq), instant_of(end_ms));
         }
         if one.count > 0 {
-            lite_topics.gives(&client, &light_queue, now_ms);
+            lite_topics.on_delivery(&client, &lmq, now_ms);
         }
         drop(lite_topics);
-        found.join(as_stored_by_rocketmq(one, &pop.topic.name, &light_queue)?);
+        found.join(as_stored_by_rocketmq(one, &pop.topic.name, &lmq)?);
     }
     let lite_topics = pops.lite_topics.borrow();
-    found.rest = i64::from(lite_topics.has_next(taker));
-    found.first_end_ms = lite_topics.first_end(taker).map(|end| {
+    found.rest = i64::from(lite_topics.has_next(subscriber));
+    found.first_deadline_ms = lite_topics.first_deadline(subscriber).map(|end| {
         let wait_ms = (end - Instant::now()).as_nanos().div_ceil(1_000_000);
         runtime::wall_clock_ms().saturating_add(i64::try_from(wait_ms).unwrap_or(i64::MAX))
     });
     Ok(found)
 }
 
-/// Whom a core with a light queue is to tell of messages.
-fn interest_in(light_queue: &Arc<str>, consumer_group: &Arc<str>) -> Wanted {
-    Wanted {
-        topic: Arc::clone(light_queue),
+/// The key under which the home core of an LMQ reports new messages.
+fn interest_in(lmq: &Arc<str>, consumer_group: &Arc<str>) -> PopKey {
+    PopKey {
+        topic: Arc::clone(lmq),
         consumer_group: Arc::clone(consumer_group),
         queue_id: 0,
-        asks_only: false,
+        is_notification: false,
         lite_client: Some("".into()),
     }
 }
 
-/// Records of a light queue as clients know them: RocketMQ has one record for the parent's queue and the light one, whose properties say where it lies in
-/// the latter.
-fn as_stored_by_rocketmq(found: Found, parent: &str, light_queue: &str) -> Result<Found, Error> {
-    let broken =
-        |error: &dyn std::fmt::Display| Error::System(format!("a message of {light_queue} cannot be read: {error}"));
+/// Rewrites LMQ records to the form that clients expect. RocketMQ shares one record between the parent's queue and the
+/// LMQ, and stores the LMQ offset in its properties.
+fn as_stored_by_rocketmq(found: PollResult, parent: &str, lmq: &str) -> Result<PollResult, Error> {
+    let broken = |error: &dyn std::fmt::Display| Error::System(format!("failed to read a message of {lmq}: {error}"));
     let mut out = BytesMut::with_capacity(found.size + 128 * found.count);
     for part in &found.records {
         for record in Records::new(part) {
@@ -201,7 +201,7 @@ fn as_stored_by_rocketmq(found: Found, parent: &str, light_queue: &str) -> Resul
             let text = record.properties_text();
             let queue_id = record.property(names::REAL_QID).and_then(|id| id.parse().ok());
             let mut text = properties::without(&text, &[names::REAL_TOPIC, names::REAL_QID]);
-            properties::push(&mut text, names::INNER_MULTI_DISPATCH, light_queue);
+            properties::push(&mut text, names::INNER_MULTI_DISPATCH, lmq);
             properties::push(
                 &mut text,
                 names::INNER_MULTI_QUEUE_OFFSET,
@@ -213,19 +213,19 @@ fn as_stored_by_rocketmq(found: Found, parent: &str, light_queue: &str) -> Resul
             fields.encode(&mut out).map_err(|error| broken(&error))?;
         }
     }
-    Ok(Found {
+    Ok(PollResult {
         size: out.len(),
         records: if out.is_empty() { Vec::new() } else { vec![out.freeze()] },
         ..found
     })
 }
 
-pub(super) fn answer(pops: &Pops, pop: &Pop, found: Found) {
+pub(super) fn respond(pops: &Pops, pop: &Pop, found: PollResult) {
     pops.stats
-        .got(&pop.look.topic, &pop.look.consumer_group, found.count, found.size);
+        .got(&pop.poll.topic, &pop.poll.consumer_group, found.count, found.size);
     let header = PopMessageResponse {
         order_count_info: Some(counts_of(&found.queues)),
-        ..says_nothing(&pop.look, found.rest)
+        ..base_header(&pop.poll, found.rest)
     };
     Answer::header(header)
         .with_parts(found.records)
@@ -233,7 +233,7 @@ pub(super) fn answer(pops: &Pops, pop: &Pop, found: Found) {
         .send(pops, &pop.request.reply_to());
 }
 
-/// How often each message was delivered before.
+/// The number of earlier deliveries of each message.
 fn counts_of(queues: &[PoppedQueue]) -> String {
     let mut text = String::new();
     for (_queue_offset, count) in queues.iter().flat_map(|queue| &queue.messages) {
@@ -244,18 +244,18 @@ fn counts_of(queues: &[PoppedQueue]) -> String {
     text
 }
 
-/// There may be something in a light queue for a group. False if nobody of it has the lite topic any more.
-pub(super) fn ring(pops: &Rc<Pops>, interest: &Wanted) -> bool {
+/// Marks an LMQ as ready for a group and wakes its held pops. Returns false if the group no longer subscribes to it.
+pub(super) fn wake_subscribers(pops: &Rc<Pops>, interest: &PopKey) -> bool {
     let mut lite_topics = pops.lite_topics.borrow_mut();
-    let takers = lite_topics.arrived(&interest.topic, &interest.consumer_group);
+    let subscribers = lite_topics.mark_ready(&interest.topic, &interest.consumer_group);
     drop(lite_topics);
-    for taker in &takers {
-        super::ring_here(pops, taker);
+    for subscriber in &subscribers {
+        super::wake_one(pops, subscriber);
     }
-    !takers.is_empty()
+    !subscribers.is_empty()
 }
 
-/// LITE_SUBSCRIPTION_CTL: clients say which lite topics they have.
+/// LITE_SUBSCRIPTION_CTL: updates the lite topic subscriptions of clients.
 pub async fn subscribe(pops: Rc<Pops>, call: Call<Json<LiteSubscriptionCtlRequestBody>>) -> Outcome {
     let Json(body) = call.parameters;
     if body.subscription_set.is_empty() {
@@ -264,15 +264,16 @@ pub async fn subscribe(pops: Rc<Pops>, call: Call<Json<LiteSubscriptionCtlReques
     let origin = call.request.origin;
     for change in body.subscription_set {
         let (home, principal) = (home_of(&pops, &change.topic), call.request.principal.clone());
-        let asked = pops.call(home, move |pops| async move {
+        let result = pops.call(home, move |pops| async move {
             change_here(&pops, change, origin, &principal).await
         });
-        asked.await.unwrap_or_else(|| Err(Error::stopping()))?;
+        result.await.unwrap_or_else(|| Err(Error::stopping()))?;
     }
     Ok(Answer::done())
 }
 
-/// The home core of a topic's first queue: it has the messages of a lite topic, and knows the clients of a parent.
+/// The home core of a topic's first queue. It stores the messages of a lite topic, or tracks the clients of a parent
+/// topic.
 pub fn home_of(pops: &Pops, topic: &str) -> usize {
     pops.map.core_of(pops.map.home(topic, QueueId::ZERO))
 }
@@ -291,9 +292,9 @@ async fn change_here(
     if change.action == LiteAction::CompleteRemove {
         let gone = pops.lite_topics.borrow_mut().remove_client(&key);
         if let Some(client) = gone {
-            // Others of the group may have the same lite topics.
-            for light_queue in client.light_queues {
-                ring(pops, &interest_in(&light_queue, &client.taker.consumer_group));
+            // Other clients of the group may subscribe to the same lite topics.
+            for lmq in client.light_queues {
+                wake_subscribers(pops, &interest_in(&lmq, &client.subscriber.consumer_group));
             }
         }
         return Ok(());
@@ -304,23 +305,23 @@ async fn change_here(
         lite_topic::check(name).map_err(|error| Error::InvalidParameter(error.to_string()))?;
         wanted.push(Arc::<str>::from(lite_topic::light_queue(&change.topic, name)));
     }
-    let taker = taker(&key, &change.group, &group);
+    let subscriber = subscriber(&key, &change.group, &group);
     let is_new = pops
         .lite_topics
         .borrow_mut()
-        .greet(&key, &taker, origin, Instant::now());
+        .register_client(&key, &subscriber, origin, Instant::now());
     if group.all {
         if change.action == LiteAction::PartialAdd {
             return Err(Error::InvalidParameter(format!(
-                "group {} gets all lite topics of {} (lite.sub.wildcard): its clients cannot subscribe to some",
+                "group {} receives all lite topics of {} (lite.sub.wildcard), so its clients cannot subscribe to individual ones",
                 change.group, change.topic
             )));
         }
         if is_new {
-            for light_queue in light_queues_of(pops, &change.topic).await {
-                pops.lite_topics.borrow_mut().offer(&taker, &light_queue);
+            for lmq in light_queues_of(pops, &change.topic).await {
+                pops.lite_topics.borrow_mut().watch(&subscriber, &lmq);
             }
-            super::ring_here(pops, &taker);
+            super::wake_one(pops, &subscriber);
         }
         return Ok(());
     }
@@ -331,10 +332,10 @@ async fn change_here(
             .client(&key)
             .map(|client| client.light_queues.clone());
         let removes = |one: &Arc<str>| (change.action == LiteAction::PartialRemove) == wanted.contains(one);
-        for light_queue in before.unwrap_or_default().into_iter().filter(removes) {
-            pops.lite_topics.borrow_mut().remove(&key, &light_queue);
+        for lmq in before.unwrap_or_default().into_iter().filter(removes) {
+            pops.lite_topics.borrow_mut().remove(&key, &lmq);
             if change.action == LiteAction::PartialRemove && group.from_first_when_left {
-                go_to(pops, &light_queue, &change.group, OLDEST_MESSAGE).await?;
+                reset_offset(pops, &lmq, &change.group, OLDEST_MESSAGE).await?;
             }
         }
         if change.action == LiteAction::PartialRemove {
@@ -342,10 +343,10 @@ async fn change_here(
         }
     }
     check_quota(pops, &key, &wanted)?;
-    for light_queue in &wanted {
-        add(pops, &key, light_queue, (&change, &group)).await?;
+    for lmq in &wanted {
+        add(pops, &key, lmq, (&change, &group)).await?;
     }
-    super::ring_here(pops, &taker);
+    super::wake_one(pops, &subscriber);
     Ok(())
 }
 
@@ -357,20 +358,20 @@ const OLDEST_MESSAGE: OffsetOption = OffsetOption {
 async fn add(
     pops: &Rc<Pops>,
     key: &ClientKey,
-    light_queue: &Arc<str>,
+    lmq: &Arc<str>,
     (change, group): (&LiteSubscription, &LiteGroup),
 ) -> Result<(), Error> {
-    let has_it = |client: &crate::pop::lite_topics::Client| client.light_queues.contains(light_queue);
-    if pops.lite_topics.borrow().client(key).is_some_and(has_it) {
+    let is_subscribed = |client: &crate::pop::lite_topics::Client| client.light_queues.contains(lmq);
+    if pops.lite_topics.borrow().client(key).is_some_and(is_subscribed) {
         return Ok(());
     }
-    // A client that says all it has does not take anything over: it may be the one that has lost it.
+    // A full subscription sync never takes over a lite topic, because it may come from the client that lost it.
     if group.exclusive && change.action == LiteAction::PartialAdd {
-        let rival = pops.lite_topics.borrow().rival(key, &change.group, light_queue);
-        if let Some(rival) = rival {
-            take_over(pops, &rival, light_queue);
+        let other_owner = pops.lite_topics.borrow().other_owner(key, &change.group, lmq);
+        if let Some(other_owner) = other_owner {
+            revoke(pops, &other_owner, lmq);
             if group.from_first_when_taken_over {
-                go_to(pops, light_queue, &change.group, OLDEST_MESSAGE).await?;
+                reset_offset(pops, lmq, &change.group, OLDEST_MESSAGE).await?;
             }
         }
     }
@@ -378,23 +379,23 @@ async fn add(
         .offset_option
         .filter(|_option| change.action == LiteAction::PartialAdd)
     {
-        go_to(pops, light_queue, &change.group, option).await?;
+        reset_offset(pops, lmq, &change.group, option).await?;
     }
-    pops.lite_topics.borrow_mut().add(key, light_queue);
+    pops.lite_topics.borrow_mut().add(key, lmq);
     Ok(())
 }
 
-/// A client loses a lite topic to another one of its group, and is told.
-fn take_over(pops: &Rc<Pops>, loser: &ClientKey, light_queue: &str) {
+/// Unsubscribes a client from a lite topic that another client of its group has taken over, and notifies it.
+fn revoke(pops: &Rc<Pops>, loser: &ClientKey, lmq: &str) {
     let mut lite_topics = pops.lite_topics.borrow_mut();
     let Some(client) = lite_topics.client(loser) else {
         return;
     };
-    let (origin, consumer_group) = (client.origin, client.taker.consumer_group.to_string());
-    lite_topics.remove(loser, light_queue);
+    let (origin, consumer_group) = (client.origin, client.subscriber.consumer_group.to_string());
+    lite_topics.remove(loser, lmq);
     drop(lite_topics);
     let header = NotifyUnsubscribeLiteRequest {
-        lite_topic: lite_topic::of_light_queue(light_queue).map_or_else(String::new, |(_, name)| name.to_owned()),
+        lite_topic: lite_topic::of_light_queue(lmq).map_or_else(String::new, |(_, name)| name.to_owned()),
         consumer_group,
         client_id: loser.1.to_string(),
     };
@@ -404,7 +405,7 @@ fn take_over(pops: &Rc<Pops>, loser: &ClientKey, light_queue: &str) {
         };
         let fill = |out: &mut protocol::header_writer::HeaderWriter<'_>| header.encode(out);
         if let Err(error) = connection.notify(RequestCode::NOTIFY_UNSUBSCRIBE_LITE, fill, Bytes::new()) {
-            tracing::debug!(%error, client = header.client_id, "a consumer was not told that it has lost a lite topic");
+            tracing::debug!(%error, client = header.client_id, "failed to notify a consumer that it lost a lite topic");
         }
     });
 }
@@ -423,15 +424,15 @@ fn check_quota(pops: &Pops, key: &ClientKey, wanted: &[Arc<str>]) -> Result<(), 
         return Ok(());
     }
     Err(Error::LiteSubscriptionQuota(format!(
-        "clients have subscribed to {} lite topics of {parent}, and {new} more would be over maxLiteSubscriptionCount={max}",
+        "clients have subscribed to {} lite topics of {parent}, and {new} more would exceed maxLiteSubscriptionCount={max}",
         lite_topics.count_of(parent)
     )))
 }
 
-/// Sends a group to another place of a light queue.
-async fn go_to(pops: &Rc<Pops>, light_queue: &Arc<str>, group: &str, option: OffsetOption) -> Result<(), Error> {
-    let home = pops.map.home(light_queue, QueueId::ZERO);
-    let (topic, group) = (Arc::clone(light_queue), group.to_owned());
+/// Resets a group's offset in an LMQ.
+async fn reset_offset(pops: &Rc<Pops>, lmq: &Arc<str>, group: &str, option: OffsetOption) -> Result<(), Error> {
+    let home = pops.map.home(lmq, QueueId::ZERO);
+    let (topic, group) = (Arc::clone(lmq), group.to_owned());
     let done = pops.call(pops.map.core_of(home), move |pops| async move {
         let shard = pops.pop_shard(home).cloned().ok_or_else(Error::stopping)?;
         let known = shard.consumer_offsets.borrow().offset(&topic, &group, QueueId::ZERO);
@@ -462,7 +463,8 @@ async fn go_to(pops: &Rc<Pops>, light_queue: &Arc<str>, group: &str, option: Off
     done.await.unwrap_or_else(|| Err(Error::stopping()))
 }
 
-/// The light queues of a parent's lite topics that have messages, on all cores.
+/// The LMQs of a parent's lite topics that have messages, on all cores.
+#[deprecated = "RENAME lmqs_of"]
 pub async fn light_queues_of(pops: &Rc<Pops>, parent: &str) -> Vec<Arc<str>> {
     let parent: Arc<str> = parent.into();
     let all = pops.call_all(move |pops| {
@@ -483,38 +485,39 @@ pub async fn light_queues_of(pops: &Rc<Pops>, parent: &str) -> Vec<Arc<str>> {
     all.await.into_iter().flatten().collect()
 }
 
-/// A light queue has got its first message.
-pub fn born(pops: &Pops, light_queue: &str) {
-    let Some((parent, _lite_topic)) = lite_topic::of_light_queue(light_queue) else {
+/// Handles the first message of an LMQ.
+pub(crate) fn on_first_message(pops: &Pops, lmq: &str) {
+    let Some((parent, _lite_topic)) = lite_topic::of_light_queue(lmq) else {
         return;
     };
-    let (parent, light_queue) = (parent.to_owned(), Arc::<str>::from(light_queue));
+    let (parent, lmq) = (parent.to_owned(), Arc::<str>::from(lmq));
     pops.run_on(home_of(pops, &parent), move |pops| {
-        let takers = pops.lite_topics.borrow_mut().born(&parent, &light_queue);
-        for taker in &takers {
-            super::ring_here(pops, taker);
+        let subscribers = pops.lite_topics.borrow_mut().on_first_message(&parent, &lmq);
+        for subscriber in &subscribers {
+            super::wake_one(pops, subscriber);
         }
     });
 }
 
-/// Clients of a parent that is at home here look into all of their lite topics.
+/// Makes a group's clients, or one client, poll all their lite topics again. Runs on the parent's home core.
+#[deprecated = "RENAME poll_all_again"]
 pub fn look_everywhere_again(pops: &Rc<Pops>, parent: &str, consumer_group: &str, client_id: Option<&str>) {
-    let takers = pops
+    let subscribers = pops
         .lite_topics
         .borrow_mut()
-        .look_again(parent, consumer_group, client_id);
-    for taker in &takers {
-        super::ring_here(pops, taker);
+        .mark_all_ready(parent, consumer_group, client_id);
+    for subscriber in &subscribers {
+        super::wake_one(pops, subscriber);
     }
 }
 
-/// Forgets clients that have said nothing for `liteSubscriptionCheckTimeoutMills`, for ever. One task a core.
-pub async fn forget_silent_clients(pops: Rc<Pops>) {
+/// Removes clients that have been inactive for `liteSubscriptionCheckTimeoutMills`. One task per core; never returns.
+pub(crate) async fn remove_inactive_clients(pops: Rc<Pops>) {
     loop {
-        runtime::sleep(SILENCE_CHECK).await;
+        runtime::sleep(INACTIVITY_CHECK_INTERVAL).await;
         let limit = Duration::from_millis(pops.settings().config.lite_subscription_check_timeout_ms);
-        let silent = pops.lite_topics.borrow().silent(limit);
-        for key in silent {
+        let inactive = pops.lite_topics.borrow().inactive(limit);
+        for key in inactive {
             pops.lite_topics.borrow_mut().remove_client(&key);
         }
     }

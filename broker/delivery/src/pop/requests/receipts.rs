@@ -1,10 +1,10 @@
-//! What consumers do with receipts of popped messages: acknowledge them, one by one or many at once, and ask for more time.
+//! Requests with receipt handles: single and batch acknowledgements, and changes of the invisible time.
 //!
-//! An acknowledgement is taken whenever its message was handed out, late ones too: whoever has consumed it has. It is answered when it
-//! lasts, and after that the message is not given again.
+//! An acknowledgement is accepted for any delivery of the message, even after the invisible time, because the message
+//! has been consumed. The response is sent once it is durable, and the message is never delivered again after that.
 
 use crate::pop::pop_ledger::{Claim, QueueLedger};
-use crate::pop::popping::happen;
+use crate::pop::popping::log_and_apply;
 use crate::pop::requests::invisible_ms;
 use crate::pop::requests::lite::home_of;
 use crate::pop::{PopShard, Pops};
@@ -17,15 +17,15 @@ use protocol::lite_topic;
 use protocol::message::receipt::{ORDER_REVIVE_QUEUE, PopTopic, ReceiptHandle};
 use protocol::model::{QueueId, QueueOffset};
 use runtime::planted::{self, Bug};
-use shard::answer::{Answer, Outcome};
 use shard::context::PerCore;
 use shard::core_shard::not_appended;
 use shard::map::QueueKey;
 use shard::requests::{Call, Json};
+use shard::response::{Answer, Outcome};
 use std::rc::Rc;
 
-/// A queue of this core, as one group has it.
-struct Place<'a> {
+/// One consumer group in one queue of this core.
+struct ReceiptQueue<'a> {
     pops: &'a Rc<Pops>,
     shard: Rc<PopShard>,
     key: QueueKey,
@@ -33,35 +33,35 @@ struct Place<'a> {
     consumer_group: &'a str,
     queue_id: QueueId,
     slot: QueueSlot,
-    /// Oldest message and next one.
+    /// The min and max offsets.
     bounds: (i64, i64),
 }
 
-/// What all receipts of one pop have in common.
+/// The fields that all receipts of one pop share.
 #[derive(Clone, Copy)]
 struct Popped {
     at_ms: i64,
     ordered: bool,
 }
 
-/// ACK_MESSAGE: a message is done.
+/// ACK_MESSAGE: acknowledges one message.
 pub async fn acknowledge(pops: Rc<Pops>, call: Call<AckMessageRequest>) -> Outcome {
     let mut header = call.parameters;
-    match take_light_queue(&mut header.lite_topic, &header.topic)? {
+    match take_lmq(&mut header.lite_topic, &header.topic)? {
         None => acknowledge_here(&pops, &header).await?,
-        Some(light_queue) => {
-            header.topic = light_queue;
-            let asked = pops.call(home_of(&pops, &header.topic), move |pops| async move {
+        Some(lmq) => {
+            header.topic = lmq;
+            let result = pops.call(home_of(&pops, &header.topic), move |pops| async move {
                 acknowledge_here(&pops, &header).await
             });
-            asked.await.unwrap_or_else(|| Err(Error::stopping()))?;
+            result.await.unwrap_or_else(|| Err(Error::stopping()))?;
         }
     }
     Ok(Answer::done())
 }
 
-/// The light queue that a receipt is for, if it is one of a lite topic.
-fn take_light_queue(lite_topic: &mut Option<String>, parent: &str) -> Result<Option<String>, Error> {
+/// The LMQ that a receipt refers to, if the request names a lite topic.
+fn take_lmq(lite_topic: &mut Option<String>, parent: &str) -> Result<Option<String>, Error> {
     let Some(name) = lite_topic.take().filter(|name| !name.is_empty()) else {
         return Ok(None);
     };
@@ -70,28 +70,29 @@ fn take_light_queue(lite_topic: &mut Option<String>, parent: &str) -> Result<Opt
 }
 
 async fn acknowledge_here(pops: &Rc<Pops>, header: &AckMessageRequest) -> Result<(), Error> {
-    let place = Place::find(pops, &header.topic, &header.consumer_group, header.queue_id)?;
+    let target = ReceiptQueue::find(pops, &header.topic, &header.consumer_group, header.queue_id)?;
     let popped = Popped::of(&read(&header.extra_info)?);
-    if place.done(&[header.offset], popped).await? == 0 {
-        return Err(place.no_message(header.offset));
+    if target.done(&[header.offset], popped).await? == 0 {
+        return Err(target.no_message(header.offset));
     }
-    place.lasts().await
+    target.await_durable().await
 }
 
-/// BATCH_ACK_MESSAGE: many messages are done, of queues on any core.
+/// BATCH_ACK_MESSAGE: acknowledges many messages, in queues on any core.
 pub async fn acknowledge_batch(pops: Rc<Pops>, call: Call<Json<BatchAckMessageRequestBody>>) -> Outcome {
     let Json(body) = call.parameters;
     let mut done = 0;
     for ack in body.acks {
-        let kind = PopTopic::of_flag(&ack.retry)
-            .ok_or_else(|| Error::MessageIllegal(format!("retry {:?} is none of 0, 1 and 2", ack.retry)))?;
+        let kind = PopTopic::of_flag(&ack.retry).ok_or_else(|| {
+            Error::MessageIllegal(format!("invalid retry flag {:?}; it must be 0, 1 or 2", ack.retry))
+        })?;
         let topic = kind.name(&ack.topic, &ack.consumer_group);
         let Some(queue_id) = QueueId::from_wire(ack.queue_id) else {
             return Err(Error::MessageIllegal(format!("queueId[{}] is illegal", ack.queue_id)));
         };
         let home = pops.map.core_of(pops.map.home(&topic, queue_id));
-        let asked = pops.call(home, move |pops| async move { done_here(&pops, &topic, &ack).await });
-        done += asked.await.unwrap_or_else(|| Err(Error::stopping()))?;
+        let result = pops.call(home, move |pops| async move { done_here(&pops, &topic, &ack).await });
+        done += result.await.unwrap_or_else(|| Err(Error::stopping()))?;
     }
     if done == 0 {
         return Err(Error::NoMessage("none of these messages was popped".to_owned()));
@@ -100,7 +101,7 @@ pub async fn acknowledge_batch(pops: Rc<Pops>, call: Call<Json<BatchAckMessageRe
 }
 
 async fn done_here(pops: &Rc<Pops>, topic: &str, ack: &BatchAck) -> Result<usize, Error> {
-    let place = Place::find(pops, topic, &ack.consumer_group, ack.queue_id)?;
+    let target = ReceiptQueue::find(pops, topic, &ack.consumer_group, ack.queue_id)?;
     let queue_offsets = ack
         .messages
         .iter()
@@ -109,16 +110,16 @@ async fn done_here(pops: &Rc<Pops>, topic: &str, ack: &BatchAck) -> Result<usize
         at_ms: ack.pop_time,
         ordered: ack.revive_queue_id == ORDER_REVIVE_QUEUE,
     };
-    let done = place.done(&queue_offsets.collect::<Vec<_>>(), popped).await?;
+    let done = target.done(&queue_offsets.collect::<Vec<_>>(), popped).await?;
     if done > 0 {
-        place.lasts().await?;
+        target.await_durable().await?;
     }
     Ok(done)
 }
 
-/// CHANGE_MESSAGE_INVISIBLETIME: a consumer wants more time for a message, or to have it again sooner.
+/// CHANGE_MESSAGE_INVISIBLETIME: extends or shortens the invisible time of a message.
 pub async fn change_invisible_time(pops: Rc<Pops>, call: Call<ChangeInvisibleTimeRequest>) -> Outcome {
-    // Java's client reads these fields whatever the code.
+    // The Java client reads these fields regardless of the response code.
     let nothing = ChangeInvisibleTimeResponse {
         pop_time: 0,
         invisible_time: 0,
@@ -134,40 +135,40 @@ async fn change_at_home(
     pops: &Rc<Pops>,
     mut header: ChangeInvisibleTimeRequest,
 ) -> Result<ChangeInvisibleTimeResponse, Error> {
-    let Some(light_queue) = take_light_queue(&mut header.lite_topic, &header.topic)? else {
+    let Some(lmq) = take_lmq(&mut header.lite_topic, &header.topic)? else {
         return change(pops, &header).await;
     };
-    header.topic = light_queue;
-    let asked = pops.call(home_of(pops, &header.topic), move |pops| async move {
+    header.topic = lmq;
+    let result = pops.call(home_of(pops, &header.topic), move |pops| async move {
         change(&pops, &header).await
     });
-    asked.await.unwrap_or_else(|| Err(Error::stopping()))
+    result.await.unwrap_or_else(|| Err(Error::stopping()))
 }
 
 async fn change(pops: &Rc<Pops>, header: &ChangeInvisibleTimeRequest) -> Result<ChangeInvisibleTimeResponse, Error> {
-    let place = Place::find(pops, &header.topic, &header.consumer_group, header.queue_id)?;
+    let target = ReceiptQueue::find(pops, &header.topic, &header.consumer_group, header.queue_id)?;
     let receipt = read(&header.extra_info)?;
     let popped = Popped::of(&receipt);
     let wanted_ms = invisible_ms(header.invisible_time)?;
-    match place.verified_claim(header.offset, popped).await? {
-        Claim::InHand => {}
-        Claim::Forgotten => place.happen(place.queue(|queue| queue.remember(header.offset)))?,
-        _ => return Err(place.no_message(header.offset)),
+    match target.verified_claim(header.offset, popped).await? {
+        Claim::InFlight => {}
+        Claim::PossiblyLost => target.log_and_apply(target.queue(|queue| queue.restore(header.offset)))?,
+        _ => return Err(target.no_message(header.offset)),
     }
     let now_ms = runtime::wall_clock_ms();
     let time = if popped.ordered {
-        // All of an ordered pop keep the time at which they were handed out.
+        // All messages of an orderly pop keep their original pop time.
         let since_ms = now_ms.saturating_sub(popped.at_ms).saturating_add(i64::from(wanted_ms));
         (popped.at_ms, invisible_ms(since_ms.max(wanted_ms.into()))?)
     } else {
         (now_ms, wanted_ms)
     };
-    let ends_before = place.queue(QueueLedger::first_end_ms);
-    place.happen(place.queue(|queue| queue.change_time(header.offset, time, header.suspend)))?;
-    if place.queue(QueueLedger::first_end_ms) < ends_before {
-        super::ring(pops, place.key);
+    let ends_before = target.queue(QueueLedger::first_deadline_ms);
+    target.log_and_apply(target.queue(|queue| queue.change_time(header.offset, time, header.suspend)))?;
+    if target.queue(QueueLedger::first_deadline_ms) < ends_before {
+        super::wake_held_pops(pops, target.key);
     }
-    place.lasts().await?;
+    target.await_durable().await?;
     Ok(ChangeInvisibleTimeResponse {
         pop_time: time.0,
         invisible_time: time.1.into(),
@@ -190,8 +191,13 @@ impl Popped {
     }
 }
 
-impl<'a> Place<'a> {
-    fn find(pops: &'a Rc<Pops>, topic: &'a str, consumer_group: &'a str, queue_id: i32) -> Result<Place<'a>, Error> {
+impl<'a> ReceiptQueue<'a> {
+    fn find(
+        pops: &'a Rc<Pops>,
+        topic: &'a str,
+        consumer_group: &'a str,
+        queue_id: i32,
+    ) -> Result<ReceiptQueue<'a>, Error> {
         let config = pops.tables.borrow().topic(topic);
         let config = config.ok_or_else(|| Error::TopicNotExist(topic.to_owned()))?;
         // Messages of queues that the topic had before it shrank may still be in flight.
@@ -205,11 +211,11 @@ impl<'a> Place<'a> {
         })?;
         protocol::model::check_group(consumer_group)?;
         let shard = pops.pop_shard(pops.map.home(topic, queue_id)).cloned();
-        let shard = shard.ok_or_else(|| Error::System("the queue is at home on another core".to_owned()))?;
+        let shard = shard.ok_or_else(|| Error::System("the home shard of the queue is on another core".to_owned()))?;
         let slot = shard.engine.queue(topic, queue_id.get());
         let slot = slot.map_err(|error| Error::store("opening the queue", &error))?;
         let (min, max) = shard.engine.bounds(slot);
-        Ok(Place {
+        Ok(ReceiptQueue {
             pops,
             key: QueueKey {
                 shard: shard.id,
@@ -227,19 +233,19 @@ impl<'a> Place<'a> {
     fn no_message(&self, queue_offset: i64) -> Error {
         let ((min, max), topic, queue) = (self.bounds, self.topic, self.queue_id.get());
         Error::NoMessage(format!(
-            "offset is illegal, key:{topic}@{queue}, commit:{queue_offset}, store:{min}~{max}: the receipt is none of this group's, or too old"
+            "offset is illegal, key:{topic}@{queue}, commit:{queue_offset}, store:{min}~{max}: the receipt does not belong to this group, or is too old"
         ))
     }
 
-    /// What the group has in hand of the queue.
-    fn queue<T>(&self, look: impl FnOnce(&QueueLedger) -> T) -> T {
+    /// Calls `read` with the group's ledger entry, or with an empty one at its consumer offset.
+    fn queue<T>(&self, read: impl FnOnce(&QueueLedger) -> T) -> T {
         let ledger = self.shard.pop_ledger.borrow();
         if let Some(queue) = ledger.queue(self.topic, self.consumer_group, self.queue_id) {
-            return look(queue);
+            return read(queue);
         }
         let offsets = self.shard.consumer_offsets.borrow();
         let at = offsets.offset(self.topic, self.consumer_group, self.queue_id);
-        look(&QueueLedger::at(at.unwrap_or(self.bounds.0).max(0)))
+        read(&QueueLedger::at(at.unwrap_or(self.bounds.0).max(0)))
     }
 
     fn claim(&self, queue_offset: i64, popped: Popped) -> Claim {
@@ -251,17 +257,18 @@ impl<'a> Place<'a> {
         self.queue(|queue| queue.claim(queue_offset, popped.at_ms, known_since_ms))
     }
 
-    /// Messages are done; says how many were popped at all.
+    /// Acknowledges messages. Returns the number of receipts that were recognized.
     async fn done(&self, queue_offsets: &[i64], popped: Popped) -> Result<usize, Error> {
         let (mut done, mut known) = (Vec::new(), 0);
         for &queue_offset in queue_offsets {
             match self.verified_claim(queue_offset, popped).await? {
-                Claim::InHand => done.push(queue_offset),
-                // In order, another consumer is at it now, and what comes next must wait for that one.
-                Claim::HandedOutAgain if popped.ordered => continue,
-                Claim::HandedOutAgain => done.push(queue_offset),
-                Claim::Forgotten => {
-                    self.happen(self.queue(|queue| queue.remember(queue_offset)))?;
+                Claim::InFlight => done.push(queue_offset),
+                // Another orderly consumer is processing the message now, and later messages must wait for that
+                // consumer.
+                Claim::Redelivered if popped.ordered => continue,
+                Claim::Redelivered => done.push(queue_offset),
+                Claim::PossiblyLost => {
+                    self.log_and_apply(self.queue(|queue| queue.restore(queue_offset)))?;
                     done.push(queue_offset);
                 }
                 Claim::Done | Claim::BeforeReset => {}
@@ -270,23 +277,23 @@ impl<'a> Place<'a> {
             known += 1;
         }
         if !done.is_empty() {
-            self.happen(PopEvent::Done { queue_offsets: done })?;
+            self.log_and_apply(PopEvent::Done { queue_offsets: done })?;
             if popped.ordered || self.pops.settings().config.enable_pop_message_threshold {
-                // A queue in order, or a group that had too much in hand, may go on.
-                super::ring(self.pops, self.key);
+                // This may unblock an orderly queue, or a group that had too many messages in flight.
+                super::wake_held_pops(self.pops, self.key);
             }
         }
         Ok(known)
     }
 
-    fn happen(&self, event: PopEvent) -> Result<(), Error> {
+    fn log_and_apply(&self, event: PopEvent) -> Result<(), Error> {
         let queue = (self.topic, self.consumer_group, self.queue_id);
-        happen(&self.shard, queue, vec![event])
+        log_and_apply(&self.shard, queue, vec![event])
     }
 
-    /// Waits until all that was said of popped messages so far lasts, as long as a message would: also what an earlier request for the same
-    /// message said.
-    async fn lasts(&self) -> Result<(), Error> {
+    /// Waits until all pop records so far are committed and replicated like a message. That includes the record of an
+    /// earlier request for the same message.
+    async fn await_durable(&self) -> Result<(), Error> {
         let end = self.shard.engine.log_end().position;
         let committed = self.shard.engine.committed(self.shard.pop_batch.get()).await;
         committed.map_err(|error| not_appended(&error))?;
@@ -296,11 +303,11 @@ impl<'a> Place<'a> {
         self.shard.replicated(end).await
     }
 
-    /// What a receipt is worth. A message stored after the pop is not the one that the receipt is for: the topic was recreated, or a
-    /// crash took the end of the log.
+    /// Classifies a receipt. A message stored after the pop is not the one that the receipt is for: the topic was
+    /// recreated, or a crash lost the tail of the log.
     async fn verified_claim(&self, queue_offset: i64, popped: Popped) -> Result<Claim, Error> {
         let claim = self.claim(queue_offset, popped);
-        if !matches!(claim, Claim::Forgotten | Claim::HandedOutAgain) {
+        if !matches!(claim, Claim::PossiblyLost | Claim::Redelivered) {
             return Ok(claim);
         }
         let stored = self.shard.engine.store_time_of(self.slot, QueueOffset(queue_offset));

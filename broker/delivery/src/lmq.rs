@@ -1,0 +1,179 @@
+//! Light message queues (LMQ): a message lists additional queues in `INNER_MULTI_DISPATCH`, and the consumers of each
+//! receive it.
+//!
+//! Each LMQ gets its own copy of the message in its own home shard, where it is read, retained, replicated and deleted
+//! like any other. Apache RocketMQ shares one record between all queues, which requires a single log. The copies are
+//! stored before the message itself, so `SEND_OK` means that every queue has it. The producer retries an interrupted
+//! send as usual.
+//!
+//! A lite topic ([`protocol::lite_topic`]) is an LMQ that a message selects with its `__LITE_TOPIC` property.
+
+use config::settings::Settings;
+use metadata::error::Error;
+use protocol::lite_topic;
+use protocol::message::properties::{self, names};
+use protocol::model::{QueueId, check_topic, names as topics};
+use shard::context::PerCore;
+use shard::message::OwnedMessage;
+use shard::store::{MessageStore, Sender};
+use std::rc::Rc;
+
+/// Maximum total size of all copies of a message, in bytes.
+const COPIES_SIZE_MAX: usize = 64 << 20;
+
+/// Whether a message stored in `topic` is also dispatched to its LMQs. A pending message is dispatched when it is due.
+#[deprecated = "RENAME is_dispatch_enabled"]
+#[must_use]
+pub fn are_served(settings: &Settings, topic: &str) -> bool {
+    let config = &settings.config;
+    let is_own = !topic.starts_with(topics::RETRY_PREFIX) && !topics::is_system_topic(topic);
+    config.enable_lmq && config.enable_multi_dispatch && is_own
+}
+
+/// Validates the names in `INNER_MULTI_DISPATCH`, for a message with a body of `body_size` bytes.
+///
+/// # Errors
+/// A name is not a valid LMQ name, or the copies would be too large.
+pub fn check(lmqs: &str, body_size: usize) -> Result<(), Error> {
+    let mut copied = 0_usize;
+    for name in lmqs.split(topics::LMQ_DISPATCH_SEPARATOR) {
+        if !name.starts_with(topics::LMQ_PREFIX) {
+            return Err(Error::MessageIllegal(format!(
+                "{}={lmqs:?}: {name:?} is not an LMQ name, which must begin with {}; nothing is stored",
+                names::INNER_MULTI_DISPATCH,
+                topics::LMQ_PREFIX
+            )));
+        }
+        check_topic(name).map_err(|error| Error::MessageIllegal(format!("invalid LMQ name {name:?}: {error}")))?;
+        copied = copied.saturating_add(body_size);
+    }
+    if copied > COPIES_SIZE_MAX {
+        return Err(Error::MessageIllegal(format!(
+            "the LMQ copies of the message total {copied} bytes, and the maximum is {COPIES_SIZE_MAX}; fix: send to fewer LMQs at once"
+        )));
+    }
+    Ok(())
+}
+
+/// The LMQ copies of a message that is about to be stored in its own queue.
+#[must_use]
+pub(crate) fn copies_of(settings: &Settings, message: &OwnedMessage) -> Vec<OwnedMessage> {
+    let Some(lmqs) = message.property(names::INNER_MULTI_DISPATCH) else {
+        return Vec::new();
+    };
+    if !are_served(settings, &message.topic) && !is_own_lite_topic(message, lmqs) {
+        return Vec::new();
+    }
+    let mut lmqs: Vec<&str> = lmqs.split(topics::LMQ_DISPATCH_SEPARATOR).collect();
+    lmqs.sort_unstable();
+    lmqs.dedup();
+    // Apache clients take the queue offset from this pair of properties, and from the record if they are absent.
+    let gone = [names::INNER_MULTI_DISPATCH, names::INNER_MULTI_QUEUE_OFFSET];
+    let mut properties = properties::without(&message.properties, &gone);
+    properties = properties::with(&properties, names::REAL_TOPIC, &message.topic);
+    properties = properties::with(&properties, names::REAL_QID, &message.queue_id.get().to_string());
+    let lmqs = lmqs.into_iter().filter(|name| name.starts_with(topics::LMQ_PREFIX));
+    lmqs.map(|name| OwnedMessage {
+        topic: name.to_owned(),
+        queue_id: QueueId::ZERO,
+        properties: properties.clone(),
+        ..message.clone()
+    })
+    .collect()
+}
+
+/// Whether the LMQ is the message's lite topic. Lite topics need no configuration key, because their parent topic
+/// enables them.
+fn is_own_lite_topic(message: &OwnedMessage, lmq: &str) -> bool {
+    let names = lite_topic::of_light_queue(lmq);
+    names.is_some_and(|(parent, name)| parent == message.topic && message.property(names::LITE_TOPIC) == Some(name))
+}
+
+/// Stores a client's message in its LMQs and then in its own queue, and sends a normal send response.
+#[deprecated = "RENAME dispatch_and_respond"]
+pub fn store_everywhere_and_answer(store: &Rc<MessageStore>, message: OwnedMessage, sender: Sender) {
+    let copies = copies_of(&store.settings(), &message);
+    let store = Rc::clone(store);
+    runtime::spawn(async move {
+        let stored = match check_quota(&store, &copies).await {
+            Ok(()) => store_all(&store, copies).await,
+            Err(error) => Err(error),
+        };
+        match stored {
+            Ok(()) => store.store_and_answer(message, sender),
+            Err(error) => store.refuse_send(&sender, &error),
+        }
+    });
+}
+
+/// With `enableLmqQuota`, rejects a message that would create more LMQs than the quota allows.
+async fn check_quota(store: &Rc<MessageStore>, copies: &[OwnedMessage]) -> Result<(), Error> {
+    let settings = store.settings();
+    let max = settings.config.max_lmq_consume_queue_num;
+    if !settings.config.enable_lmq_quota {
+        return Ok(());
+    }
+    let names: Vec<String> = copies.iter().map(|copy| copy.topic.clone()).collect();
+    let wanted = u64::try_from(names.len()).unwrap_or(u64::MAX);
+    let counts = store.call_all(move |store| {
+        let names = names.clone();
+        async move {
+            let (mut all, mut known) = (0_u64, 0_u64);
+            for shard in store.own_shards() {
+                shard.engine.for_each_queue(|_slot, name, _queue_id, (_min, max)| {
+                    let is_lmq = name.starts_with(topics::LMQ_PREFIX) && max.0 > 0;
+                    all += u64::from(is_lmq);
+                    known += u64::from(is_lmq && names.iter().any(|wanted| wanted == name));
+                });
+            }
+            (all, known)
+        }
+    });
+    let (all, known) = counts
+        .await
+        .into_iter()
+        .fold((0, 0), |sum, one| (sum.0 + one.0, sum.1 + one.1));
+    if known == wanted || all + wanted - known <= max {
+        return Ok(());
+    }
+    Err(Error::LightQueueQuota(format!(
+        "there are {all} LMQs, and the message would exceed maxLmqConsumeQueueNum={max}; nothing is stored"
+    )))
+}
+
+/// Stores messages concurrently, each in its home shard.
+///
+/// # Errors
+/// The first failure; other messages may be stored.
+async fn store_all(store: &Rc<MessageStore>, messages: Vec<OwnedMessage>) -> Result<(), Error> {
+    let spawn = |message| {
+        let store = Rc::clone(store);
+        runtime::spawn(async move { store.store(message).await })
+    };
+    let stored: Vec<_> = messages.into_iter().map(spawn).collect();
+    for one in stored {
+        one.await.ok_or_else(Error::stopping)??;
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_lmq_names_are_accepted() {
+        assert!(check("%LMQ%a,%LMQ%b", 100).is_ok());
+        for (wrong, expected) in [
+            ("%LMQ%a,orders", "\"orders\""),
+            ("", "\"\""),
+            ("%LMQ%a,", "\"\""),
+            ("%LMQ%a\nb", "'\\n'"),
+        ] {
+            let error = check(wrong, 100).unwrap_err().to_string();
+            assert!(error.contains(expected), "{wrong}: {error}");
+        }
+        let many = vec!["%LMQ%a"; 100].join(",");
+        assert!(check(&many, 1 << 20).unwrap_err().to_string().contains("fewer"));
+    }
+}
