@@ -1,0 +1,160 @@
+//! Obsolete keys from old versions and tutorials. RocketMQ 5.5 has no setter for them and ignores them silently.
+
+use remoting::config_table::{Key, Kind};
+
+/// Obsolete keys, each with a note on the actual behaviour.
+pub(super) const OBSOLETE: &[Key] = &[
+    Key::accepted(
+        "storePathConsumeQueue",
+        Kind::Text,
+        "",
+        "RocketMQ ignores it too. Consume queues are always in storePathRootDir; use a separate storePathRootDir \
+         for each broker.",
+    ),
+    Key::accepted(
+        "storePathIndex",
+        Kind::Text,
+        "",
+        "RocketMQ ignores it too. The key index is always in storePathRootDir; use a separate storePathRootDir for \
+         each broker.",
+    ),
+    Key::accepted(
+        "storeCheckpoint",
+        Kind::Text,
+        "",
+        "RocketMQ ignores it too. The checkpoint is always in storePathRootDir; use a separate storePathRootDir for \
+         each broker.",
+    ),
+    Key::accepted(
+        "abortFile",
+        Kind::Text,
+        "",
+        "RocketMQ ignores it too. A clean shutdown is recorded in storePathRootDir; use a separate storePathRootDir \
+         for each broker.",
+    ),
+    Key::accepted(
+        "storePathAbortFile",
+        Kind::Text,
+        "",
+        "RocketMQ ignores it too. A clean shutdown is recorded in storePathRootDir.",
+    ),
+    Key::accepted(
+        "mapedFileSizeCommitLog",
+        Kind::Text,
+        "",
+        "RocketMQ ignores it since 4.4. Use mappedFileSizeCommitLog.",
+    ),
+    Key::accepted(
+        "mapedFileSizeConsumeQueue",
+        Kind::Text,
+        "",
+        "RocketMQ ignores it since 4.4. RingMQ does not store consume queues in per-queue files.",
+    ),
+    Key::accepted(
+        "checkTransactionMessageEnable",
+        Kind::Text,
+        "",
+        "RocketMQ ignores it since 4.3. Use rejectTransactionMessage to disable transactions.",
+    ),
+    Key::accepted(
+        "filterServerNums",
+        Kind::Text,
+        "",
+        "RocketMQ ignores it since 5.0. There are no filter servers.",
+    ),
+    Key::accepted(
+        "defaultReadQueueNums",
+        Kind::Text,
+        "",
+        "RocketMQ ignores it too. Use defaultTopicQueueNums.",
+    ),
+    Key::accepted(
+        "defaultWriteQueueNums",
+        Kind::Text,
+        "",
+        "RocketMQ ignores it too. Use defaultTopicQueueNums.",
+    ),
+    Key::accepted(
+        "commercialEnable",
+        Kind::Text,
+        "",
+        "RocketMQ ignores it too. Commercial billing counters are not collected.",
+    ),
+    Key::accepted(
+        "commercialTimerCount",
+        Kind::Text,
+        "",
+        "RocketMQ ignores it since 5.0. Commercial billing counters are not collected.",
+    ),
+    Key::accepted(
+        "commercialTransCount",
+        Kind::Text,
+        "",
+        "RocketMQ ignores it since 5.0. Commercial billing counters are not collected.",
+    ),
+    Key::accepted(
+        "commercialBigCount",
+        Kind::Text,
+        "",
+        "RocketMQ ignores it since 5.0. Commercial billing counters are not collected.",
+    ),
+    Key::accepted(
+        "autoDeleteUnusedTopic",
+        Kind::Text,
+        "",
+        "RocketMQ ignores it too. Unused topics are not deleted automatically.",
+    ),
+    Key::accepted(
+        "haSlaveFallbehindMax",
+        Kind::Text,
+        "",
+        "RocketMQ ignores it since 5.0. Use haMaxGapNotInSync.",
+    ),
+    Key::accepted(
+        "serverLoadBalancerEnabled",
+        Kind::Text,
+        "",
+        "RocketMQ ignores it since 5.0. It was renamed to serverLoadBalancerEnable.",
+    ),
+    Key::accepted(
+        "maxDelayTime",
+        Kind::Text,
+        "",
+        "RocketMQ ignores it since 5.1.1. Set the delay levels with messageDelayLevel.",
+    ),
+    Key::accepted(
+        "enableTransparentRetry",
+        Kind::Text,
+        "",
+        "RocketMQ ignores it since 5.3.2. Requests to name servers are retried with backoff.",
+    ),
+    Key::accepted("memTableFlushInterval", Kind::Text, "", OLD_ROCKSDB),
+    Key::accepted("batchWriteKvCqSize", Kind::Text, "", OLD_ROCKSDB),
+    Key::accepted("transferMetadataJsonToRocksdb", Kind::Text, "", OLD_ROCKSDB),
+    Key::accepted("transferOffsetJsonToRocksdb", Kind::Text, "", OLD_ROCKSDB),
+];
+
+const OLD_ROCKSDB: &str = "RocketMQ ignores it since 5.3.2. RingMQ does not use RocksDB.";
+
+/// Keys that a broker never reads from this file. They are rejected, so that the user does not assume that the feature
+/// is enabled.
+pub(super) const REFUSED: &[Key] = &[
+    Key::refused(
+        "brokerConfigPaths",
+        Kind::Text,
+        "",
+        "the broker container is not supported, so start one process for each of those files",
+    ),
+    Key::refused("tls.enable", Kind::Bool, "false", "the broker's key for this is useTLS"),
+    Key::refused("tls.server.keyPath", Kind::Text, "", TLS),
+    Key::refused("tls.server.certPath", Kind::Text, "", TLS),
+    Key::refused("tls.server.trustCertPath", Kind::Text, "", TLS),
+    Key::refused(
+        "tls.server.need.client.auth",
+        Kind::Choice(&["none", "optional", "require"]),
+        "none",
+        TLS,
+    ),
+];
+
+const TLS: &str = "as in RocketMQ, certificates and keys are configured in the file named by tls.config.file";

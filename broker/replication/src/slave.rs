@@ -1,0 +1,417 @@
+//! The slave's side of replication: one task per shard connects, receives batches, and reconnects after a failure.
+
+use crate::divergence::{Comparison, NotTruncated};
+use crate::gaps::{self, Unconfirmed};
+use crate::master::{HEARTBEAT_INTERVAL, IDLE_TIMEOUT};
+use crate::reassembly::Reassembly;
+use crate::replica::Replica;
+use crate::wire::{DataFrame, Handshake, HandshakeStatus, Purpose, Receiver, Sender, SlaveReport};
+use crate::{connection, queue_floors};
+use bytes::Bytes;
+use engine::{AppendError, CopyError, LogPosition, MetaRecord, Renumbering, StoreIdentity};
+use metadata::meta::{Meta, OffsetChanges};
+use runtime::Instant;
+use runtime::sync::{Either, Notify, race};
+use shard::context::PerCore;
+use shard::copying::ACKNOWLEDGED_WAIT;
+use shard::core_shard::CoreShard;
+use shard::followers::Progress;
+use shard::map::CONTROL_CORE;
+use std::cell::{Cell, RefCell};
+use std::collections::VecDeque;
+use std::io;
+use std::rc::Rc;
+use std::time::Duration;
+
+const RETRY_DELAY: Duration = Duration::from_secs(1);
+/// Delay before retrying an append that failed because the store is busy or the disk is full.
+const BUSY_DELAY: Duration = Duration::from_millis(1);
+/// Consumer offsets that change within this time are reported together.
+const OFFSETS_BATCH_INTERVAL: Duration = Duration::from_millis(50);
+
+/// Replicates one shard of the master while this broker is a slave.
+pub async fn replicate(replica: Rc<Replica>, shard: Rc<CoreShard>, store_id: u64) {
+    shard.copying.enter();
+    let mut last_logged = String::new();
+    while !shard.engine.is_stopping() && replica.should_replicate() {
+        let moved = replica.master_changed.notified();
+        let ended = match replica.master_ha_address() {
+            _ if replica.is_fenced() => Err(io::Error::other("another broker has this broker's identity")),
+            None if replica.settings().enlisted.is_some() => Err(io::Error::other(
+                "the controllers have not reported a master of this brokerName yet",
+            )),
+            None => Err(io::Error::other(
+                "no name server knows a master of this brokerName, and haMasterAddress is not set",
+            )),
+            Some(address) => match race(run_connection(&replica, &shard, store_id, &address), moved).await {
+                Either::First(ended) => ended,
+                Either::Second(()) => {
+                    shard.copying.connected.set(false);
+                    continue;
+                }
+            },
+        };
+        if let Err(error) = ended {
+            let text = error.to_string();
+            // Log a repeated error only once.
+            if text != last_logged {
+                tracing::warn!(
+                    shard = shard.id.get(),
+                    error = text,
+                    "failed to replicate the master; will retry"
+                );
+                last_logged = text;
+            }
+        } else {
+            last_logged.clear();
+        }
+        let _whichever = runtime::timeout(RETRY_DELAY, replica.master_changed.notified()).await;
+    }
+    shard.copying.leave();
+}
+
+async fn run_connection(replica: &Rc<Replica>, shard: &Rc<CoreShard>, store_id: u64, address: &str) -> io::Result<()> {
+    let mut conn = connection::connect(address, replica.settings().credentials.as_ref()).await?;
+    let end = shard.engine.log_end();
+    let broker_id = u32::try_from(replica.settings().broker_id()).unwrap_or(u32::MAX);
+    let metadata_wanted = shard.engine.metadata_wanted().await;
+    let handshake = Handshake {
+        store_format: StoreIdentity::FORMAT,
+        purpose: if metadata_wanted {
+            Purpose::ReplicateWithMetadata
+        } else {
+            Purpose::Replicate
+        },
+        shard: shard.id.get(),
+        store_id,
+        end,
+        broker_id,
+        ha_port: replica.settings().config.ha_listen_port,
+        learner: replica.settings().is_learner(),
+        accepts_unverified: shard.copying.rejected_at.get() != Some(end.position),
+    };
+    let response = connection::exchange_handshake(&mut conn, &handshake).await?;
+    match response.status {
+        HandshakeStatus::Accepted => {}
+        HandshakeStatus::Rejected | HandshakeStatus::AuthRequired => {
+            return Err(io::Error::other(format!(
+                "the master at {address} rejected the connection: {}",
+                response.remark
+            )));
+        }
+        HandshakeStatus::Diverged => {
+            drop(conn);
+            let settings = replica.settings();
+            let group = replica.call(CONTROL_CORE, |replica| async move { replica.group.borrow().clone() });
+            let group = group.await.flatten();
+            let comparison = Comparison {
+                master: address,
+                store_id,
+                settings: &settings,
+                group: group.as_ref(),
+                acknowledged: shard.acknowledged_position(),
+            };
+            let compared = comparison.truncation_point(&shard.engine).await;
+            if let Err(refusal @ NotTruncated::Conflict(_)) = &compared
+                && !shard.copying.conflicts.replace(true)
+            {
+                runtime::mark!("truncation refused");
+                tracing::error!(shard = shard.id.get(), "{refusal}");
+            }
+            if let Some(at) = compared.map_err(io::Error::other)? {
+                shard.copying.conflicts.set(false);
+                let conflicts = |replica: Rc<Replica>| async move {
+                    replica.own_shards().any(|shard| shard.copying.conflicts.get())
+                };
+                if replica.call_all(conflicts).await.contains(&true) {
+                    return Err(io::Error::other(
+                        "not truncating this shard while another refuses to be truncated",
+                    ));
+                }
+                tracing::warn!(
+                    shard = shard.id.get(),
+                    remark = response.remark,
+                    position = at.position,
+                    "this slave's log has diverged from the master's; restarting to truncate it"
+                );
+                replica.stop.restart();
+            }
+            return Ok(());
+        }
+    }
+    if response.begin != end {
+        shard.engine.want_metadata().await.map_err(io::Error::other)?;
+        shard.engine.begin_at(response.begin).map_err(io::Error::other)?;
+    }
+    shard.copying.conflicts.set(false);
+    shard.show_all();
+    let expects_metadata = metadata_wanted || response.begin != end;
+    tracing::info!(
+        shard = shard.id.get(),
+        master = address,
+        position = response.begin.position,
+        "replicating the master"
+    );
+    let (mut receiver, sender) = conn.split();
+    shard.copying.connected.set(true);
+    let offsets = InFlightOffsets::default();
+    let preamble = Preamble::default();
+    if expects_metadata {
+        preamble.unconfirmed.replace(Unconfirmed::of(shard));
+    }
+    let reporting = async {
+        if expects_metadata {
+            // A slave that reports progress can be elected, so its metadata must be durable first.
+            preamble.completed().await;
+            shard.engine.metadata_came().await.map_err(io::Error::other)?;
+        }
+        preamble.saved.notify_one();
+        report_progress(shard, sender, &offsets).await
+    };
+    let ended = race(
+        receive_frames(shard, &mut receiver, response.store, (&offsets, &preamble)),
+        reporting,
+    )
+    .await;
+    shard.copying.connected.set(false);
+    match ended {
+        Either::First(gap_end) => skip_gap(shard, gap_end?).await,
+        Either::Second(ended) => ended,
+    }
+}
+
+/// Skips a range that is corrupt at the master. Only the next connection reports the new position, after it has
+/// delivered the [`gaps`] effects, so this slave cannot be elected without them.
+async fn skip_gap(shard: &Rc<CoreShard>, to: LogPosition) -> io::Result<()> {
+    tracing::error!(
+        shard = shard.id.get(),
+        from = shard.engine.log_end().position,
+        to = to.position,
+        "skipping a range of the log that is corrupt at the master"
+    );
+    shard.engine.want_metadata().await.map_err(io::Error::other)?;
+    // A change of master must not interrupt this halfway.
+    let skipping = Rc::clone(shard);
+    shard.copying.enter();
+    let skipped = runtime::spawn(async move {
+        let skipped = skipping.engine.skip_to(to).await;
+        skipping.copying.leave();
+        skipped
+    });
+    skipped.await.transpose().map(drop).map_err(io::Error::other)
+}
+
+/// Tracks the start of the master's stream: a heartbeat, the metadata snapshot if requested, and another heartbeat.
+#[derive(Debug, Default)]
+struct Preamble {
+    /// Counts the frames other than metadata, up to two. The second one marks the end of the snapshot.
+    others: Cell<u8>,
+    over: Notify,
+    /// Notified once, when the metadata is durable.
+    saved: Notify,
+    unconfirmed: RefCell<Unconfirmed>,
+}
+
+impl Preamble {
+    fn note(&self, shard: &CoreShard, frame: &DataFrame) {
+        if !matches!(frame, DataFrame::Metadata { .. }) && self.others.get() < 2 {
+            self.others.set(self.others.get() + 1);
+            if self.others.get() == 2 {
+                self.unconfirmed.borrow_mut().delete(shard);
+            }
+            self.over.notify_one();
+        }
+    }
+
+    async fn completed(&self) {
+        while self.others.get() < 2 {
+            self.over.notified().await;
+        }
+    }
+}
+
+/// Receives and applies frames until the master reports a gap. Returns the end of the gap, which the slave must skip.
+async fn receive_frames(
+    shard: &Rc<CoreShard>,
+    receiver: &mut Receiver<'_>,
+    master: StoreIdentity,
+    (offsets, preamble): (&InFlightOffsets, &Preamble),
+) -> io::Result<LogPosition> {
+    let mut reassembly = Reassembly::default();
+    loop {
+        let frame = runtime::timeout(IDLE_TIMEOUT, receiver.read_frame()).await;
+        let (frame, positions) = frame.map_err(|_elapsed| io::Error::from(io::ErrorKind::TimedOut))??;
+        let copying = &shard.copying;
+        copying.master_end.set(positions.committed);
+        copying.last_read_ms.set(runtime::wall_clock_ms());
+        preamble.note(shard, &frame);
+        let is_metadata = matches!(frame, DataFrame::Metadata { .. });
+        let note_acknowledged = || {
+            let end = shard.engine.log_end().position;
+            copying
+                .acknowledged
+                .update(|known| known.max(positions.acknowledged.min(end)));
+            end
+        };
+        let before = note_acknowledged();
+        if !matches!(frame, DataFrame::Unverified { .. }) {
+            reassembly.finish(before).map_err(|error| reject(shard, error))?;
+        }
+        match frame {
+            DataFrame::Heartbeat => copying
+                .is_unreported
+                .set(positions.acknowledged == 0 && positions.committed > 0),
+            DataFrame::Gap(to) => {
+                // Saving the metadata clears the request for it, which the gap is about to set again.
+                preamble.saved.notified().await;
+                return Ok(to);
+            }
+            DataFrame::OffsetsAck(number) => offsets.acknowledge(shard, number),
+            DataFrame::Batches(batches) => append_or_reconnect(shard, master, batches).await?,
+            DataFrame::Unverified { position, bytes } => {
+                let batches = reassembly
+                    .add(before, position, bytes)
+                    .map_err(|error| reject(shard, error))?;
+                append_or_reconnect(shard, master, batches).await?;
+            }
+            DataFrame::Metadata { kind, payload } if kind == queue_floors::KIND => {
+                shard.engine.raise_queue_floors(&payload).map_err(io::Error::other)?;
+            }
+            DataFrame::Metadata { kind, payload } if kind == gaps::KIND => {
+                shard.engine.apply_gap_effect(&payload).map_err(io::Error::other)?;
+            }
+            DataFrame::Metadata { kind, payload } => {
+                let record = MetaRecord {
+                    kind,
+                    payload: payload.to_vec(),
+                };
+                preamble.unconfirmed.borrow_mut().confirm(&record);
+                shard.apply_replicated(&record);
+            }
+        }
+        if note_acknowledged() >= positions.committed && !is_metadata {
+            copying.caught_up.set(true);
+        }
+    }
+}
+
+/// Closes the connection because of invalid bytes. On the next connection, the master verifies the data before sending.
+fn reject(shard: &CoreShard, cause: impl std::error::Error + Send + Sync + 'static) -> io::Error {
+    runtime::mark!("replicated bytes rejected");
+    shard.copying.rejected_at.set(Some(shard.engine.log_end().position));
+    io::Error::new(io::ErrorKind::InvalidData, cause)
+}
+
+/// As [`append_batches`], but reconnects if the append stalls. Retention frees a full disk only once the end of the log
+/// is acknowledged, which a new connection will report.
+async fn append_or_reconnect(shard: &CoreShard, master: StoreIdentity, batches: Bytes) -> io::Result<()> {
+    let (copying, end) = (&shard.copying, shard.engine.log_end().position);
+    copying.speed.borrow_mut().add(batches.len() as u64, Instant::now());
+    let mut appended = std::pin::pin!(append_batches(shard, master, batches));
+    loop {
+        match runtime::timeout(ACKNOWLEDGED_WAIT, &mut appended).await {
+            Ok(Err(CopyError::Refused(error))) => return Err(io::Error::other(error)),
+            Ok(appended) => return appended.map_err(|error| reject(shard, error)),
+            Err(_elapsed) if copying.acknowledged.get() < end && !copying.is_unreported.get() => {
+                return Err(io::Error::other("the disk accepts no more data"));
+            }
+            Err(_elapsed) => {}
+        }
+    }
+}
+
+/// Appends batches from another store to the shard, waiting while it is busy or its disk is full.
+pub(crate) async fn append_batches(
+    shard: &CoreShard,
+    from: StoreIdentity,
+    mut batches: Bytes,
+) -> Result<(), CopyError> {
+    if let Some(renumbering) = Renumbering::between(from, shard.engine.store().format) {
+        batches = renumbering.apply(&batches);
+    }
+    loop {
+        match shard.engine.append_copied(&mut batches) {
+            Err(CopyError::Refused(AppendError::Busy { .. } | AppendError::DiskFull { .. })) => {
+                runtime::sleep(BUSY_DELAY).await;
+            }
+            appended => return appended,
+        }
+    }
+}
+
+/// Reports the shard's progress whenever it changes, and periodically as a heartbeat. Also reports the consumer offsets
+/// that were committed at this slave, until the master has stored them.
+async fn report_progress(shard: &CoreShard, sender: Sender<'_>, offsets: &InFlightOffsets) -> io::Result<()> {
+    let mut reported: Option<(Progress, Instant)> = None;
+    let mut offsets_next = Instant::now();
+    loop {
+        let progress = Progress {
+            committed: shard.engine.committed_position(),
+            synced: shard.engine.synced_position(),
+        };
+        if reported.is_none_or(|(reported, at)| reported != progress || at.elapsed() >= HEARTBEAT_INTERVAL) {
+            sender.send_report(&SlaveReport::Progress(progress)).await?;
+            shard.copying.last_write_ms.set(runtime::wall_clock_ms());
+            reported = Some((progress, Instant::now()));
+        }
+        if shard.engine.is_stopping() {
+            return Ok(());
+        }
+        let may_report_offsets = offsets.all_acknowledged() && Instant::now() >= offsets_next;
+        if may_report_offsets {
+            offsets_next = Instant::now() + OFFSETS_BATCH_INTERVAL;
+            for report in offsets.next(shard) {
+                sender.send_report(&report).await?;
+            }
+        }
+        let more = shard.engine.grown_beyond(progress.committed);
+        let limit = if shard.consumer_offsets.borrow().has_pending() && offsets.all_acknowledged() {
+            OFFSETS_BATCH_INTERVAL
+        } else {
+            HEARTBEAT_INTERVAL
+        };
+        let wakeup = race(more, race(shard.offsets_changed.notified(), offsets.acked.notified()));
+        // After a wakeup or a timeout alike, there may be something to report.
+        let _whichever = runtime::timeout(limit, wakeup).await;
+    }
+}
+
+/// Consumer offsets that were sent to the master and are not acknowledged yet.
+#[derive(Debug, Default)]
+struct InFlightOffsets {
+    number: Cell<u64>,
+    waiting: RefCell<VecDeque<(u64, OffsetChanges)>>,
+    acked: Notify,
+}
+
+impl InFlightOffsets {
+    fn all_acknowledged(&self) -> bool {
+        self.waiting.borrow().is_empty()
+    }
+
+    /// Builds the reports for the pending offsets.
+    fn next(&self, shard: &CoreShard) -> Vec<SlaveReport> {
+        let changes = shard.consumer_offsets.borrow().pending_changes();
+        let mut reports = Vec::with_capacity(changes.len());
+        for change in changes {
+            let number = self.number.get() + 1;
+            self.number.set(number);
+            let record = Meta::ConsumerOffsets(change.clone()).to_record();
+            reports.push(SlaveReport::Offsets {
+                number,
+                payload: record.payload.into(),
+            });
+            self.waiting.borrow_mut().push_back((number, change));
+        }
+        reports
+    }
+
+    /// Handles the master's acknowledgement of all reports up to `number`.
+    fn acknowledge(&self, shard: &CoreShard, number: u64) {
+        let mut waiting = self.waiting.borrow_mut();
+        while let Some((_number, change)) = waiting.pop_front_if(|(sent, _change)| *sent <= number) {
+            shard.consumer_offsets.borrow_mut().confirm(&change);
+        }
+        self.acked.notify_one();
+    }
+}

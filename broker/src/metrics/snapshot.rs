@@ -1,0 +1,265 @@
+//! A snapshot of the broker's state, gathered on core 0 for one metrics export.
+
+use crate::core::Core;
+use crate::handlers::{admin, ha};
+use crate::metrics::lag::{self, Lag};
+use crate::metrics::{Slices, Wanted};
+use config::settings::Settings;
+use protocol::body::heartbeat::ConsumeType;
+use protocol::body::topic::TopicConfig;
+use protocol::language::Language;
+use protocol::version::Version;
+use runtime::file::DiskSpace;
+use shard::context::PerCore;
+use shard::control::Control;
+use stats::answers::Answers;
+use stats::counters::TopicCounters;
+use stats::stages::Stages;
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+use std::sync::Arc;
+
+/// The number of topics that are copied between two yields.
+const COPY_CHUNK: usize = 64;
+
+/// The labels by which connected clients are counted.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct ClientKind {
+    /// The consumer group; `None` for producers.
+    pub group: Option<String>,
+    pub language: &'static str,
+    pub version: Version,
+    /// `push`, `pull` or `pop`; empty for producers.
+    pub mode: &'static str,
+}
+
+/// All data for one metrics export.
+#[derive(Debug)]
+pub struct Snapshot {
+    pub settings: Arc<Settings>,
+    /// The time of the snapshot, in Unix milliseconds.
+    pub now_ms: i64,
+    pub topics: usize,
+    pub groups: usize,
+    /// Counters by topic, since the broker started.
+    pub counters: Vec<(Arc<str>, TopicCounters)>,
+    /// The `message.type` attribute of each topic that has one.
+    pub message_types: BTreeMap<String, String>,
+    /// The number of connected clients of each kind.
+    pub clients: BTreeMap<ClientKind, u64>,
+    /// The subscribed topics of each online group.
+    pub subscriptions: BTreeMap<String, BTreeSet<String>>,
+    /// Consumer lag, with separate entries for each shard.
+    pub lag: Vec<Lag>,
+    pub response_times: Answers,
+    /// The time that sends waited in each stage.
+    pub stages: Stages,
+    /// Space on the commitlog disk.
+    pub disk: Option<DiskSpace>,
+    /// Summed over all shards.
+    pub store: StoreStats,
+    /// Replication lag in bytes, by broker ID. A slave reports its own lag.
+    pub slave_lag: Vec<(String, u64)>,
+}
+
+/// Store statistics, summed over shards.
+#[derive(Clone, Debug, Default)]
+pub struct StoreStats {
+    /// Bytes not yet flushed to disk.
+    pub flush_behind: u64,
+    /// Bytes not yet indexed.
+    pub dispatch_behind: u64,
+    /// Store time of the oldest message, in Unix milliseconds.
+    pub earliest_ms: Option<i64>,
+    /// Shards that reject writes.
+    pub closed_shards: u64,
+    /// Messages that could not be read.
+    pub lost: u64,
+    /// Popped messages that expired without an acknowledgement.
+    pub expired_pops: u64,
+    pub connections: usize,
+    /// Pending timer messages that are loaded in memory.
+    pub timers: usize,
+    /// Due time of the next timer message, in Unix milliseconds.
+    pub next_due_ms: Option<i64>,
+    pub open_transactions: usize,
+}
+
+pub(super) async fn gather(core: &Rc<Core>, control: &Control, filter: &Wanted) -> Snapshot {
+    admin::gather_stats(core, control).await;
+    let settings = core.settings();
+    let mut snapshot = Snapshot {
+        now_ms: runtime::wall_clock_ms(),
+        topics: control.topics.borrow().len(),
+        groups: control.subscription_groups.borrow().len(),
+        counters: Vec::new(),
+        message_types: BTreeMap::new(),
+        clients: BTreeMap::new(),
+        subscriptions: BTreeMap::new(),
+        lag: Vec::new(),
+        response_times: Answers::default(),
+        stages: control.stats.borrow().stages.clone(),
+        disk: None,
+        store: StoreStats::default(),
+        slave_lag: Vec::new(),
+        settings,
+    };
+    let topic_prefixes = [
+        "rocketmq_me",
+        "rocketmq_th",
+        "rocketmq_se",
+        "rocketmq_co",
+        "rocketmq_ro",
+        "rocketmq_fi",
+        "rocketmq_ti",
+    ];
+    if topic_prefixes.iter().any(|prefix| filter.has(prefix)) {
+        snapshot.copy_topics(control).await;
+    }
+    let needs_consumers = filter.has("rocketmq_consumer_");
+    if needs_consumers || filter.has("rocketmq_producer_") {
+        snapshot.copy_clients(control).await;
+    }
+    if needs_consumers && snapshot.settings.config.enable_lag_and_dlq_metrics {
+        let topics = every_topic(control).await;
+        let found = core.call_all(move |core| lag::of_core(core, Arc::clone(&topics))).await;
+        snapshot.lag = found.into_iter().flatten().collect();
+    }
+    for response_times in core.call_all(|core| async move { core.stats.answers() }).await {
+        snapshot.response_times.merge(&response_times);
+    }
+    let config = &snapshot.settings.config;
+    let directory = config.commitlog_directory();
+    let directory = directory.unwrap_or_else(|| config.store_path_root_dir.clone());
+    snapshot.disk = runtime::file::disk_space(&directory).await.ok();
+    for store in core.call_all(store_stats).await {
+        snapshot.store.add(&store);
+    }
+    let mut table = BTreeMap::new();
+    ha::put_runtime_info(core, &mut table).await;
+    for (key, bytes) in table {
+        if let Some(number) = key
+            .strip_prefix("slave")
+            .and_then(|key| key.strip_suffix("BehindBytes"))
+        {
+            let number = if number.is_empty() {
+                core.shown_id().to_string()
+            } else {
+                number.to_owned()
+            };
+            snapshot.slave_lag.push((number, bytes.parse().unwrap_or(0)));
+        }
+    }
+    snapshot
+}
+
+impl Snapshot {
+    /// Copies the per-topic counters in chunks, yielding between them.
+    async fn copy_topics(&mut self, control: &Control) {
+        let types = |topic: &Arc<str>| {
+            let topics = control.topics.borrow();
+            let kind = topics.get(topic)?.attributes.get("message.type")?.to_ascii_lowercase();
+            Some((topic.to_string(), kind))
+        };
+        loop {
+            let last = self.counters.last().map(|(topic, _counters)| Arc::clone(topic));
+            let more = control.stats.borrow().counters.behind(last.as_ref(), COPY_CHUNK);
+            if more.is_empty() {
+                return;
+            }
+            self.message_types
+                .extend(more.iter().filter_map(|(topic, _counters)| types(topic)));
+            self.counters.extend(more);
+            runtime::yield_now().await;
+        }
+    }
+
+    async fn copy_clients(&mut self, control: &Control) {
+        let names: Vec<Arc<str>> = control.consumer_groups.borrow().names().cloned().collect();
+        let mut slices = Slices::default();
+        for name in names {
+            let connection = control.consumer_groups.borrow().connection(&name);
+            let Some(connection) = connection else { continue };
+            slices
+                .advance(1 + connection.connection_set.len() + connection.subscription_table.len())
+                .await;
+            let mode = match connection.consume_type {
+                ConsumeType::Actively => "pull",
+                ConsumeType::Passively => "push",
+                _ => "pop",
+            };
+            for client in &connection.connection_set {
+                self.count(Some(&name), client.language, client.version, mode);
+            }
+            let topics = connection.subscription_table.into_keys().collect();
+            self.subscriptions.insert(name.to_string(), topics);
+        }
+        let now = runtime::Instant::now();
+        let producers = control.producer_groups.borrow().table(now, self.now_ms);
+        for producer in producers.data.into_values().flatten() {
+            self.count(None, producer.language, producer.version, "");
+        }
+    }
+
+    fn count(&mut self, group: Option<&str>, language: Language, version: i32, mode: &'static str) {
+        let kind = ClientKind {
+            group: group.map(str::to_owned),
+            language: language.as_str(),
+            version: Version(version),
+            mode,
+        };
+        *self.clients.entry(kind).or_default() += 1;
+    }
+}
+
+/// Copies all topics in chunks, yielding between them.
+async fn every_topic(control: &Control) -> Arc<Vec<Arc<TopicConfig>>> {
+    let mut topics: Vec<Arc<TopicConfig>> = Vec::new();
+    loop {
+        let more = control.topics.borrow().behind(topics.last(), COPY_CHUNK);
+        if more.is_empty() {
+            return Arc::new(topics);
+        }
+        topics.extend(more);
+        runtime::yield_now().await;
+    }
+}
+
+async fn store_stats(core: Rc<Core>) -> StoreStats {
+    let mut sum = StoreStats {
+        connections: core.connections.count(),
+        ..StoreStats::default()
+    };
+    for shard in core.own_shards() {
+        let stats = shard.stats();
+        sum.add(&StoreStats {
+            flush_behind: stats.end.saturating_sub(stats.flushed),
+            dispatch_behind: stats.dispatch_behind,
+            earliest_ms: shard.engine.earliest_store_time().await.ok().flatten(),
+            closed_shards: u64::from(stats.fenced.is_some() || stats.disk_full),
+            lost: shard.lost.count(),
+            expired_pops: shard.lost.expired_pops(),
+            connections: 0,
+            timers: core.delivery.of(shard).timers.waiting().0,
+            next_due_ms: core.delivery.of(shard).timers.next_due_ms(),
+            open_transactions: core.delivery.of(shard).transactions.count(),
+        });
+    }
+    sum
+}
+
+impl StoreStats {
+    fn add(&mut self, other: &StoreStats) {
+        self.flush_behind += other.flush_behind;
+        self.dispatch_behind += other.dispatch_behind;
+        self.closed_shards += other.closed_shards;
+        self.lost += other.lost;
+        self.expired_pops += other.expired_pops;
+        self.connections += other.connections;
+        self.timers += other.timers;
+        self.open_transactions += other.open_transactions;
+        let first = |one: Option<i64>, two: Option<i64>| one.into_iter().chain(two).min();
+        self.earliest_ms = first(self.earliest_ms, other.earliest_ms);
+        self.next_due_ms = first(self.next_due_ms, other.next_due_ms);
+    }
+}
