@@ -3,7 +3,7 @@
 use crate::Failure;
 use broker::config::preflight::judge_together;
 use broker::config::{BrokerConfig, Finding, Machine, Severity};
-use broker::startup::program::{self, BAD_CONFIGURATION, Look};
+use broker::startup::program::{self, BAD_CONFIGURATION, Preflight};
 use broker::startup::start::say;
 use std::path::{Path, PathBuf};
 
@@ -50,7 +50,7 @@ pub(crate) fn read(files: &[PathBuf], findings: &mut Vec<Finding>) -> Vec<(PathB
     let machine = Machine::here();
     let mut configs = Vec::new();
     for file in files {
-        match program::configure(Some(file), &[], &machine, Look::AtOnce) {
+        match program::configure(Some(file), &[], &machine, Preflight::Immediate) {
             Ok((config, file_findings)) => {
                 findings.extend(file_findings);
                 configs.push((file.clone(), config));

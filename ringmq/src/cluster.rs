@@ -8,7 +8,7 @@ use crate::layout::{self, Kind, Layout, Placement, Planned};
 use crate::services::{self, Cluster, Service};
 use crate::{Failure, check, first_message, secure, status};
 use broker::config::{BrokerConfig, BrokerRole, Severity};
-use broker::startup::program::{self, BAD_CONFIGURATION, Look};
+use broker::startup::program::{self, BAD_CONFIGURATION, Preflight};
 use broker::startup::start::{complain, say};
 use runtime::probe::{IoPath, Refusal};
 use runtime::sync::{Either, mpsc, race};
@@ -180,9 +180,9 @@ fn configured(planned: &[Planned], running: &Cluster, probe: bool) -> Result<Con
                 let machine = broker::config::Machine::here();
                 // A cluster that was killed a moment ago may still hold its ports.
                 let probe = if probe && !is_running {
-                    Look::Patiently
+                    Preflight::Wait
                 } else {
-                    Look::Not
+                    Preflight::Skip
                 };
                 match program::configure(Some(&file), &[], &machine, probe) {
                     Ok((config, file_findings)) => {

@@ -12,7 +12,7 @@ use crate::up::Options;
 use crate::{Failure, first_message};
 use broker::config::{BrokerConfig, Machine, access};
 use broker::metrics::Questions;
-use broker::startup::program::{self, BAD_ARGUMENTS, BAD_CONFIGURATION, Look, START_FAILED};
+use broker::startup::program::{self, BAD_ARGUMENTS, BAD_CONFIGURATION, Preflight, START_FAILED};
 use broker::startup::start::{self, complain, say};
 use proxy::config::DEFAULT_MESSAGE_SIZE;
 use remoting::config_table::{ConfigError, Origin, Settings};
@@ -118,7 +118,7 @@ fn broker_config(options: &Options, accounts: Option<&Accounts>) -> Result<Broke
         ("up", "mappedFileSizeCommitLog", SEGMENT_SIZE),
     ];
     settings.extend(access.iter().map(|(key, value)| ("--secure", *key, value.as_str())));
-    match program::configure(None, &settings, &Machine::here(), Look::Patiently) {
+    match program::configure(None, &settings, &Machine::here(), Preflight::Wait) {
         // Drop the warnings: a loopback-only address is expected in this mode.
         Ok((config, _findings)) => Ok(config),
         Err(findings) => Err(Failure {

@@ -110,7 +110,7 @@ fn a_broker_replaces_an_apache_master_under_load_without_loss() {
     load.await_more(ACKS);
     let mut slave = machines.ours("SLAVE", 1);
     slave.await_line("the slave to catch up", LIMIT, |line| {
-        line.contains("is here up to where it ended when the copy began")
+        line.contains("caught up with the Apache master's log")
     });
     load.await_more(ACKS);
     // After a kill, replication resumes at the same position.
@@ -118,14 +118,14 @@ fn a_broker_replaces_an_apache_master_under_load_without_loss() {
     load.await_more(ACKS);
     let mut slave = machines.ours("SLAVE", 1);
     slave.await_line("the slave to catch up", LIMIT, |line| {
-        line.contains("is here up to where it ended when the copy began")
+        line.contains("caught up with the Apache master's log")
     });
     load.await_more(ACKS);
     let stopping = Instant::now();
     let (_status, _lines) = apache.stop(LIMIT);
     let stopped = Instant::now();
     slave.await_line("the slave to detect the master's exit", LIMIT, |line| {
-        line.contains("not copying the Apache master")
+        line.contains("failed to replicate the Apache master")
     });
     let (status, lines) = slave.stop(LIMIT);
     assert!(status.success(), "{status}:\n{}", lines.join("\n"));

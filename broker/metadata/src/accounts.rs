@@ -82,12 +82,12 @@ impl Accounts {
     ///
     /// # Errors
     /// The ACL 1.0 files define the users, or the limit is reached.
-    pub fn check_change(&self) -> Result<(), Error> {
+    pub fn check_change(&self, username: &str) -> Result<(), Error> {
         if self.uses_files {
             let text = "aclEnable=true: users are defined in conf/plain_acl.yml and conf/acl/*.yml; edit those files";
             return Err(Error::NoPermission(text.to_owned()));
         }
-        if self.accounts.len() >= ACCOUNTS_MAX {
+        if self.accounts.len() >= ACCOUNTS_MAX && !self.accounts.contains_key(username) {
             return Err(Error::Busy(format!(
                 "the limit of {ACCOUNTS_MAX} users has been reached"
             )));
@@ -132,5 +132,26 @@ impl Accounts {
             Meta::AccountGone(username) => Some(TableUpdate::AccountGone(username.as_str().into())),
             _ => None,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_full_table_refuses_only_new_users() {
+        let mut accounts = Accounts {
+            accounts: BTreeMap::new(),
+            uses_files: false,
+            file_accounts: Vec::new(),
+        };
+        for number in 0..ACCOUNTS_MAX {
+            accounts.apply(&Arc::new(
+                auth::Credentials::new(&number.to_string(), "password").operator(),
+            ));
+        }
+        assert!(accounts.check_change("7").is_ok());
+        assert!(accounts.check_change("new").is_err());
     }
 }

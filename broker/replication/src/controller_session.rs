@@ -18,7 +18,6 @@ use protocol::header::controller::ControllerHeartbeat;
 use protocol::request_code::RequestCode;
 use remoting::{CloseReason, Connection, Connections, Handler, Limits, NoRequests, RpcClient};
 use runtime::Instant;
-use runtime::planted::{self, Bug};
 use runtime::sync::{Notify, Semaphore};
 use shard::context::{PerCore, Role};
 use shard::control::Control;
@@ -367,11 +366,6 @@ impl ControllerSession {
         let role = self.replica.role();
         if state.master != Some(self.own_id()) {
             match role {
-                Role::Master { .. } if planted::is(Bug::StaysMaster) => {
-                    self.replica
-                        .call_all(|replica| async move { replica.set_in_sync(&[]) })
-                        .await;
-                }
                 Role::Master { .. } => self.step_down("the controllers have ended its epoch"),
                 Role::Slave if state.master.is_some() => {
                     let endpoint =
@@ -504,15 +498,8 @@ impl ControllerSession {
     fn others_in_sync(&self) -> Vec<u32> {
         let mut ids = self.known.borrow().in_sync.clone();
         let proposed = self.proposed.borrow();
-        if !planted::is(Bug::InSyncGrowsFirst) {
-            ids.extend(proposed.iter().flatten());
-            ids.extend(&self.persisted.borrow().in_sync);
-        }
-        if planted::is(Bug::LetsGoAlone)
-            && let Some(proposed) = &*proposed
-        {
-            ids.clone_from(proposed);
-        }
+        ids.extend(proposed.iter().flatten());
+        ids.extend(&self.persisted.borrow().in_sync);
         ids.remove(&self.own_id());
         ids.into_iter().filter_map(|id| u32::try_from(id).ok()).collect()
     }

@@ -9,13 +9,12 @@ use crate::{gaps, queue_floors, slave_offsets};
 use bytes::Bytes;
 use engine::{LATER_META_KINDS, LogPosition, MetaRecord, ReadError, Renumbering, StoreIdentity};
 use protocol::model::ShardId;
-use runtime::planted::{self, Bug};
 use runtime::sync::{Notify, race};
 use runtime::{Detached, TcpListener};
 use shard::context::PerCore;
 use shard::core_shard::CoreShard;
-use shard::followers::Follower;
 use shard::map::CONTROL_CORE;
+use shard::slaves::Follower;
 use std::cell::Cell;
 use std::io;
 use std::net::SocketAddr;
@@ -289,12 +288,7 @@ async fn start_position(shard: &CoreShard, handshake: &Handshake) -> Result<LogP
             end.position
         )));
     }
-    let diverged = |remark| {
-        if planted::is(Bug::NeverToldApart) {
-            return refused(remark);
-        }
-        (HandshakeStatus::Diverged, remark)
-    };
+    let diverged = |remark| (HandshakeStatus::Diverged, remark);
     if end.position > confirmed {
         return Err(diverged(format!(
             "this slave's log ends at {}, but the master's at {confirmed}: the slave has data that the master has lost",

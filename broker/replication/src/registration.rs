@@ -23,7 +23,7 @@ use remoting::{CloseReason, Connection, Handler, NoRequests, RequestError, RpcCl
 use runtime::sync::Notify;
 use shard::context::{PerCore, Role};
 use shard::control::Control;
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
@@ -60,6 +60,8 @@ pub struct Registration {
     /// Whether the last registration succeeded, by name server.
     registered: RefCell<BTreeMap<String, bool>>,
     first: Notify,
+    /// The broker is stopping, and must not appear in the routes again.
+    unregistered: Cell<bool>,
     /// Notified when a registration may have to be repeated.
     lost: Rc<Notify>,
 }
@@ -90,6 +92,7 @@ pub fn start(replica: &Rc<Replica>, control: &Rc<Control>) -> Rc<Registration> {
         rpc: RpcClient::new(replica.connections.clone(), Rc::new(handler)),
         registered: RefCell::default(),
         first: Notify::new(),
+        unregistered: Cell::new(false),
         lost,
     });
     runtime::spawn(Rc::clone(&registration).run());
@@ -108,6 +111,7 @@ impl Registration {
 
     /// Unregisters from all name servers, so that clients switch to other brokers.
     pub async fn unregister(&self) {
+        self.unregistered.set(true);
         let settings = self.replica.settings();
         let unregister = settings.config.name_servers().into_iter().map(|address| {
             let rpc = self.rpc.clone();
@@ -192,7 +196,7 @@ impl Registration {
     }
 
     async fn register(&self, address: String, body: Bytes) {
-        if self.replica.is_fenced() {
+        if self.replica.is_fenced() || self.unregistered.get() {
             // Registering would replace the broker that has the same identity.
             return;
         }

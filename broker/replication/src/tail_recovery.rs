@@ -17,7 +17,7 @@ use config::{BrokerConfig, BrokerRole, FlushDiskType};
 use engine::{Recovered, StoreIdentity};
 use runtime::Instant;
 use shard::core_shard::CoreShard;
-use shard::followers::Progress;
+use shard::slaves::Progress;
 use std::io;
 use std::net::SocketAddr;
 use std::rc::Rc;

@@ -15,7 +15,7 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use engine::{LogPosition, LogSpan, StoreIdentity};
 use runtime::TcpStream;
 use runtime::splice::Splice;
-use shard::followers::Progress;
+use shard::slaves::Progress;
 use std::io::{self, IoSlice};
 use zerocopy::byteorder::big_endian::{U16, U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};

@@ -21,7 +21,7 @@ use metadata::clients::producer_groups::ProducerGroups;
 use metadata::copies::TableUpdate;
 use metadata::error::Error;
 use metadata::meta::{ColdReadLimit, Meta};
-use metadata::news::News;
+use metadata::pending_registration::News;
 use metadata::request_modes::RequestModes;
 use metadata::subscription_groups::{GroupSettings, SubscriptionGroups, forbidden_update, group_update};
 use metadata::topics::{GroupTopic, Needed, SendHint, TopicSettings, Topics, mapping_update, topic_update};

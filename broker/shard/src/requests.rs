@@ -15,7 +15,7 @@ use protocol::request_code::RequestCode;
 use protocol::response_code::ResponseCode;
 use remoting::ConnectionId;
 use runtime::Instant;
-use stats::answers::AnswerKind;
+use stats::responses::AnswerKind;
 use std::net::SocketAddr;
 
 /// A request that can be forwarded to its home core.

@@ -4,7 +4,6 @@
 //! Only the newest connection of a slave counts, because an older one may be dead without having been detected yet.
 
 use runtime::Instant;
-use runtime::planted::{self, Bug};
 use runtime::sync::Notify;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -25,10 +24,7 @@ impl Slaves {
     #[must_use]
     pub fn list(&self) -> Vec<Follower> {
         let all = self.all.borrow();
-        let mut newest: BTreeMap<u32, Follower> = all.values().map(|one| (one.broker_id, *one)).collect();
-        if planted::is(Bug::SentIsCopied) {
-            newest.values_mut().for_each(|one| one.progress.committed = one.sent);
-        }
+        let newest: BTreeMap<u32, Follower> = all.values().map(|one| (one.broker_id, *one)).collect();
         newest.into_values().collect()
     }
 
@@ -93,7 +89,6 @@ impl Slaves {
     pub(crate) fn acknowledged_by(&self, ids: &[u32]) -> u64 {
         let all = self.all.borrow();
         let of = |id: &u32| match all.values().rfind(|slave| slave.broker_id == *id) {
-            Some(newest) if planted::is(Bug::SentIsCopied) => newest.sent,
             Some(newest) => newest.progress.committed,
             None => 0,
         };

@@ -13,9 +13,9 @@ use protocol::header::access::{
 use remoting::access::OLD_PASSWORD;
 use serde::de::DeserializeOwned;
 use shard::admission::is_operator;
-use shard::answer::{Answer, Outcome};
 use shard::control::Control;
 use shard::requests::{Call, Request};
+use shard::response::{Answer, Outcome};
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -64,7 +64,7 @@ pub(crate) async fn delete_user(core: Rc<Core>, control: Rc<Control>, call: Call
         return Ok(Answer::done());
     };
     require_super_user(&core, &call.request, &account)?;
-    control.accounts.borrow().check_change()?;
+    control.accounts.borrow().check_change(&username)?;
     control.accounts.borrow_mut().apply_gone(&username);
     control.record_and_wait(&Meta::AccountGone(username)).await?;
     Ok(Answer::done())
@@ -139,7 +139,7 @@ pub(crate) async fn list_acls(_core: Rc<Core>, control: Rc<Control>, call: Call<
 }
 
 async fn save_account(control: &Control, account: Account) -> Outcome {
-    control.accounts.borrow().check_change()?;
+    control.accounts.borrow().check_change(&account.username)?;
     let account = Arc::new(account);
     control.accounts.borrow_mut().apply(&account);
     control.record_and_wait(&Meta::Account(account)).await?;

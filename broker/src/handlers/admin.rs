@@ -13,7 +13,7 @@ use protocol::version::Version;
 use replication::apache::VERSION_KEY;
 use replication::table_files::DelayOffsetsFile;
 use runtime::Instant;
-use shard::answer::{Answer, Outcome};
+use shard::response::{Answer, Outcome};
 use shard::context::PerCore;
 use shard::control::Control;
 use shard::deletion;

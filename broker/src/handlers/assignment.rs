@@ -12,7 +12,7 @@ use protocol::body::heartbeat::MessageModel;
 use protocol::body::json::to_java_json;
 use protocol::body::queue::WireQueue;
 use protocol::model::names;
-use shard::answer::{Answer, Outcome};
+use shard::response::{Answer, Outcome};
 use shard::control::Control;
 use shard::requests::{Call, Json, Nothing};
 use std::rc::Rc;

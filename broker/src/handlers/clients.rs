@@ -20,7 +20,7 @@ use protocol::model::{check_group, names as topics};
 use protocol::request_code::RequestCode;
 use remoting::ConnectionId;
 use runtime::Instant;
-use shard::answer::{Answer, Outcome};
+use shard::response::{Answer, Outcome};
 use shard::context::PerCore;
 use shard::control::Control;
 use shard::requests::{Call, Json};

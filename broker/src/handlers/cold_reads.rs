@@ -8,7 +8,7 @@ use protocol::body::{properties_text, to_java_json};
 use protocol::header::admin::SetCommitlogReadModeRequest;
 use protocol::model::check_group;
 use protocol::response_code::ResponseCode;
-use shard::answer::{Answer, Outcome};
+use shard::response::{Answer, Outcome};
 use shard::context::PerCore;
 use shard::control::Control;
 use shard::requests::{Call, Nothing};

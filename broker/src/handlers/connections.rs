@@ -24,7 +24,7 @@ use protocol::request_code::RequestCode;
 use protocol::response_code::ResponseCode;
 use runtime::Instant;
 use shard::admission;
-use shard::answer::{Answer, Outcome};
+use shard::response::{Answer, Outcome};
 use shard::context::PerCore;
 use shard::control::Control;
 use shard::requests::{Call, Nothing};

@@ -5,7 +5,7 @@ use crate::core::Core;
 use engine::EpochStart;
 use protocol::body::ha::{EpochEntry, EpochEntryCache};
 use protocol::body::to_java_json;
-use shard::answer::{Answer, Outcome};
+use shard::response::{Answer, Outcome};
 use shard::context::{PerCore, Role};
 use shard::requests::{Call, Nothing};
 use std::collections::BTreeSet;

@@ -9,7 +9,7 @@ use protocol::header::group::{
     DeleteSubscriptionGroupRequest, GetAllSubscriptionGroupRequest, GetAllSubscriptionGroupResponse,
     GetSubscriptionGroupConfigRequest, UpdateGroupForbiddenRequest,
 };
-use shard::answer::{Answer, Outcome};
+use shard::response::{Answer, Outcome};
 use shard::context::PerCore;
 use shard::control::Control;
 use shard::deletion;

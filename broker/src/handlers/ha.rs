@@ -7,7 +7,7 @@ use crate::core::Core;
 use protocol::body::ha::{HaClientRuntimeInfo, HaConnectionRuntimeInfo, HaRuntimeInfo};
 use protocol::body::json::to_java_json;
 use runtime::Instant;
-use shard::answer::{Answer, Outcome};
+use shard::response::{Answer, Outcome};
 use shard::context::PerCore;
 use shard::control::Control;
 use shard::requests::{Call, Nothing};

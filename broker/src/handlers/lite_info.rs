@@ -19,7 +19,7 @@ use protocol::header::lite::{
 };
 use protocol::lite_topic;
 use protocol::model::{QueueId, QueueOffset, names};
-use shard::answer::{Answer, Outcome};
+use shard::response::{Answer, Outcome};
 use shard::context::PerCore;
 use shard::control::Control;
 use shard::core_shard::CoreShard;

@@ -9,7 +9,7 @@ use protocol::body::json::to_java_json;
 use protocol::body::queue::WireQueue;
 use protocol::model::{MessageQueue, ShardId};
 use runtime::Instant;
-use shard::answer::{Answer, Outcome};
+use shard::response::{Answer, Outcome};
 use shard::control::Control;
 use shard::requests::{Call, Json};
 use std::rc::Rc;

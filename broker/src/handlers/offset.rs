@@ -10,8 +10,8 @@ use protocol::header::offset::{
 };
 use protocol::model::{QueueId, QueueOffset, check_group, check_topic};
 use protocol::response_code::ResponseCode;
-use shard::answer::{Answer, Outcome};
-use shard::consumer_offsets::{OffsetAnswer, QueueStart};
+use shard::response::{Answer, Outcome};
+use shard::consumer_offsets::{OffsetQueryResult, QueueStart};
 use shard::core_shard::CoreShard;
 use shard::requests::Call;
 use std::rc::Rc;
@@ -55,8 +55,8 @@ pub(crate) async fn query(core: Rc<Core>, call: Call<QueryConsumerOffsetRequest>
         .borrow()
         .answer(&header.topic, &header.consumer_group, queue_id, start);
     Ok(match result {
-        OffsetAnswer::At(offset) => Answer::header(QueryConsumerOffsetResponse { offset }),
-        OffsetAnswer::NotFound(remark) => Answer::done().with_code(ResponseCode::QUERY_NOT_FOUND, remark),
+        OffsetQueryResult::At(offset) => Answer::header(QueryConsumerOffsetResponse { offset }),
+        OffsetQueryResult::NotFound(remark) => Answer::done().with_code(ResponseCode::QUERY_NOT_FOUND, remark),
     })
 }
 

@@ -20,7 +20,7 @@ use protocol::header::group::{
 use protocol::header::topic::GetTopicStatsInfoRequest;
 use protocol::model::{QueueId, QueueOffset};
 use shard::admission;
-use shard::answer::{Answer, Outcome};
+use shard::response::{Answer, Outcome};
 use shard::context::PerCore;
 use shard::control::Control;
 use shard::core_shard::CoreShard;

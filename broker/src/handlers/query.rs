@@ -17,7 +17,7 @@ use protocol::header::query::{
 use protocol::message::record::RecordView;
 use protocol::model::{PhysicalOffset, QueueOffset};
 use shard::admission;
-use shard::answer::{Answer, Outcome};
+use shard::response::{Answer, Outcome};
 use shard::context::PerCore;
 use shard::core_shard::CoreShard;
 use shard::requests::Call;

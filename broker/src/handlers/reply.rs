@@ -12,7 +12,7 @@ use protocol::header_writer::HeaderWriter;
 use protocol::message::properties::{self, names};
 use protocol::request_code::RequestCode;
 use shard::admission;
-use shard::answer::Answer;
+use shard::response::Answer;
 use shard::requests::Request;
 use std::rc::Rc;
 

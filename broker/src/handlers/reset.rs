@@ -12,7 +12,7 @@ use protocol::body::queue::WireQueue;
 use protocol::header::offset::ResetOffsetRequest;
 use protocol::language::Language;
 use protocol::model::QueueId;
-use shard::answer::{Answer, Outcome};
+use shard::response::{Answer, Outcome};
 use shard::context::PerCore;
 use shard::control::Control;
 use shard::requests::Call;

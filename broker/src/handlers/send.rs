@@ -10,7 +10,7 @@ use config::settings::Settings;
 use delivery::destination::{Destination, retry_or_give_up};
 use delivery::incoming::Incoming;
 use delivery::timers::Timers;
-use delivery::{delayed_messages, light_queues, transactions};
+use delivery::{delayed_messages, lmq, transactions};
 use engine::{NewMessage, QueueSlot};
 use metadata::copies::Topic;
 use metadata::error::Error;
@@ -25,7 +25,7 @@ use protocol::request_code::RequestCode;
 use protocol::version::Version;
 use shard::admission;
 use shard::message::OwnedMessage;
-use shard::replies::{Notice, Told};
+use shard::replies::{Notice, Recipient};
 use shard::requests::Request;
 use shard::store::Sender;
 use smallvec::SmallVec;
@@ -149,7 +149,7 @@ fn send(core: &Rc<Core>, request: &Request, incoming: &mut Incoming) -> Result<O
     check_transaction_flag(&header, destination)?;
     let lite_queue = lite_queue_of(incoming, &topic)?;
     let lmqs = incoming.light_queues();
-    let lmqs_enabled = light_queues::are_served(settings, &header.topic);
+    let lmqs_enabled = lmq::are_served(settings, &header.topic);
     // LMQs may be enabled by the time a pending message is delivered.
     let is_pending = !matches!(destination, Destination::Queue | Destination::Retry(_));
     if let Some(names) = lmqs.filter(|_names| (lmqs_enabled || is_pending) && lite_queue.is_none()) {
@@ -160,7 +160,7 @@ fn send(core: &Rc<Core>, request: &Request, incoming: &mut Incoming) -> Result<O
     let lmqs = lmqs.filter(|_names| lmqs_enabled);
     let lmqs = lite_queue.as_deref().or(lmqs);
     if let Some(lmqs) = lmqs {
-        light_queues::check(lmqs, size)?;
+        lmq::check(lmqs, size)?;
     }
     if destination == Destination::Queue && lmqs.is_none() {
         return sent.store(incoming).map(|()| None);
@@ -172,7 +172,7 @@ fn send(core: &Rc<Core>, request: &Request, incoming: &mut Incoming) -> Result<O
     let features = core.delivery.of(core.home_shard(&message.topic, message.queue_id)?);
     match destination {
         Destination::Queue => {
-            light_queues::store_everywhere_and_answer(&core.store, message, sent.sender());
+            lmq::store_everywhere_and_answer(&core.store, message, sent.sender());
             return Ok(None);
         }
         Destination::DelayLevel(level) => delayed_messages::delay(settings, &mut message, level),
@@ -298,7 +298,7 @@ impl SendRequest<'_> {
                 ));
             }
             let has_lmqs =
-                incoming.light_queues().is_some() && light_queues::are_served(self.settings, &self.header.topic);
+                incoming.light_queues().is_some() && lmq::are_served(self.settings, &self.header.topic);
             if has_lmqs || lite_queue_of(incoming, topic)?.is_some() {
                 return Err(Error::MessageIllegal(
                     "a batch cannot contain messages for LMQs or lite topics; send them individually".to_owned(),
@@ -364,7 +364,7 @@ impl SendRequest<'_> {
 
     fn notice<'a>(&self, wait: bool, unique_id: &'a str) -> Notice<'a> {
         Notice {
-            told: Told::Client(self.request.reply_to()),
+            recipient: Recipient::Client(self.request.reply_to()),
             queue_id: self.client_queue_id(),
             offset_delta: self.request.logical.map_or(0, |logical| logical.delta),
             accepted: self.request.arrived,

@@ -16,7 +16,7 @@ use protocol::message::record::RecordView;
 use protocol::model::{PhysicalOffset, QueueId, names as topics};
 use protocol::response_code::ResponseCode;
 use protocol::version::Version;
-use shard::answer::{Answer, Outcome};
+use shard::response::{Answer, Outcome};
 use shard::message::{OwnedMessage, decode};
 use shard::requests::{Call, Request};
 use std::rc::Rc;

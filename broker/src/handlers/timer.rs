@@ -12,7 +12,7 @@ use protocol::message::properties::{self, names};
 use protocol::message::record::RecordView;
 use protocol::model::names as topics;
 use protocol::response_code::ResponseCode;
-use shard::answer::{Answer, Outcome};
+use shard::response::{Answer, Outcome};
 use shard::context::PerCore;
 use shard::core_shard::{CoreShard, not_appended};
 use shard::message::OwnedMessage;

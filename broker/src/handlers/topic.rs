@@ -16,7 +16,7 @@ use protocol::header::topic::{
 use protocol::message::receipt::PopTopic;
 use protocol::message::waiting;
 use protocol::model::names;
-use shard::answer::{Answer, Outcome};
+use shard::response::{Answer, Outcome};
 use shard::context::PerCore;
 use shard::control::Control;
 use shard::requests::{Call, Json};

@@ -12,7 +12,7 @@ use protocol::message::record::RecordView;
 use protocol::message::sys_flag;
 use protocol::model::{PhysicalOffset, ShardId, names as topics};
 use protocol::response_code::ResponseCode;
-use shard::answer::{Answer, Outcome};
+use shard::response::{Answer, Outcome};
 use shard::checked_engine::LockedRecord;
 use shard::context::PerCore;
 use shard::core_shard::not_appended;

@@ -12,7 +12,7 @@ use protocol::model::names::{
 };
 use protocol::request_code::RequestCode;
 use protocol::response_code::ResponseCode;
-use stats::answers::ANSWER_BOUNDS_US;
+use stats::responses::ANSWER_BOUNDS_US;
 use stats::counters::{COMMIT_BOUNDS_S, GroupCounters, SIZE_BOUNDS};
 use stats::histogram::Histogram;
 use stats::stages::STAGE_BOUNDS_US;

@@ -12,7 +12,7 @@ use protocol::version::Version;
 use runtime::file::DiskSpace;
 use shard::context::PerCore;
 use shard::control::Control;
-use stats::answers::Answers;
+use stats::responses::Answers;
 use stats::counters::TopicCounters;
 use stats::stages::Stages;
 use std::collections::{BTreeMap, BTreeSet};

@@ -13,7 +13,7 @@ use protocol::request_code::RequestCode;
 use remoting::{CloseReason, Connection, ConnectionId, Handler};
 use runtime::Instant;
 use runtime::collections::{HashMap, hash_map};
-use shard::answer::Answer;
+use shard::response::Answer;
 use shard::context::PerCore;
 use shard::map::CONTROL_CORE;
 use shard::requests::{Origin, Request};

@@ -15,7 +15,7 @@ use protocol::header::lite::PopLiteMessageRequest;
 use protocol::header::pop::{NotificationRequest, PopMessageRequest};
 use protocol::request_code::RequestCode as Code;
 use shard::admission;
-use shard::answer::Outcome;
+use shard::response::Outcome;
 use shard::control::Control;
 use shard::requests::{Call, Parameters, Request};
 use std::fmt::Write as _;

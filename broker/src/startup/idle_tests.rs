@@ -50,7 +50,7 @@ async fn name_server(requests: Rc<Cell<u32>>) {
 }
 
 /// Runs the parts of an idle single-core broker that have timers, without its shards.
-async fn broker() {
+async fn broker(unregisters: bool) {
     let sources = Sources {
         file: Some((Path::new("broker.conf"), b"namesrvAddr=10.0.0.1:9876")),
         options: &[],
@@ -73,18 +73,22 @@ async fn broker() {
         Rc::clone(&core),
         Rc::clone(control),
     ));
-    let _registration = registration::start(&core.replica, control);
+    let registration = registration::start(&core.replica, control);
+    if unregisters {
+        registration.first_round().await;
+        registration.unregister().await;
+    }
     std::future::pending::<()>().await;
 }
 
 /// Returns the simulation, the name server, the broker, and the name server's request count.
-fn world() -> (Simulation, NodeId, NodeId, Rc<Cell<u32>>) {
+fn world(unregisters: bool) -> (Simulation, NodeId, NodeId, Rc<Cell<u32>>) {
     let simulation = Simulation::new(7, Options::default());
     let (server, client) = (simulation.node("namesrv", ip(1)), simulation.node("broker", ip(2)));
     let requests = Rc::new(Cell::new(0));
     let counted = Rc::clone(&requests);
     simulation.start(server, move || name_server(Rc::clone(&counted)));
-    simulation.start(client, broker);
+    simulation.start(client, move || broker(unregisters));
     simulation.run_for(Duration::from_secs(60));
     assert!(requests.get() > 0, "the broker has not registered");
     (simulation, server, client, requests)
@@ -93,7 +97,7 @@ fn world() -> (Simulation, NodeId, NodeId, Rc<Cell<u32>>) {
 #[test]
 fn an_idle_broker_and_its_name_server_are_woken_less_than_twice_per_second() {
     const SECONDS: u64 = 600;
-    let (simulation, _server, _client, requests) = world();
+    let (simulation, _server, _client, requests) = world(false);
     let (polls, count) = (simulation.report().polls, requests.get());
     simulation.run_for(Duration::from_secs(SECONDS));
     let (polls, count) = (simulation.report().polls - polls, requests.get() - count);
@@ -103,7 +107,7 @@ fn an_idle_broker_and_its_name_server_are_woken_less_than_twice_per_second() {
 
 #[test]
 fn the_broker_registers_again_after_a_broken_connection_or_a_name_server_restart() {
-    let (simulation, server, client, requests) = world();
+    let (simulation, server, client, requests) = world(false);
     // Start just after a registration, so that no periodic one occurs for 30 s.
     let count = requests.get();
     simulation
@@ -121,4 +125,10 @@ fn the_broker_registers_again_after_a_broken_connection_or_a_name_server_restart
     simulation
         .run_until(|| requests.get() > count, Duration::from_secs(20))
         .unwrap();
+}
+
+#[test]
+fn a_broker_that_has_unregistered_does_not_register_again() {
+    let (_simulation, _server, _client, requests) = world(true);
+    assert_eq!(requests.get(), 2, "one registration and one unregistration in 60 s");
 }

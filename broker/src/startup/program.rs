@@ -413,7 +413,7 @@ mod tests {
         assert!(
             ends(&["--config-reference"])
                 .output
-                .starts_with("# Configuration of the broker")
+                .starts_with("# Broker configuration")
         );
     }
 

@@ -69,7 +69,7 @@ fn an_unsupported_request_is_refused_with_a_reason() {
     assert_eq!(refused.code(), ResponseCode::REQUEST_CODE_NOT_SUPPORTED);
     assert_eq!(
         refused.remark(),
-        " request type 906 not supported: slaves learn all of that when they connect to the HA port"
+        " request type 906 not supported: slaves receive this information when they connect to the HA port"
     );
     assert_eq!(
         world.request(RequestCode(31_337), &[], b"").remark(),

@@ -313,9 +313,9 @@ async fn run_core(
     let work = async {
         if core == 0 {
             let cores = usize::from(config.cores);
-            let mut settings = Settings::new(config)?;
-            broker::replication::enlist(&mut settings).await?;
-            let (layout, origin) = broker::startup::start::open_store(&settings, &mut store).await?;
+            let mut settings = Settings::new(config).map_err(|error| error.to_string())?;
+            broker::replication::enlist(&mut settings).await.map_err(|error| error.to_string())?;
+            let (layout, origin) = broker::startup::start::open_store(&settings, &mut store).await.map_err(|error| error.to_string())?;
             let broker = Broker::with_origin(settings, layout, cores, origin);
             if let Some(monitor) = &state.monitor {
                 broker.answer(monitor.clone());

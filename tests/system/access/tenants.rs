@@ -415,7 +415,7 @@ fn try_the_ha_port(master: PortBlock) {
     );
     let file = write(dir.path(), "slave.conf", &conf);
     let mut slave = Process::start("slave", Command::new(binary("mqbroker")).arg("-c").arg(file));
-    let is_refusal = |line: &str| line.contains("none of its operators");
+    let is_refusal = |line: &str| line.contains("not those of a server or super user");
     slave.await_line("the master's refusal", std::time::Duration::from_secs(60), is_refusal);
 }
 

@@ -19,7 +19,6 @@ use protocol::message::receipt::{PopTopic, PoppedQueue};
 use protocol::message::record::{Records, set_reconsume_times};
 use protocol::model::{QueueId, QueueOffset};
 use runtime::Instant;
-use runtime::planted::{self, Bug};
 use shard::core_shard::not_appended;
 use shard::map::QueueKey;
 use std::rc::Rc;
@@ -213,10 +212,9 @@ impl QueuePoll<'_> {
         if poll.invisible_ms.is_some() {
             // After a restart, messages that the group has consumed may be after the confirm offset. That must not
             // rewind the group.
-            let end = if planted::is(Bug::SendsGroupsBack) { max.0 } else { all };
             // Also in an empty queue: without an offset the group would count as new later, and start at the newest
             // message.
-            if !self.find_consumer_offset((min.0, end), found).await? {
+            if !self.find_consumer_offset((min.0, all), found).await? {
                 return Ok(());
             }
         }

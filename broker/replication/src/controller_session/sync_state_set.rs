@@ -18,7 +18,6 @@ use protocol::header::Header;
 use protocol::header::controller::AlterSyncStateSetRequest;
 use protocol::request_code::RequestCode;
 use runtime::Instant;
-use runtime::planted::{self, Bug};
 use shard::context::{PerCore, Role};
 use shard::core_shard::CoreShard;
 use std::collections::{BTreeMap, BTreeSet};
@@ -157,7 +156,7 @@ impl ControllerSession {
                 runtime::sleep(Duration::from_millis(5)).await;
             }
         };
-        if planted::is(Bug::ComesInEarly) || runtime::timeout(JOIN_TIMEOUT, all_caught_up).await.is_ok() {
+        if runtime::timeout(JOIN_TIMEOUT, all_caught_up).await.is_ok() {
             self.propose(in_sync).await;
         } else {
             // The change was never proposed, so the controllers cannot rely on the new members.

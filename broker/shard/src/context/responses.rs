@@ -6,6 +6,7 @@ use bytes::{Bytes, BytesMut};
 use metadata::error::Error;
 use protocol::header_writer::HeaderWriter;
 use protocol::response_code::ResponseCode;
+use std::cell::Cell;
 
 impl Context {
     /// Sends a response: a header whose fields `fill` writes, followed by `body`.
@@ -15,15 +16,16 @@ impl Context {
             return self.finish(&to.origin);
         }
         let body_size = body.iter().map(Bytes::len).sum();
-        let write = |out: &mut BytesMut| write_reply(to, code, fill, body_size, out);
+        let fits = Cell::new(true);
+        let write = |out: &mut BytesMut| fits.set(write_reply(to, code, fill, body_size, out));
+        // Evaluated after `write`.
+        let body = body.into_iter().filter(|_part| fits.get());
         if to.origin.core == self.index {
             return self.write_response(&to.origin, write, body);
         }
         let mut header = BytesMut::with_capacity(256);
         write(&mut header);
-        let mut parts = Vec::with_capacity(1 + body.len());
-        parts.push(header.freeze());
-        parts.extend(body);
+        let parts = std::iter::once(header.freeze()).chain(body).collect();
         self.mailbox.send(
             to.origin.core,
             CoreMessage::Reply {
@@ -49,7 +51,12 @@ impl Context {
     }
 
     /// Writes a response to a connection of this core. Does nothing if the connection is closed.
-    pub(crate) fn write_response(&self, origin: &Origin, write: impl FnOnce(&mut BytesMut), parts: Vec<Bytes>) {
+    pub(crate) fn write_response(
+        &self,
+        origin: &Origin,
+        write: impl FnOnce(&mut BytesMut),
+        parts: impl IntoIterator<Item = Bytes>,
+    ) {
         let Some(connection) = self.connections.get(origin.connection) else {
             return;
         };
@@ -97,17 +104,61 @@ impl Context {
     }
 }
 
-/// Appends the header of a response. Logs an error if the response is too large for a frame.
+/// Appends the header of a response, and returns whether the body may follow. If the response exceeds the frame limit, appends an
+/// error response instead.
 fn write_reply(
     to: &ReplyTo,
     code: ResponseCode,
     fill: impl FnOnce(&mut HeaderWriter<'_>),
     body_size: usize,
     out: &mut BytesMut,
-) {
+) -> bool {
     let mut header = HeaderWriter::response(out, to.serialize, code, to.opaque);
     fill(&mut header);
-    if let Err(error) = header.finish(body_size) {
-        tracing::error!(%error, peer = %to.origin.peer, opaque = to.opaque, "failed to encode a response frame");
+    let Err(error) = header.finish(body_size) else {
+        return true;
+    };
+    tracing::error!(%error, peer = %to.origin.peer, request = %to.code, "failed to encode a response; responding with an error instead");
+    let mut header = HeaderWriter::response(out, to.serialize, ResponseCode::SYSTEM_ERROR, to.opaque);
+    header.set_remark(&format!("failed to encode the response: {error}"));
+    header.finish(0).expect("a short remark fits into a frame");
+    false
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use protocol::frame::{FRAME_LENGTH_MAX, Serialize, split_frame};
+    use protocol::request_code::RequestCode;
+
+    #[test]
+    fn a_response_over_the_frame_limit_becomes_an_error() {
+        let to = ReplyTo {
+            origin: Origin {
+                core: 0,
+                connection: remoting::ConnectionId::default(),
+                peer: "127.0.0.1:1".parse().unwrap(),
+                counted: true,
+            },
+            opaque: 7,
+            serialize: Serialize::Binary,
+            oneway: false,
+            code: RequestCode::GET_ALL_TOPIC_CONFIG,
+            arrived: runtime::Instant::now(),
+            was_held: false,
+        };
+        let mut out = BytesMut::new();
+        assert!(!write_reply(
+            &to,
+            ResponseCode::SUCCESS,
+            |_| {},
+            FRAME_LENGTH_MAX as usize,
+            &mut out
+        ));
+        let frame = split_frame(&mut out).unwrap().unwrap();
+        assert_eq!(
+            (frame.response_code(), frame.opaque(), out.len()),
+            (ResponseCode::SYSTEM_ERROR, 7, 0)
+        );
     }
 }

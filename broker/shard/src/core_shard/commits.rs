@@ -13,7 +13,6 @@ use engine::{Appended, Arrival, BatchId, Commit};
 use metadata::error::Error;
 use protocol::response_code::ResponseCode;
 use runtime::Instant;
-use runtime::planted::{self, Bug};
 use runtime::sync::oneshot;
 use stats::stages::Waits;
 use std::cell::{Cell, RefCell};
@@ -142,7 +141,7 @@ impl CoreShard {
         let Some(others) = self.context.in_sync() else {
             return;
         };
-        let hides = !others.is_empty() && !planted::is(Bug::ReadsUnacknowledged);
+        let hides = !others.is_empty();
         let from = hides.then(|| {
             let committed = self.engine.committed_position();
             // The confirm offset never moves back.

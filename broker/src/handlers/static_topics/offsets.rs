@@ -24,7 +24,7 @@ use protocol::request_code::RequestCode as Code;
 use protocol::response_code::ResponseCode;
 use protocol::static_topic::part_at;
 use runtime::Instant;
-use shard::answer::{Answer, Outcome};
+use shard::response::{Answer, Outcome};
 use shard::context::PerCore;
 use shard::requests::{Call, Origin, Parameters, Request};
 use std::future::Future;

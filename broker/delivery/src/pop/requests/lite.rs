@@ -221,8 +221,6 @@ fn as_stored_by_rocketmq(found: PollResult, parent: &str, lmq: &str) -> Result<P
 }
 
 pub(super) fn respond(pops: &Pops, pop: &Pop, found: PollResult) {
-    pops.stats
-        .got(&pop.poll.topic, &pop.poll.consumer_group, found.count, found.size);
     let header = PopMessageResponse {
         order_count_info: Some(counts_of(&found.queues)),
         ..base_header(&pop.poll, found.rest)

@@ -16,7 +16,6 @@ use protocol::header::pop::{AckMessageRequest, ChangeInvisibleTimeRequest, Chang
 use protocol::lite_topic;
 use protocol::message::receipt::{ORDER_REVIVE_QUEUE, PopTopic, ReceiptHandle};
 use protocol::model::{QueueId, QueueOffset};
-use runtime::planted::{self, Bug};
 use shard::context::PerCore;
 use shard::core_shard::not_appended;
 use shard::map::QueueKey;
@@ -297,9 +296,6 @@ impl<'a> ReceiptQueue<'a> {
         let end = self.shard.engine.log_end().position;
         let committed = self.shard.engine.committed(self.shard.pop_batch.get()).await;
         committed.map_err(|error| not_appended(&error))?;
-        if planted::is(Bug::PopsAlone) {
-            return Ok(());
-        }
         self.shard.replicated(end).await
     }
 
