@@ -14,8 +14,8 @@ pub mod page;
 pub mod snapshot;
 pub mod text;
 
-pub use monitor::{Health, Questions, SignInError};
-pub use page::Wanted;
+pub use monitor::{Health, Monitor, SignInError};
+pub use page::MetricFilter;
 pub use snapshot::Snapshot;
 
 /// The number of steps that a long task runs before it yields: about 50 microseconds.

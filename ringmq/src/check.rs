@@ -1,10 +1,10 @@
 //! `ringmq check`: validates broker configuration files, individually and against each other.
 
 use crate::Failure;
-use broker::config::preflight::judge_together;
+use broker::config::preflight::find_conflicts;
 use broker::config::{BrokerConfig, Finding, Machine, Severity};
 use broker::startup::program::{self, BAD_CONFIGURATION, Preflight};
-use broker::startup::start::say;
+use broker::startup::start::print_output;
 use std::path::{Path, PathBuf};
 
 /// Options of `ringmq check`.
@@ -26,10 +26,10 @@ pub(crate) fn run(options: &Options) -> Result<(), Failure> {
         .filter(|finding| finding.severity == Severity::Stop)
         .count();
     for finding in &findings {
-        say(&format!("{}: {finding}\n", finding.severity));
+        print_output(&format!("{}: {finding}\n", finding.severity));
     }
     if stops == 0 {
-        say(&format!("{} can start on this machine\n", count(options.files.len())));
+        print_output(&format!("{} can start on this machine\n", count(options.files.len())));
         return Ok(());
     }
     Err(Failure {
@@ -47,7 +47,7 @@ fn count(brokers: usize) -> String {
 
 /// Reads each file as a starting broker would, appending to `findings`. Files with fatal findings are skipped.
 pub(crate) fn read(files: &[PathBuf], findings: &mut Vec<Finding>) -> Vec<(PathBuf, BrokerConfig)> {
-    let machine = Machine::here();
+    let machine = Machine::detect();
     let mut configs = Vec::new();
     for file in files {
         match program::configure(Some(file), &[], &machine, Preflight::Immediate) {
@@ -64,5 +64,5 @@ pub(crate) fn read(files: &[PathBuf], findings: &mut Vec<Finding>) -> Vec<(PathB
 /// Returns the conflicts between any two brokers.
 pub(crate) fn together(configs: &[(PathBuf, BrokerConfig)]) -> Vec<Finding> {
     let brokers: Vec<(&Path, &BrokerConfig)> = configs.iter().map(|(file, config)| (file.as_path(), config)).collect();
-    judge_together(&brokers)
+    find_conflicts(&brokers)
 }

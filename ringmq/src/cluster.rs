@@ -9,7 +9,7 @@ use crate::services::{self, Cluster, Service};
 use crate::{Failure, check, first_message, secure, status};
 use broker::config::{BrokerConfig, BrokerRole, Severity};
 use broker::startup::program::{self, BAD_CONFIGURATION, Preflight};
-use broker::startup::start::{complain, say};
+use broker::startup::start::{print_error, print_output};
 use runtime::probe::{IoPath, Refusal};
 use runtime::sync::{Either, mpsc, race};
 use std::fs::{self, File, OpenOptions};
@@ -66,7 +66,7 @@ pub(crate) fn up(layout: Layout, placement: &Placement, detach: bool) -> Result<
             file.display()
         )
     });
-    say(&(ready(&cluster, &placement.data, begun.elapsed(), detach) + &console + &operator));
+    print_output(&(ready(&cluster, &placement.data, begun.elapsed(), detach) + &console + &operator));
     if detach {
         return Ok(());
     }
@@ -86,7 +86,7 @@ pub(crate) fn down(options: &DownOptions) -> Result<(), Failure> {
     };
     let still_running = services::stop(&cluster.services);
     if still_running.is_empty() {
-        say(&format!("stopped: the data is kept in {}\n", data.display()));
+        print_output(&format!("stopped: the data is kept in {}\n", data.display()));
         return Ok(());
     }
     Err(format!(
@@ -177,7 +177,7 @@ fn configured(planned: &[Planned], running: &Cluster, probe: bool) -> Result<Con
                 address
             }
             Kind::Master | Kind::Slave => {
-                let machine = broker::config::Machine::here();
+                let machine = broker::config::Machine::detect();
                 // A cluster that was killed a moment ago may still hold its ports.
                 let probe = if probe && !is_running {
                     Preflight::Wait
@@ -213,7 +213,7 @@ fn configured(planned: &[Planned], running: &Cluster, probe: bool) -> Result<Con
     findings.extend(check::together(&brokers));
     if findings.iter().any(|finding| finding.severity == Severity::Stop) {
         return Err(Failure {
-            text: program::complaint("ringmq", &findings),
+            text: program::format_errors("ringmq", &findings),
             code: BAD_CONFIGURATION,
         });
     }
@@ -425,7 +425,7 @@ fn watch(cluster: &Cluster, children: Vec<Child>) -> Result<(), Failure> {
 
 fn report_exit(services: &[Service], pid: u32, status: ExitStatus) {
     if let Some(service) = services.iter().find(|service| service.pid == pid) {
-        complain(&format!(
+        print_error(&format!(
             "ringmq: {} exited ({status}); its log is {}; run `ringmq up` with the same arguments to restart it\n",
             service.name,
             service.log.display()

@@ -6,7 +6,7 @@
 use crate::Failure;
 use crate::cluster;
 use crate::layout::{Kind, Layout, Placement, Planned};
-use broker::startup::start::say;
+use broker::startup::start::print_output;
 use std::fmt::Write as _;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -24,7 +24,7 @@ pub(crate) fn systemd(layout: Layout, placement: &Placement, directory: &Path) -
         write(directory, &name, &unit(service, &services, &program))?;
         names.push(name);
     }
-    say(&format!(
+    print_output(&format!(
         "{} units are in {}. Next:\n  systemctl link {}/*.service\n  systemctl enable --now {}\n",
         names.len(),
         directory.display(),
@@ -50,7 +50,7 @@ pub(crate) fn compose(layout: Layout, placement: &Placement, directory: &Path) -
     };
     write(&directory, "compose.yaml", &compose_file(&services, &host))?;
     let directory = directory.display();
-    say(&format!(
+    print_output(&format!(
         "compose.yaml and seccomp.json are in {directory}. Next:\n  docker compose -f {directory}/compose.yaml up -d\n"
     ));
     Ok(())

@@ -2,7 +2,7 @@
 
 use auth::Credentials;
 use broker::config::{BrokerConfig, ConsoleAccess, ExporterType, access};
-use broker::metrics::{self, Questions, Wanted};
+use broker::metrics::{self, MetricFilter, Monitor};
 use console::{Access, BoxFuture, CommandError, Health, Options, Rejection, Rules, Source, StillStarting};
 use runtime::background::BackgroundService;
 use runtime::machine;
@@ -10,7 +10,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 /// Starts the HTTP server if it is configured. A port that is in use does not prevent the broker from starting.
 #[must_use]
-pub fn start_in_background(config: &BrokerConfig, questions: Questions) -> Option<BackgroundService> {
+pub fn start_in_background(config: &BrokerConfig, questions: Monitor) -> Option<BackgroundService> {
     if config.metrics_exporter_type != ExporterType::Prom {
         return None;
     }
@@ -24,7 +24,7 @@ pub fn start_in_background(config: &BrokerConfig, questions: Questions) -> Optio
 ///
 /// # Errors
 /// The access configuration is invalid, or the port is in use and `retry_bind` is not set.
-pub fn serve(config: &BrokerConfig, questions: Questions, retry_bind: bool) -> Result<BackgroundService, String> {
+pub fn serve(config: &BrokerConfig, questions: Monitor, retry_bind: bool) -> Result<BackgroundService, String> {
     let listen = addresses(config);
     let names = config
         .console_names
@@ -102,7 +102,7 @@ pub fn url(config: &BrokerConfig) -> Option<String> {
 }
 
 struct BrokerSource {
-    questions: Questions,
+    questions: Monitor,
     /// The server's credentials, which vouch for the source addresses of relayed users.
     server: Option<Credentials>,
     name_servers: String,
@@ -116,8 +116,8 @@ impl Source for BrokerSource {
 
     fn metrics(&self, names: Vec<String>) -> BoxFuture<'_, Result<String, StillStarting>> {
         Box::pin(async move {
-            let wanted = Wanted(names);
-            let snapshot = self.questions.figures(wanted.clone()).await;
+            let wanted = MetricFilter(names);
+            let snapshot = self.questions.snapshot(wanted.clone()).await;
             snapshot.map(|snapshot| snapshot.page(&wanted)).ok_or(StillStarting)
         })
     }
@@ -125,9 +125,9 @@ impl Source for BrokerSource {
     fn health(&self) -> BoxFuture<'_, Health> {
         Box::pin(async move {
             match self.questions.health().await {
-                metrics::Health::Away => Health::Starting,
-                metrics::Health::Serves(troubles) => Health::Serving(troubles),
-                metrics::Health::StandsStill(problem) => Health::Stalled(problem),
+                metrics::Health::NotServing => Health::Starting,
+                metrics::Health::Serving(troubles) => Health::Serving(troubles),
+                metrics::Health::Stalled(problem) => Health::Stalled(problem),
             }
         })
     }

@@ -13,7 +13,7 @@ mod status;
 mod up;
 
 use broker::startup::program::BAD_ARGUMENTS;
-use broker::startup::start::{complain, say};
+use broker::startup::start::{print_error, print_output};
 use clap::{Parser, Subcommand};
 use std::ffi::OsString;
 use std::process::ExitCode;
@@ -117,11 +117,11 @@ fn main() -> ExitCode {
     let command = match Arguments::try_parse() {
         Ok(arguments) => arguments.command,
         Err(error) if error.use_stderr() => {
-            complain(&error.render().to_string());
+            print_error(&error.render().to_string());
             return ExitCode::from(BAD_ARGUMENTS);
         }
         Err(help) => {
-            say(&help.render().to_string());
+            print_output(&help.render().to_string());
             return ExitCode::SUCCESS;
         }
     };
@@ -137,7 +137,7 @@ fn main() -> ExitCode {
         }
     };
     ended.unwrap_or_else(|failure| {
-        complain(&failure.text);
+        print_error(&failure.text);
         ExitCode::from(failure.code)
     })
 }

@@ -11,9 +11,9 @@ use crate::services::Cluster;
 use crate::up::Options;
 use crate::{Failure, first_message};
 use broker::config::{BrokerConfig, Machine, access};
-use broker::metrics::Questions;
+use broker::metrics::Monitor;
 use broker::startup::program::{self, BAD_ARGUMENTS, BAD_CONFIGURATION, Preflight, START_FAILED};
-use broker::startup::start::{self, complain, say};
+use broker::startup::start::{self, print_error, print_output};
 use proxy::config::DEFAULT_MESSAGE_SIZE;
 use remoting::config_table::{ConfigError, Origin, Settings};
 use runtime::background::BackgroundService;
@@ -41,18 +41,18 @@ pub(crate) fn run(options: &Options) -> Result<(), Failure> {
     let config = broker_config(options, accounts.as_ref())?;
     let name_server = name_server(options, accounts.as_ref())?;
     let proxy = proxy(options, &config);
-    let questions = Questions::default();
+    let questions = Monitor::default();
     let console = console(&config, questions.clone());
     let banner = Banner::new(options, &config, (proxy.is_some(), console.is_some()));
     Cluster::record_this_process(&layout::absolute(&options.data)?, &banner.name_server, &banner.broker)?;
     let ended = start::prepare(config).and_then(|prepared| {
         prepared.run(move |broker| {
-            broker.answer(questions.clone());
+            broker.serve_metrics(questions.clone());
             let (banner, credentials) = (banner.clone(), credentials.clone());
             async move {
                 start::ready_unless_stopped(&broker).await;
                 match first_message::send(&banner.name_server, BROKER_NAME, credentials).await {
-                    Ok(()) => say(&banner.ready(started.elapsed())),
+                    Ok(()) => print_output(&banner.ready(started.elapsed())),
                     Err(problem) => exit_with_failure(&problem),
                 }
             }
@@ -60,7 +60,7 @@ pub(crate) fn run(options: &Options) -> Result<(), Failure> {
     });
     for service in proxy.into_iter().chain(console).chain([name_server]) {
         if !service.stop() {
-            complain("ringmq: an auxiliary service did not shut down cleanly\n");
+            print_error("ringmq: an auxiliary service did not shut down cleanly\n");
         }
     }
     ended.map_err(|error| Failure::from(error.to_string()))
@@ -92,7 +92,7 @@ fn port_conflict(options: &Options) -> Option<String> {
 }
 
 fn exit_with_failure(problem: &str) -> ! {
-    complain(&format!("ringmq: the test message failed: {problem}\n"));
+    print_error(&format!("ringmq: the test message failed: {problem}\n"));
     std::process::exit(START_FAILED.into());
 }
 
@@ -118,11 +118,11 @@ fn broker_config(options: &Options, accounts: Option<&Accounts>) -> Result<Broke
         ("up", "mappedFileSizeCommitLog", SEGMENT_SIZE),
     ];
     settings.extend(access.iter().map(|(key, value)| ("--secure", *key, value.as_str())));
-    match program::configure(None, &settings, &Machine::here(), Preflight::Wait) {
+    match program::configure(None, &settings, &Machine::detect(), Preflight::Wait) {
         // Drop the warnings: a loopback-only address is expected in this mode.
         Ok((config, _findings)) => Ok(config),
         Err(findings) => Err(Failure {
-            text: program::complaint("ringmq", &findings),
+            text: program::format_errors("ringmq", &findings),
             code: BAD_CONFIGURATION,
         }),
     }
@@ -171,7 +171,7 @@ fn proxy(options: &Options, config: &BrokerConfig) -> Option<BackgroundService> 
     match started {
         Ok(proxy) => Some(proxy),
         Err(problem) => {
-            complain(&format!(
+            print_error(&format!(
                 "ringmq: continuing without the gRPC proxy: {problem}; fix: --grpc-port PORT\n"
             ));
             None
@@ -180,11 +180,11 @@ fn proxy(options: &Options, config: &BrokerConfig) -> Option<BackgroundService> 
 }
 
 /// Starts the console and the metrics endpoint. A port that is in use is not fatal.
-fn console(config: &BrokerConfig, questions: Questions) -> Option<BackgroundService> {
+fn console(config: &BrokerConfig, questions: Monitor) -> Option<BackgroundService> {
     match ringmq::http::serve(config, questions, false) {
         Ok(console) => Some(console),
         Err(problem) => {
-            complain(&format!(
+            print_error(&format!(
                 "ringmq: continuing without the console: {problem}\nfix: --http-port PORT\n"
             ));
             None

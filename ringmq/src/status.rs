@@ -3,7 +3,7 @@
 use crate::Failure;
 use crate::layout::{self, Kind};
 use crate::services::{Cluster, Service};
-use broker::startup::start::say;
+use broker::startup::start::print_output;
 use client::{Admin, Client};
 use runtime::probe::{IoPath, Refusal};
 use serde_json::json;
@@ -80,7 +80,7 @@ pub(crate) fn run(options: &Options) -> Result<ExitCode, Failure> {
         )
         .into());
     };
-    say(&if options.json {
+    print_output(&if options.json {
         format!("{:#}\n", as_json(&cluster, &data))
     } else {
         table(&cluster.services, &data)

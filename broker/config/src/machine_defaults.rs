@@ -22,9 +22,8 @@ pub struct Machine {
 
 impl Machine {
     /// Inspects the current host and environment.
-    #[deprecated = "RENAME detect"]
     #[must_use]
-    pub fn here() -> Machine {
+    pub fn detect() -> Machine {
         let variable = |name| std::env::var(name).ok().filter(|value| !value.trim().is_empty());
         Machine {
             cpus: runtime::machine::cpus(),

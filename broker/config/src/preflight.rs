@@ -356,7 +356,7 @@ fn is_bridge(interface: &str) -> bool {
 
 mod conflicts;
 mod environment;
-pub use conflicts::judge_together;
+pub use conflicts::find_conflicts;
 pub use environment::{Environment, NameServerState};
 
 #[cfg(test)]

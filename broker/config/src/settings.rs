@@ -52,14 +52,12 @@ pub struct Settings {
     pub client_expiry: Duration,
     /// The identity assigned by the controllers (enableControllerMode). It is not configuration: it is fixed at startup
     /// and survives [`Settings::reconfigured`].
-    #[deprecated = "RENAME assigned_identity"]
-    pub enlisted: Option<Enlisted>,
+    pub assigned_identity: Option<AssignedIdentity>,
 }
 
 /// The identity under which a broker is registered with its controllers.
-#[deprecated = "RENAME AssignedIdentity"]
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Enlisted {
+pub struct AssignedIdentity {
     /// The ID that the controllers assigned; unrelated to the `brokerId` key.
     pub broker_id: i64,
     /// Distinguishes this start from every other start on this store or a copy of it.
@@ -113,7 +111,7 @@ impl Settings {
             query_max: count(config.default_query_max_num),
             query_max_by_key: count(config.max_msgs_num_batch),
             client_expiry: ms(config.channel_expired_timeout_ms),
-            enlisted: None,
+            assigned_identity: None,
             config,
         })
     }
@@ -124,7 +122,7 @@ impl Settings {
     /// As [`Settings::new`].
     pub fn reconfigured(&self, config: BrokerConfig) -> Result<Settings, Error> {
         Ok(Settings {
-            enlisted: self.enlisted.clone(),
+            assigned_identity: self.assigned_identity.clone(),
             ..Settings::new(config)?
         })
     }
@@ -132,7 +130,7 @@ impl Settings {
     /// This broker's ID within its group: assigned by the controllers, or else configured.
     #[must_use]
     pub fn broker_id(&self) -> i64 {
-        self.enlisted
+        self.assigned_identity
             .as_ref()
             .map_or(self.config.broker_id, |enlisted| enlisted.broker_id)
     }
@@ -146,7 +144,7 @@ impl Settings {
     /// Whether this broker starts as a slave, as every broker with controllers does. Its cores know its current role.
     #[must_use]
     pub fn starts_as_slave(&self) -> bool {
-        self.enlisted.is_some() || self.config.broker_role == BrokerRole::Slave
+        self.assigned_identity.is_some() || self.config.broker_role == BrokerRole::Slave
     }
 
     /// Whether brokerPermission allows sends.
@@ -181,10 +179,10 @@ impl Settings {
 fn slave_rule(config: &BrokerConfig) -> Option<SlaveRule> {
     if config.enable_controller_mode {
         return Some(SlaveRule {
-            copies: 1,
+            replicas: 1,
             required: sync_state_set_min(config),
             timeout: Duration::from_millis(config.slave_timeout_ms),
-            refuses: false,
+            rejects_out_of_sync: false,
             replicas_min: None,
             gap: config.ha_max_gap_not_in_sync,
         });
@@ -197,10 +195,10 @@ fn slave_rule(config: &BrokerConfig) -> Option<SlaveRule> {
         copies => copies,
     };
     Some(SlaveRule {
-        copies,
+        replicas: copies,
         required: config.min_in_sync_replicas,
         timeout: Duration::from_millis(config.slave_timeout_ms),
-        refuses: config.enable_slave_acting_master,
+        rejects_out_of_sync: config.enable_slave_acting_master,
         replicas_min: config
             .enable_auto_in_sync_replicas
             .then_some(config.min_in_sync_replicas),
@@ -228,15 +226,13 @@ fn sync_state_set_min(config: &BrokerConfig) -> usize {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SlaveRule {
     /// Number of replicas to wait for, including this broker.
-    #[deprecated = "RENAME replicas"]
-    pub copies: usize,
+    pub replicas: usize,
     /// Minimum number of replicas for any acknowledgement, even if slaves fail while a send waits.
     pub required: usize,
     /// slaveTimeout.
     pub timeout: Duration,
     /// With enableSlaveActingMaster: sends are rejected while too few slaves are in sync.
-    #[deprecated = "RENAME rejects_out_of_sync"]
-    pub refuses: bool,
+    pub rejects_out_of_sync: bool,
     /// With enableAutoInSyncReplicas: the lowest replica count to fall back to while slaves lag.
     pub replicas_min: Option<usize>,
     /// haMaxGapNotInSync: the lag in bytes at which a slave is out of sync.
@@ -246,22 +242,21 @@ pub struct SlaveRule {
 impl SlaveRule {
     /// How long a send may wait, counted from its arrival. By default clients time out after slaveTimeout and resend a
     /// message that is already stored, so the response must arrive earlier.
-    #[deprecated = "RENAME max_wait"]
     #[must_use]
-    pub fn patience(&self) -> Duration {
+    pub fn max_wait(&self) -> Duration {
         self.timeout - self.timeout / 6
     }
 
     /// Returns how many slaves a send waits for while `in_sync` slaves are in sync, or `None` if it must be rejected.
     #[must_use]
     pub fn slaves(&self, in_sync: usize) -> Option<usize> {
-        if !self.refuses {
-            return Some(self.copies.saturating_sub(1));
+        if !self.rejects_out_of_sync {
+            return Some(self.replicas.saturating_sub(1));
         }
         let available = in_sync + 1;
         let copies = self
             .replicas_min
-            .map_or(self.copies, |min| self.copies.min(available).max(min));
+            .map_or(self.replicas, |min| self.replicas.min(available).max(min));
         (copies <= available).then(|| copies.saturating_sub(1))
     }
 }
@@ -302,15 +297,18 @@ mod tests {
     #[test]
     fn the_rule_is_apaches() {
         let plain = SlaveRule {
-            copies: 3,
+            replicas: 3,
             required: 1,
             timeout: Duration::from_secs(3),
-            refuses: false,
+            rejects_out_of_sync: false,
             replicas_min: None,
             gap: 1,
         };
         assert_eq!(plain.slaves(0), Some(2), "the send waits and times out");
-        let refusing = SlaveRule { refuses: true, ..plain };
+        let refusing = SlaveRule {
+            rejects_out_of_sync: true,
+            ..plain
+        };
         assert_eq!(refusing.slaves(1), None);
         assert_eq!(refusing.slaves(2), Some(2));
         let fewer = SlaveRule {

@@ -677,7 +677,10 @@ mod samples {
     fn a_broker_that_apache_puts_into_a_container_runs_on_its_own() {
         let (config, _findings) = load(include_str!("testdata/broker-a-in-container1.conf"));
         let rule = crate::settings::Settings::new(config).unwrap().slave_rule.unwrap();
-        assert_eq!((rule.copies, rule.replicas_min, rule.refuses), (2, Some(1), true));
+        assert_eq!(
+            (rule.replicas, rule.replicas_min, rule.rejects_out_of_sync),
+            (2, Some(1), true)
+        );
     }
 
     #[test]

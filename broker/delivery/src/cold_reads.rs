@@ -40,8 +40,7 @@ impl ColdReads {
     }
 
     /// Waits until a group may read from the disk.
-    #[deprecated = "RENAME throttle"]
-    pub async fn may_read_cold(&self, consumer_group: &str) {
+    pub async fn throttle(&self, consumer_group: &str) {
         if self.cold_read_limit(consumer_group).is_none() {
             return;
         }

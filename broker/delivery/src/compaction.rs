@@ -129,7 +129,7 @@ impl Compaction {
                 QueueId::new(queue_id)
                     .is_some_and(|queue_id| self.shard.context.map.home(topic, queue_id) == self.shard.id)
             };
-            if min < end && tables.topic(topic).is_some_and(|topic| topic.keeps_newest) && is_home() {
+            if min < end && tables.topic(topic).is_some_and(|topic| topic.is_compacted) && is_home() {
                 queues.push(queue);
             }
         });

@@ -315,8 +315,7 @@ impl DelayedMessages {
         let latest_ms = earliest_ms.saturating_add(millis(self.store.settings().delay_levels.delay(level.number)));
         self.timers.open_lane(earliest_ms).await?;
         let to_timer = |(due_ms, mut message): (i64, OwnedMessage)| {
-            self.timers
-                .wait_until(&mut message, due_ms.clamp(earliest_ms, latest_ms));
+            self.timers.schedule(&mut message, due_ms.clamp(earliest_ms, latest_ms));
             message
         };
         let messages: Vec<OwnedMessage> = pending.into_iter().map(to_timer).collect();
@@ -414,7 +413,7 @@ async fn read(shard: &CoreShard, position: u64) -> Result<Option<OwnedMessage>, 
     let Some(mut message) = shard.read_pending_message(position).await? else {
         return Ok(None);
     };
-    if !message.go_home() {
+    if !message.restore_real_topic() {
         let physical_offset = shard.engine.physical_offset(position);
         tracing::error!(%physical_offset, "delayed message has no real topic or queue; skipping it");
         return Ok(None);

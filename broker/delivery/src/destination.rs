@@ -82,8 +82,7 @@ fn check_time(settings: &Settings, wait_ms: i64) -> Result<(), Error> {
 ///
 /// # Errors
 /// The group does not exist, or its dead letter topic cannot be created.
-#[deprecated = "RENAME retry_or_dead_letter"]
-pub async fn retry_or_give_up(
+pub async fn retry_or_dead_letter(
     store: &Rc<MessageStore>,
     locks: &Locks,
     group: &str,

@@ -161,9 +161,8 @@ impl Incoming {
     }
 
     /// The comma-separated LMQs that receive the message in addition to its own queue.
-    #[deprecated = "RENAME lmqs"]
     #[must_use]
-    pub fn light_queues(&self) -> Option<&str> {
+    pub fn lmqs(&self) -> Option<&str> {
         self.lmqs.as_ref().map(|range| self.text(Some(range)))
     }
 

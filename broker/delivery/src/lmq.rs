@@ -22,9 +22,8 @@ use std::rc::Rc;
 const COPIES_SIZE_MAX: usize = 64 << 20;
 
 /// Whether a message stored in `topic` is also dispatched to its LMQs. A pending message is dispatched when it is due.
-#[deprecated = "RENAME is_dispatch_enabled"]
 #[must_use]
-pub fn are_served(settings: &Settings, topic: &str) -> bool {
+pub fn is_dispatch_enabled(settings: &Settings, topic: &str) -> bool {
     let config = &settings.config;
     let is_own = !topic.starts_with(topics::RETRY_PREFIX) && !topics::is_system_topic(topic);
     config.enable_lmq && config.enable_multi_dispatch && is_own
@@ -61,7 +60,7 @@ pub(crate) fn copies_of(settings: &Settings, message: &OwnedMessage) -> Vec<Owne
     let Some(lmqs) = message.property(names::INNER_MULTI_DISPATCH) else {
         return Vec::new();
     };
-    if !are_served(settings, &message.topic) && !is_own_lite_topic(message, lmqs) {
+    if !is_dispatch_enabled(settings, &message.topic) && !is_own_lite_topic(message, lmqs) {
         return Vec::new();
     }
     let mut lmqs: Vec<&str> = lmqs.split(topics::LMQ_DISPATCH_SEPARATOR).collect();
@@ -90,8 +89,7 @@ fn is_own_lite_topic(message: &OwnedMessage, lmq: &str) -> bool {
 }
 
 /// Stores a client's message in its LMQs and then in its own queue, and sends a normal send response.
-#[deprecated = "RENAME dispatch_and_respond"]
-pub fn store_everywhere_and_answer(store: &Rc<MessageStore>, message: OwnedMessage, sender: Sender) {
+pub fn dispatch_and_respond(store: &Rc<MessageStore>, message: OwnedMessage, sender: Sender) {
     let copies = copies_of(&store.settings(), &message);
     let store = Rc::clone(store);
     runtime::spawn(async move {
@@ -100,7 +98,7 @@ pub fn store_everywhere_and_answer(store: &Rc<MessageStore>, message: OwnedMessa
             Err(error) => Err(error),
         };
         match stored {
-            Ok(()) => store.store_and_answer(message, sender),
+            Ok(()) => store.store_and_respond(message, sender),
             Err(error) => store.refuse_send(&sender, &error),
         }
     });
@@ -136,7 +134,7 @@ async fn check_quota(store: &Rc<MessageStore>, copies: &[OwnedMessage]) -> Resul
     if known == wanted || all + wanted - known <= max {
         return Ok(());
     }
-    Err(Error::LightQueueQuota(format!(
+    Err(Error::LmqQuota(format!(
         "there are {all} LMQs, and the message would exceed maxLmqConsumeQueueNum={max}; nothing is stored"
     )))
 }

@@ -45,14 +45,14 @@ impl Feature for Locks {
         match record {
             Meta::QueuesLocked(locks) => table.apply_locked(locks.clone(), Instant::now()),
             Meta::QueuesUnlocked(locks) => table.apply_unlocked(locks.clone()),
-            Meta::TopicGone(topic) => table.remove_topic(&topic.name),
-            Meta::SubscriptionGroupGone(group) => table.remove_group(&group.name),
+            Meta::TopicDeleted(topic) => table.remove_topic(&topic.name),
+            Meta::SubscriptionGroupDeleted(group) => table.remove_group(&group.name),
             _ => {}
         }
     }
 
     fn snapshot(&self, records: &mut Vec<Meta>) {
-        if self.context.settings().enlisted.is_some() {
+        if self.context.settings().assigned_identity.is_some() {
             let locks = self.table.borrow().snapshot(Instant::now());
             records.extend(locks.into_iter().map(Meta::QueuesLocked));
         }

@@ -326,7 +326,7 @@ fn moved_here(moves: &MovedQueues) -> Vec<Moved> {
     let mut moved = Vec::new();
     for static_topic in tables.static_topics() {
         for (queue_id, own) in static_topic.own_queues() {
-            let Some((queue_id, end)) = QueueId::new(queue_id).zip(own.end.filter(|_end| !own.leads)) else {
+            let Some((queue_id, end)) = QueueId::new(queue_id).zip(own.end.filter(|_end| !own.is_leader)) else {
                 continue;
             };
             let home = moves.map.home(&static_topic.mapping.topic, queue_id);
@@ -370,7 +370,7 @@ impl Moved {
             let result = match engine.unchecked().read(&request).await {
                 Ok(result) => result,
                 Err(error) => {
-                    let resume_at = self.shard.behind_damage(queue, request.from, &error);
+                    let resume_at = self.shard.skip_corrupt(queue, request.from, &error);
                     next = resume_at
                         .ok_or_else(|| Error::store("reading a moved queue", &error))?
                         .0;

@@ -130,7 +130,7 @@ impl PopShard {
         let mut ledger = self.pop_ledger.borrow_mut();
         if let Some(queue_offset) = ledger.apply(change).filter(|_offset| !change.is_carry()) {
             let mut offsets = self.consumer_offsets.borrow_mut();
-            offsets.follow(&change.topic, &change.consumer_group, change.queue_id, queue_offset);
+            offsets.apply_derived(&change.topic, &change.consumer_group, change.queue_id, queue_offset);
         }
         if self.engine.follows() {
             // If this slave is promoted, it does not know the deliveries after its last record.

@@ -87,8 +87,7 @@ impl Timers {
 
     /// Converts a message whose home shard is this one into a timer for `due_ms`. Returns the actual due time, which
     /// may be later.
-    #[deprecated = "RENAME schedule"]
-    pub fn wait_until(&self, message: &mut OwnedMessage, due_ms: i64) -> i64 {
+    pub fn schedule(&self, message: &mut OwnedMessage, due_ms: i64) -> i64 {
         let (number, due_ms) = self.lane_for(due_ms, runtime::wall_clock_ms());
         message.set_property(names::REAL_TOPIC, &message.topic.clone());
         message.set_property(names::REAL_QID, &message.queue_id.get().to_string());
@@ -126,9 +125,8 @@ impl Timers {
     }
 
     /// The number of pending timers in memory, and whether more are on disk only.
-    #[deprecated = "RENAME pending_count"]
     #[must_use]
-    pub fn waiting(&self) -> (usize, bool) {
+    pub fn pending_count(&self) -> (usize, bool) {
         let lanes = || self.lanes.iter().map(RefCell::borrow);
         (
             lanes().map(|lane| lane.count()).sum(),
@@ -649,7 +647,7 @@ impl Recalled {
             runtime::mark!("timer called back");
             return None;
         }
-        if !message.go_home() {
+        if !message.restore_real_topic() {
             tracing::error!(
                 due_ms = turn.due_ms(),
                 "timer message has no real topic or queue and is left out"

@@ -478,7 +478,7 @@ impl Transactions {
         if commit {
             let mut message = committed_message(half)?;
             if let Some(due_ms) = due_ms {
-                self.timers.wait_until(&mut message, due_ms);
+                self.timers.schedule(&mut message, due_ms);
             }
             messages = lmq::copies_of(&self.store.settings(), &message);
             messages.push(message);
@@ -653,7 +653,7 @@ fn millis(time_ms: i64) -> Duration {
 /// The message to store when a half message is committed.
 fn committed_message(half: &RecordView<'_>) -> Result<OwnedMessage, Error> {
     let mut message = OwnedMessage::of_record(half);
-    if !message.go_home() {
+    if !message.restore_real_topic() {
         return Err(Error::System("the half message has no real topic or queue".to_owned()));
     }
     let internal = [names::TRAN_MSG, names::REAL_TOPIC, names::REAL_QID, ORIGIN];

@@ -60,15 +60,13 @@ impl Accounts {
     }
 
     /// Sets the accounts of the ACL 1.0 files, which take precedence over the others while aclEnable is set.
-    #[deprecated = "RENAME set_file_accounts"]
-    pub fn set_in_files(&mut self, accounts: &[Account]) {
+    pub fn set_file_accounts(&mut self, accounts: &[Account]) {
         self.file_accounts = accounts.to_vec();
     }
 
     /// Returns the account that applies to a user: the one in the ACL 1.0 files, or else the one in this table.
-    #[deprecated = "RENAME effective"]
     #[must_use]
-    pub fn that_holds(&self, username: &str) -> Option<&Account> {
+    pub fn effective(&self, username: &str) -> Option<&Account> {
         let file_accounts = self.file_accounts.iter().find(|account| account.username == username);
         file_accounts.or_else(|| self.accounts.get(username).map(|entry| &*entry.account))
     }
@@ -105,8 +103,7 @@ impl Accounts {
     }
 
     /// Applies the deletion of an account.
-    #[deprecated = "RENAME apply_deletion"]
-    pub fn apply_gone(&mut self, username: &str) {
+    pub fn apply_deletion(&mut self, username: &str) {
         self.accounts.remove(username);
     }
 
@@ -129,7 +126,7 @@ impl Accounts {
         match change {
             _ if self.uses_files => None,
             Meta::Account(account) => Some(TableUpdate::Account(Arc::clone(account))),
-            Meta::AccountGone(username) => Some(TableUpdate::AccountGone(username.as_str().into())),
+            Meta::AccountDeleted(username) => Some(TableUpdate::AccountDeleted(username.as_str().into())),
             _ => None,
         }
     }

@@ -28,8 +28,7 @@ pub struct Topic {
     /// `message.type` is PRIORITY: the queue ID is the message's priority.
     pub by_priority: bool,
     /// `cleanup.policy` is COMPACTION: the latest message of each key is retained.
-    #[deprecated = "RENAME is_compacted"]
-    pub keeps_newest: bool,
+    pub is_compacted: bool,
     /// Set if `message.type` is LITE: the topic is a parent of lite topics.
     pub lite: Option<LiteParent>,
 }
@@ -52,7 +51,7 @@ impl Topic {
             order: false,
             sys_flag: 0,
             by_priority: false,
-            keeps_newest: false,
+            is_compacted: false,
             lite: None,
         }
     }
@@ -102,14 +101,11 @@ pub struct LiteGroup {
     /// A lite topic belongs to the client that subscribed to it last.
     pub exclusive: bool,
     /// A client that takes over a lite topic consumes it from the first message.
-    #[deprecated = "RENAME reset_on_takeover"]
-    pub from_first_when_taken_over: bool,
+    pub reset_on_takeover: bool,
     /// After a client unsubscribes, the next subscriber consumes the lite topic from the first message.
-    #[deprecated = "RENAME reset_on_unsubscribe"]
-    pub from_first_when_left: bool,
+    pub reset_on_unsubscribe: bool,
     /// The group consumes all lite topics of the parent, regardless of its clients' subscriptions.
-    #[deprecated = "RENAME wildcard"]
-    pub all: bool,
+    pub wildcard: bool,
 }
 
 /// The subscriptions of one consumer group.
@@ -146,28 +142,23 @@ impl Subscription {
 pub enum TableUpdate {
     /// A topic was created or updated.
     Topic(Arc<Topic>),
-    #[deprecated = "RENAME TopicDeleted"]
-    TopicGone(Arc<str>),
+    TopicDeleted(Arc<str>),
     /// The number of read queues that a topic had before it shrank.
     FormerQueues(Arc<str>, u32),
     /// The queue mapping of a static topic was set.
     StaticTopic(Arc<StaticTopic>),
     /// A subscription group was created or updated.
     Group(Arc<SubscriptionGroup>),
-    #[deprecated = "RENAME GroupDeleted"]
-    GroupGone(Arc<str>),
+    GroupDeleted(Arc<str>),
     /// A group's subscriptions changed.
     Subscriptions(Arc<str>, Arc<Subscriptions>),
     /// A group's last consumer left.
-    #[deprecated = "RENAME SubscriptionsRemoved"]
-    SubscriptionsGone(Arc<str>),
+    SubscriptionsRemoved(Arc<str>),
     /// A user was created or updated.
     Account(Arc<Account>),
-    #[deprecated = "RENAME AccountDeleted"]
-    AccountGone(Arc<str>),
+    AccountDeleted(Arc<str>),
     /// Replaces all users and their permissions.
-    #[deprecated = "RENAME Acl"]
-    Rights(Arc<AclTable>),
+    Acl(Arc<AclTable>),
     /// A group's cold read limit, in bytes. `None` removes the per-group limit.
     ColdReadLimit(Arc<str>, Option<u64>),
     /// Forbids or allows a group to read a topic.
@@ -189,11 +180,9 @@ pub struct TableCopies {
     forbidden: HashSet<(Arc<str>, Arc<str>)>,
     cold_read_limits: HashMap<Arc<str>, u64>,
     /// Users and their permissions.
-    #[deprecated = "RENAME acl"]
-    pub rights: AclTable,
+    pub acl: AclTable,
     /// enableLmq: an LMQ exists as soon as a request names it.
-    #[deprecated = "RENAME lmq_enabled"]
-    pub light_queues: bool,
+    pub lmq_enabled: bool,
 }
 
 impl Default for TableCopies {
@@ -206,8 +195,8 @@ impl Default for TableCopies {
             subscriptions: hash_map(),
             forbidden: hash_set(),
             cold_read_limits: hash_map(),
-            rights: AclTable::default(),
-            light_queues: false,
+            acl: AclTable::default(),
+            lmq_enabled: false,
         }
     }
 }
@@ -227,7 +216,7 @@ impl TableCopies {
                 let former = self.former_queues.entry(topic).or_default();
                 *former = count.max(*former);
             }
-            TableUpdate::TopicGone(topic) => {
+            TableUpdate::TopicDeleted(topic) => {
                 self.topics.remove(&topic);
                 self.former_queues.remove(&topic);
                 self.static_topics.remove(&topic);
@@ -237,20 +226,20 @@ impl TableCopies {
                 self.static_topics.insert(name, Arc::new((*topic).clone()));
             }
             TableUpdate::Group(group) => drop(self.groups.insert(Arc::clone(&group.name), Arc::new((*group).clone()))),
-            TableUpdate::GroupGone(group) => {
+            TableUpdate::GroupDeleted(group) => {
                 self.groups.remove(&group);
                 self.cold_read_limits.remove(&group);
                 self.forbidden.retain(|(known, _topic)| *known != group);
             }
             TableUpdate::Subscriptions(group, all) => drop(self.subscriptions.insert(group, all)),
-            TableUpdate::SubscriptionsGone(group) => drop(self.subscriptions.remove(&group)),
+            TableUpdate::SubscriptionsRemoved(group) => drop(self.subscriptions.remove(&group)),
             TableUpdate::Account(account) => {
-                if let Err(error) = self.rights.set(&account) {
+                if let Err(error) = self.acl.set(&account) {
                     tracing::error!(user = account.username, %error, "failed to parse the ACL of a user; denying all its requests");
                 }
             }
-            TableUpdate::AccountGone(username) => self.rights.remove(&username),
-            TableUpdate::Rights(rights) => self.rights = (*rights).clone(),
+            TableUpdate::AccountDeleted(username) => self.acl.remove(&username),
+            TableUpdate::Acl(rights) => self.acl = (*rights).clone(),
             TableUpdate::ColdReadLimit(group, Some(bytes)) => drop(self.cold_read_limits.insert(group, bytes)),
             TableUpdate::ColdReadLimit(group, None) => drop(self.cold_read_limits.remove(&group)),
             TableUpdate::Forbidden {
@@ -276,9 +265,8 @@ impl TableCopies {
             let parent = lite_topic::of_light_queue(topic).and_then(|(parent, _lite_topic)| self.topics.get(parent));
             parent.is_some_and(|parent| parent.lite.is_some())
         };
-        let is_lmq = || {
-            topic.starts_with(names::LMQ_PREFIX) && (self.light_queues || has_parent()) && check_topic(topic).is_ok()
-        };
+        let is_lmq =
+            || topic.starts_with(names::LMQ_PREFIX) && (self.lmq_enabled || has_parent()) && check_topic(topic).is_ok();
         known.cloned().or_else(|| is_lmq().then(|| Arc::new(Topic::lmq(topic))))
     }
 
@@ -301,9 +289,8 @@ impl TableCopies {
     }
 
     /// Returns the end offset of a local queue whose logical queue (of a static topic) has moved to another broker.
-    #[deprecated = "RENAME moved_queue_end"]
     #[must_use]
-    pub fn end_of_moved(&self, topic: &str, queue_id: QueueId) -> Option<i64> {
+    pub fn moved_queue_end(&self, topic: &str, queue_id: QueueId) -> Option<i64> {
         if self.static_topics.is_empty() {
             return None;
         }
@@ -361,7 +348,7 @@ mod tests {
             !Arc::ptr_eq(&shared, &tables.topic("T").unwrap()),
             "each core has its own copy"
         );
-        tables.apply(TableUpdate::TopicGone("T".into()));
+        tables.apply(TableUpdate::TopicDeleted("T".into()));
         assert!(tables.topic("T").is_none());
     }
 }

@@ -60,9 +60,8 @@ pub enum Error {
     #[error("{0}")]
     LiteSubscriptionQuota(String),
     /// The limit on LMQs is reached.
-    #[deprecated = "RENAME LmqQuota"]
     #[error("{0}")]
-    LightQueueQuota(String),
+    LmqQuota(String),
     /// The receipt handle does not match a popped message.
     #[error("{0}")]
     NoMessage(String),
@@ -113,7 +112,7 @@ impl Error {
             Error::PolicyNotExist(_) => ResponseCode::POLICY_NOT_EXIST,
             Error::NotFound(_) => ResponseCode::QUERY_NOT_FOUND,
             Error::LiteSubscriptionQuota(_) => ResponseCode::LITE_SUBSCRIPTION_QUOTA_EXCEEDED,
-            Error::LightQueueQuota(_) => ResponseCode::LMQ_QUOTA_EXCEEDED,
+            Error::LmqQuota(_) => ResponseCode::LMQ_QUOTA_EXCEEDED,
             Error::NoMessage(_) => ResponseCode::NO_MESSAGE,
             Error::ConsumerNotOnline(_) => ResponseCode::CONSUMER_NOT_ONLINE,
             Error::ClientTimeout(_) => ResponseCode::CONSUME_MSG_TIMEOUT,

@@ -83,14 +83,12 @@ mod kind {
 pub enum Meta {
     /// A topic was created or updated.
     Topic(TopicChange),
-    #[deprecated = "RENAME TopicDeleted"]
-    TopicGone(Gone),
+    TopicDeleted(Deletion),
     /// The queue mapping of a static topic was set.
     QueueMapping(MappingChange),
     /// A subscription group was created or updated.
     SubscriptionGroup(GroupChange),
-    #[deprecated = "RENAME SubscriptionGroupDeleted"]
-    SubscriptionGroupGone(Gone),
+    SubscriptionGroupDeleted(Deletion),
     GroupForbidden(GroupForbidden),
     ConsumerOffsets(OffsetChanges),
     ConsumerOffsetsRemoved(OffsetsRemoved),
@@ -105,8 +103,7 @@ pub enum Meta {
     ColdReadLimit(ColdReadLimit),
     /// A user was created or updated.
     Account(Arc<Account>),
-    #[deprecated = "RENAME AccountDeleted"]
-    AccountGone(String),
+    AccountDeleted(String),
     /// A client acquired or renewed queue locks.
     QueuesLocked(LockBatchRequestBody),
     /// A client released queue locks.
@@ -138,9 +135,8 @@ pub struct GroupChange {
 }
 
 /// The deletion of a topic or subscription group.
-#[deprecated = "RENAME Deletion"]
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Gone {
+pub struct Deletion {
     /// The table's version after the deletion.
     pub version: DataVersion,
     pub name: String,
@@ -252,7 +248,7 @@ impl Meta {
                 write_json(&*change.config, &mut writer);
                 kind::TOPIC
             }
-            Meta::TopicGone(deletion) => {
+            Meta::TopicDeleted(deletion) => {
                 write_version(deletion.version, &mut writer);
                 writer.text(&deletion.name);
                 kind::TOPIC_DELETED
@@ -267,7 +263,7 @@ impl Meta {
                 write_json(&*change.config, &mut writer);
                 kind::SUBSCRIPTION_GROUP
             }
-            Meta::SubscriptionGroupGone(deletion) => {
+            Meta::SubscriptionGroupDeleted(deletion) => {
                 write_version(deletion.version, &mut writer);
                 writer.text(&deletion.name);
                 kind::SUBSCRIPTION_GROUP_DELETED
@@ -321,7 +317,7 @@ impl Meta {
                 write_json(&**account, &mut writer);
                 kind::ACCOUNT
             }
-            Meta::AccountGone(username) => {
+            Meta::AccountDeleted(username) => {
                 writer.text(username);
                 kind::ACCOUNT_DELETED
             }
@@ -379,7 +375,7 @@ impl Meta {
                 version: read_version(&mut reader)?,
                 config: Arc::new(read_json(&mut reader, "topic settings")?),
             }),
-            kind::TOPIC_DELETED => Meta::TopicGone(read_deletion(&mut reader)?),
+            kind::TOPIC_DELETED => Meta::TopicDeleted(read_deletion(&mut reader)?),
             kind::QUEUE_MAPPING => Meta::QueueMapping(MappingChange {
                 version: read_version(&mut reader)?,
                 mapping: Arc::new(read_json(&mut reader, "queue mapping")?),
@@ -388,7 +384,7 @@ impl Meta {
                 version: read_version(&mut reader)?,
                 config: Arc::new(read_json(&mut reader, "group settings")?),
             }),
-            kind::SUBSCRIPTION_GROUP_DELETED => Meta::SubscriptionGroupGone(read_deletion(&mut reader)?),
+            kind::SUBSCRIPTION_GROUP_DELETED => Meta::SubscriptionGroupDeleted(read_deletion(&mut reader)?),
             kind::GROUP_FORBIDDEN => Meta::GroupForbidden(GroupForbidden {
                 version: read_version(&mut reader)?,
                 consumer_group: reader.text("consumer group")?,
@@ -424,7 +420,7 @@ impl Meta {
             }
             kind::POP | kind::POP_CARRIED => Meta::Pop(pop::PopChange::read(&mut reader)?),
             kind::ACCOUNT => Meta::Account(Arc::new(read_json(&mut reader, "account")?)),
-            kind::ACCOUNT_DELETED => Meta::AccountGone(reader.text("username")?),
+            kind::ACCOUNT_DELETED => Meta::AccountDeleted(reader.text("username")?),
             kind::QUEUES_LOCKED => Meta::QueuesLocked(read_json(&mut reader, "queue locks")?),
             kind::QUEUES_UNLOCKED => Meta::QueuesUnlocked(read_json(&mut reader, "queue locks")?),
             _ => return Err(MetaError::UnknownKind { kind }),
@@ -503,8 +499,8 @@ fn read_version(reader: &mut Reader<'_>) -> Result<DataVersion, MetaError> {
     })
 }
 
-fn read_deletion(reader: &mut Reader<'_>) -> Result<Gone, MetaError> {
-    Ok(Gone {
+fn read_deletion(reader: &mut Reader<'_>) -> Result<Deletion, MetaError> {
+    Ok(Deletion {
         version: read_version(reader)?,
         name: reader.text("name")?,
     })

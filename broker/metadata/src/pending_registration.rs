@@ -8,9 +8,8 @@ use std::time::Duration;
 const LIMIT: Duration = Duration::from_secs(1);
 
 /// Counts the changes to register. A registration covers all changes made before it began.
-#[deprecated = "RENAME PendingRegistration"]
 #[derive(Debug, Default)]
-pub struct News {
+pub struct PendingRegistration {
     requested: Cell<u64>,
     registered: Cell<u64>,
     /// Wakes the registration task.
@@ -21,38 +20,33 @@ pub struct News {
     is_running: Cell<bool>,
 }
 
-impl News {
+impl PendingRegistration {
     /// Requests a registration, because a topic or other registered state has changed.
-    #[deprecated = "RENAME request"]
-    pub fn add(&self) {
+    pub fn request(&self) {
         self.requested.set(self.requested.get() + 1);
         self.wake.notify_one();
     }
 
     /// Waits until a registration is requested.
-    #[deprecated = "RENAME wait_for_request"]
-    pub async fn come(&self) {
+    pub async fn wait_for_request(&self) {
         self.wake.notified().await;
     }
 
     /// Starts a registration. Pass the result to [`PendingRegistration::finish`].
-    #[deprecated = "RENAME begin"]
-    pub fn read(&self) -> u64 {
+    pub fn begin(&self) -> u64 {
         self.is_running.set(true);
         self.requested.get()
     }
 
     /// Finishes a registration, whether or not it succeeded. `covered` is the result of [`PendingRegistration::begin`].
-    #[deprecated = "RENAME finish"]
-    pub fn are_told(&self, covered: u64) {
+    pub fn finish(&self, covered: u64) {
         self.registered.set(covered);
         self.finished.notify_waiters();
     }
 
     /// Waits up to `LIMIT` until all changes so far are registered. A client that has created a topic requests its
     /// route next.
-    #[deprecated = "RENAME wait_until_registered"]
-    pub async fn arrive(&self) {
+    pub async fn wait_until_registered(&self) {
         let newest = self.requested.get();
         let registered = async {
             loop {
@@ -84,25 +78,25 @@ mod tests {
         simulation.start(node, move || {
             let seen = Rc::clone(&seen);
             async move {
-                let pending = Rc::new(News::default());
-                pending.add();
+                let pending = Rc::new(PendingRegistration::default());
+                pending.request();
                 // No registration task is running yet.
-                pending.arrive().await;
-                let older = pending.read();
-                pending.add();
+                pending.wait_until_registered().await;
+                let older = pending.begin();
+                pending.request();
                 let registration = Rc::clone(&pending);
                 runtime::spawn(async move {
                     runtime::sleep(Duration::from_millis(10)).await;
-                    registration.are_told(older);
-                    let newer = registration.read();
+                    registration.finish(older);
+                    let newer = registration.begin();
                     runtime::sleep(Duration::from_millis(10)).await;
-                    registration.are_told(newer);
+                    registration.finish(newer);
                 });
                 let start = Instant::now();
-                pending.arrive().await;
+                pending.wait_until_registered().await;
                 let both = start.elapsed();
-                pending.add();
-                pending.arrive().await;
+                pending.request();
+                pending.wait_until_registered().await;
                 seen.set(Some((both, start.elapsed() - both)));
             }
         });

@@ -22,8 +22,7 @@ pub struct StaticTopic {
 pub struct OwnQueue {
     pub logical_queue: i32,
     /// Whether this part receives the logical queue's new messages.
-    #[deprecated = "RENAME is_leader"]
-    pub leads: bool,
+    pub is_leader: bool,
     /// The end offset, once the logical queue has moved. Messages after it are not served from here.
     pub end: Option<i64>,
 }
@@ -39,7 +38,7 @@ impl From<&QueueMapping> for StaticTopic {
             {
                 let queue = OwnQueue {
                     logical_queue,
-                    leads: place + 1 == parts.len(),
+                    is_leader: place + 1 == parts.len(),
                     end: Some(part.end_offset).filter(|&end| end >= 0),
                 };
                 own.extend(u32::try_from(part.queue_id).ok().map(|queue_id| (queue_id, queue)));
@@ -165,7 +164,7 @@ mod tests {
     fn a_moved_queue_is_no_longer_the_leader() {
         let topic = StaticTopic::from(&mapping(1, &[(0, "a", 5, 0), (1, "b", 0, UNDECIDED)]));
         let own = topic.own(5).expect("queue 5 is part of logical queue 0");
-        assert_eq!((own.logical_queue, own.leads, own.end), (0, false, None));
+        assert_eq!((own.logical_queue, own.is_leader, own.end), (0, false, None));
         assert_eq!(topic.own(0), None, "physical queue 0 is on broker b");
     }
 

@@ -7,7 +7,7 @@
 use crate::attributes;
 use crate::copies::{LiteGroup, SubscriptionGroup, TableUpdate};
 use crate::error::Error;
-use crate::meta::{Gone, GroupChange, GroupForbidden, Meta};
+use crate::meta::{Deletion, GroupChange, GroupForbidden, Meta};
 use crate::topics::QUEUES_MAX;
 use protocol::body::group::{SubscriptionGroupConfig, SubscriptionGroupWrapper};
 use protocol::body::lenient;
@@ -39,10 +39,8 @@ pub struct SubscriptionGroups {
 /// The result of looking up a group that may be created automatically.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Used {
-    #[deprecated = "RENAME Existing"]
-    There(Arc<SubscriptionGroupConfig>),
-    #[deprecated = "RENAME Created"]
-    Made(GroupChange),
+    Existing(Arc<SubscriptionGroupConfig>),
+    Created(GroupChange),
 }
 
 /// A page of the table, for slaves and tools.
@@ -131,14 +129,14 @@ impl SubscriptionGroups {
     /// The name is invalid, or the group does not exist and cannot be created.
     pub fn for_consumer(&mut self, consumer_group: &str, now_ms: i64) -> Result<Used, Error> {
         if let Some(config) = self.table.get(consumer_group) {
-            return Ok(Used::There(Arc::clone(config)));
+            return Ok(Used::Existing(Arc::clone(config)));
         }
         let system = self.settings.auto_create_system && consumer_group.starts_with(names::SYSTEM_GROUP_PREFIX);
         if !self.settings.auto_create && !system {
             return Err(Error::SubscriptionGroupNotExist(consumer_group.to_owned()));
         }
         check_new_group(consumer_group)?;
-        Ok(Used::Made(self.put(config(consumer_group), now_ms)))
+        Ok(Used::Created(self.put(config(consumer_group), now_ms)))
     }
 
     /// Creates or updates a group. The attributes of `wanted` are edits. Returns `None` if nothing changes.
@@ -189,10 +187,10 @@ impl SubscriptionGroups {
     }
 
     /// Deletes a group and its forbidden topics. Returns `None` if the group does not exist.
-    pub fn delete(&mut self, consumer_group: &str, now_ms: i64) -> Option<Gone> {
+    pub fn delete(&mut self, consumer_group: &str, now_ms: i64) -> Option<Deletion> {
         self.forbidden.remove(consumer_group);
         self.table.remove(consumer_group)?;
-        Some(Gone {
+        Some(Deletion {
             version: self.next_version(now_ms),
             name: consumer_group.to_owned(),
         })
@@ -339,8 +337,7 @@ impl SubscriptionGroups {
     }
 
     /// Applies a replayed record of a deletion.
-    #[deprecated = "RENAME apply_deletion"]
-    pub fn apply_gone(&mut self, deletion: &Gone) {
+    pub fn apply_deletion(&mut self, deletion: &Deletion) {
         self.version = deletion.version;
         self.forbidden.remove(&deletion.name);
         self.table.remove(&deletion.name);
@@ -415,8 +412,8 @@ impl Used {
     #[must_use]
     pub fn config(&self) -> &Arc<SubscriptionGroupConfig> {
         match self {
-            Used::There(config) => config,
-            Used::Made(change) => &change.config,
+            Used::Existing(config) => config,
+            Used::Created(change) => &change.config,
         }
     }
 
@@ -424,8 +421,8 @@ impl Used {
     #[must_use]
     pub fn change(&self) -> Option<&GroupChange> {
         match self {
-            Used::There(_config) => None,
-            Used::Made(change) => Some(change),
+            Used::Existing(_config) => None,
+            Used::Created(change) => Some(change),
         }
     }
 }
@@ -453,9 +450,9 @@ fn lite_group(config: &SubscriptionGroupConfig) -> Option<LiteGroup> {
     Some(LiteGroup {
         parent: Arc::from(config.attributes.get(attributes::LITE_BIND_TOPIC)?.as_str()),
         exclusive: is(attributes::LITE_SUB_MODEL, "Exclusive"),
-        from_first_when_taken_over: is(attributes::LITE_RESET_EXCLUSIVE, "true"),
-        from_first_when_left: is(attributes::LITE_RESET_UNSUBSCRIBE, "true"),
-        all: is(attributes::LITE_WILDCARD, "true"),
+        reset_on_takeover: is(attributes::LITE_RESET_EXCLUSIVE, "true"),
+        reset_on_unsubscribe: is(attributes::LITE_RESET_UNSUBSCRIBE, "true"),
+        wildcard: is(attributes::LITE_WILDCARD, "true"),
     })
 }
 
@@ -532,7 +529,7 @@ mod tests {
         for record in records {
             match record {
                 Meta::SubscriptionGroup(change) => groups.apply(change),
-                Meta::SubscriptionGroupGone(deletion) => groups.apply_gone(&deletion),
+                Meta::SubscriptionGroupDeleted(deletion) => groups.apply_deletion(&deletion),
                 Meta::GroupForbidden(forbidden) => groups.apply_forbidden(&forbidden),
                 other => panic!("{other:?} is not a group record"),
             }
@@ -659,7 +656,7 @@ mod tests {
         records.push(Meta::GroupForbidden(
             before.set_readable("b", "T", false, NOW).unwrap().unwrap(),
         ));
-        records.push(Meta::SubscriptionGroupGone(before.delete("a", NOW).unwrap()));
+        records.push(Meta::SubscriptionGroupDeleted(before.delete("a", NOW).unwrap()));
         assert_eq!(replay(records).export().text(), before.export().text());
         assert_eq!(replay(before.snapshot()).export().text(), before.export().text());
     }

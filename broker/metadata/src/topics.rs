@@ -11,7 +11,7 @@
 use crate::attributes::{self, Attributes};
 use crate::copies::{LiteParent, TableUpdate, Topic};
 use crate::error::Error;
-use crate::meta::{Gone, MappingChange, Meta, TopicChange};
+use crate::meta::{Deletion, MappingChange, Meta, TopicChange};
 use crate::static_topics::{self, StaticTopic};
 use protocol::body::lenient::{self, BodyError};
 use protocol::body::route::QueueMapping;
@@ -75,11 +75,9 @@ pub struct Topics {
 /// The result of looking up a topic that may be created automatically.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Needed {
-    #[deprecated = "RENAME Existing"]
-    There(Arc<TopicConfig>),
+    Existing(Arc<TopicConfig>),
     /// The topic was created, or updated to meet the request.
-    #[deprecated = "RENAME Created"]
-    Made(TopicChange),
+    Created(TopicChange),
 }
 
 /// The fields of a send request that are used to create a missing topic.
@@ -235,9 +233,8 @@ impl Topics {
 
     /// Returns up to `count` topics after `last`, sorted by name. Paging keeps a scan of all topics from blocking the
     /// core.
-    #[deprecated = "RENAME page_after"]
     #[must_use]
-    pub fn behind(&self, last: Option<&Arc<TopicConfig>>, count: usize) -> Vec<Arc<TopicConfig>> {
+    pub fn page_after(&self, last: Option<&Arc<TopicConfig>>, count: usize) -> Vec<Arc<TopicConfig>> {
         let from = last.map_or(Bound::Unbounded, |last| Bound::Excluded(last.topic_name.as_str()));
         let range = self.table.range::<str, _>((from, Bound::Unbounded));
         range.take(count).map(|(_name, topic)| Arc::clone(topic)).collect()
@@ -278,7 +275,7 @@ impl Topics {
     /// The name is invalid, or the topic does not exist and cannot be created.
     pub fn for_send(&mut self, hint: SendHint<'_>, now_ms: i64) -> Result<Needed, Error> {
         if let Some(config) = self.table.get(hint.topic) {
-            return Ok(Needed::There(Arc::clone(config)));
+            return Ok(Needed::Existing(Arc::clone(config)));
         }
         check_new_topic(hint.topic)?;
         let is_retry = hint.topic.starts_with(names::RETRY_PREFIX);
@@ -294,11 +291,11 @@ impl Topics {
                 topic_sys_flag: sys_flag,
                 ..config(hint.topic.to_owned(), queues, template.perm & !perm::INHERIT)
             };
-            return Ok(Needed::Made(self.put(created, now_ms)));
+            return Ok(Needed::Created(self.put(created, now_ms)));
         }
         if is_retry {
             let created = config(hint.topic.to_owned(), 1, perm::READ | perm::WRITE);
-            return Ok(Needed::Made(self.put(
+            return Ok(Needed::Created(self.put(
                 TopicConfig {
                     topic_sys_flag: sys_flag,
                     ..created
@@ -325,13 +322,13 @@ impl Topics {
     pub fn for_group(&mut self, wanted: GroupTopic<'_>, now_ms: i64) -> Result<Needed, Error> {
         if let Some(existing) = self.table.get(wanted.topic) {
             if existing.order || !wanted.order {
-                return Ok(Needed::There(Arc::clone(existing)));
+                return Ok(Needed::Existing(Arc::clone(existing)));
             }
             let changed = TopicConfig {
                 order: true,
                 ..TopicConfig::clone(existing)
             };
-            return Ok(Needed::Made(self.put(changed, now_ms)));
+            return Ok(Needed::Created(self.put(changed, now_ms)));
         }
         check_topic(wanted.topic)?;
         let created = config(wanted.topic.to_owned(), wanted.queues.clamp(0, QUEUES_MAX), wanted.perm);
@@ -340,7 +337,7 @@ impl Topics {
             topic_sys_flag: wanted.sys_flag,
             ..created
         };
-        Ok(Needed::Made(self.put(created, now_ms)))
+        Ok(Needed::Created(self.put(created, now_ms)))
     }
 
     /// Creates or updates a topic. The attributes of `wanted` are edits ([`attributes::parse_edits`]). Returns `None`
@@ -487,7 +484,7 @@ impl Topics {
     ///
     /// # Errors
     /// The topic is a system topic, or the name is blank.
-    pub fn delete(&mut self, topic: &str, now_ms: i64) -> Result<Option<Gone>, Error> {
+    pub fn delete(&mut self, topic: &str, now_ms: i64) -> Result<Option<Deletion>, Error> {
         if topic.trim().is_empty() {
             return Err(Error::InvalidParameter("The specified topic is blank.".to_owned()));
         }
@@ -496,7 +493,7 @@ impl Topics {
         if self.table.remove(topic).is_none() {
             return Ok(None);
         }
-        Ok(Some(Gone {
+        Ok(Some(Deletion {
             version: self.next_version(now_ms),
             name: topic.to_owned(),
         }))
@@ -611,8 +608,7 @@ impl Topics {
     }
 
     /// Applies a replayed record of a deletion.
-    #[deprecated = "RENAME apply_deletion"]
-    pub fn apply_gone(&mut self, deletion: &Gone) {
+    pub fn apply_deletion(&mut self, deletion: &Deletion) {
         self.version = deletion.version;
         self.mappings.remove(&deletion.name);
         self.table.remove(&deletion.name);
@@ -687,8 +683,8 @@ impl Needed {
     #[must_use]
     pub fn config(&self) -> &Arc<TopicConfig> {
         match self {
-            Needed::There(config) => config,
-            Needed::Made(change) => &change.config,
+            Needed::Existing(config) => config,
+            Needed::Created(change) => &change.config,
         }
     }
 
@@ -696,8 +692,8 @@ impl Needed {
     #[must_use]
     pub fn change(&self) -> Option<&TopicChange> {
         match self {
-            Needed::There(_config) => None,
-            Needed::Made(change) => Some(change),
+            Needed::Existing(_config) => None,
+            Needed::Created(change) => Some(change),
         }
     }
 }
@@ -725,7 +721,7 @@ impl From<&TopicConfig> for Topic {
             order: config.order,
             sys_flag: config.topic_sys_flag,
             by_priority: has("message.type", "PRIORITY"),
-            keeps_newest: has("cleanup.policy", "COMPACTION"),
+            is_compacted: has("cleanup.policy", "COMPACTION"),
             lite: has("message.type", "LITE").then(|| {
                 let minutes = config.attributes.get(attributes::LITE_EXPIRATION);
                 let minutes = minutes.and_then(|minutes| minutes.parse().ok());

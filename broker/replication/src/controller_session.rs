@@ -11,7 +11,7 @@ use crate::known_controllers;
 use crate::persisted_sync_state::PersistedSyncState;
 use crate::replica::{Replica, advance_epoch, promote, set_fenced};
 use crate::replica_state::{ReplicaState, is_current};
-use config::settings::{Enlisted, Settings};
+use config::settings::{AssignedIdentity, Settings};
 use controller::incarnation::{DUPLICATE, NOT_ADMITTED, Report};
 use protocol::frame::Frame;
 use protocol::header::controller::ControllerHeartbeat;
@@ -60,7 +60,7 @@ pub struct ControllerSession {
     replica: Rc<Replica>,
     control: Rc<Control>,
     settings: Arc<Settings>,
-    identity: Enlisted,
+    identity: AssignedIdentity,
     controllers: ControllerClient,
     /// The group state that the controllers last reported.
     known: RefCell<GroupState>,
@@ -93,7 +93,7 @@ pub async fn start(
     replica_state: &Rc<ReplicaState>,
 ) -> Option<Rc<ControllerSession>> {
     let settings = replica.settings();
-    let identity = settings.enlisted.clone()?;
+    let identity = settings.assigned_identity.clone()?;
     let heartbeat_due: Rc<Notify> = Rc::default();
     let rpc = RpcClient::new(
         Connections::new(Limits::default()).signing(settings.credentials.clone()),
@@ -280,7 +280,7 @@ impl ControllerSession {
         if self.replica.is_fenced() != fenced {
             let set = move |replica: Rc<Replica>| async move { set_fenced(&replica, fenced) };
             self.replica.call_all(set).await;
-            self.control.news.add();
+            self.control.pending_registration.request();
         }
     }
 
@@ -408,7 +408,7 @@ impl ControllerSession {
                     }
                 };
                 self.replica.call_all(promote_core).await;
-                self.control.news.add();
+                self.control.pending_registration.request();
             }
             Role::Master { epoch: before } if before != epoch => {
                 self.replica
@@ -551,13 +551,13 @@ fn health(replica: &Replica) -> Health {
         let end = shard.engine.log_end().position;
         health.end += end;
         health.acknowledged += shard.acknowledged_position();
-        health.conflicts |= shard.copying.conflicts.get();
+        health.conflicts |= shard.slave_state.conflicts.get();
         if end > 0 {
             health.epoch = health
                 .epoch
                 .max(i32::try_from(shard.engine.epoch()).unwrap_or(i32::MAX));
         }
-        let waits = shard.waits_for_disk_since();
+        let waits = shard.oldest_uncommitted_send();
         let waits_long = waits.is_some_and(|since| Instant::now() - since > STALL_TIMEOUT);
         let not_writable = !replica.is_slave() && shard.engine.follows();
         health.stalled |= not_writable || shard.engine.is_stopping() || waits_long || shard.engine.is_disk_full();

@@ -127,7 +127,7 @@ impl Comparison<'_> {
             );
             return Err(self.conflict(&cause).await);
         }
-        if self.settings.enlisted.is_none() {
+        if self.settings.assigned_identity.is_none() {
             let synced = shard.called_synced_from(at).await.map_err(io::Error::other)?;
             if synced > at {
                 let cause = format!(
@@ -156,7 +156,7 @@ impl Comparison<'_> {
     async fn conflict(&self, cause: &str) -> NotTruncated {
         let config = &self.settings.config;
         let (name, id) = (&config.broker_name, self.settings.broker_id());
-        let keep_own = if self.settings.enlisted.is_some() {
+        let keep_own = if self.settings.assigned_identity.is_some() {
             let controller = known_controllers::current_controller(config).await;
             format!(
                 "run mqadmin cleanBrokerMetadata -a {controller} -bn {name} -l, wait until this broker has registered \

@@ -4,7 +4,7 @@
 //! offsets and deletions that the range held. Earlier releases ignore those records.
 
 use engine::{MetaRecord, Shard};
-use metadata::meta::{Gone, Meta};
+use metadata::meta::{Deletion, Meta};
 use protocol::model::ShardId;
 use shard::control::Control;
 use shard::core_shard::CoreShard;
@@ -65,26 +65,26 @@ impl Unconfirmed {
 }
 
 fn deletion_of(meta: &Meta) -> Option<((Table, String), Meta)> {
-    let gone = |version, name: &String| Gone {
+    let gone = |version, name: &String| Deletion {
         version,
         name: name.clone(),
     };
     let (table, name, deletion) = match meta {
         Meta::Topic(topic) => {
             let name = &topic.config.topic_name;
-            (Table::Topics, name, Meta::TopicGone(gone(topic.version, name)))
+            (Table::Topics, name, Meta::TopicDeleted(gone(topic.version, name)))
         }
         Meta::SubscriptionGroup(group) => {
             let name = &group.config.group_name;
             (
                 Table::Groups,
                 name,
-                Meta::SubscriptionGroupGone(gone(group.version, name)),
+                Meta::SubscriptionGroupDeleted(gone(group.version, name)),
             )
         }
         Meta::Account(account) => {
             let name = &account.username;
-            (Table::Accounts, name, Meta::AccountGone(name.clone()))
+            (Table::Accounts, name, Meta::AccountDeleted(name.clone()))
         }
         _ => return None,
     };

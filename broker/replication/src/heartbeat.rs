@@ -4,7 +4,7 @@ use crate::controller_client::{ControllerClient, ControllerError, GroupState};
 use crate::persisted_sync_state::PersistedSyncState;
 use crate::{Error, identity, known_controllers};
 use bytes::Bytes;
-use config::settings::{Enlisted, Settings};
+use config::settings::{AssignedIdentity, Settings};
 use controller::incarnation::{INCARNATION, Report, Ruling};
 use protocol::header::Header;
 use protocol::header::controller::{ControllerHeartbeat, RegisterBrokerToControllerRequest};
@@ -53,7 +53,7 @@ impl Heartbeat {
 }
 
 /// The report of an incarnation that claims nothing about its log.
-pub(crate) fn report(settings: &Settings, identity: &Enlisted) -> Report {
+pub(crate) fn report(settings: &Settings, identity: &AssignedIdentity) -> Report {
     Report {
         incarnation: identity.incarnation,
         address: settings.broker_address.clone(),
@@ -70,7 +70,10 @@ pub(crate) async fn group_without_store(
     settings: &Settings,
     controllers: &ControllerClient,
 ) -> Result<GroupState, Error> {
-    let identity = settings.enlisted.as_ref().ok_or(Error::ControllerModeDisabled)?;
+    let identity = settings
+        .assigned_identity
+        .as_ref()
+        .ok_or(Error::ControllerModeDisabled)?;
     // An empty log must not replace one that was deleted.
     let had_store = !PersistedSyncState::read(settings).await?.in_sync.is_empty();
     let ineligible = had_store || settings.is_learner();
@@ -113,7 +116,7 @@ pub(crate) async fn group_without_store(
 /// Registers the broker. If the controllers have lost its id, it applies for the same id again.
 pub(crate) async fn register(
     settings: &Settings,
-    identity: &Enlisted,
+    identity: &AssignedIdentity,
     controllers: &ControllerClient,
 ) -> Result<(), ControllerError> {
     let header = RegisterBrokerToControllerRequest {

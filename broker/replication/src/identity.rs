@@ -4,7 +4,7 @@ use crate::controller_client::{ControllerClient, ControllerError};
 use crate::{Error, state_files};
 use bytes::Bytes;
 use config::BrokerRole;
-use config::settings::{Enlisted, Settings};
+use config::settings::{AssignedIdentity, Settings};
 use protocol::header::Header;
 use protocol::header::controller::{ApplyBrokerIdRequest, GroupRequest, NextBrokerIdResponse};
 use protocol::header_writer::HeaderWriter;
@@ -34,8 +34,7 @@ struct Identity {
 ///
 /// # Errors
 /// The store directory is unusable, or the controllers reject the configuration.
-#[deprecated = "RENAME register_identity"]
-pub async fn enlist(settings: &mut Settings) -> Result<(), Error> {
+pub async fn register_identity(settings: &mut Settings) -> Result<(), Error> {
     if !settings.config.enable_controller_mode {
         return Ok(());
     }
@@ -61,7 +60,7 @@ pub async fn enlist(settings: &mut Settings) -> Result<(), Error> {
         }
     };
     let configured_as_master = settings.config.broker_role != BrokerRole::Slave;
-    settings.enlisted = Some(Enlisted {
+    settings.assigned_identity = Some(AssignedIdentity {
         broker_id: identity.broker_id,
         incarnation: (runtime::rng::random_u64() >> 1).cast_signed().max(1),
         check_code: identity.register_check_code,

@@ -31,7 +31,7 @@ pub enum ReplicationSource {
 /// The configuration has no way to find a master.
 pub async fn join(settings: &Settings) -> Result<ReplicationSource, Error> {
     let config = &settings.config;
-    if settings.enlisted.is_none() && config.ha_master_address.is_none() && config.name_servers().is_empty() {
+    if settings.assigned_identity.is_none() && config.ha_master_address.is_none() && config.name_servers().is_empty() {
         return Err(Error::MasterNotConfigured);
     }
     let rpc = RpcClient::new(
@@ -54,7 +54,7 @@ pub async fn join(settings: &Settings) -> Result<ReplicationSource, Error> {
 }
 
 async fn find_source(settings: &Settings, rpc: &RpcClient) -> Result<ReplicationSource, Error> {
-    if settings.enlisted.is_some() {
+    if settings.assigned_identity.is_some() {
         return elected_source(settings, rpc).await;
     }
     let found = find_master(settings, rpc).await?;
@@ -97,7 +97,7 @@ pub struct MasterLocation {
 /// # Errors
 /// No master is known, or the lookup fails.
 pub async fn find_master(settings: &Settings, rpc: &RpcClient) -> Result<MasterLocation, Error> {
-    if settings.enlisted.is_some() {
+    if settings.assigned_identity.is_some() {
         let config = &settings.config;
         let controllers = ControllerClient::new(config, rpc.clone()).await;
         let group = controllers

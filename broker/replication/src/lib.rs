@@ -39,5 +39,5 @@ mod wire;
 
 pub use controller_client::ControllerError;
 pub use error::Error;
-pub use identity::enlist;
+pub use identity::register_identity;
 pub use join::{ReplicationSource, find_master, join};

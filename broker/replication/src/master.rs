@@ -14,7 +14,7 @@ use runtime::{Detached, TcpListener};
 use shard::context::PerCore;
 use shard::core_shard::CoreShard;
 use shard::map::CONTROL_CORE;
-use shard::slaves::Follower;
+use shard::slaves::SlaveConnection;
 use std::cell::Cell;
 use std::io;
 use std::net::SocketAddr;
@@ -123,12 +123,12 @@ async fn is_member(
     peer: SocketAddr,
 ) -> io::Result<bool> {
     let guard = &replica.settings().guard;
-    if guard.is_open() || replica.tables.borrow().rights.trusts(peer.ip()) {
+    if guard.is_open() || replica.tables.borrow().acl.trusts(peer.ip()) {
         return Ok(true);
     }
     let nonce = runtime::rng::secure_token()?;
     let (name, proof) = conn.challenge(store, &nonce).await?;
-    Ok(guard.is_member(&replica.tables.borrow().rights, &name, &proof, nonce.as_bytes()))
+    Ok(guard.is_member(&replica.tables.borrow().acl, &name, &proof, nonce.as_bytes()))
 }
 
 async fn serve_shard(
@@ -190,8 +190,8 @@ async fn serve_shard(
         renumbering = Renumbering::between(store, handshake.store_format);
     }
     let name = shard
-        .followers
-        .add(Follower::new(handshake.broker_id, peer, begin.position).with_learner(handshake.learner));
+        .slaves
+        .add(SlaveConnection::new(handshake.broker_id, peer, begin.position).with_learner(handshake.learner));
     notify_slaves_changed(replica);
     let start = Start {
         position: begin.position,
@@ -201,7 +201,7 @@ async fn serve_shard(
         renumbering,
     };
     let ended = stream(&shard, &mut conn, start, name).await;
-    shard.followers.remove(name);
+    shard.slaves.remove(name);
     notify_slaves_changed(replica);
     ended
 }
@@ -209,7 +209,7 @@ async fn serve_shard(
 /// With controllers, only an elected master's log is authoritative: a slave would truncate its own to match any other.
 async fn check_elected(replica: &Replica, handshake: &Handshake) -> Result<(), (HandshakeStatus, String)> {
     let deadline = runtime::Instant::now() + ELECTION_TIMEOUT;
-    while replica.settings().enlisted.is_some() && replica.is_slave() {
+    while replica.settings().assigned_identity.is_some() && replica.is_slave() {
         if handshake.purpose == Purpose::Compare || runtime::Instant::now() >= deadline {
             return Err((
                 HandshakeStatus::Rejected,
@@ -235,7 +235,7 @@ async fn record_slave(
     peer: SocketAddr,
 ) -> Result<(), (HandshakeStatus, String)> {
     let (broker_id, address) = (handshake.broker_id, SocketAddr::new(peer.ip(), handshake.ha_port));
-    if handshake.ha_port == 0 || replica.settings().enlisted.is_some() {
+    if handshake.ha_port == 0 || replica.settings().assigned_identity.is_some() {
         return Ok(());
     }
     let noted = replica.call(CONTROL_CORE, move |replica| async move {
@@ -384,7 +384,7 @@ async fn stream(shard: &CoreShard, conn: &mut HaConnection, start: Start, name: 
         loop {
             if splices && let Some(span) = shard.engine.span_from(position).await {
                 runtime::mark!("log sent unverified");
-                shard.followers.note_sent(name, span.end);
+                shard.slaves.note_sent(name, span.end);
                 sender.send_span(&span, position, positions).await?;
                 position = span.end;
                 continue;
@@ -400,7 +400,7 @@ async fn stream(shard: &CoreShard, conn: &mut HaConnection, start: Start, name: 
                         to = gap_end.position,
                         "skipping a corrupt range of the log; the slave will not receive it"
                     );
-                    shard.followers.note_sent(name, gap_end.position);
+                    shard.slaves.note_sent(name, gap_end.position);
                     sender.send_frame(&DataFrame::Gap(gap_end), positions()).await?;
                     position = gap_end.position;
                     continue;
@@ -410,7 +410,7 @@ async fn stream(shard: &CoreShard, conn: &mut HaConnection, start: Start, name: 
             let now = positions();
             for (frame, next) in batches {
                 // Record this before sending: the slave may acknowledge it before this task resumes.
-                shard.followers.note_sent(name, next);
+                shard.slaves.note_sent(name, next);
                 let frame = match &start.renumbering {
                     Some(renumbering) => renumbering.apply(&frame),
                     None => frame,
@@ -448,7 +448,7 @@ async fn stream(shard: &CoreShard, conn: &mut HaConnection, start: Start, name: 
             let report = report.map_err(|_elapsed| io::Error::from(io::ErrorKind::TimedOut))??;
             match report {
                 SlaveReport::Progress(progress) => {
-                    let noted = shard.followers.note_progress(name, progress);
+                    let noted = shard.slaves.note_progress(name, progress);
                     noted.map_err(|impossible| io::Error::new(io::ErrorKind::InvalidData, impossible))?;
                     shard.on_slave_progress();
                 }

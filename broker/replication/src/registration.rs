@@ -119,7 +119,7 @@ impl Registration {
                 broker_name: settings.config.broker_name.clone(),
                 broker_addr: settings.broker_address.clone(),
                 cluster_name: settings.config.broker_cluster_name.clone(),
-                broker_id: self.replica.shown_id(),
+                broker_id: self.replica.advertised_broker_id(),
             };
             runtime::spawn(async move {
                 let fill = |out: &mut protocol::header_writer::HeaderWriter<'_>| header.encode(out);
@@ -145,10 +145,10 @@ impl Registration {
 
     async fn run(self: Rc<Self>) {
         loop {
-            let pending = self.control.news.read();
+            let pending = self.control.pending_registration.begin();
             // An unresponsive name server must not delay updates to the others.
             let _elapsed = runtime::timeout(ROUND_TIMEOUT, self.register_with_all()).await;
-            self.control.news.are_told(pending);
+            self.control.pending_registration.finish(pending);
             self.first.notify_one();
             let settings = self.replica.settings();
             let period = if self.replica.is_slave() && self.replica.master_ha_address().is_none() {
@@ -156,7 +156,7 @@ impl Registration {
             } else {
                 period(&settings.config)
             };
-            let _whichever = runtime::timeout(period, self.control.news.come()).await;
+            let _whichever = runtime::timeout(period, self.control.pending_registration.wait_for_request()).await;
         }
     }
 
@@ -201,7 +201,14 @@ impl Registration {
             return;
         }
         let settings = self.replica.settings();
-        let outcome = register_once(&settings, self.replica.shown_id(), &self.rpc, &address, body).await;
+        let outcome = register_once(
+            &settings,
+            self.replica.advertised_broker_id(),
+            &self.rpc,
+            &address,
+            body,
+        )
+        .await;
         let before = self.registered.borrow_mut().insert(address.clone(), outcome.is_ok());
         if outcome.is_err() {
             // The connection may be half open, so do not reuse it.
@@ -213,7 +220,7 @@ impl Registration {
                 if before != Some(true) {
                     tracing::info!(name_server = address, "registered with the name server");
                 }
-                if self.replica.is_slave() && settings.enlisted.is_none() {
+                if self.replica.is_slave() && settings.assigned_identity.is_none() {
                     self.record_master(response);
                 }
             }
@@ -253,7 +260,7 @@ impl Registration {
                 cluster_name: config.broker_cluster_name.clone(),
                 broker_addr: settings.broker_address.clone(),
                 broker_name: config.broker_name.clone(),
-                broker_id: Some(self.replica.shown_id()),
+                broker_id: Some(self.replica.advertised_broker_id()),
                 heartbeat_timeout_mills: Some(heartbeat_timeout_ms(config)),
                 epoch: None,
                 max_offset: None,

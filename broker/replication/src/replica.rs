@@ -129,7 +129,7 @@ pub(crate) async fn promote(replica: &Rc<Replica>, epoch: i32, others: &[u32]) {
     replica.promoting.set(true);
     replica.master_changed.notify_waiters();
     for shard in replica.own_shards() {
-        shard.copying.ended().await;
+        shard.slave_state.await_no_writers().await;
     }
     // Set this before the first message is accepted.
     replica.set_in_sync(others);
@@ -173,6 +173,6 @@ pub(crate) fn set_fenced(replica: &Replica, fenced: bool) {
     replica.fenced.set(fenced);
     replica
         .own_shards()
-        .for_each(|shard| shard.copying.caught_up.set(false));
+        .for_each(|shard| shard.slave_state.caught_up.set(false));
     replica.master_changed.notify_waiters();
 }

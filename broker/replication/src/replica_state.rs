@@ -170,5 +170,5 @@ impl ReplicaState {
 
 /// Whether this broker is the master, or the logs of this core have caught up with the master's since startup.
 pub(crate) fn is_current(replica: &Replica) -> bool {
-    !replica.is_slave() || replica.own_shards().all(|shard| shard.copying.caught_up.get())
+    !replica.is_slave() || replica.own_shards().all(|shard| shard.slave_state.caught_up.get())
 }

@@ -13,10 +13,10 @@ use metadata::meta::{Meta, OffsetChanges};
 use runtime::Instant;
 use runtime::sync::{Either, Notify, race};
 use shard::context::PerCore;
-use shard::slave_state::ACKNOWLEDGED_WAIT;
 use shard::core_shard::CoreShard;
-use shard::slaves::Progress;
 use shard::map::CONTROL_CORE;
+use shard::slave_state::ACKNOWLEDGED_WAIT;
+use shard::slaves::Progress;
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::io;
@@ -31,13 +31,13 @@ const OFFSETS_BATCH_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Replicates one shard of the master while this broker is a slave.
 pub async fn replicate(replica: Rc<Replica>, shard: Rc<CoreShard>, store_id: u64) {
-    shard.copying.enter();
+    shard.slave_state.add_writer();
     let mut last_logged = String::new();
     while !shard.engine.is_stopping() && replica.should_replicate() {
         let moved = replica.master_changed.notified();
         let ended = match replica.master_ha_address() {
             _ if replica.is_fenced() => Err(io::Error::other("another broker has this broker's identity")),
-            None if replica.settings().enlisted.is_some() => Err(io::Error::other(
+            None if replica.settings().assigned_identity.is_some() => Err(io::Error::other(
                 "the controllers have not reported a master of this brokerName yet",
             )),
             None => Err(io::Error::other(
@@ -46,7 +46,7 @@ pub async fn replicate(replica: Rc<Replica>, shard: Rc<CoreShard>, store_id: u64
             Some(address) => match race(run_connection(&replica, &shard, store_id, &address), moved).await {
                 Either::First(ended) => ended,
                 Either::Second(()) => {
-                    shard.copying.connected.set(false);
+                    shard.slave_state.connected.set(false);
                     continue;
                 }
             },
@@ -67,7 +67,7 @@ pub async fn replicate(replica: Rc<Replica>, shard: Rc<CoreShard>, store_id: u64
         }
         let _whichever = runtime::timeout(RETRY_DELAY, replica.master_changed.notified()).await;
     }
-    shard.copying.leave();
+    shard.slave_state.remove_writer();
 }
 
 async fn run_connection(replica: &Rc<Replica>, shard: &Rc<CoreShard>, store_id: u64, address: &str) -> io::Result<()> {
@@ -88,7 +88,7 @@ async fn run_connection(replica: &Rc<Replica>, shard: &Rc<CoreShard>, store_id: 
         broker_id,
         ha_port: replica.settings().config.ha_listen_port,
         learner: replica.settings().is_learner(),
-        accepts_unverified: shard.copying.rejected_at.get() != Some(end.position),
+        accepts_unverified: shard.slave_state.rejected_at.get() != Some(end.position),
     };
     let response = connection::exchange_handshake(&mut conn, &handshake).await?;
     match response.status {
@@ -113,15 +113,15 @@ async fn run_connection(replica: &Rc<Replica>, shard: &Rc<CoreShard>, store_id: 
             };
             let compared = comparison.truncation_point(&shard.engine).await;
             if let Err(refusal @ NotTruncated::Conflict(_)) = &compared
-                && !shard.copying.conflicts.replace(true)
+                && !shard.slave_state.conflicts.replace(true)
             {
                 runtime::mark!("truncation refused");
                 tracing::error!(shard = shard.id.get(), "{refusal}");
             }
             if let Some(at) = compared.map_err(io::Error::other)? {
-                shard.copying.conflicts.set(false);
+                shard.slave_state.conflicts.set(false);
                 let conflicts = |replica: Rc<Replica>| async move {
-                    replica.own_shards().any(|shard| shard.copying.conflicts.get())
+                    replica.own_shards().any(|shard| shard.slave_state.conflicts.get())
                 };
                 if replica.call_all(conflicts).await.contains(&true) {
                     return Err(io::Error::other(
@@ -143,8 +143,8 @@ async fn run_connection(replica: &Rc<Replica>, shard: &Rc<CoreShard>, store_id: 
         shard.engine.want_metadata().await.map_err(io::Error::other)?;
         shard.engine.begin_at(response.begin).map_err(io::Error::other)?;
     }
-    shard.copying.conflicts.set(false);
-    shard.show_all();
+    shard.slave_state.conflicts.set(false);
+    shard.clear_confirm_offset();
     let expects_metadata = metadata_wanted || response.begin != end;
     tracing::info!(
         shard = shard.id.get(),
@@ -153,7 +153,7 @@ async fn run_connection(replica: &Rc<Replica>, shard: &Rc<CoreShard>, store_id: 
         "replicating the master"
     );
     let (mut receiver, sender) = conn.split();
-    shard.copying.connected.set(true);
+    shard.slave_state.connected.set(true);
     let offsets = InFlightOffsets::default();
     let preamble = Preamble::default();
     if expects_metadata {
@@ -173,7 +173,7 @@ async fn run_connection(replica: &Rc<Replica>, shard: &Rc<CoreShard>, store_id: 
         reporting,
     )
     .await;
-    shard.copying.connected.set(false);
+    shard.slave_state.connected.set(false);
     match ended {
         Either::First(gap_end) => skip_gap(shard, gap_end?).await,
         Either::Second(ended) => ended,
@@ -192,10 +192,10 @@ async fn skip_gap(shard: &Rc<CoreShard>, to: LogPosition) -> io::Result<()> {
     shard.engine.want_metadata().await.map_err(io::Error::other)?;
     // A change of master must not interrupt this halfway.
     let skipping = Rc::clone(shard);
-    shard.copying.enter();
+    shard.slave_state.add_writer();
     let skipped = runtime::spawn(async move {
         let skipped = skipping.engine.skip_to(to).await;
-        skipping.copying.leave();
+        skipping.slave_state.remove_writer();
         skipped
     });
     skipped.await.transpose().map(drop).map_err(io::Error::other)
@@ -241,7 +241,7 @@ async fn receive_frames(
     loop {
         let frame = runtime::timeout(IDLE_TIMEOUT, receiver.read_frame()).await;
         let (frame, positions) = frame.map_err(|_elapsed| io::Error::from(io::ErrorKind::TimedOut))??;
-        let copying = &shard.copying;
+        let copying = &shard.slave_state;
         copying.master_end.set(positions.committed);
         copying.last_read_ms.set(runtime::wall_clock_ms());
         preamble.note(shard, &frame);
@@ -298,15 +298,18 @@ async fn receive_frames(
 /// Closes the connection because of invalid bytes. On the next connection, the master verifies the data before sending.
 fn reject(shard: &CoreShard, cause: impl std::error::Error + Send + Sync + 'static) -> io::Error {
     runtime::mark!("replicated bytes rejected");
-    shard.copying.rejected_at.set(Some(shard.engine.log_end().position));
+    shard.slave_state.rejected_at.set(Some(shard.engine.log_end().position));
     io::Error::new(io::ErrorKind::InvalidData, cause)
 }
 
 /// As [`append_batches`], but reconnects if the append stalls. Retention frees a full disk only once the end of the log
 /// is acknowledged, which a new connection will report.
 async fn append_or_reconnect(shard: &CoreShard, master: StoreIdentity, batches: Bytes) -> io::Result<()> {
-    let (copying, end) = (&shard.copying, shard.engine.log_end().position);
-    copying.speed.borrow_mut().add(batches.len() as u64, Instant::now());
+    let (copying, end) = (&shard.slave_state, shard.engine.log_end().position);
+    copying
+        .throughput
+        .borrow_mut()
+        .add(batches.len() as u64, Instant::now());
     let mut appended = std::pin::pin!(append_batches(shard, master, batches));
     loop {
         match runtime::timeout(ACKNOWLEDGED_WAIT, &mut appended).await {
@@ -351,7 +354,7 @@ async fn report_progress(shard: &CoreShard, sender: Sender<'_>, offsets: &InFlig
         };
         if reported.is_none_or(|(reported, at)| reported != progress || at.elapsed() >= HEARTBEAT_INTERVAL) {
             sender.send_report(&SlaveReport::Progress(progress)).await?;
-            shard.copying.last_write_ms.set(runtime::wall_clock_ms());
+            shard.slave_state.last_write_ms.set(runtime::wall_clock_ms());
             reported = Some((progress, Instant::now()));
         }
         if shard.engine.is_stopping() {

@@ -83,7 +83,7 @@ pub fn permit_consumer<'t>(
 /// Whether a principal has a permission. A negative result is not a denied request, so nothing is logged.
 #[must_use]
 pub fn allows(context: &Context, principal: &Principal, need: Need<'_>) -> bool {
-    let acl = &context.tables.borrow().rights;
+    let acl = &context.tables.borrow().acl;
     context.settings().guard.require(acl, principal, &[need]).is_ok()
 }
 
@@ -91,7 +91,7 @@ pub fn allows(context: &Context, principal: &Principal, need: Need<'_>) -> bool 
 #[must_use]
 pub fn is_operator(context: &Context, request: &Request) -> bool {
     let guard = &context.settings().guard;
-    guard.is_open() || guard.is_operator(&context.tables.borrow().rights, &request.principal)
+    guard.is_open() || guard.is_operator(&context.tables.borrow().acl, &request.principal)
 }
 
 /// Runs an authorization check for a request, and logs a denial.
@@ -104,7 +104,7 @@ pub fn decide<T>(
     request: &Request,
     decision: impl FnOnce(&Guard, &AclTable) -> Result<T, Refusal>,
 ) -> Result<T, Error> {
-    let decided = decision(&context.settings().guard, &context.tables.borrow().rights);
+    let decided = decision(&context.settings().guard, &context.tables.borrow().acl);
     decided.map_err(|refusal| denied(context, request, &refusal))
 }
 

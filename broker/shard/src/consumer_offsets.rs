@@ -70,9 +70,8 @@ impl ConsumerOffsets {
 
     /// Evaluates `QUERY_CONSUMER_OFFSET` by RocketMQ's rules: while offset 0 of a queue is still in memory, a new group
     /// starts there regardless of its own setting, unless the request disables that.
-    #[deprecated = "RENAME query"]
     #[must_use]
-    pub fn answer(&self, topic: &str, consumer_group: &str, queue_id: QueueId, start: QueueStart) -> OffsetQueryResult {
+    pub fn query(&self, topic: &str, consumer_group: &str, queue_id: QueueId, start: QueueStart) -> OffsetQueryResult {
         match self.offset(topic, consumer_group, queue_id) {
             Some(queue_offset) if queue_offset >= 0 => OffsetQueryResult::At(queue_offset),
             _ if start.set_zero_if_not_found == Some(false) => {
@@ -303,8 +302,7 @@ impl ConsumerOffsets {
 
     /// Sets an offset that is derived from another table's record, and so needs no record of its own. A pending reset
     /// is kept.
-    #[deprecated = "RENAME apply_derived"]
-    pub fn follow(&mut self, topic: &str, consumer_group: &str, queue_id: QueueId, queue_offset: i64) {
+    pub fn apply_derived(&mut self, topic: &str, consumer_group: &str, queue_id: QueueId, queue_offset: i64) {
         let progress = progress_of(&mut self.topics, topic, consumer_group);
         if !progress.queue(queue_id).is_some_and(|queue| queue.reset_pending) {
             progress.put(queue_id, queue_offset, false);
@@ -716,7 +714,7 @@ mod tests {
     #[test]
     fn a_new_group_starts_at_zero_only_while_zero_is_in_memory() {
         let table = ConsumerOffsets::default();
-        let query = |start| table.answer("t", "g", q(0), start);
+        let query = |start| table.query("t", "g", q(0), start);
         assert_eq!(query(ZERO_IN_MEMORY), OffsetQueryResult::At(0));
         assert_eq!(
             query(QueueStart {
@@ -756,13 +754,13 @@ mod tests {
     fn a_negative_commit_counts_as_not_found() {
         let mut table = ConsumerOffsets::default();
         table.commit("t", "g", q(0), -1);
-        assert_eq!(table.answer("t", "g", q(0), ZERO_IN_MEMORY), OffsetQueryResult::At(0));
+        assert_eq!(table.query("t", "g", q(0), ZERO_IN_MEMORY), OffsetQueryResult::At(0));
         let old = QueueStart {
             min_offset: 7,
             ..ZERO_IN_MEMORY
         };
         assert!(matches!(
-            table.answer("t", "g", q(0), old),
+            table.query("t", "g", q(0), old),
             OffsetQueryResult::NotFound(_)
         ));
     }
@@ -773,7 +771,7 @@ mod tests {
         table.commit("t", "g", q(0), 100);
         table.reset("t", "g", q(0), 5);
         assert!(table.is_reset_pending("t", "g", q(0)) && !table.is_reset_pending("t", "g", q(1)));
-        assert_eq!(table.answer("t", "g", q(0), ZERO_IN_MEMORY), OffsetQueryResult::At(5));
+        assert_eq!(table.query("t", "g", q(0), ZERO_IN_MEMORY), OffsetQueryResult::At(5));
         assert_eq!(table.commit("t", "g", q(0), 101), Committed::Ignored);
         assert_eq!(table.take_reset("t", "g", q(0)), Some(5));
         assert_eq!(table.take_reset("t", "g", q(0)), None);

@@ -64,7 +64,7 @@ impl Context {
     ) -> Rc<Context> {
         let maker = u32::try_from(mailbox.core()).unwrap_or(u32::MAX);
         let mut tables = TableCopies::default();
-        tables.light_queues = settings.config.enable_lmq;
+        tables.lmq_enabled = settings.config.enable_lmq;
         let role = if settings.starts_as_slave() {
             Role::Slave
         } else {
@@ -96,11 +96,11 @@ impl Context {
     /// Replaces the configuration of this core with the result of [`Settings::reconfigured`].
     pub fn set_settings(&self, settings: &Settings) {
         assert!(
-            self.settings.borrow().enlisted == settings.enlisted,
+            self.settings.borrow().assigned_identity == settings.assigned_identity,
             "a configuration change must not change the broker's identity"
         );
         *self.settings.borrow_mut() = Arc::new(settings.clone());
-        self.tables.borrow_mut().light_queues = settings.config.enable_lmq;
+        self.tables.borrow_mut().lmq_enabled = settings.config.enable_lmq;
     }
 
     #[must_use]
@@ -119,9 +119,8 @@ impl Context {
     }
 
     /// The `brokerId` that clients and name servers see: 0 for the current master.
-    #[deprecated = "RENAME advertised_broker_id"]
     #[must_use]
-    pub fn shown_id(&self) -> i64 {
+    pub fn advertised_broker_id(&self) -> i64 {
         match self.role() {
             Role::Master { .. } => 0,
             Role::Slave => self.settings().broker_id(),

@@ -21,7 +21,7 @@ use metadata::clients::producer_groups::ProducerGroups;
 use metadata::copies::TableUpdate;
 use metadata::error::Error;
 use metadata::meta::{ColdReadLimit, Meta};
-use metadata::pending_registration::News;
+use metadata::pending_registration::PendingRegistration;
 use metadata::request_modes::RequestModes;
 use metadata::subscription_groups::{GroupSettings, SubscriptionGroups, forbidden_update, group_update};
 use metadata::topics::{GroupTopic, Needed, SendHint, TopicSettings, Topics, mapping_update, topic_update};
@@ -59,8 +59,7 @@ pub struct Control {
     pub producer_groups: RefCell<ProducerGroups<Channel>>,
     pub stats: RefCell<BrokerStats>,
     /// Changes that are not registered with the name servers yet.
-    #[deprecated = "RENAME pending_registration"]
-    pub news: News,
+    pub pending_registration: PendingRegistration,
     /// The broker's start time in milliseconds since 1970.
     pub started_ms: i64,
     /// Changes that are in the tables but were rejected by the log, oldest first. A repeated request finds nothing to
@@ -90,7 +89,7 @@ impl Control {
             consumer_groups: RefCell::default(),
             producer_groups: RefCell::default(),
             stats: RefCell::new(BrokerStats::new(cluster, now_ms, utc_offset_ms)),
-            news: News::default(),
+            pending_registration: PendingRegistration::default(),
             started_ms: now_ms,
             unlogged: RefCell::default(),
             refused: Notify::new(),
@@ -106,22 +105,21 @@ impl Control {
             .borrow_mut()
             .set_settings(group_settings(settings));
         // The registration includes the broker's permission.
-        self.news.add();
+        self.pending_registration.request();
     }
 
     /// Applies a record to the tables, without logging or publishing it.
-    #[deprecated = "RENAME apply_change"]
-    pub fn take_back(&self, record: Meta) {
+    pub fn apply_change(&self, record: Meta) {
         self.remove_dependents(&record);
         match record {
             Meta::Topic(change) => self.topics.borrow_mut().apply(change),
-            Meta::TopicGone(gone) => self.topics.borrow_mut().apply_gone(&gone),
+            Meta::TopicDeleted(gone) => self.topics.borrow_mut().apply_deletion(&gone),
             Meta::QueueMapping(change) => self.topics.borrow_mut().apply_mapping(change),
             Meta::SubscriptionGroup(change) => self.subscription_groups.borrow_mut().apply(change),
-            Meta::SubscriptionGroupGone(gone) => self.subscription_groups.borrow_mut().apply_gone(&gone),
+            Meta::SubscriptionGroupDeleted(gone) => self.subscription_groups.borrow_mut().apply_deletion(&gone),
             Meta::GroupForbidden(forbidden) => self.subscription_groups.borrow_mut().apply_forbidden(&forbidden),
             Meta::Account(account) => self.accounts.borrow_mut().apply(&account),
-            Meta::AccountGone(username) => self.accounts.borrow_mut().apply_gone(&username),
+            Meta::AccountDeleted(username) => self.accounts.borrow_mut().apply_deletion(&username),
             Meta::RequestMode(mode) => self.request_modes.borrow_mut().set(mode),
             Meta::ColdReadLimit(limit) => {
                 let mut limits = self.cold_read_limits.borrow_mut();
@@ -144,11 +142,11 @@ impl Control {
     /// from the deletion.
     fn remove_dependents(&self, change: &Meta) {
         match change {
-            Meta::TopicGone(topic) => {
+            Meta::TopicDeleted(topic) => {
                 self.request_modes.borrow_mut().remove_topic(&topic.name);
                 self.stats.borrow_mut().forget_topic(&topic.name);
             }
-            Meta::SubscriptionGroupGone(group) => {
+            Meta::SubscriptionGroupDeleted(group) => {
                 self.request_modes.borrow_mut().remove_group(&group.name);
                 self.cold_read_limits.borrow_mut().remove(&group.name);
                 self.stats.borrow_mut().forget_group(&group.name);
@@ -206,8 +204,7 @@ impl Control {
     ///
     /// # Errors
     /// The name is invalid, the group may not be created, or the log rejects the record.
-    #[deprecated = "RENAME get_or_create_group"]
-    pub async fn group_of_use(&self, group: &str) -> Result<Arc<SubscriptionGroupConfig>, Error> {
+    pub async fn get_or_create_group(&self, group: &str) -> Result<Arc<SubscriptionGroupConfig>, Error> {
         let now_ms = runtime::wall_clock_ms();
         let used = self.subscription_groups.borrow_mut().for_consumer(group, now_ms)?;
         if let Some(change) = used.change() {
@@ -222,12 +219,12 @@ impl Control {
         if let Some(update) = update_of(change).or_else(|| self.accounts.borrow().update_of(change)) {
             self.store.publish(&update);
         }
-        if matches!(change, Meta::Topic(_) | Meta::TopicGone(_) | Meta::QueueMapping(_)) {
-            self.news.add();
+        if matches!(change, Meta::Topic(_) | Meta::TopicDeleted(_) | Meta::QueueMapping(_)) {
+            self.pending_registration.request();
         }
         let (name, is_topic) = match change {
-            Meta::TopicGone(topic) => (&topic.name, true),
-            Meta::SubscriptionGroupGone(group) => (&group.name, false),
+            Meta::TopicDeleted(topic) => (&topic.name, true),
+            Meta::SubscriptionGroupDeleted(group) => (&group.name, false),
             _ => return,
         };
         self.remove_dependents(change);
@@ -344,7 +341,7 @@ impl Control {
         let end = shard.engine.log_end().position;
         shard.engine.committed(batch).await.map_err(not_durable)?;
         // The same guarantee as for messages.
-        if !shard.on_slaves(end).await {
+        if !shard.await_slaves(end).await {
             tracing::warn!("timed out waiting for slaves to replicate a metadata change; the change stays in effect");
         }
         Ok(())
@@ -354,10 +351,9 @@ impl Control {
     ///
     /// # Errors
     /// As [`Control::record_and_wait`].
-    #[deprecated = "RENAME record_and_register"]
-    pub async fn record_and_tell(&self, change: &Meta) -> Result<(), Error> {
+    pub async fn record_and_register(&self, change: &Meta) -> Result<(), Error> {
         self.record_and_wait(change).await?;
-        self.news.arrive().await;
+        self.pending_registration.wait_until_registered().await;
         Ok(())
     }
 
@@ -388,8 +384,8 @@ impl Control {
 
     async fn record_if_created(&self, needed: Needed) -> Result<(), Error> {
         match needed {
-            Needed::There(_) => Ok(()),
-            Needed::Made(change) => self.record_and_tell(&Meta::Topic(change)).await,
+            Needed::Existing(_) => Ok(()),
+            Needed::Created(change) => self.record_and_register(&Meta::Topic(change)).await,
         }
     }
 }
@@ -407,7 +403,7 @@ impl Feature for Control {
             if source == Source::Master {
                 self.distribute(record);
             }
-            self.take_back(record.clone());
+            self.apply_change(record.clone());
         }
     }
 
@@ -475,16 +471,16 @@ fn not_durable(error: AppendError) -> Error {
 fn update_of(change: &Meta) -> Option<TableUpdate> {
     Some(match change {
         Meta::Topic(change) => topic_update(&change.config),
-        Meta::TopicGone(gone) => TableUpdate::TopicGone(gone.name.as_str().into()),
+        Meta::TopicDeleted(gone) => TableUpdate::TopicDeleted(gone.name.as_str().into()),
         Meta::QueueMapping(change) => mapping_update(&change.mapping),
         Meta::SubscriptionGroup(change) => group_update(&change.config),
-        Meta::SubscriptionGroupGone(gone) => TableUpdate::GroupGone(gone.name.as_str().into()),
+        Meta::SubscriptionGroupDeleted(gone) => TableUpdate::GroupDeleted(gone.name.as_str().into()),
         Meta::GroupForbidden(one) => forbidden_update(&one.consumer_group, &one.topic, one.bits),
         Meta::ColdReadLimit(limit) => {
             let bytes = Some(limit.bytes).filter(|&bytes| bytes > 0);
             TableUpdate::ColdReadLimit(limit.consumer_group.as_str().into(), bytes)
         }
-        Meta::Account(_) | Meta::AccountGone(_) => return None,
+        Meta::Account(_) | Meta::AccountDeleted(_) => return None,
         Meta::ConsumerOffsets(_)
         | Meta::ConsumerOffsetsRemoved(_)
         | Meta::DelayProgress(_)

@@ -8,7 +8,7 @@ mod lifecycle;
 mod offsets;
 mod pending;
 
-pub use append::not_appended;
+pub use append::append_error;
 pub use commits::AppendReceipt;
 pub use lifecycle::RecoverError;
 pub use offsets::report_rewind;
@@ -50,17 +50,14 @@ pub struct CoreShard {
     /// Whether the features have been started as master.
     pub(crate) delivers: Cell<bool>,
     /// Replication state while this broker is a slave.
-    #[deprecated = "RENAME slave_state"]
-    pub copying: SlaveState,
+    pub slave_state: SlaveState,
     /// The slaves that replicate this shard.
-    #[deprecated = "RENAME slaves"]
-    pub followers: Slaves,
+    pub slaves: Slaves,
     /// Notified when consumer offsets change.
     pub offsets_changed: Notify,
     pub lost: LostMessages,
     pub pull_offsets: RefCell<PullOffsets>,
-    #[deprecated = "RENAME read_throttle"]
-    pub read_turns: ReadThrottle,
+    pub read_throttle: ReadThrottle,
     /// Messages within this many bytes of the end of the log count as in memory.
     pub in_memory_distance: u64,
     /// The longest recent group commit.
@@ -83,12 +80,12 @@ impl CoreShard {
             delivers: Cell::new(false),
             features: RefCell::default(),
             context,
-            copying: SlaveState::default(),
-            followers: Slaves::default(),
+            slave_state: SlaveState::default(),
+            slaves: Slaves::default(),
             offsets_changed: Notify::new(),
             lost: LostMessages::default(),
             pull_offsets: RefCell::default(),
-            read_turns: ReadThrottle::default(),
+            read_throttle: ReadThrottle::default(),
             in_memory_distance,
             commit_time_max: RecentMax::new(Instant::now()),
         })
@@ -98,7 +95,9 @@ impl CoreShard {
     /// all read it, so the maximum is retained here.
     pub fn stats(&self) -> ShardStats {
         let stats = self.engine.stats();
-        let recent = self.commit_time_max.with(stats.commit_time_max_recent, Instant::now());
+        let recent = self
+            .commit_time_max
+            .observe(stats.commit_time_max_recent, Instant::now());
         ShardStats {
             commit_time_max_recent: recent,
             ..stats

@@ -4,7 +4,7 @@
 //! log.
 
 use crate::context::Context;
-use crate::core_shard::{CoreShard, not_appended};
+use crate::core_shard::{CoreShard, append_error};
 use crate::feature::{Deleted, belongs_to};
 use crate::store::MessageStore;
 use engine::BatchId;
@@ -27,7 +27,7 @@ impl Deletion {
     pub async fn stored(self) -> Result<(), Error> {
         for (shard, batch) in self.0 {
             shard.await_commit(batch).await?;
-            if !shard.on_slaves(shard.engine.committed_position()).await {
+            if !shard.await_slaves(shard.engine.committed_position()).await {
                 tracing::warn!(shard = shard.id.get(), "slaves have not replicated a deletion yet");
             }
         }
@@ -77,7 +77,7 @@ pub fn delete_queues(shard: &CoreShard, topic: &str) -> Result<BatchId, Error> {
         consumer_group: None,
     };
     remove_progress(shard, removed)?;
-    shard.engine.delete_queues(topic).map_err(|error| not_appended(&error))
+    shard.engine.delete_queues(topic).map_err(|error| append_error(&error))
 }
 
 /// Deletes the offsets and in-flight messages of a group on this core.
@@ -101,7 +101,7 @@ pub fn delete_group_progress(store: &MessageStore, group: &str) -> Result<Deleti
 fn remove_progress(shard: &CoreShard, removed: OffsetsRemoved) -> Result<BatchId, Error> {
     let record = Meta::ConsumerOffsetsRemoved(removed.clone()).to_record();
     let appended = shard.engine.append_metadata(record.kind, &record.payload);
-    let batch = appended.map_err(|error| not_appended(&error))?;
+    let batch = appended.map_err(|error| append_error(&error))?;
     shard.on_deleted(Deleted::Progress(&removed));
     Ok(batch)
 }

@@ -90,8 +90,7 @@ impl OwnedMessage {
 
     /// Restores the topic and queue of a pending message from `REAL_TOPIC` and `REAL_QID`. Returns false if either is
     /// missing or invalid.
-    #[deprecated = "RENAME restore_real_topic"]
-    pub fn go_home(&mut self) -> bool {
+    pub fn restore_real_topic(&mut self) -> bool {
         let queue_id = self
             .property(names::REAL_QID)
             .and_then(|queue_id| queue_id.parse().ok());

@@ -47,9 +47,8 @@ impl Recipient {
 }
 
 /// The data needed to respond to a send, other than the offsets of its messages.
-#[deprecated = "RENAME ResponseInfo"]
 #[derive(Debug)]
-pub struct Notice<'a> {
+pub struct ResponseInfo<'a> {
     pub recipient: Recipient,
     /// The queue that the client sent to.
     pub queue_id: QueueId,
@@ -183,7 +182,7 @@ pub(crate) struct WaitingSends {
 
 impl WaitingSends {
     /// Adds a send whose messages have been appended.
-    pub(crate) fn push(&mut self, stored: &[Appended], store_host: SocketAddr, info: Notice<'_>) {
+    pub(crate) fn push(&mut self, stored: &[Appended], store_host: SocketAddr, info: ResponseInfo<'_>) {
         let (Some(first), Some(last)) = (stored.first(), stored.last()) else {
             return;
         };

@@ -15,7 +15,7 @@ use protocol::request_code::RequestCode;
 use protocol::response_code::ResponseCode;
 use remoting::ConnectionId;
 use runtime::Instant;
-use stats::responses::AnswerKind;
+use stats::responses::ResponseKind;
 use std::net::SocketAddr;
 
 /// A request that can be forwarded to its home core.
@@ -70,8 +70,8 @@ pub struct ReplyTo {
 impl ReplyTo {
     /// The labels under which a response with this code is counted.
     #[must_use]
-    pub fn kind(&self, response: ResponseCode) -> AnswerKind {
-        AnswerKind {
+    pub fn kind(&self, response: ResponseCode) -> ResponseKind {
+        ResponseKind {
             request: self.code,
             response,
             held: self.was_held,

@@ -12,20 +12,18 @@ use std::fmt;
 
 type Fill = Box<dyn FnOnce(&mut HeaderWriter<'_>)>;
 
-#[deprecated = "RENAME Response"]
-pub struct Answer {
+pub struct Response {
     code: ResponseCode,
     remark: Option<String>,
     fill: Option<Fill>,
     body: Vec<Bytes>,
 }
 
-impl Answer {
+impl Response {
     /// A successful response without fields or body.
-    #[deprecated = "RENAME success"]
     #[must_use]
-    pub fn done() -> Answer {
-        Answer {
+    pub fn success() -> Response {
+        Response {
             code: ResponseCode::SUCCESS,
             remark: None,
             fill: None,
@@ -35,23 +33,23 @@ impl Answer {
 
     /// A successful response with header fields.
     #[must_use]
-    pub fn header(header: impl Header + 'static) -> Answer {
-        Answer::done().with_fields(move |out| header.encode(out))
+    pub fn header(header: impl Header + 'static) -> Response {
+        Response::success().with_fields(move |out| header.encode(out))
     }
 
     /// A successful response with a body.
     #[must_use]
-    pub fn body(body: impl Into<Bytes>) -> Answer {
-        Answer {
+    pub fn body(body: impl Into<Bytes>) -> Response {
+        Response {
             body: vec![body.into()],
-            ..Answer::done()
+            ..Response::success()
         }
     }
 
     /// Sets the function that writes the header fields.
     #[must_use]
-    pub fn with_fields(self, fill: impl FnOnce(&mut HeaderWriter<'_>) + 'static) -> Answer {
-        Answer {
+    pub fn with_fields(self, fill: impl FnOnce(&mut HeaderWriter<'_>) + 'static) -> Response {
+        Response {
             fill: Some(Box::new(fill)),
             ..self
         }
@@ -59,13 +57,13 @@ impl Answer {
 
     /// Replaces the body with parts that are sent in order.
     #[must_use]
-    pub fn with_parts(self, body: Vec<Bytes>) -> Answer {
-        Answer { body, ..self }
+    pub fn with_parts(self, body: Vec<Bytes>) -> Response {
+        Response { body, ..self }
     }
 
     #[must_use]
-    pub fn with_code(self, code: ResponseCode, remark: impl Into<String>) -> Answer {
-        Answer {
+    pub fn with_code(self, code: ResponseCode, remark: impl Into<String>) -> Response {
+        Response {
             code,
             remark: Some(remark.into()),
             ..self
@@ -92,7 +90,7 @@ impl Answer {
     }
 
     pub fn send(self, context: &Context, to: &ReplyTo) {
-        let Answer {
+        let Response {
             code,
             remark,
             fill,
@@ -110,7 +108,7 @@ impl Answer {
     }
 }
 
-impl fmt::Debug for Answer {
+impl fmt::Debug for Response {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Response")
             .field("code", &self.code)
@@ -120,4 +118,4 @@ impl fmt::Debug for Answer {
 }
 
 /// The result of a handler.
-pub type Outcome = Result<Answer, Error>;
+pub type Outcome = Result<Response, Error>;

@@ -9,7 +9,7 @@
 //! 4. publishes it.
 
 use crate::context::PerCore;
-use crate::core_shard::{CoreShard, not_appended};
+use crate::core_shard::{CoreShard, append_error};
 use crate::feature::LiveRecords;
 use crate::map::CONTROL_CORE;
 use crate::retry::Retry;
@@ -106,13 +106,13 @@ async fn make_durable(shard: &CoreShard) -> Result<bool, Error> {
     let is_master = shard.delivers.get();
     if is_master {
         let committed = shard.engine.committed(shard.delivery_batch.get()).await;
-        committed.map_err(|error| not_appended(&error))?;
+        committed.map_err(|error| append_error(&error))?;
     }
     let end = shard.engine.committed_position();
     let synced = shard.engine.flush().await;
     synced.map_err(|error| Error::store("syncing the log", &error))?;
     Ok(match is_master {
-        true => shard.on_slaves(end).await,
-        false => !shard.engine.follows() || shard.copying.await_acknowledged(end).await,
+        true => shard.await_slaves(end).await,
+        false => !shard.engine.follows() || shard.slave_state.await_acknowledged(end).await,
     })
 }

@@ -23,8 +23,7 @@ pub struct SlaveState {
     /// When this shard last reported its progress to the master.
     pub last_write_ms: Cell<i64>,
     /// The rate of incoming data.
-    #[deprecated = "RENAME throughput"]
-    pub speed: RefCell<Throughput>,
+    pub throughput: RefCell<Throughput>,
     /// The log below this position is known to be acknowledged: see
     /// [`crate::core_shard::CoreShard::acknowledged_position`].
     pub acknowledged: Cell<u64>,
@@ -43,13 +42,11 @@ pub struct SlaveState {
 }
 
 impl SlaveState {
-    #[deprecated = "RENAME add_writer"]
-    pub fn enter(&self) {
+    pub fn add_writer(&self) {
         self.writers.set(self.writers.get() + 1);
     }
 
-    #[deprecated = "RENAME remove_writer"]
-    pub fn leave(&self) {
+    pub fn remove_writer(&self) {
         self.writers.set(self.writers.get() - 1);
         self.writer_exited.notify_waiters();
     }
@@ -65,8 +62,7 @@ impl SlaveState {
     }
 
     /// Waits until no task writes replicated data any more.
-    #[deprecated = "RENAME await_no_writers"]
-    pub async fn ended(&self) {
+    pub async fn await_no_writers(&self) {
         loop {
             let writer_exited = self.writer_exited.notified();
             if self.writers.get() == 0 {

@@ -15,20 +15,20 @@ use std::time::Duration;
 #[derive(Debug, Default)]
 pub struct Slaves {
     next: Cell<u64>,
-    all: RefCell<BTreeMap<u64, Follower>>,
+    all: RefCell<BTreeMap<u64, SlaveConnection>>,
     progressed: Notify,
 }
 
 impl Slaves {
     /// The newest connection of each slave.
     #[must_use]
-    pub fn list(&self) -> Vec<Follower> {
+    pub fn list(&self) -> Vec<SlaveConnection> {
         let all = self.all.borrow();
-        let newest: BTreeMap<u32, Follower> = all.values().map(|one| (one.broker_id, *one)).collect();
+        let newest: BTreeMap<u32, SlaveConnection> = all.values().map(|one| (one.broker_id, *one)).collect();
         newest.into_values().collect()
     }
 
-    pub fn add(&self, slave: Follower) -> u64 {
+    pub fn add(&self, slave: SlaveConnection) -> u64 {
         let connection_id = self.next.replace(self.next.get() + 1);
         self.all.borrow_mut().insert(connection_id, slave);
         connection_id
@@ -98,7 +98,7 @@ impl Slaves {
     /// The number of slaves that lag less than `gap` bytes behind `end`.
     #[must_use]
     pub fn in_sync(&self, end: u64, gap: u64) -> usize {
-        let lag = |slave: &Follower| end.saturating_sub(slave.progress.committed);
+        let lag = |slave: &SlaveConnection| end.saturating_sub(slave.progress.committed);
         self.list().iter().filter(|slave| lag(slave) < gap).count()
     }
 
@@ -144,9 +144,8 @@ pub enum ProgressError {
 }
 
 /// One replication connection of a slave.
-#[deprecated = "RENAME SlaveConnection"]
 #[derive(Clone, Copy, Debug)]
-pub struct Follower {
+pub struct SlaveConnection {
     pub broker_id: u32,
     pub peer: SocketAddr,
     /// The log position up to which data has been sent.
@@ -158,11 +157,11 @@ pub struct Follower {
     throughput: Throughput,
 }
 
-impl Follower {
+impl SlaveConnection {
     /// A slave that starts replicating at position `begin`.
     #[must_use]
-    pub fn new(broker_id: u32, peer: SocketAddr, begin: u64) -> Follower {
-        Follower {
+    pub fn new(broker_id: u32, peer: SocketAddr, begin: u64) -> SlaveConnection {
+        SlaveConnection {
             broker_id,
             peer,
             sent: begin,
@@ -173,8 +172,8 @@ impl Follower {
     }
 
     #[must_use]
-    pub fn with_learner(self, learner: bool) -> Follower {
-        Follower { learner, ..self }
+    pub fn with_learner(self, learner: bool) -> SlaveConnection {
+        SlaveConnection { learner, ..self }
     }
 
     /// Bytes sent to the slave in the last full second.
@@ -229,8 +228,8 @@ pub enum RequiredReplicas {
 mod tests {
     use super::*;
 
-    fn slave(broker_id: u32) -> Follower {
-        Follower::new(broker_id, "10.0.0.1:1".parse().unwrap(), 100)
+    fn slave(broker_id: u32) -> SlaveConnection {
+        SlaveConnection::new(broker_id, "10.0.0.1:1".parse().unwrap(), 100)
     }
 
     fn at(committed: u64, synced: u64) -> Progress {

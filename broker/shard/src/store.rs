@@ -3,7 +3,7 @@
 use crate::context::{Context, PerCore};
 use crate::core_shard::{AppendReceipt, CoreShard};
 use crate::message::OwnedMessage;
-use crate::replies::{Notice, Recipient};
+use crate::replies::{Recipient, ResponseInfo};
 use crate::requests::{ReplyTo, Request};
 use auth::Permit;
 use engine::BatchId;
@@ -68,7 +68,7 @@ impl MessageStore {
     pub fn set_in_sync(&self, others: &[u32]) {
         self.context.set_in_sync(others);
         for shard in self.own_shards() {
-            shard.followers.wake_waiters();
+            shard.slaves.wake_waiters();
             shard.on_slave_progress();
         }
     }
@@ -94,8 +94,7 @@ impl MessageStore {
 
     /// Stores a client's message in its home shard on any core. The client receives a normal send response, with the
     /// queue that it sent to.
-    #[deprecated = "RENAME store_and_respond"]
-    pub fn store_and_answer(self: &Rc<Self>, message: OwnedMessage, sender: Sender) {
+    pub fn store_and_respond(self: &Rc<Self>, message: OwnedMessage, sender: Sender) {
         let Sender { to, arrived, queue_id } = sender;
         let home = self.home_of(&message);
         let work = move |store: &Rc<MessageStore>| {
@@ -152,8 +151,8 @@ impl MessageStore {
             // The caller logs its progress in another shard, which a new master must not have without these messages.
             for shard in shards.values() {
                 let end = shard.engine.committed_position();
-                let replicated = || shard.followers.acknowledged_by(&store.in_sync().unwrap_or_default()) >= end;
-                shard.followers.await_progress(replicated).await;
+                let replicated = || shard.slaves.acknowledged_by(&store.in_sync().unwrap_or_default()) >= end;
+                shard.slaves.await_progress(replicated).await;
             }
             outcomes
         });
@@ -214,7 +213,7 @@ impl MessageStore {
         shard.check_slaves(true)?;
         let appended = shard.count_appended(&new, shard.engine.unchecked().append(&new))?;
         shard.on_append(message, &appended);
-        let info = Notice {
+        let info = ResponseInfo {
             recipient,
             queue_id,
             offset_delta: 0,
@@ -223,7 +222,7 @@ impl MessageStore {
             unique_id: message.property(names::UNIQ_KEY).unwrap_or_default(),
             recall_handle: message.recall_handle(&self.settings().config.broker_name),
         };
-        shard.tell_when_stored(&[appended], info);
+        shard.respond_when_stored(&[appended], info);
         Ok((Rc::clone(shard), appended.batch))
     }
 

@@ -15,7 +15,7 @@ use serde::de::DeserializeOwned;
 use shard::admission::is_operator;
 use shard::control::Control;
 use shard::requests::{Call, Request};
-use shard::response::{Answer, Outcome};
+use shard::response::{Outcome, Response};
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -29,7 +29,7 @@ pub(crate) async fn create_user(core: Rc<Core>, control: Rc<Control>, call: Call
         // Apache's mqadmin sends this to every broker of a replica group. They share one table here, so a repeat
         // succeeds.
         if existing.info(true) == account.info(true) {
-            return Ok(Answer::done());
+            return Ok(Response::success());
         }
         let text = format!("The user is existed: {}; use updateUser to change it", account.username);
         return Err(Error::InvalidParameter(text));
@@ -61,25 +61,25 @@ pub(crate) async fn delete_user(core: Rc<Core>, control: Rc<Control>, call: Call
     let username = call.parameters.username.unwrap_or_default();
     let existing = control.accounts.borrow().get(&username).cloned();
     let Ok(account) = existing else {
-        return Ok(Answer::done());
+        return Ok(Response::success());
     };
     require_super_user(&core, &call.request, &account)?;
     control.accounts.borrow().check_change(&username)?;
-    control.accounts.borrow_mut().apply_gone(&username);
-    control.record_and_wait(&Meta::AccountGone(username)).await?;
-    Ok(Answer::done())
+    control.accounts.borrow_mut().apply_deletion(&username);
+    control.record_and_wait(&Meta::AccountDeleted(username)).await?;
+    Ok(Response::success())
 }
 
 /// AUTH_GET_USER. An unknown user gets a response without a body, which `mqadmin copyUser` relies on.
 pub(crate) async fn get_user(core: Rc<Core>, control: Rc<Control>, call: Call<UserRequest>) -> Outcome {
     let username = call.parameters.username.unwrap_or_default();
     let accounts = control.accounts.borrow();
-    let Some(account) = accounts.that_holds(&username) else {
-        return Ok(Answer::done());
+    let Some(account) = accounts.effective(&username) else {
+        return Ok(Response::success());
     };
     let with_passwords = is_operator(&core, &call.request);
     let old_password = account.old_password.clone().filter(|_old| with_passwords);
-    let response = Answer::body(to_java_json(&account.info(with_passwords)));
+    let response = Response::body(to_java_json(&account.info(with_passwords)));
     Ok(response.with_fields(move |header| old_password.iter().for_each(|old| header.put(OLD_PASSWORD, old))))
 }
 
@@ -90,7 +90,7 @@ pub(crate) async fn list_users(core: Rc<Core>, control: Rc<Control>, call: Call<
     let listed = accounts.all().filter(|account| account.username.contains(&filter));
     let with_passwords = is_operator(&core, &call.request);
     let users: Vec<UserInfo> = listed.map(|account| account.info(with_passwords)).collect();
-    Ok(Answer::body(to_java_json(&users)))
+    Ok(Response::body(to_java_json(&users)))
 }
 
 /// AUTH_CREATE_ACL and AUTH_UPDATE_ACL: new rules replace existing rules for the same resources.
@@ -119,10 +119,10 @@ pub(crate) async fn get_acl(_core: Rc<Core>, control: Rc<Control>, call: Call<Ac
     let username = username_of(call.parameters.subject.as_deref())?;
     let accounts = control.accounts.borrow();
     let account = accounts
-        .that_holds(username)
+        .effective(username)
         .ok_or_else(|| Error::UserNotExist(username.to_owned()))?;
-    let response = account.acl("").map(|acl| Answer::body(to_java_json(&acl)));
-    Ok(response.unwrap_or_else(Answer::done))
+    let response = account.acl("").map(|acl| Response::body(to_java_json(&acl)));
+    Ok(response.unwrap_or_else(Response::success))
 }
 
 /// AUTH_LIST_ACL.
@@ -135,7 +135,7 @@ pub(crate) async fn list_acls(_core: Rc<Core>, control: Rc<Control>, call: Call<
         .all()
         .filter(|account| format!("User:{}", account.username).contains(&subject));
     let acls: Vec<AclInfo> = listed.filter_map(|account| account.acl(&resource)).collect();
-    Ok(Answer::body(to_java_json(&acls)))
+    Ok(Response::body(to_java_json(&acls)))
 }
 
 async fn save_account(control: &Control, account: Account) -> Outcome {
@@ -143,7 +143,7 @@ async fn save_account(control: &Control, account: Account) -> Outcome {
     let account = Arc::new(account);
     control.accounts.borrow_mut().apply(&account);
     control.record_and_wait(&Meta::Account(account)).await?;
-    Ok(Answer::done())
+    Ok(Response::success())
 }
 
 /// Only a super user may create, update or delete super users.

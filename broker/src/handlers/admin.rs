@@ -13,11 +13,11 @@ use protocol::version::Version;
 use replication::apache::VERSION_KEY;
 use replication::table_files::DelayOffsetsFile;
 use runtime::Instant;
-use shard::response::{Answer, Outcome};
 use shard::context::PerCore;
 use shard::control::Control;
 use shard::deletion;
 use shard::requests::{Call, Nothing};
+use shard::response::{Outcome, Response};
 use stats::StatName;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -61,7 +61,7 @@ pub(crate) async fn runtime_info(core: Rc<Core>, control: Rc<Control>, _call: Ca
     for timer in ["timerEnqueueTps", "timerDequeueTps"] {
         put(&mut table, timer, "0.0");
     }
-    Ok(Answer::body(to_java_json(&KvTable { table })))
+    Ok(Response::body(to_java_json(&KvTable { table })))
 }
 
 /// Adds the keys whose runtime changes are saved in the store because the configuration file is read-only.
@@ -84,7 +84,7 @@ fn put(table: &mut BTreeMap<String, String>, key: &str, value: impl ToString) {
 async fn put_pending_counts(core: &Rc<Core>, table: &mut BTreeMap<String, String>) {
     let pending = core.call_all(|core| async move {
         let shards = || core.own_shards();
-        let timers = shards().map(|shard| core.delivery.of(shard).timers.waiting());
+        let timers = shards().map(|shard| core.delivery.of(shard).timers.pending_count());
         let (timers, more) = timers.fold((0, false), |(sum, any), (count, more)| (sum + count, any || more));
         let next = shards()
             .filter_map(|shard| core.delivery.of(shard).timers.next_due_ms())
@@ -285,7 +285,7 @@ pub(crate) async fn gather_stats(core: &Rc<Core>, control: &Control) -> bool {
 
 /// Samples the statistics until shutdown: once per second, backing off while the broker is idle.
 pub(crate) async fn sample_stats(core: Rc<Core>, control: Rc<Control>) {
-    let mut schedule = stats::SamplingPace::default();
+    let mut schedule = stats::SamplingInterval::default();
     loop {
         runtime::sleep(schedule.pause()).await;
         schedule.sampled(gather_stats(&core, &control).await);
@@ -322,14 +322,14 @@ pub(crate) async fn stats_data(
         stats_hour: item(&windows.hour),
         stats_minute: item(&windows.minute),
     };
-    Ok(Answer::body(to_java_json(&body)))
+    Ok(Response::body(to_java_json(&body)))
 }
 
 /// GET_BROKER_CONFIG: returns every key and value in properties format.
 pub(crate) async fn get_config(core: Rc<Core>, control: Rc<Control>, _call: Call<Nothing>) -> Outcome {
     let version = String::from_utf8_lossy(&to_java_json(&control.topics.borrow().version())).into_owned();
     let text = core.settings().config.effective_text();
-    Ok(Answer::header(GetBrokerConfigResponse { version }).with_parts(vec![text.into_bytes().into()]))
+    Ok(Response::header(GetBrokerConfigResponse { version }).with_parts(vec![text.into_bytes().into()]))
 }
 
 /// UPDATE_BROKER_CONFIG: updates keys that can change at runtime, in memory and in the configuration file.
@@ -370,7 +370,7 @@ pub(crate) async fn update_config(core: Rc<Core>, call: Call<Nothing>) -> Outcom
         }
     })
     .await;
-    Ok(Answer::done())
+    Ok(Response::success())
 }
 
 /// GET_SYSTEM_TOPIC_LIST_FROM_BROKER.
@@ -384,7 +384,7 @@ pub(crate) async fn system_topics(core: Rc<Core>, control: Rc<Control>, _call: C
         broker_addr: Some(core.settings().broker_address.clone()),
         topic_list: names.collect(),
     };
-    Ok(Answer::body(to_java_json(&list)))
+    Ok(Response::body(to_java_json(&list)))
 }
 
 /// CLEAN_EXPIRED_CONSUMEQUEUE and DELETE_EXPIRED_COMMITLOG: deletes expired data immediately.
@@ -404,7 +404,7 @@ pub(crate) async fn clean_expired(core: Rc<Core>, _call: Call<Nothing>) -> Outco
     for outcome in cleaned {
         outcome?;
     }
-    Ok(Answer::done())
+    Ok(Response::success())
 }
 
 /// CLEAN_UNUSED_TOPIC: deletes the queues of topics that no longer exist.
@@ -428,12 +428,12 @@ pub(crate) async fn clean_unused_topics(core: Rc<Core>, _call: Call<Nothing>) ->
     for outcome in cleaned {
         outcome?;
     }
-    Ok(Answer::done())
+    Ok(Response::success())
 }
 
 /// GET_ALL_DELAY_OFFSET: returns the offset of each delay level, in the format of delayOffset.json.
 pub(crate) async fn delay_offsets(core: Rc<Core>, _call: Call<Nothing>) -> Outcome {
-    Ok(Answer::body(to_java_json(
+    Ok(Response::body(to_java_json(
         &DelayOffsetsFile::gather(&core.replica).await,
     )))
 }

@@ -12,9 +12,9 @@ use protocol::body::heartbeat::MessageModel;
 use protocol::body::json::to_java_json;
 use protocol::body::queue::WireQueue;
 use protocol::model::names;
-use shard::response::{Answer, Outcome};
 use shard::control::Control;
 use shard::requests::{Call, Json, Nothing};
+use shard::response::{Outcome, Response};
 use std::rc::Rc;
 
 /// QUERY_ASSIGNMENT: returns the queues assigned to one member of a group.
@@ -34,7 +34,7 @@ pub(crate) async fn query(
         });
         assigned.collect()
     });
-    Ok(Answer::body(to_java_json(&QueryAssignmentResponseBody {
+    Ok(Response::body(to_java_json(&QueryAssignmentResponseBody {
         message_queue_assignments: assignments,
     })))
 }
@@ -130,10 +130,10 @@ pub(crate) async fn set_mode(
     core.store.subscription_group(&mode.consumer_group)?;
     control.request_modes.borrow_mut().set(mode.clone());
     control.record_and_wait(&Meta::RequestMode(mode)).await?;
-    Ok(Answer::done())
+    Ok(Response::success())
 }
 
 /// GET_ALL_MESSAGE_REQUEST_MODE: returns all request modes that have been set.
 pub(crate) async fn all_modes(_core: Rc<Core>, control: Rc<Control>, _call: Call<Nothing>) -> Outcome {
-    Ok(Answer::body(to_java_json(control.request_modes.borrow().all())))
+    Ok(Response::body(to_java_json(control.request_modes.borrow().all())))
 }

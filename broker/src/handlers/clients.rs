@@ -3,7 +3,7 @@
 use crate::core::Core;
 use delivery::filters::allowed;
 use filter::Filter;
-use metadata::clients::consumer_groups::{Beat, Changes};
+use metadata::clients::consumer_groups::{Changes, GroupHeartbeat};
 use metadata::clients::{Channel, Client};
 use metadata::copies::TableUpdate;
 use metadata::error::Error;
@@ -20,10 +20,10 @@ use protocol::model::{check_group, names as topics};
 use protocol::request_code::RequestCode;
 use remoting::ConnectionId;
 use runtime::Instant;
-use shard::response::{Answer, Outcome};
 use shard::context::PerCore;
 use shard::control::Control;
 use shard::requests::{Call, Json};
+use shard::response::{Outcome, Response};
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -58,7 +58,7 @@ pub(crate) async fn heartbeat(core: Rc<Core>, control: Rc<Control>, call: Call<J
             }
         };
         let (fingerprint, without_sub) = (beat.heartbeat_fingerprint, beat.without_sub);
-        let beat = Beat {
+        let beat = GroupHeartbeat {
             client: &client,
             data,
             fingerprint,
@@ -79,7 +79,7 @@ pub(crate) async fn heartbeat(core: Rc<Core>, control: Rc<Control>, call: Call<J
     if let Some(error) = failed {
         return Err(error);
     }
-    Ok(Answer::done().with_fields(move |header| {
+    Ok(Response::success().with_fields(move |header| {
         header.put(heartbeat_response::SUPPORTS_V2, "true");
         header.put_bool(heartbeat_response::SUBSCRIPTION_CHANGED, subscription_changed);
     }))
@@ -89,7 +89,7 @@ pub(crate) async fn heartbeat(core: Rc<Core>, control: Rc<Control>, call: Call<J
 /// changes.
 async fn prepare_group(core: &Rc<Core>, control: &Control, data: &ConsumerData) -> Result<bool, Error> {
     check_group(&data.group_name)?;
-    let config = control.group_of_use(&data.group_name).await?;
+    let config = control.get_or_create_group(&data.group_name).await?;
     if config.retry_queue_nums > 0 {
         let retry_topic = topics::retry_topic(&data.group_name);
         let queues = u32::try_from(config.retry_queue_nums).unwrap_or(1);
@@ -123,7 +123,7 @@ pub(crate) async fn unregister(core: Rc<Core>, control: Rc<Control>, call: Call<
         let changes = control.consumer_groups.borrow_mut().unregister(&group, channel);
         apply_changes(&core, changes);
     }
-    Ok(Answer::done())
+    Ok(Response::success())
 }
 
 /// GET_CONSUMER_LIST_BY_GROUP: returns the members of a group. Consumers use this list to rebalance.
@@ -137,7 +137,7 @@ pub(crate) async fn members(
     let members = members.filter(|members| !members.is_empty());
     let consumer_id_list =
         members.ok_or_else(|| Error::System(format!("no consumer for this group, {}", header.consumer_group)))?;
-    Ok(Answer::body(to_java_json(&GetConsumerListByGroupResponseBody {
+    Ok(Response::body(to_java_json(&GetConsumerListByGroupResponseBody {
         consumer_id_list,
     })))
 }
@@ -148,7 +148,7 @@ pub(crate) async fn check(core: Rc<Core>, call: Call<Json<CheckClientRequestBody
     if let Some(data) = &body.subscription_data {
         allowed(&core.settings().config, Filter::of(data).map(Arc::new))?;
     }
-    Ok(Answer::done())
+    Ok(Response::success())
 }
 
 /// Unregisters the clients of a closed connection.

@@ -8,10 +8,10 @@ use protocol::body::{properties_text, to_java_json};
 use protocol::header::admin::SetCommitlogReadModeRequest;
 use protocol::model::check_group;
 use protocol::response_code::ResponseCode;
-use shard::response::{Answer, Outcome};
 use shard::context::PerCore;
 use shard::control::Control;
 use shard::requests::{Call, Nothing};
+use shard::response::{Outcome, Response};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
@@ -40,14 +40,14 @@ pub(crate) async fn limit(_core: Rc<Core>, control: Rc<Control>, call: Call<Noth
     for limit in limits {
         set(&control, limit).await?;
     }
-    Ok(Answer::done())
+    Ok(Response::success())
 }
 
 /// REMOVE_COLD_DATA_FLOW_CTR_CONFIG: removes a group's own limit.
 pub(crate) async fn remove_limit(_core: Rc<Core>, control: Rc<Control>, call: Call<Nothing>) -> Outcome {
     let consumer_group = text_of(&call)?.trim().to_owned();
     if !control.cold_read_limits.borrow().contains_key(&consumer_group) {
-        return Ok(Answer::done());
+        return Ok(Response::success());
     }
     set(
         &control,
@@ -57,12 +57,12 @@ pub(crate) async fn remove_limit(_core: Rc<Core>, control: Rc<Control>, call: Ca
         },
     )
     .await?;
-    Ok(Answer::done())
+    Ok(Response::success())
 }
 
 async fn set(control: &Control, limit: ColdReadLimit) -> Result<(), Error> {
     let change = Meta::ColdReadLimit(limit);
-    control.take_back(change.clone());
+    control.apply_change(change.clone());
     control.record_and_wait(&change).await
 }
 
@@ -87,7 +87,7 @@ pub(crate) async fn info(core: Rc<Core>, control: Rc<Control>, _call: Call<Nothi
         group.last_cold_read_time_mills = group.last_cold_read_time_mills.max(reads.last_ms);
     }
     let config = &core.settings().config;
-    Ok(Answer::body(to_java_json(&ColdReadInfo {
+    Ok(Response::body(to_java_json(&ColdReadInfo {
         cg_cold_read_threshold: config.cg_cold_read_threshold,
         cold_data_flow_control_enable: config.cold_data_flow_control_enable,
         config_table: control.cold_read_limits.borrow().clone(),
@@ -105,5 +105,5 @@ pub(crate) async fn read_mode(_core: Rc<Core>, call: Call<SetCommitlogReadModeRe
         )));
     }
     let remark = "no effect: RingMQ does not memory-map the commitlog";
-    Ok(Answer::done().with_code(ResponseCode::SUCCESS, remark))
+    Ok(Response::success().with_code(ResponseCode::SUCCESS, remark))
 }

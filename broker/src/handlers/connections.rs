@@ -24,10 +24,10 @@ use protocol::request_code::RequestCode;
 use protocol::response_code::ResponseCode;
 use runtime::Instant;
 use shard::admission;
-use shard::response::{Answer, Outcome};
 use shard::context::PerCore;
 use shard::control::Control;
 use shard::requests::{Call, Nothing};
+use shard::response::{Outcome, Response};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
@@ -45,7 +45,7 @@ pub(crate) async fn consumers(
     let connection = control.consumer_groups.borrow().connection(&header.consumer_group);
     let connection = connection
         .ok_or_else(|| Error::ConsumerNotOnline(format!("the consumer group[{}] not online", header.consumer_group)))?;
-    Ok(Answer::body(to_java_json(&connection)))
+    Ok(Response::body(to_java_json(&connection)))
 }
 
 /// GET_PRODUCER_CONNECTION_LIST.
@@ -58,7 +58,7 @@ pub(crate) async fn producers(
     let connection = control.producer_groups.borrow().connection(&header.producer_group);
     let connection =
         connection.ok_or_else(|| Error::System(format!("the producer group[{}] not exist", header.producer_group)))?;
-    Ok(Answer::body(to_java_json(&connection)))
+    Ok(Response::body(to_java_json(&connection)))
 }
 
 /// GET_ALL_PRODUCER_INFO.
@@ -67,7 +67,7 @@ pub(crate) async fn all_producers(_core: Rc<Core>, control: Rc<Control>, _call: 
         .producer_groups
         .borrow()
         .table(Instant::now(), runtime::wall_clock_ms());
-    Ok(Answer::body(to_java_json(&table)))
+    Ok(Response::body(to_java_json(&table)))
 }
 
 /// QUERY_SUBSCRIPTION_BY_CONSUMER.
@@ -88,7 +88,7 @@ pub(crate) async fn subscription(
         subscription_data,
         topic,
     };
-    Ok(Answer::body(to_java_json(&body)))
+    Ok(Response::body(to_java_json(&body)))
 }
 
 /// GET_CONSUMER_RUNNING_INFO: forwards the request to a consumer and returns its report.
@@ -149,7 +149,7 @@ pub(crate) async fn consumer_status(
             None => return Err(Error::stopping()),
         }
     }
-    Ok(Answer::body(to_java_json(&body)))
+    Ok(Response::body(to_java_json(&body)))
 }
 
 async fn status_of(
@@ -218,10 +218,10 @@ async fn relay_to_client(
 ) -> Outcome {
     let response = invoke(core, client, code, fill, body).await?;
     if response.response_code() == ResponseCode::SUCCESS {
-        return Ok(Answer::body(response.into_body()));
+        return Ok(Response::body(response.into_body()));
     }
     let remark = response.remark().unwrap_or_default().into_owned();
-    Ok(Answer::done().with_code(response.response_code(), remark))
+    Ok(Response::success().with_code(response.response_code(), remark))
 }
 
 /// Sends a request to a client, from the core that owns its connection.

@@ -5,9 +5,9 @@ use crate::core::Core;
 use engine::EpochStart;
 use protocol::body::ha::{EpochEntry, EpochEntryCache};
 use protocol::body::to_java_json;
-use shard::response::{Answer, Outcome};
 use shard::context::{PerCore, Role};
 use shard::requests::{Call, Nothing};
+use shard::response::{Outcome, Response};
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
@@ -25,7 +25,7 @@ pub(crate) async fn list(core: Rc<Core>, _call: Call<Nothing>) -> Outcome {
     let shards: Vec<ShardEpochs> = core.call_all(collect_epochs).await.into_iter().flatten().collect();
     let settings = core.settings();
     let is_master = matches!(core.role(), Role::Master { .. });
-    Ok(Answer::body(to_java_json(&EpochEntryCache {
+    Ok(Response::body(to_java_json(&EpochEntryCache {
         broker_id: if is_master { 0 } else { settings.broker_id() },
         broker_name: settings.config.broker_name.clone(),
         cluster_name: settings.config.broker_cluster_name.clone(),

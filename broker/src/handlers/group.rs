@@ -9,12 +9,12 @@ use protocol::header::group::{
     DeleteSubscriptionGroupRequest, GetAllSubscriptionGroupRequest, GetAllSubscriptionGroupResponse,
     GetSubscriptionGroupConfigRequest, UpdateGroupForbiddenRequest,
 };
-use shard::response::{Answer, Outcome};
 use shard::context::PerCore;
 use shard::control::Control;
 use shard::deletion;
 use shard::feature::Deleted;
 use shard::requests::{Call, Json};
+use shard::response::{Outcome, Response};
 use std::rc::Rc;
 
 /// UPDATE_AND_CREATE_SUBSCRIPTIONGROUP.
@@ -31,7 +31,7 @@ pub(crate) async fn update(
     if let Some(change) = change {
         control.record_and_wait(&Meta::SubscriptionGroup(change)).await?;
     }
-    Ok(Answer::done())
+    Ok(Response::success())
 }
 
 /// UPDATE_AND_CREATE_SUBSCRIPTIONGROUP_LIST.
@@ -49,7 +49,7 @@ pub(crate) async fn update_all(
     for change in changes {
         control.record_and_wait(&Meta::SubscriptionGroup(change)).await?;
     }
-    Ok(Answer::done())
+    Ok(Response::success())
 }
 
 /// DELETE_SUBSCRIPTIONGROUP. As in Apache RocketMQ, the group's offsets are also deleted if the request sets
@@ -66,7 +66,7 @@ pub(crate) async fn delete(
         .subscription_groups
         .borrow_mut()
         .delete(&header.group_name, runtime::wall_clock_ms());
-    let batch = deletion_record.map(|record| control.record(&Meta::SubscriptionGroupGone(record)));
+    let batch = deletion_record.map(|record| control.record(&Meta::SubscriptionGroupDeleted(record)));
     let batch = batch.transpose()?.flatten();
     // Do not wait for that record first: a group that is recreated meanwhile must keep its new offsets.
     let name = header.group_name.clone();
@@ -86,7 +86,7 @@ pub(crate) async fn delete(
     control.await_recorded(batch).await?;
     super::admin::gather_stats(&core, &control).await;
     control.stats.borrow_mut().forget_group(&header.group_name);
-    Ok(Answer::done())
+    Ok(Response::success())
 }
 
 /// GET_SUBSCRIPTIONGROUP_CONFIG. Proxies send it before a group's first consumer registers, so it auto-creates the
@@ -96,8 +96,8 @@ pub(crate) async fn get(
     control: Rc<Control>,
     call: Call<GetSubscriptionGroupConfigRequest>,
 ) -> Outcome {
-    let group = control.group_of_use(&call.parameters.group).await?;
-    Ok(Answer::body(to_java_json(&*group)))
+    let group = control.get_or_create_group(&call.parameters.group).await?;
+    Ok(Response::body(to_java_json(&*group)))
 }
 
 /// GET_ALL_SUBSCRIPTIONGROUP_CONFIG: returns all groups, or one page of them.
@@ -113,7 +113,7 @@ pub(crate) async fn get_all(
     let page = control.subscription_groups.borrow().page(client_version, from, count);
     let total = i32::try_from(page.total).unwrap_or(i32::MAX);
     let fields = GetAllSubscriptionGroupResponse { total_group_num: total };
-    Ok(Answer::header(fields).with_parts(vec![to_java_json(&page.groups).into()]))
+    Ok(Response::header(fields).with_parts(vec![to_java_json(&page.groups).into()]))
 }
 
 /// UPDATE_AND_GET_GROUP_FORBIDDEN: sets and returns whether a group may read a topic.
@@ -135,5 +135,5 @@ pub(crate) async fn forbid(_core: Rc<Core>, control: Rc<Control>, call: Call<Upd
         .borrow()
         .is_readable(&header.group, &header.topic);
     let body = serde_json::json!({ "topic": header.topic, "group": header.group, "readable": readable });
-    Ok(Answer::body(body.to_string()))
+    Ok(Response::body(body.to_string()))
 }

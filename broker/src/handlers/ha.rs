@@ -7,10 +7,10 @@ use crate::core::Core;
 use protocol::body::ha::{HaClientRuntimeInfo, HaConnectionRuntimeInfo, HaRuntimeInfo};
 use protocol::body::json::to_java_json;
 use runtime::Instant;
-use shard::response::{Answer, Outcome};
 use shard::context::PerCore;
 use shard::control::Control;
 use shard::requests::{Call, Nothing};
+use shard::response::{Outcome, Response};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::rc::Rc;
@@ -52,7 +52,7 @@ impl HaStats {
         for shard in core.own_shards() {
             let end = shard.engine.committed_position();
             stats.end += end;
-            for connection in shard.followers.list() {
+            for connection in shard.slaves.list() {
                 let slave = stats.slaves.entry(connection.broker_id).or_insert(Slave {
                     peer: connection.peer,
                     shards: 0,
@@ -65,13 +65,13 @@ impl HaStats {
                 slave.sent += connection.sent;
                 slave.bytes_per_second += connection.bytes_per_second();
             }
-            let replication = &shard.copying;
+            let replication = &shard.slave_state;
             stats.master_end += replication.master_end.get().max(end);
             stats.conflicts |= replication.conflicts.get();
             stats.connected &= replication.connected.get();
             stats.last_read_ms = stats.last_read_ms.max(replication.last_read_ms.get());
             stats.last_write_ms = stats.last_write_ms.max(replication.last_write_ms.get());
-            stats.bytes_per_second += replication.speed.borrow().per_second(Instant::now());
+            stats.bytes_per_second += replication.throughput.borrow().per_second(Instant::now());
         }
         stats
     }
@@ -126,7 +126,7 @@ pub(crate) async fn status(core: Rc<Core>, _call: Call<Nothing>) -> Outcome {
             master_flush_offset: to_i64(stats.master_end),
             activated: stats.connected,
         };
-        return Ok(Answer::body(to_java_json(&HaRuntimeInfo {
+        return Ok(Response::body(to_java_json(&HaRuntimeInfo {
             ha_client_runtime_info: client,
             ..HaRuntimeInfo::default()
         })));
@@ -147,7 +147,7 @@ pub(crate) async fn status(core: Rc<Core>, _call: Call<Nothing>) -> Outcome {
         })
         .collect();
     let in_sync = connections.iter().filter(|slave| slave.in_sync).count();
-    Ok(Answer::body(to_java_json(&HaRuntimeInfo {
+    Ok(Response::body(to_java_json(&HaRuntimeInfo {
         ha_client_runtime_info: HaClientRuntimeInfo::default(),
         in_sync_slave_nums: i32::try_from(in_sync).unwrap_or(i32::MAX),
         ha_connection_info: connections,
@@ -159,8 +159,8 @@ pub(crate) async fn status(core: Rc<Core>, _call: Call<Nothing>) -> Outcome {
 /// NOTIFY_MIN_BROKER_ID_CHANGE: a name server reports that a broker joined or left this replica group. Triggers a
 /// registration, whose response contains the master's address.
 pub(crate) async fn group_changed(_core: Rc<Core>, control: Rc<Control>, _call: Call<Nothing>) -> Outcome {
-    control.news.add();
-    Ok(Answer::done())
+    control.pending_registration.request();
+    Ok(Response::success())
 }
 
 /// Adds the replication lag to the runtime info and, in controller mode, this broker's role and epoch.

@@ -2,7 +2,7 @@
 //! topic's home core.
 
 use crate::core::Core;
-use delivery::pop::requests::lite::{self, home_of, light_queues_of};
+use delivery::pop::requests::lite::{self, home_of, lmqs_of};
 use engine::QueueSlot;
 use metadata::copies::LiteGroup;
 use metadata::error::Error;
@@ -19,11 +19,11 @@ use protocol::header::lite::{
 };
 use protocol::lite_topic;
 use protocol::model::{QueueId, QueueOffset, names};
-use shard::response::{Answer, Outcome};
 use shard::context::PerCore;
 use shard::control::Control;
 use shard::core_shard::CoreShard;
 use shard::requests::{Call, Nothing};
+use shard::response::{Outcome, Response};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;
@@ -52,7 +52,7 @@ pub(crate) async fn broker(core: Rc<Core>, control: Rc<Control>, _call: Call<Not
         let parent = core.tables.borrow().topic(&topic.topic_name)?.lite?;
         Some((topic.topic_name.clone(), minutes(parent.expiration_minutes)))
     });
-    Ok(Answer::body(to_java_json(&GetBrokerLiteInfoResponseBody {
+    Ok(Response::body(to_java_json(&GetBrokerLiteInfoResponseBody {
         cq_table_size: sum(|core| core.queues),
         current_lmq_num: sum(|core| core.lmqs),
         event_map_size: sum(|core| core.clients),
@@ -102,7 +102,7 @@ fn count(core: &Core) -> Counts {
     }
     for (_key, client) in core.delivery.pops.lite_topics.borrow().clients() {
         counts.clients += 1;
-        counts.subscriptions += client.light_queues.len();
+        counts.subscriptions += client.lmqs.len();
     }
     counts
 }
@@ -134,9 +134,9 @@ pub(crate) async fn parent(core: Rc<Core>, control: Rc<Control>, call: Call<GetP
     let topic = call.parameters.topic;
     let ttl = check_parent(&core, &topic)?;
     let counts = core.call_all(|core| async move { count(&core) }).await;
-    Ok(Answer::body(to_java_json(&GetParentTopicInfoResponseBody {
+    Ok(Response::body(to_java_json(&GetParentTopicInfoResponseBody {
         groups: groups_by_parent(&core, &control).remove(&topic).unwrap_or_default(),
-        lite_topic_count: to_i32(light_queues_of(&core.delivery.pops, &topic).await.len()),
+        lite_topic_count: to_i32(lmqs_of(&core.delivery.pops, &topic).await.len()),
         lmq_num: to_i32(counts.iter().map(|core| core.lmqs).sum()),
         topic,
         ttl,
@@ -153,7 +153,7 @@ pub(crate) async fn topic(core: Rc<Core>, call: Call<GetLiteTopicInfoRequest>) -
         home_of(&core.delivery.pops, &header.parent_topic),
         move |core| async move {
             let lite_topics = core.delivery.pops.lite_topics.borrow();
-            let subscribers = lite_topics.takers_of(&lmq).iter();
+            let subscribers = lite_topics.subscribers_of(&lmq).iter();
             let subscriber = subscribers.map(|entry| ClientGroup {
                 client_id: match entry.lite_client.as_deref() {
                     None | Some("") => "*".to_owned(),
@@ -164,7 +164,7 @@ pub(crate) async fn topic(core: Rc<Core>, call: Call<GetLiteTopicInfoRequest>) -
             subscriber.collect::<BTreeSet<_>>()
         },
     );
-    Ok(Answer::body(to_java_json(&GetLiteTopicInfoResponseBody {
+    Ok(Response::body(to_java_json(&GetLiteTopicInfoResponseBody {
         subscriber: pending.await.ok_or_else(Error::stopping)?,
         // Producers decide which broker gets a lite topic. The broker can only infer it from having received messages.
         sharding_to_broker: offsets.max_offset > 0,
@@ -224,17 +224,17 @@ pub(crate) async fn client(core: Rc<Core>, call: Call<GetLiteClientInfoRequest>)
                     ..GetLiteClientInfoResponseBody::default()
                 };
             };
-            let names = client.light_queues.iter().take(names_max);
+            let names = client.lmqs.iter().take(names_max);
             GetLiteClientInfoResponseBody {
-                last_access_time: client.asked_ms.unwrap_or(-1),
-                last_consume_time: client.got_ms.unwrap_or(0),
-                lite_topic_count: to_i32(client.light_queues.len()),
+                last_access_time: client.last_request_ms.unwrap_or(-1),
+                last_consume_time: client.last_delivery_ms.unwrap_or(0),
+                lite_topic_count: to_i32(client.lmqs.len()),
                 lite_topic_set: names.map(|name| name.to_string()).collect(),
                 ..GetLiteClientInfoResponseBody::default()
             }
         },
     );
-    Ok(Answer::body(to_java_json(&GetLiteClientInfoResponseBody {
+    Ok(Response::body(to_java_json(&GetLiteClientInfoResponseBody {
         client_id: header.client_id,
         group: header.group,
         parent_topic: header.parent_topic,
@@ -278,7 +278,7 @@ pub(crate) async fn group(core: Rc<Core>, call: Call<GetLiteGroupInfoRequest>) -
         body.earliest_unconsumed_timestamp = first.map_or(-1, |(lag, _offsets)| lag.earliest_unconsumed_timestamp);
         body.lite_topic_offset_wrapper = first.map(|(_lag, offsets)| *offsets);
         body.lite_topic = wanted;
-        return Ok(Answer::body(to_java_json(&body)));
+        return Ok(Response::body(to_java_json(&body)));
     }
     let mut lags: Vec<LiteLagInfo> = lags.into_iter().map(|(lag, _offsets)| lag).collect();
     lags.retain(|lag| lag.lag_count > 0);
@@ -290,7 +290,7 @@ pub(crate) async fn group(core: Rc<Core>, call: Call<GetLiteGroupInfoRequest>) -
     lags.sort_by_key(|lag| lag.earliest_unconsumed_timestamp);
     body.earliest_unconsumed_timestamp = lags.first().map_or(-1, |lag| lag.earliest_unconsumed_timestamp);
     body.lag_timestamp_top_k = lags.into_iter().take(top).collect();
-    Ok(Answer::body(to_java_json(&body)))
+    Ok(Response::body(to_java_json(&body)))
 }
 
 /// A group's lag in each lite topic of this core that it has consumed, or only in the LMQ `one`.
@@ -345,8 +345,8 @@ pub(crate) async fn dispatch(core: Rc<Core>, call: Call<TriggerLiteDispatchReque
     let parent = Arc::clone(&lite_group(&core, &header.group)?.parent);
     let pending = core.call(home_of(&core.delivery.pops, &parent), move |core| async move {
         let client_id = header.client_id.filter(|id| !id.is_empty());
-        lite::look_everywhere_again(&core.delivery.pops, &parent, &header.group, client_id.as_deref());
+        lite::poll_all_again(&core.delivery.pops, &parent, &header.group, client_id.as_deref());
     });
     pending.await.ok_or_else(Error::stopping)?;
-    Ok(Answer::done())
+    Ok(Response::success())
 }

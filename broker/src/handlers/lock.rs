@@ -9,9 +9,9 @@ use protocol::body::json::to_java_json;
 use protocol::body::queue::WireQueue;
 use protocol::model::{MessageQueue, ShardId};
 use runtime::Instant;
-use shard::response::{Answer, Outcome};
 use shard::control::Control;
 use shard::requests::{Call, Json};
+use shard::response::{Outcome, Response};
 use std::rc::Rc;
 
 /// The maximum length in bytes of a name in a lock that is written to the log.
@@ -35,7 +35,7 @@ pub(crate) async fn lock(core: Rc<Core>, control: Rc<Control>, call: Call<Json<L
     )
     .await?;
     let lock_ok_mq_set = granted.iter().map(WireQueue::from).collect();
-    Ok(Answer::body(to_java_json(&LockBatchResponseBody { lock_ok_mq_set })))
+    Ok(Response::body(to_java_json(&LockBatchResponseBody { lock_ok_mq_set })))
 }
 
 /// UNLOCK_BATCH_MQ: releases a consumer's queue locks.
@@ -50,12 +50,12 @@ pub(crate) async fn unlock(core: Rc<Core>, control: Rc<Control>, call: Call<Json
         records(group, client_id, &queues).map(Meta::QueuesUnlocked),
     )
     .await?;
-    Ok(Answer::done())
+    Ok(Response::success())
 }
 
 /// In controller mode, only the master grants locks, and they must fit into its log.
 fn check_replicable(core: &Core, body: &LockBatchRequestBody) -> Result<(), Error> {
-    if core.settings().enlisted.is_none() {
+    if core.settings().assigned_identity.is_none() {
         return Ok(());
     }
     if core.is_slave() {
@@ -87,7 +87,7 @@ async fn replicate(core: &Core, control: &Control, mut changes: impl Iterator<It
     }
     recorded?;
     let shard = core.shard(ShardId::ZERO).ok_or_else(Error::stopping)?;
-    if shard.on_slaves(shard.engine.log_end().position).await {
+    if shard.await_slaves(shard.engine.log_end().position).await {
         return Ok(());
     }
     Err(Error::NotAvailable(

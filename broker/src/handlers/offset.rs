@@ -10,10 +10,10 @@ use protocol::header::offset::{
 };
 use protocol::model::{QueueId, QueueOffset, check_group, check_topic};
 use protocol::response_code::ResponseCode;
-use shard::response::{Answer, Outcome};
 use shard::consumer_offsets::{OffsetQueryResult, QueueStart};
 use shard::core_shard::CoreShard;
 use shard::requests::Call;
+use shard::response::{Outcome, Response};
 use std::rc::Rc;
 
 /// UPDATE_CONSUMER_OFFSET: commits a group's offset. A two-way request gets its response after the offset is saved.
@@ -31,7 +31,7 @@ pub(crate) async fn update(core: Rc<Core>, call: Call<UpdateConsumerOffsetReques
     if !call.request.frame.is_oneway() {
         shard.save_consumer_offsets().await?;
     }
-    Ok(Answer::done())
+    Ok(Response::success())
 }
 
 /// QUERY_CONSUMER_OFFSET: returns a group's committed offset.
@@ -53,10 +53,10 @@ pub(crate) async fn query(core: Rc<Core>, call: Call<QueryConsumerOffsetRequest>
     let result = shard
         .consumer_offsets
         .borrow()
-        .answer(&header.topic, &header.consumer_group, queue_id, start);
+        .query(&header.topic, &header.consumer_group, queue_id, start);
     Ok(match result {
-        OffsetQueryResult::At(offset) => Answer::header(QueryConsumerOffsetResponse { offset }),
-        OffsetQueryResult::NotFound(remark) => Answer::done().with_code(ResponseCode::QUERY_NOT_FOUND, remark),
+        OffsetQueryResult::At(offset) => Response::header(QueryConsumerOffsetResponse { offset }),
+        OffsetQueryResult::NotFound(remark) => Response::success().with_code(ResponseCode::QUERY_NOT_FOUND, remark),
     })
 }
 
@@ -72,9 +72,9 @@ pub(crate) async fn max(core: Rc<Core>, call: Call<GetMaxOffsetRequest>) -> Outc
         }
     });
     let queue_id = QueueId::from_wire(header.queue_id).unwrap_or(QueueId::ZERO);
-    let end = core.tables.borrow().end_of_moved(&header.topic, queue_id);
+    let end = core.tables.borrow().moved_queue_end(&header.topic, queue_id);
     let offset = end.map_or(offset, |end| end.min(offset));
-    Ok(Answer::header(GetMaxOffsetResponse { offset }))
+    Ok(Response::header(GetMaxOffsetResponse { offset }))
 }
 
 /// GET_MIN_OFFSET: returns the offset of the oldest message of a queue.
@@ -82,7 +82,7 @@ pub(crate) async fn min(core: Rc<Core>, call: Call<GetMinOffsetRequest>) -> Outc
     let header = call.parameters;
     let (shard, queue) = found_queue(&core, &header.topic, header.queue_id)?;
     let offset = queue.map_or(0, |queue| shard.engine.bounds(queue).0.0);
-    Ok(Answer::header(GetMinOffsetResponse { offset }))
+    Ok(Response::header(GetMinOffsetResponse { offset }))
 }
 
 /// SEARCH_OFFSET_BY_TIMESTAMP: finds the first message stored at or after a time or, with the upper boundary, the last
@@ -95,11 +95,11 @@ pub(crate) async fn search(core: Rc<Core>, call: Call<SearchOffsetRequest>) -> O
         _ => Boundary::Lower,
     };
     let Some(queue) = queue else {
-        return Ok(Answer::header(SearchOffsetResponse { offset: 0 }));
+        return Ok(Response::header(SearchOffsetResponse { offset: 0 }));
     };
     let found = shard.engine.offset_by_time(queue, header.timestamp, boundary).await;
     let offset = found.map_err(|error| Error::store("searching by time", &error))?.0;
-    Ok(Answer::header(SearchOffsetResponse { offset }))
+    Ok(Response::header(SearchOffsetResponse { offset }))
 }
 
 /// GET_EARLIEST_MSG_STORETIME: returns the store time of a queue's oldest message, or -1 if the queue is empty.
@@ -114,7 +114,7 @@ pub(crate) async fn earliest(core: Rc<Core>, call: Call<GetEarliestMsgStoretimeR
             .map_err(|error| Error::store("reading the oldest message", &error))?
             .unwrap_or(-1);
     }
-    Ok(Answer::header(GetEarliestMsgStoretimeResponse { timestamp }))
+    Ok(Response::header(GetEarliestMsgStoretimeResponse { timestamp }))
 }
 
 /// The home shard of a queue, which must be on this core.

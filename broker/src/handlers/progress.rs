@@ -20,11 +20,11 @@ use protocol::header::group::{
 use protocol::header::topic::GetTopicStatsInfoRequest;
 use protocol::model::{QueueId, QueueOffset};
 use shard::admission;
-use shard::response::{Answer, Outcome};
 use shard::context::PerCore;
 use shard::control::Control;
 use shard::core_shard::CoreShard;
 use shard::requests::{Call, Nothing};
+use shard::response::{Outcome, Response};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;
@@ -71,7 +71,7 @@ pub(crate) async fn topic_stats(core: Rc<Core>, control: Rc<Control>, call: Call
         table.offset_table.insert(queue, offset);
     }
     table.topic_put_tps = control.stats.borrow().topic_put_tps(&header.topic);
-    Ok(Answer::body(to_java_json(&table)))
+    Ok(Response::body(to_java_json(&table)))
 }
 
 /// GET_CONSUME_STATS: returns a group's progress in the named topics, or in all topics that it consumes.
@@ -93,7 +93,7 @@ pub(crate) async fn consume_stats(core: Rc<Core>, call: Call<GetConsumeStatsRequ
     for topic in topics {
         stats_of_topic(&core, &header.consumer_group, &topic, &mut stats).await?;
     }
-    Ok(Answer::body(to_java_json(&stats)))
+    Ok(Response::body(to_java_json(&stats)))
 }
 
 /// GET_BROKER_CONSUME_STATS: returns the progress of every group.
@@ -133,7 +133,7 @@ pub(crate) async fn all_consume_stats(
                 .push(BTreeMap::from([(group.group_name.clone(), all)]));
         }
     }
-    Ok(Answer::body(to_java_json(&list)))
+    Ok(Response::body(to_java_json(&list)))
 }
 
 async fn stats_of_topic(core: &Rc<Core>, group: &str, topic: &str, stats: &mut ConsumeStats) -> Result<(), Error> {
@@ -192,7 +192,7 @@ pub(crate) async fn groups_of_topic(
         })
         .await;
     groups.extend(offline.into_iter().flatten());
-    Ok(Answer::body(to_java_json(&GroupList { group_list: groups })))
+    Ok(Response::body(to_java_json(&GroupList { group_list: groups })))
 }
 
 /// QUERY_TOPICS_BY_CONSUMER: returns the topics in which a group has offsets.
@@ -203,7 +203,7 @@ pub(crate) async fn topics_by_group(core: Rc<Core>, call: Call<QueryTopicsByCons
         broker_addr: Some(core.settings().broker_address.clone()),
         topic_list: topics.into_iter().collect(),
     };
-    Ok(Answer::body(to_java_json(&list)))
+    Ok(Response::body(to_java_json(&list)))
 }
 
 /// QUERY_CONSUME_TIME_SPAN: returns the store times of each queue's oldest, newest and last consumed message.
@@ -233,7 +233,7 @@ pub(crate) async fn time_span(
             min_time_stamp: oldest_ms(&core, &header.topic, state.queue.queue_id).await?,
         });
     }
-    Ok(Answer::body(to_java_json(&body)))
+    Ok(Response::body(to_java_json(&body)))
 }
 
 async fn oldest_ms(core: &Rc<Core>, topic: &str, queue_id: QueueId) -> Result<i64, Error> {
@@ -267,7 +267,7 @@ pub(crate) async fn all_offsets(core: Rc<Core>, _call: Call<Nothing>) -> Outcome
     for (key, queues) in tables.into_iter().flatten() {
         wrapper.offset_table.entry(key).or_default().extend(queues);
     }
-    Ok(Answer::body(to_java_json(&wrapper)))
+    Ok(Response::body(to_java_json(&wrapper)))
 }
 
 /// CLONE_GROUP_OFFSET: copies one group's offsets to another group.
@@ -298,7 +298,7 @@ pub(crate) async fn clone_group(core: Rc<Core>, call: Call<CloneGroupOffsetReque
     for outcome in done {
         outcome?;
     }
-    Ok(Answer::done())
+    Ok(Response::success())
 }
 
 /// QUERY_CORRECTION_OFFSET: returns, per queue, the lowest offset of `compareGroup` and the groups in `filterGroups`.
@@ -337,7 +337,7 @@ pub(crate) async fn correction(core: Rc<Core>, call: Call<QueryCorrectionOffsetR
         })
         .await;
     let correction_offsets = found.into_iter().flatten().collect();
-    Ok(Answer::body(to_java_json(&QueryCorrectionOffsetBody {
+    Ok(Response::body(to_java_json(&QueryCorrectionOffsetBody {
         correction_offsets,
     })))
 }
@@ -444,7 +444,7 @@ async fn group_state(shard: &PopShard, group: &str, topic: &str, queue_id: Queue
     let in_flight = {
         let ledger = shard.pop_ledger.borrow();
         let queue = ledger.queue(topic, group, queue_id);
-        queue.map_or(0, |queue| i64::try_from(queue.in_hand()).unwrap_or(i64::MAX))
+        queue.map_or(0, |queue| i64::try_from(queue.in_flight_count()).unwrap_or(i64::MAX))
     };
     let (mut consumed_ms, queue) = (0, shard.engine.find_queue(topic, queue_id.get()));
     let pull_offset = queue.map_or(0, |queue| shard.pull_offsets.borrow().get(group, queue.index()));

@@ -66,7 +66,7 @@ impl Accepted {
     /// master while it is connected to it.
     fn suggested_broker(&self, core: &Core, settings: &Settings, result: &ReadResult) -> i64 {
         let slow = result.count > 0 && result.behind > self.shard.in_memory_distance;
-        if core.is_slave() && !slow && self.shard.copying.connected.get() {
+        if core.is_slave() && !slow && self.shard.slave_state.connected.get() {
             return MASTER_ID;
         }
         match (settings.config.slave_read_enable, slow) {
@@ -109,7 +109,7 @@ impl Accepted {
     /// for ten seconds.
     fn skip_corrupt(&self, error: &ReadError) -> Option<ReadResult> {
         let queue = self.read.queue;
-        let next = self.shard.behind_damage(queue, self.read.from, error)?;
+        let next = self.shard.skip_corrupt(queue, self.read.from, error)?;
         let (min, max) = self.shard.engine.bounds(queue);
         Some(ReadResult {
             status: ReadStatus::MessageWasRemoving,
@@ -143,8 +143,7 @@ fn decode<'r>(core: &Core, request: &'r Request) -> Result<PullHeader<'r>, Error
 }
 
 /// Resumes a held pull after it has been woken.
-#[deprecated = "RENAME resume_held"]
-pub(crate) fn run_again(core: &Rc<Core>, held: HeldPull) {
+pub(crate) fn resume_held(core: &Rc<Core>, held: HeldPull) {
     resume(core, held.request, &held.group);
 }
 
@@ -269,14 +268,14 @@ fn accept(core: &Rc<Core>, request: Request, first_time: bool) -> Result<Accepte
         }
     });
     let queue = shard.queue(&header.topic, queue_id)?;
-    let filter = if topic.keeps_newest {
+    let filter = if topic.is_compacted {
         let oldest = shard.engine.bounds(queue).0.0;
         Arc::new(Filter::Kept { of: filter, oldest })
     } else {
         filter
     };
     let tables = core.tables.borrow();
-    let end = tables.end_of_moved(&header.topic, queue_id).map(QueueOffset);
+    let end = tables.moved_queue_end(&header.topic, queue_id).map(QueueOffset);
     drop(tables);
     let up_to_end = end.map_or(MESSAGES_MAX, |end| {
         usize::try_from(end.0.saturating_sub(header.queue_offset)).unwrap_or(0)
@@ -324,9 +323,9 @@ fn serve(core: &Rc<Core>, accepted: Accepted) {
     }
     let core = Rc::clone(core);
     runtime::spawn(async move {
-        core.delivery.cold_reads.may_read_cold(&accepted.group.name).await;
+        core.delivery.cold_reads.throttle(&accepted.group.name).await;
         let shard = &accepted.shard;
-        shard.read_turns.wait(shard.engine.log_end().position).await;
+        shard.read_throttle.wait(shard.engine.log_end().position).await;
         match shard.engine.read(&accepted.read).await {
             Ok(result) => {
                 core.delivery
@@ -355,7 +354,7 @@ fn respond(core: &Rc<Core>, accepted: Accepted, mut result: ReadResult) {
         // The master may have messages that this slave lacks, so a slave never corrects an offset. The pull is
         // redirected to the master if it is connected, and otherwise waits until the slave has the messages.
         result.next = accepted.read.from;
-        code = if accepted.shard.copying.connected.get() {
+        code = if accepted.shard.slave_state.connected.get() {
             ResponseCode::PULL_RETRY_IMMEDIATELY
         } else {
             ResponseCode::PULL_NOT_FOUND
@@ -367,7 +366,7 @@ fn respond(core: &Rc<Core>, accepted: Accepted, mut result: ReadResult) {
         return hold(core, accepted, time);
     }
     core.stats
-        .got(&accepted.topic.name, &accepted.group.name, result.count, result.size);
+        .record_get(&accepted.topic.name, &accepted.group.name, result.count, result.size);
     if result.count > 0 {
         let mut pull_offsets = accepted.shard.pull_offsets.borrow_mut();
         pull_offsets.note(&accepted.group.name, accepted.read.queue.index(), result.next.0);

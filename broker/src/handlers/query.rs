@@ -17,10 +17,10 @@ use protocol::header::query::{
 use protocol::message::record::RecordView;
 use protocol::model::{PhysicalOffset, QueueOffset};
 use shard::admission;
-use shard::response::{Answer, Outcome};
 use shard::context::PerCore;
 use shard::core_shard::CoreShard;
 use shard::requests::Call;
+use shard::response::{Outcome, Response};
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -37,7 +37,7 @@ pub(crate) async fn view(core: Rc<Core>, call: Call<ViewMessageRequest>) -> Outc
         return Err(missing());
     }
     let record = shard.engine.record_at(physical_offset).await?.ok_or_else(missing)?;
-    Ok(Answer::body(record.unlock(&core, &call.request, Action::Get)?))
+    Ok(Response::body(record.unlock(&core, &call.request, Action::Get)?))
 }
 
 /// QUERY_MESSAGE: returns a topic's messages with a key or unique key within a store time range, newest first.
@@ -86,7 +86,7 @@ pub(crate) async fn query(core: Rc<Core>, call: Call<QueryMessageRequest>) -> Ou
         index_last_update_timestamp: last_timestamp,
         index_last_update_phyoffset: last_offset,
     };
-    Ok(Answer::header(fields).with_parts(records.into_iter().map(|(_stored, record)| record).collect()))
+    Ok(Response::header(fields).with_parts(records.into_iter().map(|(_stored, record)| record).collect()))
 }
 
 async fn query_core(
@@ -168,7 +168,7 @@ pub(crate) async fn consume_queue(core: Rc<Core>, call: Call<QueryConsumeQueueRe
         });
     }
     body.queue_data = Some(data);
-    Ok(Answer::body(protocol::body::json::to_java_json(&body)))
+    Ok(Response::body(protocol::body::json::to_java_json(&body)))
 }
 
 async fn subscription_of(core: &Core, group: &str, topic: &str) -> Result<Option<SubscriptionData>, Error> {

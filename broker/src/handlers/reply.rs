@@ -12,8 +12,8 @@ use protocol::header_writer::HeaderWriter;
 use protocol::message::properties::{self, names};
 use protocol::request_code::RequestCode;
 use shard::admission;
-use shard::response::Answer;
 use shard::requests::Request;
+use shard::response::Response;
 use std::rc::Rc;
 
 /// SEND_REPLY_MESSAGE (V1 and V2): pushes the reply to the requester, then stores it if storeReplyMessageEnable is set.
@@ -99,9 +99,9 @@ async fn push(core: &Rc<Core>, request: &Request) -> Result<i32, Error> {
 }
 
 /// The response for a reply that is not stored. Java's client requires a message ID and the usual send response fields.
-fn not_stored(core: &Core, queue_id: i32) -> Answer {
+fn not_stored(core: &Core, queue_id: i32) -> Response {
     let send_reply = core.settings().send_reply.clone();
-    Answer::done().with_fields(move |header| {
+    Response::success().with_fields(move |header| {
         header.put("msgId", "0");
         header.put_i64("queueId", i64::from(queue_id.max(0)));
         header.put_i64("queueOffset", 0);

@@ -12,10 +12,10 @@ use protocol::body::queue::WireQueue;
 use protocol::header::offset::ResetOffsetRequest;
 use protocol::language::Language;
 use protocol::model::QueueId;
-use shard::response::{Answer, Outcome};
 use shard::context::PerCore;
 use shard::control::Control;
 use shard::requests::Call;
+use shard::response::{Outcome, Response};
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -65,9 +65,9 @@ pub(crate) async fn reset(core: Rc<Core>, control: Rc<Control>, call: Call<Reset
         body.offset_table.insert(queue, offset);
     }
     if call.request.frame.language() == Language::Cpp {
-        return Ok(Answer::body(to_java_json(&ResetOffsetBodyForC::from(&body))));
+        return Ok(Response::body(to_java_json(&ResetOffsetBodyForC::from(&body))));
     }
-    Ok(Answer::body(to_java_json(&body)))
+    Ok(Response::body(to_java_json(&body)))
 }
 
 async fn reset_queue(

@@ -7,7 +7,7 @@ use crate::core::Core;
 use crate::handlers::static_topics;
 use auth::{Need, Permit};
 use config::settings::Settings;
-use delivery::destination::{Destination, retry_or_give_up};
+use delivery::destination::{Destination, retry_or_dead_letter};
 use delivery::incoming::Incoming;
 use delivery::timers::Timers;
 use delivery::{delayed_messages, lmq, transactions};
@@ -25,7 +25,7 @@ use protocol::request_code::RequestCode;
 use protocol::version::Version;
 use shard::admission;
 use shard::message::OwnedMessage;
-use shard::replies::{Notice, Recipient};
+use shard::replies::{Recipient, ResponseInfo};
 use shard::requests::Request;
 use shard::store::Sender;
 use smallvec::SmallVec;
@@ -148,8 +148,8 @@ fn send(core: &Rc<Core>, request: &Request, incoming: &mut Incoming) -> Result<O
     let destination = Destination::of(&header.topic, incoming, settings)?;
     check_transaction_flag(&header, destination)?;
     let lite_queue = lite_queue_of(incoming, &topic)?;
-    let lmqs = incoming.light_queues();
-    let lmqs_enabled = lmq::are_served(settings, &header.topic);
+    let lmqs = incoming.lmqs();
+    let lmqs_enabled = lmq::is_dispatch_enabled(settings, &header.topic);
     // LMQs may be enabled by the time a pending message is delivered.
     let is_pending = !matches!(destination, Destination::Queue | Destination::Retry(_));
     if let Some(names) = lmqs.filter(|_names| (lmqs_enabled || is_pending) && lite_queue.is_none()) {
@@ -172,7 +172,7 @@ fn send(core: &Rc<Core>, request: &Request, incoming: &mut Incoming) -> Result<O
     let features = core.delivery.of(core.home_shard(&message.topic, message.queue_id)?);
     match destination {
         Destination::Queue => {
-            lmq::store_everywhere_and_answer(&core.store, message, sent.sender());
+            lmq::dispatch_and_respond(&core.store, message, sent.sender());
             return Ok(None);
         }
         Destination::DelayLevel(level) => delayed_messages::delay(settings, &mut message, level),
@@ -180,7 +180,7 @@ fn send(core: &Rc<Core>, request: &Request, incoming: &mut Incoming) -> Result<O
             sent.store_in_reopened_lane(&features.timers, message, due_ms);
             return Ok(None);
         }
-        Destination::Timer(due_ms) => drop(features.timers.wait_until(&mut message, due_ms)),
+        Destination::Timer(due_ms) => drop(features.timers.schedule(&mut message, due_ms)),
         Destination::Half => {
             features.transactions.check_room()?;
             transactions::prepare(&core.map, &mut message);
@@ -192,7 +192,7 @@ fn send(core: &Rc<Core>, request: &Request, incoming: &mut Incoming) -> Result<O
             return Ok(None);
         }
     }
-    core.store.store_and_answer(message, sent.sender());
+    core.store.store_and_respond(message, sent.sender());
     Ok(None)
 }
 
@@ -215,7 +215,7 @@ fn check_transaction_flag(header: &SendHeader<'_>, destination: Destination<'_>)
 
 /// A compacted topic requires a key in every message.
 fn check_key(message: &Incoming, topic: &Topic) -> Result<(), Error> {
-    if topic.keeps_newest && !message.has_key() {
+    if topic.is_compacted && !message.has_key() {
         return Err(Error::MessageIllegal(format!(
             "topic {} requires a message key (cleanup.policy=COMPACTION); the message was not stored",
             topic.name
@@ -260,7 +260,7 @@ impl SendRequest<'_> {
         };
         let appended = shard.append(&self.permit, &message, incoming.wait())?;
         let notice = self.notice(incoming.wait(), incoming.unique_id());
-        shard.tell_when_stored(std::slice::from_ref(&appended), notice);
+        shard.respond_when_stored(std::slice::from_ref(&appended), notice);
         Ok(())
     }
 
@@ -297,8 +297,7 @@ impl SendRequest<'_> {
                     "a batch cannot contain delayed or transactional messages".to_owned(),
                 ));
             }
-            let has_lmqs =
-                incoming.light_queues().is_some() && lmq::are_served(self.settings, &self.header.topic);
+            let has_lmqs = incoming.lmqs().is_some() && lmq::is_dispatch_enabled(self.settings, &self.header.topic);
             if has_lmqs || lite_queue_of(incoming, topic)?.is_some() {
                 return Err(Error::MessageIllegal(
                     "a batch cannot contain messages for LMQs or lite topics; send them individually".to_owned(),
@@ -328,7 +327,7 @@ impl SendRequest<'_> {
         let stored = shard.append_all(&self.permit, &messages)?;
         let sent = self.header.properties.as_ref().map(|sent| sent.to_cow());
         let unique_id = sent.as_deref().and_then(|sent| properties::get(sent, names::UNIQ_KEY));
-        shard.tell_when_stored(&stored, self.notice(true, unique_id.unwrap_or_default()));
+        shard.respond_when_stored(&stored, self.notice(true, unique_id.unwrap_or_default()));
         Ok(())
     }
 
@@ -362,8 +361,8 @@ impl SendRequest<'_> {
         }
     }
 
-    fn notice<'a>(&self, wait: bool, unique_id: &'a str) -> Notice<'a> {
-        Notice {
+    fn notice<'a>(&self, wait: bool, unique_id: &'a str) -> ResponseInfo<'a> {
+        ResponseInfo {
             recipient: Recipient::Client(self.request.reply_to()),
             queue_id: self.client_queue_id(),
             offset_delta: self.request.logical.map_or(0, |logical| logical.delta),
@@ -399,8 +398,8 @@ impl SendRequest<'_> {
             if let Err(error) = timers.open_lane(due_ms).await {
                 return store.refuse_send(&sender, &error);
             }
-            timers.wait_until(&mut message, due_ms);
-            store.store_and_answer(message, sender);
+            timers.schedule(&mut message, due_ms);
+            store.store_and_respond(message, sender);
         });
     }
 
@@ -411,8 +410,8 @@ impl SendRequest<'_> {
         let max = self.header.max_reconsume_times;
         let max = max.filter(|_max| self.request.frame.version() >= Version::V3_4_9);
         runtime::spawn(async move {
-            match retry_or_give_up(&core.store, &core.delivery.locks, &group, max, message).await {
-                Ok(message) => core.store.store_and_answer(message, sender),
+            match retry_or_dead_letter(&core.store, &core.delivery.locks, &group, max, message).await {
+                Ok(message) => core.store.store_and_respond(message, sender),
                 Err(error) => core.refuse(&to, &error),
             }
         });

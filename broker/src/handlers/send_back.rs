@@ -16,9 +16,9 @@ use protocol::message::record::RecordView;
 use protocol::model::{PhysicalOffset, QueueId, names as topics};
 use protocol::response_code::ResponseCode;
 use protocol::version::Version;
-use shard::response::{Answer, Outcome};
 use shard::message::{OwnedMessage, decode};
 use shard::requests::{Call, Request};
+use shard::response::{Outcome, Response};
 use std::rc::Rc;
 
 /// The delay level of the first retry if the consumer specifies none: 10 s.
@@ -35,7 +35,7 @@ pub(crate) async fn send_back(core: Rc<Core>, call: Call<SendBackRequest>) -> Ou
         )));
     }
     if group.retry_queues == 0 {
-        return Ok(Answer::done());
+        return Ok(Response::success());
     }
     let mut message = read_message(&core, &call.request, &header).await?;
     let retries = message.reconsume_times;
@@ -60,7 +60,7 @@ pub(crate) async fn send_back(core: Rc<Core>, call: Call<SendBackRequest>) -> Ou
     }
     core.stats
         .sent_back(header.origin_topic.as_deref().unwrap_or_default(), &header.group);
-    Ok(Answer::done())
+    Ok(Response::success())
 }
 
 async fn read_message(core: &Rc<Core>, request: &Request, header: &SendBackRequest) -> Result<OwnedMessage, Error> {

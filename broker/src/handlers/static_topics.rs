@@ -145,7 +145,7 @@ pub(crate) fn has_moved(core: &Core, request: &Request) -> bool {
     };
     let queue = request.chosen_queue.map_or(target.queue, QueueId::to_wire);
     let own = u32::try_from(queue).ok().and_then(|queue| target.topic.own(queue));
-    own.is_some_and(|own| !own.leads)
+    own.is_some_and(|own| !own.is_leader)
 }
 
 /// Routes a request again after its queue has moved.
@@ -160,7 +160,7 @@ fn route_send(core: &Rc<Core>, mut request: Request, target: &StaticQueue) -> Re
     let queue = match (target.logical, u32::try_from(target.queue)) {
         (true, Ok(_)) => target.queue,
         (false, Ok(queue_id)) => match target.topic.own(queue_id) {
-            Some(own) if own.leads => return Ok(Some(request)),
+            Some(own) if own.is_leader => return Ok(Some(request)),
             Some(moved) => moved.logical_queue,
             // The ordinary handler reports that the queue does not exist.
             None => return Ok(Some(request)),
@@ -186,7 +186,7 @@ fn route_send(core: &Rc<Core>, mut request: Request, target: &StaticQueue) -> Re
 fn any_queue(topic: &StaticTopic) -> Option<i32> {
     let mut queues: Vec<i32> = topic
         .own_queues()
-        .filter(|(_queue_id, own)| own.leads)
+        .filter(|(_queue_id, own)| own.is_leader)
         .map(|(_queue_id, own)| own.logical_queue)
         .collect();
     if queues.is_empty() {

@@ -12,12 +12,12 @@ use protocol::message::properties::{self, names};
 use protocol::message::record::RecordView;
 use protocol::model::names as topics;
 use protocol::response_code::ResponseCode;
-use shard::response::{Answer, Outcome};
 use shard::context::PerCore;
-use shard::core_shard::{CoreShard, not_appended};
+use shard::core_shard::{CoreShard, append_error};
 use shard::message::OwnedMessage;
 use shard::message::recall::Handle;
 use shard::requests::{Call, Nothing};
+use shard::response::{Outcome, Response};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::rc::Rc;
@@ -31,7 +31,7 @@ pub(crate) async fn recall(core: Rc<Core>, call: Call<RecallMessageRequest>) -> 
     if core.is_slave() {
         return Ok(transaction::on_slave());
     }
-    let illegal = |remark: &str| Ok(Answer::done().with_code(ResponseCode::ILLEGAL_OPERATION, remark));
+    let illegal = |remark: &str| Ok(Response::success().with_code(ResponseCode::ILLEGAL_OPERATION, remark));
     if !settings.config.recall_message_enable {
         return Err(Error::NoPermission(
             "recall failed, recallMessageEnable=false on this broker".to_owned(),
@@ -65,7 +65,7 @@ pub(crate) async fn recall(core: Rc<Core>, call: Call<RecallMessageRequest>) -> 
     if !recalled.await.unwrap_or_else(|| Err(Error::stopping()))? {
         return illegal("recall failed, no such pending message");
     }
-    Ok(Answer::header(RecallMessageResponse { msg_id: unique_id }))
+    Ok(Response::header(RecallMessageResponse { msg_id: unique_id }))
 }
 
 /// Stores a deletion record that is due just before the message and cancels it. Returns false if no such message is
@@ -111,15 +111,15 @@ async fn recall_on_shard(
         tag_hash: 0,
     };
     properties::push(&mut message.properties, names::TIMER_DEL_UNIQKEY, &handle.unique_id);
-    if core.delivery.of(shard).timers.wait_until(&mut message, handle.due_ms) != handle.due_ms {
+    if core.delivery.of(shard).timers.schedule(&mut message, handle.due_ms) != handle.due_ms {
         // Timers with this due time are already being delivered.
         return Ok(false);
     }
     let batch = shard.append_together(&[message], &[])?;
     let end = shard.engine.log_end().position;
     let committed = shard.engine.committed(batch).await;
-    committed.map_err(|error| not_appended(&error))?;
-    shard.replicated(end).await?;
+    committed.map_err(|error| append_error(&error))?;
+    shard.await_replicated(end).await?;
     Ok(true)
 }
 
@@ -137,7 +137,7 @@ pub(crate) async fn checkpoint(core: Rc<Core>, _call: Call<Nothing>) -> Outcome 
     // counter).
     let fields = [read_ms, 0, 0, 0, 0, now_ms, 0];
     let body: Vec<u8> = fields.iter().flat_map(|field| field.to_be_bytes()).collect();
-    Ok(Answer::body(body))
+    Ok(Response::body(body))
 }
 
 /// GET_TIMER_METRICS: counts pending timer messages by topic. Only the next [`COUNTED`] timers of each shard are
@@ -163,10 +163,10 @@ pub(crate) async fn metrics(core: Rc<Core>, _call: Call<Nothing>) -> Outcome {
         let timers = timing_count.entry(topic).or_default();
         (timers.count, timers.time_stamp) = (timers.count + count, now_ms);
     }
-    Ok(Answer::body(to_java_json(&TimerMetrics { timing_count })))
+    Ok(Response::body(to_java_json(&TimerMetrics { timing_count })))
 }
 
 /// SWITCH_TIMER_ENGINE: a no-op. RingMQ has one timer engine, which replaces both of RocketMQ's.
 pub(crate) async fn switch_engine(_core: Rc<Core>, _call: Call<Nothing>) -> Outcome {
-    Ok(Answer::done())
+    Ok(Response::success())
 }

@@ -16,10 +16,10 @@ use protocol::header::topic::{
 use protocol::message::receipt::PopTopic;
 use protocol::message::waiting;
 use protocol::model::names;
-use shard::response::{Answer, Outcome};
 use shard::context::PerCore;
 use shard::control::Control;
 use shard::requests::{Call, Json};
+use shard::response::{Outcome, Response};
 use shard::{added_queues, deletion, in_flight_copies};
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -33,9 +33,9 @@ pub(crate) async fn update(core: Rc<Core>, control: Rc<Control>, call: Call<Crea
     control.check_writable()?;
     let change = control.topics.borrow_mut().update(wanted, runtime::wall_clock_ms())?;
     if let Some(change) = change {
-        control.record_and_tell(&Meta::Topic(change)).await?;
+        control.record_and_register(&Meta::Topic(change)).await?;
     }
-    Ok(Answer::done())
+    Ok(Response::success())
 }
 
 /// Builds the topic configuration from a request.
@@ -75,9 +75,9 @@ pub(crate) async fn update_all(
     // Committing the last record commits all earlier ones. Waiting for each would register the growing table with the
     // name servers once per topic.
     if let Some(last) = last {
-        control.record_and_tell(&last).await?;
+        control.record_and_register(&last).await?;
     }
-    Ok(Answer::done())
+    Ok(Response::success())
 }
 
 /// UPDATE_AND_CREATE_STATIC_TOPIC: updates the topic and the mapping of its logical queues on this broker.
@@ -95,9 +95,9 @@ pub(crate) async fn update_static(core: Rc<Core>, control: Rc<Control>, call: Ca
     if let Some(topic) = topic {
         control.record(&Meta::Topic(topic))?;
     }
-    control.record_and_tell(&Meta::QueueMapping(queues)).await?;
+    control.record_and_register(&Meta::QueueMapping(queues)).await?;
     moved_queues::end_moved(&core.delivery.moved_queues, &control, &header.topic).await?;
-    Ok(Answer::done())
+    Ok(Response::success())
 }
 
 /// DELETE_TOPIC_IN_BROKER: deletes the topic, its queues on every shard, its consumer offsets and its pop retry topics.
@@ -113,7 +113,7 @@ pub(crate) async fn delete(core: Rc<Core>, control: Rc<Control>, call: Call<Dele
     for retry_topic in retry_topics {
         delete_one(&core, &control, &retry_topic).await?;
     }
-    Ok(Answer::done())
+    Ok(Response::success())
 }
 
 /// The pop retry topics that an Apache broker created for `topic`. Pops read them, so their messages would reappear in
@@ -136,7 +136,7 @@ async fn pop_retry_topics(core: &Core, control: &Control, topic: &str) -> Vec<St
 async fn delete_one(core: &Rc<Core>, control: &Control, topic: &str) -> Result<(), Error> {
     let deletion_record = control.topics.borrow_mut().delete(topic, runtime::wall_clock_ms())?;
     let batch = deletion_record
-        .map(|record| control.record(&Meta::TopicGone(record)))
+        .map(|record| control.record(&Meta::TopicDeleted(record)))
         .transpose()?;
     // The queues are deleted without waiting for that record. A send could otherwise recreate the topic meanwhile, and
     // lose its acknowledged message to this deletion.
@@ -164,7 +164,7 @@ pub(crate) async fn get(_core: Rc<Core>, control: Rc<Control>, call: Call<GetTop
     let mapping = topics
         .mapping(&header.topic)
         .filter(|_mapping| header.logical == Some(true));
-    Ok(Answer::body(to_java_json(&TopicConfigAndQueueMapping {
+    Ok(Response::body(to_java_json(&TopicConfigAndQueueMapping {
         config: TopicConfig::clone(config),
         mapping_detail: mapping.map(|mapping| QueueMapping::clone(mapping)),
     })))
@@ -190,5 +190,5 @@ pub(crate) async fn get_all(core: Rc<Core>, control: Rc<Control>, call: Call<Get
     };
     let total = i32::try_from(page.total).unwrap_or(i32::MAX);
     let fields = GetAllTopicConfigResponse { total_topic_num: total };
-    Ok(Answer::header(fields).with_parts(vec![to_java_json(&body).into()]))
+    Ok(Response::header(fields).with_parts(vec![to_java_json(&body).into()]))
 }

@@ -12,12 +12,12 @@ use protocol::message::record::RecordView;
 use protocol::message::sys_flag;
 use protocol::model::{PhysicalOffset, ShardId, names as topics};
 use protocol::response_code::ResponseCode;
-use shard::response::{Answer, Outcome};
 use shard::checked_engine::LockedRecord;
 use shard::context::PerCore;
-use shard::core_shard::not_appended;
+use shard::core_shard::append_error;
 use shard::message::OwnedMessage;
 use shard::requests::Call;
+use shard::response::{Outcome, Response};
 use std::rc::Rc;
 
 /// Ends a transaction. Ending it again succeeds and changes nothing.
@@ -30,7 +30,7 @@ pub(crate) async fn end(core: Rc<Core>, call: Call<EndTransactionRequest>) -> Ou
         sys_flag::TRANSACTION_COMMIT => true,
         sys_flag::TRANSACTION_ROLLBACK => false,
         // The producer does not know the outcome yet. A transaction check will follow.
-        sys_flag::TRANSACTION_NONE => return Ok(Answer::done()),
+        sys_flag::TRANSACTION_NONE => return Ok(Response::success()),
         other => {
             return Err(Error::InvalidParameter(format!(
                 "invalid commitOrRollback={other}; use 8 (commit), 12 (rollback) or 0 (unknown)"
@@ -73,7 +73,7 @@ pub(crate) async fn end(core: Rc<Core>, call: Call<EndTransactionRequest>) -> Ou
     }
     if !header.from_transaction_check && is_late(&half) {
         let remark = "the transaction's check immunity time has expired; a transaction check will decide the outcome";
-        return Ok(Answer::done().with_code(ResponseCode::ILLEGAL_OPERATION, remark));
+        return Ok(Response::success().with_code(ResponseCode::ILLEGAL_OPERATION, remark));
     }
     let batch = core
         .delivery
@@ -89,11 +89,11 @@ pub(crate) async fn end(core: Rc<Core>, call: Call<EndTransactionRequest>) -> Ou
         let end = shard.engine.log_end().position;
         if let Some(batch) = batch {
             let committed = shard.engine.committed(batch).await;
-            committed.map_err(|error| not_appended(&error))?;
+            committed.map_err(|error| append_error(&error))?;
         }
-        shard.replicated(end).await?;
+        shard.await_replicated(end).await?;
     }
-    Ok(Answer::done())
+    Ok(Response::success())
 }
 
 /// Whether the half message is older than its CHECK_IMMUNITY_TIME_IN_SECONDS, if it has that property.
@@ -105,9 +105,9 @@ fn is_late(half: &RecordView<'_>) -> bool {
 }
 
 /// A slave's response to a request that would change a pending message.
-pub(super) fn on_slave() -> Answer {
+pub(super) fn on_slave() -> Response {
     let remark = "this broker is a slave; only the master can end transactions and recall messages";
-    Answer::done().with_code(ResponseCode::SLAVE_NOT_AVAILABLE, remark)
+    Response::success().with_code(ResponseCode::SLAVE_NOT_AVAILABLE, remark)
 }
 
 /// Turns a message that has exceeded its check limit back into a half message.
@@ -135,12 +135,12 @@ pub(crate) async fn resume_check(core: Rc<Core>, call: Call<ResumeCheckHalfMessa
             topics::TRANS_CHECK_MAX_TIME_TOPIC
         ))
     })?;
-    if !message.go_home() {
+    if !message.restore_real_topic() {
         return Err(Error::System(format!(
             "message {id} has no valid target topic and queue"
         )));
     }
     transactions::prepare(&core.map, &mut message);
     core.store(message).await?;
-    Ok(Answer::done())
+    Ok(Response::success())
 }

@@ -4,7 +4,7 @@
 //! export is not buffered: counters are cumulative, so the next export covers it.
 
 use crate::metrics::otlp::{ExportResponse, Requests};
-use crate::metrics::{Questions, Wanted};
+use crate::metrics::{MetricFilter, Monitor};
 use bytes::Bytes;
 use config::collector::{Target, parse_headers};
 use config::{BrokerConfig, ExporterType};
@@ -58,8 +58,7 @@ enum ExportError {
 
 /// Starts a thread that exports the metrics periodically, if this exporter is configured.
 #[must_use]
-#[deprecated = "RENAME start_in_background"]
-pub fn beside(config: &BrokerConfig, monitor: &Questions) -> Option<BackgroundService> {
+pub fn start_in_background(config: &BrokerConfig, monitor: &Monitor) -> Option<BackgroundService> {
     if config.metrics_exporter_type != ExporterType::OtlpGrpc {
         return None;
     }
@@ -89,7 +88,7 @@ pub fn beside(config: &BrokerConfig, monitor: &Questions) -> Option<BackgroundSe
 struct Exporter {
     target: Target,
     headers: HeaderMap,
-    monitor: Questions,
+    monitor: Monitor,
     interval: Duration,
     request_timeout: Duration,
     points_max: usize,
@@ -117,9 +116,9 @@ impl Exporter {
     }
 
     async fn export(&mut self) -> Result<(), ExportError> {
-        let filter = Wanted::default();
+        let filter = MetricFilter::default();
         // There are no metrics while the broker is starting or stopping.
-        let Some(snapshot) = self.monitor.figures(filter.clone()).await else {
+        let Some(snapshot) = self.monitor.snapshot(filter.clone()).await else {
             return Ok(());
         };
         let mut requests = Requests::new(

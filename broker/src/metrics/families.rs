@@ -6,15 +6,15 @@
 use crate::metrics::lag::Lag;
 use crate::metrics::page::{Encoder, Kind, Label, Page, Series};
 use crate::metrics::text::Text;
-use crate::metrics::{Snapshot, Wanted};
+use crate::metrics::{MetricFilter, Snapshot};
 use protocol::model::names::{
     DLQ_PREFIX, RETRY_PREFIX, SCHEDULE_TOPIC, SYSTEM_GROUP_PREFIX, TIMER_TOPIC, TRANS_HALF_TOPIC, is_system_topic,
 };
 use protocol::request_code::RequestCode;
 use protocol::response_code::ResponseCode;
-use stats::responses::ANSWER_BOUNDS_US;
 use stats::counters::{COMMIT_BOUNDS_S, GroupCounters, SIZE_BOUNDS};
 use stats::histogram::Histogram;
+use stats::responses::RESPONSE_BOUNDS_US;
 use stats::stages::STAGE_BOUNDS_US;
 use std::collections::BTreeMap;
 
@@ -30,7 +30,7 @@ type LagFamily<'a> = Family<&'a dyn Fn(&Lag) -> i64>;
 impl Snapshot {
     /// Renders the selected metrics in the Prometheus text format.
     #[must_use]
-    pub fn page(&self, filter: &Wanted) -> String {
+    pub fn page(&self, filter: &MetricFilter) -> String {
         let mut text = Text::new(&self.common_labels());
         self.write(&mut text, filter);
         text.finish()
@@ -52,7 +52,7 @@ impl Snapshot {
     }
 
     /// Writes the selected metrics to an encoder.
-    pub fn write(&self, encoder: &mut dyn Encoder, filter: &Wanted) {
+    pub fn write(&self, encoder: &mut dyn Encoder, filter: &MetricFilter) {
         let config = &self.settings.config;
         let mut page = Page::new(encoder, config.metrics_cardinality_max, filter);
         if config.enable_stats_metrics {
@@ -183,7 +183,7 @@ impl Snapshot {
                 }
                 for (status, latencies) in by_status {
                     let labels = [("invocation_status", status), ("is_system", "false")];
-                    series.histogram(&labels, &ANSWER_BOUNDS_US, US_IN_MS, &latencies);
+                    series.histogram(&labels, &RESPONSE_BOUNDS_US, US_IN_MS, &latencies);
                 }
             });
         }
@@ -358,7 +358,7 @@ impl Snapshot {
                     ("is_long_polling", bool_label(kind.held)),
                     ("result", if kind.oneway { "oneway" } else { "success" }),
                 ];
-                series.histogram(&labels, &ANSWER_BOUNDS_US, US_IN_MS, &latencies);
+                series.histogram(&labels, &RESPONSE_BOUNDS_US, US_IN_MS, &latencies);
             }
         });
     }

@@ -139,7 +139,7 @@ fn delivered(
     max: i64,
 ) -> (i64, i64) {
     if let Some(queue) = shard.pop_ledger.borrow().queue(topic, group, queue_id) {
-        let in_flight = i64::try_from(queue.in_hand()).unwrap_or(i64::MAX);
+        let in_flight = i64::try_from(queue.in_flight_count()).unwrap_or(i64::MAX);
         return (queue.next().clamp(next, max), in_flight);
     }
     let pulled = shard.pull_offsets.borrow().get(group, slot.index()).clamp(next, max);

@@ -1,6 +1,6 @@
 //! Exports metrics to the log: `metricsExporterType=LOG`.
 
-use crate::metrics::{Questions, Wanted};
+use crate::metrics::{MetricFilter, Monitor};
 use config::{BrokerConfig, ExporterType};
 use runtime::background::BackgroundService;
 use runtime::sync::{Either, race};
@@ -9,8 +9,7 @@ use std::time::Duration;
 
 /// Starts a thread that logs the metrics periodically, if this exporter is configured.
 #[must_use]
-#[deprecated = "RENAME start_in_background"]
-pub fn beside(config: &BrokerConfig, monitor: &Questions) -> Option<BackgroundService> {
+pub fn start_in_background(config: &BrokerConfig, monitor: &Monitor) -> Option<BackgroundService> {
     if config.metrics_exporter_type != ExporterType::Log {
         return None;
     }
@@ -28,7 +27,7 @@ pub fn beside(config: &BrokerConfig, monitor: &Questions) -> Option<BackgroundSe
         .ok()
 }
 
-async fn write_periodically(monitor: &Questions, interval: Duration) {
+async fn write_periodically(monitor: &Monitor, interval: Duration) {
     loop {
         runtime::sleep(interval).await;
         write(monitor).await;
@@ -36,9 +35,9 @@ async fn write_periodically(monitor: &Questions, interval: Duration) {
 }
 
 /// Logs one line per series, without the HELP and TYPE lines.
-async fn write(monitor: &Questions) {
-    let filter = Wanted::default();
-    if let Some(snapshot) = monitor.figures(filter.clone()).await {
+async fn write(monitor: &Monitor) {
+    let filter = MetricFilter::default();
+    if let Some(snapshot) = monitor.snapshot(filter.clone()).await {
         let page = snapshot.page(&filter);
         for line in page.lines().filter(|line| !line.starts_with('#')) {
             tracing::info!(target: "metrics", "{line}");

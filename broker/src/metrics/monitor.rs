@@ -3,7 +3,7 @@
 //! The handle outlives the broker. After an in-process restart, the new broker serves the queries.
 
 use crate::core::Core;
-use crate::metrics::{Snapshot, Wanted, snapshot};
+use crate::metrics::{MetricFilter, Snapshot, snapshot};
 use auth::{Credentials, Refusal};
 use protocol::access::Access;
 use runtime::sync::{Semaphore, mpsc, oneshot};
@@ -22,7 +22,7 @@ const STALL_TIMEOUT: Duration = Duration::from_secs(5);
 
 enum Query {
     Health(oneshot::Sender<Health>),
-    Snapshot(Wanted, oneshot::Sender<Snapshot>),
+    Snapshot(MetricFilter, oneshot::Sender<Snapshot>),
     SignIn(
         Box<Credentials>,
         IpAddr,
@@ -47,34 +47,30 @@ pub enum SignInError {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Health {
     /// The broker is opening its store, waiting for its master, or stopping.
-    #[deprecated = "RENAME NotServing"]
-    Away,
+    NotServing,
     /// The broker is serving. Lists any problems that keep it from accepting or delivering messages.
-    #[deprecated = "RENAME Serving"]
-    Serves(Vec<String>),
+    Serving(Vec<String>),
     /// A core does not respond. The text names the core.
-    #[deprecated = "RENAME Stalled"]
-    StandsStill(String),
+    Stalled(String),
 }
 
 /// A handle for querying a broker from any thread.
 #[derive(Clone, Default)]
-#[deprecated = "RENAME Monitor"]
-pub struct Questions(Arc<Mutex<Option<mpsc::Sender<Query>>>>);
+pub struct Monitor(Arc<Mutex<Option<mpsc::Sender<Query>>>>);
 
-impl fmt::Debug for Questions {
+impl fmt::Debug for Monitor {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Monitor")
     }
 }
 
-impl Questions {
+impl Monitor {
     /// Checks the health of every core.
     pub async fn health(&self) -> Health {
         match runtime::timeout(2 * STALL_TIMEOUT, self.query(Query::Health)).await {
             Ok(Some(health)) => health,
-            Ok(None) => Health::Away,
-            Err(_late) => Health::StandsStill(format!(
+            Ok(None) => Health::NotServing,
+            Err(_late) => Health::Stalled(format!(
                 "core 0 has not responded for {} s",
                 2 * STALL_TIMEOUT.as_secs()
             )),
@@ -82,8 +78,7 @@ impl Questions {
     }
 
     /// Gathers the data for the selected metrics. `None` while the broker is not serving.
-    #[deprecated = "RENAME snapshot"]
-    pub async fn figures(&self, filter: Wanted) -> Option<Snapshot> {
+    pub async fn snapshot(&self, filter: MetricFilter) -> Option<Snapshot> {
         self.query(|reply| Query::Snapshot(filter, reply)).await
     }
 
@@ -112,8 +107,7 @@ impl Questions {
     }
 
     /// Serves queries on core 0 for as long as the broker runs.
-    #[deprecated = "RENAME serve"]
-    pub(crate) async fn answer(self, core: Rc<Core>, control: Rc<Control>) {
+    pub(crate) async fn serve(self, core: Rc<Core>, control: Rc<Control>) {
         let (sender, mut queries) = mpsc::channel(QUEUE_CAPACITY);
         *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(sender);
         // Gather one snapshot at a time, so that concurrent scrapes put no more load on the cores than one.
@@ -154,16 +148,16 @@ async fn health(core: &Rc<Core>) -> Health {
     for (other, result) in queries.into_iter().enumerate() {
         match result.await {
             Some(Ok(Some(found))) => problems.extend(found),
-            Some(Ok(None)) => return Health::Away,
+            Some(Ok(None)) => return Health::NotServing,
             _ => {
-                return Health::StandsStill(format!(
+                return Health::Stalled(format!(
                     "core {other} has not responded for {} s",
                     STALL_TIMEOUT.as_secs()
                 ));
             }
         }
     }
-    Health::Serves(problems)
+    Health::Serving(problems)
 }
 
 fn problems_of(core: &Core) -> Vec<String> {
@@ -172,7 +166,7 @@ fn problems_of(core: &Core) -> Vec<String> {
         problems.push("this broker is fenced: another live broker has its identity".to_owned());
     }
     for shard in core.own_shards() {
-        if shard.copying.conflicts.get() {
+        if shard.slave_state.conflicts.get() {
             problems.push(format!(
                 "shard {} has stopped replicating: it refuses to truncate its log",
                 shard.id.get()
@@ -193,7 +187,7 @@ fn problems_of(core: &Core) -> Vec<String> {
 }
 
 fn sign_in(core: &Core, credentials: &Credentials, peer: IpAddr, access: Option<Access>) -> Result<(), SignInError> {
-    let (guard, rights) = (&core.settings().guard, &core.tables.borrow().rights);
+    let (guard, rights) = (&core.settings().guard, &core.tables.borrow().acl);
     let principal = guard.sign_in(rights, credentials, peer);
     let principal = principal.map_err(|_refusal| SignInError::InvalidCredentials)?;
     let allowed = guard.authorize(rights, &principal, access.unwrap_or(Access::Open), &());

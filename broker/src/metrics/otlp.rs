@@ -347,7 +347,7 @@ fn attribute(key: &str, value: &str) -> Attribute {
 
 #[cfg(test)]
 mod tests {
-    use super::super::page::{Page, Wanted};
+    use super::super::page::{MetricFilter, Page};
     use super::*;
     use prost::Message as _;
     use stats::histogram::Histogram as Counted;
@@ -360,7 +360,7 @@ mod tests {
 
     #[test]
     fn series_are_split_over_requests_without_loss() {
-        let (filter, common) = (Wanted::default(), [("cluster".to_owned(), "c".to_owned())]);
+        let (filter, common) = (MetricFilter::default(), [("cluster".to_owned(), "c".to_owned())]);
         let mut requests = Requests::new(&common, (1_000, 2_000), 2);
         let mut page = Page::new(&mut requests, 100, &filter);
         page.gauge("one_bytes", "", 1_i64);
@@ -392,7 +392,7 @@ mod tests {
         for value in [20, 600, 700, 9_999] {
             histogram.record(&[50, 1_000], value);
         }
-        let filter = Wanted::default();
+        let filter = MetricFilter::default();
         let mut requests = Requests::new(&[], (0, 0), 10);
         Page::new(&mut requests, 9, &filter).metric("h_milliseconds", Kind::Histogram, "", |series| {
             series.histogram(&[], &[50, 1_000], 1_000.0, &histogram);

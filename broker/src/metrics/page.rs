@@ -5,10 +5,9 @@ use std::fmt;
 
 /// The names of the requested metrics. An empty list selects all.
 #[derive(Clone, Debug, Default)]
-#[deprecated = "RENAME MetricFilter"]
-pub struct Wanted(pub Vec<String>);
+pub struct MetricFilter(pub Vec<String>);
 
-impl Wanted {
+impl MetricFilter {
     /// Whether a requested name starts with `prefix`. A histogram can be requested by the name of any of its series.
     #[must_use]
     pub fn has(&self, prefix: &str) -> bool {
@@ -93,7 +92,7 @@ pub trait Encoder {
 pub struct Page<'a> {
     encoder: &'a mut dyn Encoder,
     series_max: usize,
-    filter: &'a Wanted,
+    filter: &'a MetricFilter,
 }
 
 impl fmt::Debug for Page<'_> {
@@ -118,7 +117,7 @@ impl fmt::Debug for Series<'_> {
 
 impl<'a> Page<'a> {
     /// Creates an empty page with at most `series_max` series per metric.
-    pub fn new(encoder: &'a mut dyn Encoder, series_max: usize, filter: &'a Wanted) -> Page<'a> {
+    pub fn new(encoder: &'a mut dyn Encoder, series_max: usize, filter: &'a MetricFilter) -> Page<'a> {
         Page {
             encoder,
             series_max,

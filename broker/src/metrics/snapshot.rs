@@ -3,7 +3,7 @@
 use crate::core::Core;
 use crate::handlers::{admin, ha};
 use crate::metrics::lag::{self, Lag};
-use crate::metrics::{Slices, Wanted};
+use crate::metrics::{MetricFilter, Slices};
 use config::settings::Settings;
 use protocol::body::heartbeat::ConsumeType;
 use protocol::body::topic::TopicConfig;
@@ -12,8 +12,8 @@ use protocol::version::Version;
 use runtime::file::DiskSpace;
 use shard::context::PerCore;
 use shard::control::Control;
-use stats::responses::Answers;
 use stats::counters::TopicCounters;
+use stats::responses::ResponseLatencies;
 use stats::stages::Stages;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -51,7 +51,7 @@ pub struct Snapshot {
     pub subscriptions: BTreeMap<String, BTreeSet<String>>,
     /// Consumer lag, with separate entries for each shard.
     pub lag: Vec<Lag>,
-    pub response_times: Answers,
+    pub response_times: ResponseLatencies,
     /// The time that sends waited in each stage.
     pub stages: Stages,
     /// Space on the commitlog disk.
@@ -85,7 +85,7 @@ pub struct StoreStats {
     pub open_transactions: usize,
 }
 
-pub(super) async fn gather(core: &Rc<Core>, control: &Control, filter: &Wanted) -> Snapshot {
+pub(super) async fn gather(core: &Rc<Core>, control: &Control, filter: &MetricFilter) -> Snapshot {
     admin::gather_stats(core, control).await;
     let settings = core.settings();
     let mut snapshot = Snapshot {
@@ -97,7 +97,7 @@ pub(super) async fn gather(core: &Rc<Core>, control: &Control, filter: &Wanted) 
         clients: BTreeMap::new(),
         subscriptions: BTreeMap::new(),
         lag: Vec::new(),
-        response_times: Answers::default(),
+        response_times: ResponseLatencies::default(),
         stages: control.stats.borrow().stages.clone(),
         disk: None,
         store: StoreStats::default(),
@@ -125,7 +125,10 @@ pub(super) async fn gather(core: &Rc<Core>, control: &Control, filter: &Wanted) 
         let found = core.call_all(move |core| lag::of_core(core, Arc::clone(&topics))).await;
         snapshot.lag = found.into_iter().flatten().collect();
     }
-    for response_times in core.call_all(|core| async move { core.stats.answers() }).await {
+    for response_times in core
+        .call_all(|core| async move { core.stats.response_latencies() })
+        .await
+    {
         snapshot.response_times.merge(&response_times);
     }
     let config = &snapshot.settings.config;
@@ -143,7 +146,7 @@ pub(super) async fn gather(core: &Rc<Core>, control: &Control, filter: &Wanted) 
             .and_then(|key| key.strip_suffix("BehindBytes"))
         {
             let number = if number.is_empty() {
-                core.shown_id().to_string()
+                core.advertised_broker_id().to_string()
             } else {
                 number.to_owned()
             };
@@ -163,7 +166,7 @@ impl Snapshot {
         };
         loop {
             let last = self.counters.last().map(|(topic, _counters)| Arc::clone(topic));
-            let more = control.stats.borrow().counters.behind(last.as_ref(), COPY_CHUNK);
+            let more = control.stats.borrow().counters.page_after(last.as_ref(), COPY_CHUNK);
             if more.is_empty() {
                 return;
             }
@@ -216,7 +219,7 @@ impl Snapshot {
 async fn every_topic(control: &Control) -> Arc<Vec<Arc<TopicConfig>>> {
     let mut topics: Vec<Arc<TopicConfig>> = Vec::new();
     loop {
-        let more = control.topics.borrow().behind(topics.last(), COPY_CHUNK);
+        let more = control.topics.borrow().page_after(topics.last(), COPY_CHUNK);
         if more.is_empty() {
             return Arc::new(topics);
         }
@@ -240,7 +243,7 @@ async fn store_stats(core: Rc<Core>) -> StoreStats {
             lost: shard.lost.count(),
             expired_pops: shard.lost.expired_pops(),
             connections: 0,
-            timers: core.delivery.of(shard).timers.waiting().0,
+            timers: core.delivery.of(shard).timers.pending_count().0,
             next_due_ms: core.delivery.of(shard).timers.next_due_ms(),
             open_transactions: core.delivery.of(shard).transactions.count(),
         });

@@ -118,12 +118,12 @@ fn push_label(out: &mut String, name: &str, value: &str) {
 
 #[cfg(test)]
 mod tests {
-    use super::super::page::{Page, Wanted};
+    use super::super::page::{MetricFilter, Page};
     use super::*;
     use stats::histogram::Histogram;
 
     fn page(series_max: usize, filter: &[&str], fill: impl FnOnce(&mut Page<'_>)) -> String {
-        let filter = Wanted(filter.iter().map(|name| (*name).to_owned()).collect());
+        let filter = MetricFilter(filter.iter().map(|name| (*name).to_owned()).collect());
         let mut text = Text::new(&[("c".to_owned(), "a\"b\\\n".to_owned())]);
         fill(&mut Page::new(&mut text, series_max, &filter));
         text.finish()

@@ -13,10 +13,10 @@ use protocol::request_code::RequestCode;
 use remoting::{CloseReason, Connection, ConnectionId, Handler};
 use runtime::Instant;
 use runtime::collections::{HashMap, hash_map};
-use shard::response::Answer;
 use shard::context::PerCore;
 use shard::map::CONTROL_CORE;
 use shard::requests::{Origin, Request};
+use shard::response::Response;
 use std::cell::RefCell;
 use std::rc::Rc;
 
@@ -48,7 +48,7 @@ impl Service {
     /// Records the client that a proxy relays. Only the first announcement counts: a later one could come from the
     /// client itself.
     fn note_relay(&self, connection: &Connection, announcement: &Frame) {
-        let (guard, rights) = (&self.core.settings().guard, &self.core.tables.borrow().rights);
+        let (guard, rights) = (&self.core.settings().guard, &self.core.tables.borrow().acl);
         let peer = guard.relayed_peer(rights, announcement, connection.peer().ip().into());
         self.relayed.borrow_mut().entry(connection.id()).or_insert(peer);
     }
@@ -86,7 +86,7 @@ impl Handler for Service {
             }
         } else if request.code() == RequestCode::RELAY_CLIENT {
             self.note_relay(connection, &request.frame);
-            return Answer::done().send(&self.core, &request.reply_to());
+            return Response::success().send(&self.core, &request.reply_to());
         }
         match row {
             Some(row) if !(held && self.fast_port) => send_to(&self.core, row, request),
@@ -108,8 +108,7 @@ impl Handler for Service {
 }
 
 /// Routes a request to its home core and runs it there.
-#[deprecated = "RENAME route"]
-pub(crate) fn send_home(core: &Rc<Core>, request: Request) {
+pub(crate) fn route(core: &Rc<Core>, request: Request) {
     match request_table::row_of(request.code()) {
         Some(row) => send_to(core, row, request),
         None => core.refuse(&request.reply_to(), &Error::NotSupported(request.code())),

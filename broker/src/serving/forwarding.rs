@@ -23,7 +23,7 @@ const FORWARDED: &str = "handedOver";
 
 /// The master's address, if this broker is a slave in controller mode and must forward the request.
 pub(crate) fn master_for(core: &Core, row: &Row, request: &Request) -> Option<String> {
-    if !core.is_slave() || core.settings().enlisted.is_none() {
+    if !core.is_slave() || core.settings().assigned_identity.is_none() {
         return None;
     }
     let needs_master = row.masters_only

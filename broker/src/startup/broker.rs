@@ -9,7 +9,7 @@
 
 use crate::core::Core;
 use crate::handlers::{admin, clients, pull};
-use crate::metrics::Questions;
+use crate::metrics::Monitor;
 use crate::serving::dispatch::{self, Service};
 use crate::startup::{StartError, plain_acl};
 use config::settings::Settings;
@@ -73,7 +73,7 @@ pub struct Broker {
     lost_messages: AtomicBool,
     origin: Origin,
     /// The source of metrics requests, if any.
-    metrics_requests: OnceLock<Questions>,
+    metrics_requests: OnceLock<Monitor>,
 }
 
 /// A core's shards, indexed by shard id, and those that may have lost their tail.
@@ -140,8 +140,7 @@ impl Broker {
     }
 
     /// Sets the source of metrics requests, which the broker handles once it is running. Call this before it runs.
-    #[deprecated = "RENAME serve_metrics"]
-    pub fn answer(&self, metrics_requests: Questions) {
+    pub fn serve_metrics(&self, metrics_requests: Monitor) {
         // Only the first call has an effect.
         let _others = self.metrics_requests.set(metrics_requests);
     }
@@ -153,8 +152,7 @@ impl Broker {
 
     /// Whether the broker stopped in order to restart.
     #[must_use]
-    #[deprecated = "RENAME restart_requested"]
-    pub fn starts_again(&self) -> bool {
+    pub fn restart_requested(&self) -> bool {
         self.stop.is_restart()
     }
 
@@ -171,7 +169,7 @@ impl Broker {
         let connections = Connections::new(self.limits()).signing(self.settings.credentials.clone());
         let post = self.mailboxes.post(index);
         let context = Context::new(self.map, &self.settings, post, connections);
-        let core = Core::new(Rc::clone(&context), &self.stop, dispatch::send_home, pull::run_again);
+        let core = Core::new(Rc::clone(&context), &self.stop, dispatch::route, pull::resume_held);
         let (control, serving) = (core.control().cloned(), Rc::clone(&core));
         runtime::spawn(Rc::clone(&context).run_outbox());
         runtime::spawn(context.run_inbox(move |request| dispatch::run_here(&serving, request)));
@@ -261,7 +259,7 @@ impl Broker {
             }
             Origin::ApacheMaster => {
                 for shard in core.own_shards() {
-                    runtime::spawn(Rc::clone(shard).keep_consumer_offsets());
+                    runtime::spawn(Rc::clone(shard).run_offset_flusher());
                 }
                 if let Some(control) = core.control() {
                     runtime::spawn(apache::commitlog::replicate(Rc::clone(&core.replica)));
@@ -290,7 +288,7 @@ impl Broker {
 
     async fn run_control(self: &Arc<Self>, core: &Rc<Core>, control: &Rc<Control>, replica_state: &Rc<ReplicaState>) {
         let lost_tail = replica_state.has_lost_tail() || self.lost_messages.load(Ordering::Acquire);
-        replica_state.set_lost_tail(lost_tail && self.settings.enlisted.is_some());
+        replica_state.set_lost_tail(lost_tail && self.settings.assigned_identity.is_some());
         replica_state.start(&core.replica, self.origin == Origin::Master);
         let session = controller_session::start(&core.replica, control, replica_state).await;
         let registration = registration::start(&core.replica, control);
@@ -298,12 +296,12 @@ impl Broker {
         runtime::spawn(clients::expire(Rc::clone(core), Rc::clone(control)));
         runtime::spawn(admin::sample_stats(Rc::clone(core), Rc::clone(control)));
         if let Some(metrics_requests) = self.metrics_requests.get() {
-            runtime::spawn(metrics_requests.clone().answer(Rc::clone(core), Rc::clone(control)));
+            runtime::spawn(metrics_requests.clone().serve(Rc::clone(core), Rc::clone(control)));
         }
         registration.first_round().await;
         self.ready.notify_one();
         self.stop.requested().await;
-        if let Some(session) = session.filter(|_session| !self.starts_again()) {
+        if let Some(session) = session.filter(|_session| !self.restart_requested()) {
             session.hand_over().await;
         }
         registration.unregister().await;
@@ -346,9 +344,9 @@ impl Broker {
                 shard.attach(&(Rc::clone(control) as Rc<dyn Feature>));
             }
             core.delivery.attach(&shard);
-            shard.copying.conflicts.set(compared == Compared::Conflict);
+            shard.slave_state.conflicts.set(compared == Compared::Conflict);
             let acknowledged = replica_state.acknowledged(id).min(shard.engine.committed_position());
-            shard.copying.acknowledged.set(acknowledged);
+            shard.slave_state.acknowledged.set(acknowledged);
             shard
                 .recover(&recovered.metadata)
                 .map_err(|cause| StartError::Metadata { shard: id, cause })?;
@@ -358,7 +356,7 @@ impl Broker {
             match self.origin {
                 Origin::Clients => {}
                 Origin::Master => {
-                    if self.settings.enlisted.is_some() && !is_compared {
+                    if self.settings.assigned_identity.is_some() && !is_compared {
                         // The current master may not have the tail of this log.
                         shard.engine.hide_end(recovered.shown).await;
                     } else {
@@ -397,7 +395,7 @@ impl Broker {
     async fn open_shard(&self, id: ShardId, hooks: Hooks) -> Result<(Shard, Recovered), StartError> {
         let (shard, recovered) =
             Shard::open_with_holders(&self.layout, id, hooks, &delivery::WATERMARK_HOLDERS).await?;
-        if self.settings.enlisted.is_some() {
+        if self.settings.assigned_identity.is_some() {
             // Do this before any await: a checkpoint would record the whole log as visible, and the next start would
             // expose it to consumers.
             shard.hide_from(Some(recovered.shown));

@@ -54,7 +54,7 @@ async fn broker(unregisters: bool) {
     let sources = Sources {
         file: Some((Path::new("broker.conf"), b"namesrvAddr=10.0.0.1:9876")),
         options: &[],
-        machine: &Machine::here(),
+        machine: &Machine::detect(),
     };
     let (config, _findings) = BrokerConfig::load(&sources).unwrap();
     let settings = Settings::new(config).unwrap();

@@ -44,8 +44,8 @@ fn publish(control: &Control, acl: &PlainAcl) -> Result<(), Invalid> {
     for account in &control.store.settings().operators {
         acl_table.set(account)?;
     }
-    control.store.publish(&TableUpdate::Rights(Arc::new(acl_table)));
-    control.accounts.borrow_mut().set_in_files(&acl.accounts);
+    control.store.publish(&TableUpdate::Acl(Arc::new(acl_table)));
+    control.accounts.borrow_mut().set_file_accounts(&acl.accounts);
     Ok(())
 }
 

@@ -153,7 +153,7 @@ pub fn task(arguments: impl IntoIterator<Item = OsString>, machine: &Machine, st
                 Err(problem) => Ending::error(BAD_ARGUMENTS, format!("mqbroker: --enable-proxy: {problem}\n")),
             }
         }
-        Err(findings) => Ending::error(BAD_CONFIGURATION, complaint("mqbroker", &findings)),
+        Err(findings) => Ending::error(BAD_CONFIGURATION, format_errors("mqbroker", &findings)),
     }
 }
 
@@ -263,8 +263,7 @@ fn unreadable(path: &Path, error: &std::io::Error) -> Finding {
 
 /// Formats the findings that prevent a start, one per line.
 #[must_use]
-#[deprecated = "RENAME format_errors"]
-pub fn complaint(program: &str, findings: &[Finding]) -> String {
+pub fn format_errors(program: &str, findings: &[Finding]) -> String {
     let stops = findings.iter().filter(|finding| finding.severity == Severity::Stop);
     stops.map(|finding| format!("{program}: {finding}\n")).collect()
 }

@@ -1,6 +1,6 @@
 //! Runs a broker, from its checked configuration to its shutdown.
 
-use crate::metrics::{self, Questions};
+use crate::metrics::{self, Monitor};
 use crate::startup::broker::{Broker, Origin};
 use crate::startup::program::{self, START_FAILED, Task};
 use crate::startup::{StartError, dledger};
@@ -29,7 +29,7 @@ use std::time::Duration;
 const START_GRACE: Duration = Duration::from_secs(3);
 
 /// Starts the broker's HTTP service, if the configuration enables it.
-pub type Http = fn(&BrokerConfig, Questions) -> Option<BackgroundService>;
+pub type Http = fn(&BrokerConfig, Monitor) -> Option<BackgroundService>;
 
 /// The program `mqbroker`, from its arguments (the first is its name) to its exit code.
 pub fn main(arguments: impl IntoIterator<Item = OsString>, http: Http) -> ExitCode {
@@ -38,16 +38,16 @@ pub fn main(arguments: impl IntoIterator<Item = OsString>, http: Http) -> ExitCo
         handle_signals();
         log_to_standard_error();
     };
-    match program::task(arguments, &Machine::here(), starting) {
+    match program::task(arguments, &Machine::detect(), starting) {
         Task::End(ending) => {
-            say(&ending.output);
-            complain(&ending.errors);
+            print_output(&ending.output);
+            print_error(&ending.errors);
             ExitCode::from(ending.code)
         }
         Task::Start(config, findings, proxy) => match serve(*config, &findings, proxy.map(|proxy| *proxy), http) {
             Ok(()) => ExitCode::SUCCESS,
             Err(problem) => {
-                complain(&format!("mqbroker: {problem}\n"));
+                print_error(&format!("mqbroker: {problem}\n"));
                 ExitCode::from(START_FAILED)
             }
         },
@@ -64,21 +64,21 @@ fn serve(
     activate_overrides(&config)?;
     let boot_line = program::boot_line(&config);
     let controller = dledger::start_embedded_controller(&config)?;
-    let requests = Questions::default();
+    let requests = Monitor::default();
     // Start these before opening the store, which can be slow, so that monitoring can see that the broker is starting.
     let monitoring = [
         http(&config, requests.clone()),
-        metrics::log::beside(&config, &requests),
-        metrics::collector::beside(&config, &requests),
+        metrics::log::start_in_background(&config, &requests),
+        metrics::collector::start_in_background(&config, &requests),
     ];
     let prepared = prepare(config)?;
     let proxy = proxy.map(proxy::start_in_background).transpose()?;
     let ended = prepared.run(move |broker| {
-        broker.answer(requests.clone());
+        broker.serve_metrics(requests.clone());
         let boot_line = boot_line.clone();
         async move {
             ready_unless_stopped(&broker).await;
-            say(&boot_line);
+            print_output(&boot_line);
             runtime::service_manager::ready(boot_line.trim_end());
         }
     });
@@ -204,7 +204,7 @@ pub fn prepare(config: BrokerConfig) -> Result<Prepared, StartError> {
     let mut settings = Settings::new(config.clone())?;
     let open = async {
         config::access::protect_secrets(&settings.config).await;
-        replication::enlist(&mut settings).await?;
+        replication::register_identity(&mut settings).await?;
         open_planned_store(&settings).await
     };
     let blocking = IoPath::Blocking(Refusal::Configured);
@@ -260,14 +260,14 @@ impl Prepared {
                     runtime::spawn(task);
                 }
                 if let Err(error) = broker.run_core(core).await {
-                    complain(&format!("mqbroker: core {core}: {error}\n"));
+                    print_error(&format!("mqbroker: core {core}: {error}\n"));
                     std::process::exit(START_FAILED.into());
                 }
             }
         };
         let ended = runtime::core::run_cores(&cores, work);
         ended.map_err(StartError::EventLoop)?;
-        Ok(handle.starts_again())
+        Ok(handle.restart_requested())
     }
 }
 
@@ -305,13 +305,11 @@ pub async fn stop_on_signal(broker: Arc<Broker>) {
 }
 
 /// Writes to standard output.
-#[deprecated = "RENAME print_output"]
-pub fn say(text: &str) {
+pub fn print_output(text: &str) {
     runtime::output::print(text);
 }
 
 /// Writes to standard error.
-#[deprecated = "RENAME print_error"]
-pub fn complain(text: &str) {
+pub fn print_error(text: &str) {
     runtime::output::print_error(text);
 }

@@ -328,8 +328,8 @@ mod tests {
                 core.put_accepted("t", 100);
                 core.put_finished(Duration::from_millis(4), true);
             }
-            core.got("t", "g", 2, 200);
-            core.got("t", "g", 0, 0);
+            core.record_get("t", "g", 2, 200);
+            core.record_get("t", "g", 0, 0);
             core.put_accepted("SCHEDULE_TOPIC_XXXX", 100);
             stats.add(&core.take(), second(start, at));
             stats.sample(second(start, at), NOON);

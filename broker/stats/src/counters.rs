@@ -87,9 +87,8 @@ impl Counters {
     }
 
     /// Returns up to `count` topics after `last`, sorted by name. Copying all topics at once would block the core.
-    #[deprecated = "RENAME page_after"]
     #[must_use]
-    pub fn behind(&self, last: Option<&Arc<str>>, count: usize) -> Vec<(Arc<str>, TopicCounters)> {
+    pub fn page_after(&self, last: Option<&Arc<str>>, count: usize) -> Vec<(Arc<str>, TopicCounters)> {
         let from = last.map_or(Bound::Unbounded, |last| Bound::Excluded(Arc::clone(last)));
         let range = self.topics.range((from, Bound::Unbounded)).take(count);
         range
@@ -133,13 +132,13 @@ mod tests {
         for _round in 0..2 {
             core.put_accepted("t", 100);
             core.put_accepted("u", 5_000);
-            core.got("t", "g", 2, 150);
+            core.record_get("t", "g", 2, 150);
             core.dead_lettered("t", "g");
             core.transaction_ended("t", Some(7));
             core.transaction_ended("t", None);
             counters.add(&core.take());
         }
-        let all = counters.behind(None, 10);
+        let all = counters.page_after(None, 10);
         let names: Vec<&str> = all.iter().map(|(name, _topic)| &**name).collect();
         assert_eq!(names, ["t", "u"]);
         let topic = &all[0].1;
@@ -154,10 +153,10 @@ mod tests {
             (topic.transactions.committed.sum(), topic.transactions.rolled_back),
             (14, 2)
         );
-        assert_eq!(counters.behind(Some(&all[0].0), 10).len(), 1);
+        assert_eq!(counters.page_after(Some(&all[0].0), 10).len(), 1);
         counters.forget_group("g");
         counters.forget_topic("u");
-        let left = counters.behind(None, 10);
+        let left = counters.page_after(None, 10);
         assert!(left.len() == 1 && left[0].1.groups.is_empty());
     }
 }

@@ -19,7 +19,7 @@ pub use items::StatName;
 use counters::{COMMIT_BOUNDS_S, SIZE_BOUNDS, Transactions};
 use histogram::Histogram;
 use latency::Latencies;
-use responses::{AnswerKind, Answers};
+use responses::{ResponseKind, ResponseLatencies};
 use runtime::Instant;
 use runtime::collections::{HashMap, hash_map};
 use stages::{Stages, Waits};
@@ -32,11 +32,10 @@ const SLOW_PAUSE: Duration = Duration::from_secs(10);
 
 /// The interval at which the cores' counts are collected: one second, backing off while nothing is counted so that an
 /// idle broker sleeps.
-#[deprecated = "RENAME SamplingInterval"]
 #[derive(Clone, Copy, Debug)]
-pub struct SamplingPace(Duration);
+pub struct SamplingInterval(Duration);
 
-impl SamplingPace {
+impl SamplingInterval {
     const SHORTEST: Duration = Duration::from_secs(1);
     /// The sampling interval of an item's minute window. A longer interval would make that window inaccurate.
     const LONGEST: Duration = Duration::from_secs(10);
@@ -57,9 +56,9 @@ impl SamplingPace {
     }
 }
 
-impl Default for SamplingPace {
-    fn default() -> SamplingPace {
-        SamplingPace(Self::SHORTEST)
+impl Default for SamplingInterval {
+    fn default() -> SamplingInterval {
+        SamplingInterval(Self::SHORTEST)
     }
 }
 
@@ -82,7 +81,7 @@ pub struct CoreStats {
     topics: RefCell<HashMap<String, TopicDelta>>,
     others: RefCell<HashMap<(StatName, String), Amount>>,
     /// Never reset.
-    responses: RefCell<Answers>,
+    responses: RefCell<ResponseLatencies>,
     /// The store timestamps of the messages at consumer offsets, cached from the last lag calculation.
     pub store_times: RefCell<HashMap<StoredAt, i64>>,
 }
@@ -168,15 +167,13 @@ impl CoreStats {
     }
 
     /// Records the latency of a response.
-    #[deprecated = "RENAME record_response"]
-    pub fn answered(&self, kind: AnswerKind, latency: Duration) {
+    pub fn record_response(&self, kind: ResponseKind, latency: Duration) {
         self.responses.borrow_mut().record(kind, latency);
     }
 
     /// Returns the response latencies since startup.
-    #[deprecated = "RENAME response_latencies"]
     #[must_use]
-    pub fn answers(&self) -> Answers {
+    pub fn response_latencies(&self) -> ResponseLatencies {
         self.responses.borrow().clone()
     }
 
@@ -199,10 +196,9 @@ impl CoreStats {
     }
 
     /// Records the stage latencies of a client's send, and logs it if it was slow.
-    #[deprecated = "RENAME record_waits"]
-    pub fn waited(&self, waits: &Waits) {
+    pub fn record_waits(&self, waits: &Waits) {
         self.stages.borrow_mut().record(waits);
-        let all = waits.all();
+        let all = waits.total();
         if all < SLOW {
             return;
         }
@@ -229,8 +225,7 @@ impl CoreStats {
     }
 
     /// Records a pull that returned `count` messages with `size` bytes in total.
-    #[deprecated = "RENAME record_get"]
-    pub fn got(&self, topic: &str, consumer_group: &str, count: usize, size: usize) {
+    pub fn record_get(&self, topic: &str, consumer_group: &str, count: usize, size: usize) {
         if count == 0 {
             return bump(&self.gets_missed, 1);
         }
@@ -333,7 +328,7 @@ mod tests {
     #[test]
     fn an_idle_minute_takes_a_few_samples_and_a_busy_one_sixty() {
         let samples_in_a_minute = |counted: bool| {
-            let (mut interval, mut at, mut samples) = (SamplingPace::default(), Duration::ZERO, 0);
+            let (mut interval, mut at, mut samples) = (SamplingInterval::default(), Duration::ZERO, 0);
             interval.sampled(counted);
             while at + interval.pause() <= Duration::from_secs(60) {
                 at += interval.pause();
@@ -343,7 +338,7 @@ mod tests {
             samples
         };
         assert_eq!((samples_in_a_minute(true), samples_in_a_minute(false)), (60, 7));
-        let mut interval = SamplingPace::default();
+        let mut interval = SamplingInterval::default();
         (0..9).for_each(|_| interval.sampled(false));
         interval.sampled(true);
         assert_eq!(
@@ -360,8 +355,8 @@ mod tests {
         stats.put_accepted("t", 50);
         stats.put_finished(Duration::from_millis(3), false);
         stats.put_refused();
-        stats.got("t", "g", 2, 150);
-        stats.got("t", "g", 0, 0);
+        stats.record_get("t", "g", 2, 150);
+        stats.record_get("t", "g", 0, 0);
         stats.get_finished(Duration::from_millis(7));
         stats.sent_back("t", "g");
         let delta = stats.take();

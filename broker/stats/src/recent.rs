@@ -27,8 +27,7 @@ impl RecentMax {
     }
 
     /// Records a duration and returns the recent maximum.
-    #[deprecated = "RENAME observe"]
-    pub fn with(&self, time: Duration, now: Instant) -> Duration {
+    pub fn observe(&self, time: Duration, now: Instant) -> Duration {
         let age = now - self.began.get();
         if age >= PERIOD {
             let last = self.current.take();
@@ -50,10 +49,10 @@ mod tests {
         let recent = RecentMax::new(start);
         let at = |seconds| start + Duration::from_secs(seconds);
         let ms = Duration::from_millis;
-        assert_eq!(recent.with(ms(7), at(1)), ms(7));
-        assert_eq!(recent.with(ms(0), at(2)), ms(7));
-        assert_eq!(recent.with(ms(3), at(31)), ms(7), "the previous period still counts");
-        assert_eq!(recent.with(ms(0), at(62)), ms(3));
-        assert_eq!(recent.with(ms(0), at(130)), ms(0));
+        assert_eq!(recent.observe(ms(7), at(1)), ms(7));
+        assert_eq!(recent.observe(ms(0), at(2)), ms(7));
+        assert_eq!(recent.observe(ms(3), at(31)), ms(7), "the previous period still counts");
+        assert_eq!(recent.observe(ms(0), at(62)), ms(3));
+        assert_eq!(recent.observe(ms(0), at(130)), ms(0));
     }
 }

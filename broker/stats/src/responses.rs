@@ -8,8 +8,7 @@ use runtime::collections::{HashMap, hash_map};
 use std::time::Duration;
 
 /// Bucket upper bounds, in microseconds. From 1 ms up they include RocketMQ's bounds, so that its dashboards work.
-#[deprecated = "RENAME RESPONSE_BOUNDS_US"]
-pub const ANSWER_BOUNDS_US: [u64; 16] = [
+pub const RESPONSE_BOUNDS_US: [u64; 16] = [
     20, 50, 100, 200, 500, 1_000, 3_000, 5_000, 7_000, 10_000, 30_000, 100_000, 1_000_000, 2_000_000, 3_000_000,
     5_000_000,
 ];
@@ -18,9 +17,8 @@ pub const ANSWER_BOUNDS_US: [u64; 16] = [
 const KINDS_MAX: usize = 1_024;
 
 /// The labels of one latency histogram.
-#[deprecated = "RENAME ResponseKind"]
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct AnswerKind {
+pub struct ResponseKind {
     pub request: RequestCode,
     pub response: ResponseCode,
     /// The request was held for long polling.
@@ -30,28 +28,27 @@ pub struct AnswerKind {
 }
 
 /// The latency histograms of one core.
-#[deprecated = "RENAME ResponseLatencies"]
 #[derive(Clone, Debug)]
-pub struct Answers(HashMap<AnswerKind, Histogram<16>>);
+pub struct ResponseLatencies(HashMap<ResponseKind, Histogram<16>>);
 
-impl Default for Answers {
+impl Default for ResponseLatencies {
     fn default() -> Self {
-        Answers(hash_map())
+        ResponseLatencies(hash_map())
     }
 }
 
-impl Answers {
+impl ResponseLatencies {
     /// Records one response. Beyond `KINDS_MAX`, new kinds are counted under request code 0.
-    pub fn record(&mut self, mut kind: AnswerKind, latency: Duration) {
+    pub fn record(&mut self, mut kind: ResponseKind, latency: Duration) {
         if self.0.len() >= KINDS_MAX && !self.0.contains_key(&kind) {
             kind.request = RequestCode(0);
         }
         let us = u64::try_from(latency.as_micros()).unwrap_or(u64::MAX);
-        self.0.entry(kind).or_default().record(&ANSWER_BOUNDS_US, us);
+        self.0.entry(kind).or_default().record(&RESPONSE_BOUNDS_US, us);
     }
 
     /// Adds the histograms of another core.
-    pub fn merge(&mut self, other: &Answers) {
+    pub fn merge(&mut self, other: &ResponseLatencies) {
         for (kind, latencies) in &other.0 {
             self.0.entry(*kind).or_default().merge(latencies);
         }
@@ -59,7 +56,7 @@ impl Answers {
 
     /// Returns all histograms, sorted by kind.
     #[must_use]
-    pub fn sorted(&self) -> Vec<(AnswerKind, Histogram<16>)> {
+    pub fn sorted(&self) -> Vec<(ResponseKind, Histogram<16>)> {
         let mut all: Vec<_> = self.0.iter().map(|(kind, latencies)| (*kind, *latencies)).collect();
         all.sort_unstable_by_key(|(kind, _latencies)| *kind);
         all
@@ -72,8 +69,8 @@ mod tests {
 
     #[test]
     fn arbitrary_request_codes_use_bounded_memory() {
-        let mut responses = Answers::default();
-        let kind = |code| AnswerKind {
+        let mut responses = ResponseLatencies::default();
+        let kind = |code| ResponseKind {
             request: RequestCode(code),
             response: ResponseCode::REQUEST_CODE_NOT_SUPPORTED,
             held: false,

@@ -45,9 +45,8 @@ impl Waits {
     }
 
     /// The time from arrival to response.
-    #[deprecated = "RENAME total"]
     #[must_use]
-    pub fn all(&self) -> Duration {
+    pub fn total(&self) -> Duration {
         self.0.iter().sum()
     }
 
@@ -95,7 +94,7 @@ mod tests {
         let at = |ms| start + Duration::from_millis(ms);
         let waits = Waits::new(start, at(1), Some(at(4)), at(30));
         assert_eq!(
-            (waits.all(), waits.longest()),
+            (waits.total(), waits.longest()),
             (at(30) - start, (Stage::Slaves, at(26) - start))
         );
         let alone = Waits::new(start, at(1), None, at(30));

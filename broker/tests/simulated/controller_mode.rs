@@ -78,7 +78,7 @@ async fn run_broker(conf: String) -> Result<bool, String> {
     let (config, _findings) = BrokerConfig::load(&sources).unwrap();
     let mut store = plan::store_options(&config, 1);
     let mut settings = Settings::new(config).map_err(|error| error.to_string())?;
-    broker::replication::enlist(&mut settings)
+    broker::replication::register_identity(&mut settings)
         .await
         .map_err(|error| error.to_string())?;
     let (layout, origin) = start::open_store(&settings, &mut store)
@@ -87,7 +87,7 @@ async fn run_broker(conf: String) -> Result<bool, String> {
     let broker = Broker::with_origin(settings, layout, 1, origin);
     let ended = Arc::clone(&broker).run_core(0).await;
     ended.map_err(|error| error.to_string())?;
-    Ok(broker.starts_again())
+    Ok(broker.restart_requested())
 }
 
 impl Group {

@@ -146,6 +146,7 @@ fn each_lite_topic_is_delivered_in_order_and_blocks_no_other() {
     }
     let request = [("attemptId", "one")];
     assert_eq!(pop(&world, "c", &request).1.len(), 2);
+    assert_eq!(crate::admin::runtime_info(&world, "msgGetTotalTodayNow"), "2");
     // A repeated request returns the same messages.
     let (_, mut first) = pop(&world, "c", &request);
     first.sort_by(|one, other| one.text.cmp(&other.text));

@@ -5,7 +5,7 @@ use crate::pending_messages::{bodies, half};
 use crate::pop::pop;
 use crate::store_editor::{Record, append};
 use crate::world::World;
-use broker::metadata::meta::pop::{OutEvent, PopChange, PopEvent};
+use broker::metadata::meta::pop::{PopChange, PopEvent, PoppedEvent};
 use broker::metadata::meta::{DelayProgress, Meta};
 use protocol::message::waiting::Done;
 use protocol::model::{QueueId, ShardCount, home_shard, names};
@@ -25,16 +25,16 @@ fn consumer_and_pop_progress_is_rewound() {
     create_group(&world, "pulls");
     ok(world.commit("pulls", "T", 0, 20));
     world.stop();
-    let out = OutEvent {
+    let out = PoppedEvent {
         next: 20,
         messages: vec![(19, 1)],
-        ..OutEvent::default()
+        ..PoppedEvent::default()
     };
     let change = PopChange {
         topic: "T".to_owned(),
         consumer_group: "g".to_owned(),
         queue_id: QueueId::ZERO,
-        events: vec![PopEvent::Out(out)],
+        events: vec![PopEvent::Popped(out)],
     };
     append(&world, "T", 0, vec![Record::Metadata(Meta::Pop(change))]);
     world.restart();

@@ -152,7 +152,7 @@ async fn run_core(
         .run_core(core)
         .await
         .map_err(|error| error.to_string())?;
-    Ok(broker.starts_again())
+    Ok(broker.restart_requested())
 }
 
 async fn prepare(cores: usize, conf: &str, files: &[(&str, &str)]) -> Result<Arc<Broker>, String> {

@@ -3,7 +3,7 @@
 use crate::plan::{BrokerPlan, Plan, SlavePlan};
 use broker::config::settings::Settings;
 use broker::config::{BrokerConfig, Machine, Sources};
-use broker::metrics::Questions;
+use broker::metrics::Monitor;
 use broker::startup::broker::Broker;
 use engine::{Retention, StoreOptions};
 use namesrv::NameServer;
@@ -68,14 +68,14 @@ pub struct ProcessState {
     /// Why the last start failed.
     pub failure: RefCell<Option<String>>,
     /// Access to the health check and metrics, if enabled.
-    pub monitor: Option<Questions>,
+    pub monitor: Option<Monitor>,
 }
 
 impl ProcessState {
     /// The state of a process that serves its health check and metrics.
     pub(crate) fn observed() -> ProcessState {
         ProcessState {
-            monitor: Some(Questions::default()),
+            monitor: Some(Monitor::default()),
             ..ProcessState::default()
         }
     }
@@ -314,11 +314,15 @@ async fn run_core(
         if core == 0 {
             let cores = usize::from(config.cores);
             let mut settings = Settings::new(config).map_err(|error| error.to_string())?;
-            broker::replication::enlist(&mut settings).await.map_err(|error| error.to_string())?;
-            let (layout, origin) = broker::startup::start::open_store(&settings, &mut store).await.map_err(|error| error.to_string())?;
+            broker::replication::register_identity(&mut settings)
+                .await
+                .map_err(|error| error.to_string())?;
+            let (layout, origin) = broker::startup::start::open_store(&settings, &mut store)
+                .await
+                .map_err(|error| error.to_string())?;
             let broker = Broker::with_origin(settings, layout, cores, origin);
             if let Some(monitor) = &state.monitor {
-                broker.answer(monitor.clone());
+                broker.serve_metrics(monitor.clone());
             }
             assert!(process.broker.set(broker).is_ok(), "core 0 prepares the store once");
             process.prepared.notify_waiters();

@@ -9,9 +9,8 @@ use std::fmt::Display;
 use std::path::{Path, PathBuf};
 
 /// Returns the conflicts between every pair of brokers. Each broker is given with its configuration file.
-#[deprecated = "RENAME find_conflicts"]
 #[must_use]
-pub fn judge_together(brokers: &[(&Path, &BrokerConfig)]) -> Vec<Finding> {
+pub fn find_conflicts(brokers: &[(&Path, &BrokerConfig)]) -> Vec<Finding> {
     let mut found = Vec::new();
     for (at, (second_file, second)) in brokers.iter().enumerate() {
         for (first_file, first) in brokers.iter().take(at) {
@@ -149,7 +148,7 @@ mod tests {
             (Path::new("a.properties"), &first),
             (Path::new("b.properties"), &second),
         ];
-        judge_together(&brokers).iter().map(ToString::to_string).collect()
+        find_conflicts(&brokers).iter().map(ToString::to_string).collect()
     }
 
     const A: &str = "brokerName=broker-a\nlistenPort=10911\nstorePathRootDir=/data/a";

@@ -193,7 +193,7 @@ impl GroupQueue<'_> {
         }
         let expired = dropped.iter().filter(|&&offset| self.has_expired(offset)).count();
         let carried = (!copies.is_empty()).then_some(PopEvent::Carried { copies });
-        let done = (!dropped.is_empty()).then_some(PopEvent::Done { queue_offsets: dropped });
+        let done = (!dropped.is_empty()).then_some(PopEvent::Acked { queue_offsets: dropped });
         let changes: Vec<PopChange> = carried
             .into_iter()
             .chain(done)

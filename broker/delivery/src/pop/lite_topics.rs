@@ -43,10 +43,10 @@ impl LiteTopics {
         }
         let client = self.clients.entry(key.clone()).or_insert_with(|| Client {
             subscriber: subscriber.clone(),
-            light_queues: BTreeSet::new(),
+            lmqs: BTreeSet::new(),
             origin,
-            asked_ms: None,
-            got_ms: None,
+            last_request_ms: None,
+            last_delivery_ms: None,
             last_seen: now,
             attempt: Attempt::default(),
         });
@@ -69,12 +69,11 @@ impl LiteTopics {
     #[must_use]
     pub(crate) fn count_of(&self, parent: &str) -> usize {
         let clients = self.clients.iter().filter(|((known, _id), _client)| **known == *parent);
-        clients.map(|(_key, client)| client.light_queues.len()).sum()
+        clients.map(|(_key, client)| client.lmqs.len()).sum()
     }
 
-    #[deprecated = "RENAME subscribers_of"]
     #[must_use]
-    pub fn takers_of(&self, lmq: &str) -> &[PopKey] {
+    pub fn subscribers_of(&self, lmq: &str) -> &[PopKey] {
         self.subscribers.get(lmq).map_or(&[], Vec::as_slice)
     }
 
@@ -83,7 +82,7 @@ impl LiteTopics {
         let Some(client) = self.clients.get_mut(key) else {
             return false;
         };
-        if !client.light_queues.insert(Arc::clone(lmq)) {
+        if !client.lmqs.insert(Arc::clone(lmq)) {
             return false;
         }
         let subscriber = client.subscriber.clone();
@@ -105,7 +104,7 @@ impl LiteTopics {
         let Some(client) = self.clients.get_mut(key) else {
             return false;
         };
-        if !client.light_queues.remove(lmq) {
+        if !client.lmqs.remove(lmq) {
             return false;
         }
         let subscriber = client.subscriber.clone();
@@ -137,7 +136,7 @@ impl LiteTopics {
                     .filter(|(_, subscribers)| subscribers.contains(&client.subscriber));
                 all.map(|(lmq, _subscribers)| Arc::clone(lmq)).collect()
             } else {
-                client.light_queues.iter().cloned().collect()
+                client.lmqs.iter().cloned().collect()
             };
             for lmq in watched {
                 self.unwatch(&client.subscriber, &lmq);
@@ -170,7 +169,7 @@ impl LiteTopics {
     /// Another client of the group that subscribes to the LMQ.
     #[must_use]
     pub(crate) fn other_owner(&self, key: &ClientKey, consumer_group: &str, lmq: &str) -> Option<ClientKey> {
-        let subscribers = self.takers_of(lmq).iter();
+        let subscribers = self.subscribers_of(lmq).iter();
         let mut others = subscribers.filter(|subscriber| *subscriber.consumer_group == *consumer_group);
         others.find_map(|subscriber| {
             let other = (Arc::clone(&key.0), subscriber.lite_client.clone()?);
@@ -180,7 +179,7 @@ impl LiteTopics {
 
     /// Marks an LMQ as ready for its subscribers in a group, and returns them.
     pub(crate) fn mark_ready(&mut self, lmq: &Arc<str>, consumer_group: &str) -> Vec<PopKey> {
-        let subscribers = self.takers_of(lmq).iter();
+        let subscribers = self.subscribers_of(lmq).iter();
         let theirs = subscribers.filter(|subscriber| *subscriber.consumer_group == *consumer_group);
         let theirs: Vec<PopKey> = theirs.cloned().collect();
         for subscriber in &theirs {
@@ -195,7 +194,10 @@ impl LiteTopics {
         let is_wildcard =
             |subscriber: &&PopKey| *subscriber.topic == *parent && subscriber.lite_client.as_deref() == Some("");
         let mut subscribers: Vec<PopKey> = self.ready.keys().filter(is_wildcard).cloned().collect();
-        let known = self.takers_of(lmq).iter().filter(|subscriber| !is_wildcard(subscriber));
+        let known = self
+            .subscribers_of(lmq)
+            .iter()
+            .filter(|subscriber| !is_wildcard(subscriber));
         subscribers.extend(known.cloned());
         for subscriber in &subscribers {
             self.watch(subscriber, lmq);
@@ -231,7 +233,7 @@ impl LiteTopics {
         let Some(client) = self.clients.get_mut(key) else {
             return;
         };
-        client.asked_ms = Some(now_ms);
+        client.last_request_ms = Some(now_ms);
         if !attempt.is_empty() && client.attempt.id == attempt {
             let ready = self.ready.entry(client.subscriber.clone()).or_default();
             for lmq in &client.attempt.lmqs {
@@ -250,7 +252,7 @@ impl LiteTopics {
     /// Records that a client received messages from an LMQ.
     pub(crate) fn on_delivery(&mut self, key: &ClientKey, lmq: &Arc<str>, now_ms: i64) {
         if let Some(client) = self.clients.get_mut(key) {
-            client.got_ms = Some(now_ms);
+            client.last_delivery_ms = Some(now_ms);
             let from = &mut client.attempt.lmqs;
             if !from.contains(lmq) {
                 from.push(Arc::clone(lmq));
@@ -307,16 +309,13 @@ pub struct Client {
     /// The subscriber on whose behalf the client pops.
     pub subscriber: PopKey,
     /// The LMQs of its lite topics.
-    #[deprecated = "RENAME lmqs"]
-    pub light_queues: BTreeSet<Arc<str>>,
+    pub lmqs: BTreeSet<Arc<str>>,
     /// The connection for notifications.
     pub origin: Origin,
     /// The time of its last pop request, in milliseconds since 1970.
-    #[deprecated = "RENAME last_request_ms"]
-    pub asked_ms: Option<i64>,
+    pub last_request_ms: Option<i64>,
     /// When it last received a message, in milliseconds since 1970.
-    #[deprecated = "RENAME last_delivery_ms"]
-    pub got_ms: Option<i64>,
+    pub last_delivery_ms: Option<i64>,
     last_seen: Instant,
     attempt: Attempt,
 }

@@ -78,7 +78,7 @@ impl PopLedger {
     #[must_use]
     pub(crate) fn has_in_flight(&self, topic: &str) -> bool {
         let groups = self.topics.get(topic).into_iter().flat_map(|groups| groups.values());
-        groups.flat_map(Queues::values).any(|queue| queue.in_hand() > 0)
+        groups.flat_map(Queues::values).any(|queue| queue.in_flight_count() > 0)
     }
 
     /// How many topics and groups have been removed. A task compares it across a read, so that it does not recreate a
@@ -106,9 +106,8 @@ impl PopLedger {
     }
 
     /// The number of in-flight messages of all groups.
-    #[deprecated = "RENAME in_flight_count"]
     #[must_use]
-    pub fn in_hand(&self) -> usize {
+    pub fn in_flight_count(&self) -> usize {
         self.in_flight_count
     }
 
@@ -135,22 +134,22 @@ impl PopLedger {
             .or_default();
         let mut first_unacked = None;
         for event in &change.events {
-            if let PopEvent::Out(out) = event {
+            if let PopEvent::Popped(out) = event {
                 self.latest_pop_ms = self.latest_pop_ms.max(out.popped_at_ms);
             }
-            if matches!(event, PopEvent::Done { .. } | PopEvent::Carried { .. })
+            if matches!(event, PopEvent::Acked { .. } | PopEvent::Carried { .. })
                 && !queues.contains_key(&change.queue_id)
             {
                 // The queue has no in-flight messages.
                 continue;
             }
             let queue = queues.entry(change.queue_id).or_default();
-            self.in_flight_count = self.in_flight_count.saturating_sub(queue.in_hand());
+            self.in_flight_count = self.in_flight_count.saturating_sub(queue.in_flight_count());
             queue.apply(event);
-            self.in_flight_count += queue.in_hand();
+            self.in_flight_count += queue.in_flight_count();
             first_unacked = Some(queue.first_unacked());
             // A queue that was just reset keeps its entry, which holds the time of the reset.
-            if queue.in_hand() == 0 && !matches!(event, PopEvent::Begin { .. }) {
+            if queue.in_flight_count() == 0 && !matches!(event, PopEvent::Begin { .. }) {
                 queues.remove(&change.queue_id);
             }
         }
@@ -178,7 +177,7 @@ impl PopLedger {
         self.topics.retain(|name, groups| {
             if is_selected(topic, name) {
                 for (_group, queues) in groups.extract_if(|group, _queues| is_selected(consumer_group, group)) {
-                    removed += queues.values().map(QueueLedger::in_hand).sum::<usize>();
+                    removed += queues.values().map(QueueLedger::in_flight_count).sum::<usize>();
                 }
             }
             !groups.is_empty()

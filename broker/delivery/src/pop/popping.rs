@@ -19,7 +19,7 @@ use protocol::message::receipt::{PopTopic, PoppedQueue};
 use protocol::message::record::{Records, set_reconsume_times};
 use protocol::model::{QueueId, QueueOffset};
 use runtime::Instant;
-use shard::core_shard::not_appended;
+use shard::core_shard::append_error;
 use shard::map::QueueKey;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -358,13 +358,13 @@ impl QueuePoll<'_> {
         let Some(queue) = ledger.queue(self.topic, &poll.consumer_group, self.queue_id) else {
             return Plan {
                 next: self.next_in_ledger(),
-                new_allowed: ledger.in_hand() < IN_FLIGHT_MAX,
+                new_allowed: ledger.in_flight_count() < IN_FLIGHT_MAX,
                 ..Plan::default()
             };
         };
         let mut plan = Plan {
             next: queue.next(),
-            new_allowed: queue.in_hand() < poll.in_flight_max && ledger.in_hand() < IN_FLIGHT_MAX,
+            new_allowed: queue.in_flight_count() < poll.in_flight_max && ledger.in_flight_count() < IN_FLIGHT_MAX,
             ..Plan::default()
         };
         match &poll.attempt {
@@ -475,7 +475,7 @@ impl QueuePoll<'_> {
 
     /// The filter for new messages.
     fn filter(&self) -> Option<Arc<Filter>> {
-        let keeps_newest = self.pops.tables.borrow().topic(self.topic)?.keeps_newest;
+        let keeps_newest = self.pops.tables.borrow().topic(self.topic)?.is_compacted;
         if !keeps_newest {
             return self.poll.filter.clone();
         }
@@ -530,7 +530,7 @@ impl QueuePoll<'_> {
             None => match engine.read(&request).await {
                 Ok(result) => result,
                 Err(error) => {
-                    let resume_at = self.shard.behind_damage(self.slot, request.from, &error);
+                    let resume_at = self.shard.skip_corrupt(self.slot, request.from, &error);
                     let resume_at = resume_at.ok_or_else(|| Error::store("reading messages", &error))?;
                     return Ok((Vec::new(), resume_at.0));
                 }
@@ -555,7 +555,7 @@ impl QueuePoll<'_> {
         }
         let mut events = Vec::new();
         if !taken.gone.is_empty() {
-            events.push(PopEvent::Done {
+            events.push(PopEvent::Acked {
                 queue_offsets: std::mem::take(&mut taken.gone),
             });
         }
@@ -607,7 +607,7 @@ pub(super) fn log_and_apply(
     });
     let record = meta.to_record();
     let batch = shard.engine.append_metadata(record.kind, &record.payload);
-    let batch = batch.map_err(|error| not_appended(&error))?;
+    let batch = batch.map_err(|error| append_error(&error))?;
     if let Meta::Pop(change) = &meta {
         apply_appended(shard, change, batch);
     }

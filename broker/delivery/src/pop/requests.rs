@@ -31,7 +31,7 @@ use shard::admission;
 use shard::context::PerCore;
 use shard::map::QueueKey;
 use shard::requests::{Call, Nothing, Request};
-use shard::response::{Answer, Outcome};
+use shard::response::{Outcome, Response};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -233,7 +233,7 @@ async fn revalidate(pops: &Rc<Pops>, pop: &mut Pop) -> Result<(), Error> {
         if pops.knows_group(&group) {
             return Ok(());
         }
-        let created = pops.with_control(|control| async move { control.group_of_use(&group).await });
+        let created = pops.with_control(|control| async move { control.get_or_create_group(&group).await });
         return created.await.map(drop);
     }
     admission::permit_consumer(pops, &pop.request, &pop.poll.topic, &group)?;
@@ -459,14 +459,14 @@ fn priority_order(pops: &Pops, pop: &Pop) -> Option<bool> {
 fn respond(pops: &Pops, pop: &Pop, found: PollResult) {
     let to = pop.request.reply_to();
     if pop.key.is_notification {
-        return Answer::header(NotificationResponse {
+        return Response::header(NotificationResponse {
             has_msg: true,
             polling_full: false,
         })
         .send(pops, &to);
     }
     pops.stats
-        .got(&pop.poll.topic, &pop.poll.consumer_group, found.count, found.size);
+        .record_get(&pop.poll.topic, &pop.poll.consumer_group, found.count, found.size);
     if pop.key.lite_client.is_some() {
         return lite::respond(pops, pop, found);
     }
@@ -478,7 +478,7 @@ fn respond(pops: &Pops, pop: &Pop, found: PollResult) {
         order_count_info: ordered.then_some(texts.order_counts),
         ..base_header(&pop.poll, found.rest)
     };
-    Answer::header(header)
+    Response::header(header)
         .with_parts(found.records)
         .with_code(ResponseCode::SUCCESS, "FOUND")
         .send(pops, &to);
@@ -486,12 +486,12 @@ fn respond(pops: &Pops, pop: &Pop, found: PollResult) {
 
 fn respond_empty(pops: &Pops, pop: &Pop, code: ResponseCode, rest: i64) {
     let response = if pop.key.is_notification {
-        Answer::header(NotificationResponse {
+        Response::header(NotificationResponse {
             has_msg: false,
             polling_full: code == ResponseCode::POLLING_FULL,
         })
     } else {
-        Answer::header(base_header(&pop.poll, rest)).with_code(code, "NO_MESSAGE_IN_QUEUE")
+        Response::header(base_header(&pop.poll, rest)).with_code(code, "NO_MESSAGE_IN_QUEUE")
     };
     response.send(pops, &pop.request.reply_to());
 }
@@ -523,9 +523,9 @@ pub async fn peek(pops: Rc<Pops>, call: Call<PeekMessageRequest>) -> Outcome {
     let found = poll_queues(&pops, &mut pop).await?;
     let header = base_header(&pop.poll, found.rest);
     Ok(if found.count == 0 {
-        Answer::header(header).with_code(ResponseCode::PULL_NOT_FOUND, "NO_MESSAGE_IN_QUEUE")
+        Response::header(header).with_code(ResponseCode::PULL_NOT_FOUND, "NO_MESSAGE_IN_QUEUE")
     } else {
-        Answer::header(header)
+        Response::header(header)
             .with_parts(found.records)
             .with_code(ResponseCode::SUCCESS, "FOUND")
     })
@@ -543,7 +543,7 @@ pub async fn polling_info(pops: Rc<Pops>, call: Call<PollingInfoRequest>) -> Out
         lite_client: None,
     };
     let count = pops.held_pops.borrow().count_of(&key);
-    Ok(Answer::header(PollingInfoResponse {
+    Ok(Response::header(PollingInfoResponse {
         polling_num: i32::try_from(count).unwrap_or(i32::MAX),
     }))
 }
@@ -551,7 +551,7 @@ pub async fn polling_info(pops: Rc<Pops>, call: Call<PollingInfoRequest>) -> Out
 /// POP_ROLLBACK: Apache RocketMQ moves the pop state from RocksDB back to its files. RingMQ has only one format, so
 /// this does nothing.
 pub async fn roll_back(_pops: Rc<Pops>, _call: Call<Nothing>) -> Outcome {
-    Ok(Answer::done())
+    Ok(Response::success())
 }
 
 /// Wakes the pops, on any core, that wait for a queue of this core.

@@ -50,9 +50,8 @@ struct Group<C> {
 }
 
 /// The part of a heartbeat that concerns one consumer group.
-#[deprecated = "RENAME GroupHeartbeat"]
 #[derive(Debug)]
-pub struct Beat<'a, C = Channel> {
+pub struct GroupHeartbeat<'a, C = Channel> {
     pub client: &'a Client<C>,
     /// The group's settings and subscriptions, as the client reports them.
     pub data: ConsumerData,
@@ -112,8 +111,8 @@ impl<C: ChannelName> Default for ConsumerGroups<C> {
 impl<C: ChannelName> ConsumerGroups<C> {
     /// Registers a client as a member and updates the group's subscriptions. The caller must check that the group may
     /// be used. A heartbeat whose connection has already closed is ignored.
-    pub fn on_heartbeat(&mut self, beat: Beat<'_, C>, now: Instant) -> Registered<C> {
-        let Beat {
+    pub fn on_heartbeat(&mut self, beat: GroupHeartbeat<'_, C>, now: Instant) -> Registered<C> {
+        let GroupHeartbeat {
             client,
             data,
             fingerprint,
@@ -228,7 +227,7 @@ impl<C: ChannelName> ConsumerGroups<C> {
         if group.members.is_empty() {
             changes
                 .updates
-                .push(TableUpdate::SubscriptionsGone(Arc::clone(&group.name)));
+                .push(TableUpdate::SubscriptionsRemoved(Arc::clone(&group.name)));
             self.groups.remove(consumer_group);
         } else if removed.iter().any(|client| !group.has_id(&client.client_id)) {
             changes.notices.extend(group.notice());

@@ -37,11 +37,9 @@ pub enum PopEvent {
         since_ms: i64,
     },
     /// Messages were popped, or their invisible time was changed.
-    #[deprecated = "RENAME Popped"]
-    Out(OutEvent),
+    Popped(PoppedEvent),
     /// Messages were acknowledged.
-    #[deprecated = "RENAME Acked"]
-    Done { queue_offsets: Vec<i64> },
+    Acked { queue_offsets: Vec<i64> },
     /// In-flight messages were copied to the topic of `shard::in_flight_copies`.
     Carried {
         /// The queue offset of each message, and that of its copy.
@@ -50,9 +48,8 @@ pub enum PopEvent {
 }
 
 /// Messages that were popped together.
-#[deprecated = "RENAME PoppedEvent"]
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct OutEvent {
+pub struct PoppedEvent {
     /// Milliseconds since the Unix epoch.
     pub popped_at_ms: i64,
     pub invisible_ms: u32,
@@ -112,7 +109,7 @@ impl PopEvent {
                 writer.i64(*queue_offset);
                 writer.i64(*since_ms);
             }
-            PopEvent::Out(out) => {
+            PopEvent::Popped(out) => {
                 writer.u8(OUT);
                 writer.i64(out.popped_at_ms);
                 writer.u32(out.invisible_ms);
@@ -132,7 +129,7 @@ impl PopEvent {
                     writer.i64(copy);
                 }
             }
-            PopEvent::Done { queue_offsets } => {
+            PopEvent::Acked { queue_offsets } => {
                 writer.u8(DONE);
                 writer.count(queue_offsets.len());
                 for &queue_offset in queue_offsets {
@@ -157,7 +154,7 @@ impl PopEvent {
                     let queue_offset = reader.i64("queue offset")?;
                     Ok((queue_offset, reader.u32("times")?))
                 });
-                Ok(PopEvent::Out(OutEvent {
+                Ok(PopEvent::Popped(PoppedEvent {
                     messages: messages.collect::<Result<_, MetaError>>()?,
                     popped_at_ms,
                     invisible_ms,
@@ -167,7 +164,7 @@ impl PopEvent {
             }
             DONE => {
                 let queue_offsets = (0..reader.count("messages", 8)?).map(|_| reader.i64("queue offset"));
-                Ok(PopEvent::Done {
+                Ok(PopEvent::Acked {
                     queue_offsets: queue_offsets.collect::<Result<_, _>>()?,
                 })
             }

@@ -74,7 +74,7 @@ fn pop_event() -> impl Strategy<Value = pop::PopEvent> {
     prop_oneof![
         any::<(i64, i64)>().prop_map(|(queue_offset, since_ms)| pop::PopEvent::Begin { queue_offset, since_ms }),
         out.prop_map(|((popped_at_ms, invisible_ms, next), attempt, messages)| {
-            pop::PopEvent::Out(pop::OutEvent {
+            pop::PopEvent::Popped(pop::PoppedEvent {
                 popped_at_ms,
                 invisible_ms,
                 next,
@@ -82,7 +82,7 @@ fn pop_event() -> impl Strategy<Value = pop::PopEvent> {
                 messages,
             })
         }),
-        any::<Vec<i64>>().prop_map(|queue_offsets| pop::PopEvent::Done { queue_offsets }),
+        any::<Vec<i64>>().prop_map(|queue_offsets| pop::PopEvent::Acked { queue_offsets }),
     ]
 }
 
@@ -97,7 +97,7 @@ fn pop_change() -> impl Strategy<Value = pop::PopChange> {
 }
 
 fn meta() -> impl Strategy<Value = Meta> {
-    let deletion = || (version(), name()).prop_map(|(version, name)| Gone { version, name });
+    let deletion = || (version(), name()).prop_map(|(version, name)| Deletion { version, name });
     let level = (any::<i32>(), any::<i64>()).prop_map(|(delay_level, queue_offset)| DelayProgress {
         delay_level,
         queue_offset,
@@ -107,7 +107,7 @@ fn meta() -> impl Strategy<Value = Meta> {
             version,
             config: config.into()
         })),
-        deletion().prop_map(Meta::TopicGone),
+        deletion().prop_map(Meta::TopicDeleted),
         (version(), name(), any::<[i32; 4]>()).prop_map(|(version, topic, [epoch, queue, part, offset])| {
             let part = LogicQueueItem::new(part, "b", queue, offset.into());
             let mapping = QueueMapping {
@@ -125,7 +125,7 @@ fn meta() -> impl Strategy<Value = Meta> {
             version,
             config: config.into()
         })),
-        deletion().prop_map(Meta::SubscriptionGroupGone),
+        deletion().prop_map(Meta::SubscriptionGroupDeleted),
         (version(), name(), name(), any::<i32>()).prop_map(|(version, consumer_group, topic, bits)| {
             Meta::GroupForbidden(GroupForbidden {
                 version,

@@ -43,8 +43,8 @@ fn wanted(topic: &str, queues: i32, edits: &str) -> TopicConfig {
 
 fn created(needed: Needed) -> TopicChange {
     match needed {
-        Needed::Made(change) => change,
-        Needed::There(config) => panic!("{} already existed", config.topic_name),
+        Needed::Created(change) => change,
+        Needed::Existing(config) => panic!("{} already existed", config.topic_name),
     }
 }
 
@@ -367,13 +367,13 @@ fn replaying_records_restores_the_table() {
             .map(Meta::Topic),
     );
     records.extend(before.update(wanted("B", 4, ""), NOW).unwrap().map(Meta::Topic));
-    records.extend(before.delete("A", NOW).unwrap().map(Meta::TopicGone));
+    records.extend(before.delete("A", NOW).unwrap().map(Meta::TopicDeleted));
     for records in [records, before.snapshot().collect()] {
         let mut after = topics();
         for record in records {
             match record {
                 Meta::Topic(change) => after.apply(change),
-                Meta::TopicGone(deletion) => after.apply_gone(&deletion),
+                Meta::TopicDeleted(deletion) => after.apply_deletion(&deletion),
                 other => panic!("{other:?} is not a topic record"),
             }
         }

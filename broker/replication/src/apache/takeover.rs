@@ -47,7 +47,7 @@ async fn create_missing_topics(replica: &Rc<Replica>, control: &Control) -> Resu
             .topics
             .borrow_mut()
             .for_group(GroupTopic::new(&topic, queues), now_ms)?;
-        if let Needed::Made(change) = needed {
+        if let Needed::Created(change) = needed {
             tracing::warn!(
                 topic,
                 queues,

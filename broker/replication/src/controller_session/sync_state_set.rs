@@ -47,7 +47,7 @@ fn shard_progress(replica: &Replica) -> Vec<ShardProgress> {
         shard: shard.id.get(),
         committed: shard.engine.committed_position(),
         slaves: shard
-            .followers
+            .slaves
             .list()
             .iter()
             .filter(|slave| !slave.learner)

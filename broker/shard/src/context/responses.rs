@@ -11,7 +11,7 @@ use std::cell::Cell;
 impl Context {
     /// Sends a response: a header whose fields `fill` writes, followed by `body`.
     pub fn reply(&self, to: &ReplyTo, code: ResponseCode, fill: impl FnOnce(&mut HeaderWriter<'_>), body: Vec<Bytes>) {
-        self.stats.answered(to.kind(code), to.arrived.elapsed());
+        self.stats.record_response(to.kind(code), to.arrived.elapsed());
         if to.oneway {
             return self.finish(&to.origin);
         }
@@ -81,7 +81,7 @@ impl Context {
     /// Completes a oneway request.
     pub(crate) fn finish_oneway(&self, to: &ReplyTo) {
         self.stats
-            .answered(to.kind(ResponseCode::SUCCESS), to.arrived.elapsed());
+            .record_response(to.kind(ResponseCode::SUCCESS), to.arrived.elapsed());
         self.finish(&to.origin);
     }
 

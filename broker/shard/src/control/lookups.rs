@@ -33,7 +33,8 @@ impl MessageStore {
         }
         let (store, name) = (Rc::clone(self), group.to_owned());
         runtime::spawn(async move {
-            let created = store.with_control(|control| async move { control.group_of_use(&name).await.map(drop) });
+            let created =
+                store.with_control(|control| async move { control.get_or_create_group(&name).await.map(drop) });
             if let Err(error) = created.await {
                 tracing::warn!(%error, "failed to create a consumer group");
             }

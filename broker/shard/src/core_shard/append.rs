@@ -36,7 +36,7 @@ impl CoreShard {
         message: &NewMessage<'_>,
         appended: Result<Appended, AppendError>,
     ) -> Result<Appended, Error> {
-        let appended = appended.map_err(|error| not_appended(&error))?;
+        let appended = appended.map_err(|error| append_error(&error))?;
         self.key_watch.note(message);
         self.context.stats.put_accepted(message.topic, appended.size);
         Ok(appended)
@@ -51,7 +51,7 @@ impl CoreShard {
         let appended = self
             .engine
             .append_all(permit, messages)
-            .map_err(|error| not_appended(&error))?;
+            .map_err(|error| append_error(&error))?;
         for (message, one) in messages.iter().zip(&appended) {
             self.key_watch.note(message);
             self.context.stats.put_accepted(message.topic, one.size);
@@ -88,7 +88,7 @@ impl CoreShard {
     /// # Errors
     /// The group commit fails.
     pub async fn await_commit(&self, batch: BatchId) -> Result<(), Error> {
-        self.engine.committed(batch).await.map_err(|error| not_appended(&error))
+        self.engine.committed(batch).await.map_err(|error| append_error(&error))
     }
 
     fn append_with(
@@ -116,7 +116,7 @@ impl CoreShard {
             })
             .collect();
         let appended = append(&self.engine, &new, &records);
-        let (batch, appended) = appended.map_err(|error| not_appended(&error))?;
+        let (batch, appended) = appended.map_err(|error| append_error(&error))?;
         new.iter().for_each(|message| self.key_watch.note(message));
         for (message, one) in messages.iter().zip(&appended) {
             self.on_append(message, one);
@@ -127,9 +127,8 @@ impl CoreShard {
 }
 
 /// Converts a failed append to the error that the client receives.
-#[deprecated = "RENAME append_error"]
 #[must_use]
-pub fn not_appended(error: &AppendError) -> Error {
+pub fn append_error(error: &AppendError) -> Error {
     match error {
         AppendError::TooLarge { .. } | AppendError::Unfit(_) => Error::MessageIllegal(error.to_string()),
         AppendError::Busy { .. } => Error::Busy(format!(

@@ -1,9 +1,9 @@
 //! Responds to sends once their group commit has completed locally and, with synchronous replication, on the slaves.
 
 use crate::context::Context;
-use crate::core_shard::{CoreShard, not_appended};
+use crate::core_shard::{CoreShard, append_error};
 use crate::feature::Visible;
-use crate::replies::{Notice, Recipient, StoreError, StoreResult, WaitingBatch, WaitingSends};
+use crate::replies::{Recipient, ResponseInfo, StoreError, StoreResult, WaitingBatch, WaitingSends};
 use crate::requests::Origin;
 use crate::slave_waits::{SlaveWait, SlaveWaits};
 use crate::slaves::RequiredReplicas;
@@ -65,7 +65,7 @@ impl AppendReceipt {
             .engine
             .committed(batch)
             .await
-            .map_err(|error| not_appended(&error))
+            .map_err(|error| append_error(&error))
     }
 }
 
@@ -77,7 +77,7 @@ impl CoreShard {
         };
         let too_few = match self.context.in_sync() {
             Some(others) => others.len() + 1 < rule.required,
-            None => rule.refuses && rule.slaves(self.slaves_in_sync(&rule)).is_none(),
+            None => rule.rejects_out_of_sync && rule.slaves(self.slaves_in_sync(&rule)).is_none(),
         };
         if too_few {
             return Err(Error::System("in-sync replicas not enough".to_owned()));
@@ -86,8 +86,7 @@ impl CoreShard {
     }
 
     /// Schedules the response to one request, whose messages were appended consecutively.
-    #[deprecated = "RENAME respond_when_stored"]
-    pub fn tell_when_stored(self: &Rc<Self>, stored: &[Appended], info: Notice<'_>) {
+    pub fn respond_when_stored(self: &Rc<Self>, stored: &[Appended], info: ResponseInfo<'_>) {
         if let Recipient::Client(to) = &info.recipient
             && to.oneway
         {
@@ -146,14 +145,13 @@ impl CoreShard {
             let committed = self.engine.committed_position();
             // The confirm offset never moves back.
             let shown = self.engine.hidden_from().unwrap_or(committed);
-            shown.max(self.followers.acknowledged_by(&others).min(committed))
+            shown.max(self.slaves.acknowledged_by(&others).min(committed))
         });
         self.set_confirm_offset(from);
     }
 
     /// Makes the whole log readable. Called on a slave whose log is a prefix of its master's.
-    #[deprecated = "RENAME clear_confirm_offset"]
-    pub fn show_all(&self) {
+    pub fn clear_confirm_offset(&self) {
         self.set_confirm_offset(None);
     }
 
@@ -187,7 +185,7 @@ impl CoreShard {
         }
         let slaves = rule
             .slaves(self.slaves_in_sync(&rule))
-            .unwrap_or(rule.copies.saturating_sub(1));
+            .unwrap_or(rule.replicas.saturating_sub(1));
         (slaves > 0).then_some((rule, RequiredReplicas::Slaves(slaves)))
     }
 
@@ -200,9 +198,9 @@ impl CoreShard {
             .slave_rule
             .map_or(0, |rule| rule.required.saturating_sub(1));
         match required_replicas {
-            RequiredReplicas::Slaves(count) => self.followers.acknowledged(count.max(slaves_min)),
+            RequiredReplicas::Slaves(count) => self.slaves.acknowledged(count.max(slaves_min)),
             RequiredReplicas::InSync => match self.context.in_sync() {
-                Some(others) if others.len() >= slaves_min => self.followers.acknowledged_by(&others),
+                Some(others) if others.len() >= slaves_min => self.slaves.acknowledged_by(&others),
                 _ => 0,
             },
         }
@@ -216,7 +214,7 @@ impl CoreShard {
         let committed = self.engine.committed_position();
         if !self.engine.follows() {
             let now = match self.context.in_sync() {
-                Some(others) => self.followers.acknowledged_by(&others),
+                Some(others) => self.slaves.acknowledged_by(&others),
                 None => {
                     let required_replicas = self.slaves_to_wait_for();
                     let replicated =
@@ -224,25 +222,26 @@ impl CoreShard {
                     replicated.max(self.engine.synced_position())
                 }
             };
-            self.copying.acknowledged.update(|known| known.max(now.min(committed)));
+            self.slave_state
+                .acknowledged
+                .update(|known| known.max(now.min(committed)));
         }
-        self.copying.acknowledged.get().min(committed)
+        self.slave_state.acknowledged.get().min(committed)
     }
 
     /// When the oldest send that still waits for the disk was accepted.
-    #[deprecated = "RENAME oldest_uncommitted_send"]
     #[must_use]
-    pub fn waits_for_disk_since(&self) -> Option<Instant> {
+    pub fn oldest_uncommitted_send(&self) -> Option<Instant> {
         self.pending_responses.for_commit.borrow().oldest()
     }
 
     fn slaves_in_sync(&self, rule: &SlaveRule) -> usize {
-        self.followers.in_sync(self.engine.committed_position(), rule.gap)
+        self.slaves.in_sync(self.engine.committed_position(), rule.gap)
     }
 
     /// Whether too few slaves are connected. Without controllers, a master continues without them.
     fn too_few_connected(&self, required_replicas: RequiredReplicas) -> bool {
-        matches!(required_replicas, RequiredReplicas::Slaves(slaves) if self.followers.list().len() < slaves)
+        matches!(required_replicas, RequiredReplicas::Slaves(slaves) if self.slaves.list().len() < slaves)
     }
 
     fn wait_for_slaves(
@@ -264,7 +263,7 @@ impl CoreShard {
         self.pending_responses.for_slaves.push(SlaveWait {
             end,
             required_replicas,
-            deadline: batch.since + rule.patience(),
+            deadline: batch.since + rule.max_wait(),
             batch,
         });
         if !self.pending_responses.slaves_watched.replace(true) {
@@ -276,9 +275,8 @@ impl CoreShard {
     ///
     /// # Errors
     /// Replication timed out and a failover could undo the request, or `minInSyncReplicas` is not met.
-    #[deprecated = "RENAME await_replicated"]
-    pub async fn replicated(&self, end: u64) -> Result<(), Error> {
-        let in_time = self.on_slaves(end).await;
+    pub async fn await_replicated(&self, end: u64) -> Result<(), Error> {
+        let in_time = self.await_slaves(end).await;
         let required = self.context.settings().slave_rule.is_some_and(|rule| rule.required > 1);
         if !in_time && (required || self.context.in_sync().is_some()) {
             return Err(Error::System(
@@ -290,8 +288,7 @@ impl CoreShard {
 
     /// Waits until enough slaves have the log up to `end`, and returns whether they had it in time. A `SYNC_MASTER`
     /// continues without its slaves unless `minInSyncReplicas` forbids that.
-    #[deprecated = "RENAME await_slaves"]
-    pub async fn on_slaves(&self, end: u64) -> bool {
+    pub async fn await_slaves(&self, end: u64) -> bool {
         let Some((rule, required_replicas)) = self.slaves_to_wait_for() else {
             return true;
         };
@@ -302,14 +299,14 @@ impl CoreShard {
             if rule.required <= 1 {
                 return true;
             }
-            if self.followers.list().len() + 1 < rule.required {
+            if self.slaves.list().len() + 1 < rule.required {
                 return false;
             }
         }
         let replicated = self
-            .followers
+            .slaves
             .await_progress(|| self.acknowledged(required_replicas) >= end);
-        runtime::timeout(rule.patience(), replicated).await.is_ok()
+        runtime::timeout(rule.max_wait(), replicated).await.is_ok()
     }
 
     /// Responds to the sends that a slave's progress report has completed.
@@ -407,9 +404,11 @@ fn send_responses(context: &Context, batch: &mut WaitingBatch, outcome: Result<R
             }
         };
         context.stats.put_finished(now - accepted, outcome.is_ok());
-        context.stats.waited(&Waits::new(to.arrived, appended, committed, now));
+        context
+            .stats
+            .record_waits(&Waits::new(to.arrived, appended, committed, now));
         let code = outcome.unwrap_or(ResponseCode::SERVICE_NOT_AVAILABLE);
-        context.stats.answered(to.kind(code), now - to.arrived);
+        context.stats.record_response(to.kind(code), now - to.arrived);
         let write = |out: &mut BytesMut| match outcome {
             Ok(code) => reply.write(&to, code, &settings.send_reply, out),
             Err(error) => to.write_failure(&error.to_string(), out),

@@ -81,7 +81,7 @@ impl CoreShard {
     pub(crate) fn on_master(self: &Rc<Self>) {
         assert!(!self.delivers.replace(true), "shard {} was promoted twice", self.id);
         self.each_feature(Feature::on_master);
-        runtime::spawn(Rc::clone(self).keep_consumer_offsets());
+        runtime::spawn(Rc::clone(self).run_offset_flusher());
     }
 
     /// Drops the state that the shard and its features hold for a deleted topic, group or offset.

@@ -37,8 +37,7 @@ impl CoreShard {
     }
 
     /// Logs consumer offsets shortly after they change. Never returns.
-    #[deprecated = "RENAME run_offset_flusher"]
-    pub async fn keep_consumer_offsets(self: Rc<Self>) {
+    pub async fn run_offset_flusher(self: Rc<Self>) {
         loop {
             self.offsets_changed.notified().await;
             // Collect further changes into the same record.

@@ -68,7 +68,7 @@ impl CoreShard {
                 Ok(_none) if self.engine.committed_bounds(queue) != (min, end) => {}
                 Ok(_none) => return Err(Error::store("reading a consume queue", &"it returned no entry")),
                 Err(error) => {
-                    let resume_at = self.behind_damage(queue, from, &error);
+                    let resume_at = self.skip_corrupt(queue, from, &error);
                     from = resume_at.ok_or_else(|| Error::store("reading a consume queue", &error))?;
                 }
             }
@@ -98,9 +98,8 @@ impl CoreShard {
     }
     /// After a failed read at `from`, returns the offset at which the reader can continue if the messages are
     /// permanently lost. `None` if a retry may succeed.
-    #[deprecated = "RENAME skip_corrupt"]
     #[must_use]
-    pub fn behind_damage(&self, queue: QueueSlot, from: QueueOffset, error: &ReadError) -> Option<QueueOffset> {
+    pub fn skip_corrupt(&self, queue: QueueSlot, from: QueueOffset, error: &ReadError) -> Option<QueueOffset> {
         let ReadFailure::Corrupt(corrupt) = error.clone().classify() else {
             return None;
         };

@@ -24,9 +24,9 @@ use protocol::request_code::RequestCode as Code;
 use protocol::response_code::ResponseCode;
 use protocol::static_topic::part_at;
 use runtime::Instant;
-use shard::response::{Answer, Outcome};
 use shard::context::PerCore;
 use shard::requests::{Call, Origin, Parameters, Request};
+use shard::response::{Outcome, Response};
 use std::future::Future;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -128,7 +128,7 @@ impl OffsetRequest {
         };
         let found: GetMaxOffsetResponse = self.query_part(last, &header).await?;
         let offset = last.to_logical(found.offset);
-        Ok(Answer::header(GetMaxOffsetResponse { offset }))
+        Ok(Response::header(GetMaxOffsetResponse { offset }))
     }
 
     /// The minimum offset of the first part that has messages.
@@ -142,7 +142,7 @@ impl OffsetRequest {
                 break;
             }
         }
-        Ok(Answer::header(GetMinOffsetResponse { offset }))
+        Ok(Response::header(GetMinOffsetResponse { offset }))
     }
 
     async fn bounds(&self, part: &LogicQueueItem, topic: &str) -> Result<(i64, i64), Error> {
@@ -179,7 +179,7 @@ impl OffsetRequest {
                 break;
             }
         }
-        Ok(Answer::header(SearchOffsetResponse { offset }))
+        Ok(Response::header(SearchOffsetResponse { offset }))
     }
 
     async fn earliest(&self, header: GetEarliestMsgStoretimeRequest) -> Outcome {
@@ -197,7 +197,7 @@ impl OffsetRequest {
                 break;
             }
         }
-        Ok(Answer::header(GetEarliestMsgStoretimeResponse { timestamp }))
+        Ok(Response::header(GetEarliestMsgStoretimeResponse { timestamp }))
     }
 
     /// The group's offset in the newest part in which it has one.
@@ -220,10 +220,10 @@ impl OffsetRequest {
             }
             expect_success(&response)?;
             let offset = part.to_logical(QueryConsumerOffsetResponse::decode(response.ext())?.offset);
-            return Ok(Answer::header(QueryConsumerOffsetResponse { offset }));
+            return Ok(Response::header(QueryConsumerOffsetResponse { offset }));
         }
         let remark = "Not found, maybe this consumer group boots first";
-        Ok(Answer::done().with_code(ResponseCode::QUERY_NOT_FOUND, remark))
+        Ok(Response::success().with_code(ResponseCode::QUERY_NOT_FOUND, remark))
     }
 
     /// Commits the offset in the part that contains it, and clears the group's offsets in later parts: the group has
@@ -246,7 +246,7 @@ impl OffsetRequest {
             };
             expect_success(&self.call_part(part, Code::UPDATE_CONSUMER_OFFSET, &header).await?)?;
         }
-        Ok(Answer::done())
+        Ok(Response::success())
     }
 
     async fn knows_group(&self, part: &LogicQueueItem, header: &UpdateConsumerOffsetRequest) -> Result<bool, Error> {

@@ -4,7 +4,7 @@ use super::digest;
 use super::producers::probe;
 use super::site::{Site, Stop};
 use super::topics::{BULK, GROUPS, Group, belongs_to_workload};
-use broker::metrics::Wanted;
+use broker::metrics::MetricFilter;
 use runtime::sim::{FaultKind, Faults, MILLION};
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -28,7 +28,10 @@ impl Site {
             let (link, machine) = (self.link.clone(), &self.machines[index]);
             let (address, monitor) = (machine.address.clone(), machine.process.monitor.clone());
             let read = self.call(async move {
-                let page = monitor?.figures(Wanted::default()).await?.page(&Wanted::default());
+                let page = monitor?
+                    .snapshot(MetricFilter::default())
+                    .await?
+                    .page(&MetricFilter::default());
                 Some((digest::tables(&link, &address).await?, page))
             });
             let (tables, page) =

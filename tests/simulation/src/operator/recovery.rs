@@ -90,9 +90,9 @@ impl Site {
             return Vec::new();
         };
         match self.call(async move { monitor.health().await }) {
-            Health::Serves(troubles) => troubles,
-            Health::StandsStill(cause) => vec![cause],
-            Health::Away => Vec::new(),
+            Health::Serving(troubles) => troubles,
+            Health::Stalled(cause) => vec![cause],
+            Health::NotServing => Vec::new(),
         }
     }
 

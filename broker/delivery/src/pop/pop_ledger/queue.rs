@@ -3,7 +3,7 @@
 //! Messages below `next` have been delivered at least once or were filtered out. The unacknowledged ones are tracked
 //! with their deadline, which may have passed, and their delivery count. All others below `next` are done.
 
-use metadata::meta::pop::{OutEvent, PopEvent};
+use metadata::meta::pop::{PopEvent, PoppedEvent};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Maximum number of deliveries that a crash can have lost. A receipt further beyond the last known delivery is treated
@@ -82,9 +82,8 @@ impl QueueLedger {
         self.next
     }
 
-    #[deprecated = "RENAME in_flight_count"]
     #[must_use]
-    pub fn in_hand(&self) -> usize {
+    pub fn in_flight_count(&self) -> usize {
         self.messages.len()
     }
 
@@ -199,7 +198,7 @@ impl QueueLedger {
                 self.delivery_count(queue_offset).saturating_add(increment).max(1),
             )
         };
-        PopEvent::Out(OutEvent {
+        PopEvent::Popped(PoppedEvent {
             popped_at_ms: time.0,
             invisible_ms: time.1,
             next: next.max(self.next),
@@ -239,10 +238,10 @@ impl QueueLedger {
     /// The event that restores a delivery lost in a crash, and the earlier ones that may have been lost with it.
     #[must_use]
     pub(crate) fn restore(&self, queue_offset: i64) -> PopEvent {
-        PopEvent::Out(OutEvent {
+        PopEvent::Popped(PoppedEvent {
             next: queue_offset + 1,
             messages: (self.next..=queue_offset).map(|forgotten| (forgotten, 0)).collect(),
-            ..OutEvent::default()
+            ..PoppedEvent::default()
         })
     }
 
@@ -250,7 +249,7 @@ impl QueueLedger {
     /// the consumer left the message `untried`, its delivery count decreases by one.
     #[must_use]
     pub(crate) fn change_time(&self, queue_offset: i64, time: (i64, u32), untried: bool) -> PopEvent {
-        PopEvent::Out(OutEvent {
+        PopEvent::Popped(PoppedEvent {
             popped_at_ms: time.0,
             invisible_ms: time.1,
             next: self.next,
@@ -272,7 +271,7 @@ impl QueueLedger {
         if (first..=self.next).contains(&queue_offset) {
             // Pull consumers have consumed these.
             let queue_offsets = self.messages.range(..queue_offset).map(|(&done, _)| done).collect();
-            return Some(PopEvent::Done { queue_offsets });
+            return Some(PopEvent::Acked { queue_offsets });
         }
         Some(PopEvent::Begin {
             queue_offset,
@@ -286,7 +285,7 @@ impl QueueLedger {
                 *self = QueueLedger::at(*queue_offset);
                 self.since_ms = *since_ms;
             }
-            PopEvent::Out(event) => {
+            PopEvent::Popped(event) => {
                 self.next = event.next;
                 self.attempt.clone_from(&event.attempt);
                 for &(queue_offset, delivery_count) in &event.messages {
@@ -302,7 +301,7 @@ impl QueueLedger {
                     );
                 }
             }
-            PopEvent::Done { queue_offsets } => {
+            PopEvent::Acked { queue_offsets } => {
                 for &queue_offset in queue_offsets {
                     if let Some(entry) = self.messages.remove(&queue_offset) {
                         self.deadlines.remove(&(entry.deadline_ms, queue_offset));
@@ -350,12 +349,12 @@ impl QueueLedger {
             count += 1;
             let message = (queue_offset, entry.delivery_count);
             match events.last_mut() {
-                Some(PopEvent::Out(last))
+                Some(PopEvent::Popped(last))
                     if last.popped_at_ms == entry.popped_at_ms && last.invisible_ms == entry.invisible_ms =>
                 {
                     last.messages.push(message);
                 }
-                _ => events.push(PopEvent::Out(OutEvent {
+                _ => events.push(PopEvent::Popped(PoppedEvent {
                     popped_at_ms: entry.popped_at_ms,
                     invisible_ms: entry.invisible_ms,
                     next: self.next,

@@ -103,7 +103,7 @@ impl World {
     fn acknowledge(&mut self, (message, popped_at_ms): (i64, i64)) {
         match self.queue().claim(message, popped_at_ms, self.ledger.known_since_ms()) {
             Claim::InFlight | Claim::Redelivered => {
-                self.log_and_apply(PopEvent::Done {
+                self.log_and_apply(PopEvent::Acked {
                     queue_offsets: vec![message],
                 });
                 self.model.insert(message, Message::Done);
@@ -161,7 +161,7 @@ impl World {
             replayed.apply(&change);
         }
         assert_eq!(replayed.topics, self.ledger.topics);
-        assert_eq!(replayed.in_hand(), self.ledger.in_hand());
+        assert_eq!(replayed.in_flight_count(), self.ledger.in_flight_count());
         self.ledger = replayed;
     }
 
@@ -177,7 +177,7 @@ impl World {
             .collect();
         assert_eq!(queue.in_flight_offsets(usize::MAX), out);
         assert_eq!(first, out.first().copied().unwrap_or(queue.next()));
-        assert_eq!(self.ledger.in_hand(), out.len());
+        assert_eq!(self.ledger.in_flight_count(), out.len());
     }
 }
 
@@ -231,7 +231,7 @@ fn an_acknowledgement_is_accepted_after_a_crash_lost_the_pop() {
         "a crash cannot lose this many deliveries"
     );
     world.log_and_apply(queue.restore(3));
-    world.log_and_apply(PopEvent::Done { queue_offsets: vec![3] });
+    world.log_and_apply(PopEvent::Acked { queue_offsets: vec![3] });
     let queue = world.queue();
     assert_eq!((queue.first_unacked(), queue.next()), (0, 4));
     assert_eq!(queue.due(101, 9), [0, 1, 2], "they are redelivered immediately");
@@ -293,11 +293,11 @@ fn entries_of_a_deleted_topic_or_group_are_removed() {
             events: vec![QueueLedger::at(5).deliver(&[5, 6], 7, (1, 1), "")],
         });
     }
-    assert_eq!(ledger.in_hand(), 6);
+    assert_eq!(ledger.in_flight_count(), 6);
     ledger.remove(None, Some("h"));
-    assert_eq!(ledger.in_hand(), 4);
+    assert_eq!(ledger.in_flight_count(), 4);
     ledger.remove(Some("T"), None);
-    assert_eq!(ledger.in_hand(), 2);
+    assert_eq!(ledger.in_flight_count(), 2);
     assert!(ledger.queue("U", "g", QUEUE).is_some());
     ledger.remove(Some("U"), Some("g"));
     assert!(ledger.topics.is_empty());

@@ -31,7 +31,7 @@ use runtime::Instant;
 use shard::admission;
 use shard::context::PerCore;
 use shard::requests::{Call, Json, Origin, Request};
-use shard::response::{Answer, Outcome};
+use shard::response::{Outcome, Response};
 use std::fmt::Write as _;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -90,7 +90,11 @@ fn subscriber((parent, client_id): &ClientKey, consumer_group: &str, group: &Lit
         consumer_group: consumer_group.into(),
         queue_id: -1,
         is_notification: false,
-        lite_client: Some(if group.all { "".into() } else { Arc::clone(client_id) }),
+        lite_client: Some(if group.wildcard {
+            "".into()
+        } else {
+            Arc::clone(client_id)
+        }),
     }
 }
 
@@ -225,7 +229,7 @@ pub(super) fn respond(pops: &Pops, pop: &Pop, found: PollResult) {
         order_count_info: Some(counts_of(&found.queues)),
         ..base_header(&pop.poll, found.rest)
     };
-    Answer::header(header)
+    Response::header(header)
         .with_parts(found.records)
         .with_code(ResponseCode::SUCCESS, "FOUND")
         .send(pops, &pop.request.reply_to());
@@ -267,7 +271,7 @@ pub async fn subscribe(pops: Rc<Pops>, call: Call<Json<LiteSubscriptionCtlReques
         });
         result.await.unwrap_or_else(|| Err(Error::stopping()))?;
     }
-    Ok(Answer::done())
+    Ok(Response::success())
 }
 
 /// The home core of a topic's first queue. It stores the messages of a lite topic, or tracks the clients of a parent
@@ -291,7 +295,7 @@ async fn change_here(
         let gone = pops.lite_topics.borrow_mut().remove_client(&key);
         if let Some(client) = gone {
             // Other clients of the group may subscribe to the same lite topics.
-            for lmq in client.light_queues {
+            for lmq in client.lmqs {
                 wake_subscribers(pops, &interest_in(&lmq, &client.subscriber.consumer_group));
             }
         }
@@ -308,7 +312,7 @@ async fn change_here(
         .lite_topics
         .borrow_mut()
         .register_client(&key, &subscriber, origin, Instant::now());
-    if group.all {
+    if group.wildcard {
         if change.action == LiteAction::PartialAdd {
             return Err(Error::InvalidParameter(format!(
                 "group {} receives all lite topics of {} (lite.sub.wildcard), so its clients cannot subscribe to individual ones",
@@ -316,7 +320,7 @@ async fn change_here(
             )));
         }
         if is_new {
-            for lmq in light_queues_of(pops, &change.topic).await {
+            for lmq in lmqs_of(pops, &change.topic).await {
                 pops.lite_topics.borrow_mut().watch(&subscriber, &lmq);
             }
             super::wake_one(pops, &subscriber);
@@ -324,15 +328,11 @@ async fn change_here(
         return Ok(());
     }
     if change.action != LiteAction::PartialAdd {
-        let before = pops
-            .lite_topics
-            .borrow()
-            .client(&key)
-            .map(|client| client.light_queues.clone());
+        let before = pops.lite_topics.borrow().client(&key).map(|client| client.lmqs.clone());
         let removes = |one: &Arc<str>| (change.action == LiteAction::PartialRemove) == wanted.contains(one);
         for lmq in before.unwrap_or_default().into_iter().filter(removes) {
             pops.lite_topics.borrow_mut().remove(&key, &lmq);
-            if change.action == LiteAction::PartialRemove && group.from_first_when_left {
+            if change.action == LiteAction::PartialRemove && group.reset_on_unsubscribe {
                 reset_offset(pops, &lmq, &change.group, OLDEST_MESSAGE).await?;
             }
         }
@@ -359,7 +359,7 @@ async fn add(
     lmq: &Arc<str>,
     (change, group): (&LiteSubscription, &LiteGroup),
 ) -> Result<(), Error> {
-    let is_subscribed = |client: &crate::pop::lite_topics::Client| client.light_queues.contains(lmq);
+    let is_subscribed = |client: &crate::pop::lite_topics::Client| client.lmqs.contains(lmq);
     if pops.lite_topics.borrow().client(key).is_some_and(is_subscribed) {
         return Ok(());
     }
@@ -368,7 +368,7 @@ async fn add(
         let other_owner = pops.lite_topics.borrow().other_owner(key, &change.group, lmq);
         if let Some(other_owner) = other_owner {
             revoke(pops, &other_owner, lmq);
-            if group.from_first_when_taken_over {
+            if group.reset_on_takeover {
                 reset_offset(pops, lmq, &change.group, OLDEST_MESSAGE).await?;
             }
         }
@@ -412,11 +412,7 @@ fn check_quota(pops: &Pops, key: &ClientKey, wanted: &[Arc<str>]) -> Result<(), 
     let max = usize::try_from(pops.settings().config.max_lite_subscription_count).unwrap_or(usize::MAX);
     let lite_topics = pops.lite_topics.borrow();
     let parent = &key.0;
-    let has = |one: &&Arc<str>| {
-        lite_topics
-            .client(key)
-            .is_some_and(|client| client.light_queues.contains(*one))
-    };
+    let has = |one: &&Arc<str>| lite_topics.client(key).is_some_and(|client| client.lmqs.contains(*one));
     let new = wanted.iter().filter(|one| !has(one)).count();
     if new == 0 || lite_topics.count_of(parent) + new <= max {
         return Ok(());
@@ -462,8 +458,7 @@ async fn reset_offset(pops: &Rc<Pops>, lmq: &Arc<str>, group: &str, option: Offs
 }
 
 /// The LMQs of a parent's lite topics that have messages, on all cores.
-#[deprecated = "RENAME lmqs_of"]
-pub async fn light_queues_of(pops: &Rc<Pops>, parent: &str) -> Vec<Arc<str>> {
+pub async fn lmqs_of(pops: &Rc<Pops>, parent: &str) -> Vec<Arc<str>> {
     let parent: Arc<str> = parent.into();
     let all = pops.call_all(move |pops| {
         let parent = Arc::clone(&parent);
@@ -498,8 +493,7 @@ pub(crate) fn on_first_message(pops: &Pops, lmq: &str) {
 }
 
 /// Makes a group's clients, or one client, poll all their lite topics again. Runs on the parent's home core.
-#[deprecated = "RENAME poll_all_again"]
-pub fn look_everywhere_again(pops: &Rc<Pops>, parent: &str, consumer_group: &str, client_id: Option<&str>) {
+pub fn poll_all_again(pops: &Rc<Pops>, parent: &str, consumer_group: &str, client_id: Option<&str>) {
     let subscribers = pops
         .lite_topics
         .borrow_mut()

@@ -17,10 +17,10 @@ use protocol::lite_topic;
 use protocol::message::receipt::{ORDER_REVIVE_QUEUE, PopTopic, ReceiptHandle};
 use protocol::model::{QueueId, QueueOffset};
 use shard::context::PerCore;
-use shard::core_shard::not_appended;
+use shard::core_shard::append_error;
 use shard::map::QueueKey;
 use shard::requests::{Call, Json};
-use shard::response::{Answer, Outcome};
+use shard::response::{Outcome, Response};
 use std::rc::Rc;
 
 /// One consumer group in one queue of this core.
@@ -56,7 +56,7 @@ pub async fn acknowledge(pops: Rc<Pops>, call: Call<AckMessageRequest>) -> Outco
             result.await.unwrap_or_else(|| Err(Error::stopping()))?;
         }
     }
-    Ok(Answer::done())
+    Ok(Response::success())
 }
 
 /// The LMQ that a receipt refers to, if the request names a lite topic.
@@ -96,7 +96,7 @@ pub async fn acknowledge_batch(pops: Rc<Pops>, call: Call<Json<BatchAckMessageRe
     if done == 0 {
         return Err(Error::NoMessage("none of these messages was popped".to_owned()));
     }
-    Ok(Answer::done())
+    Ok(Response::success())
 }
 
 async fn done_here(pops: &Rc<Pops>, topic: &str, ack: &BatchAck) -> Result<usize, Error> {
@@ -125,8 +125,8 @@ pub async fn change_invisible_time(pops: Rc<Pops>, call: Call<ChangeInvisibleTim
         revive_queue_id: 0,
     };
     Ok(match change_at_home(&pops, call.parameters).await {
-        Ok(changed) => Answer::header(changed),
-        Err(error) => Answer::header(nothing).with_code(error.response_code(), error.to_string()),
+        Ok(changed) => Response::header(changed),
+        Err(error) => Response::header(nothing).with_code(error.response_code(), error.to_string()),
     })
 }
 
@@ -276,7 +276,7 @@ impl<'a> ReceiptQueue<'a> {
             known += 1;
         }
         if !done.is_empty() {
-            self.log_and_apply(PopEvent::Done { queue_offsets: done })?;
+            self.log_and_apply(PopEvent::Acked { queue_offsets: done })?;
             if popped.ordered || self.pops.settings().config.enable_pop_message_threshold {
                 // This may unblock an orderly queue, or a group that had too many messages in flight.
                 super::wake_held_pops(self.pops, self.key);
@@ -295,8 +295,8 @@ impl<'a> ReceiptQueue<'a> {
     async fn await_durable(&self) -> Result<(), Error> {
         let end = self.shard.engine.log_end().position;
         let committed = self.shard.engine.committed(self.shard.pop_batch.get()).await;
-        committed.map_err(|error| not_appended(&error))?;
-        self.shard.replicated(end).await
+        committed.map_err(|error| append_error(&error))?;
+        self.shard.await_replicated(end).await
     }
 
     /// Classifies a receipt. A message stored after the pop is not the one that the receipt is for: the topic was

@@ -54,7 +54,7 @@ impl Broker {
     }
 
     fn beat(&mut self, client: &Client<u32>, data: ConsumerData) -> Registered<u32> {
-        self.send(Beat {
+        self.send(GroupHeartbeat {
             client,
             data,
             fingerprint: 0,
@@ -63,7 +63,7 @@ impl Broker {
         })
     }
 
-    fn send(&mut self, beat: Beat<'_, u32>) -> Registered<u32> {
+    fn send(&mut self, beat: GroupHeartbeat<'_, u32>) -> Registered<u32> {
         let registered = self.groups.on_heartbeat(beat, self.now);
         registered
             .changes
@@ -210,7 +210,7 @@ fn no_notification_is_sent_when_broadcasting_or_disabled() {
     assert!(broker.beat(&client(2, "b"), broadcast).changes.notices.is_empty());
     assert!(broker.close(2).is_empty());
     for member in [client(3, "a"), client(4, "b")] {
-        let quiet = Beat {
+        let quiet = GroupHeartbeat {
             client: &member,
             data: data("q", &[]),
             fingerprint: 0,
@@ -317,14 +317,14 @@ fn version_one_must_always_send_its_subscriptions() {
 fn version_two_may_omit_subscriptions_while_the_fingerprint_is_unchanged() {
     let mut broker = Broker::new();
     let member = client(1, "a");
-    let full = |fingerprint, expression| Beat {
+    let full = |fingerprint, expression| GroupHeartbeat {
         client: &member,
         data: data("g", &[subscription("T", expression, i64::from(fingerprint))]),
         fingerprint,
         without_sub: false,
         notify: true,
     };
-    let short = |fingerprint| Beat {
+    let short = |fingerprint| GroupHeartbeat {
         data: data("g", &[]),
         without_sub: true,
         ..full(fingerprint, "*")
@@ -352,7 +352,7 @@ fn version_two_may_omit_subscriptions_while_the_fingerprint_is_unchanged() {
 fn the_broker_requests_the_subscriptions_of_an_unknown_group() {
     let mut broker = Broker::new();
     let member = client(1, "a");
-    let short = || Beat {
+    let short = || GroupHeartbeat {
         client: &member,
         data: data("g", &[]),
         fingerprint: 5,
@@ -361,7 +361,7 @@ fn the_broker_requests_the_subscriptions_of_an_unknown_group() {
     };
     assert!(broker.send(short()).subscription_changed);
     assert!(broker.send(short()).subscription_changed, "requested until they arrive");
-    broker.send(Beat {
+    broker.send(GroupHeartbeat {
         without_sub: false,
         ..short()
     });
