@@ -69,7 +69,7 @@ pub(crate) async fn set_peers(controller: &Controller, list: &str) -> Result<(),
     let current = controller.options.peers.borrow().clone();
     let target = assign_ids(&current, &controller.membership(), Peers::parse_list(list)?)?;
     let changed = runtime::timeout(LIMIT, change(controller, &current, &target)).await;
-    changed.unwrap_or_else(|_elapsed| Err(ChangeError::TimedOut { limit: LIMIT }))
+    changed.unwrap_or(Err(ChangeError::TimedOut { limit: LIMIT }))
 }
 
 /// Existing members keep their ids. New ones get the lowest free ids in name order, as version 0.1 would number them.

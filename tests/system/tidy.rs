@@ -290,3 +290,24 @@ fn a_definition_does_not_match_a_longer_name() {
     ));
     assert!(!defines("fn append_all()", "append"));
 }
+
+#[test]
+fn the_troubleshooting_page_quotes_messages_that_exist() {
+    let is_production = |path: &String| !path.contains("tests") && !path.starts_with("xtask");
+    let mut sources = source_files(&workspace(), &["rs"]);
+    sources.retain(|path| is_production(&short(path)));
+    let code: String = sources.iter().map(|path| read(path)).collect();
+    // Joins string literals that continue on the next line.
+    let code: String = code.split("\\\n").map(str::trim_start).collect();
+    let page = read(&workspace().join("docs/operating/troubleshooting.md"));
+    let first_cells = page
+        .lines()
+        .filter_map(|line| line.strip_prefix("| `")?.split(" | ").next());
+    let quoted: Vec<&str> = first_cells
+        .flat_map(|cell| cell.split('`').step_by(2))
+        .filter(|text| !text.is_empty())
+        .collect();
+    let unknown: Vec<&&str> = quoted.iter().filter(|text| !code.contains(**text)).collect();
+    assert!(unknown.is_empty(), "no server logs these texts: {unknown:#?}");
+    assert!(quoted.len() >= 60, "found only {} messages", quoted.len());
+}

@@ -81,7 +81,9 @@ impl LongPolling {
             let changed = self.first_deadline_changed.notified();
             match first {
                 None => changed.await,
-                Some(deadline) => drop(runtime::sync::race(changed, runtime::sleep_until(deadline)).await),
+                Some(deadline) => {
+                    runtime::sync::race(changed, runtime::sleep_until(deadline)).await;
+                }
             }
             let expired = self.held.borrow_mut().expire(Instant::now());
             expired.into_iter().for_each(&self.resume);
