@@ -1,9 +1,11 @@
 """Sends and receives with RocketMQ's C++ client, through the C interface of the librocketmq.so in a PyPI wheel.
 
-That of rocketmq-client-python 0.5.0rc2 plays the transactions, which that of rocketmq 0.4.4 lacks; neither has SQL92 or requests.
+The library of rocketmq-client-python 0.5.0rc2 runs the transaction scenario, because that of rocketmq 0.4.4 has no
+transactions. Neither supports SQL92 or request-reply.
 
-clients.py --namesrv HOST:PORT [SCENARIO...]; the wheel's .libs folder has to be in LD_LIBRARY_PATH.
-Prints one line each, "PASS name (ms)" or "FAIL name: reason", then "TOTAL passed=N failed=M ms=T"; exit status 1 when one failed.
+clients.py --namesrv HOST:PORT [SCENARIO...]; the wheel's .libs directory must be in LD_LIBRARY_PATH.
+Prints "PASS name (ms)" or "FAIL name: reason" per scenario, then "TOTAL passed=N failed=M ms=T".
+Exits with status 1 if any scenario failed.
 """
 
 import ctypes
@@ -158,7 +160,7 @@ class World:
         return result
 
     def consume(self, expected, tags=b"*", listener=None):
-        """Consumes until as many messages came as expected; compares them as multisets."""
+        """Consumes the expected number of messages, and compares them as multisets."""
         got, lock = [], threading.Lock()
 
         def on_message(_consumer, message):
@@ -178,7 +180,7 @@ class World:
         ok(LIB.RegisterMessageCallback(consumer, callback), "listener")
         sign("PushConsumer", consumer)
         ok(LIB.StartPushConsumer(consumer), "start of the consumer")
-        # The callback has to outlive the consumer, which this closure sees to.
+        # This closure keeps the callback alive for as long as the consumer exists.
         self.endings.append(lambda: (LIB.ShutdownPushConsumer(consumer), LIB.DestroyPushConsumer(consumer), callback))
         end = time.time() + 75
         while len(got) < len(expected) and time.time() < end:
@@ -277,7 +279,7 @@ def delays(world):
 
 
 def transactions(world):
-    """The broker asks about the last two, the one that is rolled back first."""
+    """The last two transactions end through transaction checks. The one that is rolled back is checked first."""
     decisions = {"commit": COMMIT, "rollback": ROLLBACK, "asked-rollback": UNKNOWN, "asked-commit": UNKNOWN}
     check = DECIDER(lambda _producer, message, _data: decisions.get(LIB.GetMessageBody(message).decode().partition("-")[2], UNKNOWN))
     producer = world.producer(check)
@@ -298,7 +300,7 @@ def run(scenario, namesrv):
         scenario(world)
         print(f"PASS cpp_{scenario.__name__} ({int((time.time() - begin) * 1000)})", flush=True)
         return True
-    except Exception as e:  # a scenario that fails must not take the others along
+    except Exception as e:  # a failed scenario must not stop the others
         print(f"FAIL cpp_{scenario.__name__}: {type(e).__name__} {' '.join(str(e).split())}", flush=True)
         return False
     finally:
@@ -330,7 +332,7 @@ def main():
         one.join()
     passed = sum(results)
     print(f"TOTAL passed={passed} failed={len(results) - passed} ms={int((time.time() - begin) * 1000)}", flush=True)
-    # The library's own threads may outlive its shutdown and trip over the interpreter's, so nothing is torn down.
+    # The library's threads may outlive its shutdown and crash during interpreter teardown, so skip the teardown.
     os._exit(0 if passed == len(results) and passed > 0 else 1)
 
 

@@ -1,5 +1,6 @@
 // Sends and receives with the published Go client of RocketMQ: ringmq-go-clients --namesrv HOST:PORT [SCENARIO...].
-// Prints one line each, "PASS name (ms)" or "FAIL name: reason", then "TOTAL passed=N failed=M ms=T"; exit status 1 when one failed.
+// Prints "PASS name (ms)" or "FAIL name: reason" per scenario, then "TOTAL passed=N failed=M ms=T".
+// Exits with status 1 if any scenario failed.
 package main
 
 import (
@@ -120,7 +121,7 @@ func bounded(s scenario, w world) error {
 	}
 }
 
-// Empty, so that nothing is signed, unless the variables are set.
+// credentials is empty unless the environment variables are set. Requests are then unsigned.
 func credentials() primitive.Credentials {
 	return primitive.Credentials{AccessKey: os.Getenv("RINGMQ_ACCESS_KEY"), SecretKey: os.Getenv("RINGMQ_SECRET_KEY")}
 }
@@ -154,7 +155,7 @@ func sent(result *primitive.SendResult, err error) error {
 	return nil
 }
 
-// send sends again what a crowded broker refused unread. The Go client does not repeat that code by itself.
+// send retries a message that an overloaded broker rejected. The Go client does not retry that response code.
 func send(p rocketmq.Producer, messages ...*primitive.Message) (*primitive.SendResult, error) {
 	for tries := 0; ; tries++ {
 		result, err := p.SendSync(context.Background(), messages...)
@@ -165,7 +166,7 @@ func send(p rocketmq.Producer, messages ...*primitive.Message) (*primitive.SendR
 	}
 }
 
-// A collector keeps the bodies that a consumer got.
+// A collector records the bodies that a consumer received.
 type collector struct {
 	lock   sync.Mutex
 	bodies []string
@@ -237,7 +238,7 @@ func startConsumer(w world, topic string, selector consumer.MessageSelector, f f
 	return c, c.Start()
 }
 
-// consumeAll checks with a consumer of its own that the topic holds exactly these bodies.
+// consumeAll uses a new consumer to check that the topic holds exactly these bodies.
 func consumeAll(w world, topic string, expected []string) error {
 	return consumeSelected(w, topic, consumer.MessageSelector{}, expected)
 }
@@ -387,7 +388,7 @@ func push(w world) error {
 	if err := got.await(numbered("m", 20)); err != nil {
 		return err
 	}
-	// From here on each message finds a pull that waits for it. A crowded machine delays some, but not most.
+	// From here on, each message wakes a held pull. A busy machine delays some messages, but not most.
 	late := 0
 	for i := 20; i < 30; i++ {
 		start := time.Now()
@@ -511,7 +512,7 @@ func pushOrderly(w world) error {
 	return nil
 }
 
-// retry fails a message once; the Go client asks for its return with a request of its own shape.
+// retry fails a message once. The Go client uses its own form of the send-back request.
 func retry(w world) error {
 	p, err := newProducer(w)
 	if err != nil {
@@ -524,8 +525,8 @@ func retry(w world) error {
 			return err
 		}
 	}
-	// A first consumer comes and goes, so that the retry topic has a route when the second one starts: with a group that
-	// is new, the client looks at its retry topic up to 40 s later.
+	// Start and stop one consumer first, so that the retry topic has a route when the second one starts. In a new
+	// group, the client takes up to 40 s to poll its retry topic.
 	first, err := startConsumer(w, w.name("_other"), consumer.MessageSelector{}, func(...*primitive.MessageExt) consumer.ConsumeResult {
 		return consumer.ConsumeSuccess
 	})
@@ -628,7 +629,7 @@ func pull(w world) error {
 			}
 			got.add(result.GetMessageExts()...)
 			offset = result.NextBeginOffset
-			// A pull at the end is held for half a minute.
+			// A pull at the end of the queue is held for 30 s.
 			if offset >= result.MaxOffset {
 				break
 			}

@@ -1,4 +1,4 @@
-// Scenarios in which the broker does more than store and hand out: transactions, delays, SQL92, request and reply, traces.
+// Scenarios beyond plain sends and pulls: transactions, delayed messages, SQL92, request-reply and traces.
 package main
 
 import (
@@ -14,7 +14,7 @@ import (
 	"github.com/apache/rocketmq-client-go/v2/producer"
 )
 
-// byBody decides a transaction as its body says, "asked-" ones not before the broker asks.
+// byBody takes a transaction's outcome from its body. Those with the prefix "asked-" wait for a transaction check.
 type byBody struct{}
 
 func decision(word string) primitive.LocalTransactionState {
@@ -31,7 +31,7 @@ func (byBody) ExecuteLocalTransaction(message *primitive.Message) primitive.Loca
 	return decision(string(message.Body))
 }
 
-// One that was decided at once and is asked about all the same stays open: its end was not understood.
+// A check for a transaction that already ended means that the broker missed its end, so it is left open.
 func (byBody) CheckLocalTransaction(message *primitive.MessageExt) primitive.LocalTransactionState {
 	_, word, _ := strings.Cut(string(message.Body), "asked-")
 	return decision(word)
@@ -71,7 +71,7 @@ func sendWith(w world, properties map[string][2]string) error {
 	return nil
 }
 
-// Each body says after how long it is due.
+// Each body states its delay.
 func delays(w world) error {
 	begin := time.Now().Truncate(time.Millisecond)
 	err := sendWith(w, map[string][2]string{
@@ -124,7 +124,8 @@ func requestReply(w world) error {
 			return consumer.ConsumeSuccess
 		}
 		reply.Body = append([]byte("re: "), messages[0].Body...)
-		// A broker knows who asked from its first heartbeat, which this client sends a second after its start, or half a minute after that.
+		// The broker learns of the requester from its first heartbeat, which this client sends 1 s after it starts, or
+		// 30 s later.
 		for tries := 0; tries < 400 && sent(send(p, reply)) != nil; tries++ {
 			time.Sleep(100 * time.Millisecond)
 		}

@@ -1,8 +1,10 @@
-"""What no client should send, said with the stubs of the PyPI package rocketmq-python-client: each call has the status that clients expect, and
-other connections notice nothing.
+"""Sends invalid requests with the stubs of the PyPI package rocketmq-python-client. Each call must return the status
+that clients expect, and must not affect other connections.
 
-bad_input.py --endpoints HOST:PORT --prefix NAME: topics NAME_bad, NAME_bad_other (NORMAL) and NAME_bad_fifo (FIFO) have to be there.
-Prints one line each, "PASS name (ms)" or "FAIL name: reason", then "TOTAL passed=N failed=M ms=T"; exit status 1 when one failed.
+bad_input.py --endpoints HOST:PORT --prefix NAME
+The topics NAME_bad, NAME_bad_other (NORMAL) and NAME_bad_fifo (FIFO) must exist.
+Prints "PASS name (ms)" or "FAIL name: reason" per scenario, then "TOTAL passed=N failed=M ms=T".
+Exits with status 1 if any scenario failed.
 """
 
 import argparse
@@ -24,7 +26,7 @@ MIB = 1024 * 1024
 
 
 class Client:
-    """A connection of its own, with the headers that clients send."""
+    """A separate connection, with the headers that clients send."""
 
     def __init__(self, endpoints, client_id="bad"):
         # Without the option channels to one address share a connection.
@@ -74,7 +76,7 @@ def expect(what, got, *codes):
 
 
 def messages_over_the_limits(endpoints, topic):
-    """A message that cannot be is refused by what is wrong with it."""
+    """An invalid message is rejected with the status code for its defect."""
     client, day = Client(endpoints), Timestamp(seconds=int(time.time()) + 2 * 86400)
     table = [
         ("no body", message(topic, b""), Code.MESSAGE_BODY_EMPTY),
@@ -103,7 +105,7 @@ def messages_over_the_limits(endpoints, topic):
 
 
 def receives_that_cannot_be(endpoints, topic):
-    """Times, sizes and filters out of range are refused; a large batch is a full one."""
+    """Out-of-range times and sizes and invalid filters are rejected; an oversized batch is capped."""
     client, group = Client(endpoints), topic + "_receive"
     for seconds in (-1, 0, 9, 13 * 3600, 1 << 50):
         status, _none = client.receive(wanted(topic, group, invisible_duration=Duration(seconds=seconds)))
@@ -135,7 +137,7 @@ def prolong(client, topic, group, handle, seconds=30):
 
 
 def handles_that_do_not_hold(endpoints, topic):
-    """A receipt handle holds for its message, group and topic alone, and until there is a newer one."""
+    """A receipt handle is valid only for its message, group and topic, and only until a newer one is issued."""
     client, group = Client(endpoints), topic + "_handles"
     client.receive(wanted(topic, group))
     client.call("SendMessage", calls.SendMessageRequest(messages=[message(topic)]))
@@ -167,7 +169,7 @@ def handles_that_do_not_hold(endpoints, topic):
 
 
 def streams_that_are_not_read(endpoints, topic):
-    """Clients that never read their streams hold up nobody."""
+    """Clients that never read their streams do not block other clients."""
     group, unread = topic + "_unread", []
     honest = Client(endpoints, "honest")
     honest.receive(wanted(topic, group))
@@ -198,7 +200,7 @@ NASTY_NUMBERS = [0, 1, -1, 7, 32, 2**31 - 1, -2**31]
 
 
 def fill(request, random, depth=0):
-    """Gives some of the fields of a request something."""
+    """Sets some fields of a request to random values."""
     for field in request.DESCRIPTOR.fields:
         if random.random() < 0.3 or depth > 4:
             continue
@@ -221,7 +223,7 @@ def fill(request, random, depth=0):
 
 
 def random_requests(endpoints, topic):
-    """Whatever a request holds, it has an answer, and the next one too."""
+    """Every request gets a response, whatever it contains, and so does the next request."""
     seed = random.randrange(1 << 32)
     source = random.Random(seed)
     service = calls.DESCRIPTOR.services_by_name["MessagingService"]
@@ -232,7 +234,7 @@ def random_requests(endpoints, topic):
         request = getattr(calls, method.input_type.name)()
         fill(request, source)
         try:
-            # Short of the least time for which a broker holds a receive.
+            # Shorter than the minimum time for which a broker holds a receive.
             answer = client.call(method.name, request, timeout=4)
             if method.server_streaming:
                 assert list(answer), f"{method.name} has no answer"

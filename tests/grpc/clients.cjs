@@ -1,7 +1,9 @@
 // Sends and receives with RocketMQ's gRPC client for Node.js, from the npm package rocketmq-client-nodejs.
 //
-// clients.cjs --endpoints HOST:PORT --prefix NAME: topics NAME_node, NAME_node_push and NAME_node_recall have to be there.
-// Prints one line each, "PASS name (ms)" or "FAIL name: reason", then "TOTAL passed=N failed=M ms=T"; exit status 1 when one failed.
+// clients.cjs --endpoints HOST:PORT --prefix NAME
+// The topics NAME_node, NAME_node_push and NAME_node_recall must exist.
+// Prints "PASS name (ms)" or "FAIL name: reason" per scenario, then "TOTAL passed=N failed=M ms=T".
+// Exits with status 1 if any scenario failed.
 'use strict';
 
 const { ConsumeResult, Producer, PushConsumer, SimpleConsumer } = require('rocketmq-client-nodejs');
@@ -48,7 +50,7 @@ function sendAll(topic, texts) {
   });
 }
 
-/** What is sent is received once. */
+/** Each message is received once. */
 async function simple(topic) {
   const subscriptions = new Map().set(topic, 't');
   const consumer = new SimpleConsumer({ ...common, consumerGroup: `${topic}_group`, subscriptions, awaitDuration: 5000 });
@@ -89,7 +91,7 @@ async function withListener(topic, work) {
   }
 }
 
-/** A listener gets what is sent. */
+/** A listener receives the sent messages. */
 function push(topic) {
   return withListener(topic, async got => {
     await sendAll(topic, ['a', 'b', 'c']);
@@ -98,7 +100,7 @@ function push(topic) {
   });
 }
 
-/** A message with a time is called back before it. */
+/** A timer message is recalled before it is due. */
 function recall(topic) {
   return withListener(topic, got => withProducer(topic, async producer => {
     const send = (text, delay) => producer.send({ topic, delay, body: Buffer.from(text) });

@@ -1,7 +1,9 @@
 """Sends and receives with RocketMQ's gRPC client for Python, from the PyPI package rocketmq-python-client.
 
-clients.py --endpoints HOST:PORT --prefix NAME: topics NAME_python, NAME_python_push and NAME_python_transaction have to be there.
-Prints one line each, "PASS name (ms)" or "FAIL name: reason", then "TOTAL passed=N failed=M ms=T"; exit status 1 when one failed.
+clients.py --endpoints HOST:PORT --prefix NAME
+The topics NAME_python, NAME_python_push and NAME_python_transaction must exist.
+Prints "PASS name (ms)" or "FAIL name: reason" per scenario, then "TOTAL passed=N failed=M ms=T".
+Exits with status 1 if any scenario failed.
 """
 
 import argparse
@@ -36,7 +38,7 @@ def send(configuration, topic, texts):
 
 
 def simple(configuration, topic):
-    """What is sent is received once and stays away when it has been acknowledged."""
+    """Each message is received once, and is not redelivered after its acknowledgement."""
     consumer = SimpleConsumer(configuration, topic + "_group", {topic: FilterExpression("t")}, await_duration=5)
     consumer.startup()
     try:
@@ -63,7 +65,7 @@ class Listener(MessageListener):
 
 
 def push(configuration, topic):
-    """A listener gets what is sent."""
+    """A listener receives the sent messages."""
     listener = Listener()
     consumer = PushConsumer(configuration, topic + "_group", listener, {topic: FilterExpression("*")})
     consumer.startup()
@@ -81,7 +83,7 @@ class Checker(TransactionChecker):
 
 
 def transaction(configuration, topic):
-    """What is committed is delivered, also when the producer has to be asked; what is rolled back is not."""
+    """Committed messages are delivered, also after a transaction check. Rolled-back messages are not."""
     listener = Listener()
     consumer = PushConsumer(configuration, topic + "_group", listener, {topic: FilterExpression("*")})
     producer = Producer(configuration, (topic,), checker=Checker())

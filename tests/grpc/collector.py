@@ -1,6 +1,6 @@
-"""A collector with OpenTelemetry's own classes: judges what a broker sends it.
+"""A collector, built from OpenTelemetry's own classes, that verifies the metrics that a broker exports.
 
-Waits until there is what each scenario wants, then prints PASS or FAIL for it.
+Waits for the data that each scenario needs, then prints PASS or FAIL for it.
 """
 import argparse
 import sys

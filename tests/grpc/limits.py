@@ -30,7 +30,7 @@ def main():
         began = time.monotonic()
         with ThreadPoolExecutor(16) as pool:
             results = list(pool.map(status, [endpoints] * 16, [legal] * 16))
-        # The proxy's budget may turn some away.
+        # The proxy may reject some requests to stay within its budget.
         assert "served" in results and all(result == "served" or "in flight" in result for result in results), results
         assert name in status(endpoints, too_many)
         print(f"PASS {name}, {results.count('served')} served ({(time.monotonic() - began) * 1000:.0f} ms)")

@@ -15,7 +15,7 @@ ip link set lo up
 echo
 echo "kernel $(uname -r)"
 
-start() { # name, command; sets $started
+start() { # Arguments: name, command. Sets $started.
     log=/data/$1.log
     shift
     : >"$log"

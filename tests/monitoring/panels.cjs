@@ -1,15 +1,17 @@
-// The board for Grafana and the alert rules, as a real Prometheus sees them: every panel has data, every rule can be evaluated.
+// Checks the Grafana dashboard and the alert rules against a real Prometheus: every panel has data, and every rule
+// evaluates.
 //
 // panels.cjs --prometheus URL --board FILE --broker HOST:PORT --console URL --topic NAME
-// Somebody sends to the topic and reads it meanwhile. Prints one line each, "PASS name (ms)" or "FAIL name: reason", then
-// "TOTAL passed=N failed=M ms=T"; exit status 1 when one failed.
+// The caller must send to and consume from the topic during the test.
+// Prints "PASS name (ms)" or "FAIL name: reason" per scenario, then "TOTAL passed=N failed=M ms=T".
+// Exits with status 1 if any scenario failed.
 'use strict';
 
 const fs = require('node:fs');
 const { Remoting } = require('../console/remoting.cjs');
 
 const LIMIT_MS = 60_000;
-/** Of mqbench. */
+/** The consumer group that mqbench uses. */
 const GROUP = 'mqbench-consumer';
 
 const options = {};
@@ -23,7 +25,7 @@ async function ask(path) {
   return answer.data;
 }
 
-/** What a panel asks when nothing is chosen. */
+/** A panel's query with no dashboard variable selected. */
 const asked = (target) => target.expr.replaceAll('$__rate_interval', '10s').replaceAll(/\$(cluster|broker)\b/g, '.*');
 
 async function eventually(what, holds) {
@@ -34,7 +36,10 @@ async function eventually(what, holds) {
   }
 }
 
-/** A group gives up a message after Prometheus has known it for a while: the first dead letter is what people want to hear of. */
+/**
+ * Dead-letters a message after Prometheus has scraped the group for a while: operators need an alert for the first dead
+ * letter.
+ */
 async function giveUp(consumer) {
   const found = await (await fetch(`${options.console}/api/ask/printMsg?topic=${options.topic}&newest=1`)).text();
   const message = JSON.parse(found.split('\n')[0]);
@@ -60,7 +65,7 @@ async function main() {
   };
   const consumer = await Remoting.connect(options.broker);
   await consumer.consume('panels@1', GROUP, options.topic);
-  // It has consumed nothing yet, and has asked for a message that is not there.
+  // The group has consumed nothing yet, and has requested a message that does not exist.
   const succeeds = (asked) => asked.then(() => true, () => false);
   await eventually('the topic is not there', () => succeeds(consumer.ask('updateConsumerOffset', { consumerGroup: GROUP, topic: options.topic, queueId: 0, commitOffset: 0 })));
   if (await succeeds(consumer.ask('consumerSendMsgBack', { offset: 1, group: GROUP, delayLevel: 0 }))) throw new Error('no message lies at 1');

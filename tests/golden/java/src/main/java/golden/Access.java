@@ -42,7 +42,7 @@ import org.apache.rocketmq.remoting.protocol.RemotingCommand;
 import org.apache.rocketmq.remoting.protocol.RequestCode;
 import org.apache.rocketmq.remoting.protocol.RequestHeaderRegistry;
 
-/** What Apache's authorization says to every request code of random users with random rights, for random topics and groups. */
+/** Apache's authorization decisions for every request code, with random users, permissions, topics and groups. */
 final class Access {
     private static final String CLUSTER = "DefaultCluster";
     private static final String[] TOPICS = {"orders", "ordinary", "stock", "%RETRY%shop"};
@@ -55,7 +55,7 @@ final class Access {
         Action.ALL, Action.PUB, Action.SUB, Action.CREATE, Action.UPDATE, Action.DELETE, Action.GET, Action.LIST,
     };
     private static final String[] ADDRESSES = {"10.1.2.3", "192.168.7.7"};
-    /** Fields that name a topic or a group in any request: each request has them all. */
+    /** The fields that name a topic or a group in any request. Each generated request has all of them. */
     private static final List<String> TOPIC_FIELDS = List.of("topic", "b", "parentTopic");
     private static final List<String> GROUP_FIELDS = List.of("consumerGroup", "group", "groupName", "destGroup", "compareGroup");
 
@@ -65,7 +65,7 @@ final class Access {
     private Access() {
     }
 
-    /** A user as Apache's handlers ask for it. */
+    /** Provides the user to Apache's handlers. */
     public static final class Users implements AuthenticationMetadataProvider {
         @Override public void initialize(AuthConfig config, Supplier<?> metadataService) { }
         @Override public void shutdown() { }
@@ -76,7 +76,7 @@ final class Access {
         @Override public CompletableFuture<List<User>> listUser(String filter) { throw new UnsupportedOperationException(); }
     }
 
-    /** Its rights. */
+    /** Provides the user's ACL. */
     public static final class Acls implements AuthorizationMetadataProvider {
         @Override public void initialize(AuthConfig config, Supplier<?> metadataService) { }
         @Override public void shutdown() { }
@@ -94,7 +94,7 @@ final class Access {
         config.setAuthorizationEnabled(true);
         config.setAuthenticationMetadataProvider(Users.class.getName());
         config.setAuthorizationMetadataProvider(Acls.class.getName());
-        // As a broker does when it starts.
+        // A broker does the same at startup.
         RequestHeaderRegistry.getInstance().initialize();
         var builder = new DefaultAuthorizationContextBuilder(config);
         var evaluator = new AuthorizationEvaluator(config);
@@ -129,7 +129,7 @@ final class Access {
         return from[random.nextInt(from.length)];
     }
 
-    /** Gives the user random rights; as `createAcl` has them. */
+    /** Grants the user random permissions, and returns them in the form that `createAcl` uses. */
     private static List<Map<String, Object>> rights(Random random) {
         user = User.of("user", "secret1", UserType.NORMAL);
         user.setUserStatus(UserStatus.ENABLE);
@@ -171,7 +171,7 @@ final class Access {
         return told;
     }
 
-    /** a: allowed; d: denied; n: nothing is asked of its sender; e: the request cannot be judged, which denies it too. */
+    /** a: allowed; d: denied; n: needs no permission; e: evaluation failed, which also denies the request. */
     private static char decide(DefaultAuthorizationContextBuilder builder, AuthorizationEvaluator evaluator, int code, String topic,
         String group, String address) throws Exception {
         RemotingCommand request = RemotingCommand.createRequestCommand(code, null);
@@ -202,7 +202,7 @@ final class Access {
         }
     }
 
-    /** Fills the fields that a request must have. */
+    /** Fills the required fields of a request. */
     private static void fill(RemotingCommand request, Class<? extends CommandCustomHeader> header, String topic, String group) {
         for (Class<?> type = header; type != null && type != Object.class; type = type.getSuperclass()) {
             for (Field field : type.getDeclaredFields()) {

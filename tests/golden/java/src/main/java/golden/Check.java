@@ -15,7 +15,7 @@ import org.apache.rocketmq.remoting.CommandCustomHeader;
 import org.apache.rocketmq.remoting.protocol.RemotingCommand;
 import org.apache.rocketmq.remoting.protocol.RemotingSerializable;
 
-/** Reads with Apache's classes what ours wrote from the golden data, and compares with that data. */
+/** Decodes RingMQ's encoding of the golden data with Apache's classes, and compares it with that data. */
 final class Check {
     private final Path golden;
     private final Path ours;
@@ -100,7 +100,8 @@ final class Check {
             String theirs = expected.get(at++).substring(name.length() + 1);
             String own = line.substring(name.length() + 1);
             Object read = RemotingSerializable.decode(own.getBytes(StandardCharsets.UTF_8), type);
-            // A class's second line is a new object: where Java has null, ours may be empty, so it only has to be readable.
+            // A class's second line is a default object. RingMQ may have an empty value where Java has null, so it only
+            // has to decode.
             if (name.equals(lastName)) {
                 same(name + " of a new object", true, read != null);
                 continue;

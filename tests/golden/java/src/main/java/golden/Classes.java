@@ -12,7 +12,7 @@ import org.apache.rocketmq.remoting.protocol.subscription.SubscriptionGroupConfi
 import org.apache.rocketmq.common.TopicConfig;
 import org.apache.rocketmq.remoting.protocol.DataVersion;
 
-/** The classes of which golden data is made. */
+/** The classes from which golden data is generated. */
 final class Classes {
     static final List<Class<?>> HEADERS = List.of(
         SendMessageRequestHeader.class, SendMessageRequestHeaderV2.class, SendMessageResponseHeader.class,

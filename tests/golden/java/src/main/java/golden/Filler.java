@@ -19,7 +19,7 @@ import java.util.TreeSet;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.atomic.AtomicLong;
 
-/** Fills an object of any of RocketMQ's header and body classes with values that follow from the names of its fields. */
+/** Fills an instance of any RocketMQ header or body class with values derived from its field names. */
 final class Filler {
     private Filler() {
     }
@@ -33,7 +33,7 @@ final class Filler {
         return object;
     }
 
-    /** By the constructor without parameters or, if there is none, by another one with zeros and nulls. */
+    /** Uses the no-argument constructor or, if there is none, another one with zeros and nulls. */
     static <T> T create(Class<T> type) throws ReflectiveOperationException {
         for (Constructor<?> constructor : type.getDeclaredConstructors()) {
             if (constructor.getParameterCount() == 0) {
@@ -51,7 +51,7 @@ final class Filler {
         return type.cast(constructor.newInstance(arguments));
     }
 
-    /** Fields of a class and of those it extends, as far as RocketMQ sends them and a header of its own has them. */
+    /** The fields of a class and its superclasses that RocketMQ serializes and that belong to the header itself. */
     static List<Field> fields(Class<?> type) {
         List<Field> fields = new ArrayList<>();
         for (Class<?> c = type; c != null && c != Object.class; c = c.getSuperclass()) {
@@ -75,11 +75,11 @@ final class Filler {
         }
         Class<?> c = (Class<?>) type;
         if (c == String.class) {
-            // The one text that a header checks.
+            // The only string that a header validates.
             return name.equals("topicFilterType") ? "SINGLE_TAG" : "v-" + name;
         }
         if (c == int.class || c == Integer.class) {
-            // The one number that a header checks: 8 commits.
+            // The only number that a header validates; 8 means commit.
             return name.equals("commitOrRollback") ? 8 : 100 + name.length();
         }
         if (c == long.class || c == Long.class) {

@@ -12,7 +12,7 @@ import org.apache.rocketmq.filter.expression.MQFilterException;
 import org.apache.rocketmq.filter.parser.SelectorParser;
 import org.apache.rocketmq.remoting.protocol.RemotingSerializable;
 
-/** What Apache's evaluator of SQL92 filters gives for many expressions and a few messages. */
+/** The results of Apache's SQL92 evaluator for many expressions and a few messages. */
 final class Filters {
     private static final String[] VALUES = {
         "a", "b", "1", "3000000000", "1.5", "'x'", "'7'", "TRUE", "NULL", "-a", "-1", "(b = 'x')", "(b > 1)",
@@ -68,7 +68,10 @@ final class Filters {
         return messages;
     }
 
-    /** The messages, then a line an expression: both as JSON; T, F, N (null) or E (an exception) for each message, or "refused". */
+    /**
+     * The messages, then one line per expression, both as JSON. The result is T, F, N (null) or E (exception) for each
+     * message, or "refused".
+     */
     static List<String> lines() {
         Set<String> expressions = new LinkedHashSet<>();
         for (String left : VALUES) {

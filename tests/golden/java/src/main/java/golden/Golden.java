@@ -2,7 +2,10 @@ package golden;
 
 import java.nio.file.Path;
 
-/** {@code Golden write DIR} writes golden files; {@code Golden check GOLDEN OURS} has Apache's classes read what ours wrote. */
+/**
+ * {@code Golden write DIR} writes golden files; {@code Golden check GOLDEN OURS} decodes RingMQ's output with Apache's
+ * classes.
+ */
 public final class Golden {
     private Golden() {
     }

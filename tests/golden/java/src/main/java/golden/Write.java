@@ -119,7 +119,7 @@ final class Write {
         List<String> lines = new ArrayList<>();
         for (Class<?> type : Classes.BODIES) {
             lines.add(type.getSimpleName() + " " + RemotingSerializable.toJson(Filler.fill(type), false));
-            // A new data version carries the time; the files shall be the same at any time.
+            // A new data version contains the current time, but the files must be reproducible.
             String empty = RemotingSerializable.toJson(Filler.create(type), false);
             lines.add(type.getSimpleName() + " " + empty.replaceAll("\"timestamp\":[0-9]+", "\"timestamp\":1700000000000"));
         }
@@ -224,7 +224,7 @@ final class Write {
             throw new IllegalStateException(name + " was not encoded");
         }
         ByteBuffer buffer = encoder.getEncoderBuffer();
-        // The buffer is as large as the largest message; the record says how much of it is in use.
+        // The buffer has the maximum message size; the record's size field gives the length in use.
         byte[] record = new byte[buffer.getInt(0)];
         buffer.get(0, record);
         // The commitlog fills these two in when it appends, at 20 and 28 in every version.

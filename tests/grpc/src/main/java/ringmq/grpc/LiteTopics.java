@@ -41,12 +41,12 @@ final class LiteTopics {
         producer.send(Main.message(topic, body).setLiteTopic(lite).build());
     }
 
-    /** Bodies whatever their order: the client's threads work side by side on what came together. */
+    /** Compares bodies in any order, because the client processes the messages of a batch in parallel. */
     private static boolean same(List<String> got, List<String> expected) {
         return got != null && got.stream().sorted().toList().equals(expected.stream().sorted().toList());
     }
 
-    /** A consumer gets the messages of the lite topics that it has subscribed to, and no others. */
+    /** A consumer receives only the messages of the lite topics that it subscribes to. */
     private void lite(String topic) throws Exception {
         Map<String, List<String>> got = new java.util.concurrent.ConcurrentHashMap<>();
         MessageListener listener = m -> {
@@ -74,13 +74,13 @@ final class LiteTopics {
             Main.eventually("one more of b", got, () -> same(got.get("b of " + topic), expected));
             Thread.sleep(500);
             Main.check(got.get("a of " + topic).size() == 20, "a message came after unsubscribing: %s", got);
-            // Who comes back goes on where the group was.
+            // A new subscription resumes at the group's offset.
             consumer.subscribeLite("a");
             Main.eventually("what was missed", got, () -> same(got.get("a of " + topic), expected));
         }
     }
 
-    /** A message whose listener fails comes again, before the next one of its lite topic and without holding up another. */
+    /** A failed message is redelivered before the next one of its lite topic, and does not block other lite topics. */
     private void again(String topic) throws Exception {
         ConcurrentLinkedQueue<String> got = new ConcurrentLinkedQueue<>();
         MessageListener listener = m -> {
@@ -98,7 +98,7 @@ final class LiteTopics {
         }
     }
 
-    /** A consumer says where it begins. */
+    /** A consumer chooses its start offset. */
     private void offsets(String topic) throws Exception {
         ConcurrentLinkedQueue<String> got = new ConcurrentLinkedQueue<>();
         try (LitePushConsumer consumer = consumer(topic, m -> {
@@ -120,7 +120,7 @@ final class LiteTopics {
         }
     }
 
-    /** The group lets a client have one lite topic. */
+    /** The group's quota allows one lite topic per client. */
     private void quota(String topic) throws Exception {
         try (LitePushConsumer consumer = consumer(topic, m -> ConsumeResult.SUCCESS)) {
             consumer.subscribeLite("a");
@@ -133,7 +133,7 @@ final class LiteTopics {
         }
     }
 
-    /** In an exclusive group a lite topic is that consumer's who has subscribed last. */
+    /** In an exclusive group, a lite topic belongs to the consumer that subscribed last. */
     private void exclusive(String topic) throws Exception {
         ConcurrentLinkedQueue<String> got = new ConcurrentLinkedQueue<>();
         try (LitePushConsumer first = consumer(topic, m -> {
@@ -154,7 +154,7 @@ final class LiteTopics {
         }
     }
 
-    /** A group that gets all lite topics gets those that come later, too. */
+    /** A group that subscribes to all lite topics also receives those that are created later. */
     private void all(String topic) throws Exception {
         ConcurrentLinkedQueue<String> got = new ConcurrentLinkedQueue<>();
         try (Producer producer = main.producer(topic)) {
@@ -172,7 +172,7 @@ final class LiteTopics {
         }
     }
 
-    /** A simple consumer acknowledges what it has received, and gets the rest again. */
+    /** A simple consumer acknowledges some messages, and the others are redelivered. */
     private void simple(String topic) throws Exception {
         try (LiteSimpleConsumer consumer = Main.PROVIDER.newLiteSimpleConsumerBuilder().setClientConfiguration(main.configuration)
             .setConsumerGroup(topic + "_group").bindTopic(topic).setAwaitDuration(Duration.ofSeconds(5)).build();

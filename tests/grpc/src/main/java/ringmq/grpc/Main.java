@@ -32,9 +32,10 @@ import org.apache.rocketmq.client.apis.producer.Transaction;
 import org.apache.rocketmq.client.apis.producer.TransactionResolution;
 
 /**
- * Scenarios of the gRPC client: {@code Main --endpoints HOST:PORT --prefix NAME [--tls true] [--access-key NAME --secret-key PASSWORD] [SCENARIO...]}.
- * Topics NAME_scenario must be there. {@code refused} is only run by name: it passes when nothing is served.
- * Prints one line each, {@code PASS name (ms)} or {@code FAIL name: reason}, then {@code TOTAL passed=N failed=M ms=T}.
+ * Scenarios for the gRPC client:
+ * {@code Main --endpoints HOST:PORT --prefix NAME [--tls true] [--access-key NAME --secret-key PASSWORD] [SCENARIO...]}.
+ * The topics NAME_scenario must exist. {@code refused} runs only if it is named, and passes if every request is denied.
+ * Prints {@code PASS name (ms)} or {@code FAIL name: reason} per scenario, then {@code TOTAL passed=N failed=M ms=T}.
  */
 public final class Main {
     static final ClientServiceProvider PROVIDER = ClientServiceProvider.loadService();
@@ -124,7 +125,7 @@ public final class Main {
         }
     }
 
-    // ---- what scenarios share
+    // ---- shared helpers
 
     Producer producer(String topic) throws ClientException {
         return PROVIDER.newProducerBuilder().setClientConfiguration(configuration).setTopics(topic).build();
@@ -166,14 +167,14 @@ public final class Main {
 
     // ---- scenarios
 
-    /** Who may not use a topic gets neither a producer nor a consumer for it. */
+    /** A user without permission for a topic can start neither a producer nor a consumer for it. */
     private void refused(String topic) throws Exception {
         for (int i = 0; i < 2; i++) {
             boolean produces = i == 0;
             try (Closeable client = produces ? producer(topic) : consumer(topic, FilterExpression.SUB_ALL, m -> ConsumeResult.SUCCESS)) {
                 check(false, "a client was made: %s", client);
             } catch (ClientException | IllegalStateException e) {
-                // A client that cannot start says so, and the answer is its cause.
+                // A client that fails to start throws an exception whose cause is the server's response.
                 StringBuilder reasons = new StringBuilder();
                 for (Throwable reason = e; reason != null; reason = reason.getCause()) {
                     reasons.append(reason).append("; ");
@@ -183,7 +184,7 @@ public final class Main {
         }
     }
 
-    /** A message is stored; one to a topic that is not there is refused. */
+    /** A message is stored; a send to a topic that does not exist is rejected. */
     private void send(String topic) throws Exception {
         try (Producer producer = producer(topic)) {
             SendReceipt receipt = producer.send(message(topic, "a").setKeys("k").setTag("t").addProperty("p", "v").build());
@@ -197,7 +198,7 @@ public final class Main {
         }
     }
 
-    /** A push consumer gets the messages of its tag, whole, once each. */
+    /** A push consumer receives each message with its tag once, intact. */
     private void push(String topic) throws Exception {
         ConcurrentLinkedQueue<String> got = new ConcurrentLinkedQueue<>();
         FilterExpression tag = new FilterExpression("wanted", FilterExpressionType.TAG);
@@ -222,7 +223,7 @@ public final class Main {
         }
     }
 
-    /** A simple consumer acknowledges some, and gets the others again when it says so. */
+    /** A simple consumer acknowledges some messages, and the others are redelivered at the time that it sets. */
     private void simple(String topic) throws Exception {
         try (Producer producer = producer(topic);
              SimpleConsumer consumer = PROVIDER.newSimpleConsumerBuilder().setClientConfiguration(configuration)
@@ -255,7 +256,7 @@ public final class Main {
         });
     }
 
-    /** A message whose listener fails comes again. */
+    /** A message whose listener fails is redelivered. */
     private void again(String topic) throws Exception {
         ConcurrentLinkedQueue<Integer> attempts = new ConcurrentLinkedQueue<>();
         try (PushConsumer consumer = consumer(topic, FilterExpression.SUB_ALL, m -> {
@@ -285,7 +286,7 @@ public final class Main {
         }
     }
 
-    /** A message with a time is not delivered before it. */
+    /** A timer message is not delivered before it is due. */
     private void delay(String topic) throws Exception {
         ConcurrentLinkedQueue<Long> early = new ConcurrentLinkedQueue<>();
         long due = System.currentTimeMillis() + 3_000;
@@ -299,7 +300,7 @@ public final class Main {
         }
     }
 
-    /** A message with a time is called back before it, and is not delivered. */
+    /** A timer message that is recalled before it is due is not delivered. */
     private void recall(String topic) throws Exception {
         ConcurrentLinkedQueue<String> got = new ConcurrentLinkedQueue<>();
         try (PushConsumer consumer = consumer(topic, FilterExpression.SUB_ALL, m -> {
@@ -322,7 +323,7 @@ public final class Main {
         }
     }
 
-    /** What is committed is delivered, what is rolled back is not. */
+    /** Committed messages are delivered, and rolled-back messages are not. */
     private void transaction(String topic) throws Exception {
         ConcurrentLinkedQueue<String> got = new ConcurrentLinkedQueue<>();
         try (PushConsumer consumer = consumer(topic, FilterExpression.SUB_ALL, m -> {
@@ -345,7 +346,7 @@ public final class Main {
         }
     }
 
-    /** A transaction that its producer has forgotten is asked about. */
+    /** The broker sends a transaction check for a transaction that its producer left open. */
     private void orphan(String topic) throws Exception {
         ConcurrentLinkedQueue<String> got = new ConcurrentLinkedQueue<>();
         try (PushConsumer consumer = consumer(topic, FilterExpression.SUB_ALL, m -> {
@@ -358,7 +359,7 @@ public final class Main {
         }
     }
 
-    /** The most urgent message comes first, whenever it was sent. */
+    /** The message with the highest priority is delivered first, regardless of send order. */
     private void priority(String topic) throws Exception {
         try (Producer producer = producer(topic);
              SimpleConsumer consumer = PROVIDER.newSimpleConsumerBuilder().setClientConfiguration(configuration)
@@ -379,7 +380,7 @@ public final class Main {
         }
     }
 
-    /** A consumer chooses by an expression over properties. */
+    /** A consumer filters with an expression over properties. */
     private void sql(String topic) throws Exception {
         ConcurrentLinkedQueue<String> got = new ConcurrentLinkedQueue<>();
         FilterExpression filter = new FilterExpression("n > 7 AND kind = 'a'", FilterExpressionType.SQL92);

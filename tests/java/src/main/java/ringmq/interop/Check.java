@@ -4,7 +4,7 @@ import java.util.Objects;
 import java.util.concurrent.Callable;
 import java.util.function.Supplier;
 
-/** Assertions that say what was expected and what came, and bounded waits. */
+/** Assertions that report the expected and actual values, and bounded waits. */
 final class Check {
     private Check() {
     }
@@ -31,7 +31,10 @@ final class Check {
         that(seen >= low && seen <= high, "%s: expected %.0f to %.0f, got %.0f", what, low, high, seen);
     }
 
-    /** Most within 200 ms, and none so late that a sweep rather than the message woke it. A crowded machine delays some. */
+    /**
+     * Most latencies are within 200 ms, and none so high that a periodic scan woke the pull. A busy machine delays
+     * some.
+     */
     static void prompt(java.util.Collection<Long> latenciesMs) {
         java.util.List<Long> sorted = latenciesMs.stream().sorted().toList();
         that(sorted.get(sorted.size() / 2) < 200 && sorted.get(sorted.size() - 1) < 1_000,
@@ -51,7 +54,7 @@ final class Check {
         }
     }
 
-    /** Runs something that has to be refused and returns the refusal. */
+    /** Runs a call that must be rejected, and returns the exception. */
     static <E extends Exception> E refused(Class<E> by, String what, Callable<?> call) throws Exception {
         Object result;
         try {

@@ -22,7 +22,7 @@ import org.apache.rocketmq.common.message.MessageExt;
 import org.apache.rocketmq.common.message.MessageQueue;
 import org.apache.rocketmq.remoting.protocol.heartbeat.MessageModel;
 
-/** Push consumers: clustering, broadcast, rebalancing, filters, where a new group begins, and how soon a message arrives. */
+/** Push consumers: clustering, broadcasting, rebalancing, filters, the start offset of a new group, and latency. */
 final class Consuming {
     private Consuming() {
     }
@@ -115,8 +115,9 @@ final class Consuming {
     }
 
     /**
-     * A joining and a leaving consumer move half of the queues at once, since the broker tells the others; a client
-     * that only asks every 20 s would not make the limit. Nothing is lost, and nothing comes thrice.
+     * When a consumer joins or leaves, half of the queues move immediately, because the broker notifies the other
+     * consumers. A client that only polls every 20 s would miss the time limit. No message is lost or delivered three
+     * times.
      */
     private static void rebalance(World w) throws Exception {
         String topic = w.topic(8);
@@ -166,7 +167,7 @@ final class Consuming {
         awaitExactly(redOrBlue, expected, "red || blue");
     }
 
-    /** "AaAa" and "BBBB" have the same Java hash: the broker lets both through, the client takes its own. */
+    /** "AaAa" and "BBBB" have the same Java hash: the broker returns both, and the client filters by tag. */
     private static void tagHashCollision(World w) throws Exception {
         Check.equal("AaAa".hashCode(), "BBBB".hashCode(), "hash codes");
         String topic = w.topic(1);
@@ -204,7 +205,10 @@ final class Consuming {
         awaitExactly(got, numbered("m", 20), "from the first");
     }
 
-    /** A broadcasting consumer keeps its own offsets, so where it begins is up to it and the broker's offset queries. */
+    /**
+     * A broadcasting consumer stores its offsets locally, so its start depends only on its setting and the broker's
+     * offset queries.
+     */
     private static void fromWhere(World w, String topic, ConsumeFromWhere where, String timestamp, ConcurrentLinkedQueue<MessageExt> got)
         throws Exception {
         DefaultMQPushConsumer consumer = w.pushConsumer(w.name("g"), got);
@@ -217,7 +221,7 @@ final class Consuming {
         consumer.start();
         int queues = w.cluster.reader.fetchSubscribeMessageQueues(topic).size();
         Check.eventually(5_000, () -> "all queues are held", () -> held(consumer, topic).size() == queues);
-        // A queue is held a moment before its first pull has fixed the offset.
+        // A queue is assigned shortly before its first pull determines the offset.
         Thread.sleep(500);
     }
 
@@ -235,7 +239,7 @@ final class Consuming {
         String topic = w.topic(1);
         DefaultMQProducer producer = w.producer();
         sendNumbered(producer, topic, "old", 20);
-        // The client gives the time in whole seconds.
+        // The client sends the time in whole seconds.
         Thread.sleep(2_100);
         String now = UtilAll.timeMillisToHumanString3(System.currentTimeMillis());
         sendNumbered(producer, topic, "new", 20);
@@ -244,7 +248,7 @@ final class Consuming {
         awaitExactly(got, numbered("new", 20), "from " + now);
     }
 
-    /** A new clustering group on a topic that still has its offset 0 begins there, whatever it asked for. */
+    /** A new clustering group starts at offset 0 if the topic still has it, regardless of its setting. */
     private static void youngTopic(World w) throws Exception {
         String topic = w.topic(2);
         sendNumbered(w.producer(), topic, "old", 20);
@@ -310,8 +314,8 @@ final class Consuming {
         // The rebalance changes the version of the subscription a moment after it has taken the queues.
         Thread.sleep(1_000);
         for (DefaultMQPushConsumer consumer : consumers) {
-            // When the heartbeat of the rebalance meets another one it is skipped, and with version 2 never made up for:
-            // the later ones carry the fingerprint only, and the broker calls the subscription outdated for good.
+            // The client skips the rebalance heartbeat if another one is in progress. With version 2, later heartbeats
+            // carry only the fingerprint, so the broker would report the subscription as outdated forever.
             Check.eventually(5_000, () -> "a full heartbeat", () -> consumer.getDefaultMQPushConsumerImpl().getmQClientFactory().sendHeartbeatToAllBrokerWithLockV2(true));
         }
         DefaultMQProducer producer = w.producer(p -> p.setUseHeartbeatV2(true));
@@ -338,7 +342,7 @@ final class Consuming {
         awaitExactly(got, numbered("m", 20), "messages");
     }
 
-    /** A message wakes the pull that waits for it: it comes promptly, not at the next sweep or pull. */
+    /** A message wakes the held pull, so it arrives promptly and not at the next periodic scan or pull. */
     private static void longPollingLatency(World w) throws Exception {
         String topic = w.topic(1);
         ConcurrentLinkedQueue<Long> latencies = World.concurrentList();

@@ -61,7 +61,7 @@ final class Filtering {
         awaitExactly(got, List.of("11", "12", "13", "15", "17", "18", "19"), "amounts from 10 to 19");
         got.clear();
         consumer.subscribe(topic, MessageSelector.bySql("city STARTSWITH 'K\u00f6' AND amount < 5"));
-        // The broker has the new expression with the next heartbeat, which the call above sends.
+        // The broker receives the new expression with the heartbeat that the call above sends.
         sendAmounts(producer, topic, 10);
         awaitExactly(got, List.of("0", "2", "4"), "after a change of the expression");
     }
@@ -128,7 +128,8 @@ final class Filtering {
         sendAmounts(w.producer(), topic, 30);
         DefaultMQPullConsumer consumer = w.pullConsumer(w.name("g"));
         MessageQueue queue = w.queue(topic, 0);
-        // The client learns from an answer to a heartbeat that the broker has such filters, and sends none while it knows no broker.
+        // The client learns from a heartbeat response that the broker supports these filters. It sends no heartbeat
+        // until it knows a broker.
         MQClientInstance client = consumer.getDefaultMQPullConsumerImpl().getRebalanceImpl().getmQClientFactory();
         client.updateTopicRouteInfoFromNameServer(topic);
         Check.eventually(10_000, () -> "a heartbeat", client::sendHeartbeatToAllBrokerWithLock);

@@ -23,7 +23,7 @@ import org.apache.rocketmq.remoting.protocol.heartbeat.ConsumeType;
 import org.apache.rocketmq.remoting.protocol.heartbeat.MessageModel;
 import org.apache.rocketmq.remoting.protocol.subscription.SubscriptionGroupConfig;
 
-/** Who is connected, what the broker tells of them, and what remains when they leave. */
+/** Connected clients, what the broker reports about them, and the state that remains after they disconnect. */
 final class Groups {
     private Groups() {
     }
@@ -114,11 +114,11 @@ final class Groups {
             Check.that(offsets.getLastTimestamp() > 0, "last time of %s", queue);
         });
         sendNumbered(producer, topic, "n", 6);
-        // The broker's end of a queue follows its log.
+        // A queue's maximum offset may lag behind the commitlog.
         Check.eventually(5_000, () -> "a lag of 6 after 6 more", () -> w.cluster.admin.examineConsumeStats(group, topic).computeTotalDiff() == 6);
     }
 
-    /** The broker asks the client itself and passes the answer on. */
+    /** The broker queries the client and relays the response. */
     private static void runningInfo(World w) throws Exception {
         String topic = w.topic(2);
         String group = w.name("g");
@@ -148,7 +148,7 @@ final class Groups {
         Check.equal(true, w.cluster.admin.examineSubscriptionGroupConfig(w.brokerAddr(), group).isConsumeEnable(), "consumeEnable as read back");
     }
 
-    /** A reset by time while the group consumes: everything comes again. */
+    /** After an offset reset by time while the group is consuming, all messages are redelivered. */
     private static void resetOffset(World w) throws Exception {
         String topic = w.topic(2);
         String group = w.name("g");

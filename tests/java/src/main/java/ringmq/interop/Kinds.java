@@ -17,7 +17,7 @@ import org.apache.rocketmq.common.message.Message;
 import org.apache.rocketmq.common.message.MessageAccessor;
 import org.apache.rocketmq.common.message.MessageExt;
 
-/** Topics that do more than keep what they are sent: light queues, priorities, the newest message of each key. */
+/** Special topic types: LMQs, priority topics and compacted topics. */
 final class Kinds {
     private Kinds() {
     }

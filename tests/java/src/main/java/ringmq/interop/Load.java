@@ -31,18 +31,26 @@ import org.apache.rocketmq.remoting.protocol.body.LockBatchRequestBody;
 import org.apache.rocketmq.remoting.protocol.body.UnlockBatchRequestBody;
 
 /**
- * Sends while somebody kills the broker, then reads everything back: {@code Load --namesrv HOST:PORT --topic T --recording FILE [--threads 8] [--queues 8] [--size 512] [--poll 30000] [--pause 0]}.
- * Commands come on standard input. {@code count} answers {@code ACKED n}, {@code gap} answers {@code GAP ns}: the longest time between two
- * acknowledgements since it was last asked. {@code lock CLIENT} and {@code unlock CLIENT} do what an orderly consumer does with one queue, and answer
- * {@code HELD 1} or {@code HELD 0}. {@code choose HOST:PORT} lets the client's choice among its name servers fall on one, and answers
- * {@code CHOSEN 1}. {@code stop} ends the senders, reads the topic and answers {@code RECORDED}.
- * It judges nothing: what it sent and what it was given stands in the recording, for the queue checker.
- * A sender numbers its messages and sends each once, waiting for the answer: SEND_OK is acknowledged, everything else is unsure,
- * and may be there or not. Sender s always sends to queue s mod queues, so per queue the numbers of a sender only grow.
+ * Sends while the test kills the broker, then reads all messages back:
+ * {@code Load --namesrv HOST:PORT --topic T --recording FILE [--threads 8] [--queues 8] [--size 512] [--poll 30000] [--pause 0]}.
  *
- * <p>The recording, big-endian: topic (i32 size, bytes), i32 senders, i32 queues, i64 origin of times (ns). Then records by their first byte:
- * S (i32 sender, i32 number, i64 began, i64 ended, i64 queue offset or -1);
- * P (i32 queue, i64 began, i64 ended, i64 from, i64 next, i64 least, i64 end, i32 messages, each i64 queue offset, i32 size, body); E at the end.
+ * <p>Commands are read from standard input. {@code count} prints {@code ACKED n}. {@code gap} prints {@code GAP ns},
+ * the longest time between two acknowledgements since the previous {@code gap}. {@code lock CLIENT} and
+ * {@code unlock CLIENT} lock and unlock one queue as an orderly consumer does, and print {@code HELD 1} or
+ * {@code HELD 0}. {@code choose HOST:PORT} makes the client use that name server, and prints {@code CHOSEN 1}.
+ * {@code stop} stops the senders, reads the topic and prints {@code RECORDED}.
+ *
+ * <p>This program verifies nothing: it records its sends and pulls for the queue checker. A sender numbers its
+ * messages, sends each once and waits for the response. SEND_OK means acknowledged. After any other result, the message
+ * may or may not be stored. Sender s always sends to queue s mod queues, so a sender's numbers only increase within a
+ * queue.
+ *
+ * <p>The recording is big-endian: topic (i32 size, bytes), i32 senders, i32 queues, i64 time origin (ns). Records
+ * follow, identified by their first byte:
+ * S (i32 sender, i32 number, i64 start time, i64 end time, i64 queue offset or -1);
+ * P (i32 queue, i64 start time, i64 end time, i64 from, i64 next, i64 min offset, i64 max offset, i32 messages, each
+ * with i64 queue offset, i32 size, body);
+ * E at the end.
  */
 public final class Load {
     private static final int HEADER_BYTES = 40;
@@ -156,7 +164,7 @@ public final class Load {
                 SendResult result = producer.send(new Message(topic, body(sender, number)), queue);
                 queueOffset = result.getSendStatus() == SendStatus.SEND_OK ? result.getQueueOffset() : -1;
             } catch (Exception e) {
-                // Unsure, as the recording says.
+                // The outcome is recorded as unknown.
             }
             recordSend(sender, number, began, queueOffset);
             if (queueOffset >= 0) {
@@ -196,7 +204,7 @@ public final class Load {
         }
     }
 
-    /** The body of a checked message, as the checker's module `body` lays it out. */
+    /** The body of a checked message, in the layout of the checker's `body` module. */
     private byte[] body(int sender, int number) {
         byte[] body = World.noise(Math.max(size, HEADER_BYTES), sender * 1_000_003L + number);
         ByteBuffer header = ByteBuffer.wrap(body);

@@ -13,10 +13,13 @@ import java.util.concurrent.TimeUnit;
 import java.util.concurrent.TimeoutException;
 
 /**
- * Runs scenarios against a cluster: {@code Main SCENARIO... --namesrv HOST:PORT [--serializer JSON|ROCKETMQ] [--threads N] [--trace true]}.
- * With {@code -Dringmq.proxy=HOST:PORT} producers and consumers go by a proxy; what tools do goes to the cluster itself.
- * SCENARIO is a name, a prefix that ends in {@code *}, or {@code all}; {@code Main list} names them.
- * Prints one line each, {@code PASS name (ms)} or {@code FAIL name: reason}, then {@code TOTAL passed=N failed=M ms=T}; exit status 1 when one failed.
+ * Runs scenarios against a cluster:
+ * {@code Main SCENARIO... --namesrv HOST:PORT [--serializer JSON|ROCKETMQ] [--threads N] [--trace true]}.
+ * With {@code -Dringmq.proxy=HOST:PORT}, producers and consumers use a proxy; admin requests go directly to the
+ * cluster.
+ * SCENARIO is a name, a prefix that ends in {@code *}, or {@code all}; {@code Main list} lists the names.
+ * Prints {@code PASS name (ms)} or {@code FAIL name: reason} per scenario, then {@code TOTAL passed=N failed=M ms=T}.
+ * Exits with status 1 if any scenario failed.
  */
 public final class Main {
     private static final long LIMIT_SECONDS = 90;
@@ -60,7 +63,7 @@ public final class Main {
             System.err.println("usage: Main SCENARIO...|all|list --namesrv HOST:PORT [--serializer JSON|ROCKETMQ] [--threads N]");
             System.exit(2);
         }
-        // The client reads this once, when its classes load, so it comes before the first of them.
+        // The client reads this property once, when its classes load, so it must be set first.
         System.setProperty("rocketmq.serialize.type", options.getOrDefault("serializer", "JSON"));
         List<Scenario> chosen = choose(names);
         boolean trace = Boolean.parseBoolean(options.get("trace"));
@@ -139,7 +142,7 @@ public final class Main {
         return reason == null;
     }
 
-    /** One line, unless the trace was asked for. */
+    /** One line, unless a stack trace was requested. */
     private static String reason(Throwable e, boolean trace) {
         if (trace) {
             StringWriter text = new StringWriter();

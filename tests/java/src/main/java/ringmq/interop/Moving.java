@@ -27,16 +27,16 @@ import org.apache.rocketmq.common.message.MessageQueue;
 import org.apache.rocketmq.remoting.protocol.subscription.SubscriptionGroupConfig;
 
 /**
- * What a broker holds when it is moved, of every kind: {@code Moving write|read|count --namesrv HOST:PORT}. {@code write} sends and consumes
- * a part, and ends; {@code read}, against the broker that has it then, goes on and prints {@code RESULT name=count ..}; {@code count} counts and
- * sends one more.
+ * Checks a broker migration with every type of message: {@code Moving write|read|count --namesrv HOST:PORT}.
+ * {@code write} sends messages, consumes some of them and exits. {@code read} continues against the new broker and
+ * prints {@code RESULT name=count ..}. {@code count} counts the messages and sends one more.
  */
 public final class Moving {
     private static final String[] TOPICS = {"mv_normal", "mv_batch", "mv_delay", "mv_trans", "mv_retry"};
     private static final int QUEUES = 4;
     private static final int NORMAL = 400;
     private static final int TRANSACTIONS = 10;
-    /** Level 1 is a second, level 5 a minute. */
+    /** Delay level 1 is one second, and level 5 is one minute. */
     private static final int SOON = 1;
     private static final int LATER = 5;
 
@@ -64,7 +64,7 @@ public final class Moving {
         System.exit(0);
     }
 
-    // ---- before
+    // ---- before the migration
 
     private void write() throws Exception {
         for (String topic : TOPICS) {
@@ -109,7 +109,7 @@ public final class Moving {
         System.out.println("WRITTEN");
     }
 
-    /** As many are committed as rolled back and left open. */
+    /** Commits, rolls back and leaves open equal numbers of transactions. */
     private void transactions() throws Exception {
         TransactionMQProducer producer = new TransactionMQProducer("mv_transactions");
         producer.setNamesrvAddr(cluster.namesrv);
@@ -130,12 +130,12 @@ public final class Moving {
                 producer.sendMessageInTransaction(new Message("mv_trans", World.bytes(end + " " + i)), end);
             }
         }
-        // The last ends go oneway.
+        // The last END_TRANSACTION requests are one-way, and may still be in flight.
         Check.eventually(20_000, () -> "the committed messages", () -> all("mv_trans").size() == TRANSACTIONS);
         producer.shutdown();
     }
 
-    /** A group gives all messages back once. */
+    /** A group fails every message once, so that it is retried. */
     private void failOnce() throws Exception {
         AtomicInteger given = new AtomicInteger();
         DefaultMQPushConsumer consumer = push("mv_retry_group", "mv_retry", message -> {
@@ -147,7 +147,7 @@ public final class Moving {
         consumer.shutdown();
     }
 
-    // ---- after
+    // ---- after the migration
 
     private void read() throws Exception {
         ConcurrentLinkedQueue<MessageExt> half = new ConcurrentLinkedQueue<>();
@@ -160,7 +160,7 @@ public final class Moving {
         Check.eventually(30_000, () -> half.size() + " of the second half of the messages", () -> half.size() >= NORMAL / 2);
         Check.eventually(90_000, () -> "ten delayed messages", () -> all("mv_delay").size() >= 10);
         Check.eventually(90_000, () -> retried.size() + " retried messages", () -> retried.size() >= 5);
-        // What comes too often comes a little later.
+        // Wait for duplicates, which arrive a little later.
         Thread.sleep(2_000);
         consumers.forEach(DefaultMQPushConsumer::shutdown);
         Set<String> rightHalf = new HashSet<>();
@@ -183,7 +183,7 @@ public final class Moving {
             retried.size(), again, byKey, all("mv_normal").size());
     }
 
-    /** How many messages there are, where groups stand, and where the next message goes. */
+    /** Reports the message counts, the consumer offsets and the offset of the next message. */
     private void count() throws Exception {
         DefaultMQProducer producer = new DefaultMQProducer("mv_producer");
         producer.setNamesrvAddr(cluster.namesrv);
@@ -196,7 +196,7 @@ public final class Moving {
             all("mv_normal").size(), all("mv_batch").size(), all("mv_trans").size(), all("mv_delay").size(), next, lag);
     }
 
-    // ---- both
+    // ---- shared helpers
 
     private static String text(MessageExt message) {
         return new String(message.getBody(), java.nio.charset.StandardCharsets.UTF_8);

@@ -21,13 +21,16 @@ import org.apache.rocketmq.common.message.MessageExt;
 import org.apache.rocketmq.tools.command.MQAdminStartup;
 
 /**
- * Runs the published mqadmin's subcommands from a table, in this one JVM: {@code Mqadmin TABLE --namesrv HOST:PORT [--only NAME] [--show true]}.
- * The table's lines: {@code case NAME} begins a row; {@code run ARGS...} calls mqadmin (several in a row are one output);
- * {@code for MS} ends commands that go on for ever after so long; {@code retry N} tries a row again, a second apart, for
- * what the broker shows a little later; {@code want REGEX} must be found in the output, {@code deny REGEX} must not;
- * {@code set NAME REGEX} keeps group 1 of a match for later rows. {@code ${NAME}} stands for a value of {@link #prepare}.
- * Lines that begin with {@code ours} are for our own mqadmin and left out here; {@code apache} is for this one alone.
- * An exception in the output fails every row, since mqadmin itself exits with 0 then.
+ * Runs subcommands of the published mqadmin from a table, all in this JVM:
+ * {@code Mqadmin TABLE --namesrv HOST:PORT [--only NAME] [--show true]}.
+ * In the table, {@code case NAME} starts a row. {@code run ARGS...} calls mqadmin; the outputs of one row are joined.
+ * {@code for MS} interrupts a command that never exits. {@code retry N} retries a row at intervals of one second, for
+ * state that the broker reports with a delay. {@code want REGEX} must match the output, and {@code deny REGEX} must
+ * not. {@code set NAME REGEX} saves group 1 of a match for later rows. {@code ${NAME}} is replaced by a value from
+ * {@link #prepare}.
+ * Lines that start with {@code ours} are for RingMQ's mqadmin and are skipped here; {@code apache} lines apply only
+ * here.
+ * An exception in the output always fails the row, because mqadmin still exits with status 0.
  */
 public final class Mqadmin {
     private static final class Row {
@@ -44,7 +47,7 @@ public final class Mqadmin {
     private static final Pattern TROUBLE = Pattern.compile(
         "(?m)^\\s*(?:Caused by: )?(?:[\\w$]+\\.)+[\\w$]*(?:Exception|Error)\\b.*|^\\s+at org\\.apache\\.rocketmq\\..*|^Error: .*|^The sub command .* not exist.*");
 
-    /** Some commands hold a client that starts once only, so every run gets new ones. */
+    /** Some commands hold a client that can be started only once, so every run creates new command objects. */
     private static final class Fresh extends MQAdminStartup {
         static void main0(String[] arguments) {
             SUB_COMMANDS.clear();
@@ -193,7 +196,7 @@ public final class Mqadmin {
                     if (!row.endless) {
                         into.println("Error: not done after " + row.limitMs + " ms");
                     }
-                    // What a command prints about being interrupted is not part of its output.
+                    // Discard what the command prints when it is interrupted.
                     System.setOut(new PrintStream(PrintStream.nullOutputStream()));
                     System.setErr(System.out);
                     command.interrupt();

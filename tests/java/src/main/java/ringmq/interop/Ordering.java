@@ -28,7 +28,7 @@ import org.apache.rocketmq.remoting.protocol.body.LockBatchRequestBody;
 import org.apache.rocketmq.remoting.protocol.body.LockBatchResponseBody;
 import org.apache.rocketmq.remoting.protocol.body.UnlockBatchRequestBody;
 
-/** Orderly consumption and the queue locks behind it. */
+/** Orderly consumption and its queue locks. */
 final class Ordering {
     private Ordering() {
     }
@@ -77,7 +77,7 @@ final class Ordering {
         return seen.values().stream().mapToInt(List::size).sum();
     }
 
-    /** A message that fails is tried again before its successors in the same queue. */
+    /** A failed message is retried before the later messages of its queue. */
     private static void suspend(World w) throws Exception {
         String topic = w.topic(1);
         List<Integer> seen = Collections.synchronizedList(new ArrayList<>());
@@ -98,7 +98,7 @@ final class Ordering {
         Check.equal(4, failures.get(), "tries of message 3");
     }
 
-    /** When a second consumer takes over queues, each message of a queue still comes after its predecessors. */
+    /** When a second consumer takes over queues, the messages of each queue still arrive in order. */
     private static void handOver(World w) throws Exception {
         String topic = w.topic(4);
         Map<Integer, List<Integer>> seen = new ConcurrentHashMap<>();
@@ -119,7 +119,7 @@ final class Ordering {
         sendOrdered(w, producer, topic, 4, 0, 20);
         Check.eventually(10_000, () -> "80 messages, got " + total(seen), () -> total(seen) >= 80);
         consumers.get(1).start();
-        // The client may take up to 20 s to lock what another held; messages go on meanwhile.
+        // The client may take up to 20 s to lock a queue that another client held, so keep sending.
         for (int i = 20; i < 260 && parties.size() < 2; i++) {
             sendOrdered(w, producer, topic, 4, i, i + 1);
             Thread.sleep(100);
@@ -128,13 +128,13 @@ final class Ordering {
         sendOrdered(w, producer, topic, 4, 1000, 1020);
         Check.eventually(15_000, () -> "the last message in each queue", () -> seen.values().stream().allMatch(s -> s.contains(1019)));
         seen.forEach((queue, numbers) -> {
-            // A hand-over may repeat what was not committed, so first sights are compared.
+            // A handover may redeliver uncommitted messages, so compare only first deliveries.
             List<Integer> first = new ArrayList<>(numbers).stream().distinct().toList();
             Check.equal(first.stream().sorted().toList(), first, "order of queue " + queue);
         });
     }
 
-    /** Lock and unlock by request: one client holds a queue, another gets it only after the unlock. */
+    /** Lock and unlock requests: a second client can lock a queue only after the first has unlocked it. */
     private static void locks(World w) throws Exception {
         String topic = w.topic(2);
         Set<MessageQueue> queues = Set.of(w.queue(topic, 0), w.queue(topic, 1));

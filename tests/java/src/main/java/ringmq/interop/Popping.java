@@ -28,7 +28,7 @@ import org.apache.rocketmq.remoting.protocol.header.ChangeInvisibleTimeRequestHe
 import org.apache.rocketmq.remoting.protocol.header.ExtraInfoUtil;
 import org.apache.rocketmq.remoting.protocol.header.PopMessageRequestHeader;
 
-/** Pop consumption: the broker says who gets which message, through the calls of the client and through its push consumer. */
+/** Pop consumption, in which the broker assigns messages. Uses the client's pop calls and its push consumer. */
 final class Popping {
     private Popping() {
     }
@@ -205,7 +205,7 @@ final class Popping {
         Check.equal(1, rest.get(0).getReconsumeTimes(), "reconsume times");
     }
 
-    /** A push consumer that leaves the choice of its queues to the broker, in a group that is told to pop. */
+    /** A push consumer with broker-side queue assignment, in a group that is set to pop mode. */
     private static DefaultMQPushConsumer popping(World w, String group, String topic, ConcurrentLinkedQueue<MessageExt> into) throws Exception {
         w.cluster.admin.setMessageRequestMode(w.brokerAddr(), topic, group, MessageRequestMode.POP, 0, 5_000);
         DefaultMQPushConsumer consumer = w.pushConsumer(group, into);
@@ -240,7 +240,7 @@ final class Popping {
         });
         consumer.start();
         World.sent(w.producer().send(new Message(topic, bytes("again"))));
-        // The client asks for it again after 10 s.
+        // The client requests redelivery after 10 s.
         Check.eventually(40_000, () -> "2 deliveries, got " + seen.size(), () -> seen.size() == 2);
         Check.equal(List.of(0, 1), seen.stream().map(MessageExt::getReconsumeTimes).toList(), "reconsume times");
         Check.eventually(10_000, () -> "all acknowledged", () -> w.cluster.admin.examineConsumeStats(group, topic).computeTotalDiff() == 0);

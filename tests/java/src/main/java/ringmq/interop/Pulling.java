@@ -24,7 +24,7 @@ import org.apache.rocketmq.common.message.Message;
 import org.apache.rocketmq.common.message.MessageExt;
 import org.apache.rocketmq.common.message.MessageQueue;
 
-/** The lite pull consumer, the old pull consumer, and the offset queries behind both. */
+/** The lite pull consumer, the old pull consumer, and the offset queries that both use. */
 final class Pulling {
     private Pulling() {
     }
@@ -49,7 +49,10 @@ final class Pulling {
             Scenario.of("pull_block_times_out", Pulling::blockTimesOut));
     }
 
-    /** Polls until {@code count} messages came or ten seconds passed, and one short time more for any too many. */
+    /**
+     * Polls until {@code count} messages have arrived or 10 s have passed, then once more briefly to detect extra
+     * messages.
+     */
     private static List<MessageExt> poll(DefaultLitePullConsumer consumer, int count) {
         List<MessageExt> got = new ArrayList<>();
         long end = System.nanoTime() + 10_000_000_000L;
@@ -73,7 +76,7 @@ final class Pulling {
     private static void assign(World w) throws Exception {
         String topic = w.topic(4);
         sendNumbered(w.producer(), topic, "m", 40);
-        // No seek: one that meets a pull on its way brings that pull's messages twice.
+        // Do not seek: a seek that races with an in-flight pull delivers that pull's messages twice.
         DefaultLitePullConsumer consumer = assigned(w, topic, 4);
         Check.equal(sortedTexts(numbered("m", 40)), texts(poll(consumer, 40)), "messages");
     }
@@ -127,7 +130,7 @@ final class Pulling {
         String topic = w.topic(1);
         sendNumbered(w.producer(), topic, "m", 20);
         DefaultLitePullConsumer consumer = assigned(w, topic, 1);
-        // Everything is read first: a seek that meets a pull on its way brings that pull's messages too (a race of the client).
+        // Read everything first: because of a client race, a seek during a pull also delivers that pull's messages.
         Check.equal(sortedTexts(numbered("m", 20)), texts(poll(consumer, 20)), "before any seek");
         consumer.seek(w.queue(topic, 0), 15);
         Check.equal(List.of("m15", "m16", "m17", "m18", "m19"), texts(poll(consumer, 5)), "from 15");
@@ -144,7 +147,7 @@ final class Pulling {
         DefaultMQProducer producer = w.producer();
         sendNumbered(producer, topic, "m", 10);
         DefaultLitePullConsumer consumer = assigned(w, topic, 1);
-        // Everything is read first: a seek that meets a pull on its way brings that pull's messages too (a race of the client).
+        // Read everything first: because of a client race, a seek during a pull also delivers that pull's messages.
         Check.equal(numbered("m", 10), texts(poll(consumer, 10)), "before any seek");
         consumer.seekToEnd(w.queue(topic, 0));
         Check.equal(List.of(), texts(consumer.poll(300)), "after seekToEnd");
@@ -185,7 +188,8 @@ final class Pulling {
             Check.equal(10L, consumer.committed(queue), "committed offset as this client knows it");
         }
         consumer.shutdown();
-        // The client sends what was committed every 5 s and at its end, oneway, so the broker may have it a moment later.
+        // The client sends committed offsets one-way, every 5 s and at shutdown, so the broker may receive them a
+        // little later.
         Check.eventually(5_000, () -> "offset 10 in both queues at the broker", () -> w.cluster.admin.examineConsumeStats(group, topic)
             .getOffsetTable().values().stream().filter(o -> o.getConsumerOffset() == 10).count() == 2);
         sendNumbered(producer, topic, "n", 20);
@@ -200,7 +204,8 @@ final class Pulling {
         DefaultMQProducer producer = w.producer();
         DefaultLitePullConsumer consumer = assigned(w, topic, 2);
         consumer.pause(List.of(w.queue(topic, 1)));
-        // A pull that is held already still brings its messages, so the paused queue gets them after that pull has ended.
+        // A pull that is already held still returns messages, so send to the paused queue only after that pull has
+        // ended.
         Thread.sleep(300);
         for (int i = 0; i < 5; i++) {
             sent(producer.send(new Message(topic, bytes("run" + i)), w.queue(topic, 0)));
@@ -213,7 +218,7 @@ final class Pulling {
         Check.equal(numbered("paused", 5), texts(poll(consumer, 5)), "after resume");
     }
 
-    /** Which status each kind of offset gets, and where the reply sends the reader next. */
+    /** The pull status and next offset for each type of requested offset. */
     private static void statuses(World w) throws Exception {
         String topic = w.topic(2);
         DefaultMQProducer producer = w.producer();
@@ -256,7 +261,7 @@ final class Pulling {
         expect(consumer.pull(queue, "early || late", 0, 32), PullStatus.FOUND, 10, 0, 10, 10);
     }
 
-    /** A pull brings at most as many messages as asked, and one large message even when it alone is over the byte limit. */
+    /** A pull returns at most the requested number of messages, and one message even if it exceeds the byte limit. */
     private static void batchLimits(World w) throws Exception {
         String topic = w.topic(1);
         DefaultMQProducer producer = w.producer();
@@ -280,9 +285,9 @@ final class Pulling {
         String group = w.name("g");
         MessageQueue queue = w.queue(topic, 0);
         DefaultMQPullConsumer consumer = w.pullConsumer(group);
-        // A first pull makes the group known; a commit of an unknown one is refused.
+        // The first pull creates the group; a commit for an unknown group is rejected.
         consumer.pull(queue, "*", 0, 1);
-        // A group that never committed on a queue whose offset 0 is still there: 0, not "none".
+        // If a group has never committed and the queue still has offset 0, the result is 0, not "not found".
         Check.equal(0L, consumer.fetchConsumeOffset(queue, true), "offset of a new group");
         consumer.updateConsumeOffset(queue, 7);
         consumer.getDefaultMQPullConsumerImpl().getOffsetStore().updateConsumeOffsetToBroker(queue, 7, false);
@@ -353,7 +358,7 @@ final class Pulling {
         PullResult result = consumer.pullBlockIfNotFound(w.queue(topic, 0), "*", 0, 32);
         long ms = (System.nanoTime() - start) / 1_000_000;
         expect(result, PullStatus.NO_NEW_MSG, 0, 0, 0, 0);
-        // The broker may look only every 5 s for pulls whose time is over.
+        // The broker may scan for expired pulls only every 5 s.
         Check.between(1_400, 8_000, ms, "held for ms");
     }
 }

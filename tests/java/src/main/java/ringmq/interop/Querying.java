@@ -29,7 +29,7 @@ final class Querying {
             Scenario.of("query_by_unique_key", Querying::byUniqueKey));
     }
 
-    /** The index follows the log, so a query right after a send may come too early. */
+    /** The index may lag behind the commitlog, so a query right after a send may find nothing. */
     private static List<MessageExt> query(World w, String topic, String key, int count) throws Exception {
         List<List<MessageExt>> found = new java.util.ArrayList<>(List.of(List.of()));
         Check.eventually(10_000, () -> count + " messages with key " + key + ", found " + texts(found.get(0)), () -> {
@@ -106,7 +106,7 @@ final class Querying {
             Check.equal(result.getMessageQueue().getQueueId(), found.getQueueId(), "queue");
             Check.equal("key" + i, found.getKeys(), "key");
         }
-        // An id of the same shape that no send gave out.
+        // A well-formed id that no send returned.
         String id = sent(producer.send(new Message(topic, bytes("last")))).getOffsetMsgId();
         String beyond = id.substring(0, 16) + "00FFFFFFFFFFFF00";
         Check.refused(Exception.class, "offset id " + beyond, () -> w.cluster.admin.viewMessage(topic, beyond));

@@ -50,7 +50,7 @@ final class Replying {
         asker.request(new Message(topic, bytes("later")), new RequestCallback() {
             @Override
             public void onSuccess(Message message) {
-                // The client calls this also when the question has been sent, without an answer.
+                // The client also calls this with null when the request has been sent.
                 if (message != null) {
                     later.complete(message);
                 }

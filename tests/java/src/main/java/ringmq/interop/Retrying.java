@@ -20,7 +20,7 @@ import org.apache.rocketmq.client.producer.SendResult;
 import org.apache.rocketmq.common.message.Message;
 import org.apache.rocketmq.common.message.MessageExt;
 
-/** Messages that come back: failed consumption, the dead letter queue, delay levels. */
+/** Redelivery: failed consumption, the dead-letter queue and delay levels. */
 final class Retrying {
     private Retrying() {
     }
@@ -37,7 +37,7 @@ final class Retrying {
             Scenario.of("delay_record_fields", Retrying::delayedRecordFields));
     }
 
-    /** A consumer that fails each message its first {@code failures} times, asking for the next try with {@code delayLevel}. */
+    /** A consumer that fails each message {@code failures} times, and requests each retry with {@code delayLevel}. */
     private static DefaultMQPushConsumer failing(World w, String group, String topic, int failures, int delayLevel, ConcurrentLinkedQueue<MessageExt> seen)
         throws Exception {
         w.knownGroup(group, topic);
@@ -105,7 +105,7 @@ final class Retrying {
         Check.equal(1, seen.size(), "deliveries");
     }
 
-    /** What one group fails, another that consumed it does not see again. */
+    /** A message that one group fails is not redelivered to another group. */
     private static void twoGroups(World w) throws Exception {
         String topic = w.topic(1);
         ConcurrentLinkedQueue<MessageExt> fails = World.concurrentList();
@@ -117,7 +117,7 @@ final class Retrying {
         World.awaitExactly(works, World.numbered("m", 10), "deliveries to the group that works");
     }
 
-    /** The retry topic of a group takes an ordinary send; the group gets the message. */
+    /** A group's retry topic accepts an ordinary send, and the group receives the message. */
     private static void sendToRetryTopic(World w) throws Exception {
         String topic = w.topic(1);
         String group = w.name("g");

@@ -1,12 +1,12 @@
 package ringmq.interop;
 
-/** One claim about the broker, checked through the published client. A body returns when the claim holds and throws when not. */
+/** One check of the broker through the published client. The body throws if the check fails. */
 record Scenario(String name, boolean alone, Body body) {
     interface Body {
         void run(World world) throws Exception;
     }
 
-    /** May run beside any other scenario: uses topics and groups of its own. */
+    /** May run concurrently with other scenarios, because it uses its own topics and groups. */
     static Scenario of(String name, Body body) {
         return new Scenario(name, false, body);
     }

@@ -21,17 +21,19 @@ import org.apache.rocketmq.common.message.Message;
 import org.apache.rocketmq.common.message.MessageExt;
 
 /**
- * Producers and a push consumer with the client's own retries, as an application has them, while somebody ends brokers:
- * {@code Scene --namesrv A:P;B:P --topic T [--threads 4] [--gap 5]}. Commands come on standard input: {@code count} answers
- * {@code COUNT ..}, {@code hold} and {@code go} stop and resume consuming, {@code stop} ends the producers, waits until all that
- * was acknowledged is consumed, and answers {@code RESULT ..} with the same words.
+ * Runs producers and a push consumer with the client's default retries, like an application, while the test stops
+ * brokers:
+ * {@code Scene --namesrv A:P;B:P --topic T [--threads 4] [--gap 5]}.
+ * Commands are read from standard input. {@code count} prints {@code COUNT ..}. {@code hold} and {@code go} pause and
+ * resume consumption. {@code stop} stops the producers, waits until all acknowledged messages are consumed, and prints
+ * {@code RESULT ..} with the same fields.
  */
 public final class Scene {
     private static final long CONSUME_LIMIT_MS = 60_000;
 
     private final Map<String, String> options;
     private final String topic;
-    /** With the broker that has it. */
+    /** Maps each acknowledged message to the broker that stored it. */
     private final Map<String, String> acknowledged = new ConcurrentHashMap<>();
     private final Map<String, Integer> consumed = new ConcurrentHashMap<>();
     private final Map<String, AtomicLong> sentTo = new ConcurrentHashMap<>();
@@ -130,7 +132,7 @@ public final class Scene {
     private void consume(MessageExt message) {
         consumed.merge(new String(message.getBody(), StandardCharsets.UTF_8), 1, Integer::sum);
         count(consumedOf, message.getBrokerName());
-        // The client hands a queue's batches to several threads, so only a step back over many says something.
+        // The client passes a queue's batches to several threads, so only a large step back is significant.
         String queue = message.getBrokerName() + "/" + message.getQueueId();
         long furthestBefore = furthest.merge(queue, message.getQueueOffset(), Math::max);
         if (message.getQueueOffset() < furthestBefore - 1_000) {
@@ -149,7 +151,7 @@ public final class Scene {
                 if (result.getSendStatus() == SendStatus.SEND_OK) {
                     acknowledged.put(body, broker);
                 } else {
-                    // Stored at the master, and no slave has said that it has it.
+                    // Stored on the master, but not confirmed by a slave.
                     notOk.incrementAndGet();
                 }
                 count(sentTo, broker);

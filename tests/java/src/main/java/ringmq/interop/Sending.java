@@ -36,7 +36,7 @@ import org.apache.rocketmq.common.message.MessageId;
 import org.apache.rocketmq.common.sysflag.MessageSysFlag;
 import org.apache.rocketmq.remoting.protocol.ResponseCode;
 
-/** What producers do and what the topic then holds. */
+/** Producer scenarios, which also check the stored messages. */
 final class Sending {
     private static final int LIMIT = 4 * 1024 * 1024;
 
@@ -64,7 +64,10 @@ final class Sending {
             Scenario.of("send_record_fields", Sending::recordFields));
     }
 
-    /** Reply fields: unique ids, an offset id that names the broker and the record, and per queue offsets 0, 1, 2, ... */
+    /**
+     * Response fields: unique ids, an offset id that identifies the broker and the record, and offsets 0, 1, 2, ... per
+     * queue.
+     */
     private static void sync(World w) throws Exception {
         String topic = w.topic(4);
         DefaultMQProducer producer = w.producer();
@@ -136,7 +139,7 @@ final class Sending {
         sent(producer.send(new Message(topic, bytes("the same connection still answers"))));
     }
 
-    /** A batch lies in one queue in its order; ids come comma-joined, one a message. */
+    /** A batch is stored in one queue, in order. The response has one id per message, separated by commas. */
     private static void batch(World w) throws Exception {
         String topic = w.topic(2);
         DefaultMQProducer producer = w.producer();
@@ -228,7 +231,8 @@ final class Sending {
         for (int i = 0; i < all.size(); i++) {
             MessageExt got = all.get(i);
             Check.equal(CompressionType.values()[i] + body, text(got), "body");
-            // The client takes the "compressed" flag away when it decompresses; the type's bits and the stored size tell.
+            // The client clears the "compressed" flag when it decompresses, so check the compression type bits and the
+            // stored size.
             Check.that(got.getStoreSize() < 2000, "stored compressed, takes %d bytes", got.getStoreSize());
             Check.equal(CompressionType.values()[i], MessageSysFlag.getCompressionType(got.getSysFlag()), "compression type");
         }
@@ -236,7 +240,7 @@ final class Sending {
 
     private static void bodySizes(World w) throws Exception {
         String topic = w.topic(1);
-        // Noise grows a little when it is "compressed", which would take the largest one over the limit.
+        // Compression makes random data slightly larger, which would put the largest message over the limit.
         DefaultMQProducer producer = w.producer(p -> p.setCompressMsgBodyOverHowmuch(Integer.MAX_VALUE));
         MQClientException empty = Check.refused(MQClientException.class, "an empty body", () -> producer.send(new Message(topic, new byte[0])));
         Check.equal(ResponseCode.MESSAGE_ILLEGAL, empty.getResponseCode(), "code for an empty body");
@@ -337,7 +341,7 @@ final class Sending {
         offsets.forEach((q, seen) -> Check.equal(new HashSet<>(counted(seen.size())), seen, "offsets of queue " + q));
     }
 
-    /** With tracing on, the client writes a record a message into the trace topic; with it off, none. */
+    /** With tracing enabled, the client writes one record per message to the trace topic; otherwise it writes none. */
     private static void trace(World w) throws Exception {
         String topic = w.topic(1);
         String traceTopic = w.topic("trace", 1);

@@ -25,15 +25,16 @@ import org.apache.rocketmq.common.message.MessageQueue;
 import org.apache.rocketmq.tools.command.MQAdminStartup;
 
 /**
- * A static topic whose queues are moved from one broker to the other and back by the published mqadmin, while producers and an orderly consumer
- * go on: {@code StaticTopics --namesrv HOST:PORT}. Prints one line of figures, {@code RESULT name=value ...}.
+ * Moves the queues of a static topic to another broker and back with the published mqadmin, while producers and an
+ * orderly consumer keep running: {@code StaticTopics --namesrv HOST:PORT}. Prints one line of results,
+ * {@code RESULT name=value ...}.
  */
 public final class StaticTopics {
     private static final String TOPIC = "st_orders";
     private static final int QUEUES = 4;
     private static final int LATE = 20;
 
-    /** Some commands hold a client that starts once only, so every run gets new ones. */
+    /** Some commands hold a client that can be started only once, so every run creates new command objects. */
     private static final class Fresh extends MQAdminStartup {
         static void run(String line) {
             System.out.println("mqadmin " + line);
@@ -42,7 +43,7 @@ public final class StaticTopics {
         }
     }
 
-    /** What a group has got: how often each message, and how often one came before an older one of its queue. */
+    /** A group's deliveries: the count for each message, and the number that were out of order within a queue. */
     private static final class Got {
         final Map<String, Integer> times = new ConcurrentHashMap<>();
         final Map<Integer, Integer> last = new ConcurrentHashMap<>();
@@ -153,7 +154,7 @@ public final class StaticTopics {
         }
     }
 
-    /** Sends one message after the other to one queue; the next only when the last is answered. */
+    /** Sends messages to one queue, waiting for each response before the next send. */
     private void send(DefaultMQProducer producer, int queue) {
         long last = -1;
         for (int number = 0; !done.get(); number++) {
@@ -163,7 +164,7 @@ public final class StaticTopics {
                 SendResult result = producer.send(message, (queues, m, q) ->
                     queues.stream().filter(one -> one.getQueueId() == (int) q).findFirst().orElseThrow(), queue);
                 sent.add(body);
-                // -1 while nobody can say where the message is in the queue.
+                // The offset is -1 while the message's position in the logical queue is unknown.
                 if (result.getQueueOffset() >= 0) {
                     backward.addAndGet(result.getQueueOffset() <= last ? 1 : 0);
                     last = result.getQueueOffset();
@@ -176,8 +177,9 @@ public final class StaticTopics {
     }
 
     /**
-     * The client looks for the broker of a half message under the name of a queue that there is not, so its word never leaves it. The broker asks
-     * after transactionTimeOut, and that answer comes.
+     * The client looks up the broker of a half message under a queue name that does not exist, so it never sends
+     * END_TRANSACTION. The broker sends a transaction check after transactionTimeOut, and the response to that check
+     * arrives.
      */
     private void transactions() throws Exception {
         TransactionMQProducer producer = new TransactionMQProducer("st_transactions");

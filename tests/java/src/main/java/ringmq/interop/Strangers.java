@@ -16,8 +16,8 @@ import org.apache.rocketmq.common.message.Message;
 import org.apache.rocketmq.remoting.RPCHook;
 
 /**
- * What a closed cluster lets applications do: {@code Strangers --namesrv A:P --topic T}. The user of RINGMQ_ACCESS_KEY may send to T and
- * consume it with the group T_group, and nothing else.
+ * What applications may do in a cluster with authentication enabled: {@code Strangers --namesrv A:P --topic T}. The
+ * user of RINGMQ_ACCESS_KEY may only send to T and consume it with the group T_group.
  */
 public final class Strangers {
     private Strangers() {

@@ -21,7 +21,7 @@ import org.apache.rocketmq.client.producer.TransactionSendResult;
 import org.apache.rocketmq.common.message.Message;
 import org.apache.rocketmq.common.message.MessageExt;
 
-/** Messages that wait: for their producer's word, or for a time of their own. */
+/** Pending messages: half messages and timer messages. */
 final class Waiting {
     private Waiting() {
     }
@@ -37,7 +37,10 @@ final class Waiting {
             Scenario.of("timer_beyond_the_bound", Waiting::beyondTheBound));
     }
 
-    /** A producer whose local transactions end as {@code first} says, and, when it is asked about them, as {@code later} does. */
+    /**
+     * A producer that takes the outcome of local transactions from {@code first}, and of transaction checks from
+     * {@code later}.
+     */
     private static TransactionMQProducer producer(World w, Function<Message, LocalTransactionState> first, Function<MessageExt, LocalTransactionState> later)
         throws Exception {
         TransactionMQProducer producer = new TransactionMQProducer(w.name("tp"), World.hook());

@@ -14,7 +14,7 @@ import org.apache.rocketmq.remoting.protocol.header.SendMessageRequestHeader;
 import org.apache.rocketmq.remoting.protocol.header.SendMessageRequestHeaderV2;
 import org.apache.rocketmq.remoting.protocol.header.namesrv.GetRouteInfoRequestHeader;
 
-/** Requests that the client's own checks would not let out, and what the servers answer. */
+/** Requests that the client's own validation would reject, and the servers' responses. */
 final class Wire {
     private Wire() {
     }
@@ -34,7 +34,7 @@ final class Wire {
     private static void unknownCode(World w) throws Exception {
         for (String address : List.of(w.brokerAddr(), w.cluster.namesrv)) {
             for (int code : new int[] {9_999, 32_767, 1_000_000}) {
-                // The binary header has 16 bits for the code, so a larger one goes out as JSON only.
+                // The binary header has 16 bits for the code, so a larger code can be sent only as JSON.
                 if (code <= Short.MAX_VALUE || "JSON".equals(System.getProperty("rocketmq.serialize.type"))) {
                     RemotingCommand answer = w.raw(address, RemotingCommand.createRequestCommand(code, null));
                     Check.equal(ResponseCode.REQUEST_CODE_NOT_SUPPORTED, answer.getCode(), "code " + code + " at " + address);
@@ -72,7 +72,7 @@ final class Wire {
             RemotingCommand answer = send(w, topic, 0, bytes("x"));
             Check.equal(ResponseCode.INVALID_PARAMETER, answer.getCode(), "topic <" + topic + ">, " + answer.getRemark());
         }
-        // The connection still answers.
+        // The connection still works.
         Check.equal(ResponseCode.SUCCESS, send(w, w.topic(1), 0, bytes("x")).getCode(), "a proper topic");
     }
 
@@ -84,8 +84,9 @@ final class Wire {
     }
 
     /**
-     * The Java client refuses an empty body, others do not. Apache's broker trips over it and answers SYSTEM_ERROR; to
-     * store it or to refuse it properly is as good, as long as it is answered, and readable when it was taken.
+     * The Java client rejects an empty body, but other clients do not. Apache's broker fails on it with SYSTEM_ERROR.
+     * Storing it and rejecting it are both acceptable, provided that the broker responds and that a stored message is
+     * readable.
      */
     private static void emptyBody(World w) throws Exception {
         String topic = w.topic(1);
@@ -111,7 +112,7 @@ final class Wire {
         Check.equal("1", answer.getExtFields().get("queueId"), "queueId");
         Check.equal("0", answer.getExtFields().get("queueOffset"), "queueOffset");
         Check.equal(List.of("version one"), World.texts(w.readAll(topic, 1)), "messages");
-        // No unique key was given, so the broker adds one.
+        // The message has no unique key, so the broker adds one.
         MessageExt got = w.readAll(topic, 1).get(0);
         Check.that(World.isUniqueKey(String.valueOf(got.getProperty("UNIQ_KEY"))), "UNIQ_KEY %s", got.getProperty("UNIQ_KEY"));
         Check.equal(got.getCommitLogOffset(), MessageDecoder.decodeMessageId(answer.getExtFields().get("msgId")).getOffset(), "physical offset of the id");

@@ -33,9 +33,9 @@ import org.apache.rocketmq.remoting.protocol.RemotingCommand;
 import org.apache.rocketmq.remoting.protocol.route.BrokerData;
 import org.apache.rocketmq.tools.admin.DefaultMQAdminExt;
 
-/** One scenario's view of the cluster: names of its own, clients that end with it, and the calls that every scenario makes. */
+/** One scenario's view of the cluster: its own names, clients that are closed with it, and common calls. */
 final class World implements AutoCloseable {
-    /** What all scenarios of one program share: an admin client, a reader and the number of the run, which makes names new. */
+    /** State shared by all scenarios: an admin client, a reader, and the run number that makes names unique. */
     static final class Cluster implements AutoCloseable {
         final String namesrv;
         final String run = Long.toString(System.currentTimeMillis(), 36);
@@ -54,7 +54,7 @@ final class World implements AutoCloseable {
             reader.setInstanceName("interop-reader-" + run);
             reader.setNamesrvAddr(namesrv);
             reader.start();
-            // A broker says that it has started before the name server has heard of it.
+            // A broker reports that it has started before it has registered with the name server.
             Check.eventually(30_000, () -> "a broker registered at " + namesrv, () -> firstBroker().isPresent());
             broker = firstBroker().orElseThrow();
         }
@@ -81,7 +81,7 @@ final class World implements AutoCloseable {
         return name == null ? null : new AclClientRPCHook(new SessionCredentials(name, System.getenv("RINGMQ_SECRET_KEY")));
     }
 
-    /** With {@code -Dringmq.adminKey=NAME} the set-up is done by another user, whose password is NAME-secret. */
+    /** With {@code -Dringmq.adminKey=NAME}, another user does the setup. Its password is NAME-secret. */
     private static RPCHook adminHook() {
         String name = System.getProperty("ringmq.adminKey");
         return name == null ? hook() : new AclClientRPCHook(new SessionCredentials(name, name + "-secret"));
@@ -143,7 +143,7 @@ final class World implements AutoCloseable {
         return new MessageQueue(topic, brokerName(), queueId);
     }
 
-    // ---- clients: each with a connection of its own, ended with the scenario
+    // ---- clients: each has its own connection, and is closed with the scenario
 
     private void common(ClientConfig client) {
         client.setNamesrvAddr(System.getProperty("ringmq.proxy", cluster.namesrv));
@@ -152,14 +152,15 @@ final class World implements AutoCloseable {
     }
 
     /**
-     * The client's own heartbeat interval, for consumers that leave within a scenario: Apache's broker registers the
-     * consumer of a heartbeat that it handles after the connection has closed, and then keeps it for two minutes.
+     * The client's default heartbeat interval, for consumers that leave during a scenario. If Apache's broker handles a
+     * heartbeat after its connection has closed, it registers the consumer and keeps it for two minutes.
      */
     static final int RARE_HEARTBEATS = 30_000;
 
     /**
-     * A push consumer whose second heartbeat, the one after its first rebalance, meets another one skips it, and is told
-     * until the next that its subscription is not the latest. That happens against Apache's broker; a second keeps it short.
+     * A push consumer skips the heartbeat after its first rebalance if another one is in progress. Until the next
+     * heartbeat, the broker reports its subscription as outdated. This happens with Apache's broker; an interval of one
+     * second keeps it short.
      */
     private static final int FREQUENT_HEARTBEATS = 1_000;
 
@@ -185,7 +186,7 @@ final class World implements AutoCloseable {
         endings.add(producer::shutdown);
     }
 
-    /** A push consumer that keeps what it gets in {@code into}, from the first message on; not started. */
+    /** A push consumer that starts at the first message and adds every message to {@code into}. It is not started. */
     DefaultMQPushConsumer pushConsumer(String group, Collection<MessageExt> into) {
         DefaultMQPushConsumer consumer = new DefaultMQPushConsumer(group, hook());
         common(consumer);
@@ -202,8 +203,8 @@ final class World implements AutoCloseable {
     }
 
     /**
-     * Lets a consumer of the group come and go, so that the broker knows the group and its retry topic has a route. The
-     * first consumer of a group that is new looks at its retry topic only at the next rebalance, up to 20 s later.
+     * Starts and stops a consumer, so that the broker knows the group and its retry topic has a route. The first
+     * consumer of a new group polls its retry topic only after the next rebalance, up to 20 s later.
      */
     void knownGroup(String group, String topic) throws Exception {
         DefaultMQPushConsumer first = pushConsumer(group, new ConcurrentLinkedQueue<>());
@@ -235,7 +236,7 @@ final class World implements AutoCloseable {
         return consumer;
     }
 
-    /** One request outside the client's own checks. */
+    /** Sends one request, bypassing the client's validation. */
     RemotingCommand raw(String address, RemotingCommand request) throws Exception {
         return cluster.reader.getDefaultMQPullConsumerImpl().getRebalanceImpl().getmQClientFactory().getMQClientAPIImpl()
             .getRemotingClient().invokeSync(address, request, 5_000);
@@ -283,7 +284,7 @@ final class World implements AutoCloseable {
         return all;
     }
 
-    /** Everything in the topic, read by the old pull consumer, once {@code count} messages are there. */
+    /** All messages of the topic, read with the old pull consumer once {@code count} messages are stored. */
     List<MessageExt> readAll(String topic, int count) throws Exception {
         List<MessageExt> all = new ArrayList<>();
         Map<MessageQueue, Long> next = new ConcurrentHashMap<>();
@@ -318,7 +319,7 @@ final class World implements AutoCloseable {
         return new ConcurrentLinkedQueue<>();
     }
 
-    /** The texts of what came, sorted, so that two of them compare as multisets. */
+    /** The message bodies as sorted strings, so that two lists compare as multisets. */
     static <M extends Message> List<String> texts(Collection<M> messages) {
         return sorted(messages, World::text);
     }
@@ -338,7 +339,7 @@ final class World implements AutoCloseable {
         return copy;
     }
 
-    /** Waits until at least as many messages came as sent, a little longer for any too many, then compares as multisets. */
+    /** Waits for the expected number of messages, then briefly for extra ones, and compares them as multisets. */
     static void awaitExactly(Collection<MessageExt> got, List<String> expected, String what) throws Exception {
         Check.eventually(30_000, () -> what + ": " + expected.size() + " messages, got " + got.size(),
             () -> got.size() >= expected.size());
