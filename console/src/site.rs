@@ -103,7 +103,7 @@ impl Site {
             };
             let user = credentials.access_key().to_owned();
             if let Err(cause) = self.source.may_read_metrics(credentials, endpoints.peer).await {
-                tracing::warn!(target: "audit", user = %user.escape_debug(), peer = %endpoints.peer, request = "/metrics", "refused");
+                tracing::warn!(target: "audit", user = %user.escape_debug(), peer = %endpoints.peer, request = "/metrics", "request denied");
                 runtime::sleep(WRONG_PASSWORD_DELAY).await;
                 return unauthorized(&cause.to_string());
             }

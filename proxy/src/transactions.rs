@@ -119,7 +119,7 @@ pub(crate) fn on_check(proxy: &Rc<Proxy>, broker: SocketAddr, request: Frame) {
     let proxy = Rc::clone(proxy);
     runtime::spawn(async move {
         if let Err(refusal) = forward_check(&proxy, broker, &request).await {
-            tracing::warn!(%broker, cause = refusal.text, "failed to forward a transaction check, so nobody here was asked for the outcome; the broker will retry");
+            tracing::warn!(%broker, cause = refusal.text, "failed to forward a transaction check; the broker will retry");
         }
     });
 }

@@ -25,7 +25,7 @@ pub async fn serve(listener: TcpListener, connections: Connections, handler: Rc<
                 }
                 let is_scarce = stream.has_scarce_descriptor();
                 if let Err(error) = connections.accept(stream, peer, Rc::clone(&handler)) {
-                    tracing::warn!(%peer, %error, "connection refused");
+                    tracing::warn!(%peer, %error, "rejected an incoming connection");
                 }
                 // A connection that was closed to make room releases its descriptor in its own task.
                 if is_scarce {

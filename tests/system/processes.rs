@@ -23,6 +23,23 @@ fn up_is_ready_stops_on_sigterm_and_restarts_on_its_data() {
 }
 
 #[test]
+fn a_start_reports_the_files_that_it_repaired() {
+    let data = tempfile::tempdir().expect("a temporary directory");
+    let ports = PortBlock::free();
+    assert!(Up::start(data.path(), ports).process.stop(LIMIT).0.success());
+    let find = Command::new("find")
+        .arg(data.path())
+        .args(["-path", "*/shard-00/checkpoint"])
+        .output();
+    let checkpoint = String::from_utf8(find.expect("find runs").stdout).expect("a path");
+    std::fs::write(checkpoint.trim(), "not a checkpoint").expect("the checkpoint is writable");
+    let mut second = Process::start("ringmq up", &mut Up::command(data.path(), ports));
+    second.await_line("the report", LIMIT, |line| {
+        line.contains("shard-00/checkpoint is corrupt")
+    });
+}
+
+#[test]
 fn up_refuses_data_that_another_process_holds() {
     let data = tempfile::tempdir().expect("a temporary directory");
     let first = Up::start(data.path(), PortBlock::free());

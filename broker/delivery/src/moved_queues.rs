@@ -130,7 +130,7 @@ fn start(moves: &Rc<MovedQueues>) {
             for topic in topics {
                 // A crash during a move can leave a queue without a recorded end offset.
                 if let Err(error) = end_moved(&moves, &control, &topic).await {
-                    tracing::warn!(topic, %error, "failed to record the end offset of a moved queue");
+                    tracing::warn!(topic, %error, "failed to record the end offset of a moved queue; the next start will retry");
                 }
             }
         });

@@ -650,7 +650,7 @@ impl Recalled {
         if !message.restore_real_topic() {
             tracing::error!(
                 due_ms = turn.due_ms(),
-                "timer message has no real topic or queue and is left out"
+                "timer message has no real topic or queue; skipping it"
             );
             return None;
         }

@@ -228,14 +228,25 @@ impl Meta {
     /// Whether the record belongs to the control tables, which only shard 0 logs.
     #[must_use]
     pub fn is_control(&self) -> bool {
-        !matches!(
-            self,
+        match self {
+            Meta::Topic(_)
+            | Meta::TopicDeleted(_)
+            | Meta::QueueMapping(_)
+            | Meta::SubscriptionGroup(_)
+            | Meta::SubscriptionGroupDeleted(_)
+            | Meta::GroupForbidden(_)
+            | Meta::RequestMode(_)
+            | Meta::ColdReadLimit(_)
+            | Meta::Account(_)
+            | Meta::AccountDeleted(_)
+            | Meta::QueuesLocked(_)
+            | Meta::QueuesUnlocked(_) => true,
             Meta::ConsumerOffsets(_)
-                | Meta::ConsumerOffsetsRemoved(_)
-                | Meta::DelayProgress(_)
-                | Meta::Pop(_)
-                | Meta::CompactedTo(_)
-        )
+            | Meta::ConsumerOffsetsRemoved(_)
+            | Meta::DelayProgress(_)
+            | Meta::Pop(_)
+            | Meta::CompactedTo(_) => false,
+        }
     }
 
     /// Appends the encoded payload to `payload` and returns the record's kind.

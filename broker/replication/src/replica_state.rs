@@ -159,7 +159,9 @@ impl ReplicaState {
         match written {
             Ok(()) => *self.stored.borrow_mut() = stored,
             Err(_again) if failed_before => {}
-            Err(error) => tracing::warn!(path = %self.path.display(), %error, "failed to save the replica state"),
+            Err(error) => {
+                tracing::warn!(path = %self.path.display(), %error, "failed to save the replica state; will retry")
+            }
         }
     }
 

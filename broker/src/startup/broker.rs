@@ -400,6 +400,16 @@ impl Broker {
             // expose it to consumers.
             shard.hide_from(Some(recovered.shown));
         }
+        if recovered.torn_bytes > 0 {
+            tracing::warn!(
+                shard = id.get(),
+                torn_bytes = recovered.torn_bytes,
+                "truncated a torn write at the end of the log"
+            );
+        }
+        for report in &recovered.reports {
+            tracing::warn!(shard = id.get(), "recovery: {report}");
+        }
         Ok((shard, recovered))
     }
 
@@ -563,7 +573,7 @@ async fn close(core: &Rc<Core>) -> Result<(), StartError> {
     for shard in core.own_shards() {
         // Complete the in-flight sends, so that they get their responses.
         if let Err(error) = shard.engine.flush().await {
-            tracing::warn!(shard = shard.id.get(), %error, "failed to sync the last messages at shutdown");
+            tracing::warn!(shard = shard.id.get(), %error, "failed to sync the last messages at shutdown; they may be lost");
         }
     }
     core.connections

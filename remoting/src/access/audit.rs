@@ -28,7 +28,7 @@ impl Refusals {
         let count = counts.entry(kind).or_default();
         *count += 1;
         if 10_u64.checked_pow(count.ilog10()) == Some(*count) {
-            tracing::warn!(target: "audit", times = *count, %request, %peer, cause = %refusal, "refused");
+            tracing::warn!(target: "audit", times = *count, %request, %peer, cause = %refusal, "request denied");
         }
     }
 }

@@ -282,7 +282,7 @@ fn configuration_errors_are_reported_before_anything_starts() {
     let shared = run(&["up", "2m-noslave", "--data", &data, "--namesrv-port", "25576"]);
     assert_eq!(shared.status.code(), Some(253));
     assert!(
-        text(&shared.stderr).contains("line 4 is its storePathRootDir too; fix: "),
+        text(&shared.stderr).contains("line 4 is also the other broker's storePathRootDir; fix: "),
         "{}",
         text(&shared.stderr)
     );

@@ -19,7 +19,7 @@ use std::io::{self, Write};
 use std::time::Duration;
 
 /// The kind of the broker's metadata records that contain passwords.
-const ACCOUNT_KIND: u16 = engine::LATER_META_KINDS + 32;
+pub(super) const ACCOUNT_KIND: u16 = engine::LATER_META_KINDS + 32;
 
 /// Poll interval of `--follow`.
 const FOLLOW_INTERVAL: Duration = Duration::from_millis(100);

@@ -6,6 +6,7 @@ mod import;
 mod keys;
 mod losses;
 mod pending;
+mod secrets;
 
 use super::diff::{self, Compared, Piece};
 use super::files::StoreFiles;
@@ -17,11 +18,10 @@ use engine::inspect::{PAGE_SIZE, SEAL_SIZE};
 use engine::{Appended, Hooks, NewMessage, Shard, StoreOptions, prepare_store};
 use protocol::model::{QueueId, ShardId};
 use runtime::probe::{IoPath, Refusal};
-use std::fs;
-use std::io;
 use std::ops::Range;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
 const SEGMENT_SIZE: u64 = 64 << 10;
 

@@ -302,7 +302,9 @@ impl Replicator {
                     acknowledged.changed.notify_one();
                     acknowledged.grown.notify_waiters();
                 }
-                Err(problem) => tracing::error!(%problem, "failed to store records from the Apache master"),
+                Err(problem) => {
+                    tracing::error!(%problem, "failed to store records from the Apache master; not acknowledging them")
+                }
             }
         });
     }
