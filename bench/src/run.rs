@@ -67,7 +67,7 @@ pub struct Shared {
     pub sending: AtomicUsize,
     /// The number of event loops that are still consuming.
     pub reading: AtomicUsize,
-    /// Messages acknowledged and received in the production mix.
+    /// Messages acknowledged and received in the mixed workload.
     pub totals: Totals,
     /// The number of messages consumed.
     read: AtomicU64,

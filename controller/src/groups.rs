@@ -276,7 +276,11 @@ impl Group {
         if self.master != Some(master) {
             return Err(Refused::new(
                 ResponseCode::CONTROLLER_INVALID_MASTER,
-                format!("broker {master} is not the master; the master is {:?}", self.master),
+                format!(
+                    "broker {master} is not the master; the master is {}",
+                    self.master
+                        .map_or_else(|| "not elected".to_owned(), |id| format!("broker {id}"))
+                ),
             ));
         }
         if epochs.0 != self.master_epoch {

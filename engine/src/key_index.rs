@@ -74,7 +74,7 @@ pub struct OpenedKeyIndex {
 #[derive(Clone, Copy, Debug)]
 pub struct KeyQuery<'a> {
     pub topic: &'a str,
-    /// A user's key or a unique key.
+    /// A message key (`KEYS`) or the unique key (`UNIQ_KEY`).
     pub key: &'a str,
     /// An inclusive range of store times, in milliseconds since 1970. The index compares whole seconds, so check the
     /// record too.

@@ -106,7 +106,7 @@ pub enum Boundary {
 #[derive(Clone, Copy, Debug)]
 pub struct KeyRequest<'a> {
     pub topic: &'a str,
-    /// A user's key or a unique key.
+    /// A message key (`KEYS`) or the unique key (`UNIQ_KEY`).
     pub key: &'a str,
     /// Store times in milliseconds since 1970, both inclusive.
     pub store_time_ms: (i64, i64),

@@ -32,12 +32,12 @@ use watermarks::Watermarks;
 const RETRY: Duration = Duration::from_secs(1);
 /// After this many checkpoints without a message between them, a restart reads nothing that is committed.
 const CHECKPOINTS_TO_CATCH_UP: usize = 3;
-/// Holders start carrying their records forward this far below the force ratio.
-const CARRY_MARGIN: f64 = 0.05;
+/// Holders start relocating their records this far below the force ratio.
+const RELOCATION_MARGIN: f64 = 0.05;
 /// How long other shards wait for the one with the oldest data, if it cannot delete that.
 const BLOCKED_GRACE: Duration = Duration::from_secs(30);
-/// How long an explicit cleaning waits for holders to carry their records forward.
-const CARRY_WAIT: Duration = Duration::from_secs(2);
+/// How long an explicit cleaning waits for holders to relocate their records.
+const RELOCATION_WAIT: Duration = Duration::from_secs(2);
 /// Bytes that a shard needs ahead of its data however small its segments are: one index file and the minimum
 /// preallocation.
 const WORKING_SPACE: u64 = 40 << 20;
@@ -130,7 +130,7 @@ impl Cleaner<'_> {
         let used = space.used_ratio();
         let forced = rules.force_ratio.is_some_and(|force| used >= force);
         // With nothing but live records on the disk, a new message could only be accepted to be deleted at once.
-        let full = used >= rules.stop_ratio || (forced && retention.watermarks.is_carrying_futile());
+        let full = used >= rules.stop_ratio || (forced && retention.watermarks.is_relocating_futile());
         if full {
             retention.writer.set_refusal(retention.log.disk_full(Some(space)));
         } else {
@@ -188,11 +188,11 @@ impl Cleaner<'_> {
             |ratio: f64| segments_above(space, ratio, retention.log.layout().segment_size()).min(rules.batch_max);
         let (needed, soon) = rules
             .force_ratio
-            .map_or((0, 0), |force| (excess(force), excess(force - CARRY_MARGIN)));
+            .map_or((0, 0), |force| (excess(force), excess(force - RELOCATION_MARGIN)));
         let oldest = retention.oldest_ends(soon, device).await?;
         let forced = oldest.iter().take(needed).next_back();
         if let Some(end) = oldest.last().max(expired.last()) {
-            retention.watermarks.request_carry(*end);
+            retention.watermarks.request_relocation(*end);
         }
         let wanted = forced.max(expired.last()).copied();
         retention
@@ -240,7 +240,7 @@ impl Cleaner<'_> {
                     shard = retention.log.id().get(),
                     holder,
                     position,
-                    "forced cleaning is waiting for live records to be carried forward"
+                    "forced cleaning is waiting for live records to be relocated"
                 );
             }
         }
@@ -289,9 +289,9 @@ impl LogRetention {
         let expired = self.expired_ends(usize::MAX, self.rules().reserved).await?;
         let Some(&end) = expired.last() else { return Ok(0) };
         if !self.watermarks.allow(end) {
-            self.watermarks.request_carry(end);
+            self.watermarks.request_relocation(end);
             // Whatever has not been released by then is left to a later round.
-            let _late = runtime::timeout(CARRY_WAIT, self.watermarks.released(end)).await;
+            let _late = runtime::timeout(RELOCATION_WAIT, self.watermarks.released(end)).await;
         }
         self.delete_below(end, true).await
     }
@@ -311,10 +311,10 @@ impl LogRetention {
             count = self.delete_below(end, recycle).await?;
         }
         if count > 0 && self.signal.note_deletion(before..self.log.min()) {
-            self.watermarks.pause_carrying();
+            self.watermarks.pause_relocating();
             tracing::warn!(
                 shard = self.log.id().get(),
-                "the log holds almost only live records (timers, retries, half messages, compacted values); pausing carry-forward"
+                "nearly all records in the log are live (timers, retries, half messages, compacted values); pausing relocation"
             );
         }
         Ok(count)

@@ -148,8 +148,8 @@ impl Shard {
         self.0.writer.append_together(messages, metadata, Admission::Ordinary)
     }
 
-    /// As [`Shard::append_together`], for records that are carried forward after a [`Shard::carry_request`]. They are
-    /// accepted above [`Retention::stop_ratio`] too, as long as space can be allocated: carrying is what allows
+    /// As [`Shard::append_together`], for records that are relocated after a [`Shard::relocation_request`]. They are
+    /// accepted above [`Retention::stop_ratio`] too, as long as space can be allocated: relocating is what allows
     /// retention to free the disk.
     ///
     /// # Errors
@@ -157,13 +157,13 @@ impl Shard {
     ///
     /// # Panics
     /// As [`Shard::append_metadata`].
-    pub fn append_carried(
+    pub fn append_relocated(
         &self,
         messages: &[NewMessage<'_>],
         metadata: &[NewMetadata<'_>],
     ) -> Result<(BatchId, Vec<Appended>), AppendError> {
         metadata.iter().for_each(|record| check_kind(record.kind));
-        self.0.writer.append_together(messages, metadata, Admission::Carried)
+        self.0.writer.append_together(messages, metadata, Admission::Relocated)
     }
 
     /// Appends a broker's metadata record.

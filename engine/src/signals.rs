@@ -57,7 +57,7 @@ impl CheckpointSignal {
     }
 }
 
-/// The progress of carry-forward, which the writer and retention share, and the wake-up of the retention task.
+/// The progress of relocation, which the writer and retention share, and the wake-up of the retention task.
 #[derive(Debug, Default)]
 pub(crate) struct RetentionSignal {
     /// In the last retention round a watermark kept a segment from being deleted.
@@ -66,13 +66,13 @@ pub(crate) struct RetentionSignal {
     wake: Notify,
 }
 
-/// One pass of retention over the log, tracked to detect that it only carries the same live records forward repeatedly.
+/// One pass of retention over the log, tracked to detect that it only relocates the same live records repeatedly.
 #[derive(Clone, Copy, Debug, Default)]
 struct Pass {
-    /// The pass is complete when the log begins here. It starts with the first record that is carried.
+    /// The pass is complete when the log begins here. It starts with the first record that is relocated.
     end: u64,
     deleted_bytes: u64,
-    carried_bytes: u64,
+    relocated_bytes: u64,
 }
 
 impl RetentionSignal {
@@ -84,13 +84,13 @@ impl RetentionSignal {
         self.blocking.set(blocking);
     }
 
-    /// Records bytes that were carried forward while the log's last segment began at `last_base`.
-    pub(crate) fn note_carried(&self, bytes: u64, last_base: u64) {
+    /// Records bytes that were relocated while the log's last segment began at `last_base`.
+    pub(crate) fn note_relocated(&self, bytes: u64, last_base: u64) {
         let mut pass = self.pass.get();
-        if pass.carried_bytes == 0 {
+        if pass.relocated_bytes == 0 {
             pass.end = last_base;
         }
-        pass.carried_bytes += bytes;
+        pass.relocated_bytes += bytes;
         self.pass.set(pass);
     }
 
@@ -102,8 +102,8 @@ impl RetentionSignal {
             self.pass.set(pass);
             return false;
         }
-        // Seals and the unused ends of segments are not counted as carried.
-        pass.carried_bytes > pass.deleted_bytes / 5 * 4
+        // Seals and the unused ends of segments are not counted as relocated.
+        pass.relocated_bytes > pass.deleted_bytes / 5 * 4
     }
 
     /// Requests a retention round, because free space has shrunk or the rules have changed.

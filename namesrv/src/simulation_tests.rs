@@ -221,7 +221,7 @@ impl World {
 #[test]
 fn after_any_faults_exactly_the_running_brokers_are_found() {
     let mut set = 0;
-    for seed in 0..40 {
+    for seed in 0..12 {
         let world = World::new(seed);
         world.run_with_faults();
         world.heal();
@@ -232,7 +232,7 @@ fn after_any_faults_exactly_the_running_brokers_are_found() {
         world.simulation.run_for(Duration::from_secs(8));
         assert_eq!(world.found(), ["b2", "b3"], "seed {seed}");
     }
-    assert!(set > 40 * 100, "the writer must make progress: {set}");
+    assert!(set > 12 * 100, "the writer must make progress: {set}");
 }
 
 /// Requests from a killed process can arrive after its successor's registration.

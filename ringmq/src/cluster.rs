@@ -79,7 +79,7 @@ pub(crate) fn down(options: &DownOptions) -> Result<(), Failure> {
     let data = layout::absolute(&options.data)?;
     let Some(cluster) = Cluster::load(&data)? else {
         return Err(format!(
-            "nothing was started with {}; fix: pass the cluster's data directory with --data",
+            "no cluster found in {}; fix: pass the cluster's data directory with --data",
             data.display()
         )
         .into());

@@ -16,7 +16,7 @@ pub fn start_in_background(config: &BrokerConfig, questions: Monitor) -> Option<
     }
     let started = serve(config, questions, true);
     started
-        .inspect_err(|problem| tracing::error!(%problem, "failed to start the HTTP server; continuing without metrics and console"))
+        .inspect_err(|problem| tracing::error!(error = %problem, "failed to start the HTTP server; continuing without metrics and console"))
         .ok()
 }
 

@@ -75,7 +75,7 @@ pub(crate) fn run(options: &Options) -> Result<ExitCode, Failure> {
     let data = layout::absolute(&options.data)?;
     let Some(cluster) = Cluster::load(&data)? else {
         return Err(format!(
-            "nothing was started with {}; fix: pass the cluster's data directory with --data",
+            "no cluster found in {}; fix: pass the cluster's data directory with --data",
             data.display()
         )
         .into());

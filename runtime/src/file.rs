@@ -526,7 +526,7 @@ pub async fn deny_others(path: &Path) {
     match changed.await {
         Ok(true) => tracing::info!(%path, "removed other users' access to a path that contains passwords"),
         Err(error) if error.kind() != io::ErrorKind::NotFound => {
-            tracing::warn!(%path, %error, "failed to protect passwords from other users; fix: chmod o-rwx");
+            tracing::warn!(%path, %error, "failed to restrict the permissions of a path that contains passwords; fix: chmod o-rwx");
         }
         Ok(false) | Err(_) => {}
     }

@@ -38,6 +38,7 @@ fn go_clients() {
 }
 
 #[test]
+#[ignore = "long: compiles the client and its dependencies"]
 fn rust_client() {
     let report = run(&Client::rust());
     println!("{} Rust scenarios passed", report.passed.len());

@@ -125,7 +125,7 @@ fn a_broker_replaces_an_apache_master_under_load_without_loss() {
     let (_status, _lines) = apache.stop(LIMIT);
     let stopped = Instant::now();
     slave.await_line("the slave to detect the master's exit", LIMIT, |line| {
-        line.contains("failed to replicate the Apache master")
+        line.contains("failed to replicate from the Apache master")
     });
     let (status, lines) = slave.stop(LIMIT);
     assert!(status.success(), "{status}:\n{}", lines.join("\n"));

@@ -1,7 +1,7 @@
 //! Topics with `cleanup.policy=COMPACTION`: the newest message of each key is kept regardless of its age.
 //!
 //! Their messages are in the commitlog like all others. Before retention deletes a segment, each message in it that is
-//! still the newest of its key in its queue is carried to the end of the queue. The key index identifies these
+//! still the newest of its key in its queue is relocated to the end of the queue. The key index identifies these
 //! messages, so no keys are held in memory. A metadata record stores the log position up to which this is done, and
 //! slaves derive their low watermark from it. A message with an empty body is a tombstone for its key.
 //!
@@ -36,8 +36,8 @@ const SCAN_BATCH_SIZE: usize = 256;
 pub(crate) struct Compaction {
     shard: Rc<CoreShard>,
     watermark: Watermark,
-    /// Every value that was the newest of its key below this log position has been carried.
-    carried_to: Cell<u64>,
+    /// Every value that was the newest of its key below this log position has been relocated.
+    relocated_to: Cell<u64>,
     /// Counts deletions, so that a pass notices one that happened while it was reading.
     deletions: Cell<u64>,
 }
@@ -47,32 +47,32 @@ impl Compaction {
         Rc::new(Compaction {
             shard: Rc::clone(shard),
             watermark: Watermark::new(HOLDER),
-            carried_to: Cell::new(0),
+            relocated_to: Cell::new(0),
             deletions: Cell::new(0),
         })
     }
 
-    /// The position from which compacted values have not been carried yet.
+    /// The position from which compacted values have not been relocated yet.
     ///
     /// # Errors
     /// When a consume queue cannot be read.
     async fn oldest_live_position(&self) -> Result<Option<u64>, Error> {
-        let carried_to = self.carried_to.get();
+        let relocated_to = self.relocated_to.get();
         let mut positions = Vec::new();
         for queue in self.compacted_queues() {
             positions.extend(self.shard.first_position(queue, 0).await?);
         }
-        Ok(positions.into_iter().min().map(|oldest| oldest.max(carried_to)))
+        Ok(positions.into_iter().min().map(|oldest| oldest.max(relocated_to)))
     }
 
-    /// Carries the values below a log position that are the newest of their key.
+    /// Relocates the values below a log position that are the newest of their key.
     ///
     /// # Errors
     /// When a value cannot be read or appended.
-    async fn carry_below(&self, below: u64) -> Result<(), Error> {
+    async fn relocate_below(&self, below: u64) -> Result<(), Error> {
         let below = below.min(self.shard.engine.log_bounds().1);
         let queues = self.compacted_queues();
-        if queues.is_empty() || below <= self.carried_to.get() {
+        if queues.is_empty() || below <= self.relocated_to.get() {
             return Ok(());
         }
         for queue in queues {
@@ -86,23 +86,23 @@ impl Compaction {
             self.shard.key_watch.watch(None);
             kept?;
         }
-        self.shard.append_carried(&[], &[Meta::CompactedTo(below)])?;
-        self.carried_to.set(below);
+        self.shard.append_relocated(&[], &[Meta::CompactedTo(below)])?;
+        self.relocated_to.set(below);
         Ok(())
     }
 
     /// Waits until some values are three quarters of the retention period old, and returns the position below which
     /// they are stored.
     ///
-    /// Readers skip a copy only while its original exists, so values are carried well before retention requests it.
+    /// Readers skip a copy only while its original exists, so values are relocated well before retention requests it.
     /// That only spares up-to-date consumers a duplicate: no value depends on it.
     async fn aging_values(&self) -> u64 {
         loop {
             runtime::sleep(AGING_INTERVAL).await;
             match self.first_young_position().await {
-                Ok(Some(below)) if below > self.carried_to.get() => return below,
+                Ok(Some(below)) if below > self.relocated_to.get() => return below,
                 Ok(_) => {}
-                Err(error) => tracing::warn!(%error, "failed to find the age of compacted values; will retry"),
+                Err(error) => tracing::warn!(%error, "failed to read the timestamps of compacted messages; will retry"),
             }
         }
     }
@@ -140,13 +140,13 @@ impl Compaction {
 impl Feature for Compaction {
     fn apply(&self, record: &Meta, _source: Source) {
         if let Meta::CompactedTo(position) = record {
-            self.carried_to.set(*position);
+            self.relocated_to.set(*position);
         }
     }
 
     fn snapshot(&self, records: &mut Vec<Meta>) {
-        let carried_to = self.carried_to.get();
-        records.extend((carried_to > 0).then_some(Meta::CompactedTo(carried_to)));
+        let relocated_to = self.relocated_to.get();
+        records.extend((relocated_to > 0).then_some(Meta::CompactedTo(relocated_to)));
     }
 
     fn live_records(self: Rc<Self>) -> Option<Rc<dyn LiveRecords>> {
@@ -172,8 +172,8 @@ impl LiveRecords for Compaction {
         Box::pin(self.oldest_live_position())
     }
 
-    fn carry(&self, below: u64) -> BoxFuture<'_, Result<(), Error>> {
-        Box::pin(self.carry_below(below))
+    fn relocate(&self, below: u64) -> BoxFuture<'_, Result<(), Error>> {
+        Box::pin(self.relocate_below(below))
     }
 
     fn early_request(&self) -> BoxFuture<'_, u64> {
@@ -194,7 +194,7 @@ struct Pass<'a> {
 }
 
 impl Pass<'_> {
-    /// Carries the old messages that are the newest of their key.
+    /// Relocates the old messages that are the newest of their key.
     async fn keep_newest(&self) -> Result<(), Error> {
         let (shard, mut next) = (self.shard, 0);
         loop {
@@ -217,7 +217,7 @@ impl Pass<'_> {
             });
             if !newest.is_empty() {
                 runtime::mark!("newest messages of keys stored again");
-                shard.append_carried(&newest, &[])?;
+                shard.append_relocated(&newest, &[])?;
             }
             next = first.saturating_add_unsigned(inspected as u64);
             runtime::yield_now().await;
@@ -227,14 +227,14 @@ impl Pass<'_> {
     /// The messages that are the newest of their keys among the first entries, and how many entries were inspected.
     async fn newest_of(&self, entries: &[Entry]) -> Result<(Vec<OwnedMessage>, usize), Error> {
         let shard = self.shard;
-        let mut inspected = entries.partition_point(|entry| entry.position < self.compaction.carried_to.get());
+        let mut inspected = entries.partition_point(|entry| entry.position < self.compaction.relocated_to.get());
         let (mut newest, mut room) = (Vec::new(), shard.batch_room());
         if inspected == entries.len() {
             return Ok((newest, inspected));
         }
         shard.key_watch.watch(Some(self.queue));
         // A message that is appended but not committed cannot be found by its key.
-        let barrier = shard.append_carried(&[], &[Meta::DelayProgress(Vec::new())])?;
+        let barrier = shard.append_relocated(&[], &[Meta::DelayProgress(Vec::new())])?;
         shard.await_commit(barrier).await?;
         while let Some(entry) = entries.get(inspected) {
             let record = shard.read_pending(entry.position).await?;
@@ -249,7 +249,7 @@ impl Pass<'_> {
         Ok((newest, inspected))
     }
 
-    /// The copy to carry for a record. `None` if it is a tombstone, or the queue has a newer message with the same
+    /// The copy to relocate for a record. `None` if it is a tombstone, or the queue has a newer message with the same
     /// `KEYS`. A message without a key is not kept either: it was sent before compaction was enabled for its topic.
     async fn if_newest(&self, record: Option<&Bytes>) -> Result<Option<OwnedMessage>, Error> {
         let Some(record) = record else { return Ok(None) };

@@ -43,7 +43,7 @@ const DELIVERED_AT_ONCE: usize = 64;
 pub struct DelayedMessages {
     shard: Rc<CoreShard>,
     store: Rc<MessageStore>,
-    /// Carried messages become timers, because a delay level must stay in order of due time.
+    /// Relocated messages become timers, because a delay level must stay in order of due time.
     timers: Rc<Timers>,
     watermark: Watermark,
     /// Next queue offset to deliver, by level.
@@ -256,7 +256,7 @@ impl DelayedMessages {
         let end = queue.map_or(0, |queue| self.shard.engine.committed_bounds(queue).1.0);
         assert!(next <= end, "delay level {level} moves to {next}, beyond its end {end}");
         self.apply_progress(&[progress]);
-        let appended = self.shard.append_carried(&[], &[Meta::DelayProgress(vec![progress])]);
+        let appended = self.shard.append_relocated(&[], &[Meta::DelayProgress(vec![progress])]);
         self.unsaved.borrow_mut().insert(level);
         appended?;
         self.unsaved.borrow_mut().remove(&level);
@@ -285,16 +285,16 @@ impl DelayedMessages {
     ///
     /// # Errors
     /// When a message cannot be read or appended.
-    async fn carry_below(&self, below: u64) -> Result<(), Error> {
+    async fn relocate_below(&self, below: u64) -> Result<(), Error> {
         let levels: Vec<Rc<Level>> = self.levels.borrow().values().cloned().collect();
         for level in levels {
-            while self.carry_batch(&level, below).await? {}
+            while self.relocate_batch(&level, below).await? {}
         }
         Ok(())
     }
 
     /// Returns whether the level's progress moved.
-    async fn carry_batch(&self, level: &Level, below: u64) -> Result<bool, Error> {
+    async fn relocate_batch(&self, level: &Level, below: u64) -> Result<bool, Error> {
         let _lock = level.lock.acquire().await;
         let before = self.next_offset(level.number);
         let (mut next, entries) = self.shard.entries_from(level.queue, before, DELIVERED_AT_ONCE).await?;
@@ -325,9 +325,9 @@ impl DelayedMessages {
         };
         let batch = self
             .shard
-            .append_carried(&messages, &[Meta::DelayProgress(vec![progress])])?;
+            .append_relocated(&messages, &[Meta::DelayProgress(vec![progress])])?;
         self.apply_progress(&[progress]);
-        runtime::mark!("delayed messages carried forward");
+        runtime::mark!("delayed messages relocated");
         self.shard.await_commit(batch).await?;
         Ok(true)
     }
@@ -376,8 +376,8 @@ impl LiveRecords for DelayedMessages {
         Box::pin(self.oldest_live_position())
     }
 
-    fn carry(&self, below: u64) -> BoxFuture<'_, Result<(), Error>> {
-        Box::pin(self.carry_below(below))
+    fn relocate(&self, below: u64) -> BoxFuture<'_, Result<(), Error>> {
+        Box::pin(self.relocate_below(below))
     }
 }
 
@@ -387,7 +387,7 @@ struct Level {
     number: i32,
     queue: QueueSlot,
     arrived: Notify,
-    /// Held while messages are taken from the queue, by delivery or by a carry.
+    /// Held while messages are taken from the queue, by delivery or by a relocation.
     lock: Semaphore,
 }
 

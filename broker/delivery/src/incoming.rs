@@ -98,7 +98,7 @@ impl Incoming {
             // The authorized value must be the one that is read when the message is delivered.
             names::INNER_MULTI_DISPATCH if self.lmqs.is_some() => {
                 return Err(Error::MessageIllegal(format!(
-                    "property {name} occurs twice; nothing is stored"
+                    "property {name} occurs twice; the message was not stored"
                 )));
             }
             _ => {}
@@ -272,7 +272,7 @@ impl Timing {
 fn number<N: FromStr>(name: &str, value: &str) -> Result<N, Error> {
     let wrong = || {
         Error::MessageIllegal(format!(
-            "property {name}={value:?} is not a whole number; nothing is stored"
+            "property {name}={value:?} is not a whole number; the message was not stored"
         ))
     };
     value.parse().map_err(|_invalid| wrong())

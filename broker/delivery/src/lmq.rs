@@ -38,7 +38,7 @@ pub fn check(lmqs: &str, body_size: usize) -> Result<(), Error> {
     for name in lmqs.split(topics::LMQ_DISPATCH_SEPARATOR) {
         if !name.starts_with(topics::LMQ_PREFIX) {
             return Err(Error::MessageIllegal(format!(
-                "{}={lmqs:?}: {name:?} is not an LMQ name, which must begin with {}; nothing is stored",
+                "{}={lmqs:?}: {name:?} is not an LMQ name, which must begin with {}; the message was not stored",
                 names::INNER_MULTI_DISPATCH,
                 topics::LMQ_PREFIX
             )));
@@ -135,7 +135,7 @@ async fn check_quota(store: &Rc<MessageStore>, copies: &[OwnedMessage]) -> Resul
         return Ok(());
     }
     Err(Error::LmqQuota(format!(
-        "there are {all} LMQs, and the message would exceed maxLmqConsumeQueueNum={max}; nothing is stored"
+        "there are {all} LMQs, and the message would exceed maxLmqConsumeQueueNum={max}; the message was not stored"
     )))
 }
 

@@ -224,7 +224,7 @@ fn watch(moves: &Rc<MovedQueues>) {
             }
             if problem.is_some() && problem != last_logged {
                 tracing::warn!(
-                    problem,
+                    error = problem,
                     "failed to forward messages of a moved queue to its new broker; will retry"
                 );
             }
@@ -249,7 +249,7 @@ fn watch_expiry(moves: &Rc<MovedQueues>, control: &Rc<Control>) {
             let mappings = control.topics.borrow().mappings();
             for mapping in mappings.values() {
                 if let Err(error) = remove_expired_parts(&moves, &control, mapping).await {
-                    tracing::info!(topic = mapping.topic, %error, "failed to remove expired parts of a static topic; will retry");
+                    tracing::info!(topic = mapping.topic, %error, "failed to remove expired mapping items of a static topic; will retry");
                 }
             }
         }

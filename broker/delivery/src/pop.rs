@@ -3,13 +3,13 @@
 //! [`Pops`] is the state of a core: held requests and lite topic subscriptions. [`PopShard`] is the logged state of one
 //! shard.
 
-mod carried_pops;
 pub mod held_pops;
 mod lite_expiration;
 pub mod lite_topics;
 pub mod pop_ledger;
 mod popping;
 mod progress_repair;
+mod relocation;
 pub mod requests;
 
 use engine::BatchId;
@@ -128,7 +128,7 @@ impl PopShard {
     /// Applies a change of the ledger, and the consumer offset that follows from it.
     fn apply_change(&self, change: &PopChange) {
         let mut ledger = self.pop_ledger.borrow_mut();
-        if let Some(queue_offset) = ledger.apply(change).filter(|_offset| !change.is_carry()) {
+        if let Some(queue_offset) = ledger.apply(change).filter(|_offset| !change.is_relocation()) {
             let mut offsets = self.consumer_offsets.borrow_mut();
             offsets.apply_derived(&change.topic, &change.consumer_group, change.queue_id, queue_offset);
         }
@@ -230,10 +230,10 @@ impl LiveRecords for PopShard {
     }
 
     fn low_watermark(&self) -> BoxFuture<'_, Result<Option<u64>, Error>> {
-        Box::pin(carried_pops::oldest_live_position(self))
+        Box::pin(relocation::oldest_live_position(self))
     }
 
-    fn carry(&self, below: u64) -> BoxFuture<'_, Result<(), Error>> {
-        Box::pin(carried_pops::carry_below(self, below))
+    fn relocate(&self, below: u64) -> BoxFuture<'_, Result<(), Error>> {
+        Box::pin(relocation::relocate_below(self, below))
     }
 }

@@ -6,11 +6,11 @@
 //! `TIMER_OUT_MS`, and its consume queue entry holds the due time.
 //!
 //! Due messages and their progress record share one group commit, so a crash keeps both or neither. Pending timers are
-//! carried to the end of the log when retention needs their segment.
+//! relocated to the end of the log when retention needs their segment.
 
-mod carry;
 mod lane;
 mod read_ahead;
+mod relocation;
 
 use crate::lmq;
 use crate::timers::lane::Lane;
@@ -58,7 +58,7 @@ pub struct Timers {
     shard: Rc<CoreShard>,
     store: Rc<MessageStore>,
     watermark: Watermark,
-    /// Held while a lane's progress changes, by delivery or by a carry. It has no permit until the lanes are loaded.
+    /// Held while a lane's progress changes, by delivery or by a relocation. It has no permit until the lanes are loaded.
     lock: Semaphore,
     lanes: [RefCell<Lane>; LANES],
     ahead: RefCell<ReadAhead>,
@@ -205,9 +205,9 @@ impl Timers {
             lane.borrow_mut().set_done(done);
             if let Err(error) = self
                 .shard
-                .append_carried(&[], &[Meta::DelayProgress(progress_of(number, done).to_vec())])
+                .append_relocated(&[], &[Meta::DelayProgress(progress_of(number, done).to_vec())])
             {
-                tracing::warn!(lane = number, %error, "failed to save the progress of a timer lane");
+                tracing::warn!(lane = number, %error, "failed to save the progress of a timer queue");
             }
         }
     }
@@ -523,7 +523,7 @@ impl Timers {
         };
         // Slaves need it for their low watermark, and do not have the file.
         self.shard
-            .append_carried(&[], &[Meta::DelayProgress(progress_of(0, done).to_vec())])?;
+            .append_relocated(&[], &[Meta::DelayProgress(progress_of(0, done).to_vec())])?;
         lane.borrow_mut().set_done(done);
         Ok(())
     }
@@ -601,8 +601,8 @@ impl LiveRecords for Timers {
         Box::pin(self.oldest_live_position())
     }
 
-    fn carry(&self, below: u64) -> BoxFuture<'_, Result<(), Error>> {
-        Box::pin(self.carry_below(below))
+    fn relocate(&self, below: u64) -> BoxFuture<'_, Result<(), Error>> {
+        Box::pin(self.relocate_below(below))
     }
 }
 

@@ -9,14 +9,13 @@
 //! the group `CID_RMQ_SYS_TRANS`. For a transaction that stays open, the broker sends transaction checks to a producer
 //! of the group, scheduled by the monotonic clock. The half message is not rewritten until retention needs its segment.
 
-mod carry;
+mod relocation;
 
 use crate::incoming::Timing;
 use crate::lmq;
 use crate::timers::Timers;
 use auth::Need;
 use bytes::{Bytes, BytesMut};
-use carry::{ORIGIN, Origin};
 use engine::{Appended, BatchId, Entry, QueueSlot};
 use metadata::clients::Client;
 use metadata::error::Error;
@@ -32,6 +31,7 @@ use protocol::message::sys_flag;
 use protocol::message::waiting::ended_halves;
 use protocol::model::{PhysicalOffset, QueueId, names as topics};
 use protocol::request_code::RequestCode;
+use relocation::{ORIGIN, Origin};
 use runtime::Instant;
 use runtime::sync::{Notify, race};
 use shard::admission;
@@ -120,7 +120,7 @@ impl Transactions {
     }
 
     /// The current position and queue offset of an open half message, which differ from the given ones if it was
-    /// carried.
+    /// relocated.
     #[must_use]
     pub fn find(&self, position: u64, queue_offset: i64) -> Option<(u64, i64)> {
         self.open.borrow().find((position, queue_offset))
@@ -553,8 +553,8 @@ impl LiveRecords for Transactions {
         Box::pin(self.oldest_live_position())
     }
 
-    fn carry(&self, below: u64) -> BoxFuture<'_, Result<(), Error>> {
-        Box::pin(self.carry_below(below))
+    fn relocate(&self, below: u64) -> BoxFuture<'_, Result<(), Error>> {
+        Box::pin(self.relocate_below(below))
     }
 }
 
@@ -606,7 +606,7 @@ struct Half {
     checks: u32,
     /// The op record that ends the transaction is at or after this offset of the op queue.
     ends_from: i64,
-    /// Log position and queue offset of the original, if this is known to be a carried copy.
+    /// Log position and queue offset of the original, if this is known to be a relocated copy.
     origin: Option<(u64, i64)>,
 }
 
@@ -615,7 +615,7 @@ struct Open {
     /// By queue offset.
     halves: BTreeMap<i64, Half>,
     by_time: BTreeSet<(Instant, i64)>,
-    /// Queue offsets of carried copies, by [`Half::origin`].
+    /// Queue offsets of relocated copies, by [`Half::origin`].
     by_origin: BTreeMap<(u64, i64), i64>,
 }
 

@@ -23,8 +23,8 @@
 //! | L + 33 | user deleted | name |
 //! | L + 41 | queue locks acquired or renewed | JSON body of request 41, with the granted queues |
 //! | L + 42 | queue locks released | JSON body of request 42 |
-//! | L + 50 | position up to which compacted values were carried forward | log position i64 |
-//! | L + 51 | in-flight messages carried forward | as for L + 16, see [`pop`] |
+//! | L + 50 | position up to which compacted values were relocated | log position i64 |
+//! | L + 51 | in-flight messages relocated | as for L + 16, see [`pop`] |
 //!
 //! L is `engine::LATER_META_KINDS`. Release 6702b96 skips kinds from L up, so its brokers can replicate newer ones. New
 //! kinds must be in that range.
@@ -75,7 +75,7 @@ mod kind {
     pub(super) const QUEUES_LOCKED: u16 = LATER + 41;
     pub(super) const QUEUES_UNLOCKED: u16 = LATER + 42;
     pub(super) const COMPACTED_TO: u16 = LATER + 50;
-    pub(super) const POP_CARRIED: u16 = LATER + 51;
+    pub(super) const POP_RELOCATED: u16 = LATER + 51;
 }
 
 /// One metadata record.
@@ -96,7 +96,7 @@ pub enum Meta {
     DelayProgress(Vec<DelayProgress>),
     /// Messages of a queue were popped or acknowledged.
     Pop(pop::PopChange),
-    /// Compacted values below this position of the shard's log have been carried forward.
+    /// Compacted values below this position of the shard's log have been relocated.
     CompactedTo(u64),
     /// A group's consumption mode for a topic was set to pull or pop.
     RequestMode(SetMessageRequestModeRequestBody),
@@ -314,8 +314,8 @@ impl Meta {
             }
             Meta::Pop(change) => {
                 change.write(&mut writer);
-                if change.is_carry() {
-                    kind::POP_CARRIED
+                if change.is_relocation() {
+                    kind::POP_RELOCATED
                 } else {
                     kind::POP
                 }
@@ -429,7 +429,7 @@ impl Meta {
                 let position = reader.i64("position")?;
                 Meta::CompactedTo(u64::try_from(position).map_err(|_| reader.invalid("position", position))?)
             }
-            kind::POP | kind::POP_CARRIED => Meta::Pop(pop::PopChange::read(&mut reader)?),
+            kind::POP | kind::POP_RELOCATED => Meta::Pop(pop::PopChange::read(&mut reader)?),
             kind::ACCOUNT => Meta::Account(Arc::new(read_json(&mut reader, "account")?)),
             kind::ACCOUNT_DELETED => Meta::AccountDeleted(reader.text("username")?),
             kind::QUEUES_LOCKED => Meta::QueuesLocked(read_json(&mut reader, "queue locks")?),

@@ -136,7 +136,7 @@ impl ControllerSession {
     async fn load_persisted(&self) {
         let mut read = PersistedSyncState::read(&self.settings).await;
         if let Err(problem) = &read {
-            tracing::error!(%problem, "failed to read the persisted SyncStateSet; retrying before the first heartbeat");
+            tracing::error!(error = %problem, "failed to read the persisted SyncStateSet; retrying before the first heartbeat");
         }
         while read.is_err() {
             runtime::sleep(HEARTBEAT_INTERVAL).await;
@@ -190,7 +190,7 @@ impl ControllerSession {
                     let problem = failure.to_string();
                     // Log a repeated error only once.
                     if problem != last_logged {
-                        tracing::warn!(problem, "controller heartbeat failed; keeping the current role");
+                        tracing::warn!(error = problem, "controller heartbeat failed; keeping the current role");
                         last_logged = problem;
                     }
                     RETRY_DELAY
@@ -366,7 +366,7 @@ impl ControllerSession {
         let role = self.replica.role();
         if state.master != Some(self.own_id()) {
             match role {
-                Role::Master { .. } => self.step_down("the controllers have ended its epoch"),
+                Role::Master { .. } => self.step_down("the controllers started a newer epoch"),
                 Role::Slave if state.master.is_some() => {
                     let endpoint =
                         |state: &GroupState| (state.master, state.master_epoch, state.master_ha_address.clone());

@@ -99,7 +99,10 @@ async fn acquire(settings: &Settings) -> Result<Identity, ControllerError> {
                 let problem = failure.to_string();
                 // Log a repeated error only once.
                 if problem != last_logged {
-                    tracing::warn!(problem, "failed to get a broker id from the controllers; will retry");
+                    tracing::warn!(
+                        error = problem,
+                        "failed to get a broker id from the controllers; will retry"
+                    );
                     last_logged = problem;
                 }
             }

@@ -58,7 +58,7 @@ pub async fn replicate(replica: Rc<Replica>, shard: Rc<CoreShard>, store_id: u64
                 tracing::warn!(
                     shard = shard.id.get(),
                     error = text,
-                    "failed to replicate the master; will retry"
+                    "failed to replicate from the master; will retry"
                 );
                 last_logged = text;
             }
@@ -150,7 +150,7 @@ async fn run_connection(replica: &Rc<Replica>, shard: &Rc<CoreShard>, store_id: 
         shard = shard.id.get(),
         master = address,
         position = response.begin.position,
-        "replicating the master"
+        "replicating from the master"
     );
     let (mut receiver, sender) = conn.split();
     shard.slave_state.connected.set(true);

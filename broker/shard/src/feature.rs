@@ -52,7 +52,7 @@ pub enum Deleted<'a> {
     Topic(&'a str),
     /// A consumer group. Reported shortly after the change of the control tables.
     Group(&'a str),
-    /// The progress of a group or in a topic. Reported in log order, so logged state must be dropped here.
+    /// The consumer offsets of a group or topic were deleted. Reported in log order, so logged state must be dropped here.
     Progress(&'a OffsetsRemoved),
 }
 
@@ -86,9 +86,9 @@ pub trait LiveRecords {
     fn low_watermark(&self) -> BoxFuture<'_, Result<Option<u64>, Error>>;
 
     /// Copies the live records below a position to the end of the log. Runs only on the master.
-    fn carry(&self, below: u64) -> BoxFuture<'_, Result<(), Error>>;
+    fn relocate(&self, below: u64) -> BoxFuture<'_, Result<(), Error>>;
 
-    /// Waits until the feature itself wants to carry the records below a position, ahead of retention.
+    /// Waits until the feature itself wants to relocate the records below a position, ahead of retention.
     fn early_request(&self) -> BoxFuture<'_, u64> {
         Box::pin(std::future::pending())
     }

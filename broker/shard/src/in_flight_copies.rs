@@ -1,4 +1,4 @@
-//! The format in which in-flight pop messages are carried forward: the original record is the body of a message in a
+//! The format in which in-flight pop messages are relocated: the original record is the body of a message in a
 //! system topic.
 
 use bytes::{Bytes, BytesMut};

@@ -1,4 +1,4 @@
-//! Records the keys of the messages that are appended to one queue, so that compaction never carries a value past a
+//! Records the keys of the messages that are appended to one queue, so that compaction never relocates a value past a
 //! newer one.
 
 use engine::{NewMessage, QueueSlot};

@@ -3,9 +3,9 @@
 //! Each feature with [`LiveRecords`] has one task per shard. When the engine wants to delete past the feature's
 //! watermark, the task:
 //!
-//! 1. carries forward the live records in the segments to delete;
+//! 1. relocates the live records in the segments to delete;
 //! 2. computes the new watermark;
-//! 3. waits until the log that justifies it is synced here and acknowledged, so that no truncation can undo the carry;
+//! 3. waits until the log that justifies it is synced here and acknowledged, so that no truncation can undo the relocation;
 //! 4. publishes it.
 
 use crate::context::PerCore;
@@ -39,13 +39,13 @@ async fn run(store: Rc<MessageStore>, shard: Rc<CoreShard>, holder: Rc<dyn LiveR
     let mut retry = Retry::new(&shard, format!("retention of {}", watermark.holder));
     let mut request = None;
     while !shard.engine.is_stopping() {
-        let carried = match request.filter(|_below| shard.delivers.get()) {
-            Some(below) => holder.carry(below).await,
+        let relocated = match request.filter(|_below| shard.delivers.get()) {
+            Some(below) => holder.relocate(below).await,
             None => Ok(()),
         };
-        // A partial carry may free the space that the rest needs.
+        // A partial relocation may free the space that the rest needs.
         let advanced = advance(&store, &shard, &*holder, request).await;
-        if let Err(error) = carried.and(advanced) {
+        if let Err(error) = relocated.and(advanced) {
             retry.back_off(&error).await;
             continue;
         }
@@ -54,7 +54,10 @@ async fn run(store: Rc<MessageStore>, shard: Rc<CoreShard>, holder: Rc<dyn LiveR
             watermark.invalidated.notified().await;
             runtime::sleep(RECOMPUTE_DELAY).await;
         };
-        let requested = race(shard.engine.carry_request(watermark.holder), holder.early_request());
+        let requested = race(
+            shard.engine.relocation_request(watermark.holder),
+            holder.early_request(),
+        );
         request = match race(requested, invalidated).await {
             Either::First(Either::First(below) | Either::Second(below)) => Some(below),
             Either::Second(()) => None,

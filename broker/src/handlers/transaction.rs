@@ -40,7 +40,7 @@ pub(crate) async fn end(core: Rc<Core>, call: Call<EndTransactionRequest>) -> Ou
     let not_found = || Error::System("Find prepared transaction message failed".to_owned());
     let physical_offset = PhysicalOffset::from_wire(header.commit_log_offset).ok_or_else(not_found)?;
     let shard = core.shard_at(physical_offset).ok_or_else(not_found)?;
-    // Retention may have carried the half message forward since the producer sent it.
+    // Retention may have relocated the half message since the producer sent it.
     let sent = (shard.engine.position(physical_offset), header.tran_state_table_offset);
     let (position, queue_offset) = core
         .delivery

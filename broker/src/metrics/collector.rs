@@ -81,7 +81,9 @@ pub fn start_in_background(config: &BrokerConfig, monitor: &Monitor) -> Option<B
         }
     });
     started
-        .inspect_err(|problem| tracing::error!(%problem, "failed to start the OTLP exporter; metrics will not be sent"))
+        .inspect_err(
+            |problem| tracing::error!(error = %problem, "failed to start the OTLP exporter; metrics will not be sent"),
+        )
         .ok()
 }
 
@@ -107,7 +109,7 @@ impl Exporter {
             match &outcome {
                 Ok(()) if last_problem.is_some() => tracing::info!(collector, "resumed exporting metrics"),
                 Err(problem) if last_problem.as_ref() != Some(problem) => {
-                    tracing::warn!(collector, %problem, "failed to export metrics; will retry at the next interval");
+                    tracing::warn!(collector, error = %problem, "failed to export metrics; will retry at the next interval");
                 }
                 _ => {}
             }

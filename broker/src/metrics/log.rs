@@ -22,7 +22,7 @@ pub fn start_in_background(config: &BrokerConfig, monitor: &Monitor) -> Option<B
     });
     started
         .inspect_err(
-            |problem| tracing::error!(%problem, "failed to start the log exporter; metrics will not be logged"),
+            |problem| tracing::error!(error = %problem, "failed to start the log exporter; metrics will not be logged"),
         )
         .ok()
 }

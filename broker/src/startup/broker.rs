@@ -253,7 +253,7 @@ impl Broker {
                 }
                 // The master fetches the log from here if it loses its own tail.
                 if let Err(error) = self.serve_log(core) {
-                    tracing::warn!(%error, "failed to serve the HA port; the master cannot recover its log from here");
+                    tracing::warn!(%error, "failed to listen on the HA port; the master cannot recover its log from this broker");
                 }
                 return Ok(());
             }
@@ -462,7 +462,7 @@ impl Broker {
             }
             Ok(Err(NotTruncated::Unavailable(problem))) => {
                 tracing::info!(
-                    shard = shard.id().get(), %problem,
+                    shard = shard.id().get(), error = %problem,
                     "failed to compare the log with the master's; will retry"
                 );
                 Compared::Unknown

@@ -284,7 +284,7 @@ fn check_report(configured: Configured) -> Task {
             );
             (line, findings, 0)
         }
-        Err(findings) => ("a broker cannot start\n".to_owned(), findings, BAD_CONFIGURATION),
+        Err(findings) => ("the broker cannot start\n".to_owned(), findings, BAD_CONFIGURATION),
     };
     let mut lines: Vec<&Finding> = findings.iter().collect();
     lines.sort_by_key(|finding| std::cmp::Reverse(finding.severity));
@@ -486,7 +486,7 @@ mod tests {
         assert_eq!(bad.code, BAD_CONFIGURATION);
         assert!(
             bad.output
-                .starts_with("a broker cannot start\nstop: authorizationEnabled=true"),
+                .starts_with("the broker cannot start\nstop: authorizationEnabled=true"),
             "{}",
             bad.output
         );

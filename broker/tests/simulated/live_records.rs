@@ -80,7 +80,7 @@ fn lowering_the_retention_period_deletes_no_live_record() {
 }
 
 #[test]
-fn live_records_are_carried_and_delivered_although_together_they_exceed_a_segment() {
+fn live_records_are_relocated_and_delivered_although_together_they_exceed_a_segment() {
     let lines = "maxMessageSize=950000\nfileReservedTime=1\nenableLmq=true\nenableMultiDispatch=true\n";
     let world = World::new(&format!("{SMALL_SEGMENTS}{lines}"), &[]);
     create_topic(&world, "C", 1, "+cleanup.policy=COMPACTION");
@@ -100,7 +100,7 @@ fn live_records_are_carried_and_delivered_although_together_they_exceed_a_segmen
     fill(&world);
     world.run_for(5000);
     for topic in ["C", "T"] {
-        assert_eq!(min_offset(&world, topic, 0), 2, "{topic} is carried");
+        assert_eq!(min_offset(&world, topic, 0), 2, "{topic} is relocated");
     }
     world.run_for(6000);
     for topic in ["timer", "delayed", "%LMQ%7"] {
@@ -109,7 +109,7 @@ fn live_records_are_carried_and_delivered_although_together_they_exceed_a_segmen
 }
 
 #[test]
-fn the_receipt_of_a_carried_message_stays_valid() {
+fn the_receipt_of_a_relocated_message_stays_valid() {
     let world = World::new(&format!("{SMALL_SEGMENTS}fileReservedTime=1\n"), &[]);
     ok(world.send("T", 0, b"acknowledged"));
     ok(world.send("T", 0, b"returned"));
@@ -130,7 +130,7 @@ fn the_receipt_of_a_carried_message_stays_valid() {
 }
 
 #[test]
-fn a_message_that_is_popped_while_it_is_carried_stays_in_flight() {
+fn a_message_that_is_popped_while_it_is_relocated_stays_in_flight() {
     let world = World::new(&format!("{SMALL_SEGMENTS}flushDiskType=SYNC_FLUSH\n"), &[]);
     ok(world.send("T", 0, b"in flight"));
     let pop_briefly = || pop(&world, &[("invisibleTime", "1")]).1.len();
@@ -145,7 +145,7 @@ fn a_message_that_is_popped_while_it_is_carried_stays_in_flight() {
             pop_briefly();
         }
     }
-    assert_eq!(min_offset(&world, "T", 0), 1, "the message was carried");
+    assert_eq!(min_offset(&world, "T", 0), 1, "the message was relocated");
 }
 
 #[test]
@@ -168,7 +168,7 @@ fn an_abandoned_pop_expires_after_a_retention_period_and_is_counted() {
 }
 
 #[test]
-fn a_slave_keeps_a_live_record_until_its_master_has_carried_it() {
+fn a_slave_keeps_a_live_record_until_its_master_has_relocated_it() {
     let hourly = "fileReservedTime=1\ndeleteWhen=0;1;2;3;4;5;6;7;8;9;10;11;12;13;14;15;16;17;18;19;20;21;22;23\n";
     let world = World::with_slave(SMALL_SEGMENTS, hourly);
     ok(world.send("T", 0, b"ordinary"));

@@ -255,7 +255,7 @@ fn a_consumer_that_is_up_to_date_does_not_get_the_newest_values_again() {
             next = response.number("nextBeginOffset");
         }
     }
-    assert!(next > 1, "the value was never carried forward");
+    assert!(next > 1, "the value was never relocated");
     assert_eq!(got, [0]);
     world.run_for(3600);
     assert_eq!(

@@ -69,7 +69,7 @@ impl CommitLog {
 
     pub(crate) fn note_success(&self, activity: Activity) {
         if self.health.0.borrow_mut().remove(&activity).is_some() {
-            tracing::info!(shard = self.id.get(), "able to {activity} again");
+            tracing::info!(shard = self.id.get(), "recovered: able to {activity} again");
         }
     }
 

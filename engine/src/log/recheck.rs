@@ -33,7 +33,7 @@ pub(crate) async fn recheck(walk: &mut LogWalk<'_>, marked: &[CorruptRange], min
                 from,
                 to = range.to,
                 reason = range.reason,
-                "a range that was marked as corrupt verifies and is served again"
+                "a log range that was marked as corrupt passed verification and is readable again"
             );
         }
         remaining.extend(parts);

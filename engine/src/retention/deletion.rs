@@ -50,7 +50,7 @@ impl LogRetention {
             return Ok(());
         }
         if !self.watermarks.allow(min) {
-            self.watermarks.request_carry(min);
+            self.watermarks.request_relocation(min);
             return Ok(());
         }
         self.delete_expired_files(recycle).await

@@ -2,7 +2,7 @@
 //! needs.
 //!
 //! Retention deletes only below the minimum. When it needs to delete more, or the disk nears the force ratio, it
-//! requests the blocking holders to carry their records forward. A holder that has not published since the shard was
+//! requests the blocking holders to relocate their records. A holder that has not published since the shard was
 //! opened needs the whole log.
 
 use super::LogRetention;
@@ -11,7 +11,7 @@ use runtime::sync::Notify;
 use std::cell::{Cell, RefCell};
 use std::time::Duration;
 
-/// How long no carrying is requested after a pass over the whole log has freed next to nothing.
+/// How long relocation pauses after a pass over the whole log has freed almost nothing.
 const FUTILE_PAUSE: Duration = Duration::from_secs(60);
 
 /// The watermarks of one shard. No borrow outlives a call.
@@ -28,7 +28,7 @@ pub(super) struct Watermarks {
 struct Holder {
     name: &'static str,
     needs_from: u64,
-    /// A carry request that the holder has not received yet.
+    /// A relocation request that the holder has not received yet.
     request: Option<u64>,
 }
 
@@ -53,9 +53,9 @@ impl Watermarks {
         self.lowest().is_none_or(|(_, needs_from)| needs_from >= position)
     }
 
-    /// Requests every holder that needs a record below `position` to carry it forward.
-    pub(crate) fn request_carry(&self, position: u64) {
-        if self.is_carrying_futile() {
+    /// Requests every holder that needs a record below `position` to relocate it.
+    pub(crate) fn request_relocation(&self, position: u64) {
+        if self.is_relocating_futile() {
             return;
         }
         for holder in self.holders.borrow_mut().iter_mut() {
@@ -77,13 +77,13 @@ impl Watermarks {
         }
     }
 
-    /// Suspends carry requests after a pass that freed almost nothing.
-    pub(crate) fn pause_carrying(&self) {
+    /// Suspends relocation requests after a pass that freed almost nothing.
+    pub(crate) fn pause_relocating(&self) {
         self.paused_until.set(Some(Instant::now() + FUTILE_PAUSE));
     }
 
     /// Whether the log was recently found to hold little else than live records.
-    pub(crate) fn is_carrying_futile(&self) -> bool {
+    pub(crate) fn is_relocating_futile(&self) -> bool {
         self.paused_until.get().is_some_and(|until| Instant::now() < until)
     }
 
@@ -106,7 +106,7 @@ impl LogRetention {
         watermarks.published.notify_waiters();
     }
 
-    pub(crate) async fn carry_request(&self, holder: &str) -> u64 {
+    pub(crate) async fn relocation_request(&self, holder: &str) -> u64 {
         let watermarks = &self.watermarks;
         loop {
             let requested = watermarks.requested.notified();

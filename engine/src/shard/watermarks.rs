@@ -3,12 +3,11 @@
 use super::Shard;
 
 impl Shard {
-    /// Declares that `holder` needs no record below `position`, which must be the case after a crash and on a new
-    /// master too.
+    /// Sets the low watermark of `holder`, a component that pins log records. Retention may delete the records below
+    /// `position`, so they must not be needed after a crash or failover either.
     ///
-    /// A holder without live records publishes the end of [`Shard::log_bounds`] as it was before the holder inspected
-    /// its state, so that records appended later stay protected. A watermark may move down, for instance after a role
-    /// change.
+    /// With no live records, read the end of [`Shard::log_bounds`], then check the component's state, then publish that
+    /// end. This order protects records appended meanwhile. A watermark may move down, for instance after a role change.
     ///
     /// # Panics
     /// If `holder` was not passed to [`Shard::open_with_holders`].
@@ -19,13 +18,13 @@ impl Shard {
     /// Waits until retention wants to delete past the watermark of `holder`, and returns the position up to which it
     /// does.
     ///
-    /// The holder should carry its live records below that position forward ([`Shard::append_carried`]), and publish.
+    /// The holder should relocate its live records below that position ([`Shard::append_relocated`]), and publish.
     /// The request is repeated in each retention round for as long as the watermark is in the way. Cancel safe.
     ///
     /// # Panics
     /// As [`Shard::publish_low_watermark`].
-    pub async fn carry_request(&self, holder: &str) -> u64 {
-        self.0.retention.carry_request(holder).await
+    pub async fn relocation_request(&self, holder: &str) -> u64 {
+        self.0.retention.relocation_request(holder).await
     }
 
     /// The holder with the lowest watermark, and that watermark; `None` if the shard has no holders.

@@ -30,7 +30,7 @@ fn first_offset(shard: &Shard) -> i64 {
 }
 
 #[test]
-fn forced_cleaning_stops_at_the_watermark_and_carrying_works_on_a_full_disk() {
+fn forced_cleaning_stops_at_the_watermark_and_relocating_works_on_a_full_disk() {
     Machine::new().run(async |_| {
         let shard = open_with_holder(&store()).await;
         send_large(&shard, "t", 12).await;
@@ -46,10 +46,10 @@ fn forced_cleaning_stops_at_the_watermark_and_carrying_works_on_a_full_disk() {
         runtime::sleep(MINUTE).await;
         assert_eq!(shard.log_bounds().0, live - live % (64 << 10));
 
-        assert!(shard.carry_request("timers").await > live);
+        assert!(shard.relocation_request("timers").await > live);
         let copy = message(&shard, "live", 0, b"timer");
         assert!(matches!(shard.append(&copy), Err(AppendError::DiskFull { .. })));
-        let (batch, copies) = shard.append_carried(&[copy], &[]).unwrap();
+        let (batch, copies) = shard.append_relocated(&[copy], &[]).unwrap();
         shard.committed(batch).await.unwrap();
         shard.publish_low_watermark("timers", shard.position(copies[0].physical_offset));
         until(|| shard.log_bounds().0 > live).await;
@@ -58,7 +58,7 @@ fn forced_cleaning_stops_at_the_watermark_and_carrying_works_on_a_full_disk() {
 }
 
 #[test]
-fn live_records_that_fill_the_disk_refuse_sends_and_are_not_carried_in_circles() {
+fn live_records_that_fill_the_disk_refuse_sends_and_are_not_relocated_in_circles() {
     Machine::new().run(async |_| {
         let shard = open_with_holder(&store()).await;
         let mut live = std::collections::VecDeque::new();
@@ -66,11 +66,11 @@ fn live_records_that_fill_the_disk_refuse_sends_and_are_not_carried_in_circles()
             live.push_back(shard.position(send(&shard, "t", 0, &[7; 20_000]).await.physical_offset));
         }
         shard.set_retention(forced());
-        let carry = async {
+        let relocate = async {
             loop {
-                let below = shard.carry_request("timers").await;
+                let below = shard.relocation_request("timers").await;
                 while live[0] < below {
-                    let Ok((batch, copies)) = shard.append_carried(&[message(&shard, "t", 0, &[7; 20_000])], &[])
+                    let Ok((batch, copies)) = shard.append_relocated(&[message(&shard, "t", 0, &[7; 20_000])], &[])
                     else {
                         break;
                     };
@@ -81,7 +81,7 @@ fn live_records_that_fill_the_disk_refuse_sends_and_are_not_carried_in_circles()
                 shard.publish_low_watermark("timers", live[0]);
             }
         };
-        runtime::sync::race(carry, runtime::sleep(MINUTE / 2)).await;
+        runtime::sync::race(relocate, runtime::sleep(MINUTE / 2)).await;
         assert!(shard.stats().puts <= 4 * 12, "{} appends", shard.stats().puts);
         assert!(read_all(&shard, "t", 0).await.len() >= 12);
         let refused = shard.append(&message(&shard, "t", 0, b"x"));

@@ -17,7 +17,7 @@ const OFFSET_UNKNOWN: i64 = -1;
 pub(crate) enum Admission {
     Ordinary,
     /// May use the space above the stop ratio.
-    Carried,
+    Relocated,
 }
 
 impl Writer {
@@ -65,9 +65,9 @@ impl Writer {
                 .saturating_add(record.payload.len());
         }
         self.make_room_as(size, admission)?;
-        if admission == Admission::Carried {
+        if admission == Admission::Relocated {
             self.retention_signal
-                .note_carried(size as u64, self.log.base_of(self.end()));
+                .note_relocated(size as u64, self.log.base_of(self.end()));
         }
         let now = runtime::wall_clock_ms();
         let placed: Result<Vec<Appended>, AppendError> =
@@ -131,7 +131,7 @@ impl Writer {
             return Err(AppendError::Fenced(reason));
         }
         if let Some(refusal) = &*self.refusal.borrow()
-            && !(admission == Admission::Carried && matches!(refusal, AppendError::DiskFull { .. }))
+            && !(admission == Admission::Relocated && matches!(refusal, AppendError::DiskFull { .. }))
         {
             return Err(refusal.clone());
         }

@@ -29,7 +29,7 @@ pub(super) struct Throttle {
     written_back: Cell<u64>,
     /// Notified when the backlog is large enough to be monitored.
     behind: Notify,
-    /// Notified when the disk has written a part.
+    /// Notified when a chunk of the pending writes completes.
     taken: Notify,
 }
 

@@ -71,7 +71,7 @@ pub(crate) async fn run_zeros_ahead(writer: Rc<Writer>) {
         if let Err(error) = done {
             tracing::warn!(
                 shard = writer.log.id().get(), %error,
-                "failed to write zeros ahead of the log; durable writes may be slower until a retry succeeds"
+                "failed to zero-fill preallocated log space; durable writes may be slower until a retry succeeds"
             );
             race(runtime::sleep(RETRY), writer.log.stopped()).await;
         }

@@ -36,7 +36,7 @@ impl Report {
         }
     }
 
-    /// The kinds of faults and the marks that should have been hit and never were.
+    /// The expected fault kinds and coverage points (`mark!`) that were never hit.
     #[must_use]
     pub fn missing(&self, kinds: &[FaultKind], marks: &[&str]) -> Vec<String> {
         let kinds = kinds

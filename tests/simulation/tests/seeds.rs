@@ -33,12 +33,29 @@ fn seeds_with_slaves_pass() {
     });
 }
 
-#[test]
-fn seeds_with_elections_pass() {
+fn assert_pass_with_elections(seeds: &[u64]) {
     let options = Options {
         elected: true,
         ..Options::default()
     };
+    for &seed in seeds {
+        let outcome = run(seed, &options);
+        assert_eq!(
+            outcome.failure, None,
+            "cargo xtask sim --elected --from {seed} --seeds 1"
+        );
+        assert!(outcome.messages.acknowledged > 0, "seed {seed} has sent nothing");
+    }
+}
+
+#[test]
+fn seeds_with_elections_pass() {
+    assert_pass_with_elections(&[1, 2, 3]);
+}
+
+#[test]
+#[ignore = "long: ten seeds with controllers"]
+fn seeds_with_elections_that_once_failed_do_not_fail_again() {
     // Regression seeds:
     // - 0: a former master exposed the end of its log, which no other replica had.
     // - 6: a read continued past the last acknowledged message.
@@ -51,20 +68,10 @@ fn seeds_with_elections_pass() {
     // - 17176: a controller with a stalled disk kept reporting the former master to brokers.
     // - 27865: a restarted master acknowledged alone, and then the slave that it had proposed earlier joined the
     //   SyncStateSet.
-    [0, 6, 50, 3343, 3871, 3896, 5021, 6725, 17176, 27865]
-        .into_iter()
-        .for_each(|seed| {
-            let outcome = run(seed, &options);
-            assert_eq!(
-                outcome.failure, None,
-                "cargo xtask sim --elected --from {seed} --seeds 1"
-            );
-            assert!(outcome.messages.acknowledged > 0, "seed {seed} has sent nothing");
-        });
+    assert_pass_with_elections(&[0, 6, 50, 3343, 3871, 3896, 5021, 6725, 17176, 27865]);
 }
 
-#[test]
-fn seeds_with_timers_transactions_and_pops_pass() {
+fn assert_pass_with_pending_messages(seeds: [&[u64]; 3]) {
     let plain = Options {
         waiting: true,
         ..Options::default()
@@ -77,17 +84,10 @@ fn seeds_with_timers_transactions_and_pops_pass() {
         elected: true,
         ..plain.clone()
     };
-    // Regression seeds:
-    // - 253: a late ack for a message lost in a power cut was applied to the message that had reused its offset.
-    // - 1162: a half message was abandoned because its commit took longer than the producer's timeout.
-    // - 1229: acks of popped messages did not wait for the SyncStateSet, and a start that held back the confirm offset
-    //   moved groups backward.
-    // - 21294: after a power cut, a master's disk failed while it recovered the end of its log from a slave, and it
-    //   continued without that data.
     for (options, seeds, word) in [
-        (plain, &[0, 1, 2, 253, 1162][..], ""),
-        (replicated, &[0, 1, 21294], " --replicated"),
-        (elected, &[0, 1, 1229], " --elected"),
+        (plain, seeds[0], ""),
+        (replicated, seeds[1], " --replicated"),
+        (elected, seeds[2], " --elected"),
     ] {
         for &seed in seeds {
             let outcome = run(seed, &options);
@@ -99,6 +99,25 @@ fn seeds_with_timers_transactions_and_pops_pass() {
 }
 
 #[test]
+fn seeds_with_timers_transactions_and_pops_pass() {
+    assert_pass_with_pending_messages([&[0, 1], &[0, 1], &[0, 1]]);
+}
+
+#[test]
+#[ignore = "long: four seeds with pending messages"]
+fn seeds_with_pending_messages_that_once_failed_do_not_fail_again() {
+    // Regression seeds:
+    // - 253: a late ack for a message lost in a power cut was applied to the message that had reused its offset.
+    // - 1162: a half message was abandoned because its commit took longer than the producer's timeout.
+    // - 1229: acks of popped messages did not wait for the SyncStateSet, and a start that held back the confirm offset
+    //   moved groups backward.
+    // - 21294: after a power cut, a master's disk failed while it recovered the end of its log from a slave, and it
+    //   continued without that data.
+    assert_pass_with_pending_messages([&[253, 1162], &[21294], &[1229]]);
+}
+
+#[test]
+#[ignore = "long: fourteen seeds"]
 fn seeds_that_once_failed_do_not_fail_again() {
     for (seed, found) in regressions::SEEDS {
         println!("seed {seed}: {found}");

@@ -90,7 +90,7 @@ fn fix(error: &ClientError) -> String {
              and -b is a broker address (default port 10911)"
         ),
         ClientError::Refused { address, .. } => {
-            format!("see the server's error above; the log of {address} has details")
+            format!("correct the cause that {address} reported above")
         }
         ClientError::NoQueue { topic, .. } => {
             format!(

@@ -67,7 +67,7 @@ async fn delete_expired(shard: &PopShard) -> Result<(), Error> {
         let age_ms = stored.map(|stored| runtime::wall_clock_ms().saturating_sub(stored));
         let is_expired = match age_ms {
             Some(age_ms) => u64::try_from(age_ms).is_ok_and(|age_ms| age_ms > candidate.expires_ms),
-            // Retention has deleted its messages, but carried copies of in-flight ones may remain.
+            // Retention has deleted its messages, but relocated copies of in-flight ones may remain.
             None => {
                 let (min, end) = shard.engine.committed_bounds(candidate.queue);
                 min == end && !shard.pop_ledger.borrow().has_in_flight(&candidate.lmq)

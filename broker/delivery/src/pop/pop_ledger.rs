@@ -137,7 +137,7 @@ impl PopLedger {
             if let PopEvent::Popped(out) = event {
                 self.latest_pop_ms = self.latest_pop_ms.max(out.popped_at_ms);
             }
-            if matches!(event, PopEvent::Acked { .. } | PopEvent::Carried { .. })
+            if matches!(event, PopEvent::Acked { .. } | PopEvent::Relocated { .. })
                 && !queues.contains_key(&change.queue_id)
             {
                 // The queue has no in-flight messages.

@@ -4,9 +4,9 @@
 //! reconsume count. New messages follow. While one pop reads a queue, which may involve the disk, other pops of the
 //! group skip that queue.
 
-use crate::pop::carried_pops::GroupQueue;
 use crate::pop::held_pops::PopKey;
 use crate::pop::pop_ledger::QueueLedger;
+use crate::pop::relocation::GroupQueue;
 use crate::pop::{PopShard, Pops, requests};
 use auth::Permit;
 use bytes::{Bytes, BytesMut};
@@ -304,7 +304,7 @@ impl QueuePoll<'_> {
             .offset(self.topic, group, self.queue_id);
         let queue_offset = match known.filter(|&known| known >= 0) {
             Some(known) => {
-                // Carried messages stay in flight below the start of the queue.
+                // Relocated messages stay in flight below the start of the queue.
                 let ledger = self.shard.pop_ledger.borrow();
                 let queue = ledger.queue(self.topic, group, self.queue_id);
                 known.clamp(queue.map_or(min, QueueLedger::first_unacked).min(min), max)
@@ -394,7 +394,7 @@ impl QueuePoll<'_> {
         offsets.offset(self.topic, group, queue_id).unwrap_or(0)
     }
 
-    /// Reads the messages to redeliver in order, each from its queue or from its carried copy.
+    /// Reads the messages to redeliver in order, each from its queue or from its relocated copy.
     async fn read_redeliveries(&self, plan: &Plan, bytes_max: usize, taken: &mut Taken) -> Result<(), Error> {
         let source = GroupQueue {
             shard: self.shard,
@@ -416,7 +416,7 @@ impl QueuePoll<'_> {
                 _ => {}
             }
         }
-        // A message that was carried during the read may have been missed at its old position, but still exists.
+        // A message that was relocated during the read may have been missed at its old position, but still exists.
         let is_unmoved = |&at: &i64| sources.contains(&(at, self.copy_of(at)));
         taken.gone.retain(is_unmoved);
         Ok(())
@@ -626,8 +626,8 @@ pub(super) fn apply_appended(shard: &PopShard, change: &PopChange, batch: BatchI
     ledger.observe_clock(runtime::wall_clock_ms(), Instant::now());
     let first_unacked = ledger.apply(change);
     drop(ledger);
-    // A carry moves no progress, and must not undo a commit by a pull consumer.
-    if let Some(queue_offset) = first_unacked.filter(|_offset| !change.is_carry()) {
+    // A relocation moves no progress, and must not undo a commit by a pull consumer.
+    if let Some(queue_offset) = first_unacked.filter(|_offset| !change.is_relocation()) {
         let known = shard.consumer_offsets.borrow().offset(topic, consumer_group, queue_id);
         if known != Some(queue_offset) {
             shard.commit_consumer_offset(consumer_group, topic, queue_id, queue_offset);

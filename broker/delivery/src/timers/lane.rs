@@ -96,7 +96,7 @@ impl Lane {
         due.map(|(&turn, &position)| (turn, position))
     }
 
-    /// Removes timers that have been delivered or carried.
+    /// Removes timers that have been delivered or relocated.
     pub(super) fn remove(&mut self, turns: impl IntoIterator<Item = Turn>, done: Done) {
         for turn in turns {
             self.near.remove(&turn);

@@ -9,7 +9,7 @@
 //! | 0: reset | queue offset i64, time i64 |
 //! | 1: popped | time i64, invisible ms u32, next offset i64, attempt ID, count u32 of (offset i64, deliveries u32) |
 //! | 2: acknowledged | count u32 of queue offset i64 |
-//! | 3: carried forward | count u32 of (queue offset i64, queue offset of the copy i64) |
+//! | 3: relocated | count u32 of (queue offset i64, queue offset of the copy i64) |
 //!
 //! Event 3 is written with a separate record kind, which earlier releases skip.
 
@@ -41,7 +41,7 @@ pub enum PopEvent {
     /// Messages were acknowledged.
     Acked { queue_offsets: Vec<i64> },
     /// In-flight messages were copied to the topic of `shard::in_flight_copies`.
-    Carried {
+    Relocated {
         /// The queue offset of each message, and that of its copy.
         copies: Vec<(i64, i64)>,
     },
@@ -64,15 +64,15 @@ pub struct PoppedEvent {
 const BEGIN: u8 = 0;
 const OUT: u8 = 1;
 const DONE: u8 = 2;
-const CARRIED: u8 = 3;
+const RELOCATED: u8 = 3;
 
 impl PopChange {
-    /// Whether the change includes messages that were carried forward.
+    /// Whether the change includes messages that were relocated.
     #[must_use]
-    pub fn is_carry(&self) -> bool {
+    pub fn is_relocation(&self) -> bool {
         self.events
             .iter()
-            .any(|event| matches!(event, PopEvent::Carried { .. }))
+            .any(|event| matches!(event, PopEvent::Relocated { .. }))
     }
 
     pub(super) fn write(&self, writer: &mut Writer<'_>) {
@@ -121,8 +121,8 @@ impl PopEvent {
                     writer.u32(times);
                 }
             }
-            PopEvent::Carried { copies } => {
-                writer.u8(CARRIED);
+            PopEvent::Relocated { copies } => {
+                writer.u8(RELOCATED);
                 writer.count(copies.len());
                 for &(queue_offset, copy) in copies {
                     writer.i64(queue_offset);
@@ -168,10 +168,10 @@ impl PopEvent {
                     queue_offsets: queue_offsets.collect::<Result<_, _>>()?,
                 })
             }
-            CARRIED => {
+            RELOCATED => {
                 let count = reader.count("copies", 16)?;
                 let copies = (0..count).map(|_| Ok((reader.i64("queue offset")?, reader.i64("copy")?)));
-                Ok(PopEvent::Carried {
+                Ok(PopEvent::Relocated {
                     copies: copies.collect::<Result<_, MetaError>>()?,
                 })
             }

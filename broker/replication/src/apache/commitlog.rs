@@ -61,7 +61,10 @@ pub async fn replicate(replica: Rc<Replica>) {
             && problem != last_logged
         {
             // Log a repeated error only once.
-            tracing::warn!(problem, "failed to replicate the Apache master; will retry");
+            tracing::warn!(
+                error = problem,
+                "failed to replicate from the Apache master; will retry"
+            );
             last_logged = problem;
         }
         runtime::sleep(RETRY_DELAY).await;
@@ -86,7 +89,7 @@ async fn run_connection(replica: &Rc<Replica>, rpc: &RpcClient) -> Result<(), Er
     losses::check_master(replica, rpc, &master, log_has_gap).await?;
     record_start(replica, &positions, begin).await?;
     let stream = connection::open(&address).await.map_err(Error::Connection)?;
-    tracing::info!(master, begin, end = bounds.max, "replicating the Apache master");
+    tracing::info!(master, begin, end = bounds.max, "replicating from the Apache master");
     let replicator = Replicator {
         replica: Rc::clone(replica),
         initial_positions: positions
@@ -105,7 +108,7 @@ async fn run_connection(replica: &Rc<Replica>, rpc: &RpcClient) -> Result<(), Er
         while let Err(problem) =
             empty_queues::restore_end_offsets(replica, rpc, &master, &replicator.acknowledged, bounds.max).await
         {
-            tracing::warn!(%problem, "failed to fetch the end offsets of empty queues; will retry");
+            tracing::warn!(error = %problem, "failed to fetch the end offsets of empty queues; will retry");
             runtime::sleep(RETRY_DELAY).await;
         }
         std::future::pending::<()>().await;
@@ -303,7 +306,7 @@ impl Replicator {
                     acknowledged.grown.notify_waiters();
                 }
                 Err(problem) => {
-                    tracing::error!(%problem, "failed to store records from the Apache master; not acknowledging them")
+                    tracing::error!(error = %problem, "failed to store records from the Apache master; not acknowledging them")
                 }
             }
         });
@@ -404,7 +407,7 @@ impl ProgressLog {
             );
         } else if self.last.elapsed() >= PROGRESS_LOG_INTERVAL {
             self.last = Instant::now();
-            tracing::info!(position, target = self.target, "replicating the Apache master");
+            tracing::info!(position, target = self.target, "replicating from the Apache master");
         }
     }
 }

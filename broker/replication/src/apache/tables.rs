@@ -44,7 +44,10 @@ pub async fn poll(replica: Rc<Replica>, control: Rc<Control>) {
                 Ok(_again) => {}
                 Err(problem) if last_logged.as_ref() == Some(&problem) => {}
                 Err(problem) => {
-                    tracing::warn!(problem, "failed to fetch the metadata of the Apache master; will retry");
+                    tracing::warn!(
+                        error = problem,
+                        "failed to fetch the metadata of the Apache master; will retry"
+                    );
                     last_logged = Some(problem);
                 }
             }

@@ -111,7 +111,7 @@ pub async fn into_empty_store(replica: &Rc<Replica>, control: &Control, empty: b
     };
     removed.await.map_err(|error| marker_failed("remove", error))?;
     tracing::info!(
-        folder = %folder.display(),
+        path = %folder.display(),
         topics,
         groups,
         offsets,

@@ -73,13 +73,13 @@ impl CoreShard {
         Ok(batch)
     }
 
-    /// As [`CoreShard::append_together`], for records that are carried forward. They may use the disk space that is
+    /// As [`CoreShard::append_together`], for records that are relocated. They may use the disk space that is
     /// reserved from sends, and are not counted as new messages.
     ///
     /// # Errors
     /// As [`CoreShard::append_together`].
-    pub fn append_carried(&self, messages: &[OwnedMessage], metadata: &[Meta]) -> Result<BatchId, Error> {
-        let appended = self.append_with(messages, metadata, engine::Shard::append_carried);
+    pub fn append_relocated(&self, messages: &[OwnedMessage], metadata: &[Meta]) -> Result<BatchId, Error> {
+        let appended = self.append_with(messages, metadata, engine::Shard::append_relocated);
         appended.map(|(batch, _appended)| batch)
     }
 

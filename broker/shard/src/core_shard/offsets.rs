@@ -74,7 +74,7 @@ impl CoreShard {
     /// changed, and the slaves would never get them, so they may use the space that a full disk keeps in reserve.
     pub fn log_consumer_offsets(&self) {
         if !self.engine.follows()
-            && let Err(error) = self.append_consumer_offsets(engine::Shard::append_carried)
+            && let Err(error) = self.append_consumer_offsets(engine::Shard::append_relocated)
         {
             tracing::debug!(shard = self.id.get(), %error, "failed to log consumer offsets; only the checkpoint will contain them");
         }
@@ -129,6 +129,6 @@ pub fn report_rewind(topic: &str, group: &str, queue_id: QueueId, (progress, que
         progress,
         queue_end,
         rewound_to,
-        "progress lies beyond the end of its queue; rewound so that no message is skipped"
+        "a consumer offset or delivery offset exceeds the max offset of its queue; rewound so that no message is skipped"
     );
 }

@@ -16,8 +16,9 @@ use std::time::Duration;
 
 /// A block that is reread within this time was worth keeping.
 const REREAD_WINDOW: Duration = Duration::from_secs(10);
-/// The maximum growth. Readers that are further apart do not grow the cache: fresh memory costs several times as much
-/// as a copy from the page cache, so caching a whole backlog for a second consumer would slow both.
+/// The maximum number of bytes by which the cache grows for readers at different positions. Faulting in new memory is
+/// several times slower than a copy from the page cache, so caching a whole backlog for a second consumer would
+/// slow both.
 const GROWTH_MAX: usize = 512 << 20;
 /// The interval between two size changes.
 const PAUSE: Duration = Duration::from_millis(50);

@@ -40,7 +40,7 @@ impl Site {
                 Err(found) => problem = found,
             }
             self.simulation.on(self.client_node, || {
-                tracing::info!(problem, "the cluster is not healthy")
+                tracing::info!(error = problem, "the cluster is not healthy")
             });
             self.restart_fenced(round);
             self.replace_refused_slaves();

@@ -48,7 +48,7 @@ pub(super) fn stats(out: &mut dyn Write, format: Format, stats: &Stats, by_queue
     writeln!(
         out,
         "\n{:<48} {:>7} {:>12} {:>16} {:>6}",
-        "NOT FOR CONSUMERS", "", "RECORDS", "BYTES", "SHARE"
+        "INTERNAL DATA", "", "RECORDS", "BYTES", "SHARE"
     )?;
     for (name, share) in garbage(stats) {
         let percent = percent(share.bytes, total);
@@ -86,7 +86,7 @@ fn pending(out: &mut dyn Write, stats: &Stats) -> io::Result<()> {
     writeln!(
         out,
         "\n{:<48} {:>12} {:>12} {:>12} {:<20} LAST DUE",
-        "WAITS FOR TOPIC", "TIMERS", "DELAYED", "HALF", "FIRST DUE"
+        "PENDING BY TOPIC", "TIMERS", "DELAYED", "HALF", "FIRST DUE"
     )?;
     for (topic, pending) in &stats.pending {
         let topic = topic.escape_debug().to_string();

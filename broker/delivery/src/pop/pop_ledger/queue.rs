@@ -19,7 +19,7 @@ pub struct QueueLedger {
     messages: BTreeMap<i64, InFlightMessage>,
     /// The same messages, ordered by deadline.
     deadlines: BTreeSet<(i64, i64)>,
-    /// The messages that were carried forward, with the queue offset of their copy.
+    /// The messages that were relocated, with the queue offset of their copy.
     copies: BTreeMap<i64, i64>,
 }
 
@@ -131,12 +131,12 @@ impl QueueLedger {
         self.messages.contains_key(&queue_offset)
     }
 
-    /// Every in-flight message in order, with the queue offset of its copy if it was carried.
+    /// Every in-flight message in order, with the queue offset of its copy if it was relocated.
     pub(crate) fn in_flight(&self) -> impl Iterator<Item = (i64, Option<i64>)> {
         self.messages.keys().map(|&offset| (offset, self.copy_of(offset)))
     }
 
-    /// The queue offset of a message's copy, if it was carried.
+    /// The queue offset of a message's copy, if it was relocated.
     #[must_use]
     pub(crate) fn copy_of(&self, queue_offset: i64) -> Option<i64> {
         self.copies.get(&queue_offset).copied()
@@ -144,7 +144,7 @@ impl QueueLedger {
 
     /// The first in-flight message that exists only in its own queue.
     #[must_use]
-    pub(crate) fn first_not_carried(&self) -> Option<i64> {
+    pub(crate) fn first_not_relocated(&self) -> Option<i64> {
         self.messages
             .keys()
             .copied()
@@ -309,7 +309,7 @@ impl QueueLedger {
                     }
                 }
             }
-            PopEvent::Carried { copies } => {
+            PopEvent::Relocated { copies } => {
                 let in_flight = copies
                     .iter()
                     .filter(|(offset, _copy)| self.messages.contains_key(offset));
@@ -365,8 +365,8 @@ impl QueueLedger {
         }
         parts.push(events);
         let copies: Vec<(i64, i64)> = self.copies.iter().map(|(&offset, &copy)| (offset, copy)).collect();
-        let carried = copies.chunks(messages_max).map(<[_]>::to_vec);
-        parts.extend(carried.map(|copies| vec![PopEvent::Carried { copies }]));
+        let relocated = copies.chunks(messages_max).map(<[_]>::to_vec);
+        parts.extend(relocated.map(|copies| vec![PopEvent::Relocated { copies }]));
         parts
     }
 }

@@ -117,7 +117,7 @@ fn lite_group(pops: &Rc<Pops>, consumer_group: &str, parent: &str) -> Result<Arc
     let topic = topic.ok_or_else(|| Error::TopicNotExist(parent.to_owned()))?;
     if topic.lite.is_none() {
         return Err(Error::InvalidParameter(format!(
-            "topic {parent} has no lite topics; fix: mqadmin updateTopic -t {parent} -a +message.type=LITE"
+            "topic {parent} has no lite topics; fix: mqadmin updateTopic -c CLUSTER -t {parent} -a +message.type=LITE"
         )));
     }
     let group = pops.store.subscription_group(consumer_group)?;
@@ -129,7 +129,7 @@ fn lite_group(pops: &Rc<Pops>, consumer_group: &str, parent: &str) -> Result<Arc
     let bound = group.lite.clone().filter(|group| *group.parent == *parent);
     bound.ok_or_else(|| {
         Error::InvalidParameter(format!(
-            "group {consumer_group} does not consume the lite topics of {parent}; fix: mqadmin updateSubGroup -g {consumer_group} \
+            "group {consumer_group} does not consume the lite topics of {parent}; fix: mqadmin updateSubGroup -c CLUSTER -g {consumer_group} \
              --attributes +lite.bind.topic={parent}"
         ))
     })

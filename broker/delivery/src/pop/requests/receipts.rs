@@ -248,8 +248,8 @@ impl<'a> ReceiptQueue<'a> {
     }
 
     fn claim(&self, queue_offset: i64, popped: Popped) -> Claim {
-        let is_carried = || self.queue(|queue| queue.copy_of(queue_offset).is_some());
-        if !(self.bounds.0..self.bounds.1).contains(&queue_offset) && !is_carried() {
+        let is_relocated = || self.queue(|queue| queue.copy_of(queue_offset).is_some());
+        if !(self.bounds.0..self.bounds.1).contains(&queue_offset) && !is_relocated() {
             return Claim::Unknown;
         }
         let known_since_ms = self.shard.pop_ledger.borrow().known_since_ms();

@@ -1,6 +1,6 @@
 //! Keeps in-flight messages deliverable after retention has deleted their segment.
 //!
-//! An in-flight message is carried by appending its whole record as the body of a message of [`TOPIC`] in the same
+//! An in-flight message is relocated by appending its whole record as the body of a message of [`TOPIC`] in the same
 //! shard. The ledger records the copy's offset in the same group commit. The message keeps its queue offset, so
 //! receipts, order and delivery counts are unaffected. A message that has been available for redelivery for a whole
 //! retention period expires instead.
@@ -30,7 +30,7 @@ pub(super) async fn oldest_live_position(shard: &PopShard) -> Result<Option<u64>
             shard
                 .engine
                 .find_queue(topic, queue_id.get())
-                .zip(queue.first_not_carried()),
+                .zip(queue.first_not_relocated()),
         );
         oldest_copy = oldest_copy.into_iter().chain(queue.oldest_copy()).min();
     }
@@ -47,11 +47,11 @@ pub(super) async fn oldest_live_position(shard: &PopShard) -> Result<Option<u64>
     Ok(lowest)
 }
 
-/// Carries or expires the in-flight messages whose records are below a log position.
+/// Relocates or expires the in-flight messages whose records are below a log position.
 ///
 /// # Errors
 /// When a message cannot be read or appended.
-pub(super) async fn carry_below(shard: &PopShard, below: u64) -> Result<(), Error> {
+pub(super) async fn relocate_below(shard: &PopShard, below: u64) -> Result<(), Error> {
     let queues: Vec<(String, String, QueueId)> = {
         let ledger = shard.pop_ledger.borrow();
         let names = ledger.queues();
@@ -66,7 +66,7 @@ pub(super) async fn carry_below(shard: &PopShard, below: u64) -> Result<(), Erro
             group,
             queue_id: *queue_id,
         };
-        queue.carry(below).await?;
+        queue.relocate(below).await?;
         runtime::yield_now().await;
     }
     Ok(())
@@ -126,7 +126,7 @@ impl GroupQueue<'_> {
         Ok(entries.first().filter(|_| first == offset).map(|entry| entry.position))
     }
 
-    async fn carry(&self, below: u64) -> Result<(), Error> {
+    async fn relocate(&self, below: u64) -> Result<(), Error> {
         let ledger = &self.shard.pop_ledger;
         let removals = ledger.borrow().removals();
         let in_flight = ledger
@@ -192,9 +192,9 @@ impl GroupQueue<'_> {
             next += 1;
         }
         let expired = dropped.iter().filter(|&&offset| self.has_expired(offset)).count();
-        let carried = (!copies.is_empty()).then_some(PopEvent::Carried { copies });
+        let relocated = (!copies.is_empty()).then_some(PopEvent::Relocated { copies });
         let done = (!dropped.is_empty()).then_some(PopEvent::Acked { queue_offsets: dropped });
-        let changes: Vec<PopChange> = carried
+        let changes: Vec<PopChange> = relocated
             .into_iter()
             .chain(done)
             .map(|event| self.change(event))
@@ -203,11 +203,11 @@ impl GroupQueue<'_> {
             return Ok(());
         }
         let records: Vec<Meta> = changes.iter().cloned().map(Meta::Pop).collect();
-        let appended = shard.append_carried(&messages, &records)?;
+        let appended = shard.append_relocated(&messages, &records)?;
         for change in &changes {
             apply_appended(shard, change, appended);
         }
-        runtime::mark!("in-flight messages carried forward");
+        runtime::mark!("in-flight messages relocated");
         if expired > 0 {
             shard.lost.note_expired_pops(expired);
             tracing::warn!(

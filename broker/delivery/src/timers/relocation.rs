@@ -44,17 +44,17 @@ impl Timers {
         }
     }
 
-    /// Carries the pending timers below a log position.
+    /// Relocates the pending timers below a log position.
     ///
     /// # Errors
     /// When a timer cannot be read or appended.
-    pub(super) async fn carry_below(&self, below: u64) -> Result<(), Error> {
+    pub(super) async fn relocate_below(&self, below: u64) -> Result<(), Error> {
         for number in 0..LANES {
             loop {
                 // Released after each batch, so that due timers are not held up.
                 let _lock = self.lock.acquire().await;
                 if !self
-                    .carry_batch(number, |_queue_offset, entry| entry.position < below)
+                    .relocate_batch(number, |_queue_offset, entry| entry.position < below)
                     .await?
                 {
                     break;
@@ -87,7 +87,7 @@ impl Timers {
             .map_or(0, |queue| self.shard.engine.next_queue_offset(queue).0);
         self.shard.await_commit(self.newest.get()).await?;
         while self
-            .carry_batch(number, |queue_offset, _entry| queue_offset < end)
+            .relocate_batch(number, |queue_offset, _entry| queue_offset < end)
             .await?
         {}
         let done = Done {
@@ -104,21 +104,21 @@ impl Timers {
         tracing::warn!(
             shard = self.shard.id.get(),
             lane = number,
-            "the wall clock stepped back; reopened a timer lane for earlier times"
+            "the wall clock stepped back; reopened a timer queue for earlier times"
         );
         Ok(())
     }
 
-    /// Carries the first timers of a lane while `is_wanted` holds. Returns whether the lane's base moved. The caller
+    /// Relocates the first timers of a lane while `is_wanted` holds. Returns whether the lane's base moved. The caller
     /// holds the lock.
-    async fn carry_batch(&self, number: usize, is_wanted: impl Fn(i64, &Entry) -> bool) -> Result<bool, Error> {
+    async fn relocate_batch(&self, number: usize, is_wanted: impl Fn(i64, &Entry) -> bool) -> Result<bool, Error> {
         let (Some(lane), Some(queue)) = (self.lanes.get(number), self.queue_of(number)) else {
             return Ok(false);
         };
         let before = lane.borrow().done();
         let (base, entries) = self.shard.entries_from(queue, before.base, DELIVERED_AT_ONCE).await?;
         let mut done = Done { base, ..before };
-        let (mut messages, mut carried, mut room) = (Vec::new(), Vec::new(), self.shard.batch_room());
+        let (mut messages, mut relocated, mut room) = (Vec::new(), Vec::new(), self.shard.batch_room());
         for entry in &entries {
             if !is_wanted(done.base, entry) {
                 break;
@@ -136,7 +136,7 @@ impl Timers {
                     tag_hash: turn.key,
                     ..message
                 }));
-                carried.push(turn);
+                relocated.push(turn);
             }
             done.base += 1;
         }
@@ -144,11 +144,11 @@ impl Timers {
             return Ok(false);
         }
         if !messages.is_empty() {
-            runtime::mark!("timers carried forward");
+            runtime::mark!("timers relocated");
         }
         let progress = Meta::DelayProgress(progress_of(number, done).to_vec());
-        let batch = self.shard.append_carried(&messages, &[progress])?;
-        lane.borrow_mut().remove(carried, done);
+        let batch = self.shard.append_relocated(&messages, &[progress])?;
+        lane.borrow_mut().remove(relocated, done);
         self.shard.await_commit(batch).await?;
         Ok(true)
     }

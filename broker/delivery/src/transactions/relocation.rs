@@ -1,4 +1,4 @@
-//! Carries half messages forward for retention.
+//! Relocates half messages for retention.
 //!
 //! The copy is a new half message, appended in one group commit with the end of the old one. Its property [`ORIGIN`]
 //! names the original, because the producer ends the transaction by the original's offsets and the transaction's age
@@ -22,7 +22,7 @@ pub(super) struct Origin {
 }
 
 impl Origin {
-    /// The origin of a carried half message; `None` for an original.
+    /// The origin of a relocated half message; `None` for an original.
     pub(super) fn of(half: &RecordView<'_>) -> Option<Origin> {
         let mut fields = half.property(ORIGIN)?.split(' ');
         Some(Origin {
@@ -47,30 +47,30 @@ impl Transactions {
         self.shard.first_position(queue, oldest_open.unwrap_or(0)).await
     }
 
-    /// Carries the open half messages below a log position.
+    /// Relocates the open half messages below a log position.
     ///
     /// # Errors
     /// When a half message cannot be read or appended.
-    pub(super) async fn carry_below(&self, below: u64) -> Result<(), Error> {
+    pub(super) async fn relocate_below(&self, below: u64) -> Result<(), Error> {
         self.loaded().await;
         let old: Vec<(i64, u64)> = {
             let open = self.open.borrow();
             let locations = open.halves.iter().map(|(&offset, half)| (offset, half.position));
             locations.take_while(|&(_offset, position)| position < below).collect()
         };
-        let carried = async {
+        let relocated = async {
             for (queue_offset, position) in old {
-                self.carry_one(queue_offset, position).await?;
+                self.relocate_one(queue_offset, position).await?;
                 runtime::yield_now().await;
             }
             Ok(())
         };
-        let carried = carried.await;
+        let relocated = relocated.await;
         self.save();
-        carried
+        relocated
     }
 
-    async fn carry_one(&self, queue_offset: i64, position: u64) -> Result<(), Error> {
+    async fn relocate_one(&self, queue_offset: i64, position: u64) -> Result<(), Error> {
         let record = self.shard.read_pending(position).await?;
         let still_open = self.open.borrow().halves.get(&queue_offset).copied();
         let Some(half) = still_open.filter(|_half| !self.ending.borrow().contains(&queue_offset)) else {
@@ -90,8 +90,8 @@ impl Transactions {
         let text = format!("{} {} {}", origin.location.0, origin.location.1, origin.stored_ms);
         copy.set_property(ORIGIN, &text);
         let copy_offset = self.next_offset(topics::TRANS_HALF_TOPIC, copy.queue_id);
-        self.shard.append_carried(&[copy, self.end_of(queue_offset)], &[])?;
-        runtime::mark!("half message carried forward");
+        self.shard.append_relocated(&[copy, self.end_of(queue_offset)], &[])?;
+        runtime::mark!("half message relocated");
         let mut open = self.open.borrow_mut();
         open.remove(queue_offset);
         let appended = open.remove(copy_offset).expect("appending a half message opens it");
