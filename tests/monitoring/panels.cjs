@@ -44,7 +44,7 @@ async function giveUp(consumer) {
   const found = await (await fetch(`${options.console}/api/ask/printMsg?topic=${options.topic}&newest=1`)).text();
   const message = JSON.parse(found.split('\n')[0]);
   const offset = String(BigInt(`0x${message.offsetMessageId.slice(-16)}`));
-  await consumer.ask('consumerSendMsgBack', {
+  await consumer.request('consumerSendMsgBack', {
     offset, group: GROUP, delayLevel: -1, originMsgId: message.messageId, originTopic: options.topic, unitMode: false, maxReconsumeTimes: 16,
   });
 }
@@ -67,8 +67,8 @@ async function main() {
   await consumer.consume('panels@1', GROUP, options.topic);
   // The group has consumed nothing yet, and has requested a message that does not exist.
   const succeeds = (asked) => asked.then(() => true, () => false);
-  await eventually('the topic is not there', () => succeeds(consumer.ask('updateConsumerOffset', { consumerGroup: GROUP, topic: options.topic, queueId: 0, commitOffset: 0 })));
-  if (await succeeds(consumer.ask('consumerSendMsgBack', { offset: 1, group: GROUP, delayLevel: 0 }))) throw new Error('no message lies at 1');
+  await eventually('the topic is not there', () => succeeds(consumer.request('updateConsumerOffset', { consumerGroup: GROUP, topic: options.topic, queueId: 0, commitOffset: 0 })));
+  if (await succeeds(consumer.request('consumerSendMsgBack', { offset: 1, group: GROUP, delayLevel: 0 }))) throw new Error('no message lies at 1');
   const { panels } = JSON.parse(fs.readFileSync(options.board));
   for (const panel of panels.filter((one) => one.targets)) {
     await scenario(`panel_${panel.title.toLowerCase().replaceAll(/\W+/g, '_')}`, async () => {

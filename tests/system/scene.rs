@@ -72,7 +72,7 @@ impl Scene {
             let (code, printed) = check();
             assert_eq!(code, Some(253), "{printed}");
             assert!(
-                printed.contains("needs port 10911") && printed.contains("is its storePathRootDir too"),
+                printed.contains("needs port 10911") && printed.contains("the other broker's storePathRootDir"),
                 "{printed}"
             );
             self.servers.write(

@@ -27,7 +27,7 @@ pub(super) const STATS: &str = "Topic and consumer group statistics are always c
 pub(super) const AUTH: &str =
     "Every core keeps all users and permissions in memory. A custom provider or strategy class prevents startup.";
 pub(super) const COMPACTION: &str = "The latest messages of a compacted topic stay in the commitlog, and are relocated \
-    forward before their segment is deleted.";
+    before their segment is deleted.";
 pub(super) const COLD_READS: &str =
     "Cold reads use a bounded cache and never block a core. coldDataFlowControlEnable limits them per group.";
 pub(super) const SQL_FILTERS: &str =

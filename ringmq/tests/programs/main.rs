@@ -292,7 +292,7 @@ fn configuration_errors_are_reported_before_anything_starts() {
     let check = run(&["check", &files[0], &files[1]]);
     assert_eq!(check.status.code(), Some(253));
     assert!(
-        text(&check.stdout).contains("storePathRootDir too"),
+        text(&check.stdout).contains("the other broker's storePathRootDir"),
         "{}",
         text(&check.stdout)
     );
