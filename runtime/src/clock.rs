@@ -36,6 +36,7 @@ impl Instant {
         self.0
     }
 
+    #[cfg(feature = "sim")]
     pub(crate) fn from_nanos(nanos: u64) -> Instant {
         Instant(nanos)
     }
